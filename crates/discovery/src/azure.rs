@@ -25,9 +25,9 @@ use resources::{Interface, IpProperties, Machine, Page, ScaleSet};
 
 const COMPUTE_VERSION: &str = "2024-03-01";
 const NETWORK_VERSION: &str = "2023-05-01";
-/// The interfaces of scale sets have an API of their own.
+/// The network interfaces of scale sets need a different API version.
 const SCALE_SET_NETWORK_VERSION: &str = "2018-10-01";
-/// Requests for interfaces that run at once.
+/// Maximum number of concurrent requests for network interfaces.
 const REQUESTS_MAX: usize = 8;
 /// For how many refreshes an interface is cached, as in Prometheus. Each costs a request, and Azure limits their rate.
 /// The number is random, so that interfaces do not expire together.
@@ -67,7 +67,7 @@ impl Azure {
         Ok(Azure { api: api.transpose()?, discovery, interfaces: BTreeMap::new() })
     }
 
-    /// All targets.
+    /// Fetches all targets.
     pub(crate) async fn ask(&mut self) -> Result<Listing, AzureError> {
         let api = self.api.as_ref().ok_or_else(|| AzureError::Environment(self.discovery.environment.clone()))?;
         let mut listing = Listing::default();
@@ -137,7 +137,7 @@ impl Azure {
     }
 }
 
-/// The origins of a scale set's machines are below this one. The name is empty for other machines.
+/// The parent origin of a scale set's virtual machines. `name` is empty for machines outside a scale set.
 fn scale_set_origin(name: &str) -> String {
     format!("scale set {name}")
 }

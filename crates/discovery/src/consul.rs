@@ -28,12 +28,12 @@ pub use access::ConsulEnvironment;
 
 const SUBJECT: &str = "consul_sd_configs";
 
-/// How long Consul waits for a change before it answers.
+/// How long Consul waits for a change before it responds to a blocking query.
 const WAIT: Duration = Duration::from_secs(120);
-/// How long an answer may take beyond that.
+/// How long a response may take beyond [`WAIT`].
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Longest answer: protects memory.
+/// Maximum length of a response. Protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -61,11 +61,11 @@ pub(crate) struct Consul {
     retry_delay: Duration,
     metrics: DiscoveryMetrics,
     problems: Problems,
-    /// Each service has its own.
+    /// Each watched service has a separate slot.
     problem: ProblemSlot,
 }
 
-/// An answer and the state of Consul that it shows.
+/// A response body, with the index of the Consul state that it shows.
 struct Answer<T> {
     value: T,
     index: u64,
@@ -106,7 +106,7 @@ impl Consul {
                 }
             }
         };
-        // Closed when every service of the first answer was asked for once.
+        // The channel closes when every service in the first response has been queried once.
         let (first_round, mut has_looked) = mpsc::channel::<()>(1);
         let mut services = Services { consul: self, datacenter, publisher, watched: HashMap::new() };
         let discovery = &services.consul.discovery;
@@ -142,7 +142,7 @@ impl Consul {
         Ok(agent.value.config.datacenter)
     }
 
-    /// Asks for what changes behind `index`.
+    /// Sends a blocking query, which waits for a change after `index`.
     async fn next<T: DeserializeOwned>(
         &self,
         path: &str,
@@ -294,7 +294,7 @@ struct Service {
 }
 
 impl Service {
-    /// Drops `first_round` after the first answer.
+    /// Watches the service's instances. Drops `first_round` after the first response.
     async fn follow(&self, mut first_round: Option<mpsc::Sender<()>>) {
         let ConsulDiscovery { health_filter, tags, .. } = &self.consul.discovery;
         let address = format!("/v1/health/service/{}", path(&self.name));

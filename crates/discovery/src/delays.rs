@@ -11,10 +11,10 @@ pub struct Delays {
     /// The first and the longest delay after errors of an API server.
     pub kubernetes_retry_min: Duration,
     pub kubernetes_retry_max: Duration,
-    /// How long a node asks for its zone while the API server fails.
+    /// How long a node retries the lookup of its zone while the API server fails.
     pub zone_timeout: Duration,
     pub consul_retry: Duration,
-    /// The first delay after a REST API has answered with a transient error and without `Retry-After`.
+    /// The first delay after a REST API has returned a transient error without `Retry-After`.
     pub rest_retry_min: Duration,
     /// The first delay after a refresh has failed, if the refresh interval is longer.
     pub refresh_retry_min: Duration,

@@ -17,7 +17,7 @@ use crate::kubernetes::{Identity, ServiceAccount, Watches};
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::Problems;
 
-/// What mechanisms need from the process.
+/// The resources and settings that discovery mechanisms need from the process.
 #[derive(Clone, Default)]
 pub struct Dependencies {
     /// Proxies from environment variables.
@@ -28,20 +28,19 @@ pub struct Dependencies {
     pub service_account: ServiceAccount,
     /// Where names are looked up.
     pub dns: DnsServers,
-    /// Without it, `ec2_sd_configs` finds nothing and asks no metadata service.
+    /// If this is `None`, `ec2_sd_configs` finds nothing and calls no metadata service.
     pub aws: Option<cloud_login::aws::Environment>,
-    /// For Azure and Google. The default asks no metadata service.
+    /// The login environment for Azure and Google. The default calls no metadata service.
     pub logins: cloud_login::Environment,
     pub openstack: config::discovery::KeystoneLogin,
     pub consul: ConsulEnvironment,
     pub delays: Delays,
-    /// For the groups that mechanisms find.
+    /// The memory budget for discovered target groups.
     pub budget: limits::Budget,
-    /// What all discoveries have counted.
+    /// The metrics that all discoveries share.
     pub metrics: DiscoveryMetrics,
     /// Names the job or the list of Alertmanagers in metrics.
     pub config: String,
-    /// What discoveries share.
     pub shared: Shared,
 }
 
@@ -56,7 +55,7 @@ impl Dependencies {
         Client::new(http_client, &self.environment, &self.user_agent)
     }
 
-    /// What clients of an API server need.
+    /// The settings that Kubernetes API clients need.
     pub(crate) fn identity(&self) -> Identity {
         Identity {
             environment: self.environment.clone(),
@@ -68,7 +67,7 @@ impl Dependencies {
     }
 }
 
-/// What discoveries with clones of the same [`Dependencies`] share.
+/// The state shared by all discoveries that have clones of the same [`Dependencies`].
 #[derive(Clone, Default)]
 pub struct Shared {
     pub(crate) watches: Watches,
@@ -110,7 +109,7 @@ impl Discovery {
         Ok(Discovery { job, feeds, known, _task: task })
     }
 
-    /// What does not work now, in a sentence for each mechanism.
+    /// The current errors of the job's mechanisms, one sentence each.
     pub fn errors(&self) -> Vec<String> {
         let problems = self.feeds.iter().flat_map(|feed| feed.problems.of_job(&self.job));
         BTreeSet::from_iter(problems.map(|problem| problem.description)).into_iter().collect()
@@ -123,7 +122,7 @@ impl Discovery {
 }
 
 async fn follow(mut parts: Vec<watch::Receiver<TargetGroups>>, known: watch::Sender<TargetGroups>) {
-    // Cancel-safe because a change that was not taken is still there.
+    // Cancel-safe because a change that was not received stays in its channel.
     while futures::future::select_all(parts.iter_mut().map(|part| Box::pin(part.changed()))).await.0.is_ok() {
         known.send_replace(join(&mut parts));
     }

@@ -19,15 +19,15 @@ use message::Record;
 pub(crate) use message::records_in;
 use resolver::Resolver;
 
-/// Names that are looked up at a time.
+/// Maximum number of concurrent lookups.
 const LOOKUPS_MAX: usize = 16;
 
-/// Where the system says which servers to ask.
+/// Where to find the system's DNS servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DnsServers {
-    /// `/etc/resolv.conf`
+    /// The resolver configuration, `/etc/resolv.conf` by default.
     pub file: PathBuf,
-    /// 53
+    /// The port of the servers, 53 by default.
     pub port: u16,
 }
 
@@ -44,7 +44,7 @@ pub(crate) async fn look_up(
     metrics: &DiscoveryMetrics,
     problem: &ProblemSlot,
 ) -> std::io::Result<Vec<OriginTargets>> {
-    // Read each time: it changes when the machine moves to another network.
+    // The file is read each time, because it changes when the host moves to another network.
     let resolver = Resolver::parse(&tokio::fs::read_to_string(&servers.file).await?, servers.port);
     let resolver = &resolver;
     let lookups = discovery.names.iter().cloned().map(|name| async move {
@@ -87,7 +87,7 @@ fn target(name: &str, record: &Record, port: i64) -> Option<Labels> {
             labels.set("__meta_dns_srv_record_port", &port.to_string());
             host_and_port(target.trim_end_matches('.'), port)
         }
-        // Its addresses follow.
+        // The addresses of an alias follow in other records.
         Record::Alias => return None,
         Record::Other(number) => {
             warn!(name, record_type = number, "a DNS record of another type is no target");

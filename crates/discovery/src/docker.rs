@@ -1,4 +1,4 @@
-//! `docker_sd_configs` and `dockerswarm_sd_configs`: what a Docker daemon knows becomes targets.
+//! `docker_sd_configs` and `dockerswarm_sd_configs`: the objects of a Docker daemon become targets.
 
 mod api;
 mod targets;
@@ -17,7 +17,7 @@ use crate::query::query;
 use api::{Container, Network, Node, Service, Task};
 use targets::ContainerRules;
 
-/// Longest answer: protects memory.
+/// Maximum length of a response. Protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ impl Docker {
         Ok(Docker { discovery, server, client })
     }
 
-    /// All targets.
+    /// Fetches all targets.
     pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, DockerError> {
         let limit = self.discovery.refresh_interval.to_std().max(Duration::from_secs(1));
         let targets = tokio::time::timeout(limit, self.targets()).await.unwrap_or(Err(DockerError::Timeout))?;
@@ -97,7 +97,7 @@ impl Docker {
         })
     }
 
-    /// `{"label": {"app": true}}`
+    /// Encodes the filters as JSON, such as `{"label": {"app": true}}`.
     fn filters(&self) -> String {
         let with_true = |values: &Vec<String>| values.iter().map(|value| (value.clone(), true)).collect();
         let filters = self.discovery.filters.iter().map(|(name, values)| (name, with_true(values)));
@@ -109,7 +109,7 @@ impl Docker {
     async fn api(&self) -> Result<Api<'_>, DockerError> {
         let response = self.client.get(&format!("{}/_ping", self.server), &HeaderMap::new()).await?;
         let version = response.header(&HeaderName::from_static("api-version"));
-        // A proxy may leave it out. Then the daemon takes its own.
+        // A proxy may omit the version. Without a version in the path, the daemon uses its own.
         let base = if version.is_empty() { self.server.clone() } else { format!("{}/v{version}", self.server) };
         Ok(Api { client: &self.client, base })
     }

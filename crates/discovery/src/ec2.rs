@@ -20,10 +20,10 @@ use crate::label_names::{enclosed, host_and_port, sanitized};
 use crate::query::query;
 use answer::{Instance, Instances, Interface, Problem, Zones};
 
-/// Longest answer: protects memory.
+/// Maximum length of a response. Protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
-/// Pages of a list; a page has up to a thousand instances.
+/// Maximum number of pages in a list. A page has up to a thousand instances.
 const PAGES_MAX: usize = 10_000;
 
 #[derive(Debug, thiserror::Error)]
@@ -64,7 +64,7 @@ impl Ec2 {
         Ok(Ec2 { discovery, client, aws, zones: None })
     }
 
-    /// All targets.
+    /// Fetches all targets.
     pub(crate) async fn ask(&mut self) -> Result<Vec<OriginTargets>, Ec2Error> {
         let (environment, credentials) = self.aws.as_ref().ok_or(Ec2Error::NoAws)?;
         if self.discovery.region.is_empty() {
@@ -188,7 +188,7 @@ fn identity(discovery: &Ec2Discovery) -> Identity {
     }
 }
 
-/// `Filter.1.Name=…&Filter.1.Value.1=…`
+/// Encodes filters as parameters: `Filter.1.Name=…&Filter.1.Value.1=…`.
 pub(crate) fn filters(filters: &[(String, Vec<String>)]) -> Vec<(String, String)> {
     let mut parameters = Vec::new();
     for (at, (name, values)) in filters.iter().enumerate() {

@@ -38,7 +38,7 @@ impl Eureka {
         Ok(Eureka { url, client: RestClient::new(&discovery.http_client, None, dependencies)? })
     }
 
-    /// All targets. Eureka has no pages.
+    /// Fetches all targets. Eureka has no pagination.
     pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, RestError> {
         let body = self.client.get(&self.url, "application/xml").await?;
         let targets = targets_in(&body).map_err(|fault| fault.at(&self.url))?;

@@ -64,7 +64,7 @@ impl Feeds {
         dependencies: &Dependencies,
     ) -> Result<Arc<Feed>, UnsupportedOption> {
         if !polling_interval(mechanism).is_zero() && !matches!(mechanism, ServiceDiscovery::Consul(_)) {
-            // Alerts read its increase, which needs a zero before the first failure.
+            // Alerts read the counter's increase, which needs a zero before the first failure.
             dependencies.metrics.refresh_failures(mechanism.name(), job);
         }
         let mut feeds = self.0.lock();

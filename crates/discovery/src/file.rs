@@ -25,10 +25,10 @@ const FILEPATH_LABEL: &str = "__meta_filepath";
 /// Maximum length of a file. Protects memory from a pattern that matches other files.
 const FILE_BYTES_MAX: u64 = 256 << 20;
 
-/// Minimum time between two reads caused by changes. A log among the files changes all the time.
+/// Minimum time between two reads caused by changes. A log file among the files changes all the time.
 const CHANGE_INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-/// The files and patterns whose errors a job shows.
+/// Maximum number of files and patterns whose errors a job shows.
 const SHOWN_ERRORS_MAX: usize = 5;
 
 #[derive(Debug, thiserror::Error)]
@@ -56,7 +56,7 @@ struct Scan {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Cause {
     Refresh,
-    /// A file or folder changed. This can be our own log, so errors that were already logged are not logged again.
+    /// A file or folder changed. This can be our own log file, so errors that were already logged are not logged again.
     Change,
 }
 
@@ -69,7 +69,7 @@ struct Files {
 }
 
 impl Files {
-    /// Whether to log this error. Otherwise our own log could match the pattern and grow forever.
+    /// Whether to log this error. Otherwise our own log file could match the pattern and grow forever.
     fn must_log(&self, file: &str, why: &str, cause: Cause) -> bool {
         cause == Cause::Refresh || self.errors.get(file).is_none_or(|logged| logged != why)
     }
@@ -346,7 +346,7 @@ mod tests {
         }
     }
 
-    /// The log itself matches the pattern.
+    /// The process's log file matches the pattern.
     #[test]
     fn a_log_that_matches_the_pattern_does_not_grow_forever() {
         let dir = tempfile::tempdir().unwrap();
@@ -365,7 +365,7 @@ mod tests {
             drop(files.updates(scan, cause));
             is_logged
         });
-        // The second line of the log changes the error once. Later lines do not.
+        // The second logged line changes the error once. Later lines do not.
         assert_eq!(logged, [true, true, false, true, false]);
     }
 }

@@ -34,7 +34,7 @@ pub fn fuzz_kubernetes(bytes: &[u8]) {
     monitors::read(bytes);
 }
 
-/// What service registries, Docker and the clouds answer.
+/// Parses the input as responses of service registries, Docker and the clouds.
 pub fn fuzz_server_answers(bytes: &[u8]) {
     consul::parses(bytes);
     ec2::read(bytes);

@@ -66,7 +66,7 @@ impl Gce {
         Ok(Gce { url: format!("{}/{instances}", dependencies.logins.compute_engine_url()), discovery, client })
     }
 
-    /// All targets.
+    /// Fetches all targets.
     pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, RestError> {
         let GceDiscovery { project, zone, filter, port, tag_separator, .. } = &self.discovery;
         let mut targets = Vec::new();

@@ -42,7 +42,7 @@ use crate::publisher::Publisher;
 use targets::{LookedUp, Lookup, kind_of, targets};
 use watch::Progress;
 
-/// How long more changes are awaited after the first: one change of a user's causes several.
+/// How long to wait for more changes after the first, because one change by a user causes several events.
 const GATHER: Duration = Duration::from_millis(50);
 
 /// One entry of `kubernetes_sd_configs`.
@@ -55,7 +55,7 @@ pub(crate) struct Kubernetes {
 }
 
 impl Kubernetes {
-    /// Refuses client settings that are not supported. Nothing is connected to yet.
+    /// Rejects unsupported client settings. Opens no connection yet.
     pub(crate) fn new(
         discovery: KubernetesDiscovery,
         identity: Identity,
@@ -104,10 +104,10 @@ impl Kubernetes {
     }
 }
 
-/// What a role needs of one namespace, or of all.
+/// The watches and targets of a role in one namespace, or in all namespaces.
 struct Scope {
     watches: BTreeMap<Kind, Arc<Watch>>,
-    /// Without these there are targets, too; some labels are missing then.
+    /// Kinds that need not be synced before targets are made. Without them, targets lack some labels.
     optional: &'static [Kind],
     /// The targets of each object, by its key.
     made: HashMap<Arc<str>, Made>,
@@ -116,7 +116,7 @@ struct Scope {
 struct Made {
     revision: u64,
     looked_up: Vec<LookedUp>,
-    /// False if the budget had no room for them.
+    /// False if the targets did not fit into the memory budget.
     is_stored: bool,
 }
 
@@ -151,7 +151,7 @@ impl Scope {
         Scope { watches: watches.collect(), optional, made: HashMap::new() }
     }
 
-    /// Whether everything was read, or at least tried.
+    /// Whether every watch has read its list or has failed at least once.
     fn has_looked(&self) -> bool {
         self.watches.values().all(|watch| watch.now().has_looked())
     }
@@ -176,9 +176,9 @@ impl Targets {
         let mut changes: Vec<channel::Receiver<Progress>> = watches.map(|watch| watch.progress()).collect();
         let mut next_change = Instant::now();
         loop {
-            // Before the objects are read, so that what changes from now on wakes us.
+            // Mark changes as seen before reading the objects, so that any later change wakes this loop.
             changes.iter_mut().for_each(|change| drop(change.borrow_and_update()));
-            // Before the targets are made, so that they are complete when this is reported.
+            // Check this before the targets are made, so that they are complete when completion is reported.
             let is_complete = self.scopes.iter().all(Scope::has_looked);
             self.update().await;
             if self.publisher.flush() || self.publisher.has_refused() {
@@ -188,7 +188,7 @@ impl Targets {
                 self.publisher.complete();
             }
             tokio::select! {
-                // Cancel-safe because a change that was not taken is still there.
+                // Cancel-safe because a change that was not received stays in its channel.
                 _ = futures::future::select_all(changes.iter_mut().map(|change| Box::pin(change.changed()))) => {}
                 () = tokio::time::sleep(delays.kubernetes_retry_max), if self.publisher.has_refused() => {}
             }
@@ -196,7 +196,7 @@ impl Targets {
         }
     }
 
-    /// Makes the targets of everything that has changed.
+    /// Rebuilds the targets of all objects that have changed.
     async fn update(&mut self) {
         let (kind, role) = kind_of(self.discovery.role);
         for scope in &mut self.scopes {
@@ -210,7 +210,7 @@ impl Targets {
                 self.publisher.replace(OriginTargets { origin: format!("{role}/{key}"), targets: Vec::new() });
             }
             for (key, entry) in objects.iter() {
-                // This thread also serves sockets.
+                // Yield, because this thread also serves sockets.
                 tokio::task::coop::consume_budget().await;
                 if scope.made.get(key).is_some_and(|made| made.is_stored && made.is_current(entry.revision, &stores)) {
                     continue;

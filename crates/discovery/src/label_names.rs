@@ -10,7 +10,7 @@ pub(crate) fn host_and_port(host: &str, port: impl std::fmt::Display) -> String 
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-/// `,a,b,`, so that a pattern need not know the position of an item. Empty without items.
+/// Joins items as `,a,b,`, so that a pattern need not know the position of an item. Empty without items.
 pub(crate) fn enclosed(items: &[String], separator: &str) -> String {
     if items.is_empty() { String::new() } else { format!("{separator}{}{separator}", items.join(separator)) }
 }

@@ -19,7 +19,7 @@ struct RefreshLabels {
     config: String,
 }
 
-/// All of them. Clones count together.
+/// The metrics of all discoveries. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct DiscoveryMetrics {
     refresh_failures: Family<RefreshLabels, Counter>,
@@ -31,7 +31,7 @@ pub struct DiscoveryMetrics {
 }
 
 impl DiscoveryMetrics {
-    /// Adds them to what the process shows.
+    /// Adds the metrics to the process's registry.
     pub fn register(&self, registry: &mut Registry) {
         let help = "Refreshes of a mechanism that failed.";
         registry.register("prometheus_sd_refresh_failures", help, self.refresh_failures.clone());

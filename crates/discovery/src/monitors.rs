@@ -30,7 +30,7 @@ pub use events::{EventError, Refusal};
 use local_access::{Process, local_access};
 use settings::{Asset, Assets, Problem};
 
-/// How long more changes are awaited after the first: a chart installs many objects.
+/// How long to wait for more changes after the first, because a Helm chart installs many objects.
 const GATHER: Duration = Duration::from_millis(200);
 
 /// The kinds of objects, and their names.
@@ -45,39 +45,39 @@ const KINDS: [(Kind, &str); 5] = [
 /// Each kind with its name and all of its objects.
 type Kinds = [(Kind, &'static str, Arc<Watch>); 5];
 
-/// Which objects are taken, and what they may do. The default takes all and allows everything.
+/// Which objects are selected, and what they may do. The default selects all and allows everything.
 #[derive(Clone, Debug, Default)]
 pub struct MonitorSelection {
     /// A selector for the labels of objects, as `kubectl --selector` takes it. Empty for all.
     pub labels: String,
-    /// The same for the labels of their namespaces.
+    /// A selector for the labels of the objects' namespaces. Empty for all.
     pub namespace_labels: String,
     /// The namespaces whose objects may use files and credentials of the process; `*` stands for all. `None` if the
     /// user has not decided, which allows all.
     pub file_namespaces: Option<Vec<String>>,
 }
 
-/// An object that asks for jobs or rules.
+/// An object that defines jobs or rules.
 #[derive(Clone, Debug, PartialEq)]
 pub struct MonitoringObject {
-    /// `ServiceMonitor shop/web`
+    /// The kind, namespace and name, such as `ServiceMonitor shop/web`.
     pub name: String,
-    /// What it asks for.
+    /// The jobs or rules that the object defines.
     pub wants: Contribution,
 }
 
-/// What a monitoring object asks for.
+/// The jobs or rules that a monitoring object defines.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Contribution {
     /// Jobs, as in a file of `scrape_config_files`. They may contain passwords.
     Jobs(Secret),
     /// Groups of rules, as in a rule file.
     Rules(String),
-    /// Nothing, for this reason.
+    /// The object has no effect, for this reason.
     Nothing(String),
 }
 
-/// Follows the monitoring objects of an API server. Dropping it ends that.
+/// Watches the monitoring objects of an API server until it is dropped.
 pub struct Monitors {
     objects: watch::Receiver<Option<Arc<Vec<MonitoringObject>>>>,
     kinds: Kinds,
@@ -87,7 +87,7 @@ pub struct Monitors {
 }
 
 impl Monitors {
-    /// Must be called within a Tokio runtime. Refuses client settings that are not supported.
+    /// Must be called within a Tokio runtime. Rejects unsupported client settings.
     pub fn start(
         access: KubernetesAccess,
         selection: MonitorSelection,
@@ -129,7 +129,8 @@ impl Monitors {
         Ok(Monitors { objects, kinds, api, _problem: problem, _task: task })
     }
 
-    /// All objects, sorted by kind and name, and a notification of each change. `None` until all kinds were asked for.
+    /// All objects, sorted by kind and name, and a notification of each change. `None` until all kinds have been
+    /// requested once.
     pub fn objects(&self) -> watch::Receiver<Option<Arc<Vec<MonitoringObject>>>> {
         self.objects.clone()
     }
@@ -165,7 +166,7 @@ impl Follower {
     async fn run(&mut self, interval_min: Duration) {
         let mut next_change = Instant::now();
         loop {
-            // Before the objects are read, so that what changes from now on wakes this loop.
+            // Mark changes as seen before reading the objects, so that any later change wakes this loop.
             let watches =
                 self.monitors.iter().map(|(.., watch)| watch).chain(&self.namespaces).chain(self.assets.values());
             let (mut changes, has_looked): (Vec<_>, Vec<bool>) =
@@ -192,7 +193,7 @@ impl Follower {
         }
     }
 
-    /// What all objects ask for, and the assets that they need.
+    /// The jobs and rules of all objects, and the assets that they need.
     fn objects(&self) -> (Vec<MonitoringObject>, BTreeSet<Asset>) {
         let known = self.assets.iter().map(|(asset, watch)| (asset.clone(), watch.objects())).collect();
         let unread = self.assets.iter().filter(|(_, watch)| !watch.now().is_synced);
@@ -224,7 +225,7 @@ impl Follower {
             let selection = Selection {
                 kind: asset.kind,
                 namespace: Some(asset.namespace.clone()),
-                // With this selector, a right for the named object is enough.
+                // With this selector, an RBAC permission for the named object is enough.
                 selector: KubernetesSelector { label: String::new(), field: format!("metadata.name={}", asset.name) },
             };
             let watch = || self.watches.watch(&self.api, selection, &self.metrics);

@@ -1,6 +1,6 @@
 //! `nomad_sd_configs`: service registrations of Nomad become targets. Source: Nomad's HTTP API, "Services".
 //!
-//! Nomad splits a list into pages only if the request asks for that, so each list is one response.
+//! Nomad paginates a list only on request, so each list is one response.
 
 use config::NomadDiscovery;
 use httpclient::UnsupportedOption;
@@ -55,14 +55,14 @@ impl Nomad {
         Ok(Nomad { client: RestClient::new(&discovery.http_client, None, dependencies)?, discovery })
     }
 
-    /// All targets.
+    /// Fetches all targets.
     pub(crate) async fn ask(&self) -> Result<Listing, RestError> {
         let namespaces: List<Namespace> =
             self.client.get_json(&self.url("services", &self.discovery.namespace)).await?;
         let mut listing = Listing::default();
         for Namespace { namespace, services } in namespaces.unwrap_or_default() {
             for service in services.unwrap_or_default() {
-                // The namespace of the service, because the configured one may be `*`.
+                // Use the namespace of the service, because the configured one may be `*`.
                 let url = self.url(&format!("service/{}", service.service_name), &namespace);
                 let origin = format!("service {namespace}/{}", service.service_name);
                 let result = self.client.get_json::<List<Registration>>(&url).await;

@@ -1,4 +1,4 @@
-//! Mechanisms that ask at each refresh interval.
+//! Runs the mechanisms that poll at each refresh interval.
 
 use std::collections::HashSet;
 use std::fmt::Display;
@@ -19,7 +19,7 @@ use crate::publisher::Publisher;
 /// Why a refresh has failed.
 pub(crate) struct Failure {
     pub(crate) message: String,
-    /// How long the server asks to wait.
+    /// The delay that the server has requested before a retry.
     pub(crate) retry_after: Option<Duration>,
 }
 
@@ -29,7 +29,7 @@ impl<E: Display> From<E> for Failure {
     }
 }
 
-/// What a refresh has found.
+/// The result of a refresh.
 pub(crate) trait Refreshed {
     /// `Err` if a part of the refresh has failed.
     fn publish(self, publisher: &Publisher) -> Result<(), Failure>;
@@ -59,7 +59,7 @@ impl Refreshed for Listing {
     }
 }
 
-/// How a mechanism is asked.
+/// Polls one mechanism and publishes its results.
 pub(crate) struct Poller {
     pub(crate) name: &'static str,
     pub(crate) interval: Duration,

@@ -1,4 +1,4 @@
-//! What does not work in the discoveries of a process.
+//! The current problems of a process's discoveries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -15,7 +15,7 @@ type Slots = Arc<Mutex<Vec<Weak<Slot>>>>;
 #[derive(Clone, Default)]
 pub(crate) struct Problems {
     own: Slots,
-    /// If these are the problems of one feed, those of the process. They get each new slot as well.
+    /// In the list of one feed: the slots of the whole process, to which each new slot is added as well.
     of_process: Option<Slots>,
     subscribers: Option<Subscribers>,
 }
@@ -72,7 +72,7 @@ impl Problems {
         self.list(Subscribers::names)
     }
 
-    /// Names no other job, because that may belong to another tenant.
+    /// The problems of one job. They name no other job, because that may belong to another tenant.
     pub(crate) fn of_job(&self, job: &Arc<str>) -> Vec<Problem> {
         self.list(|_| BTreeSet::from([job.clone()]))
     }
@@ -110,7 +110,8 @@ fn failure(subject: &str, error: &str) -> Problem {
     Problem::warning(ProblemName::DiscoveryFailing, subject, format!("Discovery of {subject} fails: {error}."), advice)
 }
 
-/// Has its own subject, so that the cluster does not merge it with the failure of scrapers that know their targets.
+/// The problem of a discovery that has never succeeded. It has its own subject, so that the cluster does not merge it
+/// with the failure of scrapers that know their targets.
 fn first_failure(subject: &str, error: &str) -> Problem {
     let description = format!(
         "Discovery of {subject} fails: {error}. It has failed since it started, so targets may be unknown and not scraped."

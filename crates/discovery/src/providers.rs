@@ -52,7 +52,7 @@ struct ProviderClient {
     client: RestClient,
     budget: Budget,
     aws: Option<(Environment, Credentials)>,
-    /// That of the environment.
+    /// The OpenStack login from environment variables.
     keystone: KeystoneLogin,
 }
 

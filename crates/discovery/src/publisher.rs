@@ -18,7 +18,7 @@ use crate::problems::ProblemSlot;
 const DEBOUNCE: Duration = Duration::from_millis(20);
 
 pub(crate) struct Publisher {
-    /// Never held across an await.
+    /// The lock is never held across an await.
     state: Mutex<State>,
     due: Notify,
     problem: ProblemSlot,

@@ -1,4 +1,4 @@
-//! Queries of URLs.
+//! Builds the query strings and paths of URLs.
 
 use model::percent::escape;
 

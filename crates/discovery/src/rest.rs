@@ -24,7 +24,7 @@ pub(crate) const PAGES_MAX: usize = 1000;
 const BODY_BYTES_MAX: usize = 256 << 20;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRIES_MAX: u32 = 3;
-/// If a server asks for a longer delay, the refresh fails, so that the status shows it.
+/// If a server requests a longer delay, the refresh fails, so that the status shows it.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(60);
 /// Protects against a `Retry-After` that ends discovery for good.
 pub(crate) const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -181,7 +181,7 @@ impl RestClient {
         let body = request.body.clone().unwrap_or_default();
         let mut headers = request.headers.clone();
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("application/json"));
-        // For each request, because a token can expire between two pages.
+        // The token is fetched for each request, because it can expire between two pages.
         if let Some(login) = &self.login {
             headers = login.authorize(url, headers, &body).await?;
         }

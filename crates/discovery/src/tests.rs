@@ -1,4 +1,4 @@
-//! Consul, Docker, DNS and EC2 against servers that answer as recorded.
+//! Tests Consul, Docker, DNS and EC2 against servers that replay recorded responses.
 
 mod providers;
 mod rest;
@@ -52,7 +52,7 @@ pub(crate) async fn wait_for(
     assert!(!is_over, "{what}: found {:#?}", targets(&known.borrow()));
 }
 
-/// The recorded answers of a real server, if they are there.
+/// The recorded responses of a real server, if they exist.
 pub(crate) fn recorded(mechanism: &str) -> Option<PathBuf> {
     Some(harness::conformance::path("discovery")?.join(mechanism))
 }

@@ -1,8 +1,8 @@
-//! What Prometheus' API does not say about jobs and scrapes. Nodes and users get the same JSON.
+//! Details about jobs and scrapes that Prometheus' API lacks. Nodes and users get the same JSON.
 
 use serde::{Deserialize, Serialize};
 
-/// The entries in each list of a [`JobStatus`].
+/// Maximum number of entries in each list of a [`JobStatus`].
 pub const JOB_EXAMPLES_MAX: usize = 10;
 
 /// What has become of the targets that discovery found for a job.
@@ -90,13 +90,13 @@ pub enum ErrorKind {
     InvalidSeries,
     /// The compression, a protobuf message, a histogram or the end of the response is invalid.
     InvalidBody,
-    /// A limit of the job.
+    /// The scrape exceeded a limit of the job.
     Limit,
     /// The scraper has no memory for the response.
     Memory,
     /// The only node that reaches the target is down.
     NodeDown,
-    /// Also the kinds of later versions.
+    /// Any other error, including the kinds of later versions.
     #[serde(other)]
     Other,
 }
@@ -119,7 +119,7 @@ pub enum RefusalReason {
     OutOfOrder,
     TooOld,
     TooFarInFuture,
-    /// The series is new, and the ingesters have no room for it.
+    /// The series is new, and the ingesters have no capacity for it.
     SeriesLimit,
     /// The reasons of later versions.
     #[serde(other)]

@@ -25,15 +25,15 @@ pub struct NextScrape {
     pub scrape_url: String,
     /// The labels of the target.
     pub labels: BTreeMap<String, String>,
-    /// As RFC 3339.
+    /// The time of the scrape, in RFC 3339 format.
     pub time: String,
     /// Why no sample was stored. Empty if the scrape and its write succeeded.
     pub error: String,
-    /// Samples that storage refused in a write that this scrape shared with others. They may be listed as stored.
+    /// Samples that storage rejected in a write that this scrape shared with others. They may be listed as stored.
     pub write_refusals: Vec<String>,
     /// The number of all lines that match the search, by fate.
     pub counts: BTreeMap<Fate, u64>,
-    /// The first of them for each fate, in the order of the response.
+    /// The first matching lines of each fate, in the order of the response.
     pub lines: Vec<ScrapedLine>,
 }
 
@@ -43,7 +43,7 @@ pub enum Fate {
     Stored,
     /// Another line has the same series and time, so only one value is stored.
     Mixed,
-    /// By `metric_relabel_configs`.
+    /// `metric_relabel_configs` dropped the line.
     Dropped,
     Refused,
     /// The line fails the scrape.
@@ -58,7 +58,7 @@ pub enum Fate {
 /// A line with a sample, or one that cannot be parsed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScrapedLine {
-    /// Counted from 1.
+    /// The line number, counted from 1.
     pub number: usize,
     pub text: String,
     pub fate: Fate,
@@ -77,8 +77,8 @@ pub struct ScrapedLine {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DroppingRule {
-    /// In `metric_relabel_configs`.
+    /// The rule's index in `metric_relabel_configs`.
     pub index: usize,
-    /// Such as `drop __name__ =~ go_.*`.
+    /// The rule as text, such as `drop __name__ =~ go_.*`.
     pub text: String,
 }

@@ -27,11 +27,11 @@ pub enum Question {
     Metadata(Option<String>),
     /// `targets/relabel_steps`, for the rules of a scrape pool. The caller computes the steps.
     RelabelRules(String),
-    /// `next_scrape`, with the request as JSON. Scrapers up to version 0.5 refuse it.
+    /// `next_scrape`, with the request as JSON. Scrapers up to version 0.5 reject it.
     NextScrape(NextScrapeRequest),
 }
 
-/// Why a request is invalid, or cannot be answered by a single scraper.
+/// Why a request is invalid, or cannot be served by a single scraper.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UnknownQuestion {
     /// The path is unknown.
@@ -139,8 +139,8 @@ impl Question {
     }
 }
 
-/// Limits a query to the jobs of these tenants. For the default tenant it does not change, so that scrapers without
-/// tenants answer it. They refuse all others.
+/// Limits a query to the jobs of these tenants. For the default tenant the query does not change, so that scrapers
+/// without tenants serve it. They reject all others.
 pub fn with_tenants(query: &str, tenants: &[TenantId]) -> String {
     match tenants {
         [tenant] if tenant.is_anonymous() => query.to_owned(),

@@ -42,7 +42,7 @@ pub struct ActiveTarget {
     pub scrape_pool: String,
     /// The scraped URL with its parameters.
     pub scrape_url: String,
-    /// The URL with a host name that is valid on other machines.
+    /// The URL with a host name that is valid on other hosts.
     pub global_url: String,
     /// The error of the last scrape. Empty if it succeeded.
     pub last_error: String,
@@ -51,9 +51,9 @@ pub struct ActiveTarget {
     /// Duration of the last scrape.
     pub last_scrape_seconds: f64,
     pub health: TargetHealth,
-    /// As in the configuration, such as `15s`.
+    /// The scrape interval as in the configuration, such as `15s`.
     pub scrape_interval: String,
-    /// As in the configuration, such as `10s`.
+    /// The scrape timeout as in the configuration, such as `10s`.
     pub scrape_timeout: String,
     /// The node that scrapes the target. `None` outside of a cluster.
     pub scraper: Option<String>,
@@ -80,7 +80,7 @@ pub struct TargetsSnapshot {
     pub dropped: Vec<DroppedTarget>,
     /// Number of dropped targets for every pool.
     pub dropped_counts: BTreeMap<String, u64>,
-    /// By pool. Scrapers up to version 0.5 report none.
+    /// The status of each pool's job. Scrapers up to version 0.5 report none.
     pub jobs: BTreeMap<String, JobStatus>,
 }
 

@@ -1,8 +1,8 @@
-//! Where Consul is, and the token for it. Source: `NewClient` of `github.com/hashicorp/consul/api`.
+//! The address of Consul and the token for it. Source: `NewClient` of `github.com/hashicorp/consul/api`.
 
 use config::{ConsulDiscovery, Secret};
 
-/// The variables of Consul's clients. The configuration takes precedence over them.
+/// The environment variables of Consul's clients. The configuration takes precedence over them.
 #[derive(Clone, Debug, Default)]
 pub struct ConsulEnvironment {
     token: Option<Secret>,
@@ -52,7 +52,7 @@ pub(super) fn socket(discovery: &ConsulDiscovery) -> Option<&str> {
     discovery.server.strip_prefix("unix://")
 }
 
-/// What precedes the paths of the API. `server` may have a scheme and a path; it never turns `scheme: https` off.
+/// The URL prefix of the API's paths. `server` may have a scheme and a path; it never turns `scheme: https` off.
 pub(super) fn base_url(discovery: &ConsulDiscovery) -> String {
     let ConsulDiscovery { server, scheme, path_prefix, .. } = discovery;
     let (scheme, address) = match server.split_once("://") {

@@ -7,7 +7,7 @@ use hickory_proto::op::{Edns, Header, Message, MessageType, OpCode, Query, Respo
 use hickory_proto::rr::{Name, RData, RecordType};
 use hickory_proto::serialize::binary::BinDecodable;
 
-/// Largest answer by UDP that is asked for.
+/// Maximum size of a UDP response that a query advertises.
 pub(crate) const UDP_BYTES_MAX: u16 = 4096;
 
 /// A query for the records of a name.
@@ -19,7 +19,7 @@ pub(crate) struct Question {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Answer {
-    /// It was cut to fit into a packet, and has no records.
+    /// Whether the response was truncated to fit into a packet. If so, `records` is empty.
     pub(crate) is_truncated: bool,
     pub(crate) code: ResponseCode,
     pub(crate) records: Vec<Record>,
@@ -41,7 +41,7 @@ pub(crate) enum Record {
 }
 
 impl Record {
-    /// The name that it leads to.
+    /// The host name that the record points to.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
             Record::MailServer(name) | Record::NameServer(name) | Record::Service { target: name, .. } => Some(name),
@@ -64,7 +64,7 @@ impl Question {
         Some(Question { id, query: Query::query(Name::from_labels(labels).ok()?, record) })
     }
 
-    /// The message. `udp_bytes_max` allows answers above 512 bytes by UDP.
+    /// Encodes the query. `udp_bytes_max` allows UDP responses above 512 bytes.
     pub(crate) fn encode(&self, udp_bytes_max: Option<u16>) -> Option<Vec<u8>> {
         let mut message = Message::new(self.id, MessageType::Query, OpCode::Query);
         message.metadata.recursion_desired = true;
@@ -75,19 +75,19 @@ impl Question {
         message.to_vec().ok()
     }
 
-    /// Reads an answer. `None` if it is damaged, or answers another question.
+    /// Decodes a response. Returns `None` if it is malformed or belongs to another query.
     pub(crate) fn answer(&self, bytes: &[u8]) -> Option<Answer> {
         let header = Header::from_bytes(bytes).ok()?.metadata;
         if (header.id, header.message_type, header.op_code) != (self.id, MessageType::Response, OpCode::Query) {
             return None;
         }
-        // It may end within a record.
+        // A truncated response may end within a record.
         if header.truncation {
             return Some(Answer { is_truncated: true, code: header.response_code, records: Vec::new() });
         }
         let message = Message::from_vec(bytes).ok()?;
         let code = message.metadata.response_code;
-        // A server that refuses a query need not repeat it.
+        // A server that rejects a query need not repeat the query in its response.
         let is_refusal = message.queries.is_empty() && !matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
         let is_ours = is_refusal || message.queries == [self.query.clone()];
         is_ours.then(|| Answer { is_truncated: false, code, records: records(&message) })

@@ -12,7 +12,7 @@ use tracing::warn;
 
 use super::message::{Answer, Question, Record, UDP_BYTES_MAX};
 
-/// How long a server may take to answer.
+/// Timeout for the response of one server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
@@ -31,13 +31,13 @@ pub(crate) enum LookupError {
     NoGoodAnswer(String),
 }
 
-/// What `resolv.conf` says.
+/// The settings of `resolv.conf`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Resolver {
     pub(crate) servers: Vec<IpAddr>,
     pub(crate) port: u16,
     search: Vec<String>,
-    /// Names with more parts are first looked up as they are.
+    /// Names with more parts than this are first looked up without a search domain.
     parts_min: usize,
 }
 
@@ -87,7 +87,7 @@ impl Resolver {
         if is_known_missing { Ok(Vec::new()) } else { Err(LookupError::NoGoodAnswer(name.to_owned())) }
     }
 
-    /// The first answer that says whether there is such a name.
+    /// Queries the servers in order. Returns the first response with the code NOERROR or NXDOMAIN.
     async fn ask_any(&self, name: &str, record: DnsRecordType) -> Option<Answer> {
         for server in &self.servers {
             let server = SocketAddr::new(*server, self.port);
@@ -103,7 +103,7 @@ impl Resolver {
     }
 }
 
-/// Asks a server, by TCP if the answer is too long for UDP.
+/// Queries one server, over TCP if the response is too long for UDP.
 async fn ask(server: SocketAddr, name: &str, record: DnsRecordType) -> Result<Answer, LookupError> {
     let no_name = || LookupError::Name(name.to_owned());
     let question = Question::new(rand::random(), name, record).ok_or_else(no_name)?;
@@ -127,7 +127,7 @@ async fn by_udp(server: SocketAddr, query: Vec<u8>, question: &Question) -> Resu
     let mut buffer = vec![0; usize::from(UDP_BYTES_MAX)];
     loop {
         let length = socket.recv(&mut buffer).await?;
-        // Others are late, or not from the server.
+        // Other packets are late responses, or do not come from the server.
         if let Some(answer) = question.answer(&buffer[..length]) {
             return Ok(answer);
         }

@@ -1,4 +1,4 @@
-//! What Docker's API answers, with only the fields that labels need.
+//! The responses of Docker's API, with only the fields that labels need.
 
 use std::collections::BTreeMap;
 

@@ -98,7 +98,7 @@ pub(super) fn of_containers(containers: &[Container], known: &[Network], rules: 
 /// The networks of a container by name; those of the container whose network it shares, if it has none.
 fn endpoints<'a>(container: &'a Container, by_id: &HashMap<&str, &'a Container>) -> BTreeMap<&'a str, &'a Endpoint> {
     let mut container = container;
-    // A container may share with one that shares, but not in a circle.
+    // Containers can share a network through a chain of other containers. The loop's bound guards against a cycle.
     for _ in 0..by_id.len() {
         let networks = container.network_settings.iter().flat_map(|settings| settings.networks.iter().flatten());
         let own: BTreeMap<&str, &Endpoint> =
@@ -167,7 +167,7 @@ fn service_pairs(service: &Service) -> Pairs {
     all
 }
 
-/// The address in front of the length of a network's prefix.
+/// The address of a CIDR string, without the prefix length.
 fn address(network: &str) -> &str {
     network.split('/').next().unwrap_or_default()
 }

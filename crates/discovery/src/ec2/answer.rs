@@ -1,9 +1,9 @@
-//! What the API of EC2 answers, with only the fields that labels need. Source: the API reference of Amazon EC2, version
-//! 2016-11-15.
+//! The responses of the EC2 API, with only the fields that labels need. Source: the API reference of Amazon EC2,
+//! version 2016-11-15.
 
 use serde::Deserialize;
 
-/// A list is an element with one `item` for each.
+/// An XML list: an element with one `item` child per entry.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(default)]
 pub(crate) struct Items<T> {

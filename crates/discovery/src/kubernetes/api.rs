@@ -23,16 +23,16 @@ use crate::Delays;
 use crate::problems::Problems;
 use crate::query::query;
 
-/// How long the API server may take to begin an answer. Large lists take several seconds.
+/// How long the API server may take to begin a response. Large lists take several seconds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Longest error that is read.
+/// Maximum number of bytes that are read from an error response.
 const ERROR_BYTES_MAX: usize = 1 << 20;
 
 /// The API group of the Prometheus Operator.
 const MONITORING: &str = "monitoring.coreos.com";
 
-/// What discovery reads, and events, which it creates.
+/// The kinds of objects that discovery reads, and events, which it creates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Kind {
     ConfigMaps,
@@ -78,7 +78,7 @@ impl Kind {
         }
     }
 
-    /// The version of the API in which it is read.
+    /// The API version in which this kind is read.
     fn version(self) -> &'static str {
         if self == Kind::ScrapeConfigs { "v1alpha1" } else { "v1" }
     }
@@ -96,13 +96,13 @@ impl Kind {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Selection {
     pub(crate) kind: Kind,
-    /// `None` for all, and for objects without a namespace.
+    /// `None` for all namespaces, and for objects without a namespace.
     pub(crate) namespace: Option<String>,
     pub(crate) selector: KubernetesSelector,
 }
 
 impl fmt::Display for Selection {
-    /// `"pods" in all namespaces`
+    /// Formats a selection like `"pods" in all namespaces`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (group, resource) = self.kind.resource();
         write!(f, "{resource:?}")?;
@@ -117,7 +117,7 @@ impl fmt::Display for Selection {
     }
 }
 
-/// What is asked of a selection.
+/// The operation that a request performs on a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verb {
     Create,
@@ -166,10 +166,10 @@ pub(crate) enum ApiError {
     Unauthorized(String),
     #[error("Kubernetes does not know such objects. Install the definitions (CRDs) of the Prometheus Operator")]
     Undefined,
-    /// The version that was asked for is forgotten.
+    /// The API server no longer has the requested resource version.
     #[error("{0}")]
     Expired(String),
-    /// The version that was asked for is not there yet.
+    /// The API server does not have the requested resource version yet.
     #[error("{0}")]
     TooNew(String),
     #[error("HTTP status {status}: {message}")]
@@ -177,7 +177,7 @@ pub(crate) enum ApiError {
 }
 
 impl ApiError {
-    /// Whether the server did not answer, or not to the end.
+    /// Whether the server sent no response, or an incomplete one.
     pub(super) fn is_silence(&self) -> bool {
         matches!(self, ApiError::Fetch(_) | ApiError::Body(_) | ApiError::Kube(_) | ApiError::Timeout)
     }
@@ -249,7 +249,7 @@ impl ServiceAccount {
     }
 }
 
-/// What clients need of the process.
+/// The settings that Kubernetes API clients need from the process.
 #[derive(Clone, Default)]
 pub(crate) struct Identity {
     pub(crate) environment: EnvironmentProxy,
@@ -265,19 +265,19 @@ pub(crate) struct Api {
     identity: Identity,
     /// Locked while the connection is made.
     connection: Mutex<ConnectionState>,
-    /// Whether the log says that the server does not answer.
+    /// Whether it has been logged that the server is unreachable.
     pub(super) is_away: AtomicBool,
 }
 
 enum ConnectionState {
     Missing,
-    /// A credential program cannot be cancelled. Requests wait for the same one, so that no threads pile up.
+    /// A credential plugin cannot be cancelled. Requests wait for the same run of it, so that no threads pile up.
     Pending(JoinHandle<Result<Connection, KubeconfigError>>),
     Ready(Arc<Connection>),
 }
 
 impl Api {
-    /// Refuses client settings that are not supported. Nothing is connected to or read yet.
+    /// Rejects unsupported client settings. Opens no connection and reads no file yet.
     pub(crate) fn new(access: KubernetesAccess, identity: Identity) -> Result<Api, UnsupportedOption> {
         let connection = match &access {
             KubernetesAccess::Server { url, http_client } => Some(Connection::new(url, http_client, &identity)?),
@@ -295,7 +295,7 @@ impl Api {
         &self.identity
     }
 
-    /// Asks for objects.
+    /// Requests the objects of a selection.
     pub(crate) async fn get(
         &self,
         verb: Verb,
@@ -314,7 +314,7 @@ impl Api {
         self.send(Method::POST, Verb::Create, selection, "", object.to_string().into()).await.map(drop)
     }
 
-    /// Sends a request. The answer has a status of success.
+    /// Sends a request. Returns the response only if its status is a success.
     async fn send(
         &self,
         method: Method,
@@ -334,14 +334,14 @@ impl Api {
         }
         let body = tokio::time::timeout(ANSWER_TIMEOUT, response.read(ERROR_BYTES_MAX));
         let body = body.await.map_err(|_| ApiError::Timeout)??;
-        // Proxies answer in other ways.
+        // The error response of a proxy has a different format.
         let mut status = Status { code: code.as_u16(), ..serde_json::from_slice(&body).unwrap_or_default() };
         if status.message.is_empty() {
             status.message = code.canonical_reason().unwrap_or_default().to_owned();
         }
         let error = ApiError::of_status(status, verb, selection);
         if let (ApiError::Unauthorized(_), KubernetesAccess::Kubeconfig(_)) = (&error, &self.access) {
-            // The file or its program may have a new token.
+            // The kubeconfig file or its credential plugin may have a new token.
             let mut state = self.connection.lock().await;
             if matches!(&*state, ConnectionState::Ready(current) if Arc::ptr_eq(current, &connection)) {
                 *state = ConnectionState::Missing;

@@ -1,6 +1,6 @@
 //! Clients of an API server.
 //!
-//! `kube` reads kubeconfig files and runs their credential programs. All other access uses our HTTP client, which has
+//! `kube` reads kubeconfig files and runs their credential plugins. All other access uses our HTTP client, which has
 //! the options of `http_config` and accepts the certificates that Go accepts. Both use HTTP/1.1: an API server allows
 //! 100 streams on an HTTP/2 connection, and further watches would wait.
 
@@ -33,7 +33,7 @@ pub(crate) enum Response {
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum KubeconfigError {
-    /// The further lines of a syntax error quote the file, which has secrets.
+    /// Only the first line of the error is shown. The other lines of a syntax error quote the file, which has secrets.
     #[error("{}", .0.to_string().lines().next().unwrap_or_default())]
     Read(#[from] kube::config::KubeconfigError),
     #[error("current-context is not set")]
@@ -55,14 +55,14 @@ impl Connection {
         identity: &Identity,
     ) -> Result<Connection, UnsupportedOption> {
         let server = url.trim_end_matches('/');
-        // As client-go: a host alone is reached without TLS.
+        // As in client-go, a host without a scheme is reached without TLS.
         let server = if server.contains("://") { server.to_owned() } else { format!("http://{server}") };
         let http_client = HttpClientConfig { enable_http2: false, ..http_client.clone() };
         let client = Client::new(&http_client, &identity.environment, &identity.user_agent)?;
         Ok(Connection::Http { server, client: Box::new(client) })
     }
 
-    /// Blocks while it reads the file and runs its credential program. To be called within a Tokio runtime.
+    /// Blocks while it reads the file and runs its credential plugin. Must be called within a Tokio runtime.
     pub(super) fn of_kubeconfig(file: &str, identity: &Identity) -> Result<Connection, KubeconfigError> {
         let kubeconfig = Kubeconfig::read_from(file)?;
         let (cluster, user) = current_context(&kubeconfig)?;
@@ -80,7 +80,7 @@ impl Connection {
         Ok(Connection::Kube(kube::Client::try_from(config)?))
     }
 
-    /// Whether the certificate that a credential program made has expired.
+    /// Whether the certificate from a credential plugin has expired.
     pub(super) fn is_expired(&self) -> bool {
         matches!(self, Connection::Kube(client) if client.valid_until().is_some_and(|until| until <= Timestamp::now()))
     }
@@ -170,7 +170,7 @@ fn http_client(cluster: &Cluster, user: &AuthInfo) -> Result<HttpClientConfig, K
     Ok(client)
 }
 
-/// Data in base64, else a file.
+/// Returns the decoded base64 `data` if it is set, and otherwise the `file`.
 fn pem<T>(
     key: &'static str,
     data: &Option<String>,

@@ -1,17 +1,17 @@
-//! Takes JSON lists and events apart while they arrive: a list of all pods of a cluster has many megabytes.
+//! Splits JSON lists and event streams while they arrive, because a list of all pods of a cluster has many megabytes.
 
 use serde::Deserialize;
 
-/// Longest object. The API server stores none above 1.5 MiB, but for a changed setting of etcd.
+/// Maximum size of an object. The API server stores none above 1.5 MiB, unless etcd's limit was raised.
 const OBJECT_BYTES_MAX: usize = 16 << 20;
 
-/// What a list says besides its items.
+/// The metadata of a list.
 #[derive(Debug, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct ListMetadata {
     #[serde(rename = "resourceVersion")]
     pub(crate) version: Box<str>,
-    /// Asks for the next page; empty on the last one.
+    /// The token that requests the next page. Empty on the last page.
     #[serde(rename = "continue")]
     pub(crate) next_page: Box<str>,
 }
@@ -29,13 +29,13 @@ pub(crate) enum SplitError {
 pub(crate) struct ListSplitter {
     /// The list without its items.
     dependencies: Vec<u8>,
-    /// The item that has begun.
+    /// The bytes of the current, incomplete item.
     item: Vec<u8>,
     depth: usize,
     is_in_items: bool,
     is_in_text: bool,
     is_escaped: bool,
-    /// Where the last text in `outside` begins, behind its quote.
+    /// Where the last JSON string in `dependencies` begins, after its opening quote.
     text_start: usize,
     is_items_key: bool,
 }
@@ -95,7 +95,7 @@ impl ListSplitter {
         Ok(())
     }
 
-    /// The rest of the list. An error if it has not ended.
+    /// Returns the list's metadata, or an error if the list is incomplete.
     pub(crate) fn finish(self) -> Result<ListMetadata, SplitError> {
         #[derive(Deserialize)]
         struct Rest {

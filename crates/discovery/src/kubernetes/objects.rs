@@ -29,7 +29,7 @@ pub(crate) enum Body {
     Node(Node),
     Pod(Pod),
     Service(Service),
-    /// What users have written into `spec`.
+    /// The unparsed `spec` field.
     Spec(Value),
     Data(Data),
 }
@@ -78,7 +78,7 @@ pub(crate) fn decode(kind: Kind, json: &[u8]) -> Result<VersionedObject, serde_j
         }
         Kind::ConfigMaps => Body::Data(data(body(json)?, |text| Some(text.to_owned()))),
         Kind::Secrets => Body::Data(data(body(json)?, |text| {
-            // What is no text cannot stand in a configuration.
+            // Values that are not UTF-8 are skipped, because a configuration cannot contain them.
             String::from_utf8(BASE64_STANDARD.decode(text).ok()?).ok()
         })),
     };

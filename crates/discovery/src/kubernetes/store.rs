@@ -1,4 +1,4 @@
-//! The objects of one kind, as far as they are known.
+//! The cache of the known objects of one kind.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -42,7 +42,7 @@ impl Objects {
         self.by_key.iter()
     }
 
-    /// `None` if nothing that matters is different.
+    /// Adds or updates an object. Returns `None` if no relevant field has changed.
     pub(crate) fn insert(&mut self, object: Object) -> Option<Change> {
         let key = key(&object.metadata.namespace, &object.metadata.name);
         let change = match self.by_key.get(&*key) {
@@ -60,7 +60,7 @@ impl Objects {
         self.by_key.remove(&*key).map(|_| Change::Deleted)
     }
 
-    /// Takes a whole list in the place of everything that is known.
+    /// Replaces all known objects with those of a list.
     pub(crate) fn replace(&mut self, list: Vec<Object>) -> Vec<Change> {
         let listed = list.iter().map(|object| key(&object.metadata.namespace, &object.metadata.name));
         let listed: std::collections::HashSet<String> = listed.collect();

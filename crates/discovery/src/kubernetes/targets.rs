@@ -19,10 +19,10 @@ const ADDRESS: &str = "__address__";
 const PREFIX: &str = "__meta_kubernetes_";
 /// The label by which an endpoint slice names its service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
-/// The label of endpoints of which some are missing.
+/// The label that marks an endpoints object from which some addresses are missing.
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 
-/// The kind that becomes targets, and what labels are called after it.
+/// The kind whose objects become a role's targets, and the name that its meta labels use.
 pub(crate) fn kind_of(role: KubernetesRole) -> (Kind, &'static str) {
     match role {
         KubernetesRole::Node => (Kind::Nodes, "node"),
@@ -47,7 +47,7 @@ pub(crate) struct Lookup<'a> {
 pub(crate) struct LookedUp {
     kind: Kind,
     key: Box<str>,
-    /// 0 if there was none.
+    /// 0 if the object did not exist.
     revision: u64,
 }
 
@@ -89,14 +89,14 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// Labels of the namespace, if they are attached.
+    /// Adds the labels of the namespace, if namespace metadata is attached.
     fn add_namespace(&mut self, labels: &mut LabelsBuilder, namespace: &str) {
         if let Some(object) = self.get(Kind::Namespaces, "", namespace) {
             add_texts(labels, "namespace", &object.metadata);
         }
     }
 
-    /// Labels of the node, if they are attached and it is known.
+    /// Adds the labels of the node, if node metadata is attached. Returns whether the node is known.
     fn add_node(&mut self, labels: &mut LabelsBuilder, name: &str) -> bool {
         let node = self.get(Kind::Nodes, "", name);
         if let Some(node) = node {
@@ -105,7 +105,7 @@ impl<'a> Lookup<'a> {
         node.is_some()
     }
 
-    /// The name of what controls the controller of a pod, if that is of this kind.
+    /// The name of the controller of a pod's controller, if that owner's kind is `owner_kind`.
     fn owner_of(&mut self, kind: Kind, namespace: &str, name: &str, owner_kind: &str) -> Option<&'a str> {
         let owner = self.get(kind, namespace, name)?.metadata.controller()?;
         (&*owner.kind == owner_kind).then_some(&*owner.name)
@@ -151,7 +151,7 @@ fn add_texts(labels: &mut LabelsBuilder, of: &str, metadata: &Metadata) {
 }
 
 fn pod_targets(metadata: &Metadata, pod: &Pod, lookup: &mut Lookup<'_>) -> Vec<Labels> {
-    // It has none while it starts, and after it was evicted.
+    // A pod has no IP address while it starts, and after it was evicted.
     if pod.status.pod_ip.is_empty() {
         return Vec::new();
     }
@@ -228,7 +228,7 @@ fn add_pod(labels: &mut LabelsBuilder, metadata: &Metadata, pod: &Pod, lookup: &
 }
 
 fn node_targets(metadata: &Metadata, node: &Node) -> Vec<Labels> {
-    /// Which address counts, the best first.
+    /// The types of node addresses, in order of preference.
     const ADDRESS_KINDS: [&str; 6] =
         ["InternalIP", "InternalDNS", "ExternalIP", "ExternalDNS", "LegacyHostIP", "Hostname"];
     let addresses = &node.status.addresses;
@@ -246,7 +246,7 @@ fn node_targets(metadata: &Metadata, node: &Node) -> Vec<Labels> {
     add_metadata(&mut labels, "node", metadata);
     labels.set(ADDRESS, &host_and_port(&address.address, node.status.daemon_endpoints.kubelet_endpoint.port));
     labels.set("instance", &metadata.name);
-    // The first of a kind counts.
+    // If a node has several addresses of one type, the first wins.
     for address in addresses.iter().rev() {
         set(&mut labels, &format!("node_address_{}", sanitized(&address.kind)), &address.address);
     }
@@ -312,7 +312,7 @@ fn ingress_targets(metadata: &Metadata, ingress: &Ingress, lookup: &mut Lookup<'
     targets
 }
 
-/// Whether a host is that of a certificate; `*` stands for one part at the beginning.
+/// Whether a host matches a certificate's host pattern. A leading `*` stands for one DNS label.
 fn matches_host(pattern: &str, host: &str) -> bool {
     let behind_first_part = host.split_once('.').map(|(_, rest)| rest);
     pattern == host || pattern.strip_prefix('*').is_some_and(|rest| rest.strip_prefix('.') == behind_first_part)

@@ -1,5 +1,5 @@
-//! Keeps the objects of a selection up to date: a list, then events. Known objects stay while the API server cannot be
-//! asked.
+//! Keeps the objects of a selection up to date: a list, then events. Known objects stay while the API server is
+//! unreachable.
 //!
 //! Jobs share watches ([`Watches`]): thirty jobs that search all pods cost the API server one list and one watch.
 
@@ -28,7 +28,7 @@ use crate::Delays;
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::ProblemSlot;
 
-/// Objects in a page of a list. The API server ignores it for what it has in its cache.
+/// Page size of a list, in objects. The API server ignores it for lists that it serves from its cache.
 const PAGE_OBJECTS: &str = "500";
 
 /// How long the API server may pause within a list.
@@ -49,12 +49,12 @@ pub(crate) struct Watch {
 }
 
 struct State {
-    /// Locked for a moment.
+    /// The lock is held only briefly.
     objects: Mutex<Arc<Objects>>,
     progress: watch::Sender<Progress>,
 }
 
-/// Changes with every change of the objects.
+/// The sync state of a watch. Receivers are notified of every change of the objects.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Progress {
     /// A list was read.
@@ -64,7 +64,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Whether everything was read, or at least tried.
+    /// Whether the watch has read its list or has failed at least once.
     pub(crate) fn has_looked(self) -> bool {
         self.is_synced || self.has_failed
     }
@@ -104,7 +104,7 @@ struct InUse {
 }
 
 impl Watches {
-    /// A client for an API server; the one that exists, if it is reached in the same way.
+    /// Returns a client for an API server. Reuses an existing client that reaches the server in the same way.
     pub(crate) fn api(&self, access: &KubernetesAccess, identity: &Identity) -> Result<Arc<Api>, UnsupportedOption> {
         let mut in_use = self.0.lock();
         in_use.apis.retain(|api| api.strong_count() > 0);
@@ -116,7 +116,7 @@ impl Watches {
         Ok(api)
     }
 
-    /// A watch; the one that exists, if it has the same selection. To be called within a Tokio runtime.
+    /// Returns a watch. Reuses an existing watch with the same selection. Must be called within a Tokio runtime.
     pub(crate) fn watch(&self, api: &Arc<Api>, selection: Selection, metrics: &DiscoveryMetrics) -> Arc<Watch> {
         let mut in_use = self.0.lock();
         in_use.watches.retain(|(_, _, watch)| watch.strong_count() > 0);
@@ -135,13 +135,13 @@ impl Watches {
 enum Since {
     /// Whatever the API server has in its cache.
     Cached,
-    /// This one or a later one, so that nothing goes back in time behind a load balancer.
+    /// This version or a later one, so that objects do not go back in time behind a load balancer.
     Version(Box<str>),
-    /// The newest, which the API server asks its database for.
+    /// The newest version, which the API server reads from its database.
     Newest,
 }
 
-/// What is done next.
+/// The next request of a watch.
 enum Step {
     List(Since),
     /// Events since this version.
@@ -201,7 +201,8 @@ impl Reflector {
                         Err(ApiError::Expired(_)) => Step::List(Since::Version(version)),
                         Err(error) => {
                             self.failed(&error);
-                            // As in client-go. A list would add load to a server that is away or overloaded.
+                            // Resume the watch, as client-go does. A list would add load to a server that is
+                            // unreachable or overloaded.
                             let resumes = error.is_silence() || matches!(error, ApiError::Status { status: 429, .. });
                             if resumes { Step::Watch(version) } else { Step::List(Since::Version(version)) }
                         }
@@ -223,7 +224,7 @@ impl Reflector {
         }
     }
 
-    /// Logs an error when it begins, not at each attempt. All watches share the line about a server that is away.
+    /// Logs an error when it begins, not at each attempt. All watches share one log line about an unreachable server.
     fn failed(&mut self, error: &ApiError) {
         self.metrics.kubernetes_failures.inc();
         if let ApiError::Undefined = error {
@@ -257,7 +258,7 @@ impl Reflector {
             let parameters: &[(&str, &str)] = match since {
                 _ if !page.is_empty() => &[("continue", &page), ("limit", PAGE_OBJECTS)],
                 Since::Cached => &[("limit", PAGE_OBJECTS), ("resourceVersion", "0")],
-                // With a limit, it would have to be this very version.
+                // No `limit` is sent, because the API server would then have to serve exactly this version.
                 Since::Version(version) => &[("resourceVersion", version)],
                 Since::Newest => &[("limit", PAGE_OBJECTS)],
             };
@@ -317,7 +318,7 @@ impl Reflector {
         }
     }
 
-    /// `None` for events that say nothing.
+    /// Decodes an event. Returns `None` if its type is unknown or its object cannot be decoded.
     fn event(&self, line: &[u8]) -> Result<Option<(EventKind, VersionedObject)>, ApiError> {
         let event: Event<'_> = serde_json::from_slice(line).map_err(SplitError::from)?;
         let kind = match event.kind {

@@ -1,4 +1,4 @@
-//! In which zone a node is.
+//! Looks up the zone of a Kubernetes node.
 
 use config::{KubernetesAccess, KubernetesSelector};
 use serde::Deserialize;
@@ -12,7 +12,7 @@ use crate::Dependencies;
 /// The label that cloud providers and administrators set.
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
-/// Longest description of a node. It lists container images.
+/// Maximum size of a node object, which lists container images.
 const NODE_BYTES_MAX: usize = 16 << 20;
 
 /// Why the zone of a node is not known.

@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use super::Monitors;
 use crate::kubernetes::{ApiError, Kind, Metadata, Selection};
 
-/// Most objects that get an event at a time. The others are in the log.
+/// Maximum number of objects that get an event at a time. The others appear only in the logs.
 const EVENTS_MAX: usize = 100;
 
 /// Longest message, as in `events.k8s.io`.
 const MESSAGE_CHARS_MAX: usize = 1024;
 
-/// Longest part of an event's name that is the object's. A name has at most 253 characters.
+/// Maximum length of the object's name within an event's name. A name has at most 253 characters.
 const NAME_BYTES_MAX: usize = 230;
 
 /// Why a monitoring object has no effect.
@@ -22,7 +22,7 @@ const NAME_BYTES_MAX: usize = 230;
 pub struct Refusal {
     /// The name of the [`MonitoringObject`](super::MonitoringObject).
     pub object: String,
-    /// `makes no job: …`
+    /// The reason, such as `makes no job: …`.
     pub reason: String,
 }
 
@@ -32,8 +32,9 @@ pub struct Refusal {
 pub struct EventError(ApiError);
 
 impl Monitors {
-    /// Creates an event on each of these objects that has none with this reason yet. To be repeated, because Kubernetes
-    /// deletes events after an hour. All processes that refuse an object create the same event, so that there is one.
+    /// Creates an event on each of these objects that has none with this reason yet. The caller must repeat this,
+    /// because Kubernetes deletes events after an hour. All processes that reject an object create the same event, so
+    /// that there is only one.
     pub async fn create_events(&self, refused: &[Refusal], now: TimestampMs) -> Result<(), EventError> {
         let mut result = Ok(());
         for Refusal { object, reason } in refused.iter().take(EVENTS_MAX) {
@@ -47,7 +48,7 @@ impl Monitors {
             let events = Selection { kind: Kind::Events, namespace, selector: KubernetesSelector::default() };
             match self.api.create(&events, &event).await {
                 Ok(()) | Err(ApiError::Status { status: 409, .. }) => {}
-                // The account may have the right in other namespaces.
+                // The service account may have the permission in other namespaces.
                 Err(error @ ApiError::Forbidden { .. }) => result = result.and(Err(EventError(error))),
                 Err(error) => return Err(EventError(error)),
             }

@@ -176,7 +176,7 @@ impl Monitor<'_> {
         finish(job, rules, self.spec, self.spec)
     }
 
-    /// `namespace/name`
+    /// The object's name as `namespace/name`.
     fn name(&self) -> String {
         format!("{}/{}", self.metadata.namespace, self.metadata.name)
     }
@@ -189,7 +189,8 @@ impl Monitor<'_> {
         Ok(job)
     }
 
-    /// `kubernetes_sd_configs` of a monitor. The API server selects objects of `selected_roles` if it asks for that.
+    /// The `kubernetes_sd_configs` of a monitor. If the monitor sets `selectorMechanism: RoleSelector`, the API server
+    /// filters the objects of `selected_roles`.
     fn kubernetes(&self, role: &str, selected_roles: &[&str]) -> Value {
         let mut discovery = self.kubernetes_in(role, &self.spec["namespaceSelector"]);
         if let Some(node) = self.spec["attachMetadata"]["node"].as_bool() {
@@ -214,7 +215,7 @@ impl Monitor<'_> {
         discovery
     }
 
-    /// Rules that keep what the monitor selects, unless the API server does.
+    /// Relabelling rules that keep the targets that the monitor selects. Empty if the API server does the filtering.
     fn selected(&self, prefix: &str) -> Vec<Value> {
         let by_server = self.spec["selectorMechanism"] == "RoleSelector";
         if by_server { Vec::new() } else { selected(prefix, &self.spec["selector"]) }
@@ -253,7 +254,7 @@ fn drop_if(sources: &[&str], regex: &str) -> Value {
     json!({"action": "drop", "source_labels": sources, "regex": regex})
 }
 
-/// A label of Kubernetes that a target takes if it is there.
+/// A relabelling rule that copies a Kubernetes label to a target label, if it is set.
 fn label(prefix: &str, name: &str, target: &str) -> Value {
     let source = format!("{prefix}_label_{}", sanitized(name));
     json!({"source_labels": [source], "target_label": target, "regex": "(.+)", "replacement": "${1}"})
@@ -340,7 +341,7 @@ fn selector(selector: &Value) -> String {
     terms.into_iter().map(|(_, term)| term).collect::<Vec<_>>().join(",")
 }
 
-/// Rules as users write them.
+/// Converts the relabelling rules that users write in an object.
 fn relabelling(rules: &Value) -> Vec<Value> {
     const FIELDS: [(&str, &str); 7] = [
         ("sourceLabels", "source_labels"),

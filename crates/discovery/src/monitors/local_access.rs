@@ -6,7 +6,7 @@ use serde_json::Value;
 /// Settings whose keys the user chooses, and whose values are only text.
 const WITH_OWN_KEYS: [&str; 5] = ["endpoint_params", "labels", "node_meta", "params", "proxy_connect_header"];
 
-/// What the process has that jobs can use without naming it.
+/// The credentials of the process that jobs can use without naming them.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Process {
     /// The file by which the jobs of all objects reach the API server.

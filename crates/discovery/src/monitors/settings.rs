@@ -36,11 +36,11 @@ pub(super) struct Asset {
     pub(super) name: String,
 }
 
-/// What is known of assets, and which were asked for.
+/// The known assets, and those that objects have requested.
 #[derive(Default)]
 pub(super) struct Assets {
     pub(super) known: BTreeMap<Asset, Arc<Objects>>,
-    /// Those for which the API server has not answered yet, or with an error.
+    /// Assets for which the API server has not responded yet, or has returned an error.
     pub(super) unread: BTreeSet<Asset>,
     pub(super) asked: BTreeSet<Asset>,
 }
@@ -99,7 +99,7 @@ impl Reader<'_> {
         Ok(settings)
     }
 
-    /// `None` for what is as good as not there.
+    /// Converts the value of a field. Returns `None` for a value that counts as unset.
     fn setting(&mut self, name: &str, value: &Value) -> Result<Option<Value>, Problem> {
         Ok(match value {
             Value::Null => None,
@@ -164,12 +164,12 @@ impl Reader<'_> {
     }
 }
 
-/// The text of a value; empty if it is none.
+/// The value as a string. Empty if it is not a string.
 pub(crate) fn text(value: &Value) -> &str {
     value.as_str().unwrap_or_default()
 }
 
-/// The items of a list; none if it is no list.
+/// The items of a list. Empty if the value is not a list.
 pub(crate) fn items(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }

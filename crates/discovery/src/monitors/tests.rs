@@ -214,7 +214,7 @@ async fn a_refused_object_gets_one_event_with_the_reason() {
         let refusal = |name: &str| Refusal { object: format!("ServiceMonitor shop/{name}"), reason: reason.to_owned() };
         [refusal("deleted"), refusal("web")]
     };
-    // Several processes refuse it.
+    // Several processes reject the object.
     for _ in 0..2 {
         monitors.create_events(&refused("makes no job: a"), TimestampMs(0)).await.unwrap();
     }

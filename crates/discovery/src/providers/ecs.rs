@@ -18,7 +18,7 @@ const ECS: Service = Service {
     response_token: "nextToken",
 };
 
-/// Requests that run at once, whatever `request_concurrency` says.
+/// Maximum number of concurrent requests, even if `request_concurrency` is higher.
 const REQUESTS_MAX: usize = 100;
 
 pub(super) async fn tasks(aws: &Aws<'_>, config: &Ecs) -> Result {
@@ -75,7 +75,7 @@ struct Related {
     services: Index,
     container_instances: Index,
     machines: HashMap<String, Instance>,
-    /// By the id of the interface.
+    /// Public IP addresses by the ID of their network interface.
     public_ips: HashMap<String, String>,
 }
 

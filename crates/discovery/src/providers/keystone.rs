@@ -57,7 +57,7 @@ fn credentials(login: &KeystoneLogin) -> Result<Value, &'static str> {
         if login.application_credential_id.is_empty() {
             credential["user"] = user()?;
         }
-        // It has its own scope.
+        // An application credential has its own scope.
         let identity = json!({"methods": ["application_credential"], "application_credential": credential});
         return Ok(json!({"auth": {"identity": identity}}));
     }

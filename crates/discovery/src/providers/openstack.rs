@@ -95,7 +95,7 @@ impl Cloud<'_> {
         Ok(())
     }
 
-    /// Those with a listener for Prometheus.
+    /// Adds the load balancers that have a listener for Prometheus.
     async fn load_balancers(&mut self) -> Result {
         let balancers = self.list("load-balancer", "v2.0/lbaas/loadbalancers", "loadbalancers", &[]).await?;
         let mut listeners = self.list("load-balancer", "v2.0/lbaas/listeners", "listeners", &[]).await?;

@@ -106,7 +106,7 @@ async fn add_servers(refresh: &Refresh<'_>, config: &OvhCloud, service: &str, me
             add(refresh, meta_of(&server), &server, &addresses)
         };
         match details.await {
-            // The key has no right for this server, or the server is deleted or expired.
+            // The key has no permission for this server, or the server is deleted or expired.
             Err(error) if matches!(error.status(), Some(403 | 404 | 460)) => {
                 warn!(%error, "a server is left out");
                 has_left_out = true;

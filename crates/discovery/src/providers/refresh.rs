@@ -55,7 +55,7 @@ pub(super) enum Paging {
 #[derive(Clone, Copy)]
 pub(super) struct List<'a> {
     pub(super) url: &'a str,
-    /// Empty ones are left out.
+    /// Query parameters. Empty ones are left out.
     pub(super) parameters: &'a [(&'a str, &'a str)],
     /// The field with the items.
     pub(super) key: &'a str,
@@ -66,7 +66,7 @@ pub(super) struct Refresh<'a> {
     pub(super) client: &'a RestClient,
     port: i64,
     reservation: Mutex<Reservation>,
-    /// Those of the current origin.
+    /// The targets of the current origin.
     targets: Mutex<Vec<Labels>>,
     pub(super) listing: Mutex<Listing>,
 }

@@ -6,7 +6,7 @@ use serde_json::Value;
 use super::fields::{Index, Meta, find, items, text, without_prefix};
 use super::refresh::{List, Paging, Refresh, Result};
 
-/// Interfaces in one request. Keeps its URL short.
+/// Maximum number of interfaces in one request. Keeps the URL short.
 const INTERFACES_MAX: usize = 50;
 
 pub(super) async fn instances(refresh: &Refresh<'_>, config: &Scaleway) -> Result {

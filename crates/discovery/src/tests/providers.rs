@@ -180,7 +180,7 @@ async fn responses_count_in_the_budget() {
     mock.until("a problem", || mock.problem().contains("--memory.limit")).await;
 }
 
-/// The budget has room for one of the two large responses.
+/// Only one of the two large responses fits into the budget.
 #[tokio::test]
 async fn unused_fields_of_ecs_do_not_fill_the_budget() {
     let mut mock = Mock::start("ecs", &[]).await;

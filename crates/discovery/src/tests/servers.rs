@@ -1,4 +1,4 @@
-//! Servers that answer as recorded.
+//! Servers that replay recorded responses.
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::path::Path;
@@ -54,7 +54,7 @@ impl Http {
         Http { address: String::new(), exchanges, heads, _task: task }
     }
 
-    /// Adds an exchange that takes precedence. With `"once": true`, it answers one request.
+    /// Adds an exchange that takes precedence. With `"once": true`, it serves one request.
     pub(super) fn prefer(&self, exchange: Value) {
         self.exchanges.lock().insert(0, exchange);
     }
@@ -65,7 +65,7 @@ impl Http {
     }
 }
 
-/// The path, and what is asked for in any order. The time to wait is the client's choice.
+/// The path and the query parameters, whose order does not matter. The time to wait is the client's choice.
 fn parts(target: &str) -> (String, Vec<String>) {
     let unescaped = |text: &str| {
         let mut bytes = Vec::new();
@@ -87,7 +87,7 @@ fn parts(target: &str) -> (String, Vec<String>) {
     (unescaped(path), query)
 }
 
-/// As a proxy, the server terminates the tunnel with a self-signed certificate, and answers the requests.
+/// As a proxy, the server terminates the tunnel with a self-signed certificate, and serves the requests.
 async fn serve_or_tunnel(mut stream: TcpStream, exchanges: Arc<Mutex<Vec<Value>>>, heads: Arc<Mutex<Vec<String>>>) {
     let mut first = [0];
     if stream.peek(&mut first).await.is_err() || first != *b"C" {
@@ -130,7 +130,7 @@ async fn serve(
         let target = head.split(' ').nth(1).unwrap().to_owned();
         let lower_head = head.to_lowercase();
         heads.lock().push(head);
-        // Nothing changes, so a query that waits for a change gets no answer.
+        // Nothing changes, so a query that waits for a change gets no response.
         if target.contains("index=") {
             return std::future::pending().await;
         }
@@ -166,7 +166,7 @@ pub(super) struct Dns {
     _task: JoinSet<()>,
 }
 
-/// Plays recorded questions. Each has its protocol and whole messages.
+/// Replays recorded DNS exchanges. Each has its protocol and whole messages.
 pub(super) async fn play_dns(questions: &[Value]) -> Dns {
     let question = |question: &Value| {
         let answer = base64(question["answer"].as_str().unwrap());
@@ -204,7 +204,7 @@ pub(super) async fn play_dns(questions: &[Value]) -> Dns {
     Dns { port, _task: task }
 }
 
-/// The recorded answer to the same question, with this query's number.
+/// The recorded response to the same query, with this query's ID.
 fn answer(questions: &[(String, Vec<u8>)], protocol: &str, query: &[u8]) -> Vec<u8> {
     let end = 12 + query[12..].iter().position(|byte| *byte == 0).unwrap() + 5;
     let is_same = |answer: &[u8]| answer.get(12..end).is_some_and(|other| other.eq_ignore_ascii_case(&query[12..end]));

@@ -1,4 +1,4 @@
-//! An API server that lists, watches and creates objects, forgets versions, refuses requests and can be stopped.
+//! An API server that lists, watches and creates objects, forgets versions, rejects requests and can be stopped.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -38,7 +38,7 @@ pub(crate) struct Served {
     pub(crate) events: Vec<Value>,
     /// Watches since earlier versions get an error.
     pub(crate) oldest_version: usize,
-    /// Resources, such as `pods` or `namespaces/a/pods`, for which the mock refuses access.
+    /// Resources, such as `pods` or `namespaces/a/pods`, to which the mock denies access.
     pub(crate) forbidden: Vec<String>,
     /// The status that ends every watch at once.
     pub(crate) watch_error: Option<u16>,
