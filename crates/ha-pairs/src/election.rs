@@ -22,7 +22,7 @@ const IDLE: Duration = Duration::from_secs(3600);
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 /// How long a failover waits for distributors that are up but do not report the pause.
 const PAUSE_MAX: Duration = Duration::from_secs(15);
-/// The lead of a clock is seen too small by the time that samples take to arrive.
+/// Added to a clock's measured lead, which is too small by the time that samples take to arrive.
 const LEAD_MARGIN: DurationMs = DurationMs::secs(5);
 /// After a gap, the owner waits a timeout and this long for the standby. A new leader begins no failover within the
 /// timeout, and Prometheus retries after 5 s at most.
@@ -30,11 +30,19 @@ pub(crate) const GAP_WAIT: DurationMs = DurationMs::secs(10);
 /// After a gap, the owner is steady again when it has sent for the length of that gap, but at most this long.
 const STEADY_AFTER_MAX: DurationMs = DurationMs::mins(5);
 
+/// Elects the owner of each HA pair on the control plane's leader.
+///
+/// Each new leader creates an empty election; only the decisions in the cluster map survive a change of leader.
+/// Distributors feed it through [`Election::on_reports`], and [`Election::next_command`] turns its state into changes
+/// of the map. A new pair gets the replica with the newest samples as its owner. When a standby is a timeout ahead of
+/// the owner, the election pauses the pair and waits until all distributors report the pause, or for `PAUSE_MAX`. It
+/// then replaces the owner, or resumes the pair if no standby is far enough ahead any more. A pair without requests for
+/// `IDLE` is removed.
 #[derive(Debug, Default)]
 pub struct Election {
-    /// Pairs of the map.
+    /// The pairs that are in the cluster map.
     pairs: BTreeMap<PairKey, WatchedPair>,
-    /// Pairs that wait for their first owner, with the replica that is furthest.
+    /// Pairs that wait for their first owner, each with the replica that has the greatest progress.
     new_pairs: BTreeMap<PairKey, (TimestampMs, PairName)>,
     shared_waits: SharedWaits,
 }
@@ -58,7 +66,7 @@ struct WatchedPair {
 struct Gap {
     /// When the wait began, for this pair or for one with which it shares the deadline.
     noticed: Duration,
-    /// The oldest of these samples.
+    /// The timestamp of the oldest sample that the owner waits with.
     until: TimestampMs,
 }
 
@@ -67,7 +75,7 @@ struct Replica {
     progress: TimestampMs,
     /// The first progress that this leader has seen.
     first_progress: Option<TimestampMs>,
-    /// The progress that it would have if it did not have to wait for memory.
+    /// The progress that the replica would have if it did not have to wait for memory.
     potential: TimestampMs,
     last_request: Duration,
     /// The replica is steady once its progress reaches this. A scrape interval above the timeout prevents that.
@@ -77,7 +85,7 @@ struct Replica {
     first_pending: Option<TimestampMs>,
 }
 
-/// What distributors have reported while they obeyed a pause.
+/// The reports that distributors have sent while they observed a pause.
 #[derive(Debug)]
 struct Pause {
     version: MapVersion,
@@ -154,7 +162,7 @@ impl Election {
         watched
     }
 
-    /// The command that is due, if any. It is not remembered: if it fails, later reports lead to another.
+    /// The command that is due, if any. The election does not remember it: if it fails, later reports lead to another.
     pub fn next_command(&mut self, map: &ClusterMap, now: Duration) -> Option<Command> {
         let pairs = map.pairs();
         self.pairs.retain(|key, _| pairs.get(key).is_some());
@@ -297,14 +305,14 @@ impl WatchedPair {
         if now.saturating_sub(pause.began) < PAUSE_MAX && !distributors.all(|(id, _)| pause.reporters.contains(id)) {
             return None;
         }
-        // A slow owner has always come a little closer by now.
+        // An owner that is merely slow has caught up a little by now, so half a timeout of lag is enough.
         Some(match self.successor(pair, DurationMs(self.timeout.0 / 2), now) {
             Some(successor) => self.replacement(pair, pause, successor),
             None => PairStep::Resume { paused: pause.version },
         })
     }
 
-    /// The replica that is furthest, if it sends and the owner is at least `lag` behind it.
+    /// The standby with the greatest progress, among those that still send and are at least `lag` ahead of the owner.
     fn successor(&self, pair: &Pair, lag: DurationMs, now: Duration) -> Option<&PairName> {
         let owner = self.owner_progress(pair);
         let candidates = self.replicas.iter().filter(|(name, replica)| {
@@ -317,7 +325,7 @@ impl WatchedPair {
         candidates.max_by_key(|(_, replica)| replica.progress).map(|(name, _)| name)
     }
 
-    /// `MIN` if it is unknown.
+    /// The owner's progress, or `MIN` if it is unknown.
     fn owner_progress(&self, pair: &Pair) -> TimestampMs {
         self.replicas.get(&pair.owner).map_or(TimestampMs::MIN, |owner| owner.progress)
     }
@@ -327,8 +335,8 @@ impl WatchedPair {
         DurationMs(self.timeout.0.saturating_mul(2))
     }
 
-    /// Without the owner's progress, only the standby shows whether there is a gap: its backlog begins earlier than its
-    /// lag explains. `None` until it has sent.
+    /// Whether the standby's backlog begins earlier than its lag explains. Without the owner's progress, that is the
+    /// only evidence of a gap. `None` until the standby has reported pending samples.
     fn proves_gap(&self, standby: &Replica, gap: Gap) -> Option<bool> {
         standby.first_pending.map(|oldest| gap.until - oldest > self.lag_max())
     }
@@ -353,7 +361,8 @@ impl WatchedPair {
         standbys.find(|(_, standby)| self.keeps_up(pair, standby, self.timeout)).map(|(name, _)| name)
     }
 
-    /// A backlog does not show that a clock is ahead, so a failover within it could cause a false counter reset.
+    /// Whether the standby is at most `lag` behind the owner, and neither clock is ahead. A backlog does not show that
+    /// a clock is ahead, so a failover within it could cause a false counter reset.
     fn keeps_up(&self, pair: &Pair, standby: &Replica, lag: DurationMs) -> bool {
         self.replicas.get(&pair.owner).is_some_and(|owner| {
             owner.progress - standby.progress <= lag && !owner.is_clock_ahead && !standby.is_clock_ahead

@@ -9,7 +9,7 @@ use xxhash_rust::xxh3::xxh3_64;
 /// How a tenant's pairs are recognised, and when they fail over.
 #[derive(Clone, Copy, Debug)]
 pub struct Settings<'a> {
-    /// Together they name a pair.
+    /// The labels whose values together name a pair.
     pub cluster_labels: &'a [String],
     pub replica_label: &'a str,
     /// The labels of `up` that name a site.

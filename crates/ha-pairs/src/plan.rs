@@ -1,4 +1,4 @@
-//! The second pass over a request: passes on what each replica owns, without the replica label.
+//! The second pass over a request: passes on the samples that each replica owns, without the replica label.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,11 +10,11 @@ use storage::{Appender, RejectReason, SampleSource};
 use crate::labels::{self, PairLabelMatch};
 use crate::survey::{Counts, SENDERS_MAX, Survey};
 
-/// What is written of one request.
+/// Specifies which samples of one request are written.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub(crate) senders: Arc<Senders>,
-    /// By the place of the sender.
+    /// One rule per sender, indexed like the senders of the survey.
     pub(crate) rules: Vec<Rule>,
     pub(crate) pass: Pass,
 }
@@ -35,20 +35,20 @@ pub(crate) enum Pass {
     Later,
 }
 
-/// What is written of one sender.
+/// Specifies which samples of one sender are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     Drop,
-    /// Everything in these ranges, except for later staleness markers.
+    /// Writes all samples in `ranges`, except for staleness markers after `newest_marker`.
     Keep {
         ranges: Vec<TimeRange>,
         newest_marker: TimestampMs,
     },
-    /// The markers that `Keep` has left out.
+    /// Writes the staleness markers that `Keep` has left out.
     Markers {
         after: TimestampMs,
     },
-    /// The pair is new, and its tenant may have no more.
+    /// Rejects the series, because the pair is new and its tenant may have no more pairs.
     NoRoom,
 }
 
@@ -67,7 +67,7 @@ impl Plan {
         !matches!(self.pass, Pass::First { has_others: true, .. }) && self.rules.iter().all(|rule| *rule == Rule::Drop)
     }
 
-    /// The items of a request that has just arrived, if some of them are dropped or held.
+    /// The item counts of a request that has just arrived, if some of its items are dropped or held.
     pub fn counts_if_dropping(&self) -> Option<Counts> {
         match self.pass {
             Pass::First { counts, drops: true, .. } => Some(counts),
@@ -76,7 +76,7 @@ impl Plan {
     }
 }
 
-/// A request as its plan leaves it.
+/// A request, filtered by its plan.
 pub struct FilteredRequest<'a, S> {
     pub source: &'a S,
     /// `None` leaves the request as it is.
@@ -97,7 +97,7 @@ impl<S: SampleSource> SampleSource for FilteredRequest<'_, S> {
 struct Filter<'a, A> {
     plan: &'a Plan,
     appender: &'a mut A,
-    /// That of the current series. `None` if it belongs to no pair.
+    /// The rule for the current series. `None` if the series belongs to no pair.
     rule: Option<&'a Rule>,
     packed: Vec<u8>,
     key: Vec<u8>,
@@ -118,7 +118,7 @@ impl<A> Filter<'_, A> {
         }
     }
 
-    /// Whether the writer gets a sample, be it only to reject it.
+    /// Whether the writer gets a sample, even if only to reject it.
     fn passes(&self, at: i64, is_marker: bool) -> bool {
         self.keeps(at, is_marker)
             || matches!(self.plan.pass, Pass::First { accepted, .. } if !accepted.contains(TimestampMs(at)))
@@ -218,7 +218,7 @@ fn no_room(found: &PairLabelMatch<'_>) -> String {
     )
 }
 
-/// Why [`Survey`] has made no sender of these labels.
+/// Explains why [`Survey`] has created no sender for these labels.
 fn unusable(Senders { cluster_labels, replica_label, .. }: &Senders, found: &PairLabelMatch<'_>) -> String {
     let has_value = found.cluster_values().any(|(_, value)| !value.is_empty());
     let present = found.cluster_values().filter(|(_, value)| !has_value || !value.is_empty());

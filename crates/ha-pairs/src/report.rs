@@ -1,26 +1,27 @@
-//! What distributors and the leader tell each other.
+//! The messages between distributors and the leader.
 
 use cluster::{MapVersion, PairKey, PairName};
 use model::{DurationMs, TimestampMs};
 
 use crate::sites::SitesReport;
 
-/// Limit of replicas of one pair that a tracker or the leader remembers. The one that is silent longest makes room.
+/// Maximum number of a pair's replicas that a tracker or the leader remembers. The one that has been silent longest is
+/// evicted.
 pub const REPLICAS_MAX: usize = 8;
 
-/// What one distributor knows of a pair.
+/// One distributor's report on a pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairReport {
     pub key: PairKey,
     /// As in [`crate::Settings`]. Zero in a report without replicas, which does not keep the pair from being idle.
     pub timeout: DurationMs,
-    /// The pause that the distributor obeys. Then `replicas` cover all samples that it has taken.
+    /// The pause that the distributor observes. If set, `replicas` cover all samples that it has accepted.
     pub paused: Option<MapVersion>,
     pub replicas: Vec<ReplicaReport>,
     pub sites: SitesReport,
 }
 
-/// Timestamps are those of samples that were sent, whether or not they were stored.
+/// The report on one replica. Timestamps are those of samples that were sent, whether or not they were stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
     pub name: PairName,
@@ -39,7 +40,7 @@ pub struct ReplicaReport {
     pub held_until: Option<TimestampMs>,
     /// The oldest sample that the replica has to send again.
     pub waiting_since: Option<TimestampMs>,
-    /// How long the replica has waited because there is no room to hold its samples.
+    /// How long the replica has waited because there is no memory to hold its samples.
     pub stalled: DurationMs,
     /// The time since its last request.
     pub silent: DurationMs,
@@ -50,7 +51,7 @@ pub struct ReplicaReport {
 pub struct OwnerProgress {
     pub key: PairKey,
     pub owner: PairName,
-    /// The greatest that any distributor has reported.
+    /// The owner's greatest progress that any distributor has reported.
     pub progress: TimestampMs,
     /// Hashes of sites that only a standby sends.
     pub discarded_sites: Vec<u64>,

@@ -52,7 +52,8 @@ impl SharedWaits {
 }
 
 impl SharedWait {
-    /// A queue that doubles its backoff, and was blocked for a timeout, has retried in the second half of it.
+    /// Whether the wait has blocked a sender's queue. A queue that doubles its backoff, and was blocked for a timeout,
+    /// has retried in the second half of that timeout.
     pub(crate) fn has_blocked(&self, timeout: DurationMs) -> bool {
         (self.renewed - self.began).0 >= timeout.0 / 2
     }

@@ -36,7 +36,7 @@ pub struct SitesReport {
 pub struct DiscardedSites {
     pub key: PairKey,
     pub owner: PairName,
-    /// Such as `{cluster="paris"}`. There may be more.
+    /// The names of the sites, such as `{cluster="paris"}`. The list may be incomplete.
     pub sites: Vec<String>,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct SeenSites {
 struct SeenSite {
     name: PairName,
     last_request: TimestampMs,
-    /// Who has sent the site since the last report.
+    /// Whether the owner, or a standby, has sent the site since the last report.
     is_of_owner: bool,
     is_of_standby: bool,
 }
@@ -112,7 +112,7 @@ impl SeenSites {
         report
     }
 
-    /// Leaves out sites that only other distributors have seen.
+    /// Returns the names for these hashes. Leaves out sites that only other distributors have seen.
     pub(crate) fn names(&self, hashes: &[u64]) -> Vec<String> {
         hashes.iter().filter_map(|hash| Some(self.by_hash.get(hash)?.name.to_string())).collect()
     }

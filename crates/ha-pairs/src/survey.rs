@@ -12,21 +12,21 @@ use crate::sites::SentSites;
 
 /// Limit of replicas in one request. Protects memory; the series of further ones are rejected.
 pub(crate) const SENDERS_MAX: usize = 2 * Pairs::PAIRS_MAX;
-/// Clocks that differ by no more than this agree.
+/// Clocks that differ by no more than this count as synchronised.
 pub(crate) const CLOCK_TOLERANCE: DurationMs = DurationMs::secs(1);
 
-/// What a request contains.
+/// A summary of the senders and samples in a request.
 pub struct Survey<'a> {
     pub(crate) settings: Settings<'a>,
     pub(crate) accepted: TimeRange,
     pub(crate) now: TimestampMs,
     pub(crate) senders: Vec<Sender>,
-    /// Places in `senders`, by [`PairLabelMatch::write_key`].
+    /// Indexes into `senders`, by [`PairLabelMatch::write_key`].
     pub(crate) places: HashMap<Vec<u8>, usize>,
     /// Whether a series belongs to no sender, or is invalid.
     pub(crate) has_others: bool,
     pub(crate) counts: Counts,
-    /// The sender of the current series, and that of `last_key`.
+    /// The index of the current series' sender. `last_place` is the index for `last_key`.
     current: Option<usize>,
     last_place: usize,
     /// Whether the current series is an `up` whose site is not recorded yet.
@@ -45,16 +45,16 @@ pub struct Counts {
     pub exemplars: u64,
 }
 
-/// What one replica sends in a request, within the accepted times.
+/// A summary of what one replica sends in a request, within the accepted time range.
 pub(crate) struct Sender {
     pub(crate) cluster: PairName,
     pub(crate) replica: PairName,
     /// See [`PairLabelMatch::former_pairs`].
     pub(crate) former_pairs: Vec<PairName>,
-    /// Of the value of each cluster label.
+    /// A hash of the value of each cluster label.
     pub(crate) value_hashes: Vec<u64>,
     pub(crate) sites: SentSites,
-    /// Samples, staleness markers and exemplars.
+    /// The times of samples, staleness markers and exemplars.
     pub(crate) all: Times,
     /// Samples that are not ahead of the clock, and those that are. Markers are in neither.
     pub(crate) on_time: Times,

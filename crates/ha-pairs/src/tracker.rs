@@ -28,12 +28,19 @@ const NEW_PAIR_KEPT: DurationMs = DurationMs::secs(10);
 const FIRST_REPLY_WITHIN: DurationMs = DurationMs::secs(3);
 /// After a change of `cluster_label`, standbys wait for the former owners once in this time.
 const RENAMING_KEPT: DurationMs = DurationMs::mins(10);
-/// Requests are held for no longer, even if neither replica goes on.
+/// Maximum time for which a request is held, even if neither replica makes progress.
 const HELD_FOR: DurationMs = DurationMs::hours(1);
-/// The memory of a held request beside its bytes, for each of its senders.
+/// The memory overhead of a held request, per sender.
 const SENDER_BYTES: usize = 1024;
 
-/// The state of pairs at one distributor. `R` is a request as it is held.
+/// The state of HA pairs at one distributor. `R` is the type of a held request.
+///
+/// The distributor creates one tracker at startup and passes each new cluster map to [`Tracker::follow`].
+/// [`Tracker::admit`] decides each request: write it, drop it, hold it, or make the sender retry. A background loop
+/// sends [`Tracker::reports`] to the leader and passes the response to [`Tracker::on_reply`]. [`Tracker::review`] drops
+/// a standby's held samples once the owner has passed them, or marks them as due after a failover. They stay held until
+/// [`Tracker::on_written`]. Nothing survives a restart, so a distributor that stops sends [`Tracker::last_reports`],
+/// which withdraws its held samples.
 pub struct Tracker<R> {
     version: MapVersion,
     is_enabled: bool,
@@ -44,13 +51,13 @@ pub struct Tracker<R> {
     /// By tenant: when a standby first waited for the owner of its former pair.
     renamings: HashMap<TenantId, TimestampMs>,
     shared_waits: SharedWaits,
-    /// In the order of arrival.
+    /// The held requests, in the order of arrival.
     held: BTreeMap<u64, HeldRequest<R>>,
     budget: Budget,
     next_id: u64,
 }
 
-/// Why a sender has to send its request again. Nothing of it is written.
+/// Why a sender has to retry its request. No part of the request is written.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Wait {
     #[error("HA pairs wait for the feature ha-pairs, which needs a leader, and a version that knows it on all nodes")]
@@ -110,7 +117,7 @@ impl<R: Clone> Tracker<R> {
         self.budget.used_bytes()
     }
 
-    /// Decides by this map from now on, unless it has a newer one. Returns the changes of owners.
+    /// Uses this map from now on, unless the tracker has a newer one. Returns the changes of owners.
     pub fn follow(&mut self, map: &ClusterMap) -> Vec<Failover> {
         if map.version() <= self.version {
             return Vec::new();
@@ -140,8 +147,8 @@ impl<R: Clone> Tracker<R> {
         let keys: Vec<PairKey> = survey.senders.iter().map(key_of).collect();
         let senders = || keys.iter().zip(&survey.senders);
         self.find_collisions(&keys, survey);
-        // All are observed first, because a request may have samples of both replicas. A pair with a collision comes
-        // after its companion, whose progress it needs.
+        // All senders are observed first, because a request may have samples of both replicas. A pair with a collision
+        // comes after its companion, whose progress it needs.
         let mut order = Vec::from_iter(0..keys.len());
         order.sort_by_cached_key(|place| self.has_collision(&keys[*place]));
         let mut progress = vec![None; keys.len()];
@@ -152,7 +159,8 @@ impl<R: Clone> Tracker<R> {
         let verdicts: Result<Vec<Verdict>, Wait> = senders().zip(progress).map(judge).collect();
 
         let bytes = bytes + SENDER_BYTES * keys.len();
-        // A standby can wait, the owner should not. So the last quarter is for the owner's staleness markers.
+        // A standby can wait, but the owner should not. So the last quarter of the budget is reserved for the owner's
+        // staleness markers.
         let has_markers =
             verdicts.iter().flatten().any(|verdict| matches!(verdict.hold, Some(Content::Markers { .. })));
         let spare_bytes = if has_markers { 0 } else { self.budget.bytes_max().unwrap_or(0).div_ceil(4) };
@@ -314,10 +322,10 @@ impl<R: Clone> Tracker<R> {
         }
     }
 
-    /// What the leader has to know: pairs with new requests, with held requests, and those that are paused.
+    /// The reports for the leader: pairs with new requests, pairs with held requests, and paused pairs.
     ///
-    /// Pairs with a standby in sync get an empty report now and then. Without its reply, requests of the owner that went
-    /// to other distributors would look like a gap.
+    /// Pairs with a standby in sync get an empty report periodically. Without its reply, requests of the owner that
+    /// went to other distributors would look like a gap.
     pub fn reports(&mut self, now: TimestampMs) -> Vec<PairReport> {
         self.forget_pairs(now);
         self.shared_waits.expire(RETRY_WITHIN, now);
@@ -367,8 +375,8 @@ impl<R: Clone> Tracker<R> {
         reports
     }
 
-    /// The reports of a distributor that stops. They have all pairs, because its previous report may have been cancelled.
-    /// Its held requests end with it, so the standby must not take over with them.
+    /// The reports of a distributor that stops. They cover all pairs, because its previous report may have been
+    /// cancelled. Its held requests are lost, so the standby must not take over with them.
     pub fn last_reports(&mut self, now: TimestampMs) -> Vec<PairReport> {
         self.held.clear();
         self.seen.values_mut().for_each(|seen| seen.is_unreported = true);

@@ -11,7 +11,7 @@ use crate::{NoAnswer, THROTTLED};
 
 /// Older requests do not decide the state of a connection. Senders often pause for a minute.
 const RECENT: DurationMs = DurationMs::mins(2);
-/// The reasons of refusals with 503.
+/// The reasons for which a request is rejected with 503.
 const RETRIED: [&str; 6] = [THROTTLED, "memory", "requests", "incomplete", "ha_pair_waiting", "unavailable"];
 
 /// The reason recorded for a request whose sender disconnected before the response.
@@ -20,13 +20,14 @@ pub const TIMED_OUT: &str = "timeout";
 /// The connections of one tenant.
 #[derive(Default)]
 pub struct Connections {
-    /// By token, address and user agent.
+    /// The connections by token, address and user agent.
     merged: BTreeMap<[String; 3], Connection>,
-    /// One for each node that has not answered.
+    /// One warning for each node that has not responded.
     pub warnings: Vec<String>,
 }
 
-/// All requests with one token, address and user agent. These three are empty for the sum of those that found no room.
+/// All requests with one token, address and user agent. These three are empty for the sum of the connections that did
+/// not fit into the table.
 #[derive(Debug, Default)]
 pub struct Connection {
     pub token: String,
@@ -40,7 +41,7 @@ pub struct Connection {
     pub nodes: Vec<NodeId>,
 }
 
-/// The worst sorts first.
+/// The state of a connection. The worst state sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConnectionState {
     /// Samples are lost.
@@ -54,7 +55,7 @@ pub enum ConnectionState {
 }
 
 impl Connections {
-    /// By state, then by rate.
+    /// The connections, sorted by state and then by descending rate.
     pub fn worst_first(&self) -> Vec<&Connection> {
         let mut all = Vec::from_iter(self.merged.values());
         all.sort_by(|a, b| a.state().cmp(&b.state()).then(b.samples_per_second.total_cmp(&a.samples_per_second)));

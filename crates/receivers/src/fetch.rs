@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits of concurrent calls. A list of connections can take megabytes.
 const REPORTS_AT_ONCE: usize = 256;
 const LISTS_AT_ONCE: usize = 8;
-/// Holds a full table with the longest texts.
+/// Maximum size of a reply: enough for a full table with the longest texts.
 const REPLY_BYTES_MAX: usize = 16 << 20;
 const RECEIVING: [Role; 2] = [Role::Querier, Role::Distributor];
 
@@ -36,7 +36,7 @@ pub struct Receivers {
 
 /// How a node reaches the others.
 pub struct Peers {
-    /// `--cluster.name`.
+    /// The value of `--cluster.name`.
     pub cluster: String,
     pub own: NodeId,
     pub map: watch::Receiver<Arc<ClusterMap>>,
@@ -47,7 +47,7 @@ pub struct Peers {
 pub enum NoAnswer {
     #[error("it runs an older version")]
     OldVersion,
-    /// By the cluster map. The node was not called.
+    /// The cluster map shows the node as down, so it was not called.
     #[error("it is down")]
     Down,
     #[error("it does not answer: {0}")]

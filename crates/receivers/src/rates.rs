@@ -12,7 +12,7 @@ use crate::{NoAnswer, Receivers, Report};
 const INTERVAL: Duration = Duration::from_secs(2);
 
 impl Receivers {
-    /// Runs for ever. It calls other nodes only while a tenant with a limit writes to this one.
+    /// Runs forever. Calls other nodes only while a tenant with a rate limit writes to this node.
     pub fn share_rates(self, role: Role, tenants: Tenants) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
@@ -34,7 +34,8 @@ impl Receivers {
     }
 }
 
-/// The samples per second that the other nodes leave. A node that is up and has not answered keeps its equal share.
+/// The samples per second that the other nodes leave unused. A node that is up and has not responded keeps its equal
+/// share.
 fn available(tenant: &TenantId, max: f64, others: &[Result<Report, NoAnswer>]) -> f64 {
     let up = others.iter().filter(|report| !matches!(report, Err(NoAnswer::Down)));
     let share = max / (up.clone().count() + 1) as f64;

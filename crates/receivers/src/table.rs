@@ -14,17 +14,18 @@ use tokio::time::Instant;
 
 use crate::window::Window;
 
-/// The reason of a refusal at the rate of a tenant.
+/// The reason for a rejection by a tenant's rate limit.
 pub const THROTTLED: &str = "max_samples_per_second";
 
-/// Protects memory, because clients choose their user agent. Further connections of a tenant share one row.
+/// Maximum number of rows. Protects memory, because clients choose their user agent. Further connections of a tenant
+/// share one row.
 pub(crate) const ROWS_MAX: usize = 10_000;
-/// Each tenant gets these even if others have filled the table.
+/// Each tenant gets this many rows, even if others have filled the table.
 const ROWS_PER_TENANT_MIN: usize = 20;
 const MESSAGE_BYTES_MAX: usize = 400;
 const IDLE_MAX: Duration = Duration::from_secs(3600);
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(60);
-/// Throttling ends after so long without a refusal. Senders are asked to wait for up to a minute.
+/// Throttling ends after this long without a rejection. Responses make senders wait for up to a minute.
 const THROTTLING_PAUSE_MAX: Duration = Duration::from_secs(75);
 const THROTTLING_LISTED_AFTER: Duration = Duration::from_secs(60);
 /// Shorter throttling is usual when a sender catches up. The alert of the mixin waits as long.
@@ -65,7 +66,7 @@ struct Tenant {
     throttling: Option<Throttling>,
 }
 
-/// A run of refusals.
+/// A run of rejections by the rate limit.
 #[derive(Clone, Copy)]
 struct Throttling {
     first: Instant,
@@ -103,7 +104,7 @@ impl WriteTable {
         }
     }
 
-    /// Records a request that was refused in whole or in part.
+    /// Records a request that was rejected in whole or in part.
     pub fn record_refused(&self, tenant: &TenantId, client: &Client, reason: &'static str, message: &str) {
         let now = Instant::now();
         let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
@@ -133,7 +134,7 @@ impl WriteTable {
         self.lock(now).tenants.iter().filter_map(summary).collect()
     }
 
-    /// In no order.
+    /// The connections of a tenant, in no particular order.
     pub fn connections(&self, tenant: &TenantId) -> Vec<SenderConnection> {
         let now = Instant::now();
         let table = self.lock(now);
@@ -147,7 +148,7 @@ impl WriteTable {
         self.lock(now).tenants.iter().filter_map(|(id, tenant)| tenant.problem(file.name(id), now)).collect()
     }
 
-    /// Also removes idle rows.
+    /// Locks the table, and periodically removes idle rows.
     fn lock(&self, now: Instant) -> MutexGuard<'_, Table> {
         let mut table = self.0.lock();
         if table.expired_at.is_none_or(|at| now - at >= EXPIRY_INTERVAL) {

@@ -9,7 +9,7 @@ pub(crate) struct Window<T, const SECONDS: u64> {
     began: Instant,
     /// The number of the current period.
     period: u64,
-    /// The current one is last.
+    /// The values of the previous and the current period, in that order.
     values: [T; 2],
 }
 
@@ -39,7 +39,7 @@ impl<T: Copy + Default, const SECONDS: u64> Window<T, SECONDS> {
 
 impl<const SECONDS: u64> Window<u64, SECONDS> {
     pub(crate) fn per_second(&self, now: Instant) -> f64 {
-        /// A first request stands for at least the usual `batch_send_deadline`.
+        /// A first request is averaged over at least the usual `batch_send_deadline`.
         const SPAN_MIN: Duration = Duration::from_secs(5);
         let start = self.began + Duration::from_secs(self.period_at(now).saturating_sub(1) * SECONDS);
         self.values(now).iter().sum::<u64>() as f64 / (now - start).max(SPAN_MIN).as_secs_f64()

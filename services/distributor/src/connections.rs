@@ -1,4 +1,4 @@
-//! Records the refusals of all routes in the table of connections.
+//! Records the rejections of all routes in the table of connections.
 
 use axum::extract::{Request, State};
 use axum::middleware::Next;
@@ -7,7 +7,7 @@ use receivers::{TIMED_OUT, WriteTable};
 use server::Client;
 use tenant_access::Caller;
 
-/// An extension of a response.
+/// A response extension with the reason for a rejection.
 #[derive(Clone)]
 struct Refused {
     reason: &'static str,

@@ -26,19 +26,20 @@ use page::{Checked, Page};
 
 const ROUTE: &str = "/api/v1/import/prometheus";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
-/// Labels in the URL. Each is set in every series.
+/// Maximum number of labels in the URL. Each is set in every series.
 const LABELS_MAX: usize = 64;
-/// A response with 204 has no body, and clients of VictoriaMetrics expect that status.
+/// Warnings go into this header, because a response with 204 has no body, and clients of VictoriaMetrics expect that
+/// status.
 const WARNING_HEADER: &str = "x-narthex-warning";
 const NO_METHOD: &str = "use POST or PUT. Pushes are stored as samples, so there is no group to read or delete";
 
-/// What the URL says about all samples.
+/// The parameters of the URL, which apply to all samples.
 #[derive(Default)]
 struct Parameters {
-    /// They replace those of the body.
+    /// Labels that replace those of the body.
     labels: Vec<(String, String)>,
     timestamp: Option<TimestampMs>,
-    /// About the last unknown parameter.
+    /// The warning about the last unknown parameter.
     warning: Option<String>,
 }
 

@@ -1,7 +1,7 @@
 //! `POST /api/v1/otlp/v1/metrics`, and Mimir's `/otlp/v1/metrics`. Statuses and texts are Prometheus'.
 //!
-//! The route answers in text, as do the guard and the listener in front of it. `answers` turns all of these into OTLP's
-//! messages, and passes calls of gRPC to the same route.
+//! The route responds in text, as do the guard and the listener in front of it. `answers` turns all of these responses
+//! into OTLP's messages, and passes gRPC calls to the same route.
 
 mod answers;
 pub(crate) mod encoding;
@@ -36,17 +36,18 @@ pub use answers::{otlp_over_grpc, with_otlp_answers};
 use encoding::{Encoding, Format};
 
 const ROUTE: &str = "/api/v1/otlp/v1/metrics";
-/// A request asks the budget for this much more than it needs, so that it seldom has to ask.
+/// A request reserves this much more than it needs, so that it seldom has to grow its reservation.
 const STEP_BYTES: usize = 64 << 10;
-/// Longer than the usual interval of a sender, so that the problem lasts while it goes on.
+/// How long rejected points are listed as a problem. Longer than the usual interval of a sender, so that the problem
+/// lasts while the sender continues.
 const LISTED_FOR: DurationMs = DurationMs::mins(2);
-/// The log gets one refusal of a tenant in this time.
+/// At most one rejection per tenant is logged in this time.
 const LOG_INTERVAL: DurationMs = DurationMs::mins(1);
 
 #[derive(Clone, Copy, Debug)]
 pub struct OtlpOptions {
     pub deltas: Deltas,
-    /// That of queries, which decides how often `target_info` is written.
+    /// The lookback of queries, which decides how often `target_info` is written.
     pub lookback: DurationMs,
 }
 
@@ -63,7 +64,7 @@ pub(crate) struct OtlpReceiver {
     warnings: Family<Category, Counter>,
     without_metadata: Counter,
     health: Registry,
-    /// The refusals within the last [`LOG_INTERVAL`].
+    /// When each tenant's rejection was logged, within the last [`LOG_INTERVAL`].
     logged: Mutex<HashMap<TenantId, TimestampMs>>,
 }
 
@@ -153,13 +154,13 @@ impl OtlpReceiver {
                 StatusCode::INTERNAL_SERVER_ERROR
             }
         };
-        // Both are the fault of the sender, and must not raise the alert about failing writes.
+        // Both cases are errors of the sender, and must not raise the alert about failing writes.
         distributor.count_request(StatusCode::BAD_REQUEST);
         self.report(&tenant.id, &client, &lines[0]);
         text(status, &lines.join("\n"))
     }
 
-    /// Lists and logs why points are lost. Many senders show only the status of the answer.
+    /// Lists and logs why points are lost. Many senders show only the status of the response.
     fn report(&self, tenant: &TenantId, client: &Client, reason: &str) {
         let now = clock::now();
         let reason = &*limits::quote(reason);

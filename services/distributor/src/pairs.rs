@@ -30,7 +30,7 @@ pub(crate) struct Pairs {
     tracker: Mutex<Tracker<HeldRequest>>,
     /// Changes when the tracker has another map.
     followed: watch::Sender<()>,
-    /// Asks for a report before it is due.
+    /// Triggers a report before it is due.
     has_new_pair: Notify,
     metrics: PairMetrics,
     health: health::Registry,
@@ -41,15 +41,15 @@ pub(crate) struct Pairs {
 #[derive(Clone)]
 struct HeldRequest {
     message: Message,
-    /// Compressed.
+    /// The compressed body.
     body: Arc<[u8]>,
 }
 
-/// A request, as far as pairs are concerned.
+/// The parts of a request that HA deduplication needs.
 pub(crate) struct PairRequest<'a> {
     tenant: &'a TenantId,
     message: Message,
-    /// With the compressed body. `None` if the tenant has no pairs.
+    /// The tenant's settings and the compressed body. `None` if the tenant has no pairs.
     settings: Option<(&'a PairLabels, Vec<u8>)>,
     plan: Option<Plan>,
 }

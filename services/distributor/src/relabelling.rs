@@ -21,7 +21,7 @@ pub(crate) use request::RelabelledRequest;
 
 /// The result for a series that was not sent for one to two of these periods is forgotten.
 const FORGET_PERIOD: DurationMs = DurationMs::mins(30);
-/// Longer than usual scrape intervals, so that the problem lasts while senders go on.
+/// How long a problem is listed. Longer than usual scrape intervals, so that the problem lasts while senders continue.
 const LISTED_FOR: DurationMs = DurationMs::mins(5);
 
 /// The rules of all tenants.
@@ -42,13 +42,14 @@ struct InUse {
 /// One version of a tenant's rules. A reload that changes them replaces it, and so forgets its results.
 pub(crate) struct TenantRules {
     tenant: TenantId,
-    /// As in the tenants file, which can rename the default tenant.
+    /// The tenant's name as in the tenants file, which can rename the default tenant.
     name: String,
     configs: Vec<RelabelConfig>,
     rules: Vec<Rule>,
     /// The warning about a rule that drops every series.
     drops_all: Option<String>,
-    /// Read for a whole walk over a request, because a lock for each series would cost more than the lookup.
+    /// The read lock is held for a whole walk over a request, because a lock for each series would cost more than the
+    /// lookup.
     known: RwLock<KnownResults>,
 }
 

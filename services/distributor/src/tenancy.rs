@@ -99,13 +99,13 @@ impl TenantStates {
         }
         let file = self.tenancy.tenants.current();
         let mut by_id = self.by_id.write();
-        // Only a new tenant makes the map grow, so this is when those go that the file no longer has.
+        // Only a new tenant makes the map grow, so this is the time to remove tenants that the file no longer has.
         by_id.retain(|known, _| known.is_anonymous() || file.tenants.contains_key(known));
         let new = || TenantState { id: id.clone(), known_families: KnownFamilies::default() };
         by_id.entry(id.clone()).or_insert_with(|| Arc::new(new())).clone()
     }
 
-    /// Fails while the tenant is above its rate.
+    /// Fails while the tenant is above its rate limit.
     pub(crate) fn check_rate(&self, tenant: &TenantState) -> Result<(), Refusal> {
         let Some((max, share)) = self.rate(tenant) else { return Ok(()) };
         let checked = self.tenancy.tenants.rates().check(&tenant.id, share);
@@ -139,7 +139,7 @@ impl TenantStates {
         }
     }
 
-    /// Takes stored samples out of the tenant's bucket.
+    /// Takes stored samples out of the tenant's token bucket.
     pub(crate) fn charge(&self, tenant: &TenantState, samples: u64) {
         if let Some((_, share)) = self.rate(tenant) {
             self.tenancy.tenants.rates().take(&tenant.id, samples, share);

@@ -19,7 +19,7 @@ const LAG_MAX: DurationMs = DurationMs::mins(3);
 /// A new connection without a pause can belong to one busy sender, or to one of many paced ones.
 const NEW_CONNECTION_LAG_MAX: DurationMs = DurationMs::mins(1);
 
-/// Who has sent a request, and how long after the last answer.
+/// The client of a request, and its pause since the last response.
 pub(crate) struct Sender {
     pub(crate) client: Client,
     pause: Pause,

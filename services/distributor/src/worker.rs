@@ -73,7 +73,8 @@ impl Worker {
         })
     }
 
-    /// For a wait that is no sign of load, and for memory, which the requests that wait for CPU permits may hold.
+    /// Releases the CPU permits unless `wait` is ready at once. Use it for a wait that is no sign of load, and for
+    /// memory, which the requests that wait for CPU permits may hold.
     pub(crate) async fn release_cpu_if_pending<T>(&self, wait: impl Future<Output = T>) -> T {
         let mut wait = pin!(wait);
         if let Some(done) = wait.as_mut().now_or_never() {

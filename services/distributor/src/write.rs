@@ -43,7 +43,8 @@ const WRITTEN: [&str; 3] = [
 
 /// An upload that takes longer gives its memory up when another request needs some.
 const SLOW_UPLOAD: Duration = Duration::from_secs(5);
-/// The longest pause that a sender is asked for. A higher limit may admit it earlier than was known.
+/// The longest pause that is requested from a sender. Raising the rate limit may admit the sender earlier than was
+/// known.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(60);
 /// The usual memory of a request, for each decompressed byte. It is reserved at once, so that requests do not hold a
 /// part of the budget while they wait for another.
@@ -88,7 +89,7 @@ impl Limits {
     }
 }
 
-/// What flags turn on.
+/// The features that flags turn on.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Options {
     /// `None` without `--web.enable-otlp-receiver`.
@@ -109,7 +110,7 @@ struct Code {
     code: u16,
 }
 
-/// The status under which a response is counted, if the fault is the sender's although it has to retry.
+/// The status under which a response is counted, if the error is the sender's although it has to retry.
 #[derive(Clone, Copy)]
 struct CountedAs(StatusCode);
 
@@ -248,7 +249,7 @@ impl Distributor {
         }
     }
 
-    /// The tenant of a request, or the response that refuses it.
+    /// The tenant of a request, or the response that rejects it.
     pub(crate) fn tenant_of(&self, request: &Request) -> Result<Arc<TenantState>, Box<Response>> {
         match Caller::of(request.extensions()).tenant() {
             Ok(tenant) => Ok(self.states.get(tenant)),
@@ -284,7 +285,7 @@ impl Distributor {
     /// Reads the body of a request, unless it is slow while others need its memory.
     pub(crate) async fn upload(&self, request: Request, share: &mut FairReservation) -> Result<Vec<u8>, Refusal> {
         tokio::select! {
-            // Cancel-safe because the request is refused.
+            // Cancel-safe because the request is rejected.
             body = self.read_body(request, share) => body,
             () = async {
                 sleep(SLOW_UPLOAD).await;
@@ -534,7 +535,7 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
         }
         Err(refusal) => distributor.refuse(&tenant.id, &refusal),
     };
-    // Under 1.0, the counts spare a Narthex that sends its second request.
+    // Under 1.0, the counts save a sending Narthex its second request.
     let is_partial = response.status() == StatusCode::BAD_REQUEST && written.iter().any(|count| *count > 0);
     if message == Message::V2 || is_partial {
         let names = WRITTEN.map(HeaderName::from_static);

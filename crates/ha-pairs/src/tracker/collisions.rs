@@ -15,8 +15,8 @@ use super::Tracker;
 use super::seen::SeenPair;
 use crate::survey::Survey;
 
-/// Samples are held instead of a 503 for a timeout and this long, which a failover does not exceed. Without a leader, they
-/// are safer at the sender.
+/// The tracker holds samples instead of returning 503 for a timeout plus this margin, which a failover does not exceed.
+/// Without a leader, they are safer at the sender.
 const HOLD_MARGIN: DurationMs = DurationMs::mins(1);
 /// A collision lasts for this long after its last shared request.
 const REPORTED_FOR: DurationMs = DurationMs::mins(3);
@@ -27,14 +27,14 @@ pub struct LabelCollision {
     pub tenant: TenantId,
     /// The cluster label in which they differ from that pair.
     pub label: String,
-    /// The first of them by name.
+    /// The first of the colliding pairs by name.
     pub pair: PairName,
     /// The pair whose requests it shares.
     pub companion: PairName,
     pub pair_count: usize,
 }
 
-/// The state of such a pair.
+/// The state of a pair with a label collision.
 pub(super) struct Collision {
     companion: PairName,
     label: String,

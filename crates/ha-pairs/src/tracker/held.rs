@@ -1,4 +1,4 @@
-//! Requests that were answered, and of which a part may have to be written later.
+//! Requests that were acknowledged, and of which a part may have to be written later.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ pub(super) struct HeldRequest<R> {
     pub(super) parts: Vec<Part>,
 }
 
-/// What one sender has in a held request.
+/// One sender's part of a held request.
 pub(super) struct Part {
     pub(super) place: usize,
     pub(super) key: PairKey,
@@ -27,12 +27,13 @@ pub(super) struct Part {
 }
 
 pub(super) enum Content {
-    /// Of the standby. It is written if the standby comes to own it, and dropped when the owner has passed it.
+    /// Samples of a standby. They are written if the standby comes to own them, and dropped when the owner has passed
+    /// them.
     Standby { times: Times, oldest_sample: Option<TimestampMs> },
     /// Staleness markers of the owner that are newer than all its samples. An owner that shuts down may end all of its
     /// series, which the standby continues.
     Markers { after: TimestampMs, newest: TimestampMs },
-    /// To be written.
+    /// The part is ready to be written with this rule.
     Due(Rule),
 }
 
@@ -43,7 +44,7 @@ impl Part {
         match self.content {
             Content::Standby { times, .. } => {
                 let ranges: Vec<_> = pair.ranges_of(&self.replica).filter(|range| times.overlaps(range)).collect();
-                // What the owner offers during a pause may come too late for the leader's decision.
+                // Samples that the owner sends during a pause may come too late for the leader's decision.
                 let is_passed = pair.paused.is_none() && times.newest.min(arrived) <= owner_progress;
                 if pair.owner != self.replica && times.newest >= pair.since && !is_passed {
                     return true;
@@ -56,7 +57,7 @@ impl Part {
             Content::Markers { after, newest } => {
                 let age = now - arrived;
                 let has_gone_on = owner_progress >= newest.min(arrived);
-                // An owner that goes on only after a long silence has restarted.
+                // An owner that continues only after a long silence has restarted.
                 if pair.owner != self.replica || (has_gone_on && age > DurationMs(seen.timeout.0 / 2)) {
                     return false;
                 }

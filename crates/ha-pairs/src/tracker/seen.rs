@@ -12,9 +12,9 @@ use crate::survey::Sender;
 
 /// A sender that had to wait, and has not tried again for this long, has gone elsewhere or is down.
 pub(super) const RETRY_WITHIN: DurationMs = DurationMs::mins(1);
-/// Each new leader begins the owner's wait after a gap again. It lasts at most as long as this many.
+/// Each new leader restarts the owner's wait after a gap. In total, the owner waits for at most this many full waits.
 const GAP_WAITS_MAX: i64 = 4;
-/// A clock is taken to lose at most one second in this many. Samples that fall behind faster are a backlog.
+/// A clock is assumed to lose at most one second in this many. Samples that fall behind faster are a backlog.
 const DRIFT_DIVISOR: i64 = 300;
 
 pub(super) struct SeenPair {
@@ -26,7 +26,7 @@ pub(super) struct SeenPair {
     pub(super) last_report: TimestampMs,
     /// The leader's last reply.
     owner_progress: Option<(PairName, TimestampMs)>,
-    /// Only a reply of the leader removes it. So without a leader the owner waits once.
+    /// Only a reply of the leader removes the gap. So without a leader the owner waits only once.
     gap: Option<Gap>,
     pub(super) replicas: Vec<SeenReplica>,
     pub(super) sites: SeenSites,
@@ -39,9 +39,10 @@ pub(super) struct SeenPair {
 #[derive(Clone, Copy)]
 struct Gap {
     noticed: TimestampMs,
-    /// The leader ends the wait. Without its replies, the wait expires.
+    /// The time of the last report to which the leader replied. The leader ends the wait; without its replies, the wait
+    /// expires.
     last_reply: TimestampMs,
-    /// The oldest of these samples.
+    /// The timestamp of the oldest sample that the owner waits with.
     until: TimestampMs,
 }
 
@@ -58,8 +59,8 @@ pub(super) struct SeenReplica {
     waiting: Option<PendingRetries>,
 }
 
-/// The samples of half a timeout. The clock of a replica is ahead if most samples are: single targets may have
-/// timestamps of their own.
+/// Sample counts for half a timeout. A replica's clock counts as ahead only if most of its samples are, because single
+/// targets may have timestamps of their own.
 #[derive(Clone, Copy, Default)]
 struct Period {
     began: TimestampMs,
@@ -74,7 +75,7 @@ struct PendingRetries {
     began: TimestampMs,
     last_attempt: TimestampMs,
     oldest_sample: TimestampMs,
-    /// The wait is over when the owner has come this far.
+    /// The wait is over when the owner's progress reaches this time.
     progress: TimestampMs,
     stalled: DurationMs,
 }
@@ -154,7 +155,8 @@ impl SeenPair {
         pair.paused.is_some() || (is_within(gap.last_reply, 1) && is_within(gap.noticed, GAP_WAITS_MAX))
     }
 
-    /// Whether a gap shows only after the deadline that it shares. Asking the leader would cost a retry for each pair.
+    /// Whether the owner skips its wait because the gap shows only after the shared deadline. A round trip to the
+    /// leader would cost a retry for each pair.
     fn skips_wait(&self, pair: &Pair, shared: &SharedWait, now: TimestampMs) -> bool {
         let is_over = (now - shared.began).0 >= self.timeout.0 + GAP_WAIT.0;
         let progress = self.progress_of(&pair.owner);
@@ -183,7 +185,7 @@ impl SeenPair {
         self.replicas.iter_mut().find(|replica| replica.name == *name)
     }
 
-    /// How far the owner is, by what this distributor has seen or the leader has replied. `MIN` if that is unknown.
+    /// The owner's progress, as this distributor has seen it or the leader has reported it. `MIN` if it is unknown.
     pub(super) fn progress_of(&self, owner: &PairName) -> TimestampMs {
         let seen = self.replicas.iter().find(|replica| replica.name == *owner).map(|replica| replica.progress);
         let replied = self.owner_progress.as_ref().filter(|(name, _)| name == owner).map(|(_, progress)| *progress);

@@ -9,21 +9,21 @@ use exposition::{
 use model::{Exemplar, Labels, LabelsBuilder, Metadata, TimeRange, TimestampMs, date};
 use storage::{Appender, SampleSource};
 
-/// A series with a sample, an exemplar or a metric family in a batch, without its texts.
+/// The memory of a series with a sample, an exemplar or a metric family in a batch, without its texts.
 const LINE_BYTES: usize = 256;
 /// A text is in the parser's labels, in a batch builder, and then in the batch.
 const TEXT_COPIES: usize = 3;
-/// A label in the lists of the parser and of the builder. Its text can be as short as five bytes.
+/// The memory of a label in the lists of the parser and of the builder. Its text can be as short as five bytes.
 const LABEL_BYTES: usize = 128;
-/// The hash of a sample in a table that is growing.
+/// The memory of a sample's hash in a table that is growing.
 const HASH_BYTES: usize = 32;
-/// A bucket or a label that takes two bytes in protobuf, in a list that is growing.
+/// Memory per byte of protobuf. The worst case is a bucket or a label of two bytes, in a list that is growing.
 const PROTOBUF_EXPANSION: usize = 64;
 
 pub(super) struct Page {
     text: String,
     format: Format,
-    /// What protobuf has beside its lines, by the number of the sample.
+    /// The histograms and exemplars that a protobuf body has beside its lines, by the number of the sample.
     histograms: Vec<LineHistogram>,
     exemplars: Vec<(u64, Exemplar)>,
     labels: Vec<(String, String)>,
@@ -34,7 +34,7 @@ pub(super) struct Page {
 pub(super) struct Checked {
     /// The memory that a write takes beside [`Page::parsing_bytes`].
     pub(super) write_bytes: usize,
-    /// About a body without samples, or the first line that repeats a series and time.
+    /// A warning about a body without samples, or about the first line that repeats a series and time.
     pub(super) warning: Option<String>,
 }
 

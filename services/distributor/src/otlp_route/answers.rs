@@ -1,4 +1,4 @@
-//! Turns answers in text into OTLP's messages, for HTTP and for gRPC.
+//! Turns text responses into OTLP's messages, for HTTP and for gRPC.
 //!
 //! Sources: the OTLP specification; `google/rpc/status.proto` and `error_details.proto`; "gRPC over HTTP2".
 
@@ -22,12 +22,13 @@ use super::ROUTE;
 use super::encoding::{COMPRESSIONS, Encoding, Format, JSON, PROTOBUF};
 
 const EXPORT: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
-/// With the suffix, the listener closes the connections of clients that stop reading.
+/// The content type of gRPC. With the suffix `+proto`, the listener closes the connections of clients that stop
+/// reading.
 const GRPC: &str = "application/grpc+proto";
 /// The ends of the paths that senders use, whether or not they are served.
 const SIGNALS: [&str; 3] = ["/v1/metrics", "/v1/traces", "/v1/logs"];
 
-/// Makes `router` answer requests of OTLP with messages in their format.
+/// Makes `router` respond to OTLP requests with messages in their format.
 pub fn with_otlp_answers(router: Router) -> Router {
     router.layer(from_fn(answer_request))
 }
@@ -110,7 +111,7 @@ impl Status {
             _ => Code::Internal,
         };
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
-        // The guard answers as the query API does.
+        // The guard responds in the format of the query API.
         let of_guard = serde_json::from_slice::<serde_json::Value>(&body).unwrap_or_default();
         let text = of_guard["error"].as_str().map_or_else(|| String::from_utf8_lossy(&body), Into::into);
         let message = Vec::from_iter(text.lines().map(limits::quote)).join("\n");

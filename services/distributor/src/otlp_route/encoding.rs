@@ -17,7 +17,7 @@ use crate::write::Refusal;
 pub(super) const JSON: &str = "application/json";
 pub(super) const PROTOBUF: &str = "application/x-protobuf";
 pub(super) const COMPRESSIONS: &str = "gzip,deflate,zstd,identity";
-/// For compressions that do not announce their length.
+/// The assumed compression ratio, for formats that do not announce their length.
 const USUAL_RATIO: usize = 8;
 /// The tables and the buffer of a decoder of zstd, without a window.
 const ZSTD_DECODER_BYTES: usize = 192 << 10;
@@ -27,7 +27,7 @@ const ZSTD_NO_ROOM: usize = (ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall as usiz
 /// Raises the request's share of the budget.
 type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<(), Refusal>;
 
-/// A call of gRPC has it as an extension. Other requests have it in their headers.
+/// The format and compression of a request. A gRPC call has them as an extension, other requests in their headers.
 #[derive(Clone, Copy)]
 pub(super) struct Encoding {
     pub(super) format: Format,

@@ -30,7 +30,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const REPORT_PAUSE: Duration = Duration::from_millis(50);
 /// How long a node that stops waits for a leader to take its last report.
 const LAST_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Held requests that are written at once. They take threads from new requests.
+/// Maximum number of held requests that are written at once. They take threads from new requests.
 const WRITES_MAX: usize = 8;
 /// How long a problem of a pair stays listed. Covers the time that a new leader needs to find it again.
 const PROBLEM_LISTED_FOR: DurationMs = DurationMs::mins(2);
@@ -121,7 +121,7 @@ impl Distributor {
             }
             sleep(REPORT_PAUSE).await;
             tokio::select! {
-                // Cancel-safe because all three only wait.
+                // Cancel-safe because all three branches only wait.
                 () = sleep(INTERVAL - REPORT_PAUSE) => {}
                 () = pairs.has_new_pair.notified() => {}
                 _ = followed.changed() => {}
@@ -160,13 +160,14 @@ impl Distributor {
         Problem::warning(ProblemName::PairLabelCollision, format!("{label}{of_tenant}"), description, advice)
     }
 
-    /// Empty without multi-tenancy.
+    /// The words that name a tenant in a message. Empty without multi-tenancy.
     fn tenant_suffix(&self, tenant: &TenantId) -> String {
         let file = self.tenancy.tenants.current();
         if file.enabled { format!(" of tenant {:?}", file.name(tenant)) } else { String::new() }
     }
 
-    /// Apart from writing, so that slow writes do not keep the memory of other requests.
+    /// Reviews the held requests periodically. This runs apart from writing, so that slow writes do not keep the memory
+    /// of other requests.
     async fn review_held(&self) {
         loop {
             sleep(INTERVAL).await;

@@ -20,7 +20,7 @@ pub(super) struct KnownResults {
     /// In the order in which series were sent in the last period. Senders mostly repeat that order, so the next series
     /// of a request is usually the next result, and is found without a cache miss.
     results: Vec<KnownResult>,
-    /// Places in `results`.
+    /// Indexes into `results`.
     places: HashTable<u32>,
     /// For each series that the rules make of another: the [`key`] of the series that was last sent for it.
     last_sent: HashMap<u64, AtomicU64>,

@@ -1,4 +1,4 @@
-//! A request as the rules of its tenant leave it.
+//! A request after its tenant's relabelling rules.
 
 use model::{Labels, METRIC_NAME, Metadata, PackedLabels, SampleValue, SeriesId};
 use parking_lot::Mutex;
@@ -7,13 +7,13 @@ use storage::{Appender, RejectReason, SampleSource};
 use super::TenantRules;
 use super::known::{Cursor, KnownResult, KnownResults};
 
-/// The metrics with mixed series that one request reports.
+/// Maximum number of metrics with mixed series that one request reports.
 const MIXED_MAX: usize = 10;
 
 pub(crate) struct RelabelledRequest<'a, S> {
     source: &'a S,
     rules: &'a TenantRules,
-    /// Of the last walk. Locked only to replace it.
+    /// The effects of the last walk. Locked only to replace them.
     effects: Mutex<Effects>,
 }
 
@@ -130,7 +130,7 @@ impl<A: Appender> Appender for Relabeller<'_, A> {
         if self.known.takes_turns(result) {
             self.effects.note_mixed(packed);
         }
-        // The writer does not hash the labels again, and asks for them only if it does not know the series.
+        // The writer does not hash the labels again, and requests them only if it does not know the series.
         let labels = || self.rules.apply(&PackedLabels::check(packed)?.to_labels());
         self.appender.known_series(stored, labels, count)
     }

@@ -116,7 +116,7 @@ fn one_of_each(labels: &str) -> [SentItem; 3] {
 #[tokio::test(flavor = "multi_thread")]
 async fn all_items_of_a_series_follow_it_and_dropped_ones_count_as_written() {
     let kept = ["exemplar{__name__=m,env=prod}", "histogram{__name__=h,env=prod}", "{__name__=m,env=prod}"];
-    // Results are the same whether they are new, remembered, or find no room.
+    // Results are the same whether they are new, cached, or do not fit into the cache.
     for bytes_max in [1 << 20, 0] {
         for (message, both, only_dropped) in [(Message::V1, "204", "204"), (Message::V2, "204 2 2 2", "204 1 1 1")] {
             let server = Server::new(&format!("{DROP_DEV}, {WITHOUT_POD}"), bytes_max);

@@ -1,4 +1,5 @@
-//! What Prometheus 3.14 answered to OTLP and stored, from `otlp/` of the folder that `NARTHEX_CONFORMANCE` names.
+//! What Prometheus 3.14 returned for OTLP requests and stored, from `otlp/` of the folder that `NARTHEX_CONFORMANCE`
+//! names.
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -9,7 +10,8 @@ use super::*;
 /// Prometheus' text is that of a Go library, so only the status is compared.
 const OTHER_SYNTAX_ERROR: [&str; 5] = ["body-json-1", "body-json-3", "body-json-10", "body-protobuf-2", "headers-8"];
 
-/// Narthex accepts more headers: a charset, `identity` and `GZIP`. It gives these answers, and stores both samples of a 200.
+/// Narthex accepts more headers: a charset, `identity` and `GZIP`. It gives these responses, and stores both samples of
+/// a 200.
 const MORE_HEADERS: [(&str, u16, &str); 4] = [
     ("headers-1", 200, ""),
     ("headers-4", 400, "unsupported compression: snappy. Supported: gzip,deflate,zstd,identity\n"),
@@ -34,7 +36,7 @@ const NO_ROLLBACK: [(&str, usize); 13] = [
     ("sum-unspecified", 1),
 ];
 
-/// Narthex accepts samples in any order, and keeps the larger of two values. So it answers 200 and stores these.
+/// Narthex accepts samples in any order, and keeps the larger of two values. So it returns 200 and stores these.
 const ANY_ORDER: [(&str, &[&str]); 5] = [
     ("duplicate-other-value", &["temp 0 2.5"]),
     ("old-sample", &["other 61000 1", "temp 0 2", "temp 60000 1"]),
