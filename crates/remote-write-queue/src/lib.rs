@@ -1,10 +1,10 @@
-//! Decides what a `remote_write` entry sends of the log, in which requests, and when it repeats them, like Prometheus'
-//! queue manager.
+//! Decides which samples of the WAL a `remote_write` entry sends, in which requests, and when it retries them, like
+//! Prometheus' queue manager.
 //!
-//! [`Selector`] turns logged batches into samples with the labels that the store gets. [`Queue`] distributes them over
-//! shards, each of which sends one request at a time, so that the samples of a series stay in order. The queue knows up to
-//! which position of the log everything was delivered or dropped. The next queue sends everything from there, and
-//! leaves it to the store to refuse what it has.
+//! [`Selector`] turns WAL batches into samples with the labels that the destination gets. [`Queue`] distributes them
+//! over shards, each of which sends one request at a time, so that the samples of a series stay in order. The queue
+//! knows up to which WAL position everything was delivered or dropped. The next queue sends everything from there, and
+//! leaves it to the destination to reject duplicates.
 //!
 //! This crate has no clock, network or task: callers pass the time and the responses.
 
@@ -25,5 +25,5 @@ pub use response::{Backoff, Outcome, Response};
 pub use selector::{DroppedCounts, SelectedItems, Selection, Selector};
 pub use shard::QueuedItem;
 
-/// Number of a record in the log.
+/// The number of a record in the WAL.
 pub type Position = u64;

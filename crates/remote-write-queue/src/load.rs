@@ -8,9 +8,9 @@ pub(crate) const TICK: Duration = Duration::from_secs(10);
 const WEIGHT: f64 = 0.2;
 /// The part of a backlog that the shards should be able to catch up per second.
 const CATCH_UP: f64 = 0.05;
-/// Smaller changes than this part of the shards are not worth a change.
+/// The number of shards changes only by at least this fraction.
 const TOLERANCE: f64 = 0.3;
-/// A queue that is further behind gets no fewer shards.
+/// A queue that is more than this many seconds behind does not reduce its shards.
 const DELAY_MAX: f64 = 10.0;
 
 /// An average of events per second. The newest intervals count most.
@@ -43,12 +43,12 @@ pub(crate) struct Load {
 }
 
 impl Load {
-    /// Samples were read from the log and not dropped.
+    /// Records samples that were read from the WAL and not dropped.
     pub(crate) fn read(&mut self, samples: usize) {
         self.read.events += samples as f64;
     }
 
-    /// A request was finished.
+    /// Records a finished request.
     pub(crate) fn sent(&mut self, samples: usize, took: Duration) {
         self.sent.events += samples as f64;
         self.sent_seconds.events += took.as_secs_f64();

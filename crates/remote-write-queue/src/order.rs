@@ -1,7 +1,7 @@
 //! Puts the samples of each series in order, and marks those that come too late for that.
 //!
-//! The log of a member of a group is not in order: a batch that it missed is pulled a moment later, behind newer ones.
-//! So a member holds samples back for a delay, and sorts them.
+//! The WAL of a group member is not in order: a batch that the member missed is pulled a moment later, after newer
+//! ones. So a member holds samples back for a delay, and sorts them.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -24,7 +24,7 @@ pub(crate) struct Sorter {
     series: HashMap<u64, Series, FixedState>,
     /// Keys of series whose held samples are not sorted.
     unsorted: HashSet<u64, FixedState>,
-    /// Everything that the log held at this time was read.
+    /// Everything that the WAL held at this time has been read.
     complete_at: Duration,
     /// When series were last forgotten.
     forgot_at: Duration,
@@ -37,7 +37,7 @@ struct Series {
     released: i64,
     /// Whether the last released sample was late. Its exemplars go with it.
     was_late: bool,
-    /// Whether it had a sample since series were last forgotten.
+    /// Whether the series has had a sample since series were last forgotten.
     is_active: bool,
 }
 
@@ -89,12 +89,12 @@ impl Sorter {
         self.held.push_back((now, waiting));
     }
 
-    /// Everything that the log held at `at` was read.
+    /// Records that everything that the WAL held at `at` has been read.
     pub(crate) fn complete(&mut self, at: Duration) {
         self.complete_at = self.complete_at.max(at);
     }
 
-    /// Holds nothing back any more.
+    /// Stops holding samples back.
     pub(crate) fn flush(&mut self) {
         self.delay = Duration::ZERO;
     }
@@ -132,7 +132,7 @@ impl Sorter {
         }
         for (key, slots) in slots {
             let mut sorted: Vec<QueueEntry> = slots.iter().map(|slot| self.held[*slot].1.clone()).collect();
-            // Stable, so that exemplars stay behind their samples.
+            // The sort is stable, so that exemplars stay after their samples.
             sorted.sort_by_key(|waiting| waiting.tag.at);
             if let Some(newest) = sorted.last() {
                 self.series.entry(key).or_default().pushed = newest.tag.at;

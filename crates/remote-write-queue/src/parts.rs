@@ -1,14 +1,14 @@
-//! Divides a refused request, for a store without remote write 2.0.
+//! Splits a rejected request, for a destination without remote write 2.0.
 //!
-//! Prometheus before 2.54 refuses a whole request with 400 if one sample is older than the newest of its series, or than
-//! an hour. Parts keep the order of each series, and each part is sent.
+//! Prometheus before 2.54 rejects a whole request with 400 if one sample is older than the newest of its series, or
+//! than an hour. Parts keep the order of each series, and each part is sent.
 
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
 use crate::shard::{QueueEntry, Tag};
 
-/// Samples that are this much older than the newest of a refused request go first, in a request of their own.
+/// Samples that are this much older than the newest of a rejected request go first, in a request of their own.
 const OLD_AFTER_MS: i64 = 30 * 60_000;
 /// Number of requests that a queue may halve at once. If nothing is accepted, halving takes two requests per sample.
 const BUDGET_MAX: u32 = 128;
@@ -37,8 +37,8 @@ impl Budget {
     }
 }
 
-/// Divides samples that the store may have already. It accepts a repeat of the newest sample of a series, so dividing
-/// by timestamp saves halvings. `None` for a single sample.
+/// Splits samples that the destination may have already. It accepts a repeat of the newest sample of a series, so
+/// splitting by timestamp saves halvings. `None` for a single sample.
 pub(crate) fn divide_repeat(
     samples: &[QueueEntry],
     budget: &mut Budget,
@@ -50,7 +50,7 @@ pub(crate) fn divide_repeat(
     }
 }
 
-/// Divides samples that the store has not got before. `None` for a single sample.
+/// Splits samples that the destination has not received before. `None` for a single sample.
 pub(crate) fn divide_new(
     samples: &[QueueEntry],
     budget: &mut Budget,

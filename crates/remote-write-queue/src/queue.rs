@@ -19,7 +19,7 @@ use crate::{Counts, Position};
 /// Minimum of `batch_send_deadline`, for which the configuration allows zero.
 const DEADLINE_MIN: Duration = Duration::from_millis(1);
 
-/// The time.
+/// The current time, by a monotonic clock and by the wall clock.
 #[derive(Clone, Copy, Debug)]
 pub struct Now {
     /// Time since some start. Never goes back.
@@ -42,54 +42,62 @@ pub struct Request {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
     Delivered,
-    /// The attempt has failed, and is repeated.
+    /// The attempt has failed, and the request will be retried.
     Retried,
-    /// They are sent again in another form: as remote write 2.0, or in parts.
+    /// The samples are sent again in another form: as remote write 2.0, or in parts.
     Pending,
-    /// They are not sent again.
+    /// The destination has rejected samples, which are not sent again.
     Refused(Refusal),
 }
 
-/// What has happened since the last report.
+/// The queue's counts since the last report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
-    /// Sent in requests, each attempt counted.
+    /// Samples sent in requests. Each attempt counts.
     pub sent: Counts,
-    /// Sent again.
+    /// Samples that were sent again.
     pub retried: Counts,
-    /// Refused for good, or not written as far as the store says.
+    /// Samples that the destination has rejected permanently, or has reported as not written.
     pub failed: Counts,
-    /// Refused, but the store may have them already. They are not in `failed`.
+    /// Samples that were rejected, but that the destination may have already. They are not in `failed`.
     pub unconfirmed: Counts,
-    /// Dropped because of `sample_age_limit`.
+    /// Samples dropped because of `sample_age_limit`.
     pub too_old: Counts,
     /// The newest timestamp of finished requests, in ms.
     pub newest_sent: Option<i64>,
 }
 
+/// Batches, shards and retries the samples of one `remote_write` entry, without I/O.
+///
+/// The sender creates a queue at a WAL position whenever it starts to send. It calls [`Queue::push`] with WAL batches
+/// while [`Queue::has_room`], sends each [`Queue::next_request`], and passes the response to [`Queue::answered`]. A
+/// sample moves from the sorter to its shard and into a request, and is finished when it is delivered, rejected
+/// permanently, or too old. [`Queue::adapt`] picks the number of shards, which changes once all shards have drained.
+/// [`Queue::flush`] makes the remaining samples due. The queue itself is not persisted: the sender saves
+/// [`Queue::needed_from`] and the number of shards, and the next queue resumes with them.
 pub struct Queue {
     config: QueueConfig,
     message: RemoteWriteMessage,
     deadline: Duration,
     sorter: Sorter,
     budget: Budget,
-    /// Separate, because one lost response can use it up.
+    /// The halving budget for samples that may be repeats. It is separate, because one lost response can use it up.
     repeat_budget: Budget,
     shards: Vec<Shard>,
-    /// Differs from the length of `shards` while the shards send what they have, before their number changes.
+    /// The target number of shards. Differs from the length of `shards` while they drain before resharding.
     shards_wanted: usize,
-    /// As calculated from the load, without minimum and maximum.
+    /// The number of shards that the load needs, before the minimum and maximum are applied.
     shards_desired: f64,
     /// Number of samples that wait in shards.
     waiting: usize,
     pending: Counts,
     /// Numbers of unfinished samples, by the position of their batch.
     unfinished: BTreeMap<Position, usize>,
-    /// An earlier sender may have sent the log up to this position.
+    /// An earlier sender may have sent the WAL up to this position.
     inherited_until: Position,
-    /// Until this time, the log may get batches that an earlier sender has sent.
+    /// Until this time, the WAL may get batches that an earlier sender has sent.
     takeover_until: Duration,
-    /// Where reading the log continues.
+    /// The next WAL position to read.
     next: Position,
     is_flushing: bool,
     load: Load,
@@ -101,7 +109,7 @@ pub struct Queue {
 }
 
 impl Queue {
-    /// Creates a queue for the log from `next` on.
+    /// Creates a queue for the WAL from `next` on.
     pub fn new(config: QueueConfig, message: RemoteWriteMessage, next: Position, now: Now) -> Queue {
         let shards = config.shards_min;
         Queue {
@@ -128,7 +136,7 @@ impl Queue {
         }
     }
 
-    /// Holds samples back for `delay`, for a log in which older samples of a series may follow newer ones.
+    /// Holds samples back for `delay`, for a WAL in which older samples of a series may follow newer ones.
     pub fn with_sorting_delay(self, delay: Duration) -> Queue {
         Queue { sorter: Sorter::new(delay), takeover_until: self.takeover_until + delay, ..self }
     }
@@ -140,7 +148,7 @@ impl Queue {
         Queue { shards, shards_wanted, inherited_until: end, ..self }
     }
 
-    /// Takes the position at which the log ends now.
+    /// Records the position at which the WAL ends now.
     pub fn observe_end(&mut self, now: Now, end: Position) {
         if now.elapsed < self.takeover_until {
             self.inherited_until = end;
@@ -150,13 +158,13 @@ impl Queue {
         }
     }
 
-    /// Whether more may be read from the log. One read can exceed the capacity.
+    /// Whether the queue has capacity for another read from the WAL. One read can exceed the capacity.
     pub fn has_room(&self) -> bool {
         let capacity = self.config.capacity.saturating_mul(self.shards.len());
         self.waiting + self.sorter.len() < capacity.saturating_add(self.sorter.capacity())
     }
 
-    /// Adds the next batch of the log.
+    /// Adds the next batch of the WAL.
     pub fn push(&mut self, now: Now, position: Position, items: Vec<QueuedItem>) {
         if items.is_empty() {
             return;
@@ -170,22 +178,22 @@ impl Queue {
         self.release(now.elapsed);
     }
 
-    /// Everything before `next` was read from the log.
+    /// Records that everything before `next` has been read from the WAL.
     pub fn read_to(&mut self, next: Position) {
         self.next = next;
     }
 
-    /// Everything that the log held at this time was read.
+    /// Records that everything that the WAL held at this time has been read.
     pub fn read_all(&mut self, elapsed: Duration) {
         self.sorter.complete(elapsed);
     }
 
-    /// Where reading the log continues.
+    /// The next WAL position to read.
     pub fn next(&self) -> Position {
         self.next
     }
 
-    /// The first position of the log that is still needed: everything before it was delivered or dropped.
+    /// The first WAL position that is still needed: everything before it was delivered or dropped.
     pub fn needed_from(&self) -> Position {
         self.unfinished.keys().next().copied().unwrap_or(self.next)
     }
@@ -194,7 +202,7 @@ impl Queue {
         self.unfinished.is_empty()
     }
 
-    /// Numbers of samples that wait or are on their way.
+    /// Numbers of samples that are queued or in flight.
     pub fn pending(&self) -> Counts {
         self.pending
     }
@@ -208,13 +216,13 @@ impl Queue {
         self.shards_desired
     }
 
-    /// Sends what waits at once, because the queue ends.
+    /// Makes all queued samples due at once, because the queue ends.
     pub fn flush(&mut self) {
         self.is_flushing = true;
         self.sorter.flush();
     }
 
-    /// Returns what has happened since the last call.
+    /// Returns the counts since the last call.
     pub fn take_report(&mut self) -> Report {
         std::mem::take(&mut self.report)
     }
@@ -235,7 +243,7 @@ impl Queue {
         retries.chain(due).min()
     }
 
-    /// Takes the response to the request of a shard; `None` if there was none.
+    /// Handles the response to a shard's request. `response` is `None` if there was none.
     pub fn answered(&mut self, now: Now, shard: usize, response: Option<&Response>) -> Verdict {
         let open = self.shards[shard].requests.front_mut().expect("a request is open");
         let refusal = match open.answered(now, response, &self.config, self.inherited_until) {
@@ -277,7 +285,7 @@ impl Queue {
         self.load.tick();
         let Some(desired) = self.load.shards(delay.as_secs_f64()) else { return };
         self.shards_desired = desired;
-        // While the store does not answer, the averages say nothing about it.
+        // While the destination does not respond, the averages say nothing about it.
         let is_sending = self.finished_at.is_some_and(|at| now.elapsed.saturating_sub(at) <= self.deadline * 2);
         if is_sending && self.shards_wanted == self.shards.len() {
             let next = next_shards(self.shards.len(), desired, delay.as_secs_f64());
@@ -334,7 +342,7 @@ impl Queue {
         }
     }
 
-    /// The parts in which a refused request is sent again; `None` if the refusal is final.
+    /// The parts in which a rejected request is sent again; `None` if the rejection is final.
     fn divide(&mut self, now: Duration, request: &OpenRequest, refusal: &Refusal) -> Result<Option<Parts>, Exhausted> {
         if !refusal.lacks_version_2 || request.tags.iter().all(|tag| tag.is_late) {
             Ok(None)
@@ -345,7 +353,7 @@ impl Queue {
         }
     }
 
-    /// Takes samples that were delivered or dropped.
+    /// Records samples that were delivered or dropped.
     fn finish(&mut self, counts: Counts, tags: &[Tag]) {
         self.pending = self.pending - counts;
         for run in tags.chunk_by(|a, b| a.position == b.position) {

@@ -1,7 +1,7 @@
 //! A request, from its first attempt to its final response.
 //!
-//! Prometheus refuses a whole request of remote write 1.0 for one bad sample. Under 2.0, the same URL stores the rest. So
-//! a 400 to 1.0 is followed by the same samples as 2.0. The two are a *pair*, and count as one attempt.
+//! Prometheus rejects a whole request of remote write 1.0 for one bad sample. Under 2.0, the same URL stores the rest.
+//! So a 400 to 1.0 is followed by the same samples as 2.0. The two are a *pair*, and count as one attempt.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,23 +13,23 @@ use crate::response::{Backoff, Outcome, Response};
 use crate::shard::{QueueEntry, Tag};
 use crate::{Counts, Now, Position};
 
-/// After this many failed second requests, the 400 is final. A store may answer all of 2.0 with 5xx.
+/// After this many failed second requests, the 400 is final. A destination may return 5xx for every 2.0 request.
 const SECOND_REQUESTS_MAX: u32 = 10;
 
-/// Samples that the store has not written, or not confirmed.
+/// Samples that the destination has not written, or not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
     pub response: Response,
     pub counts: Counts,
-    /// Whether the store may have refused them because it has them already.
+    /// Whether the destination may have rejected the samples because it has them already.
     pub is_unconfirmed: bool,
-    /// Whether the store has no remote write 2.0, and may have refused valid samples because of others.
+    /// Whether the destination has no remote write 2.0, and may have rejected valid samples because of others.
     pub lacks_version_2: bool,
     /// Whether the budget for halving ran out before the rejected samples were isolated.
     pub is_halving_exhausted: bool,
 }
 
-/// What follows a response.
+/// The next step after a response.
 pub(crate) enum Step {
     Retry,
     SendAsVersion2,
@@ -50,7 +50,7 @@ pub(crate) struct OpenRequest {
     /// The 400 with which the current pair began.
     first_response: Option<Response>,
     second_requests: u32,
-    /// Whether it is a [part](crate::parts) of a refused request.
+    /// Whether this request is a [part](crate::parts) of a rejected request.
     is_part: bool,
     /// Whether an attempt with its samples has failed. It may have arrived.
     has_failed: bool,
@@ -103,7 +103,7 @@ impl OpenRequest {
         removed
     }
 
-    /// An earlier sender may have sent the log up to `inherited_until`.
+    /// Decides the next step after a response. An earlier sender may have sent the WAL up to `inherited_until`.
     pub(crate) fn answered(
         &mut self,
         now: Now,
@@ -118,8 +118,9 @@ impl OpenRequest {
             self.has_failed = true;
             self.attempt += 1;
             self.send_at = Some(now.elapsed + self.backoff.pause(requested));
-            // Every other time, only the second request is repeated: a store that limits its rate spends it on the first.
-            // Otherwise the pair is, so that an outage does not use up the second requests.
+            // Every other time, only the second request is retried, because a destination with a rate limit would spend
+            // it on the first. Otherwise the whole pair is retried, so that an outage does not use up the second
+            // requests.
             if first.is_some() && self.second_requests % 2 == 1 {
                 self.first_response = first;
                 self.second_requests += 1;
@@ -130,7 +131,7 @@ impl OpenRequest {
         }
         let response = response.expect("a request without a response is retried");
         let is_accepted = outcome == Outcome::Delivered;
-        // A store without 2.0 that ignores the content type reads an empty request.
+        // A destination without 2.0 that ignores the content type reads an empty request.
         if let Some(first) = first
             && (response.status == 415 || is_accepted && response.written().is_none())
         {
@@ -164,7 +165,7 @@ impl OpenRequest {
             || self.tags.iter().all(|tag| tag.is_duplicate);
         Refusal {
             counts: named.unwrap_or_else(|| Counts::of_all(&self.items)),
-            // Thanos refuses repeats with 409.
+            // Thanos rejects repeats with 409.
             is_unconfirmed: may_be_repeat && matches!(response.status, 400 | 409),
             lacks_version_2: false,
             is_halving_exhausted: false,

@@ -7,7 +7,7 @@ use model::{TimestampMs, date};
 
 use crate::Counts;
 
-/// Maximum pause that a store can request. Protects against a value that stops a queue for ever.
+/// Maximum pause that a destination can request. Protects against a value that stops a queue forever.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
 /// Minimum pause before a retry. The configuration allows zero, which would repeat a failing request without end.
 const PAUSE_MIN: Duration = Duration::from_millis(5);
@@ -33,13 +33,13 @@ pub struct Response {
     pub message: String,
 }
 
-/// What happens to a request.
+/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Delivered,
-    /// The store refuses it for good.
+    /// The destination rejects the request permanently.
     Rejected,
-    /// It is sent again, after this time if the store requests one.
+    /// The request is retried, after this delay if the destination requests one.
     Retry(Option<Duration>),
 }
 
@@ -54,17 +54,17 @@ impl Response {
         }
     }
 
-    /// Whether a refusal says that the other samples are stored: by its counts, or by a message of Mimir or Cortex.
+    /// Whether a rejection says that the other samples are stored: by its counts, or by a message of Mimir or Cortex.
     pub(crate) fn has_kept_valid_samples(&self) -> bool {
         let message = &self.message;
-        // These are about the size of the whole request.
+        // Errors of Mimir's distributor are about the size of the whole request.
         if message.contains("err-mimir-distributor-") {
             return false;
         }
         if self.written().is_some_and(|written| written.total() > 0) {
             return true;
         }
-        // Their ingesters name the tenant. A label of that name has its value in quotes.
+        // The ingesters of Mimir and Cortex name the tenant as `user=`. A label of that name has its value in quotes.
         message.contains("err-mimir-") || message.split("user=").skip(1).any(|tenant| !tenant.starts_with(['"', '\\']))
     }
 
@@ -82,7 +82,7 @@ impl Response {
         self.message.contains("out of bounds") || self.message.contains("too old")
     }
 
-    /// What the store says it has written; `None` if it does not say.
+    /// The counts that the destination reports as written; `None` if it reports none.
     pub(crate) fn written(&self) -> Option<Counts> {
         let number = |text: &str| text.parse::<u64>().ok();
         let all = [&self.samples_written, &self.histograms_written, &self.exemplars_written].map(|text| number(text));
@@ -127,8 +127,8 @@ impl Backoff {
         Backoff { next: min, max }
     }
 
-    /// The pause before the next attempt. The store can request another one, which may exceed the maximum. The next
-    /// pause is twice as long.
+    /// The pause before the next attempt. The destination can request a different one, which may exceed the maximum.
+    /// The next pause is twice as long.
     pub fn pause(&mut self, requested: Option<Duration>) -> Duration {
         let pause = requested.unwrap_or(self.next).max(PAUSE_MIN);
         self.next = (pause * 2).min(self.max);

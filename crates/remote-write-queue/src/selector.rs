@@ -1,4 +1,4 @@
-//! Selects the samples of logged batches that are sent, and gives them the labels that the store gets.
+//! Selects the samples of WAL batches that are sent, and gives them the labels that the destination gets.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher};
@@ -38,7 +38,8 @@ impl Selection {
         })
     }
 
-    /// The labels that the store gets; `None` if a rule drops the series. Labels of the series win over external ones.
+    /// The labels that the destination gets; `None` if a rule drops the series. Labels of the series win over external
+    /// ones.
     fn relabel(&self, labels: &Labels) -> Option<Labels> {
         if self.external_labels.is_empty() && self.rules.is_empty() {
             return Some(labels.clone());
@@ -52,7 +53,7 @@ impl Selection {
         if relabel::process(&self.rules, &mut builder) == Verdict::Drop {
             return None;
         }
-        // A rule can create a label without a name, which no store accepts.
+        // A rule can create a label without a name, which no destination accepts.
         builder.del("");
         Some(builder.build())
     }
@@ -61,9 +62,9 @@ impl Selection {
 /// Samples that are not sent, by reason.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DroppedCounts {
-    /// A rule drops their series.
+    /// Samples whose series a relabelling rule drops.
     pub by_rules: Counts,
-    /// The labels of their series are no longer known.
+    /// Samples of series whose labels are no longer known.
     pub unknown_series: Counts,
     /// Histograms with custom buckets, which remote write 1.0 cannot express.
     pub custom_buckets: Counts,
@@ -94,7 +95,7 @@ pub struct Selector {
     selection: Selection,
     /// Series with samples since the last rotation.
     series: SeriesMap,
-    /// Series with samples only before it.
+    /// Series with samples only before the last rotation.
     older: SeriesMap,
     /// The newest timestamp at the last rotation, in ms.
     rotated_at: i64,
@@ -105,8 +106,8 @@ impl Selector {
         Selector { selection, series: SeriesMap::default(), older: SeriesMap::default(), rotated_at: i64::MIN }
     }
 
-    /// Selects what is sent of a batch. `definitions` returns the labels of series that the batch does not define, as
-    /// far as they are known. Only the tenant without a name has samples to send.
+    /// Selects the items of a batch that are sent. `definitions` returns the labels of series that the batch does not
+    /// define, as far as they are known. Only the default tenant has samples to send.
     pub fn select(
         &mut self,
         batch: &Batch,
@@ -142,8 +143,8 @@ impl Selector {
                 Column::Definitions(_) | Column::Metadata(_) => {}
             }
         }
-        // Stable, so that samples of a series stay in order and exemplars follow them. It moves only the keys, because
-        // items are large.
+        // The sort is stable, so that samples of a series stay in order and exemplars follow them. It moves only the
+        // keys, because items are large.
         ranked.sort_by_cached_key(|(rank, _)| *rank);
         selected.items = ranked.into_iter().map(|(_, item)| item).collect();
         selected

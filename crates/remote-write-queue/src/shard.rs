@@ -24,15 +24,15 @@ pub(crate) struct QueueEntry {
     pub(crate) item: SentItem,
 }
 
-/// What a queue knows about a sample.
+/// The queue's bookkeeping for a sample.
 #[derive(Clone, Copy)]
 pub(crate) struct Tag {
-    /// Where its batch is logged.
+    /// The WAL position of the sample's batch.
     pub(crate) position: Position,
     pub(crate) key: u64,
     /// The timestamp by which it is sorted. An exemplar has that of its sample.
     pub(crate) at: i64,
-    /// Whether a sample of its series that is not older goes before it.
+    /// Whether an earlier sample of the series in the queue has the same or a newer timestamp.
     pub(crate) is_late: bool,
     /// Whether that sample has the same timestamp, as when two scrapers hand a target over.
     pub(crate) is_duplicate: bool,
@@ -85,15 +85,15 @@ impl Shard {
 
     /// Makes requests of the oldest waiting samples. Returns the number of samples.
     pub(crate) fn open(&mut self, now: Duration, config: &QueueConfig, message: RemoteWriteMessage) -> usize {
-        // Receivers of remote write 2.0 refuse an exemplar without the sample in front of it.
+        // Receivers of remote write 2.0 reject an exemplar without the sample in front of it.
         let is_exemplar = |at: usize| self.waiting.get(at).is_some_and(QueueEntry::is_exemplar);
         let full = config.samples_per_send_max.min(self.waiting.len());
         let count = (1..=full).rev().find(|count| !is_exemplar(*count)).unwrap_or(full);
-        // Prometheus drops in silence what is out of order within a request.
+        // Prometheus silently drops samples that are out of order within a request.
         let mut in_order: Vec<_> = self.waiting.drain(..count).collect();
         let mut late: Vec<_> = in_order.extract_if(.., |sample| sample.tag.is_late).collect();
         late.sort_by_key(|sample| sample.tag.at);
-        // A store that accepted a late sample first would refuse older ones of its series.
+        // A destination that accepted a late sample first would reject older ones of its series.
         for samples in [in_order, late].into_iter().filter(|samples| !samples.is_empty()) {
             self.requests.push_back(OpenRequest::new(samples, config, message));
         }

@@ -1,4 +1,4 @@
-//! Logs what fails for an entry, but not each time: a store that is away fails several times per second.
+//! Logs the failures of an entry at a limited rate, because an unreachable destination fails several times per second.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,16 +16,16 @@ use crate::transport::describe_response;
 const REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Requests that fail for this long are a problem.
 const FAILING_AFTER: Duration = Duration::from_secs(30);
-/// How long dropped samples stay a problem. Too short for a warning to become an alert after a single refusal.
+/// How long dropped samples stay a problem. Too short for a warning to become an alert after a single rejection.
 const DROP_SHOWN_FOR: Duration = Duration::from_secs(120);
 /// Unconfirmed samples that keep arising for this long are no repeats. A pause of [`DROP_SHOWN_FOR`] resets the time.
 const UNCONFIRMED_FOR_MAX: Duration = Duration::from_secs(300);
 
-/// Why samples do not reach the store, although the configuration asks for it.
+/// Why samples that the configuration selects do not reach the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Loss {
     Backlog,
-    /// Counts records of the log, not samples.
+    /// Counts WAL records, not samples.
     Unreadable,
     /// Counts no samples.
     UnknownPosition,
@@ -33,10 +33,10 @@ pub(crate) enum Loss {
     Refused,
     TooOld,
     CustomBuckets,
-    /// Refused samples that may be repeats, but whose age or duration speaks against that, or that halving could not
+    /// Rejected samples that may be repeats, but whose age or duration speaks against that, or that halving could not
     /// separate from valid ones.
     Unconfirmed,
-    /// Other refused samples that may be repeats. They are no problem.
+    /// Other rejected samples that may be repeats. They are not reported as a problem.
     Repeated,
 }
 
@@ -97,7 +97,7 @@ impl FailureLog {
         FailureLog { remote_name: remote_name.to_owned(), url: url.to_owned(), state: Mutex::default() }
     }
 
-    /// A request or a read of the log failed and is repeated.
+    /// Records that a request or a WAL read has failed and will be retried.
     pub(crate) fn retried(&self, error: &str) {
         let mut state = self.state.lock();
         let now = Instant::now();
@@ -110,7 +110,7 @@ impl FailureLog {
         }
     }
 
-    /// The store has accepted a request.
+    /// Records that the destination has accepted a request.
     pub(crate) fn succeeded(&self) {
         if self.state.lock().failing.take().is_some() {
             info!(remote_name = self.remote_name, url = self.url, "remote write works again");
@@ -134,7 +134,7 @@ impl FailureLog {
         self.record(&mut state, loss, refusal.counts.total(), Some(refusal));
     }
 
-    /// The store has refused a request with metadata.
+    /// Records that the destination has rejected a request with metadata.
     pub(crate) fn refused_metadata(&self, error: &str) {
         self.state.lock().failing = None;
         warn!(remote_name = self.remote_name, url = self.url, error, "the destination refused metadata");
@@ -151,7 +151,7 @@ impl FailureLog {
         self.log_drops(&mut self.state.lock(), Instant::now());
     }
 
-    /// The entry sends no more requests for now.
+    /// Records that the entry sends no more requests for now.
     pub(crate) fn pause(&self) {
         let mut state = self.state.lock();
         state.failing = None;

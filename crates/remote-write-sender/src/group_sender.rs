@@ -1,6 +1,6 @@
-//! Sends the samples of a group of ingesters: all members have them in their logs, and one sends each entry.
+//! Sends the samples of an ingester group: all members have them in their WALs, and one member sends each entry.
 //!
-//! Members exchange a [`SendingStatus`] twice a second, without the control plane. Each keeps its log from the first
+//! Members exchange a [`SendingStatus`] twice a second, without the control plane. Each keeps its WAL from the first
 //! batch that the group has not sent, so any of them can continue. Two members may send at once for a moment, or while
 //! they cannot reach each other; that repeats samples and loses none.
 
@@ -29,26 +29,27 @@ use crate::turn::{Coverage, Marks, Progress, Turn, awaited_store, merge_sent, tu
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A member that has sent no status for this long counts as lost.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
-/// A member that stood still for this long has missed batches, and another one may have taken over.
+/// A member that was suspended for this long has missed batches, and another one may have taken over.
 const PAUSE_MAX: Duration = Duration::from_secs(4);
 const _: () = assert!(PAUSE_MAX.as_millis() + INTERVAL.as_millis() < SILENCE_MAX.as_millis());
 /// After a start or an interruption, a member counts as steady from this much later on. Members that were there
 /// meanwhile go first, even if clocks differ a little.
 const SETTLING_TIME: DurationMs = DurationMs::secs(10);
-/// A peer whose response is later still gets the status.
+/// Timeout of a status exchange. A peer that responds later still gets this member's status.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a member that stops tries to tell the others.
+/// How long a stopping member tries to send its final status to its peers.
 const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
 /// A sender of an earlier version is assumed to be at most this far behind.
 const ASSUMED_DELAY: Duration = Duration::from_secs(120);
-/// How long a member in its copy leaves the backlog to members that are away. By default they are replaced then.
+/// How long a member whose position is still in its copy leaves the backlog to absent members. By default, they are
+/// replaced after this time.
 const ABSENCE_MAX: Duration = Duration::from_secs(300);
 /// A destination has a backlog if a sample has waited this much longer than the largest `batch_send_deadline`.
 const BACKLOG_AFTER: Duration = Duration::from_secs(15);
 /// Maximum number of members whose status is kept. A group has far fewer.
 const HEARD_MAX: usize = 64;
 
-/// The group of a member, as far as sending needs it.
+/// The parts of an ingester group that remote write needs.
 pub trait Group: Send + Sync + 'static {
     fn membership(&self) -> Membership;
 
@@ -64,19 +65,19 @@ pub trait Group: Send + Sync + 'static {
 pub struct Membership {
     /// The other live members.
     pub peers: Vec<Replica>,
-    /// Whether it is a learner, or a member that is not filled.
+    /// Whether this member is a learner, or is not filled yet.
     pub is_filling: bool,
-    /// Whether another one has replaced it.
+    /// Whether another ingester has replaced this member.
     pub has_left: bool,
-    /// Whether its log gets new samples. A full disk prevents that.
+    /// Whether this member's WAL gets new samples. A full disk prevents that.
     pub is_receiving: bool,
     /// Whether its pulls from all peers fail. Either it is cut off from them, or they are down.
     pub pulls_fail: bool,
     /// When its group last got partitions of another one. Set shortly before the move, so that the queue pauses in time.
     pub gained_at: Option<TimestampMs>,
     pub coverage: Coverage,
-    /// Set by a learner that has pulled since its copy: up to `end`, its log holds nothing but what the others have up
-    /// to `covers`. No member pulls from a learner, so none can tell it how far its log is sent.
+    /// Set by a learner that has pulled since its copy: up to `end`, its WAL holds nothing but what the others have up
+    /// to `covers`. No member pulls from a learner, so none can report how much of the learner's WAL has been sent.
     pub pulled: Option<Coverage>,
 }
 
@@ -89,20 +90,20 @@ pub struct Statuses {
 }
 
 impl Statuses {
-    /// Answers the call of a peer; `None` while this member has no status.
+    /// Handles the call of a peer. Returns this member's status, or `None` while it has none.
     pub fn exchange(&self, theirs: SendingStatus) -> Option<SendingStatus> {
         self.hear(theirs);
         self.own.lock().clone()
     }
 
-    /// For a learner: the URL of a store that must get its backlog before `leaving` is replaced.
+    /// For a learner: the URL of a destination that must get its backlog before `leaving` is replaced.
     pub fn awaited_store(&self, leaving: &Replica, members: &[Replica]) -> Option<String> {
         let own = self.own.lock().clone()?;
         awaited_store(&own, &self.recent(members), leaving, members.len())
     }
 
-    /// The URL of a destination that is behind this member's log. A member that does not send counts too, because it would
-    /// send from its own position after a takeover.
+    /// The URL of a destination that is behind this member's WAL. A member that does not send counts too, because it
+    /// would send from its own position after a takeover.
     pub fn destination_with_backlog(&self) -> Option<String> {
         self.destination_with_backlog.lock().clone()
     }
@@ -146,7 +147,7 @@ pub async fn send_for_group(sender: Arc<Sender>, member: GroupMember, mut stoppe
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            // Cancel-safe because all of them only wait.
+            // Cancel-safe because all branches only wait.
             _ = ticks.tick() => state.tick(),
             Some((peer, reply)) = state.calls.next() => state.on_reply(peer, reply),
             Ok(()) = config.changed() => {
@@ -158,7 +159,7 @@ pub async fn send_for_group(sender: Arc<Sender>, member: GroupMember, mut stoppe
     }
 }
 
-/// What a peer has answered.
+/// The response of a peer.
 enum Reply {
     Status(SendingStatus),
     EarlierVersion,
@@ -171,13 +172,13 @@ struct State {
     marks: Marks,
     /// See [`Membership::pulled`].
     pulled: Marks,
-    /// See [`Turn::copy_end`]. It follows the end of the log until the first tick after the copy.
+    /// See [`Turn::copy_end`]. It follows the end of the WAL until the first tick after the copy.
     copy_end: Position,
     was_copying: bool,
     /// Since when some peer is silent or abstains.
     incomplete_since: Option<Instant>,
     steady_since: TimestampMs,
-    /// The last tick at which no peer answered.
+    /// The last tick at which no peer had responded.
     alone_at: Instant,
     ticked: Instant,
     /// After a start or a pause, the member sends nothing until it has the status of all peers, or until this time.
@@ -186,7 +187,7 @@ struct State {
     /// Peers with a call in progress.
     called: BTreeSet<Replica>,
     earlier_versions: BTreeSet<Replica>,
-    /// Where the log ended at recent ticks, oldest first.
+    /// Where the WAL ended at recent ticks, oldest first.
     ends: VecDeque<(Instant, Progress)>,
     /// The entries that this member sends.
     sending: BTreeSet<EntryId>,
@@ -244,7 +245,7 @@ impl State {
         if answering == 0 {
             self.alone_at = now;
         }
-        // Peers that return answer a moment before pulls work. If they took over, they would send all samples of their
+        // Peers that return respond a moment before pulls work. If they took over, they would send all samples of their
         // absence again.
         membership.is_receiving &= !membership.pulls_fail || now - self.alone_at < SILENCE_MAX;
         if was_paused || membership.is_filling || !membership.is_receiving {
@@ -324,7 +325,7 @@ impl State {
         self.sending = sending;
     }
 
-    /// Records where the log ends, and whether a destination has a backlog.
+    /// Records where the WAL ends, and whether a destination has a backlog.
     fn record_backlog(&mut self, end: Position) {
         let config = self.member.config.borrow().clone();
         let deadlines = config.remote_write.iter().map(|entry| entry.queue.batch_send_deadline.to_std());
@@ -339,7 +340,7 @@ impl State {
         *self.member.statuses.destination_with_backlog.lock() = late.map(|saved| saved.id.url);
     }
 
-    /// Where the log ended this long ago; `None` if the member started later.
+    /// Where the WAL ended this long ago; `None` if the member started later.
     fn end_before(&self, age: Duration) -> Option<Progress> {
         let older = self.ends.partition_point(|(at, _)| at.elapsed() >= age);
         Some(self.ends[older.checked_sub(1)?].1)
@@ -380,7 +381,7 @@ impl State {
     /// Flushes the queues, and sends the final positions to the other members.
     async fn stop(mut self) {
         if self.member.group.membership().has_left {
-            // The others have taken over and do not hear this member any more. They would repeat all that it flushes.
+            // The other members have taken over and ignore this member's status. They would repeat all that it flushes.
             self.sending.iter().for_each(|id| self.sender.set_turn(id, Turn::default()));
         }
         self.sender.stop().await;

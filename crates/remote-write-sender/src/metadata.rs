@@ -39,7 +39,7 @@ async fn send_all(entry: &Entry, config: &MetadataConfig, families: &BTreeMap<St
     }
 }
 
-/// Sends a request until the store accepts or refuses it.
+/// Sends a request until the destination accepts or rejects it.
 async fn send(entry: &Entry, families: u64, body: Bytes) {
     let queue = &entry.config.queue;
     let mut backoff = Backoff::new(queue.backoff_min.to_std(), queue.backoff_max.to_std());

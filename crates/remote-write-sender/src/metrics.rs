@@ -39,7 +39,7 @@ pub(crate) enum Reason {
     ByRules,
     UnknownSeries,
     CustomBuckets,
-    /// The store was away for so long that the log became too large.
+    /// The destination was unavailable for so long that its backlog in the WAL exceeded the limit.
     Backlog,
 }
 
@@ -47,7 +47,7 @@ impl Reason {
     const ALL: [Reason; 5] =
         [Reason::TooOld, Reason::ByRules, Reason::UnknownSeries, Reason::CustomBuckets, Reason::Backlog];
 
-    /// Prometheus' words, except for the last.
+    /// The label value. All but `backlog_limit` are those of Prometheus.
     fn as_str(self) -> &'static str {
         match self {
             Reason::TooOld => "too_old",
@@ -162,7 +162,7 @@ pub struct SenderMetrics {
     exemplars_in: Counter,
     histograms_in: Counter,
     pub(crate) highest_timestamp_in: Seconds,
-    /// The log up to this position is counted in the `…_in` metrics. Several entries read the same log.
+    /// The WAL up to this position is counted in the `…_in` metrics. Several entries read the same WAL.
     counted: Arc<AtomicU64>,
 }
 
@@ -219,7 +219,7 @@ impl SenderMetrics {
         }
     }
 
-    /// Counts what a record of the log holds, unless another entry has read it before.
+    /// Counts the contents of a WAL record, unless another entry has read it before.
     pub(crate) fn read(&self, position: Position, counts: Counts) {
         if self.counted.fetch_max(position, Ordering::Relaxed) < position {
             self.samples_in.inc_by(counts.samples);

@@ -1,4 +1,4 @@
-//! Remembers up to which position of the log each entry has sent everything, in a file.
+//! Saves in a file up to which WAL position each entry has sent everything.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -46,7 +46,7 @@ pub(crate) fn continued(known: &[EntryId], wanted: &[EntryId]) -> Vec<Option<usi
     found
 }
 
-/// What is remembered of an entry.
+/// The saved state of an entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SavedPosition {
     #[serde(flatten)]
@@ -55,16 +55,17 @@ pub(crate) struct SavedPosition {
     pub(crate) next: Position,
     /// When the entry was added, in ms: here, or on the member whose progress this one has followed.
     pub(crate) since: i64,
-    /// Whether the log may have samples from `next` on that this member has copied when it joined its group.
+    /// Whether the WAL may have samples from `next` on that this member copied when it joined its group.
     #[serde(default)]
     pub(crate) is_in_copy: bool,
     /// The number of shards of the last sender; 0 if it is unknown.
     #[serde(default, alias = "checkpoint", deserialize_with = "read_shards")]
     pub(crate) shards: u32,
-    /// Up to these positions, the logs of other members were delivered or dropped.
+    /// Up to these positions, the WALs of other members were delivered or dropped.
     #[serde(skip)]
     pub(crate) sent: BTreeMap<Replica, Position>,
-    /// The same, as other members have reported it. It is not passed on, or a member would get its own position back.
+    /// Like `sent`, but as other members have reported it. It is not passed on, or a member would get its own position
+    /// back.
     #[serde(skip)]
     pub(crate) reported: BTreeMap<Replica, Position>,
 }
@@ -98,7 +99,7 @@ struct State {
 const FILE: &str = "remote_write.json";
 
 impl Positions {
-    /// Reads the file in `folder`, if it exists. Fails if it cannot be read or is damaged.
+    /// Reads the file in `folder`, if it exists. Fails if it is unreadable or corrupt.
     pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path) -> std::io::Result<Positions> {
         let entries = match disk.open(&folder.join(FILE)) {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Vec::new(),
@@ -125,7 +126,7 @@ impl Positions {
         self.state.lock().entries.clone()
     }
 
-    /// Replaces what is remembered of an entry.
+    /// Replaces the saved state of an entry.
     pub(crate) fn set(&self, remembered: SavedPosition) {
         let mut state = self.state.lock();
         match state.entries.iter_mut().find(|entry| entry.id == remembered.id) {

@@ -28,17 +28,17 @@ use crate::standby::{SkippedSamples, stand_by};
 use crate::transport::{Post, PostError, describe};
 use crate::turn::Turn;
 
-/// Minimum time between two reads of the log, so that many small batches are read together.
+/// Minimum time between two WAL reads, so that many small batches are read together.
 const READ_INTERVAL: Duration = Duration::from_millis(20);
 /// Pause after a failed read.
 const READ_RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// How often the position, the number of shards and the metrics are updated.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the size of the waiting log is compared with the limit.
+/// How often the size of the backlog in the WAL is compared with the limit.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a member of a group holds samples back. It usually pulls a missed batch within half of this time.
 const SORTING_DELAY: Duration = Duration::from_secs(3);
-/// How long it holds them back while no pull completes, as when all peers are down.
+/// How long a member holds samples back while no pull completes, as when all peers are down.
 const SORTING_DELAY_MAX: Duration = Duration::from_secs(10);
 /// Time for the last request of the group that has lost a partition, beyond `batch_send_deadline`.
 const MOVE_MARGIN: DurationMs = DurationMs::secs(2);
@@ -46,7 +46,7 @@ const MOVE_MARGIN: DurationMs = DurationMs::secs(2);
 /// An entry's settings. They change at a reload.
 pub(crate) struct Settings {
     pub(crate) id: EntryId,
-    /// The name for metrics and the log.
+    /// The entry's name in metrics and logs.
     pub(crate) remote_name: String,
     pub(crate) config: RemoteWriteConfig,
     pub(crate) external_labels: Labels,
@@ -55,17 +55,17 @@ pub(crate) struct Settings {
     pub(crate) failures: Arc<FailureLog>,
 }
 
-/// What the task of an entry is to do.
+/// A command for the task of an entry.
 #[derive(Clone)]
 pub(crate) enum Order {
     Send(Arc<Settings>),
-    /// The entry is gone from the configuration. What waits is sent, and the position forgotten.
+    /// The entry was removed from the configuration. The task sends the queued samples and forgets the position.
     Remove,
-    /// The process stops. What waits is sent. The next process continues after that.
+    /// The process stops. The task sends the queued samples, and the next process continues after them.
     Stop,
 }
 
-/// What all tasks share.
+/// The resources that all tasks share.
 #[derive(Clone)]
 pub(crate) struct Shared {
     pub(crate) log: Arc<dyn SampleLog>,
@@ -86,7 +86,7 @@ pub(crate) struct Entry {
 }
 
 impl Shared {
-    /// Notes up to where an entry is done, and releases the log before it.
+    /// Records up to where an entry is done, and releases the WAL before that position.
     pub(crate) fn remember(&self, saved: &SavedPosition) {
         self.log.hold(&holder(&saved.id), Some(saved.next));
         self.positions.set(saved.clone());
@@ -128,7 +128,7 @@ pub(crate) async fn run(
             }
         };
         if settings.id != remembered.id {
-            // The entry was renamed. First the new name holds the log.
+            // The entry was renamed. The new name must hold the WAL before the old one releases it.
             let old = std::mem::replace(&mut remembered.id, settings.id.clone());
             shared.remember(&remembered);
             shared.forget(&old);
@@ -142,7 +142,7 @@ pub(crate) async fn run(
     }
 }
 
-/// The name under which an entry holds the log.
+/// The name under which an entry holds the WAL.
 pub(crate) fn holder(id: &EntryId) -> String {
     format!("remote_write {} {} {}", id.index, id.name, id.url)
 }
@@ -227,17 +227,17 @@ struct SendState {
     /// `None` while a read is in progress.
     reader: Option<Reader>,
     reading: Option<ReadHandle>,
-    /// When the last read began, less [`SendState::pulls_overdue`], and where the log ended then.
+    /// When the last read began, less [`SendState::pulls_overdue`], and where the WAL ended then.
     read_began: (Duration, Position),
     next_read: Instant,
     next_limit: Instant,
-    /// The log before this position was skipped. Samples from it may still be in memory.
+    /// The WAL before this position was skipped. Samples from it may still be in memory.
     skipped_to: Position,
-    /// Where the log ended when sending began. The copy of a new member is before it.
+    /// Where the WAL ended when sending began. The copy of a new member is before this position.
     first_end: Position,
-    /// When the entry gives up sending what waits; `None` until its settings change or the process stops.
+    /// The deadline for flushing the queue; `None` until the entry's settings change or the process stops.
     flush_until: Option<Instant>,
-    /// The last read before the end, for samples that were just stored.
+    /// Whether a flush may still make one last read, for samples that were just stored.
     has_last_read: bool,
 }
 
@@ -292,8 +292,8 @@ impl SendState {
         }
     }
 
-    /// Sends until there is a new order, and then what waits in memory; or until the turn is over. Returns the position
-    /// to continue from.
+    /// Sends until there is a new order and then flushes the queue, or until the turn is over. Returns the position to
+    /// continue from.
     async fn run(mut self, orders: &mut watch::Receiver<Order>, turns: &mut watch::Receiver<Turn>) -> SavedPosition {
         let entry = self.entry.clone();
         tokio::select! {
@@ -314,7 +314,7 @@ impl SendState {
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
             let now = self.now();
-            // Before the end of the log, which then includes the batches of that pull.
+            // Read the pull's age before the end of the WAL, so that the end includes the batches of that pull.
             let complete_at = now.elapsed.saturating_sub(self.pulls_overdue());
             let last = *end.borrow_and_update();
             self.queue.observe_end(Now { elapsed: complete_at, ..now }, last);
@@ -375,8 +375,8 @@ impl SendState {
         self.shared.log.pull_age().unwrap_or_default().min(SORTING_DELAY_MAX).saturating_sub(SORTING_DELAY)
     }
 
-    /// The earlier owner of a partition still sends its last samples. A destination that needs order would refuse them after
-    /// newer ones.
+    /// Delays reading while the earlier owner of a partition still sends its last samples. A destination that needs
+    /// order would reject them after newer ones.
     fn wait_for_earlier_owner(&mut self, gained_at: Option<TimestampMs>, now: TimestampMs) {
         let Some(gained_at) = gained_at.filter(|_| self.flush_until.is_none()) else { return };
         let until = gained_at + self.entry.config.queue.batch_send_deadline + MOVE_MARGIN;
@@ -385,7 +385,7 @@ impl SendState {
         }
     }
 
-    /// Starts to read the log, if it is time and there is something to read, or to compare its size with the limit.
+    /// Starts a WAL read, if one is due and there is something to read, or a check of the backlog against the limit.
     fn start_read(&mut self, complete_at: Duration, last: Position) {
         let now = Instant::now();
         let first = self.queue.next();
@@ -471,7 +471,7 @@ impl SendState {
             Verdict::Pending => {}
             Verdict::Refused(refusal) => failures.refused(refusal),
         }
-        // Another member would send everything after the remembered position again.
+        // Update the position at once, because another member would send everything after it again.
         self.remember();
     }
 
@@ -483,7 +483,7 @@ impl SendState {
         if self.queue.next() > last {
             metrics.backlog_bytes.set(0);
         } else if !self.queue.has_room() {
-            // The newest samples wait in the log.
+            // The newest samples wait in the WAL.
             metrics.highest_timestamp.set(newest.max(metrics.highest_timestamp.get()));
         }
         let delay = metrics.highest_timestamp.get() - metrics.highest_sent_timestamp.get();

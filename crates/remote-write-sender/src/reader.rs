@@ -1,4 +1,4 @@
-//! Reads the log for an entry, on a thread that may block.
+//! Reads the WAL for an entry, on a thread that may block.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ const SKIP_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Reader {
     pub(crate) log: Arc<dyn SampleLog>,
     pub(crate) selector: Selector,
-    /// How far earlier senders have sent the logs of other members. Batches that were pulled from there are skipped.
+    /// How far earlier senders have sent the WALs of other members. Batches that were pulled from there are skipped.
     pub(crate) sent: BTreeMap<Replica, Position>,
 }
 
@@ -27,10 +27,10 @@ pub(crate) enum Read {
         batches: Vec<(Position, SelectedItems)>,
         covers: Vec<(Position, PeerPosition)>,
         next: Position,
-        /// Number of records that are damaged or were deleted.
+        /// Number of records that are corrupt or were deleted.
         lost_records: u64,
     },
-    /// The log is larger than the limit, and was skipped up to `next`.
+    /// The backlog exceeded the limit, so the WAL was skipped up to `next`.
     Skipped {
         next: Position,
         samples: Counts,
@@ -57,8 +57,7 @@ impl Reader {
     }
 }
 
-/// Skips as much of the log from `first` on as is over the limit, and counts the samples. Returns the size of the
-/// rest.
+/// Skips as much of the WAL from `first` on as is over the limit, and counts the samples. Returns the size of the rest.
 pub(crate) fn limit(log: &dyn SampleLog, first: Position, bytes_max: u64) -> (u64, Option<Read>) {
     let mut next = first;
     let mut samples = Counts::default();
@@ -75,7 +74,7 @@ pub(crate) fn limit(log: &dyn SampleLog, first: Position, bytes_max: u64) -> (u6
             Ok(read) => read,
             Err(error) => return (bytes, Some(Read::Failed(error))),
         };
-        // The whole log is skipped.
+        // The whole WAL is skipped.
         if read.next <= next {
             return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
         }

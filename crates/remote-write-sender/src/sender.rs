@@ -30,9 +30,9 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Options {
-    /// How long an entry that changes or ends may send what waits. The rest is sent later.
+    /// How long an entry that changes or stops may flush its queue. The rest is sent later.
     pub flush_deadline: Duration,
-    /// Maximum size of the log that waits for one entry. The oldest samples above it are not sent.
+    /// Maximum size of one entry's backlog in the WAL. The oldest samples above it are not sent.
     pub backlog_bytes_max: u64,
     /// How often changed positions are written to the disk.
     pub save_interval: Duration,
@@ -44,7 +44,6 @@ impl Default for Options {
     }
 }
 
-/// What a sender needs.
 pub struct Dependencies {
     pub log: Arc<dyn SampleLog>,
     pub transport: Arc<dyn Transport>,
@@ -55,7 +54,7 @@ pub struct Dependencies {
     pub metrics: SenderMetrics,
 }
 
-/// An entry that is not acted on.
+/// A `remote_write` entry that is rejected, and sends nothing.
 #[derive(Debug, thiserror::Error)]
 pub enum RefusedEntry {
     #[error("remote_write to {url}: {source}")]
@@ -66,7 +65,7 @@ pub enum RefusedEntry {
     Duplicate { url: String },
 }
 
-/// How the next samples get into the log.
+/// How the next samples get into the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Origin {
     Written,
@@ -74,11 +73,17 @@ pub(crate) enum Origin {
     Copied,
 }
 
-/// Sends stored samples as `remote_write` says.
+/// Sends stored samples to the destinations of `remote_write`.
+///
+/// [`Sender::open`] loads the saved positions and holds the WAL from there. Each [`Sender::apply`] starts, changes or
+/// removes one task per entry; a changed or removed entry first flushes its queue. In a cluster,
+/// [`crate::send_for_group`] applies the configuration and assigns turns: a task stands by and follows the progress of
+/// its peers until it is this member's turn to send. [`Sender::stop`] flushes the queues and saves the positions. They
+/// are also saved every [`Options::save_interval`], so after a crash each entry resends from its last saved position.
 pub struct Sender {
     shared: Shared,
     transport: Arc<dyn Transport>,
-    /// Where entries of the first configuration begin: behind what the log held when it was opened.
+    /// Where entries of the first configuration begin: after what the WAL held when the sender was opened.
     first_position: Position,
     has_lost_positions: bool,
     /// The lock is held while a configuration is applied, and never across an await.
@@ -101,8 +106,7 @@ struct Task {
 }
 
 impl Sender {
-    /// Reads the remembered positions, and keeps the log from there on. [`Sender::apply`] starts sending. Blocks the
-    /// thread.
+    /// Reads the saved positions, and holds the WAL from there on. [`Sender::apply`] starts sending. Blocks the thread.
     pub fn open(options: Options, parts: Dependencies) -> Sender {
         let Dependencies { log, transport, clock, disk, folder, metrics } = parts;
         let opened = Positions::open(disk.clone(), &folder);
@@ -123,9 +127,9 @@ impl Sender {
         Sender { shared, transport, first_position, has_lost_positions, state: Mutex::default() }
     }
 
-    /// Applies a configuration. Must be called within a Tokio runtime. Unchanged entries go on. Changed ones first send
-    /// what waits with their old settings, and continue from there with the new ones. Returns the entries that are not
-    /// acted on. Writes a small file, which blocks the thread for a moment.
+    /// Applies a configuration. Must be called within a Tokio runtime. Unchanged entries continue. Changed ones first
+    /// flush their queue with the old settings, and continue from there with the new ones. Returns the rejected
+    /// entries. Writes a small file, which blocks the thread for a moment.
     pub fn apply(&self, config: &Config) -> Vec<RefusedEntry> {
         self.apply_with(config, &Turn::alone(), Origin::Written)
     }
@@ -141,7 +145,7 @@ impl Sender {
         }
     }
 
-    /// How far each entry has come.
+    /// The position of each entry.
     pub(crate) fn positions(&self) -> Vec<SavedPosition> {
         self.shared.positions.all()
     }
@@ -198,11 +202,11 @@ impl Sender {
         for removed in old.into_iter().flatten() {
             removed.orders.send_replace(Order::Remove);
         }
-        // Otherwise an entry that was just added would begin again after a kill, without the samples before.
+        // Save now. Otherwise an entry that was just added would begin again after a crash, without the samples before.
         save(&self.shared.positions);
     }
 
-    /// Sends what waits in memory, for at most [`Options::flush_deadline`], and saves the positions.
+    /// Flushes the queues, for at most [`Options::flush_deadline`], and saves the positions.
     pub async fn stop(&self) {
         let State { tasks, saving } = std::mem::take(&mut *self.state.lock());
         for task in &tasks {
@@ -219,8 +223,8 @@ impl Sender {
         }
     }
 
-    /// Waits until every entry has sent a log that does not grow. Fails with the URL of one that has not, if no entry
-    /// advances for [`Options::flush_deadline`].
+    /// Waits until every entry has sent the whole WAL, which must not grow any more. Fails with the URL of one that has
+    /// not, if no entry advances for [`Options::flush_deadline`].
     pub async fn send_backlog(&self) -> Result<(), String> {
         let end = *self.shared.log.end().borrow();
         let mut before = Vec::new();
@@ -259,7 +263,7 @@ impl Sender {
     }
 
     fn start(&self, settings: Arc<Settings>, mut saved: SavedPosition, turn: &Turn) -> Task {
-        // After a power failure, the log may have lost its end.
+        // After a power failure, the WAL may have lost its end.
         saved.next = saved.next.min(*self.shared.log.end().borrow() + 1);
         self.shared.remember(&saved);
         let (orders, ordered) = watch::channel(Order::Send(settings.clone()));
@@ -299,7 +303,7 @@ impl Sender {
 }
 
 impl Drop for Sender {
-    /// Ends the tasks without sending what waits. After [`Sender::stop`] there are none.
+    /// Ends the tasks without flushing their queues. After [`Sender::stop`] there are none.
     fn drop(&mut self) {
         let State { tasks, saving } = std::mem::take(self.state.get_mut());
         tasks.into_iter().map(|task| task.done).chain(saving).for_each(|task| task.abort());

@@ -1,4 +1,5 @@
-//! An entry while another member of the group sends it: keeps the log from where that member has come.
+//! An entry while another member of the group sends it: holds the WAL from the position that the sending member has
+//! reached.
 
 use std::time::Duration;
 
@@ -11,18 +12,19 @@ use crate::queue_task::{Order, Shared};
 use crate::reader::{Read, limit};
 use crate::turn::Turn;
 
-/// How often the size of the kept log is compared with the limit.
+/// How often the size of the held WAL is compared with the limit.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Samples that a member has skipped because of the limit, and that the sender has not passed yet. The sender usually
-/// drops and counts them, too. If this member takes over before, they are its to count.
+/// drops and counts them, too. If this member takes over before that, it must count them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SkippedSamples {
     pub(crate) samples: Counts,
     before: Position,
 }
 
-/// Follows the sender until it is this member's turn, or there is a new order. Returns whether it is its turn.
+/// Follows the sender until it is this member's turn, or there is a new order. Returns whether it is this member's
+/// turn.
 pub(crate) async fn stand_by(
     shared: &Shared,
     own: &mut SavedPosition,
@@ -44,7 +46,7 @@ pub(crate) async fn stand_by(
             return true;
         }
         tokio::select! {
-            // Cancel-safe because all of them only wait.
+            // Cancel-safe because all branches only wait.
             Ok(()) = turns.changed() => {}
             _ = orders.changed() => return false,
             _ = limit_checks.tick() => {

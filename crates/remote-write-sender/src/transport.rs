@@ -1,4 +1,4 @@
-//! Sends requests to stores.
+//! Sends requests to destinations.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,14 +12,15 @@ use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderName, HeaderValue, U
 use hyper::{Method, StatusCode};
 use remote_write_queue::Response;
 
-/// Maximum length of a response that is read. Prometheus answers remote write 2.0 with a line for each refused sample.
+/// Maximum length of a response that is read. Prometheus responds to remote write 2.0 with a line for each rejected
+/// sample.
 const RESPONSE_BYTES_MAX: usize = 4 << 20;
-/// Maximum length of the part that is kept.
+/// Maximum length of the part of a response that is kept.
 const MESSAGE_BYTES_MAX: usize = 64 << 10;
-/// Maximum length of an error text in the log. Source: `maxErrMsgLen` of `storage/remote/client.go`.
+/// Maximum length of an error text in the logs. Source: `maxErrMsgLen` of `storage/remote/client.go`.
 const ERROR_CHARS_MAX: usize = 1024;
 
-/// Creates clients for stores.
+/// Creates clients for destinations.
 pub trait Transport: Send + Sync + 'static {
     /// Creates a client with the settings of `config`.
     fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption>;
@@ -35,7 +36,7 @@ pub trait Post: Send + Sync + 'static {
     fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Response, PostError>>;
 }
 
-/// The status and the first line of a response, for the log.
+/// The status and the first line of a response, for the logs.
 pub(crate) fn describe_response(response: &Response) -> String {
     let status = response.status;
     if (200..300).contains(&status) {
@@ -57,7 +58,7 @@ pub struct HttpTransport {
     pub environment: EnvironmentProxy,
     /// The `User-Agent` of requests.
     pub user_agent: String,
-    /// For `sigv4`, `azuread` and `google_iam`.
+    /// The cloud login environment for `sigv4`, `azuread` and `google_iam`.
     pub logins: cloud_login::Environment,
 }
 
@@ -130,7 +131,7 @@ mod tests {
 
     use super::*;
 
-    /// Issues numbered tokens, and is a store that refuses the first with a long text.
+    /// Issues numbered tokens, and is a destination that rejects the first token with a long text.
     async fn serve(listener: TcpListener) {
         let mut tokens = 0;
         while let Ok((stream, _)) = listener.accept().await {

@@ -1,11 +1,12 @@
-//! Decides which member of a group sends an entry, and translates progress between the logs of members.
+//! Decides which member of a group sends an entry, and translates progress between the WALs of members.
 //!
-//! Members log the same batches in other orders and at other positions. Covers connect the logs: if Y's log held all
-//! of X's up to position c when it ended at e, and Y is done with its log up to e, then X's log is done up to c.
+//! Members append the same batches in different orders and at different positions. Covers connect the WALs: if Y's WAL
+//! held all of X's up to position c when it ended at e, and Y is done with its WAL up to e, then X's WAL is done up to
+//! c.
 //!
-//! The log of a new member begins with a copy of hours of samples, in which those that were sent cannot be told from the
-//! backlog. A store that wants order refuses the two together. So such a member sends last, and a drain waits rather
-//! than leave the backlog to such members.
+//! The WAL of a new member begins with a copy of hours of samples, in which those that were sent cannot be told from
+//! the backlog. A destination that needs order rejects the two together. So such a member is the last choice for
+//! sending, and a drain waits rather than leave the backlog to such members.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -20,23 +21,23 @@ use crate::positions::{EntryId, SavedPosition, continued};
 /// more again.
 const MARKS_MAX: usize = 4096;
 
-/// What the group asks of a member for an entry.
+/// The group's decision on whether a member sends an entry, with the progress that its peers report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Turn {
     pub(crate) sends: bool,
-    /// Whether the log also gets batches from other members, out of order.
+    /// Whether the WAL also gets batches from other members, out of order.
     pub(crate) has_peers: bool,
     /// See [`crate::Membership::gained_at`].
     pub(crate) gained_at: Option<TimestampMs>,
-    /// How far other members say that this member's log is done.
+    /// How far this member's WAL is done, as other members report it.
     pub(crate) reports: Vec<Progress>,
     /// Set while a member of an earlier version sends, which reports nothing: how far it has probably come.
     pub(crate) assumed: Option<Progress>,
-    /// If this member's log has a copy, it ends here at the latest.
+    /// If this member's WAL has a copy, the copy ends here at the latest.
     pub(crate) copy_end: Position,
     /// The number of shards of another member that sends, or 0.
     pub(crate) shards: u32,
-    /// How far other members say that the logs of all are done.
+    /// How far the WALs of all members are done, as other members report it.
     pub(crate) sent: BTreeMap<Replica, Position>,
 }
 
@@ -48,7 +49,7 @@ pub(crate) fn merge_sent(sent: &mut BTreeMap<Replica, Position>, more: &BTreeMap
     }
 }
 
-/// Everything that arrived from `since` on and is before `next` in this member's log was delivered or dropped.
+/// Everything that arrived from `since` on and is before `next` in this member's WAL was delivered or dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Progress {
     pub(crate) since: TimestampMs,
@@ -56,7 +57,7 @@ pub(crate) struct Progress {
 }
 
 impl Turn {
-    /// For a process that has no group.
+    /// The turn of a process that has no group, and always sends.
     pub(crate) fn alone() -> Turn {
         Turn { sends: true, ..Turn::default() }
     }
@@ -85,10 +86,10 @@ impl Turn {
     }
 }
 
-/// The turn of a member for each of its entries, given the members that it hears.
+/// The turn of a member for each of its entries, given the recent statuses of its peers.
 ///
 /// The member that has the oldest obligation sends, and of those the one that is past its copy and has been steady for
-/// longest. So a member that comes back, with a gap in its log, does not take over. `pulled` are the marks of the time
+/// longest. So a member that comes back, with a gap in its WAL, does not take over. `pulled` are the marks of the time
 /// in which this member was a learner.
 pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks) -> Vec<(EntryId, Turn)> {
     let rank = |status: &SendingStatus, entry: &SentProgress| {
@@ -131,7 +132,7 @@ pub(crate) fn awaited_store(
         let can_send = |entry: &SentProgress| entry.since == oldest && !entry.is_in_copy;
         let (left, staying): (Vec<_>, Vec<_>) =
             theirs().filter(|(_, theirs)| can_send(theirs)).partition(|(member, _)| *member == leaving);
-        // A member that restarts comes back with its log.
+        // A member that restarts comes back with its WAL.
         let is_needed = !left.is_empty() || heard.iter().all(|peer| peer.member != *leaving);
         is_needed && !can_send(entry) && staying.len() < member_count.div_ceil(2)
     };
@@ -142,14 +143,14 @@ fn ids(status: &SendingStatus) -> Vec<EntryId> {
     status.entries.iter().map(EntryId::of).collect()
 }
 
-/// Up to its position `end`, a log held the logs of other members up to `covers`.
+/// Up to its position `end`, a WAL held the WALs of other members up to `covers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     pub end: Position,
     pub covers: BTreeMap<Replica, Position>,
 }
 
-/// The coverages of this member's log, oldest first, as far as an entry has not passed them.
+/// The coverages of this member's WAL, oldest first, as far as an entry has not passed them.
 #[derive(Default)]
 pub(crate) struct Marks(VecDeque<Coverage>);
 
@@ -166,13 +167,13 @@ impl Marks {
         }
     }
 
-    /// How far the logs of the others are done if this member's is done before `next`.
+    /// How far the WALs of the other members are done if this member's is done before `next`.
     pub(crate) fn sent(&self, next: Position) -> BTreeMap<Replica, Position> {
         let passed = self.0.partition_point(|mark| mark.end < next);
         passed.checked_sub(1).map(|last| self.0[last].covers.clone()).unwrap_or_default()
     }
 
-    /// How far a log that holds only what it has pulled is done, if the logs of the others are done up to `sent`.
+    /// How far a WAL that holds only pulled batches is done, if the WALs of the other members are done up to `sent`.
     fn end_within(&self, sent: &BTreeMap<Replica, Position>) -> Position {
         let is_sent = |(member, cover): (&Replica, &Position)| sent.get(member).unwrap_or(&0) >= cover;
         let is_within = |mark: &&Coverage| !mark.covers.is_empty() && mark.covers.iter().all(is_sent);

@@ -26,8 +26,9 @@ const START: TimestampMs = TimestampMs(1_700_000_000_000);
 /// Cases about redirects, which the HTTP client follows.
 const REDIRECTS: [&str; 3] = ["answer-301", "answer-302", "answer-308"];
 
-/// Where Narthex intentionally sends something else, as [`shown`] prints it. It sends what Prometheus loses at a restart,
-/// samples from before its start, a refused request again as 2.0, and no empty requests when all samples are too old.
+/// Where Narthex intentionally sends something else, as [`shown`] prints it. It sends what Prometheus loses at a
+/// restart, samples from before its start, a rejected request again as 2.0, and no empty requests when all samples are
+/// too old.
 const DIFFERENCES: [(&str, &[&str]); 5] = [
     ("old-samples", &[r#": {__name__="a"} 1 @w0, {__name__="b"} 1 @w1"#]),
     (
@@ -145,7 +146,7 @@ fn answer(answer: &Value) -> Answer {
     Answer { response, delay: duration(&answer["delay_s"]), confirms: answer["no_written_headers"].is_null() }
 }
 
-/// A process with its disk and its log, which outlive a restart.
+/// A process with its disk and its WAL, which outlive a restart.
 struct Process {
     began: Instant,
     disk: SimDisk,

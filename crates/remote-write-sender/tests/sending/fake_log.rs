@@ -1,4 +1,4 @@
-//! A log in memory, and what a writer puts into it.
+//! A WAL in memory, and what a writer puts into it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
@@ -85,7 +85,7 @@ impl FakeLog {
         self.content.lock().unwrap().batches.clone()
     }
 
-    /// Logs a batch of another log, unless this one has it. Returns whether it was new.
+    /// Appends a batch of another WAL, unless this one has it. Returns whether it was new.
     pub(crate) fn copy(&self, batch: &Arc<Batch>, from: &FakeLog) -> bool {
         let mut content = self.content.lock().unwrap();
         let is_new = !content.batches.iter().rev().any(|known| Arc::ptr_eq(known, batch));
@@ -97,7 +97,7 @@ impl FakeLog {
         is_new
     }
 
-    /// Logs what the log of `peer` has behind the position `after`, and then the new cover.
+    /// Appends the batches that the WAL of `peer` has after the position `after`, and then the new cover.
     pub(crate) fn pull(&self, peer: &Replica, batches: &[Arc<Batch>], after: u64, labels: &FakeLog) {
         let at = |position| PeerPosition { peer: peer.clone(), position };
         for (batch, position) in batches.iter().zip(1..).filter(|(_, position)| *position > after) {

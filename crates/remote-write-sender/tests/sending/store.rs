@@ -1,4 +1,4 @@
-//! A store that answers as a test says, and remembers the requests.
+//! A destination that responds as a test specifies, and records the requests.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -16,7 +16,7 @@ use tokio::time::Instant;
 
 use crate::decode::{Sample, decode};
 
-/// How the store answers a request.
+/// How the destination responds to a request.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
     /// `None` closes the connection.
@@ -36,13 +36,13 @@ pub(crate) struct Seen {
 }
 
 pub(crate) struct Store {
-    /// The last one answers all further requests.
+    /// The last response is repeated for all further requests.
     answers: Vec<Answer>,
     pub(crate) is_open: AtomicBool,
     /// How long it takes to respond, if there are no `answers`. It stores the samples first.
     pub(crate) delay: Duration,
     pub(crate) seen: Mutex<Vec<Seen>>,
-    /// If set, the timestamps of each series, and the store refuses older ones, like Prometheus.
+    /// If set, the timestamps of each series. The destination then rejects older ones, like Prometheus.
     pub(crate) in_order: Option<Mutex<BTreeMap<String, Vec<i64>>>>,
 }
 

@@ -1,4 +1,4 @@
-//! What a refusal costs, and where it is counted.
+//! What a rejection costs, and where it is counted.
 
 use super::*;
 
@@ -22,7 +22,7 @@ fn responses_decide_about_the_next_request_and_the_counter() {
     let written = |status, count: u32| Response { samples_written: count.to_string(), ..response(status) };
     let text = |message: &str| Response { message: message.to_owned(), ..response(400) };
     let failing_pairs = [400, 500, 500].repeat(5).into_iter().map(response).collect();
-    // The responses, the version and size of each request, and what is refused.
+    // The responses, the version and size of each request, and what is rejected.
     for (responses, requests, expected) in [
         (vec![response(400), written(400, 3)], "1:4 2:4", [1, 0]),
         (vec![response(400), written(400, 4)], "1:4 2:4", [4, 0]),

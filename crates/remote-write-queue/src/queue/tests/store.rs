@@ -12,7 +12,7 @@ pub(super) enum Kind {
     Prometheus,
     /// Before 2.54. It reads 2.0 as an empty request.
     OldPrometheus,
-    /// It is configured to answer 2.0 with 415.
+    /// A Prometheus that is configured to reject 2.0 with 415.
     PrometheusWithout2,
     Thanos,
     Mimir,
@@ -38,7 +38,7 @@ impl Store {
         Store { kind, has: BTreeSet::new(), newest: BTreeMap::new(), invalid: BTreeSet::new(), requests: Vec::new() }
     }
 
-    /// Answers all requests that are due.
+    /// Responds to all requests that are due.
     pub(super) fn serve(&mut self, queue: &mut Queue, now: Now) {
         while let Some(request) = queue.next_request(now) {
             queue.answered(now, request.shard, Some(&self.post(&request)));
