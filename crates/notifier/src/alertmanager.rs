@@ -32,14 +32,14 @@ pub struct Failure {
     pub has_fallback: bool,
 }
 
-/// The queue, and what went wrong with it. The lock is held only briefly, and never across an await.
+/// The queue and its recent failures. The lock is held only briefly, and never across an await.
 struct Outbox {
     queue: TenantQueues<Message>,
     last_error: Option<String>,
     overflowed_at: Option<Instant>,
 }
 
-/// What the task of an Alertmanager needs.
+/// The settings of an Alertmanager's task.
 pub(crate) struct Settings {
     pub(crate) url: String,
     pub(crate) post: Arc<dyn Post>,
@@ -84,7 +84,7 @@ impl Alertmanager {
 
     /// Adds alerts to the queue, without waiting.
     pub(crate) fn send(&self, sender: Sender, messages: Vec<Message>) {
-        // The result of a request replaces it.
+        // Record a failure in advance. The result of a request replaces it.
         let error = "the alert was dropped from the queue before it could be sent".into();
         let unsent = Delivery::Failed { alertmanager: self.url.as_str().into(), error };
         for message in &messages {

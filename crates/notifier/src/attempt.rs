@@ -19,13 +19,15 @@ impl Attempt {
         Attempt { notification, queued: Instant::now(), outcome: Mutex::new(Some(Delivery::Dropped)) }
     }
 
-    /// Success shows at once. Anything else shows when no Alertmanager can take the notification any more.
+    /// Records the result of one Alertmanager. A success is published at once. Any other result is published on drop,
+    /// when no Alertmanager can accept the notification any more.
     pub(crate) fn record(&self, delivery: &Delivery) {
         let is_taken = matches!(delivery, Delivery::Taken { .. });
         {
             let mut outcome = self.outcome.lock();
             match (&*outcome, delivery) {
-                // Another entry of `alertmanagers` has some.
+                // Keep a success. Also keep a failure, which shows that another entry of `alertmanagers` has
+                // Alertmanagers.
                 (None, _) | (Some(Delivery::Failed { .. }), Delivery::NoAlertmanager) => return,
                 _ => *outcome = (!is_taken).then(|| delivery.clone()),
             }

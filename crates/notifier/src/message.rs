@@ -15,13 +15,13 @@ use crate::attempt::Attempt;
 pub(crate) struct Message {
     /// The labels after relabelling.
     pub(crate) labels: Labels,
-    /// The other fields.
+    /// The alert's other fields.
     pub(crate) alert: Arc<Attempt>,
-    /// For all alerts that were queued together.
+    /// One reservation, shared by all alerts that were queued together.
     pub(crate) memory: Arc<Reservation>,
 }
 
-/// Estimates what a queued alert keeps after its rule has replaced it. Relabelling copies its labels twice.
+/// Estimates the memory that a queued alert keeps after its rule has replaced it. Relabelling copies its labels twice.
 pub(crate) fn memory_of(alert: &Notification) -> usize {
     const ENTRY_BYTES: usize = 64;
     let annotations: usize = alert.annotations.iter().map(|(name, text)| ENTRY_BYTES + name.len() + text.len()).sum();
@@ -47,7 +47,7 @@ fn alert(message: &Message) -> Value {
     alert
 }
 
-/// When each alert that is active at an Alertmanager ends.
+/// The end time of each alert that is active at an Alertmanager.
 pub(crate) type Ends = HashMap<Labels, TimestampMs>;
 
 /// Decodes the response to `GET /api/v2/alerts`.

@@ -15,7 +15,8 @@ use prometheus_client::registry::Registry;
 /// Upper bounds of the latency buckets, in seconds.
 const LATENCY_BOUNDS: [f64; 6] = [0.01, 0.1, 0.5, 1.0, 5.0, 10.0];
 
-/// `alertmanager`, the URL that receives alerts, and `tenant` if it is one of a named tenant.
+/// The labels `alertmanager`, which is the URL that receives alerts, and `tenant` if a named tenant owns the
+/// Alertmanager.
 type AlertmanagerLabel = Vec<(&'static str, String)>;
 
 /// The metrics of all Alertmanagers. Clones share them.

@@ -99,6 +99,12 @@ pub struct Renewal<'a> {
 type IsDue<'a> = &'a dyn Fn(&str, &Labels) -> bool;
 
 /// Sends alerts to all discovered Alertmanagers.
+///
+/// A notifier starts without Alertmanagers. On each reload, [`Notifier::prepare`] checks the configuration and starts
+/// discovery, and [`Notifier::commit`] activates it; [`Notifier::set_tenants`] does both for the tenants' own entries.
+/// Each discovered Alertmanager gets a queue and a task. When discovery or a reload removes one, its task sends the
+/// queued alerts for a limited time and ends. [`Notifier::stop`] ends all tasks and waits for them. The queues are in
+/// memory only: rules send firing alerts again after a restart.
 pub struct Notifier {
     options: Options,
     transport: Arc<dyn Transport>,
@@ -115,7 +121,7 @@ struct State {
     budget: Budget,
     external_labels: Labels,
     alert_rules: Vec<Rule>,
-    /// Of `prometheus.yml`.
+    /// The entries of `prometheus.yml`.
     sets: Vec<Arc<Set>>,
     tenants: Arc<TenantsFile>,
     /// The tenants that have Alertmanagers of their own.
@@ -178,8 +184,8 @@ impl Notifier {
         }
     }
 
-    /// While the queued alerts of a tenant exceed its share of `budget`, those that have waited for a minute are dropped.
-    /// Newer ones stay, so that an Alertmanager that hangs takes no alerts from the others.
+    /// Sets the memory budget. While the queued alerts of a tenant exceed its share of `budget`, those that have waited
+    /// for a minute are dropped. Newer ones stay, so that an Alertmanager that hangs takes no alerts from the others.
     pub fn within(mut self, budget: Budget) -> Notifier {
         self.state.get_mut().budget = budget;
         self
@@ -229,7 +235,7 @@ impl Notifier {
     ) -> Result<NewEntry, RefusedAlerting> {
         let refused = |source| RefusedAlerting::Client { entry, source };
         let post = self.transport.open(config).map_err(refused)?;
-        // As Prometheus names it in metrics.
+        // The name matches the one in Prometheus' metrics.
         let name = format!("{}config-{}", owner.map(|owner| format!("{owner}/")).unwrap_or_default(), entry - 1);
         let dependencies = discovery::Dependencies { config: name, ..self.discovery.clone() };
         let discovery = Discovery::start(&config.service_discoveries, &dependencies).map_err(refused)?;
@@ -261,7 +267,7 @@ impl Notifier {
     }
 
     /// Applies the settings of tenants. Must be called within a Tokio runtime, one call at a time. Returns the tenants
-    /// whose `alertmanagers` are refused. They keep their previous ones, and never get those of `prometheus.yml`.
+    /// whose `alertmanagers` are rejected. They keep their previous ones, and never get those of `prometheus.yml`.
     pub fn set_tenants(&self, tenants: Arc<TenantsFile>) -> Vec<(TenantId, RefusedAlerting)> {
         let before = self.state.lock().tenant_sets.clone();
         let mut refused = Vec::new();
@@ -285,7 +291,7 @@ impl Notifier {
         self.queue(&state, &TenantId::anonymous(), alerts, &state.external_labels, None, &|_, _| true);
     }
 
-    /// The same for the alerts of a tenant's rules.
+    /// Relabels the alerts of a tenant's rules and queues them for the tenant's Alertmanagers, without waiting.
     pub fn send_as(&self, tenant: &TenantId, alerts: Vec<Notification>) {
         self.send_if(tenant, alerts, &|_, _| true);
     }
@@ -306,7 +312,7 @@ impl Notifier {
 
     /// Sends each alert to the Alertmanagers at which it is active, and about to expire.
     pub fn renew(&self, tenant: &TenantId, mut alerts: Vec<Notification>, renewal: Renewal<'_>) {
-        // An alert that is not due is neither taken nor dropped.
+        // Detach the delivery status, because an alert that is not due is neither delivered nor dropped.
         for alert in &mut alerts {
             alert.delivery = DeliverySlot::default();
         }
@@ -357,7 +363,8 @@ impl Notifier {
         let sets = own_sets.unwrap_or(&state.sets);
         let alerts = alerts.into_iter().filter_map(|alert| {
             let mut labels = LabelsBuilder::from_labels(&alert.labels);
-            // Most Alertmanagers ignore the header. Without the label, one tenant could end the alerts of another.
+            // Most Alertmanagers ignore the tenant header. Without the label, one tenant could resolve the alerts of
+            // another.
             if is_enabled && own_sets.is_none() {
                 labels.set(TENANT_LABEL, if tenant.is_anonymous() { "" } else { tenant.as_str() });
             }
@@ -428,7 +435,8 @@ impl Notifier {
         for set in own_sets.unwrap_or(&state.sets).iter().filter(|_| state.tenants.runs(tenant)) {
             let found = set.found.lock();
             all.active.extend(found.by_url.keys().cloned());
-            // What the operator's discovery drops may be any address of the cluster.
+            // The targets that the operator's discovery drops may be any address of the cluster, so named tenants do
+            // not see them.
             if own_sets.is_some() || tenant.is_anonymous() {
                 all.dropped.extend(found.dropped.iter().cloned());
             }
@@ -486,7 +494,7 @@ impl State {
     }
 }
 
-/// `sets` get the alerts of the same tenants.
+/// The failures of `sets`, which all receive the alerts of the same tenants.
 fn failures_of(sets: &[Arc<Set>]) -> Vec<Failure> {
     let of_set = |set: &Arc<Set>| Vec::from_iter(set.found.lock().by_url.values().map(Alertmanager::failure));
     let results = Vec::from_iter(sets.iter().flat_map(of_set));

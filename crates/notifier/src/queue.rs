@@ -14,7 +14,7 @@ const BURST_TIME_MAX: Duration = Duration::from_secs(60);
 /// as long as the Alertmanager works it off in time.
 #[derive(Debug)]
 pub(crate) struct Queue<T> {
-    /// With the times at which they were added.
+    /// The items, with the times at which they were added.
     items: VecDeque<(Instant, T)>,
     capacity: usize,
     burst_max: usize,

@@ -18,7 +18,7 @@ pub(crate) struct BurstBudget(Arc<AtomicUsize>);
 
 /// Together, the queues hold as much as a single [`Queue`] would. Beyond that, the longest drops its oldest items.
 pub(crate) struct TenantQueues<T> {
-    /// None of them is empty.
+    /// None of the queues is empty.
     queues: HashMap<Sender, Queue<T>>,
     /// The keys of `queues`, the next one first.
     order: VecDeque<Sender>,

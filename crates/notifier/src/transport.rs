@@ -48,7 +48,7 @@ pub struct HttpTransport {
     pub environment: EnvironmentProxy,
     /// The `User-Agent` of requests.
     pub user_agent: String,
-    /// For `sigv4`.
+    /// The AWS environment for `sigv4`.
     pub aws: cloud_login::aws::Environment,
 }
 

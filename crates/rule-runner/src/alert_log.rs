@@ -1,7 +1,7 @@
-//! Stores the state of alerts in a log, so that `for` continues after a restart.
+//! Stores the state of alerts in a WAL of their own, so that `for` continues after a restart.
 //!
 //! The payloads of the records in the `wal::Log` start with one of the types below. From time to time, the complete
-//! state is written and earlier records are deleted. A thread owns the log. Changes that arrive during a sync are
+//! state is written and earlier records are deleted. A thread owns the alert WAL. Changes that arrive during a sync are
 //! written together with the next one.
 
 use std::path::Path;
@@ -28,8 +28,8 @@ const STATE_END: u8 = 5;
 
 /// Length of a segment. It is short, so that few outdated records are kept.
 const SEGMENT_BYTES: u64 = 1 << 20;
-/// The complete state is written when the log is longer than the state by this factor. Without [`LOG_BYTES_MIN`], a
-/// small state would be written after almost every change.
+/// The complete state is written when the alert WAL is longer than the state by this factor. Without [`LOG_BYTES_MIN`],
+/// a small state would be written after almost every change.
 const LOG_BYTES_PER_STATE_BYTE: u64 = 4;
 const LOG_BYTES_MIN: u64 = 4 << 20;
 /// Capacity of the channel to the thread. When it is full, groups wait.
@@ -56,7 +56,7 @@ pub struct SavedStates {
     pub alive_at: Option<TimeNs>,
 }
 
-/// A handle to the thread that owns the log.
+/// A handle to the thread that owns the alert WAL.
 pub struct AlertLog {
     commands: Mutex<Option<mpsc::Sender<Command>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -70,7 +70,8 @@ enum Command {
 }
 
 impl AlertLog {
-    /// Opens the log in `folder` and reads the stored state. Damaged records are skipped, so the state may be older.
+    /// Opens the alert WAL in `folder` and reads the stored state. Corrupt records are skipped, so the state may be
+    /// older.
     pub fn open(disk: Arc<dyn Disk>, folder: &Path) -> Result<(AlertLog, SavedStates), AlertLogError> {
         let mut replay = Replay::default();
         let limits = wal::Limits { segment_bytes: SEGMENT_BYTES };
@@ -119,7 +120,7 @@ impl AlertLog {
     }
 }
 
-/// Reads the stored state from the log.
+/// Reads the stored state from the alert WAL.
 #[derive(Default)]
 pub(crate) struct Replay {
     pub(crate) saved: SavedStates,
@@ -175,7 +176,7 @@ fn apply(states: &mut AlertStates, bytes: &[u8]) -> bool {
     true
 }
 
-/// The thread that owns the log.
+/// The thread that owns the alert WAL.
 struct Keeper {
     log: Log,
     states: AlertStates,
@@ -231,7 +232,7 @@ impl Keeper {
         self.append(CHANGES, &gone).map(drop)
     }
 
-    /// Appends changes, in several records if necessary. It writes as it goes, so that the buffer of the log does not become
+    /// Appends changes, in several records if necessary. It writes as it goes, so that the WAL's buffer does not become
     /// another copy of all alerts. Returns the number of bytes.
     fn append(&mut self, kind: u8, mut changes: &[AlertChange]) -> Result<u64, wal::Error> {
         let mut bytes = 0;

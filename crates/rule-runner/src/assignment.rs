@@ -27,7 +27,8 @@ use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time to tell the control plane that this ruler stops. Otherwise the groups move when its lease ends.
+/// Timeout for reporting to the control plane that this ruler stops. Without the report, the groups move when its lease
+/// ends.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The control plane, as one ruler sees it at the moment.
@@ -41,7 +42,7 @@ pub trait ControlPlane: Send + Sync {
     /// What the owner of a group has last committed under `key`.
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
 
-    /// A group with everything that its owner has committed. `None` on a node without a vote, whose copy is old.
+    /// A group with everything that its owner has committed. `None` on a non-voting node, whose copy is stale.
     fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroup>>;
 
     /// The rulers that deliver the alerts of a tenant to no Alertmanager.
@@ -122,7 +123,8 @@ impl ClusterGroups {
         let mut map = self.ruler.map.clone();
         let mut rule_groups = self.ruler.rule_groups.clone();
         let mut outages = Outages::default();
-        // What the runner was last given. Several things can change at once, so the cause of a wake-up says nothing.
+        // The assignment that the runner was last given. Several things can change at once, so the cause of a wake-up
+        // says nothing.
         let mut assigned: Option<(Arc<Definitions>, (u64, bool))> = None;
         let mut connected_at = runner.now();
         let mut was_losing_scrapes = false;
@@ -170,7 +172,7 @@ impl ClusterGroups {
                 if !assigned.as_ref().is_some_and(is_same) {
                     runner.gaps().set_recorders(Arc::clone(&defined.recorders));
                     let mut own = self.assigned(runner, &defined, &groups, connected_at);
-                    // A node with all roles that is cut off from the leader gets the map from others. It must not go on
+                    // An all-in-one node that is cut off from the leader gets the map from others. It must not continue
                     // beside the next owner: it is slower, skips other evaluations, and gives alerts a second start.
                     own.retain(|own| is_up || self.other_rulers(own.term.group, &groups).next().is_none());
                     runner.assign(own, |key| defined.keys.contains(key));
@@ -208,8 +210,8 @@ impl ClusterGroups {
         }
     }
 
-    /// Whether this ruler is cut off or its clock is off, and each of its groups can go to a ruler that does better.
-    /// Otherwise the ruler continues, by the time of the cluster. So a wrong clock is the lesser fault.
+    /// Whether this ruler is cut off or its clock is wrong, and each of its groups can go to a ruler that does better.
+    /// Otherwise the ruler continues, by the time of the cluster. So a wrong clock is less serious than being cut off.
     fn yields_to_better_ruler(&self, defined: &Definitions, groups: &RuleGroups) -> bool {
         let ClusterRuler { replica, clock, control_plane, .. } = &self.ruler;
         let is_cut_off = control_plane.stands_by(&replica.node);
@@ -247,8 +249,8 @@ impl ClusterGroups {
         // The time is above the sequence number of any owner, and of an earlier attempt.
         let commits =
             Commits::start_after(now.0.unsigned_abs(), self.ruler.replica.clone(), self.ruler.propose.clone());
-        // Evaluations that were made up would find no scrapes, and raise alerts about that. After a long stop, the owners
-        // need its length.
+        // Evaluations that were made up would find no scrapes, and raise alerts about that. After a long stop, the
+        // owners need to know how long it was.
         let at = if now.is_past(alive_at, MISSED_ALERTS_MAX) { alive_at.0 } else { now.0 };
         let groups = self.ruler.rule_groups.borrow().clone();
         let committing = FuturesUnordered::new();
@@ -314,7 +316,7 @@ impl ClusterGroups {
             let mut deletions = states.deletions(definition);
             deletions.retain(|change| change.rule != GRID_KEY);
             let grid = Grid::of(group);
-            // No majority has evaluated the group, and equal nodes store no scrapes without one.
+            // No majority has evaluated the group, and all-in-one nodes store no scrapes without one.
             let due = TimeNs(evaluated_at) + definition.interval + runner.shared.evaluation_lag(definition);
             let was_unscraped = is_equal_node && connected_at.is_past(due, FAILOVER_MAX);
             let term =

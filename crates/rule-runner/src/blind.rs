@@ -1,4 +1,4 @@
-//! The rules of a process whose queries or writes fail through no fault of theirs, for the list of problems.
+//! Tracks the rules of a process whose queries or writes fail for missing data, for the list of problems.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

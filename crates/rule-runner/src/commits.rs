@@ -36,9 +36,9 @@ const OVERHEAD_BYTES: usize = 28;
 /// Why a command of a ruler was not committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// No leader answered. The command may have been committed.
+    /// No leader responded. The command may have been committed.
     NoLeader(String),
-    /// Another attempt would be refused, too.
+    /// The command was rejected, and a retry would be rejected, too.
     Refused(String),
 }
 
@@ -46,7 +46,7 @@ pub enum ProposeError {
 /// more.
 pub type Propose = Arc<dyn Fn(Command) -> BoxFuture<'static, Result<Vec<RuleGroupId>, ProposeError>> + Send + Sync>;
 
-/// What became of an evaluation.
+/// The result of committing an evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CommitOutcome {
     Yes,
@@ -70,7 +70,7 @@ pub(crate) struct Evaluation {
 
 enum Message {
     Evaluated(Evaluation, Option<oneshot::Sender<CommitOutcome>>),
-    /// Answered after one attempt to send everything.
+    /// The task responds after one attempt to send everything.
     Flush(oneshot::Sender<()>),
 }
 
@@ -87,7 +87,7 @@ impl Commits {
         Commits::start_after(0, ruler, propose)
     }
 
-    /// The same, with sequence numbers above `sequence`.
+    /// Like [`Commits::start`], with sequence numbers above `sequence`.
     pub(crate) fn start_after(sequence: u64, ruler: Replica, propose: Propose) -> Commits {
         let (sender, inbox) = mpsc::channel(QUEUE_MAX);
         let has_leader = Arc::new(AtomicBool::new(true));
@@ -112,7 +112,8 @@ impl Commits {
             // Cancel-safe because the task keeps the changes.
             match timeout(wait, &mut committed).await {
                 Ok(committed) => return committed.unwrap_or(CommitOutcome::NotYet),
-                // The process stood still. Another ruler may have taken over the group, so its alerts must not be sent.
+                // The process was suspended. Another ruler may have taken over the group, so its alerts must not be
+                // sent.
                 Err(_) if started.elapsed() > wait + SUSPENDED_MIN => {}
                 Err(_) => return CommitOutcome::NotYet,
             }
@@ -249,7 +250,7 @@ impl Committer {
                         tenant = named(&owner),
                         reason, "the state of alerts was not committed; it is lost if this ruler fails"
                     );
-                    // Groups of other tenants are not at fault, and go into the next command.
+                    // Groups of other tenants did not cause the rejection, and go into the next command.
                     let has_changes = commits.iter().any(|commit| !commit.changes.is_empty());
                     let is_at_fault = |pending: &Pending| !has_changes || pending.tenant == owner;
                     for commit in commits {

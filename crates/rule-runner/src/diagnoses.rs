@@ -12,16 +12,16 @@ use tokio::time::Instant;
 use crate::Storage;
 
 const INTERVAL: Duration = Duration::from_secs(3600);
-/// A fault of a new rule may only mean that its data has not arrived yet. So it is checked again after this time at the
-/// earliest, and then at doubling intervals. A rule whose diagnosis is outdated waits as long.
+/// A finding about a new rule may only mean that its data has not arrived yet. So the rule is checked again after this
+/// time at the earliest, and then at doubling intervals. A rule whose diagnosis is outdated waits as long.
 const INTERVAL_MIN: Duration = Duration::from_secs(60);
 /// Repeated diagnoses take this share of the time that evaluations take, beyond [`CREDIT_SECONDS`].
 const SHARE: f64 = 0.02;
 const CREDIT_SECONDS: f64 = 1.0;
 
-/// What all groups of a ruler share.
+/// The time budget for diagnoses, which all groups of a ruler share.
 pub(crate) struct DiagnosisBudget {
-    /// What repeated diagnoses may still take.
+    /// The seconds that repeated diagnoses may still take.
     seconds: Mutex<f64>,
     earned: Notify,
     /// The queue of repeated diagnoses. It is taken before `running`.
@@ -44,7 +44,7 @@ struct RuleDiagnosis {
     empty_at: Option<TimestampMs>,
     /// Whether each selector of that query had series.
     matched: Vec<bool>,
-    /// Counts the changes of the two above that outdate a diagnosis.
+    /// Counts the changes of `empty_at` and `matched` that make a diagnosis outdated.
     version: u64,
     diagnosis: Option<Arc<Diagnosis>>,
     diagnosed: Option<Instant>,

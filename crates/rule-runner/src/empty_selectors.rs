@@ -15,7 +15,7 @@ type LabelSet = Vec<(&'static str, String)>;
 pub(crate) struct EmptySelectorSeries {
     family: Family<LabelSet, Gauge<f64, AtomicU64>>,
     of_group: LabelSet,
-    /// For each rule.
+    /// The exported selectors of each rule.
     shown: Vec<Vec<EmptySelector>>,
     series: HashMap<LabelSet, f64>,
 }

@@ -2,7 +2,7 @@
 
 use crate::alert_log::Replay;
 
-/// Reads records of the log of alerts. Each one follows its length in two bytes.
+/// Reads records of the alert WAL. Each one follows its length in two bytes.
 pub fn fuzz_alert_log(bytes: &[u8]) {
     let mut replay = Replay::default();
     let mut rest = bytes;

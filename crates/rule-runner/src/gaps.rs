@@ -1,4 +1,4 @@
-//! Finds the [gaps](Gap) that concern a rule, beside its own failures: outages of the storage, and the gaps of the
+//! Finds the [outages](Gap) that concern a rule, beside its own failures: outages of the storage, and those of the
 //! recording rules whose series it reads. Their series vanish, although the queries that read them succeed.
 
 mod outage_log;
@@ -17,10 +17,11 @@ use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
 use self::outage_log::OutageLog;
 use crate::assignment::{ControlPlane, id_of};
 
-/// Bounds the list of hosts, whose addresses may change with each start. Longer than any hold.
+/// How long the outage of a host is kept. Bounds the list of hosts, whose addresses may change with each start. Longer
+/// than any hold.
 const HOST_OUTAGE_RETENTION: DurationMs = DurationMs::hours(1);
 
-/// What a process knows about gaps.
+/// The outages that a process knows of.
 #[derive(Default)]
 pub(crate) struct Gaps {
     /// The lock is held only briefly, and never across an await.
@@ -34,7 +35,7 @@ pub(crate) struct Gaps {
 struct State {
     /// The outages that concern all tenants without a home.
     outages: OutageLog,
-    /// The same for each tenant with a home, without the outages of other groups.
+    /// The outages that concern each tenant with a home, without those of other groups.
     home_outages: HashMap<TenantId, OutageLog>,
     /// The outages that the rules of a named tenant have met. Its own load may be the cause, so they concern no other.
     tenant_outages: HashMap<TenantId, OutageLog>,
@@ -57,10 +58,11 @@ struct Recorder {
     group: RuleGroupId,
     key: RuleKey,
     owner: TenantId,
-    /// Whose series it reads.
+    /// The tenants whose series the rule reads.
     tenants: Vec<TenantId>,
     reads: Vec<NameMatchers>,
-    /// Shared with the rule. Its selectors are rarely needed, and a copy of them would double their memory.
+    /// The query text, shared with the rule. Its selectors are rarely needed, and a copy of them would double their
+    /// memory.
     query: Arc<str>,
     windows: Vec<Window>,
     query_offset: Option<DurationMs>,
@@ -84,7 +86,7 @@ enum Window {
 /// The matchers of a selector for the name of the metric. Never empty.
 type NameMatchers = Vec<Matcher>;
 
-/// Shows the gaps of a group to the rules of this process, until it is dropped or the group starts again.
+/// Publishes the outages of a group to the rules of this process, until it is dropped or the group starts again.
 pub(crate) struct GroupGaps {
     all: Arc<Gaps>,
     group: RuleGroupId,
@@ -131,7 +133,8 @@ impl Gaps {
         self.state.lock().host_outages.iter().map(|(host, gap)| (host.clone(), *gap)).collect()
     }
 
-    /// A clock that jumps ahead looks like an outage, which must not last until that time comes.
+    /// Limits the recorded outages to `now`. A clock that jumps ahead looks like an outage, which must not last until
+    /// that time comes.
     pub(crate) fn set_back(&self, now: TimeNs) {
         self.state.lock().logs().for_each(|log| log.set_back(now));
     }
@@ -161,8 +164,8 @@ impl Gaps {
         GroupGaps { all: Arc::clone(self), group, number }
     }
 
-    /// The gaps of the recording rules that `rule` reads, directly or through others, and the outages of the owner and of all
-    /// tenants that these rules read. They are in the query time of `rule`.
+    /// The outages of the recording rules that `rule` reads, directly or through others, and the storage outages of the
+    /// owner and of all tenants that these rules read. They are in the query time of `rule`.
     pub(crate) fn of_input(
         &self,
         group: &GroupDefinition,
@@ -180,7 +183,7 @@ impl Gaps {
             let logs = [Some(state.outages_of(tenant)), state.tenant_outages.get(tenant)];
             gaps.extend(logs.into_iter().flatten().flat_map(OutageLog::iter).map(|outage| offsets.shift(outage)));
         }
-        // A failed evaluation holds at once.
+        // A failed evaluation of a recording rule holds alerts at once.
         let of_recorders = read.into_iter().filter_map(|recorder| self.of_recorder(recorder));
         gaps.extend(of_recorders.map(|gap| gap.in_query_time(DurationMs::ZERO, offsets.own)));
         gaps
@@ -349,7 +352,7 @@ fn selectors(expr: &Expr) -> Vec<Vec<Matcher>> {
 fn windows(rule: &RuleDefinition) -> Vec<Window> {
     let of_range = |range: &DurationExpr| match range {
         DurationExpr::Literal(nanos) => Window::Range(DurationMs(nanos / 1_000_000)),
-        // Only the engine knows its length.
+        // Only the engine knows the length of a computed range.
         DurationExpr::Computed(_) => Window::Range(DurationMs::ZERO),
     };
     let windows = rule.expr.nodes().filter_map(|node| match &node.kind {

@@ -11,12 +11,13 @@ use tracing::warn;
 use crate::problems::group_name;
 use crate::runner::Shared;
 
-/// A fix replaces the group, and this value with it. The alert then expires.
+/// The alert of one group about a missing grant. A fix replaces the group, and this value with it. The alert then
+/// expires.
 #[derive(Default)]
 pub(crate) struct GrantAlert(Option<Firing>);
 
 struct Firing {
-    /// It is listed until it is dropped.
+    /// The problem is listed until this is dropped.
     problem: Arc<Problem>,
     starts_at: TimeNs,
     sent_at: Option<TimeNs>,

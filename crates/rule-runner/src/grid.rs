@@ -10,7 +10,7 @@ use cluster::RuleGroup;
 use model::{DurationMs, Labels};
 use rules::{Alert, AlertChange, AlertState, RuleKey, TimeNs};
 
-/// The grid is stored as an alert of a rule that no group has. So programs that know no grid read and delete it.
+/// The grid is stored as an alert of a rule that no group has. So versions that do not know grids read and delete it.
 pub(crate) const GRID_KEY: RuleKey = RuleKey(u128::from_le_bytes(*b"evaluation grid "));
 
 /// Evaluations in a row after which the grid changes. A few stalls are a reason to catch up, not to skip.
@@ -22,7 +22,7 @@ const LEVEL_MAX: u32 = 16;
 pub(crate) struct Grid {
     /// The group is evaluated every 2^level intervals.
     level: u32,
-    /// The level that the last `streak` evaluations have asked for at least, or at most.
+    /// The level closest to `level` among those that the last `streak` evaluations have needed.
     wanted: u32,
     streak: u32,
 }

@@ -54,7 +54,7 @@ const WRITE_SAMPLES_MAX: usize = 20_000;
 /// In the second, recording rules have caught up, on which alerts may depend.
 const EVALUATIONS_BEFORE_RESTORING: u32 = 2;
 
-/// After evaluating for longer, a ruler asks whether the group is still its own before it writes. Less than a lease.
+/// After evaluating for longer, a ruler confirms that it still owns the group before it writes. Less than a lease.
 const CONFIRM_AFTER: DurationMs = DurationMs::secs(5);
 
 /// A ruler of a cluster that is late by less does not skip evaluations, because a ruler that takes over would not
@@ -70,10 +70,10 @@ const AHEAD_MAX: DurationMs = DurationMs::mins(5);
 /// Evaluations of alerts that were missed for longer are not made up.
 pub(crate) const MISSED_ALERTS_MAX: DurationMs = DurationMs::mins(10);
 
-/// A living ruler takes a group over within this time.
+/// A live ruler takes a group over within this time.
 pub(crate) const FAILOVER_MAX: DurationMs = DurationMs::secs(15);
 
-/// The right of this ruler to evaluate a group, until the cluster gives it to another one.
+/// This ruler's ownership of a group, which lasts until the cluster assigns the group to another ruler.
 pub(crate) struct Term {
     pub(crate) group: RuleGroupId,
     pub(crate) number: u64,
@@ -104,7 +104,7 @@ pub(crate) struct GroupLoop {
     group: Group,
     shared: Arc<Shared>,
     tenant: TenantId,
-    /// The series of that tenant.
+    /// The storage of `tenant`.
     storage: Arc<dyn Storage>,
     /// What rules, templates and diagnoses read: `storage`, or the sources of a federated group.
     input: Arc<dyn Storage>,
@@ -135,14 +135,14 @@ pub(crate) struct GroupLoop {
     /// How long the group has waited for nodes, for commits and made up evaluations since it was last on time, in
     /// nanoseconds. The evaluations that became due meanwhile are late, but not skipped.
     delay: i64,
-    /// What the templates of the current evaluation may still take.
+    /// The steps that the templates of the current evaluation may still take.
     template_steps_left: usize,
     /// Whether the previous owner has written the samples of the current evaluation.
     is_repeating: bool,
     pace: Pace,
     blind: BlindGroup,
     gaps: GroupGaps,
-    /// Those of the current evaluation.
+    /// The holds of the current evaluation.
     holds: Option<InputHolds>,
     announcement: Announcement,
     grant_alert: GrantAlert,
@@ -150,7 +150,7 @@ pub(crate) struct GroupLoop {
     host_reads: host_outages::HostReads,
 }
 
-/// What is left of a group that has stopped.
+/// The state of a group that has stopped.
 pub(crate) struct StoppedGroup {
     pub(crate) group: Group,
     /// Time of the last evaluation, in nanoseconds.
@@ -263,7 +263,7 @@ impl GroupLoop {
         StoppedGroup { group: self.group, evaluated_at, grid }
     }
 
-    /// Never ends.
+    /// Runs the group's diagnoses. The future never ends.
     fn keep_diagnosing(&self) -> impl Future<Output = ()> + use<> {
         let diagnoses = Arc::clone(&self.diagnoses);
         let storage = Arc::clone(&self.input);
@@ -299,7 +299,7 @@ impl GroupLoop {
                 slot = schedule.first(began);
                 continue;
             }
-            // While this process stood still, another ruler may have taken over. Outdated alerts must not be written.
+            // While this process was suspended, another ruler may have taken over. Outdated alerts must not be written.
             let is_late = began.is_past(slot.at, CONFIRM_AFTER);
             if is_late && !self.confirm(slot.at).await || !self.evaluate(slot, EVERYTHING).await {
                 return;
@@ -530,7 +530,7 @@ impl GroupLoop {
         } else if self.retries.has_failed() {
             self.add_delay(started_at);
         } else if let Some(term) = self.term.as_mut().filter(|_| scope.alerts) {
-            // Without the wait for the leader, which only a ruler that is cut off has.
+            // Leave out the wait for the leader, which only a ruler that is cut off has.
             self.uncommitted.extend(term.grid.record(queries_took + confirmed.elapsed(), definition.interval));
         }
         let is_owner = self.commit_to_cluster(slot.at, scope).await;
@@ -558,7 +558,7 @@ impl GroupLoop {
         let Some(term) = &mut self.term else { return true };
         let before = term.evaluated_at;
         let changes = std::mem::take(&mut self.uncommitted);
-        // If this ruler stops before the storage answers, the next owner repeats the evaluation.
+        // If this ruler stops before the storage responds, the next owner repeats the evaluation.
         let is_broken_off = self.retries.has_given_up() && *self.stop.borrow();
         term.evaluated_at = if is_broken_off { before } else { at.0 };
         let evaluation = Evaluation {

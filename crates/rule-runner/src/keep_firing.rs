@@ -21,9 +21,9 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 #[derive(Clone)]
 pub(crate) struct KeepFiring {
     shared: Arc<Shared>,
-    /// Has only changes of alerts that are stored.
+    /// The group's status. It has only those changes of alerts that are stored.
     status: Arc<Mutex<Arc<GroupStatus>>>,
-    /// In nanoseconds. Firing alerts expire three periods after this time at the earliest.
+    /// The time of the last notifications, in nanoseconds. Firing alerts expire three periods after it at the earliest.
     sent_at: Arc<AtomicI64>,
 }
 
@@ -56,7 +56,7 @@ impl KeepFiring {
             tokio::time::sleep((period.to_std() / 4).max(CHECK_INTERVAL_MIN)).await;
             let now = self.shared.now();
             let is_overdue = now.is_past(TimeNs(self.sent_at.load(Ordering::Relaxed)), overdue_after);
-            // One more check gives a process that stood still the time to learn that it has lost the group.
+            // One more check gives a process that was suspended the time to learn that it has lost the group.
             if is_overdue && was_overdue && !*stop.borrow() && !self.shared.is_alone.load(Ordering::Relaxed) {
                 let status = Arc::clone(&self.status.lock());
                 self.shared.notify(&tenant, |sending| sending.firing(&status, now));

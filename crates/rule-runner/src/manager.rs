@@ -57,7 +57,7 @@ pub struct Manager {
     stored_groups: Arc<StoredGroups>,
     tenants: Tenants,
     receivers: Receivers,
-    /// Rules, their settings, and Alertmanagers of tenants that are not in force.
+    /// The problems about rules, their settings, and Alertmanagers of tenants that are not in effect.
     not_loaded: Mutex<Vec<Problem>>,
     /// `None` before the first configuration. Held while groups are replaced, also across awaits.
     configured: tokio::sync::Mutex<Option<ConfiguredRules>>,
@@ -95,7 +95,7 @@ impl AlertState<'_> {
     }
 }
 
-/// What flags decide about rules.
+/// Settings from flags.
 pub struct Options {
     pub settings: Settings,
     pub notifier: notifier::Options,
@@ -112,7 +112,7 @@ pub struct Components<'a> {
     pub stored: watch::Receiver<Arc<StoredRules>>,
     pub tenants: Tenants,
     pub receivers: Receivers,
-    /// The same as that of the scraper, so that they share watches.
+    /// The same dependencies as the scraper's, so that both share watches.
     pub discovery: discovery::Dependencies,
     pub process: &'a Process,
 }
@@ -239,7 +239,7 @@ impl Manager {
         let mut not_loaded = sources.files.problems.clone();
         not_loaded.extend(groups.iter().filter_map(problems::holds_ignored));
         configured.sources = sources;
-        // Before the groups start, so that no alert goes to the wrong Alertmanager.
+        // Apply the tenants before the groups start, so that no alert goes to the wrong Alertmanager.
         let unusable = self.notifier.set_tenants(Arc::clone(&tenants));
         not_loaded.extend(unusable.iter().map(|(tenant, error)| problems::not_loaded(tenants.name(tenant), error)));
         let rules: usize = groups.iter().map(|group| group.rules.len()).sum();
@@ -316,7 +316,7 @@ impl Manager {
         tenants.mark_changed();
         loop {
             let is_stored_changed = tokio::select! {
-                // Cancel-safe because all only wait.
+                // Cancel-safe because all branches only wait.
                 changed = stored.changed() => if changed.is_err() { return } else { true },
                 Ok(()) = tenants.changed() => false,
                 () = process::stopped(&mut stopped) => return,
@@ -325,7 +325,7 @@ impl Manager {
             if let Some(configured) = &mut *self.configured.lock().await
                 && (is_stored_changed || !Arc::ptr_eq(&configured.sources.tenants, &self.tenants.current()))
             {
-                // What is refused was reported when it came.
+                // Rejected monitoring objects were already reported when they arrived.
                 drop(self.load_groups(configured).await);
             }
         }

@@ -66,7 +66,7 @@ pub(crate) struct AlerterMetrics {
     last_restore_duration: OfGroups<Seconds>,
     last_samples: OfGroups<Gauge>,
     rules: OfGroups<Gauge>,
-    /// Also by `rule` and `selector`.
+    /// Has the labels `rule` and `selector` in addition to those of the group.
     empty_since: OfGroups<Seconds>,
     templates: Expansions,
 }

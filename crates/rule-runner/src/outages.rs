@@ -15,7 +15,7 @@ use crate::runner::Runner;
 const LEASE: DurationMs = DurationMs::secs(10);
 /// How long a stop of the last scraper counts as an outage. It may be gone for good; the map keeps failed ones as long.
 const STOP_MAX: DurationMs = DurationMs::hours(1);
-/// How long a single process counts as stopped before the map shows its takeover. That gives the longest wait for scrapes.
+/// How long a single process counts as stopped before the map shows its takeover. That gives the longest settling time.
 const TAKEOVER_LEAD: DurationMs = DurationMs::secs(20);
 
 /// Follows the cluster map.
@@ -60,8 +60,8 @@ impl Outages {
         self.outdated.filter(|(_, until)| !now.is_past(*until + LEASE, LEASE)).map_or(now, |(since, _)| since)
     }
 
-    /// Records in `gaps` what else the map shows. If it is not current, ingesters may be back without a change of the map.
-    /// `loses_scrapes` is the leader's word that a scraper which is up cannot store its samples.
+    /// Records in `gaps` the other outages that the map shows. If the map is not current, ingesters may be back without
+    /// a change of the map. `loses_scrapes` is the leader's report that a scraper which is up cannot store its samples.
     pub(crate) fn observe(
         &mut self,
         map: &ClusterMap,
@@ -90,7 +90,8 @@ impl Outages {
     }
 }
 
-/// Without those that were stopped: they hand their targets over, if there is another scraper.
+/// The scrapers that are down or lost. Excludes those that were stopped: they hand their targets over, if there is
+/// another scraper.
 fn failed_scrapers(map: &ClusterMap) -> impl Iterator<Item = &NodeId> {
     let scrapers = map.nodes().filter(|(_, node)| node.roles.contains(Role::Scraper));
     scrapers.filter(|(_, node)| matches!(node.state, NodeState::Down | NodeState::Lost)).map(|(id, _)| id)

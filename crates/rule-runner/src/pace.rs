@@ -1,4 +1,4 @@
-//! Whether a group that is late gains on the present, and the groups of a process that are behind.
+//! Tracks whether a late group is catching up, and which groups of a process are behind.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Weak};
@@ -10,9 +10,10 @@ use rules::{GroupDefinition, TimeNs};
 
 use crate::problems::{group_catches_up, group_is_slow};
 
-/// Evaluations by which the pace is judged. The longest does not count: one stall is a reason to catch up, not to skip.
+/// Number of evaluations over which the pace is measured. The longest does not count: one stall is a reason to catch
+/// up, not to skip.
 const EVALUATIONS: usize = 4;
-/// A group that gains on the present is a problem if it is this much more than an interval behind.
+/// A group that is catching up is a problem if it is this much more than an interval behind.
 const LAG_MAX: DurationMs = DurationMs::secs(30);
 
 /// The problem of one group. No other lock is taken while it is held.
@@ -25,7 +26,7 @@ pub(crate) struct LateGroups(Arc<Mutex<Vec<Weak<GroupProblem>>>>);
 /// The pace of one group. Dropping it ends its problem.
 pub(crate) struct Pace {
     definition: Arc<GroupDefinition>,
-    /// Of the last evaluations since the group was on time, with their commits.
+    /// The durations of the last evaluations since the group was on time, including their commits.
     durations: VecDeque<DurationMs>,
     /// How long the current evaluation has waited for commits that did not succeed.
     commit_wait: DurationMs,

@@ -26,7 +26,7 @@ const STALLED_AFTER_CHECKS: u32 = 5;
 const CRITICAL_AFTER: DurationMs = DurationMs::secs(30);
 /// How long a warning must last. An ingester restarts in less.
 const WARNING_AFTER: DurationMs = DurationMs::mins(5);
-/// How long a problem must be gone. A new leader learns the problems of all nodes in less.
+/// How long a problem must be gone before its alert resolves. A new leader learns the problems of all nodes in less.
 const RESOLVED_AFTER: DurationMs = DurationMs::secs(15);
 const RESEND_INTERVAL: DurationMs = DurationMs::mins(1);
 /// How long an Alertmanager keeps an alert that is not sent again.
@@ -57,7 +57,7 @@ impl ProblemAlerts {
             } else if waited >= STALLED_AFTER_CHECKS {
                 self.health.report(stalled(), wall, DurationMs::secs(10));
             }
-            // By a clock that is behind, an alert would arrive as one that has ended.
+            // With a clock that is behind, an alert would arrive as resolved.
             let offset = self.clock.offset().unwrap_or(DurationMs::ZERO);
             let list = self
                 .health
@@ -69,7 +69,7 @@ impl ProblemAlerts {
                 notifier.send(due);
             }
             for change in firing.changes.drain(..) {
-                // The log may be on the disk that hangs.
+                // Logs may be written to the disk that hangs.
                 drop(shared.spawn_blocking(move || change.log()));
             }
             tokio::select! {
@@ -90,7 +90,7 @@ fn stalled() -> Problem {
 struct FiringProblems {
     alerts: BTreeMap<Labels, Alert>,
     link: Arc<str>,
-    /// Not logged yet.
+    /// The changes that are not logged yet.
     changes: Vec<Change>,
 }
 
@@ -144,7 +144,7 @@ impl FiringProblems {
     }
 
     fn observe(&mut self, listed: ListedProblem, now: TimestampMs) {
-        // Its rule group sends it, to the tenant that owns the group.
+        // The problem's rule group sends it, to the tenant that owns the group.
         if matches!(listed.problem.name, ProblemName::AlertsHeld | ProblemName::SourceNotGranted) {
             return;
         }
@@ -164,7 +164,7 @@ impl FiringProblems {
     }
 }
 
-/// Also true if the clock was set back.
+/// Whether `time` has passed since `since`. Also true if the clock was set back.
 fn has_passed(time: DurationMs, since: TimestampMs, now: TimestampMs) -> bool {
     now < since || now - since >= time
 }

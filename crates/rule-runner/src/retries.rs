@@ -1,8 +1,8 @@
-//! Repeats queries and writes that fail because nodes do not answer. So a short failure leaves no gap, and a ruler that
-//! is cut off does not commit an evaluation that failed.
+//! Retries queries and writes that fail because nodes do not respond. So a short failure causes no outage, and a ruler
+//! that is cut off does not commit an evaluation that failed.
 //!
 //! If the storage has failed, scrapes may be lost, although an attempt succeeds in the end. If only this ruler was cut
-//! off, nothing is lost, and alerts must end at the same time as without the failure.
+//! off, nothing is lost, and alerts must resolve at the same time as without the failure.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,11 +17,11 @@ use crate::StorageError;
 use crate::gaps::Gaps;
 use crate::scrape_buffers::ScrapeBuffers;
 
-/// Another ruler takes over within this time, if the failure is that of this one.
+/// How long an evaluation retries. Another ruler takes over within this time, if it is this ruler that has failed.
 const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(500);
-/// If attempts fail for so long while the ruler hears the leader, the storage is at fault. A ruler that is cut off
-/// notices that earlier.
+/// If attempts fail for this long while the ruler is in contact with the leader, the storage has failed. A ruler that
+/// is cut off notices that earlier.
 const OUTAGE_MIN: Duration = Duration::from_secs(2);
 /// A ruler that is cut off for so long loses its groups, unless there is no leader. More than a lease.
 const CUT_OFF_MAX: Duration = Duration::from_secs(12);
@@ -47,12 +47,12 @@ pub(crate) struct Retries {
 }
 
 impl Retries {
-    /// Allows repetitions for some time, or until `stop` is true.
+    /// Allows retries for some time, or until `stop` is true.
     pub(crate) fn new(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
         Retries { deadline: Some(Mutex::new(Instant::now() + PATIENCE)), ..Retries::none(stop, gaps) }
     }
 
-    /// Allows no repetition.
+    /// Allows no retries.
     pub(crate) fn none(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
         let has_failed = AtomicBool::new(false);
         let has_given_up = AtomicBool::new(false);

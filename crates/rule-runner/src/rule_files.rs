@@ -19,9 +19,9 @@ use crate::problems;
 pub(crate) struct RuleFiles {
     /// What `rule_files` of `prometheus.yml` matched at its last reload.
     configured: Vec<String>,
-    /// Those of `prometheus.yml` first, in its order.
+    /// The loaded files. Those of `prometheus.yml` come first, in its order.
     loaded: Vec<LoadedFile>,
-    /// Files of tenants that are not loaded as they are.
+    /// The problems of tenants' files that could not be loaded.
     pub(crate) problems: Vec<Problem>,
 }
 
@@ -35,7 +35,7 @@ struct LoadedFile {
 /// Why files are read.
 #[derive(Clone, Copy)]
 enum Occasion {
-    /// A mistake in a file of `prometheus.yml` refuses the reload.
+    /// An error in a file of `prometheus.yml` rejects the reload.
     Reload,
     /// The files of `prometheus.yml` stay as they were loaded.
     TenantsChanged,
@@ -46,8 +46,8 @@ impl RuleFiles {
         self.loaded.iter().flat_map(|file| &file.groups)
     }
 
-    /// Reads all files again. `patterns` are those of `prometheus.yml`, and the error has the mistakes of its files. A
-    /// broken file of a tenant keeps its previous groups.
+    /// Reads all files again. `patterns` are those of `prometheus.yml`, and `Err` lists the errors in its files. An
+    /// invalid file of a tenant keeps its previous groups.
     pub(crate) fn reloaded(
         &self,
         patterns: &[String],
@@ -64,7 +64,7 @@ impl RuleFiles {
         self.read(self.configured.clone(), tenants, options, Occasion::TenantsChanged).0
     }
 
-    /// Also returns the mistakes that refuse a reload.
+    /// Reads the files. Also returns the errors that reject a reload.
     fn read(
         &self,
         configured: Vec<String>,
@@ -110,7 +110,7 @@ impl RuleFiles {
         (RuleFiles { configured: configured.clone(), ..new }, refusals)
     }
 
-    /// The files that the patterns of tenants match. A wildcard may wait for files; a name without one is a mistake.
+    /// The files that the patterns of tenants match. A wildcard may match nothing yet; a plain name must match a file.
     fn find(&mut self, tenants: &TenantsFile) -> Vec<(TenantId, String)> {
         let mut found = Vec::new();
         for (id, pattern) in tenants.owners().flat_map(|(id, of)| of.rule_files.iter().map(move |one| (id, one))) {
@@ -127,7 +127,7 @@ impl RuleFiles {
     }
 }
 
-/// One name for all paths of a file.
+/// The canonical path of a file.
 fn resolved(file: &str) -> PathBuf {
     std::fs::canonicalize(file).unwrap_or_else(|_| file.into())
 }

@@ -30,7 +30,7 @@ use crate::scrape_buffers::ScrapeBuffers;
 use crate::senders::Senders;
 use crate::storage::Storage;
 
-/// How often the log records that groups are being evaluated. After a restart, the time without evaluations is
+/// How often the alert WAL records that groups are being evaluated. After a restart, the time without evaluations is
 /// overestimated by up to this interval.
 const ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// Maximum time for current evaluations when the process stops.
@@ -39,7 +39,8 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(10);
 const UNNOTICED_STOP: DurationMs = DurationMs::secs(10);
 /// The evaluation lag is at most this fraction of a group's interval.
 const LAG_OF_INTERVAL: i64 = 5;
-/// Rules whose templates may wait for queries at the same time. Each blocks one of Tokio's 512 blocking threads.
+/// Maximum number of rules whose templates wait for queries at the same time. Each blocks one of Tokio's 512 blocking
+/// threads.
 const TEMPLATE_THREADS_MAX: usize = 256;
 
 /// Settings from flags.
@@ -136,7 +137,7 @@ pub(crate) struct Shared {
     /// A permit for each thread that expands templates. Taken after `template_threads`.
     pub(crate) cpu: FairSemaphore,
     pub(crate) tenants: Tenants,
-    /// What the rules of each tenant have written, without its senders.
+    /// The rate at which the rules of each tenant write, excluding its senders.
     pub(crate) rates: Rates,
     pub(crate) alerts_budget: Budget,
     log: Option<AlertLog>,
@@ -152,7 +153,7 @@ impl Shared {
         (self.clock)()
     }
 
-    /// How long ago missed evaluations can be to be made up.
+    /// Maximum age of a missed evaluation that is still made up.
     pub(crate) fn catch_up_max(&self) -> DurationMs {
         (self.window)()
     }
@@ -190,7 +191,7 @@ impl Shared {
         let link_url = Arc::clone(&self.link_url.lock());
         let mut notifications =
             make(&SendSettings { resend_delay: self.settings.resend_delay, external_url: &link_url });
-        // The page shows the expression in this tenant. Names need no escaping.
+        // The web UI shows the expression in this tenant. Names need no escaping.
         for notification in notifications.iter_mut().filter(|_| !tenant.is_anonymous()) {
             notification.generator_url = format!("{}&tenant={tenant}", notification.generator_url).into();
         }
@@ -231,6 +232,14 @@ struct RunningGroup {
     task: JoinHandle<StoppedGroup>,
 }
 
+/// Runs one task for each rule group that this process evaluates.
+///
+/// The [`Manager`](crate::Manager) creates the runner without groups. A single process calls [`Runner::apply`] on each
+/// reload; the first call resumes the alerts from the alert WAL. In a cluster, `assign` starts the groups that the
+/// control plane assigns, with the alerts that the previous owner committed, and a new owner makes up missed
+/// evaluations. A changed group completes its current evaluation and passes its state to a new task. The series of a
+/// removed group end two intervals later. [`Runner::stop`] stops all groups without ending their series, and closes the
+/// alert WAL.
 pub struct Runner {
     pub(crate) shared: Arc<Shared>,
     /// The lock is held only briefly, and never across an await.
@@ -250,7 +259,7 @@ impl Runner {
         let late = LateGroups::default();
         let listed = late.clone();
         process.health.add_source(move || listed.problems());
-        // At least two, so that a tenant's share leaves one to the others.
+        // At least two threads, so that a tenant's share leaves one to the others.
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).max(2);
         let shared = Shared {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
@@ -370,8 +379,8 @@ impl Runner {
         }
     }
 
-    /// Creates a group with the state that its previous owner committed. Evaluations that are made up do not count as a
-    /// gap.
+    /// Creates a group with the state that its previous owner committed. Evaluations that are made up do not count as
+    /// downtime.
     fn taken_over(&self, definition: Arc<GroupDefinition>, term: &Term, states: &AlertStates) -> Group {
         if term.evaluated_at == RuleGroup::NEVER {
             return Group::new(definition);

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 /// Rules wait this long after an outage at most.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// They stop waiting if the buffers have not shrunk for this long. A scraper retries a write sooner.
+/// Rules stop waiting if the buffers have not shrunk for this long. A scraper retries a write sooner.
 const PROGRESS_TIMEOUT: Duration = Duration::from_secs(5);
 /// The pause between two polls, and the timeout of each.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -68,7 +68,7 @@ impl ScrapeBuffers {
         }
     }
 
-    /// Never ends.
+    /// Polls the buffers of the scrapers. Never ends.
     pub(crate) async fn poll(&self, map: &watch::Receiver<Arc<ClusterMap>>, scrapers: &dyn Transport) {
         let mut by_scraper = BTreeMap::<NodeId, UnwrittenCounts>::new();
         loop {

@@ -1,7 +1,7 @@
-//! Keeps alerts over pushed data right while samples are on their way.
+//! Keeps alerts over pushed data correct while samples are in transit.
 //!
-//! `backlogs.rs` notices when Narthex has held up the senders of a tenant, and the crate `sites` knows what each site has
-//! delivered. From both, `holds.rs` decides which alerts wait, and `announcement.rs` tells the tenant.
+//! `backlogs.rs` notices when Narthex has held up the senders of a tenant, and the crate `sites` knows what each site
+//! has delivered. From both, `holds.rs` decides which alerts wait, and `announcement.rs` notifies the tenant.
 //! `inputs.rs` chooses whose senders count if a rule reads several tenants.
 
 mod announcement;
@@ -30,11 +30,11 @@ use inputs::Input;
 pub(crate) use inputs::InputHolds;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Tenants whose sites a group reads at the same time.
+/// Maximum number of tenants whose sites a group reads at the same time.
 const CONCURRENT_SURVEYS_MAX: usize = 16;
 
 pub(crate) struct Senders {
-    /// No alert is held without it.
+    /// No alert is held until this is set.
     pub(crate) sites: OnceLock<Arc<Sites>>,
     /// The lock is held only briefly, and never across an await.
     pub(crate) backlogs: Mutex<Backlogs>,

@@ -15,10 +15,10 @@ use crate::rule_files::{RuleFiles, messages};
 use crate::runner::key_of;
 use crate::stored_groups::StoredGroups;
 
-/// Why the rule files of a configuration are refused.
+/// Why the rule files of a configuration are rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LoadError {
-    /// All mistakes, with file, group, rule and position.
+    /// All errors, with file, group, rule and position.
     #[error("loading rules failed: {}", .0.join("; "))]
     Invalid(Vec<String>),
     #[error("rule_files have {0} groups, and a cluster evaluates at most {max}: join some of them", max = RuleGroups::GROUPS_MAX)]

@@ -1,8 +1,9 @@
 //! Sends the committed alerts of rule groups that other rulers own, when those cannot.
 //!
-//! While an owner reaches no Alertmanager, the other voters send its alerts, firing and resolved. A voter without a majority
-//! cannot tell dead owners from a cut. So it only renews alerts that are still active at the Alertmanager and about to expire,
-//! also those of its own groups. Annotations are those of an alert's last change of state.
+//! While an owner reaches no Alertmanager, the other voters send its alerts, firing and resolved. A voter without a
+//! majority cannot tell dead owners from a network partition. So it only renews alerts that are still active at the
+//! Alertmanager and about to expire, also those of its own groups. Annotations are those of an alert's last change of
+//! state.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -30,7 +31,7 @@ pub(crate) struct StandIn<'a> {
     pub(crate) notifier: &'a Notifier,
 }
 
-/// The state of a group as it was last sent, and when all of its alerts were.
+/// The state of a group as it was last sent, and when all of its alerts were last sent.
 struct Sent {
     group: Arc<RuleGroup>,
     all_at: TimeNs,
@@ -118,10 +119,10 @@ impl StandIn<'_> {
                 Entry::Occupied(list) => list.into_mut(),
                 Entry::Vacant(list) => list.insert(self.notifier.active_alerts(&tenant).await),
             };
-            // An owner that lives leaves an alert at least two periods.
+            // A live owner keeps an alert valid for at least two more periods.
             let period = shared.period(interval);
             let expiring_before = now.to_ms() + period + DurationMs(period.0 / 2);
-            // No alert expires sooner, so a short cut or pause revives none.
+            // No alert expires sooner, so a short network partition or pause revives none.
             let without_list = without_list && alone_for >= period.to_std();
             self.notifier.renew(&tenant, firing, Renewal { active, expiring_before, without_list });
         }

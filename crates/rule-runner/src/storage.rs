@@ -16,17 +16,17 @@ use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
 use tokio::time::Instant;
 use writer::Writer;
 
-/// A slow diagnosis delays those of all other rules.
+/// Timeout of a diagnosis. A slow one delays those of all other rules.
 const DIAGNOSIS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Why rules could not read or write.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StorageError {
-    /// Nodes do not answer, or data may be missing. Another attempt may succeed.
+    /// Nodes do not respond, or data may be missing. A retry may succeed.
     #[error("{0}")]
     Unavailable(String),
-    /// The query timed out, data is damaged, or the tenant is above its rate. Another attempt is not worth its cost,
-    /// but the rule is not at fault.
+    /// The query timed out, data is corrupt, or the tenant is above its rate limit. A retry is not worth its cost, but
+    /// the rule is not the cause.
     #[error("{0}")]
     Aborted(String),
     /// The query or the samples are invalid. Another attempt would fail, too.
@@ -35,7 +35,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Whether the storage is at fault and not the rule.
+    /// Whether the storage, and not the rule, has caused the error.
     pub(crate) fn is_missing_data(&self) -> bool {
         !matches!(self, StorageError::Failed(_))
     }
@@ -250,7 +250,8 @@ impl EvaluatorStorage {
         let params = QueryParams { lookback, text: Arc::clone(text), ..self.params(at) };
         async move {
             let evaluated = evaluator.evaluate(&self.tenant, expr, params, self.options.timeout).await?;
-            // An incomplete result could end an alert or start one. But data that is lost for good is not waited for.
+            // An incomplete result could resolve an alert or start one. But rules do not wait for data that is lost
+            // permanently.
             if !evaluated.missing_for_now.is_empty() {
                 let missing = evaluated.missing_for_now.join("; ");
                 return Err(StorageError::Unavailable(format!("the result may lack data: {missing}")));

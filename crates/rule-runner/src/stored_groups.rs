@@ -25,16 +25,16 @@ const LISTED_BYTES_MAX: usize = 32 << 10;
 #[derive(Default)]
 pub(crate) struct StoredGroups {
     pub(crate) budget: Budget,
-    /// Taken out while groups are loaded.
+    /// The cache of loaded groups. It is taken out of the mutex while groups are loaded.
     loaded: Mutex<HashMap<GroupKey, LoadedGroup>>,
 }
 
 struct LoadedGroup {
     text: String,
     settings: LoadSettings,
-    /// `None` if the text is no group.
+    /// `None` if the text is not a group.
     definition: Option<GroupDefinition>,
-    /// What the group needs, if it fails because that was not free.
+    /// The memory that the group needs, if it fails because that much was not free.
     wanted_bytes: Option<usize>,
     _reservation: Reservation,
 }
@@ -85,7 +85,7 @@ impl StoredGroups {
 }
 
 impl LoadedGroup {
-    /// Limits and features may have changed since the group was stored.
+    /// Loads a stored group. Limits and features may have changed since it was stored.
     fn new(key: &GroupKey, text: &str, options: &LoadOptions, settings: LoadSettings, budget: &Budget) -> LoadedGroup {
         let (tenant, namespace, name) = key;
         let loaded = |definition, wanted_bytes, reservation| LoadedGroup {
@@ -135,7 +135,8 @@ impl LoadedGroup {
     }
 }
 
-/// Only the budget's own limit and the tenant's share refuse a group. What other purposes hold now says little.
+/// Reserves the memory of a group. Only the budget's own limit and the tenant's share can reject it, because the
+/// current memory use of other purposes says little.
 fn reserve(budget: &Budget, bytes: usize) -> Result<Reservation, Exceeded> {
     let mut reservation = budget.reservation();
     reservation.resize_urgently(bytes)?;

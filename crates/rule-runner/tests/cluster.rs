@@ -80,7 +80,7 @@ struct SimulatedCluster {
     seed: u64,
     /// Draws faults.
     random: Mutex<Random>,
-    /// When each call to the storage was answered, and for which ruler.
+    /// When each call to the storage returned, and for which ruler.
     calls: Mutex<BTreeSet<(TimeNs, String)>>,
     simulation: Mutex<Simulation>,
     written: Mutex<BTreeSet<String>>,
@@ -312,7 +312,7 @@ impl Storage for Connection {
             self.answer().await?;
             for write in writes {
                 for sample in &write.samples {
-                    // Samples that exist already are refused or have no effect.
+                    // Samples that exist already are rejected or have no effect.
                     if self.simulated.simulation.lock().unwrap().append(&sample.labels, write.at, sample.value.clone())
                         == Ok(true)
                     {

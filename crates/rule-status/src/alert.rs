@@ -13,7 +13,7 @@ const RESOLVED_RETENTION: DurationMs = DurationMs::mins(15);
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Alert {
-    /// Identify the alert within its rule: labels of the element and of the rule, and `alertname`.
+    /// The labels that identify the alert within its rule: those of the element and of the rule, and `alertname`.
     pub labels: Labels,
     /// Expanded at the last evaluation that returned the element. Values can be empty.
     pub annotations: Arc<BTreeMap<String, String>>,
@@ -26,11 +26,11 @@ pub struct Alert {
     pub fired_at: Option<TimeNs>,
     /// When the element disappeared, while `keep_firing_for` keeps the alert firing.
     pub keep_firing_since: Option<TimeNs>,
-    /// When the alert ended.
+    /// When the alert resolved.
     pub resolved_at: Option<TimeNs>,
     /// When the alert was last sent. It is not stored, so a restarted process sends the alert again.
     pub last_sent_at: Option<TimeNs>,
-    /// The notifier sets it. It is not stored either.
+    /// The result of the last notification. The notifier sets it. It is not stored.
     pub delivery: DeliverySlot,
     /// Why the last evaluation has left the state as it was, against the result of its query. Not stored.
     pub held_because: Option<Arc<str>>,
@@ -38,7 +38,7 @@ pub struct Alert {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum AlertState {
-    /// The alert has ended, and its end is still being sent.
+    /// The alert has resolved, and its resolution is still being sent.
     Inactive,
     /// The element exists, but for less time than `for`.
     Pending,
@@ -63,11 +63,11 @@ pub struct Notification {
     pub annotations: Arc<BTreeMap<String, String>>,
     /// When the alert started to fire.
     pub starts_at: TimeNs,
-    /// When the alert ended. For a firing alert, the time at which it expires if it is not sent again.
+    /// When the alert resolved. For a firing alert, the time at which it expires if it is not sent again.
     pub ends_at: TimeNs,
     /// A link to the expression of the rule.
     pub generator_url: Arc<str>,
-    /// That of the alert.
+    /// The delivery slot of the alert.
     pub delivery: DeliverySlot,
 }
 
@@ -103,7 +103,7 @@ impl Alert {
 
     /// The alert after an evaluation that returned its element. `seen` has the new value and annotations.
     pub fn seen(&self, seen: Alert, delays: Delays, at: TimeNs) -> Alert {
-        // An alert that has ended starts again.
+        // A resolved alert starts again.
         let begun = if self.is_active() {
             Alert { value: seen.value, annotations: seen.annotations, keep_firing_since: None, ..self.clone() }
         } else {
@@ -140,8 +140,8 @@ impl Alert {
         }
     }
 
-    /// Whether to send the alert: when it starts to fire, when it ends, and again whenever more than `resend_delay` has
-    /// passed.
+    /// Whether to send the alert: when it starts to fire, when it resolves, and again whenever more than `resend_delay`
+    /// has passed.
     pub fn needs_sending(&self, at: TimeNs, resend_delay: DurationMs) -> bool {
         if self.state == AlertState::Pending {
             return false;

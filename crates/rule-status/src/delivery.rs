@@ -1,4 +1,4 @@
-//! What has become of the notifications of an alert.
+//! The delivery results of an alert's notifications.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -6,16 +6,16 @@ use std::time::Instant;
 /// The result of a notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Delivery {
-    /// The first Alertmanager that accepted it.
+    /// The first Alertmanager that accepted the notification.
     Taken {
         alertmanager: Arc<str>,
     },
-    /// No Alertmanager accepted it. The error is that of one of them.
+    /// No Alertmanager accepted the notification. The error is that of one of them.
     Failed {
         alertmanager: Arc<str>,
         error: Arc<str>,
     },
-    /// By `alert_relabel_configs`.
+    /// `alert_relabel_configs` dropped the notification.
     Dropped,
     NoAlertmanager,
 }

@@ -79,7 +79,7 @@ pub struct RuleStatus {
 /// A selector that a rule needs, and that matched no series in the last evaluation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EmptySelector {
-    /// Without range and modifiers.
+    /// The selector's text, without range and modifiers.
     pub selector: Arc<str>,
     /// The first of the evaluations in a row in which it matched nothing.
     pub since: TimestampMs,

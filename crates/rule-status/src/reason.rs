@@ -12,10 +12,10 @@ pub struct Diagnosis {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reason {
-    /// A text, so that a querier can pass on the kinds of newer rulers.
+    /// The kind of reason. It is a string, so that a querier can pass on the kinds of newer rulers.
     pub kind: String,
     pub all_is_well: bool,
-    /// Whole sentences.
+    /// The explanation, in whole sentences.
     pub text: String,
     /// The part of the expression, shortened.
     pub code: String,

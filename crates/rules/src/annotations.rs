@@ -6,7 +6,7 @@ const HOLD: &str = "narthex_hold";
 const MAY_BE_EMPTY: &str = "may_be_empty";
 
 impl RuleDefinition {
-    /// Whether missing series are no fault.
+    /// Whether missing series are expected for this rule.
     pub fn may_be_empty(&self) -> bool {
         self.annotation(MAY_BE_EMPTY).and_then(parse_bool) == Some(true)
     }

@@ -16,7 +16,8 @@ use crate::schedule::Schedule;
 pub struct GroupDefinition {
     /// The owner, which gets the results and alerts.
     pub tenant: TenantId,
-    /// The tenants that a federated group reads instead of its owner, as requests call them. Sorted and unique.
+    /// The tenants that a federated group reads instead of its owner, by the names that requests use. Sorted and
+    /// unique.
     pub source_tenants: Vec<TenantId>,
     /// The stored name of each of `source_tenants`. Empty unless [`GroupDefinition::apply_tenants`] has found all granted.
     pub granted_sources: Vec<TenantId>,
@@ -39,7 +40,7 @@ pub struct GroupDefinition {
     pub limit: i64,
     /// The labels in `$externalLabels` of templates, as of the last load.
     pub external_labels: Labels,
-    /// They replace `external_labels` if the owner has external labels of its own.
+    /// The owner's own external labels, if it has any. They replace `external_labels`.
     pub tenant_external_labels: Option<Labels>,
     /// In the order of evaluation.
     pub rules: Vec<RuleDefinition>,

@@ -58,7 +58,7 @@ impl SelectorStates {
     }
 }
 
-/// The series of alerts are missing while all is well.
+/// Whether the selector reads the series of alerts, which are missing while all is well.
 pub(crate) fn reads_alerts(selector: &VectorSelector) -> bool {
     let is_of_alerts = |m: &Matcher| m.name() == METRIC_NAME && [ALERTS, ALERTS_FOR_STATE].contains(&m.value());
     selector.matchers.iter().any(is_of_alerts)

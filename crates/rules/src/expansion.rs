@@ -16,13 +16,14 @@ use crate::group::{Group, elements_of, value_of};
 use crate::holds::Holds;
 use crate::memory::{self, ANNOTATION_COPIES, LABEL_COPIES};
 
-/// The steps of all templates in one evaluation of a group, about ten seconds. A usual template takes 50.
+/// Maximum number of steps for all templates in one evaluation of a group, about ten seconds. A usual template takes
+/// 50.
 pub const EVALUATION_STEPS_MAX: usize = 100_000_000;
 /// A slice ends with the template that passes this many steps, about 10 ms.
 const SLICE_STEPS: usize = 100_000;
 /// The work for a label or annotation besides its template.
 const TEXT_STEPS: usize = 5;
-/// So many labels of recorded series take less time than a change of threads.
+/// Building this many labels of recorded series takes less time than a switch of threads.
 const SMALL_LABELS_MAX: usize = 2_000;
 
 /// The result of a rule's query, and the texts that its templates have given so far.
@@ -34,10 +35,10 @@ pub struct RuleResult {
     pub(crate) elements: Result<Vec<VectorSample>, RuleError>,
     /// For each element its labels, then its annotations.
     pub(crate) texts: Vec<String>,
-    /// For what becomes of the elements, beyond `held_bytes`. `None` without a limit.
+    /// The memory for the alerts or series that the elements become, beyond `held_bytes`. `None` without a limit.
     pub(crate) growth: Option<Reservation>,
     pub(crate) holds: Option<Arc<dyn Holds>>,
-    /// What the rule holds already.
+    /// The memory that the rule has reserved already.
     held_bytes: usize,
     needed_bytes: usize,
 }
@@ -127,7 +128,7 @@ impl RuleResult {
             self.elements = Err(RuleError::TemplateSteps);
         }
         if self.is_expanded() {
-            // No budget counts them between evaluations.
+            // No budget counts the templates' cached regexps between evaluations.
             for template in labels.iter().chain(annotations.iter()).flat_map(|named| &named.template) {
                 template.clear_regexps();
             }
@@ -135,7 +136,7 @@ impl RuleResult {
     }
 }
 
-/// What the templates of a rule see at one evaluation, besides the element.
+/// The data that the templates of a rule see at one evaluation, besides the element.
 pub(crate) struct Expansion<'a> {
     pub(crate) group: &'a GroupDefinition,
     pub(crate) rule: usize,
@@ -144,7 +145,8 @@ pub(crate) struct Expansion<'a> {
 }
 
 impl Expansion<'_> {
-    /// An invalid template only affects its own label or annotation. The alert must still be sent.
+    /// Expands one template. An invalid template only affects its own label or annotation, because the alert must still
+    /// be sent.
     pub(crate) fn expand(&self, template: &NamedTemplate, element: &VectorSample, steps: &mut usize) -> String {
         let outside = self.outside;
         let external_labels = self.group.tenant_external_labels.as_ref().unwrap_or(&self.group.external_labels);

@@ -1,7 +1,7 @@
-//! Gaps: times in which a rule lacks data through no fault of its own.
+//! Outages: periods in which a rule lacks data for reasons outside the rule.
 //!
-//! This is the one rule for missing data: an alert that was active during a gap does not end before the gap has
-//! settled. A gap is stored with the alerts of its rule, so it outlives the process that has noticed it.
+//! This is the one rule for missing data: an alert that was active during an outage does not resolve before the outage
+//! has settled. An outage is stored with the alerts of its rule, so it outlives the process that has noticed it.
 
 use std::collections::BTreeMap;
 
@@ -11,17 +11,17 @@ use rule_status::{Alert, AlertState, TimeNs, nanos};
 use crate::group::Group;
 use crate::state::{AlertChange, AlertStates, RuleKey};
 
-/// A gap settles in this many times its length. A lost scrape matters for as long as it is in the window of a rule,
+/// An outage settles in this many times its length. A lost scrape matters for as long as it is in the window of a rule,
 /// and ten seconds without storage can cost a scrape in a window of a minute.
 const SETTLING_FACTOR: i64 = 6;
-/// Two scrapes at the default interval, which `rate` needs.
+/// Maximum settling time: two scrapes at the default interval, which `rate` needs.
 const SETTLING_TIME_MAX: DurationMs = DurationMs::mins(2);
-/// A gap holds alerts this long before its start, which a ruler knows only to within an election and a scrape.
+/// An outage holds alerts this long before its start, which a ruler knows only to within an election and a scrape.
 const START_TOLERANCE: DurationMs = DurationMs::secs(20);
-/// How long a gap is kept after its end. Rules that read the series of its rule may be evaluated late.
+/// How long an outage is kept after its end. Rules that read the series of its rule may be evaluated late.
 const RETENTION: DurationMs = DurationMs::mins(15);
 
-/// A time in which data was missing.
+/// An outage: a period in which data was missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Gap {
     pub since: TimeNs,
@@ -40,12 +40,13 @@ impl Gap {
         Gap { until: Some(until), ..Gap::open(since) }
     }
 
-    /// The same gap with the longest settling time. However short it is, it may have cost the only scrape of a minute.
+    /// The same outage with the longest settling time. However short it is, it may have cost the only scrape of a
+    /// minute.
     pub fn with_lost_scrapes(self) -> Gap {
         Gap { extra_length: SETTLING_TIME_MAX, ..self }
     }
 
-    /// The gap as queries with these offsets meet it. Its settling time stays.
+    /// The outage as queries with these offsets meet it. Its settling time stays the same.
     pub fn in_query_time(self, smallest_offset: DurationMs, largest_offset: DurationMs) -> Gap {
         let extra_length = DurationMs(self.extra_length.0 - (largest_offset.0 - smallest_offset.0));
         Gap { since: self.since + smallest_offset, until: self.until.map(|until| until + largest_offset), extra_length }
@@ -60,14 +61,14 @@ impl Gap {
         (until + self.extra_length).since(self.since).saturating_mul(SETTLING_FACTOR).clamp(0, nanos(SETTLING_TIME_MAX))
     }
 
-    /// One gap for both. If the earlier one had settled when the later one began, that is the later one.
+    /// Merges two outages. If the earlier one had settled when the later one began, returns the later one.
     pub fn join(self, other: Option<Gap>) -> Gap {
         let Some(other) = other else { return self };
         let (earlier, later) = if self.since <= other.since { (self, other) } else { (other, self) };
         if earlier.is_settled(later.since) { later } else { self.union(other) }
     }
 
-    /// One gap for both, and for the time between them.
+    /// One outage that spans both, and the time between them.
     pub fn union(self, other: Gap) -> Gap {
         let (earlier, later) = if self.since <= other.since { (self, other) } else { (other, self) };
         let until = earlier.until.zip(later.until).map(|(a, b)| a.max(b));
@@ -76,12 +77,12 @@ impl Gap {
         Gap { since: earlier.since, until, extra_length: earlier.extra_length.max(of_later) }
     }
 
-    /// The gap without any time after `latest`.
+    /// The outage without any time after `latest`.
     pub fn not_after(self, latest: TimeNs) -> Gap {
         Gap { since: self.since.min(latest), until: self.until.map(|until| until.min(latest)), ..self }
     }
 
-    /// Whether the alert stays as it is, although the evaluation at `at` has no element for it.
+    /// Whether the outage holds the alert in its state, although the evaluation at `at` has no element for it.
     pub(crate) fn keeps(self, alert: &Alert, at: TimeNs) -> bool {
         self.has_begun(at) && !self.is_settled(at) && self.until.is_none_or(|until| alert.active_at <= until)
     }
@@ -90,7 +91,7 @@ impl Gap {
         at + START_TOLERANCE >= self.since
     }
 
-    /// The key of the [entry](AlertChange::to_entry) with the gap of a rule.
+    /// The key of the [entry](AlertChange::to_entry) with the outage of a rule.
     pub fn entry_key(rule: RuleKey) -> Vec<u8> {
         Gap::change(rule, None).to_entry().0
     }
@@ -100,7 +101,8 @@ impl Gap {
         AlertChange::from_entry(key, state).ok()?.alert.as_ref().map(Gap::from_alert)
     }
 
-    /// A gap is stored as an alert of a rule that no group has. So programs that know no gaps read and delete it.
+    /// An outage is stored as an alert of a rule that no group has. So versions that do not know outages read and
+    /// delete it.
     pub(crate) fn change(rule: RuleKey, gap: Option<Gap>) -> AlertChange {
         let as_alert = |gap: Gap| Alert {
             state: AlertState::Inactive,
@@ -117,18 +119,18 @@ impl Gap {
 }
 
 impl RuleKey {
-    /// The key under which the gap of this rule is stored.
+    /// The key under which the outage of this rule is stored.
     pub(crate) fn of_gap(self) -> RuleKey {
         RuleKey(!self.0)
     }
 }
 
-/// The last gap of a rule.
+/// The last outage of a rule.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct GapState {
     pub(crate) current: Option<Gap>,
     pub(crate) stored: Option<Gap>,
-    /// The last evaluation that found the gap open.
+    /// The last evaluation that found the outage open.
     open_at: Option<TimeNs>,
 }
 
@@ -139,7 +141,7 @@ impl GapState {
 }
 
 impl Group {
-    /// Continues the stored gaps of the rules.
+    /// Restores the stored outages of the rules.
     pub fn with_gaps(mut self, states: &AlertStates) -> Group {
         for rule in 0..self.rules.len() {
             let alerts = states.of_rule(self.definition().rule_key(rule).of_gap());
@@ -158,11 +160,11 @@ impl Group {
         self.rules[rule].alerts.values().any(Alert::is_active)
     }
 
-    /// Records a gap that the evaluation of a rule at `at` has met. While the gap is open, alerts are sent even if the
-    /// query fails, so that the Alertmanager does not end them either.
+    /// Records an outage that the evaluation of a rule at `at` has met. While the outage is open, alerts are sent even
+    /// if the query fails, so that the Alertmanager does not resolve them either.
     ///
-    /// A rule stores one gap. Of two separate ones, that is the earlier until it has settled, so the caller must pass the
-    /// later one again.
+    /// A rule stores one outage. Of two separate ones, it keeps the earlier until that has settled, so the caller must
+    /// pass the later one again.
     pub fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {
         let state = &mut self.rules[rule].gap;
         let joined = gap.join(state.current);
@@ -174,8 +176,8 @@ impl Group {
         }
     }
 
-    /// After the evaluation at `at`, ends the gaps at `until` that it has not found open. Forgets old gaps. Returns the
-    /// rules whose gaps have changed.
+    /// Closes, at `until`, the outages that the evaluation at `at` has not found open. Forgets old outages. Returns the
+    /// rules whose outages have changed.
     pub fn close_gaps(&mut self, at: TimeNs, until: TimeNs) -> Vec<usize> {
         let close = |(rule, GapState { current, open_at, .. }): (usize, &mut GapState)| {
             let gap = (*current)?;
@@ -189,8 +191,8 @@ impl Group {
         self.rules.iter_mut().map(|rule| &mut rule.gap).enumerate().filter_map(close).collect()
     }
 
-    /// The changes of gaps since the last call, which the caller must store. The gap of an alerting rule matters only
-    /// for its active alerts, and that of a recording rule for all rules that read its series.
+    /// The changes of outages since the last call, which the caller must store. The outage of an alerting rule matters
+    /// only for its active alerts, and that of a recording rule for all rules that read its series.
     pub fn take_gap_changes(&mut self) -> Vec<AlertChange> {
         let mut changes = Vec::new();
         for rule in 0..self.rules.len() {

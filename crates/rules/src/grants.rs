@@ -1,7 +1,7 @@
 //! What a missing grant means for alerts.
 //!
 //! The whole federated group fails, because a result without one source would be silently wrong. Its firing alerts, and
-//! those over its recorded series, are held for a while. Only the alerts of the source without a grant end.
+//! those over its recorded series, are held for a while. Only the alerts of the source without a grant resolve.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::definition::{GroupDefinition, RuleDefinition};
 use crate::dependencies::may_read;
 use crate::holds::Holds;
 
-/// As long as the hold for a silent site.
+/// Maximum time for which a missing grant holds an alert. It equals the hold for a silent site.
 const HOLD_MAX: DurationMs = DurationMs::hours(1);
 
 /// Holds the firing alerts of a rule with [`RuleDefinition::ungranted_inputs`], in the evaluation at `at`.

@@ -27,6 +27,12 @@ use crate::sending::SendSettings;
 use crate::state::AlertChange;
 
 /// A group of rules with its state.
+///
+/// The caller creates a group with [`Group::new`] when a reload adds it, with [`Group::resumed`] if its alerts were
+/// stored, or with [`Group::started`] if they must be restored from `ALERTS_FOR_STATE`. Each evaluation takes every
+/// rule through [`Group::decide`], [`Group::apply`], [`Group::written`] and [`Group::notify`]. [`Group::reloaded`]
+/// carries the state over to a changed definition, and [`Group::into_series`] returns the series to end when the group
+/// is removed. Only alerts and outages survive a restart, through the changes that the caller stores.
 #[derive(Debug)]
 pub struct Group {
     definition: Arc<GroupDefinition>,
@@ -55,7 +61,7 @@ pub(crate) struct RuleState {
     shares_name: bool,
     status: status::Outcome,
     selectors: SelectorStates,
-    /// For `alerts` and `series`.
+    /// The memory of `alerts` and `series`.
     reservation: Option<Reservation>,
 }
 
@@ -77,11 +83,11 @@ pub struct Decision {
     /// The new alerts. `None` if they do not change.
     alerts: Option<Alerts>,
     samples: Result<Vec<RuleSample>, RuleError>,
-    /// `None` if the rule keeps what it has.
+    /// `None` if the rule keeps its current reservation.
     memory: Option<RuleMemory>,
 }
 
-/// What a rule holds after a decision.
+/// The memory that a rule holds after a decision.
 #[derive(Debug)]
 struct RuleMemory {
     /// The part of `bytes` that the rule does not hold yet.
@@ -154,7 +160,7 @@ impl Group {
             if rule.alerting().is_some() && old_rule.alerting().is_some() {
                 state.alerts = continued.alerts;
                 state.settling = continued.settling;
-                // The recording rules that it reads may not have run since their grant has returned.
+                // The recording rules that this rule reads may not have run since their grant has returned.
                 if !self.definition.lacks_grant() && !old_rule.ungranted_inputs.is_subset(&rule.ungranted_inputs) {
                     state.settling = SETTLING_EVALUATIONS;
                 }
@@ -222,7 +228,7 @@ impl Group {
         decision
     }
 
-    /// What a rule holds for its alerts and series, and for the result that replaces them.
+    /// The memory that a rule has reserved for its alerts and series, and for the result that replaces them.
     pub(crate) fn reserved_bytes(&self, rule: usize) -> usize {
         self.rules[rule].reservation.as_ref().map_or(0, Reservation::bytes)
     }

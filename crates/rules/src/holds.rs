@@ -9,14 +9,14 @@ use rule_status::{Alert, AlertState, TimeNs};
 
 /// What the caller knows about samples that may still be on their way. Reasons are whole sentences.
 pub trait Holds: Debug + Send + Sync {
-    /// Why a firing alert does not end. `missed_at` is the first evaluation without its element.
+    /// Why a firing alert does not resolve. `missed_at` is the first evaluation without its element.
     fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Arc<str>>;
 
     /// Why no alert of this expression begins to fire.
     fn keeps_pending(&self, expr: &Expr) -> Option<Arc<str>>;
 }
 
-/// Takes back the change of an alert from `old` to `new` at the time `at`, if it is held.
+/// Reverts the change of an alert from `old` to `new` at the time `at`, if the alert is held.
 pub(crate) fn apply(holds: &dyn Holds, expr: &Expr, old: Option<&Alert>, new: &mut Alert, at: TimeNs) {
     match (old.filter(|old| old.state == AlertState::Firing), new.state) {
         (Some(old), AlertState::Inactive) => {

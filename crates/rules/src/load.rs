@@ -79,7 +79,7 @@ pub fn load_group(
     Ok((group_of(namespace, group, options), stored))
 }
 
-/// Loads a group while `reserve` grants its memory, and returns `None` after a refusal. A short text can make a large
+/// Loads a group while `reserve` grants its memory, and returns `None` once it does not. A short text can make a large
 /// group, because each rule has its own copy of the group's labels.
 pub fn load_group_within(
     namespace: &str,

@@ -8,20 +8,21 @@ use rule_status::Alert;
 
 use crate::definition::{GroupDefinition, RuleDefinition};
 
-/// An alert besides its texts: its copies in the state, the status and the changes, and its map of annotations.
+/// The memory of an alert besides its texts: its copies in the state, the status and the changes, and its map of
+/// annotations.
 const ALERT_BYTES: usize = 1024;
 /// Labels are in the alert, the stored state, the encoded changes, and the series `ALERTS` and `ALERTS_FOR_STATE`.
 pub(crate) const LABEL_COPIES: usize = 3 + SERIES_OF_ALERT;
 const SERIES_OF_ALERT: usize = 2;
 /// Annotations are in the alert, the stored state, and the result of the next evaluation.
 pub(crate) const ANNOTATION_COPIES: usize = 3;
-/// A recorded series besides its labels.
+/// The memory of a recorded series besides its labels.
 const SERIES_BYTES: usize = 64;
-/// An entry of a map besides its texts.
+/// The memory of a map entry besides its texts.
 const ENTRY_BYTES: usize = 64;
-/// A rule besides its expression and texts: its definition, state and status.
+/// The memory of a rule besides its expression and texts: its definition, state and status.
 const RULE_BYTES: usize = 1024;
-/// A parsed template that has actions, and each byte between their braces.
+/// The memory of a parsed template that has actions, and of each byte between their braces.
 const TEMPLATE_BYTES: usize = 1024;
 const ACTION_BYTES_PER_BYTE: usize = 32;
 /// Growth up to this size takes precedence over other purposes, so that dashboards cannot fail usual rules.
@@ -41,7 +42,7 @@ impl RuleDefinition {
         self.memory_unparsed() + templates.map(|text| template_bytes(text)).sum::<usize>()
     }
 
-    /// Without parsed templates.
+    /// Estimated memory of the rule without parsed templates.
     fn memory_unparsed(&self) -> usize {
         let annotations = self.alerting().map_or(0, |alerting| map_bytes(&alerting.annotations));
         let texts = self.name.len() + self.query.len() + map_bytes(&self.labels) + annotations;
@@ -49,7 +50,8 @@ impl RuleDefinition {
     }
 }
 
-/// The least that the rule makes of the elements of its result, without the texts that its templates give.
+/// The minimum memory of the alerts or series that the rule makes of these elements, without the texts that its
+/// templates give.
 pub(crate) fn result_bytes(rule: &RuleDefinition, elements: &[VectorSample]) -> usize {
     // The rule drops the name of the metric, or replaces it.
     let of_element = |element: &VectorSample| {
@@ -66,7 +68,7 @@ pub(crate) fn result_bytes(rule: &RuleDefinition, elements: &[VectorSample]) -> 
     LABEL_COPIES * labels + elements.len() * (ALERT_BYTES + LABEL_COPIES * rule.name.len() + ANNOTATION_COPIES * names)
 }
 
-/// Without its series.
+/// Estimated memory of an alert without its series.
 pub(crate) fn alert_bytes(alert: &Alert) -> usize {
     let labels = (LABEL_COPIES - SERIES_OF_ALERT) * alert.labels.as_packed().len();
     ALERT_BYTES + labels + ANNOTATION_COPIES * map_bytes(&alert.annotations)
@@ -76,7 +78,7 @@ pub(crate) fn series_bytes(labels: &model::Labels) -> usize {
     SERIES_BYTES + labels.as_packed().len()
 }
 
-/// The budget's own limit and the tenant's share always apply.
+/// Resizes a reservation, urgently if it is small. The budget's own limit and the tenant's share always apply.
 pub(crate) fn resize(reservation: &mut Reservation, bytes: usize) -> Result<(), Exceeded> {
     if bytes <= URGENT_BYTES_MAX { reservation.resize_urgently(bytes) } else { reservation.resize(bytes) }
 }

@@ -20,7 +20,7 @@ use crate::empty_selectors::reads_alerts;
 use crate::error::RuleError;
 use crate::expansion::{EVALUATION_STEPS_MAX, Expansion};
 
-/// An alert, an episode or a series besides its texts.
+/// The memory of an alert, an episode or a series besides its texts.
 const ITEM_BYTES: usize = 512;
 
 /// The state of one alerting rule between the ranges that it is given.
@@ -41,9 +41,9 @@ pub struct PreviewOptions {
     pub external_url: ExternalUrl,
     /// The query offset, if the group specifies none.
     pub query_offset: DurationMs,
-    /// Older episodes are only counted.
+    /// Maximum number of listed episodes. Older ones are only counted.
     pub episodes_max: usize,
-    /// Keeps the returned episodes.
+    /// The reservation for the returned episodes.
     pub memory: Reservation,
     pub interrupt: Interrupt,
 }
@@ -52,9 +52,9 @@ pub struct PreviewOptions {
 pub struct PreviewOutcome {
     /// Number of episodes, including those that are not listed.
     pub firings: usize,
-    /// Sum of their lengths.
+    /// The total length of all episodes.
     pub firing_time: DurationMs,
-    /// Newest first.
+    /// The episodes, newest first.
     pub episodes: Vec<Episode>,
     /// Number of evaluations that would have failed.
     pub failures: usize,
@@ -69,9 +69,9 @@ pub struct PreviewOutcome {
 #[derive(Clone, Debug, PartialEq)]
 pub struct Episode {
     pub labels: Labels,
-    /// As at `fired_at`.
+    /// The annotations at `fired_at`.
     pub annotations: BTreeMap<String, String>,
-    /// As at `fired_at`.
+    /// The value at `fired_at`.
     pub value: f64,
     pub active_at: TimestampMs,
     pub fired_at: TimestampMs,
@@ -116,7 +116,7 @@ struct Templates {
     external_url: ExternalUrl,
     query_offset: DurationMs,
     steps: usize,
-    /// For slots and episodes.
+    /// The memory of slots and episodes.
     bytes: usize,
     memory: Reservation,
     interrupt: Interrupt,

@@ -38,8 +38,9 @@ impl Group {
         group
     }
 
-    /// Creates a group at the start of the process with stored alerts. `gap` is the time since their last evaluation.
-    /// Up to `gap_max`, this time counts for `for`. If it is longer, pending alerts must wait longer by the whole gap.
+    /// Creates a group at the start of the process with stored alerts. `gap` is the downtime since their last
+    /// evaluation. Up to `gap_max`, this time counts for `for`. If it is longer, pending alerts must wait longer by the
+    /// whole downtime.
     pub fn resumed(
         definition: Arc<GroupDefinition>,
         states: &AlertStates,
@@ -67,8 +68,8 @@ impl Group {
         group
     }
 
-    /// Moves the times that a clock has left in the future back to `now`. Otherwise alerts would neither fire, end nor be
-    /// sent before then. Firing alerts go on firing.
+    /// Moves the times that a clock has left in the future back to `now`. Otherwise alerts would neither fire, resolve
+    /// nor be sent before then. Firing alerts keep firing.
     pub fn set_back(&mut self, now: TimeNs, query_offset: DurationMs) {
         let definition = Arc::clone(self.definition());
         for (rule, state) in definition.rules.iter().zip(&mut self.rules) {

@@ -65,14 +65,14 @@ impl GroupDefinition {
         RuleKey(if self.tenant.is_anonymous() { key } else { self.hash_in_tenant(&key.to_le_bytes()) })
     }
 
-    /// The keys under which the alerts and gaps of the rules are stored.
+    /// The keys under which the alerts and outages of the rules are stored.
     pub fn stored_keys(&self) -> impl Iterator<Item = RuleKey> + '_ {
         (0..self.rules.len()).map(|rule| self.rule_key(rule)).flat_map(|key| [key, key.of_gap()])
     }
 }
 
 impl Group {
-    /// The alerts and the stored gaps of all rules.
+    /// The alerts and the stored outages of all rules.
     pub fn states(&self) -> AlertStates {
         let key = |rule| self.definition().rule_key(rule);
         let rules = self.rules.iter().enumerate().filter(|(_, rule)| !rule.alerts.is_empty());

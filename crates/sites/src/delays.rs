@@ -5,7 +5,7 @@ use model::{DurationMs, TimeRange, TimestampMs};
 /// No rule allows an overdue site more lag. It is half the default lookback.
 pub const ALLOWED_LAG_MAX: DurationMs = DurationMs::secs(150);
 
-/// Sorted by lag, with at most one entry for each second up to [`ALLOWED_LAG_MAX`].
+/// The last delays of a site. Sorted by lag, with at most one entry for each second up to [`ALLOWED_LAG_MAX`].
 #[derive(Clone, Debug, Default)]
 pub struct Delays(Vec<Delay>);
 
@@ -14,7 +14,7 @@ pub struct Delays(Vec<Delay>);
 struct Delay {
     lag_secs: i64,
     from: TimestampMs,
-    /// `None` while it lasts.
+    /// `None` while the delay lasts.
     until: Option<TimestampMs>,
 }
 

@@ -13,11 +13,11 @@ pub(crate) const REPLICA_LABELS: [&str; 3] = ["__replica__", "prometheus_replica
 
 /// Limits the memory of one tenant's jobs. That is about 100,000 of them.
 const BYTES_MAX: usize = 20 << 20;
-/// The newest chunks of a series that are decoded.
+/// Number of a series' newest chunks that are decoded.
 const CHUNKS_MAX: usize = 4;
-/// The interval is the median of so many distances between the newest samples.
+/// The scrape interval is the median of this many distances between the newest samples.
 const DISTANCES_MAX: usize = 7;
-/// Older series are no replicas: their server may have been renamed.
+/// Older series do not count as replicas, because their server may have been renamed.
 const REPLICA_AGE_MAX: DurationMs = DurationMs::mins(2);
 
 #[derive(Debug, Default)]
@@ -33,7 +33,7 @@ pub(crate) struct Job {
 }
 
 pub(crate) struct Jobs {
-    /// By site labels and `job`.
+    /// The jobs by site labels and `job`.
     pub(crate) by_key: HashMap<Labels, Job>,
     site_labels: Vec<String>,
     replica_labels: Vec<&'static str>,
@@ -113,7 +113,7 @@ impl Job {
         samples.sort_unstable();
         samples.dedup_by_key(|(at, _)| *at);
         let Some(&(newest, false)) = samples.last() else { return Ok(()) };
-        // The time after a marker is no hole: the site has said that the target was gone.
+        // The time after a staleness marker is not a gap: the site has reported that the target was gone.
         let mut steps = samples.windows(2).rev().filter_map(|pair| match *pair {
             [(from, false), (to, false)] => Some(TimeRange::new(from, to)),
             _ => None,
@@ -122,7 +122,7 @@ impl Job {
         distances.sort_unstable();
         self.live_at = Some(newest);
         self.interval = distances.get(distances.len().saturating_sub(1) / 2).copied();
-        // One missed scrape is no hole.
+        // One missed scrape is not a gap.
         self.hole = self.interval.and_then(|usual| steps.find(|step| (step.maxt - step.mint).0 / 5 > usual.0 / 2));
         Ok(())
     }

@@ -1,8 +1,9 @@
-//! The sites that write to Narthex. A site is one combination of the *site labels* on the `up` series that are not those of
-//! Narthex' own targets.
+//! The sites that write to Narthex. A site is one combination of the *site labels* on the `up` series that are not
+//! those of Narthex' own targets.
 //!
-//! Sites are read from stored data, so they survive restarts and need nothing in Raft. [`Sites`] reads them when that is due.
-//! `jobs.rs` condenses the series, `own_targets.rs` tells which are ours, and the result is a [`Survey`].
+//! Sites are read from stored data, so they survive restarts and need nothing in Raft. [`Sites`] reads them when that
+//! is due. `jobs.rs` condenses the series, `own_targets.rs` identifies those of Narthex' own targets, and the result is
+//! a [`Survey`].
 
 mod delays;
 mod jobs;

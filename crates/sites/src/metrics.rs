@@ -11,7 +11,7 @@ use crate::{Survey, status};
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 pub(crate) struct Sender {
     tenant: String,
-    /// Not `site`, which would be a site label of the alerts on this metric.
+    /// The label is not named `site`, which would be a site label of the alerts on this metric.
     sender: String,
 }
 

@@ -1,4 +1,5 @@
-//! Knows which jobs Narthex scrapes itself. A job with its site labels outlives its targets, so scrapers are rarely asked.
+//! Tracks which jobs Narthex scrapes itself. A job with its site labels outlives its targets, so scrapers are rarely
+//! queried.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use crate::SILENCE_MAX;
 use crate::jobs::key_of;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// The list is renewed at doubling distances up to this, because discovery takes a while after a start.
+/// The list is refreshed at doubling intervals up to this one, because discovery takes a while after a start.
 const AGE_MAX: Duration = Duration::from_secs(300);
 
 /// Returns the scrapers that are up.
@@ -23,14 +24,14 @@ pub type Scrapers = Box<dyn Fn() -> Vec<Arc<dyn ScrapingNode>> + Send + Sync>;
 pub(crate) struct OwnTargets {
     /// When a target last had each [key](key_of).
     seen_at: HashMap<Labels, Instant>,
-    /// The stored keys when the scrapers were last asked.
+    /// The stored keys when the scrapers were last queried.
     checked: HashSet<Labels>,
     first_asked_at: Option<Instant>,
     due_at: Option<Instant>,
 }
 
 impl OwnTargets {
-    /// Returns the keys of our own targets. Asks the scrapers if that is due, or if one of the `stored` keys is new.
+    /// Returns the keys of our own targets. Queries the scrapers if that is due, or if one of the `stored` keys is new.
     pub(crate) async fn keys<T>(
         &mut self,
         scrapers: Vec<Arc<dyn ScrapingNode>>,
@@ -41,7 +42,7 @@ impl OwnTargets {
         let now = Instant::now();
         if self.due_at.is_none_or(|due| due <= now) || stored.keys().any(|key| !self.checked.contains(key)) {
             let mut pause = (now - *self.first_asked_at.get_or_insert(now)).min(AGE_MAX);
-            // One at a time, because a reply can take megabytes.
+            // Query one scraper at a time, because a reply can take megabytes.
             for scraper in scrapers {
                 let active = TargetFilter { dropped: false, ..TargetFilter::all() };
                 // Cancel-safe because the call changes nothing.
@@ -54,7 +55,7 @@ impl OwnTargets {
                     self.seen_at.insert(key_of(&target.labels, site_labels), now);
                 }
             }
-            // The series of a removed job are read for that long.
+            // Keep a removed job for as long as its series are still read.
             self.seen_at.retain(|_, at| now - *at < SILENCE_MAX.to_std() + 2 * AGE_MAX);
             self.checked = stored.keys().cloned().collect();
             self.due_at = Some(now + pause);

@@ -9,7 +9,7 @@ use std::time::UNIX_EPOCH;
 use model::{TenantId, TimestampMs};
 use parking_lot::Mutex;
 
-/// An empty file for each tenant keeps them through a restart while all sites are silent.
+/// The tenants that have pushed. An empty file for each tenant keeps them through a restart while all sites are silent.
 pub(crate) struct PushedTenants {
     folder: Option<PathBuf>,
     tenants: Mutex<HashSet<TenantId>>,
@@ -38,7 +38,7 @@ impl PushedTenants {
     pub(crate) async fn insert(&self, tenant: TenantId) {
         let is_new = self.tenants.lock().insert(tenant.clone());
         let Some(folder) = self.folder.as_ref().filter(|_| is_new) else { return };
-        // It may exist. A querier may have no data directory.
+        // Ignore errors: the folder may exist, and a querier may have no data directory.
         tokio::fs::create_dir(folder).await.ok();
         if let Err(error) = tokio::fs::write(folder.join(tenant.as_str()), "").await {
             tracing::debug!(%tenant, %error, "remembering a tenant with pushes failed");

@@ -10,7 +10,7 @@ use crate::skew::{LagContext, Skew};
 
 /// A site that is silent for this long has ended, and is no longer listed.
 pub const SILENCE_MAX: DurationMs = DurationMs::hours(1);
-/// Covers the batches and retries of a healthy sender.
+/// Minimum time after its newest `up` before a site is overdue. Covers the batches and retries of a healthy sender.
 const OVERDUE_AFTER_MIN: DurationMs = DurationMs::secs(30);
 /// A site that is overdue for this long is a problem. The restart of a sender takes less.
 const PROBLEM_AFTER: DurationMs = DurationMs::mins(2);
@@ -19,12 +19,12 @@ pub(crate) const FAR_BEHIND_FOR: DurationMs = DurationMs::mins(5);
 /// Prometheus' default, for a site that has sent only one scrape.
 const DEFAULT_INTERVAL: DurationMs = DurationMs::mins(1);
 
-/// The worst sorts first.
+/// The state of a site. The worst state sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Overdue, and its newest `up` does not advance.
+    /// The site is overdue, and its newest `up` does not advance.
     Silent,
-    /// Overdue, but its newest `up` advances.
+    /// The site is overdue, but its newest `up` advances.
     Late,
     Current,
     Ended,
@@ -54,11 +54,11 @@ pub struct Site {
     pub newest: TimestampMs,
     /// The shortest scrape interval of its jobs.
     pub interval: DurationMs,
-    /// Its `up` series of the last hour.
+    /// The number of the site's `up` series in the last hour.
     pub series: usize,
-    /// Whether all of them end in a staleness marker.
+    /// Whether all of the site's `up` series end in a staleness marker.
     pub is_stale: bool,
-    /// The last time without scrapes after which it went on.
+    /// The last gap in the site's scrapes, after which it continued.
     pub hole: Option<TimeRange>,
     pub delays: Delays,
     pub skew: Skew,
@@ -133,12 +133,12 @@ impl Site {
         self.is_recent(now) || self.advanced_at.is_some_and(|at| now - at < FAR_BEHIND_FOR)
     }
 
-    /// The site is overdue from then on, unless it sends more.
+    /// The time from which the site is overdue, unless it sends more.
     pub fn due_at(&self) -> TimestampMs {
         self.newest + overdue_after(self.interval)
     }
 
-    /// A sentence about its state.
+    /// A sentence about the site's state.
     pub fn describe(&self, now: TimestampMs) -> String {
         let newest = date::format(TimestampMs(self.newest.0 / 1000 * 1000));
         format!("Site {} is {}: its newest scrape is from {newest}.", self.labels, self.state(now).as_str())

@@ -5,16 +5,16 @@ use std::ops::RangeInclusive;
 use model::{DurationMs, TimestampMs};
 
 const AHEAD_MAX: DurationMs = DurationMs::mins(1);
-/// A steady lag varies by less, with the phases of scrapes, batches and surveys.
+/// A steady lag varies by less than this, with the phases of scrapes, batches and surveys.
 const JITTER_MAX: DurationMs = DurationMs::secs(30);
 /// A lag is steady if two advances that are about a minute apart, or more, differ by `STEADY_GROWTH_MS`.
 const STEADY_AFTER: DurationMs = DurationMs::secs(55);
 const STEADY_GROWTH_MS: RangeInclusive<i64> = -2000..=10_000;
-/// Writes whose lag shrinks by this much in that time are a backlog.
+/// Writes whose lag shrinks by this much between two such advances are a backlog.
 const PROGRESS_MIN: DurationMs = DurationMs::secs(1);
 /// A site is silent if it has not advanced for a scrape interval and this long. It covers batches of a minute.
 const PAUSE_MAX: DurationMs = DurationMs::secs(75);
-/// These bound the advances that are kept.
+/// Minimum time between two recorded advances. With [`ADVANCES_MAX`], it bounds the advances that are kept.
 const SPACING_MIN: DurationMs = DurationMs::secs(5);
 const ADVANCES_MAX: usize = 24;
 
@@ -32,13 +32,13 @@ pub(crate) struct LagContext {
 struct Advance {
     at: TimestampMs,
     lag: DurationMs,
-    /// `None` if those writes are too recent to include the site's.
+    /// The lag of the tenant's writes. `None` if those writes are too recent to include the site's.
     write_lag: Option<DurationMs>,
 }
 
 #[derive(Clone, Debug, Default)]
 pub struct Skew {
-    /// Oldest first.
+    /// The recent advances, oldest first.
     advances: Vec<Advance>,
     /// The lowest lag at the time when it was found steady.
     steady_lag: Option<DurationMs>,

@@ -12,7 +12,7 @@ const REPORTED_MAX: usize = 100;
 /// The sites of a tenant, for `/api/v1/status/senders`.
 #[derive(Clone, Debug, Default)]
 pub struct Status {
-    /// The worst first.
+    /// The sites, worst first.
     pub sites: Vec<Value>,
     /// The tenant's site labels.
     pub labels: Vec<String>,
@@ -79,7 +79,8 @@ fn naming(tenant: &TenantId) -> String {
     if tenant.is_anonymous() { String::new() } else { format!(" The tenant is {tenant}.") }
 }
 
-/// Current sites keep the order of their labels, so that a page does not reorder them at each refresh.
+/// Sorts the sites, worst first. Current sites keep the order of their labels, so that the web UI does not reorder them
+/// at each refresh.
 fn worst_first(survey: &Survey) -> Vec<&Site> {
     let mut sites = Vec::from_iter(survey.sites().iter().filter(|site| site.is_listed(survey.at)));
     sites.sort_by_key(|site| {

@@ -16,13 +16,13 @@ const LOOK_UPS_MAX: usize = 10_000;
 pub struct Survey {
     /// When the reading began.
     pub at: TimestampMs,
-    /// Sorted.
+    /// The names of the site labels, sorted.
     site_labels: Vec<String>,
     /// Sorted by labels.
     sites: Vec<Site>,
     /// The site labels and `job` of Narthex' own targets.
     own: HashSet<Labels>,
-    /// Indexes of `sites` by site labels and `job`. In an outage, thousands of alerts ask for the same ones.
+    /// Cached indexes of `sites` by site labels and `job`. In an outage, thousands of alerts look up the same ones.
     look_ups: Mutex<HashMap<Labels, Vec<usize>>>,
 }
 

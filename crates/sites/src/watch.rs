@@ -33,15 +33,16 @@ const PAUSE_PER_SERIES: Duration = Duration::from_micros(400);
 /// How long a rule or a request waits for a reading. Then it gets the previous one.
 const WAIT_MAX: Duration = Duration::from_secs(2);
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
-/// Limits of one tenant. They bound the time of a reading, and the size of the status.
+/// Limits for one tenant. They bound the time of a reading, and the size of the status.
 const SERIES_MAX: usize = 500_000;
 const SITES_MAX: usize = 10_000;
-/// So many tenants with at most so many series are read at once. In a cluster, their selections then share calls.
+/// Up to this many tenants, each with at most [`SMALL_SERIES_MAX`] series, are read at once. In a cluster, their
+/// selections then share calls.
 const SMALL_TENANTS_MAX: usize = 16;
 const SMALL_SERIES_MAX: usize = 1000;
 /// The clock of a site may be ahead by as much as the writer accepts.
 const AHEAD_MAX: DurationMs = DurationMs::mins(10);
-/// It may be behind by as much as the writer accepts by default.
+/// The clock of a site may be behind by as much as the writer accepts by default.
 const BEHIND_MAX: DurationMs = DurationMs::hours(3);
 
 #[derive(Clone, Debug, Default)]
@@ -57,13 +58,20 @@ pub struct Options {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Freshness {
-    /// Some seconds old. Of a tenant without pushes, only the own targets are read, and only once.
+    /// A survey that may be some seconds old. For a tenant without pushes, only Narthex' own targets are read, and only
+    /// once.
     Usual,
-    /// As new as the cost of reading allows.
+    /// A survey that is as new as the cost of reading allows.
     Newest,
 }
 
 /// The sites of all tenants.
+///
+/// The process creates one instance, connects it with [`Sites::set_scrapers`], and spawns [`Sites::run`]. That loop
+/// learns which tenants have pushed, and replaces the [`Survey`] of each such tenant from its `up` series every 15
+/// seconds, or less often if it is large. [`Sites::survey`] also reads when a reading is due, but returns the previous
+/// survey if the storage fails or is slow. A tenant that exceeds a limit gets an empty survey. Only the list of tenants
+/// that have pushed is kept on disk; after a restart, surveys are rebuilt from stored samples.
 pub struct Sites {
     options: Options,
     store: Arc<dyn Queryable>,
@@ -143,7 +151,7 @@ impl Sites {
         }
     }
 
-    /// Later calls have no effect.
+    /// Sets the source of the scrapers. Later calls have no effect.
     pub fn set_scrapers(&self, scrapers: Scrapers) {
         self.scrapers.get_or_init(|| scrapers);
     }
@@ -185,7 +193,7 @@ impl Sites {
         self.last_survey(tenant)
     }
 
-    /// Reads nothing.
+    /// Returns the last survey without reading the storage.
     pub fn last_survey(&self, tenant: &TenantId) -> Arc<Survey> {
         Arc::clone(&self.watch(tenant).last.lock().survey)
     }
@@ -292,7 +300,7 @@ impl Sites {
                 last.series = series;
                 last.has_selected = has_pushed;
             }
-            // A survey that cannot be renewed would keep alerts from ending.
+            // A survey that cannot be renewed would keep alerts from resolving.
             Err(error) if error.class() == ErrorClass::Caller => {
                 last.survey = Arc::default();
                 last.series = SERIES_MAX;
@@ -302,7 +310,7 @@ impl Sites {
         }
     }
 
-    /// Also returns the number of series that were read.
+    /// Reads a new survey. Also returns the number of series that were read.
     async fn read(
         &self,
         tenant: &TenantId,

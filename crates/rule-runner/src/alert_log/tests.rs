@@ -1,4 +1,4 @@
-//! The stored state after the log was closed, truncated or damaged.
+//! The stored state after the alert WAL was closed, truncated or corrupted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -101,7 +101,7 @@ async fn a_damaged_record_costs_its_changes_alone() {
     assert_eq!(saved_count(&disk), 2);
 }
 
-/// The log ends a segment only between two writes, so short segments show that it never buffered much.
+/// The WAL ends a segment only between two writes, so short segments show that it never buffered much.
 #[tokio::test(flavor = "multi_thread")]
 async fn many_long_alerts_are_written_in_parts() {
     let disk = SimDisk::new();

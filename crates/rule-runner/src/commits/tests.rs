@@ -1,4 +1,4 @@
-//! A control plane that answers, refuses or is away.
+//! Commits against a control plane that accepts, rejects or is unreachable.
 
 use std::sync::Mutex;
 
@@ -9,7 +9,7 @@ use rules::{Alert, AlertState, RuleKey, TimeNs};
 
 use super::*;
 
-/// The commits of each command that arrived, and the answer to the next.
+/// The commits of each command that arrived, and the response to the next.
 struct ControlPlane {
     commands: Mutex<Vec<Vec<RuleGroupCommit>>>,
     answer: Mutex<Result<Vec<RuleGroupId>, ProposeError>>,

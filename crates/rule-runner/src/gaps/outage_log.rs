@@ -5,12 +5,13 @@ use std::collections::VecDeque;
 use model::DurationMs;
 use rules::{Gap, TimeNs};
 
-/// Outages that follow each other within their settling time are one. So these last longer than any usual query offset.
+/// Maximum number of outages that are kept. Outages that follow each other within their settling time are merged, so
+/// this many span more than any usual query offset.
 const OUTAGES_MAX: usize = 32;
 /// An outage is forgotten when another begins this much later.
 const RETENTION: DurationMs = DurationMs::hours(24);
 
-/// Oldest first. Only the last one can be open.
+/// The outages, oldest first. Only the last one can be open.
 #[derive(Clone, Default)]
 pub(super) struct OutageLog(VecDeque<Gap>);
 

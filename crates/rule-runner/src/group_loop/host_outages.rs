@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::GroupLoop;
 
-/// The rest of the group waits for the query.
+/// Timeout of the query. The rest of the group waits for it.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Whether a rule read series of a host when its outage began. Has only the outages that the process remembers.

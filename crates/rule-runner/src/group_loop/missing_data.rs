@@ -1,4 +1,4 @@
-//! Keeps the [gaps](Gap) of the rules of a group up to date during its evaluations.
+//! Keeps the [outages](Gap) of the rules of a group up to date during its evaluations.
 
 use model::DurationMs;
 use rules::{Gap, TimeNs};
@@ -8,7 +8,7 @@ use crate::StorageError;
 use crate::commits::Evaluation;
 use crate::retries::Overcome;
 
-/// A process that wakes up later than this has stood still.
+/// A process that wakes up later than this was suspended.
 const OVERSLEEP_MAX: DurationMs = DurationMs::secs(10);
 
 impl GroupLoop {
@@ -29,7 +29,7 @@ impl GroupLoop {
         }
     }
 
-    /// Lets alerts and gaps continue at `now`, if the clock was ahead.
+    /// Lets alerts and outages continue at `now`, if the clock was ahead.
     pub(super) fn set_back(&mut self, now: TimeNs) {
         let query_offset = self.query_offset(now);
         self.group.set_back(now, query_offset);
@@ -37,7 +37,7 @@ impl GroupLoop {
         (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
     }
 
-    /// Opens a gap if the query or write of a rule has failed for missing data.
+    /// Opens an outage if the query or write of a rule has failed for missing data.
     pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
         if error.is_missing_data() {
             self.blind.mark(rule, at, error.to_string());
@@ -46,7 +46,7 @@ impl GroupLoop {
         }
     }
 
-    /// Records the gaps that affect the alerts of a rule whose query has succeeded.
+    /// Records the outages that affect the alerts of a rule whose query has succeeded.
     pub(super) async fn find_gaps(&mut self, rule: usize, at: TimeNs) {
         if !self.group.has_active_alerts(rule) {
             return;
@@ -61,7 +61,7 @@ impl GroupLoop {
         }
     }
 
-    /// Ends the gaps that the evaluation at `at` has not met, and stores all changes of gaps.
+    /// Closes the outages that the evaluation at `at` has not met, and stores all changes of outages.
     pub(super) async fn close_gaps(&mut self, at: TimeNs) {
         // Earlier rules were decided before the failure.
         if let Some(gap) = self.overcome_gap(at) {
@@ -74,7 +74,7 @@ impl GroupLoop {
         self.store(changes).await;
     }
 
-    /// Commits gaps in the middle of a slow evaluation. Otherwise rules of other rulers would miss the series first.
+    /// Commits outages in the middle of a slow evaluation. Otherwise rules of other rulers would miss the series first.
     pub(super) async fn commit_gaps(&mut self) {
         let Some(term) = &self.term else { return };
         let at = term.evaluated_at;
@@ -94,7 +94,7 @@ impl GroupLoop {
         }
     }
 
-    /// Shows the gap of a recording rule to the other rules of this process.
+    /// Publishes the outage of a recording rule to the other rules of this process.
     pub(super) fn show_gap(&self, rule: usize) {
         let definition = self.group.definition();
         if definition.rules[rule].alerting().is_none() {
@@ -102,7 +102,7 @@ impl GroupLoop {
         }
     }
 
-    /// Nothing was scraped or received in this time.
+    /// Records that nothing was scraped or received in this time.
     fn record_stop(&self, since: TimeNs, now: TimeNs) {
         self.shared.gaps.add_outage(Gap::closed(since, now).with_lost_scrapes());
         self.shared.record_stop(self.group.definition(), now);
@@ -113,7 +113,8 @@ impl GroupLoop {
         self.show_gap(rule);
     }
 
-    /// The gap from a failure that retries of the evaluation at `at` have overcome. An outage concerns all groups.
+    /// The outage from a failure that retries of the evaluation at `at` have overcome. If the storage itself has
+    /// failed, the outage is also recorded for other groups.
     fn overcome_gap(&self, at: TimeNs) -> Option<Gap> {
         let gap = Gap::closed(at + self.evaluation_lag(), self.shared.now());
         match self.retries.overcome()? {

@@ -1,4 +1,4 @@
-//! What a group may take of its process: CPU for templates, and its tenant's rate of samples.
+//! Limits a group's share of its process: CPU for templates, and its tenant's rate of samples.
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -67,8 +67,8 @@ impl GroupLoop {
         result
     }
 
-    /// Counts samples for the rate of the tenant. Senders can repeat a request, and rules cannot. So rules use up the
-    /// rate of senders, and are refused only if they exceed it alone.
+    /// Counts samples for the tenant's rate limit. Senders can retry a request, and rules cannot. So rules use up the
+    /// rate of senders, and are rejected only if they exceed it alone.
     pub(super) fn count_for_rate(&self, writes: &[Write], at: TimeNs) -> Result<(), StorageError> {
         let shared = &self.shared;
         let Some(max) = shared.tenants.limits(&self.tenant).max_samples_per_second else { return Ok(()) };

@@ -12,11 +12,11 @@ use tokio::time::Instant;
 
 use super::{GroupLoop, RuleAnswer};
 
-/// Each takes a place for queries.
+/// Maximum number of rules that are queried together. Each takes a query slot.
 const RULES_MAX: usize = 8;
-/// Limits the memory of the queries.
+/// Maximum number of series that a small rule reads. Limits the memory of the queries.
 const SERIES_MAX: usize = 2000;
-/// Also counts long ranges, and series that a join drops.
+/// Maximum number of bytes that a small rule reads. Also counts long ranges, and series that a join drops.
 const READ_BYTES_MAX: u64 = 2 << 20;
 
 impl GroupLoop {

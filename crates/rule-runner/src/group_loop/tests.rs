@@ -17,7 +17,7 @@ use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
 
 use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
 
-/// Answers after a second, and records how many queries were running when each began.
+/// Responds after a second, and records how many queries were running when each began.
 #[derive(Clone, Default)]
 struct SlowStorage {
     running: Arc<Mutex<usize>>,

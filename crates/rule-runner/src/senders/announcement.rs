@@ -1,6 +1,7 @@
-//! Tells a tenant that alerts of one of its rule groups are held.
+//! Notifies a tenant that alerts of one of its rule groups are held.
 //!
-//! The warning belongs to the group, so it keeps its labels when the group moves, and no ruler resolves that of another.
+//! The warning belongs to the group, so it keeps its labels when the group moves, and no ruler resolves that of
+//! another.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,13 +20,13 @@ const EXAMPLES_MAX: usize = 3;
 
 /// An alert that waits for senders.
 pub(crate) struct HeldAlert {
-    /// Whose senders it waits for.
+    /// The tenant whose senders the alert waits for.
     pub(super) tenant: TenantId,
     pub(super) labels: Labels,
     pub(super) reason: String,
-    /// When it would have changed without the hold.
+    /// When the alert would have changed without the hold.
     pub(super) since: TimeNs,
-    /// The time of the survey, if all its sites have `NarthexSiteOverdue` there.
+    /// The time of the survey, if all of the alert's sites have `NarthexSiteOverdue` in it.
     pub(crate) overdue_at: Option<TimeNs>,
 }
 
@@ -33,7 +34,7 @@ pub(crate) struct HeldAlert {
 pub(crate) struct Announcement(Option<Warning>);
 
 struct Warning {
-    /// It is listed until it is dropped.
+    /// The problem is listed until this is dropped.
     problem: Arc<Problem>,
     count: usize,
     starts_at: TimeNs,

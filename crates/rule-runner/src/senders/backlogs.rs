@@ -24,13 +24,13 @@ type Reports = [(NodeId, Result<Report, NoAnswer>)];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Backlog {
-    /// Narthex was off, and does not know whether the tenant has senders.
+    /// Narthex was down, and does not know whether the tenant has senders.
     #[default]
     Possible,
     Expected,
 }
 
-/// Its size is bounded by the numbers of tenants and nodes.
+/// The backlog state of all tenants. Its size is bounded by the numbers of tenants and nodes.
 #[derive(Default)]
 pub(crate) struct Backlogs {
     /// The tenants in the last reports, each with the nodes that have recently received its writes.
@@ -46,7 +46,7 @@ struct Outage {
     since: TimeNs,
     /// The start of the minute in which `absent` waits.
     first_minute_from: TimeNs,
-    /// When Narthex was last off or could not store samples. `None` if it has only lost receivers.
+    /// When Narthex was last down or could not store samples. `None` if it has only lost receivers.
     down_at: Option<TimeNs>,
     /// Whether no receiver has been up since `down_at`.
     awaits_receiver: bool,
@@ -59,7 +59,7 @@ struct Outage {
     lags: Option<Lags>,
 }
 
-/// Only a new low is progress, so a lag that goes up and down prolongs no outage.
+/// The lags of a tenant's writes. Only a new low is progress, so a lag that goes up and down prolongs no outage.
 #[derive(Clone, Copy)]
 struct Lags {
     peak: DurationMs,
@@ -116,7 +116,7 @@ impl Backlogs {
         for (tenant, nodes) in self.receivers.clone() {
             let has_receiver = writes_of(reports, &tenant).any(|(_, writes)| writes.idle < RECENT);
             for node in nodes.into_iter().filter(|node| !lists(node, &tenant)) {
-                // A node that stops in order leaves the cluster map, and a load balancer moves its senders.
+                // A node that shuts down gracefully leaves the cluster map, and a load balancer moves its senders.
                 let is_handed_over = has_receiver && reports.iter().all(|(id, _)| *id != node);
                 if !is_handed_over {
                     self.begin(&tenant, now).lost_nodes.insert(node);
@@ -224,7 +224,8 @@ mod tests {
         Ok(Report::new())
     }
 
-    /// The first second without an outage, if two nodes give these answers from second 1 on. Before, the first got writes.
+    /// The first second without an outage, if two nodes give these responses from second 1 on. Before, the first got
+    /// writes.
     fn end(cause: impl Fn(&mut Backlogs), answers: impl Fn(i64) -> [Answer; 2]) -> i64 {
         first_second(cause, answers, |backlogs, _| backlogs.of(&TenantId::anonymous()).is_none())
     }

@@ -12,7 +12,7 @@ use super::HeldAlert;
 /// Beside its timeout, a failover takes a scrape and a batch of the standby, and the pause. A timeout covers the first
 /// two, unless it is very short.
 const FAILOVER_EXTRA_MIN: DurationMs = DurationMs::secs(15);
-/// The queues of a sender end their backoff at different times, by default within this.
+/// The queues of a sender end their backoff at different times, by default within this time.
 const BACKOFF: DurationMs = DurationMs::secs(5);
 
 const BACKLOG: &str = "Narthex did not take writes for a while, and senders may still have a backlog.";
@@ -37,7 +37,7 @@ pub(crate) struct SenderHolds {
 
 /// Why an alert is held.
 enum Cause<'a> {
-    /// None of its sites confirms the resolution. This one is the least overdue.
+    /// None of the alert's sites confirms the resolution. This one is the least overdue.
     Site(&'a Site),
     Other(&'static str),
 }
@@ -67,7 +67,7 @@ impl SenderHolds {
         SenderHolds { allowed_lag: DurationMs::secs(window.0 / 2000).min(ALLOWED_LAG_MAX), ..self }
     }
 
-    /// `None` if the held alert does not wait for senders, but only for a [`Gap`].
+    /// Describes a held alert. `None` if it does not wait for senders, but only for a [`Gap`].
     pub(crate) fn held_alert(&self, tenant: &TenantId, rule: &RuleDefinition, alert: &Alert) -> Option<HeldAlert> {
         let alerting = rule.alerting()?;
         let (since, cause) = if alert.state == AlertState::Pending {
@@ -104,7 +104,7 @@ impl SenderHolds {
             return Some(Cause::Other(UNREAD));
         }
         let mut sites = self.survey.sites_of(alert);
-        // A newer survey would not list the others.
+        // Keep only recent sites, because a newer survey would not list the others.
         sites.retain(|site| site.is_recent(self.query_time().to_ms()));
         if sites.is_empty() {
             return self.without_site(missed_at).map(Cause::Other);
@@ -139,7 +139,7 @@ impl SenderHolds {
         site.state(self.judged_at()) == State::Current || self.judged_at() - site.newest < self.allowed_lag
     }
 
-    /// A standby that takes over delivers in steps, and may never be overdue.
+    /// Whether a standby may be taking over the site. It delivers in steps, so the site may never be overdue.
     fn may_be_taking_over(&self, site: &Site, missed_at: TimeNs) -> bool {
         let is_behind = (self.query_time().to_ms() - site.newest).0 / 3 > site.interval.0 / 2;
         is_behind && self.may_fail_over(missed_at)
@@ -150,13 +150,14 @@ impl SenderHolds {
         hole.is_none_or(|hole| Gap::closed(hole.mint.into(), hole.maxt.into()).is_settled(self.query_time()))
     }
 
-    /// After a backlog, other series may arrive later than `up`, and recording rules need an evaluation.
+    /// Whether the site's last delay has settled. After a backlog, other series may arrive later than `up`, and
+    /// recording rules need an evaluation.
     fn has_delay_settled(&self, site: &Site, missed: TimestampMs) -> bool {
         let delay = site.delays.last_beyond(self.allowed_lag).filter(|delay| delay.contains(missed));
         delay.is_none_or(|delay| self.at.is_past((delay.maxt + BACKOFF).into(), self.interval))
     }
 
-    /// Any sender may have the samples of an alert that belongs to no site.
+    /// Why an alert that belongs to no site is held, if it is. Any sender may have its samples.
     fn without_site(&self, missed_at: TimeNs) -> Option<&'static str> {
         if self.has_backlog {
             return Some(BACKLOG);
@@ -165,7 +166,7 @@ impl SenderHolds {
             .then_some("The alert belongs to no site, so it waits for as long as the failover of an HA pair takes.")
     }
 
-    /// No node knows of a failover before its timeout.
+    /// Whether the failover of an HA pair may still be in progress. No node knows of a failover before its timeout.
     fn may_fail_over(&self, missed_at: TimeNs) -> bool {
         self.failover_timeout
             .is_some_and(|timeout| !self.at.is_past(missed_at + timeout, timeout.max(FAILOVER_EXTRA_MIN)))

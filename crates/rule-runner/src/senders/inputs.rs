@@ -16,7 +16,7 @@ const STORED_TENANT_LABEL: &str = "original___tenant_id__";
 /// What one evaluation knows about the senders of all tenants that a group or a rule reads.
 #[derive(Debug, Default)]
 pub(crate) struct InputHolds {
-    /// By the value of [`TENANT_LABEL`].
+    /// The inputs by their value of [`TENANT_LABEL`].
     pub(super) inputs: BTreeMap<String, Input>,
 }
 
@@ -72,7 +72,7 @@ impl InputHolds {
         self.source_of(alert).is_none_or(|(_, source)| source.tenant == input.tenant)
     }
 
-    /// `None` if the alert may come from any input.
+    /// The input that an alert comes from. `None` if it may come from any input.
     fn source_of(&self, alert: &Labels) -> Option<(&String, &Input)> {
         if self.inputs.len() == 1 {
             return self.inputs.first_key_value();

@@ -219,7 +219,7 @@ async fn held_because_names_no_site_of_a_tenant_that_the_rule_does_not_read() {
 async fn a_federated_alert_waits_for_the_backlog_of_its_source_after_failed_writes() {
     let mut scenario =
         Scenario { owner: "platform", is_federated: true, event: Event::FullDisk(700..1300), ..partition(0..0) };
-    // The backlog then outlasts the settling time of the gap.
+    // The backlog then outlasts the settling time of the outage.
     scenario.senders[0].speed = 3;
     for holds_alerts in [true, false] {
         let history = play(&scenario, Settings { holds_alerts, ..Settings::default() }).await;

@@ -13,7 +13,7 @@ const ENDS_AT: u64 = 360;
 /// Enough for each ruler to get some.
 const ALERTS: usize = 8;
 
-/// A cluster whose alerts fire until [`ENDS_AT`], unless they see a gap.
+/// A cluster whose alerts fire until [`ENDS_AT`], unless they see a gap in their samples.
 struct Scenario {
     simulated: Arc<SimulatedCluster>,
     rulers: Vec<Ruler>,
@@ -51,7 +51,7 @@ impl Scenario {
         Scenario { simulated, rulers }
     }
 
-    /// Alerts with a window that is shorter than the gap from a failure of so many seconds.
+    /// Alerts with a window that is shorter than the gap that a failure of so many seconds leaves in the samples.
     async fn of_short_windows(interval: &str, failure: u64) -> Scenario {
         Scenario::start("count_over_time(m[20s])", interval, failure + NEXT_SCRAPE).await
     }
