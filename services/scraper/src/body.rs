@@ -1,5 +1,5 @@
-//! Converts a body to the samples of one scrape, with a memory of the bodies before. Source: `scrapeLoopAppender.append`
-//! of Prometheus `scrape/scrape.go`.
+//! Converts a body to the samples of one scrape, with a cache of the earlier bodies. Source:
+//! `scrapeLoopAppender.append` of Prometheus `scrape/scrape.go`.
 
 use std::collections::HashMap;
 use std::hash::{Hash, Hasher};
@@ -85,7 +85,8 @@ pub(crate) struct Row {
     pub(crate) fresh: u32,
     /// Whether `at` comes from the body.
     pub(crate) has_timestamp: bool,
-    /// Its place among the sample lines of the body, counted from 1. It takes no memory, because the id is aligned.
+    /// The row's position among the sample lines of the body, counted from 1. It takes no memory, because the id is
+    /// aligned.
     pub(crate) line: u32,
 }
 
@@ -172,7 +173,7 @@ pub(crate) struct Memory {
     pub(crate) mixed: MixedSeries,
     pub(crate) newest: NewestSamples,
     pub(crate) new_counters: NewCounters,
-    /// The size of the body for which [`crate::room::Room`] had room.
+    /// The body size that [`crate::room::Room`] last admitted.
     pub(crate) admitted_bytes: usize,
     /// Exemplars without a timestamp on the last body. Targets repeat an exemplar until there is a new one.
     undated: HashMap<SeriesId, Exemplar>,
@@ -182,7 +183,7 @@ pub(crate) struct Memory {
     rows_expected: usize,
     /// Counts the bodies whose samples were written. Each of them makes the cache forget all other lines.
     good_bodies: u32,
-    /// The time of the last of them.
+    /// The time of the last body whose samples were written.
     last_good: TimestampMs,
 }
 
@@ -352,7 +353,7 @@ pub(crate) fn read(
     if outcome.is_ok() && context.rules.changes_labels() {
         memory.mixed.update(&rows, memory.cache.values().filter_map(KnownLine::id));
     }
-    // Last, because a line whose sample is dropped still mixes its series.
+    // Filter last, because a line whose sample is dropped still mixes its series.
     match outcome {
         Ok(()) if has_timestamps => memory.newest.filter(&mut rows, context.older),
         Ok(()) => memory.newest = NewestSamples::default(),

@@ -46,7 +46,7 @@ pub(crate) struct ScrapeBuffer {
 
 #[derive(Default)]
 struct State {
-    /// A tenant is removed by its task.
+    /// The buffer of each tenant. The tenant's task removes it.
     tenants: BTreeMap<TenantId, TenantBuffer>,
     next_number: u64,
     loss: Option<Loss>,
@@ -54,15 +54,15 @@ struct State {
 
 struct TenantBuffer {
     series: SeriesTable,
-    /// Without those that are being written.
+    /// The buffered scrapes, excluding those that are being written.
     scrapes: BTreeMap<ScrapeKey, BufferedScrape>,
-    /// Also of those that are being written.
+    /// The size of all buffered scrapes, including those that are being written.
     scrape_bytes: usize,
     reservation: Reservation,
     halved_at: Option<Instant>,
 }
 
-/// What the memory of the process allows.
+/// Whether the memory of the process lets the buffer grow.
 #[derive(Clone, Copy)]
 enum Growth {
     Allowed,

@@ -1,6 +1,6 @@
 //! Coalesces scrapes that end at about the same time into one write.
 //!
-//! Even a small write costs a disk sync, a log entry and several thread switches, and no client waits for a scrape to
+//! Even a small write costs a disk sync, a WAL record and several thread switches, and no client waits for a scrape to
 //! be written. So each scrape waits for others: for a twentieth of its interval, at most [`WAIT_MAX`]. Memory is
 //! bounded by the number of loops, because each has one scrape at a time.
 
@@ -34,7 +34,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(50);
 /// Maximum number of attempts to write.
 const WRITE_ATTEMPTS_MAX: u32 = 8;
 
-/// Refused samples are logged again after none were refused for their reason for this long.
+/// Rejected samples are logged again after none were rejected for their reason for this long.
 const REJECTION_PAUSE_MIN: Duration = Duration::from_secs(10 * 60);
 
 /// Pending scrapes by interval and tenant. Scrapes with the same interval can wait equally long, and have about the same deadline.
@@ -42,7 +42,7 @@ const REJECTION_PAUSE_MIN: Duration = Duration::from_secs(10 * 60);
 #[derive(Default)]
 pub(crate) struct PendingWrites {
     by_interval: Mutex<BTreeMap<(DurationMs, TenantId), PendingWrite>>,
-    /// When storage last refused samples, by reason.
+    /// When storage last rejected samples, by reason.
     last_rejections: Mutex<BTreeMap<&'static str, Instant>>,
 }
 
@@ -90,11 +90,11 @@ impl PendingWrite {
 /// A successful write.
 #[derive(Clone, Debug)]
 pub(crate) struct WriteOutcome {
-    /// The writer's epoch before it.
+    /// The writer's epoch before the write.
     pub(crate) epoch: u64,
-    /// New series that the ingesters have no room for, and why.
+    /// New series that the ingesters have no capacity for, and why.
     pub(crate) refused: Option<Arc<(HashSet<SeriesId>, String)>>,
-    /// What else storage refused, of any scrape in the write.
+    /// The other rejections by storage, of any scrape in the write.
     pub(crate) rejections: Vec<Rejection>,
 }
 

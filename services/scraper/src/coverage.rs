@@ -14,7 +14,7 @@ pub(crate) struct Coverage(Mutex<BTreeMap<String, JobCoverage>>);
 
 pub(crate) struct JobCoverage {
     pub(crate) targets: JobTargets,
-    /// Whether the job has loopback targets that move between machines.
+    /// Whether the job has loopback targets that move between hosts.
     pub(crate) mixes_machines: bool,
     /// `None` while the job must not run.
     pub(crate) digest: Option<u64>,
@@ -33,7 +33,7 @@ impl Coverage {
         self.0.lock().remove(job);
     }
 
-    /// Sorted by name.
+    /// The target counts of all jobs, sorted by name.
     pub(crate) fn jobs(&self) -> Vec<JobTargets> {
         self.0.lock().values().map(|job| job.targets.clone()).collect()
     }

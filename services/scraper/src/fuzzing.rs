@@ -111,7 +111,7 @@ fn read(memory: &mut Memory, rules: &SampleRules, body: &[u8], format: Format, c
         histograms: HistogramRules::new(&rules.job.config, choice),
         older: OlderSamples::Drop,
     };
-    // Order is judged by earlier bodies on purpose.
+    // The order check depends on earlier bodies on purpose.
     memory.newest = NewestSamples::default();
     let mut counts = Counts::default();
     let (_, rows, outcome) = body::read(memory, context, body.to_vec(), format, &mut counts);

@@ -18,7 +18,7 @@ pub(crate) struct HistogramRules {
 /// Why a histogram is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum FitError {
-    /// It has too many buckets even at the coarsest resolution.
+    /// The histogram has too many buckets even at the coarsest resolution.
     Buckets,
     Invalid(HistogramError),
 }
@@ -92,7 +92,7 @@ fn reduce(value: &mut SampleValue, schema: i32) -> Result<(), HistogramError> {
 
 /// The finest resolution at which each bucket is at least `factor` times as wide as the one before. 0 means no limit.
 fn schema_of(factor: f64) -> i32 {
-    // The same for NaN.
+    // NaN also means no limit.
     if factor.is_nan() || factor <= 1.0 {
         return SCHEMA_MAX;
     }

@@ -7,7 +7,7 @@ use model::{Labels, SeriesId};
 
 use crate::body::Rows;
 
-/// The metrics that one target reports.
+/// Maximum number of metrics that one target reports.
 const METRICS_MAX: usize = 10;
 
 /// The series of a target that several lines of its last good body became.

@@ -12,21 +12,22 @@ use crate::body::{Context, HistogramRow, Row, Rows, START_MARGIN};
 
 /// Vanished series that are remembered with their values, beyond one for each current series.
 const VANISHED_EXTRA: usize = 10_000;
-/// The size of [`NewCounters::unstored`], about 1 MiB.
+/// Maximum size of [`NewCounters::unstored`], about 1 MiB.
 const UNSTORED_MAX: usize = 100_000;
 /// The size of [`NewCounters::forgotten`], 128 KiB.
 const FORGOTTEN_BITS: usize = 1 << 20;
 
-/// What the earlier bodies of one target had.
+/// The series that the earlier bodies of one target had.
 #[derive(Default)]
 pub(crate) struct NewCounters {
     /// The scrape just before this one, if it was good.
     previous: Option<(TimestampMs, Format)>,
     /// The last sample of each series, by 64 bits of its id.
     seen: HashMap<u64, Seen, RandomState>,
-    /// The series that relabelling dropped, or that a refused body had, by the hash of their exposed labels.
+    /// The series that relabelling dropped, or that a rejected body had, by the hash of their exposed labels.
     unstored: HashSet<u64, RandomState>,
-    /// A bit for each series that found no room above. A collision costs a zero, and never adds one. Empty until then.
+    /// A bit for each series that did not fit into `seen` or `unstored`. A collision costs a zero, and never adds one.
+    /// Empty until the first such series.
     forgotten: Vec<u64>,
 }
 
@@ -66,7 +67,7 @@ impl NewCounters {
         }
     }
 
-    /// Remembers the series of a refused body, up to its first syntax error.
+    /// Remembers the series of a rejected body, up to its first syntax error.
     pub(crate) fn record_refused(&mut self, text: &[u8], format: Format) {
         let mut parser = Parser::new(format, text);
         let mut exposed = LabelsScratch::new();

@@ -1,7 +1,7 @@
 //! Shows a scrape with the fate of each line.
 //!
-//! The loop only hands the finished scrape to those who wait for it. They parse its body again, and take the fates from
-//! the rows and refusals that the scrape had. So a scrape does the same work whether or not somebody waits.
+//! The loop only hands the finished scrape to the requests that wait for it. They parse its body again, and take the
+//! fates from the scrape's rows and rejections. So a scrape does the same work whether or not a request waits.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -20,11 +20,11 @@ use crate::scrape_error::line_of;
 use crate::scrape_loop::ScrapeLoop;
 use crate::source::Scrape;
 
-/// Requests that a scraper serves at once. Each holds a body, and takes a thread while it parses.
+/// Maximum number of requests that a scraper serves at once. Each holds a body, and takes a thread while it parses.
 pub(crate) const WAITERS_MAX: usize = 8;
 
-/// Listed lines of each fate, so that thousands of stored lines do not hide the refused one. Each text of
-/// a line has at most [`limits::QUOTE_BYTES_MAX`].
+/// Maximum number of listed lines of each fate, so that thousands of stored lines do not hide the rejected one. Each
+/// text of a line has at most [`limits::QUOTE_BYTES_MAX`].
 const LINES_MAX: u64 = 500;
 
 /// Hides the values of variables in a text, and bounds its length.
@@ -69,7 +69,7 @@ pub(crate) async fn wait(scrape_loop: Arc<ScrapeLoop>, search: String) -> Result
     let finished = finished.await.map_err(|_| Unanswered("the target has changed or moved; try again".to_owned()))?;
     let explained = tokio::task::spawn_blocking(move || {
         let _permit = permit;
-        // Masks first, because a cut secret would not be recognised.
+        // Mask first, because a truncated secret would not be recognised.
         let quote = |text: &str| limits::quote(&health.masked(text)).into_owned();
         NextScrape { scrape_url, ..explain(&finished, &search, &quote) }
     });
@@ -104,7 +104,7 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
             Ok(None) => return answer,
             Err(error) => {
                 let line = new_line(error.line, line_of(body, error.line), Fate::Invalid, quote);
-                // Whatever the search, because no later line was read.
+                // Count the invalid line even if it does not match the search, because no later line was read.
                 *answer.counts.entry(Fate::Invalid).or_default() += 1;
                 answer.lines.push(ScrapedLine { error: Some(quote(&error.to_string())), ..line });
                 return answer;

@@ -24,7 +24,7 @@ pub(crate) enum OlderSamples {
 #[derive(Default)]
 pub(crate) struct NewestSamples {
     by_series: HashMap<SeriesId, Newest, RandomState>,
-    /// Whether all samples of one of them were dropped, so that the writer has not seen it.
+    /// Whether all samples of one of these series were dropped, so that the writer has not seen it.
     pub(crate) has_skipped_series: bool,
 }
 

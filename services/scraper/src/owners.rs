@@ -45,7 +45,7 @@ impl JobOwners {
         JobOwners { tenants, map, listed: Mutex::default(), jobs: Mutex::default() }
     }
 
-    /// `None` if the job must not run, because its samples might go to the wrong tenant.
+    /// The tenant of a job. `None` if the job must not run, because its samples might go to the wrong tenant.
     pub(crate) fn of(&self, job: &str) -> Option<TenantId> {
         let has_tenants = self.map.as_ref().is_some_and(|map| map.borrow().features().contains(Feature::Tenants));
         let file = self.tenants.current();
@@ -63,7 +63,7 @@ impl JobOwners {
         Some(listed.1.get(job).cloned().unwrap_or_else(TenantId::anonymous)).filter(|tenant| file.runs(tenant))
     }
 
-    /// To be called before new jobs start.
+    /// Sets the names of all jobs. Must be called before new jobs start.
     pub(crate) fn set_jobs(&self, names: HashSet<String>) {
         let file = self.tenants.current();
         let mut jobs = self.jobs.lock();

@@ -59,7 +59,7 @@ pub(crate) struct Pool {
     removed_remote: Vec<(Target, TimestampMs)>,
     /// Targets that cannot be scraped. Each scraper reports all of them.
     refused: RefusedTargets,
-    /// The job owns it, so that it ends with the job.
+    /// The job owns the discovery, so that it ends with the job.
     pub(crate) discovery: Weak<Discovery>,
     has_other_scrapers: bool,
     has_pinned_targets: bool,
@@ -72,7 +72,7 @@ pub(crate) struct Pool {
 struct RefusedTargets {
     count: u64,
     examples: Vec<RefusedTarget>,
-    /// Hashes of their errors, each of which is logged once.
+    /// Hashes of the targets' errors, each of which is logged once.
     logged: HashSet<u64>,
 }
 
@@ -145,7 +145,7 @@ impl Pool {
         if known.is_complete || self.relabelled.groups().is_empty() {
             return known.groups.clone();
         }
-        // By source, because there can be a group for each pod of a cluster.
+        // Index the groups by source, because there can be a group for each pod of a cluster.
         let mut by_source: HashMap<&str, Vec<&Arc<Group>>> = HashMap::new();
         for group in self.relabelled.groups() {
             by_source.entry(&group.source).or_default().push(group);
@@ -190,7 +190,7 @@ impl Pool {
             self.count_discovered();
         }
         self.is_synced = true;
-        // Also without failures: alerts read its increase, which needs a zero before the first one.
+        // Create the counter even without failures: alerts read its increase, which needs a zero before the first one.
         self.shared.metrics.sync_failures.get_or_create(&label).inc_by(self.refused.count);
         let durations = self.shared.metrics.sync_seconds.with("scrape_job", &label.scrape_job);
         durations.observe(began.elapsed().as_secs_f64());
@@ -340,7 +340,7 @@ impl Pool {
     fn hand_over(&self, running: RunningTarget) -> RunningTarget {
         let scrape_loop = &running.scrape_loop;
         let last = self.shared.overlap.last_tick_max((self.shared.clock)(), scrape_loop.schedule.interval());
-        // `up 0` for a machine that was down must not stand beside its own scrapes.
+        // `up 0` for a node that was down must not appear beside that node's own scrapes.
         let stands_in = matches!(scrape_loop.target.host, Host::Pinned(_)) && scrape_loop.forced_error.lock().is_some();
         scrape_loop.stop.send_replace(if stands_in { Stop::Now } else { Stop::After(last) });
         self.shared.metrics.handed_over_targets.inc();
@@ -507,7 +507,8 @@ impl Pool {
         if is_mine { self.relabelled.dropped_count() } else { 0 }
     }
 
-    /// The lists that are not `wanted` are empty. `pool_count` pools share the room for dropped targets in the answer.
+    /// The lists that are not `wanted` are empty. `pool_count` pools share the space for dropped targets in the
+    /// response.
     pub(crate) fn snapshot(&self, wanted: &TargetFilter, pool_count: usize) -> PoolSnapshot {
         let name = &self.settings.config.job_name;
         let mut snapshot = PoolSnapshot {

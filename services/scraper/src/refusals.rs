@@ -9,7 +9,7 @@ use crate::body::Refusal;
 use crate::coalesce::WriteOutcome;
 use crate::source::Scrape;
 
-/// What the scraper has refused, and then what the ingesters have.
+/// The samples that the scraper has rejected, followed by those that the ingesters have rejected.
 pub(crate) fn all<'a>(scrape: &'a Scrape, written: Option<&'a WriteOutcome>) -> impl Iterator<Item = Refusal> + 'a {
     let limited = written.and_then(|written| written.refused.as_ref());
     let rows = limited.into_iter().flat_map(|limited| scrape.rows.all().filter(|row| limited.0.contains(&row.id)));
@@ -17,7 +17,7 @@ pub(crate) fn all<'a>(scrape: &'a Scrape, written: Option<&'a WriteOutcome>) -> 
     scrape.rows.refusals.iter().copied().chain(of_ingesters)
 }
 
-/// Counts the refusals by reason. Parses the body again, up to the last example.
+/// Counts the rejections by reason. Parses the body again, up to the last example.
 pub(crate) fn summary(scrape: &Scrape, written: Option<&WriteOutcome>) -> Vec<RefusedSamples> {
     let mut by_reason: BTreeMap<RefusalReason, (u32, u64)> = BTreeMap::new();
     for Refusal { line, reason } in all(scrape, written) {

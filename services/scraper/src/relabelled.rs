@@ -10,7 +10,7 @@ use target_status::DroppedTarget;
 use crate::settings::JobSettings;
 use crate::target::{self, Relabeling, Target, TargetError};
 
-/// Valid for one configuration of the job.
+/// The relabelled targets of a job. Valid for one configuration of the job.
 #[derive(Default)]
 pub(crate) struct Relabelled {
     groups: Arc<Vec<Arc<Group>>>,

@@ -75,7 +75,7 @@ impl MonitoredJobs {
         monitored
     }
 
-    /// All refusals, with those for jobs that could not start.
+    /// All rejections, including those of jobs that could not start.
     fn refusals(mut self, errors: &[JobError]) -> Vec<Refusal> {
         errors.iter().for_each(|error| self.refuse_job(error.job(), error));
         self.refused

@@ -1,11 +1,13 @@
 //! The memory that all large bodies share. A scraper remembers every line of every target, and new lines take many
-//! times their size until they are stored. So large bodies take turns, and grow only while the process has room.
+//! times their size until they are stored. So large bodies take turns, and grow only while the process has enough
+//! memory.
 
 use limits::{FairBudget, FairReservation, Mark, Memory, Purpose, Sharing};
 use model::TenantId;
 use tokio::time::Instant;
 
-/// A body up to this size, and growth up to this size, is never refused.
+/// An own target's body up to this size is never rejected. Growth up to this size is rejected only when the process's
+/// memory is full.
 const SMALL_BYTES_MAX: usize = 128 << 10;
 /// The memory of new lines until they are stored, as a multiple of their size. Their series are not included.
 const GROWTH_FACTOR: usize = 8;
@@ -26,7 +28,7 @@ pub(crate) struct Room {
     memory: Memory,
     /// For bodies that are read, or whose new series are written.
     turns: FairBudget,
-    /// Held by the one covered body that waits for a turn, so that own bodies wait behind no more.
+    /// Held by the one covered body that waits for a turn, so that own bodies wait behind at most one covered body.
     covered_queue: tokio::sync::Mutex<()>,
 }
 

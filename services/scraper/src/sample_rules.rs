@@ -165,7 +165,7 @@ fn has_valid_names(scheme: NameValidation, name: &str, labels: &Labels) -> bool 
     scheme.allows_metric_name(name) && labels.iter().all(|l| scheme.allows_label_name(l.name))
 }
 
-/// Like Go's `%.50s`.
+/// The first 50 characters, like Go's `%.50s`.
 fn first_chars(text: &str) -> String {
     text.chars().take(50).collect()
 }

@@ -56,7 +56,7 @@ const ERROR_BODY_BYTES_MAX: usize = 4 << 10;
 /// Minimum time for a write, however long the scrape took.
 const WRITE_TIME_MIN: Duration = Duration::from_millis(500);
 
-/// A covered scrape that is not written this long after its response counts as missed. Rulers ask for the verdict about
+/// A covered scrape that is not written this long after its response counts as missed. Rulers request the verdict about
 /// then, and rules have run without it.
 const COVERED_STORE_TIME_MAX: Duration = Duration::from_secs(5);
 
@@ -73,7 +73,7 @@ pub(crate) struct Shared {
     pub(crate) endings: Endings,
     /// A permit for each pool that applies a change of its groups.
     pub(crate) sync_permits: Semaphore,
-    /// Maximum size of the labels of dropped targets in one answer. There can be jobs times pods of them.
+    /// Maximum size of the labels of dropped targets in one response. There can be jobs times pods of them.
     pub(crate) dropped_bytes_max: usize,
     pub(crate) threads: Threads,
     /// Never held across an await; only the lock of a pool may be held while it is taken.
@@ -163,8 +163,8 @@ pub(crate) struct ScrapeLoop {
     pub(crate) rules: SampleRules,
     pub(crate) report: Arc<ReportSeries>,
     pub(crate) schedule: Schedule,
-    /// A new loop with the same rules takes it over. Locked while a body is read, and by requests for metadata. Never
-    /// held across an await.
+    /// The cache of earlier bodies. A new loop with the same rules takes it over. Locked while a body is read, and by
+    /// requests for metadata. Never held across an await.
     pub(crate) memory: Arc<Mutex<Memory>>,
     /// Never held across an await.
     pub(crate) status: Mutex<Status>,
@@ -315,7 +315,7 @@ impl ScrapeLoop {
             return self.store(at, started, fetched, Priority::Own).await;
         };
         let mut store = std::pin::pin!(self.store(at, started, fetched, Priority::Covered));
-        // Cancel-safe because it continues below.
+        // Cancel-safe because `store` is awaited again below.
         if tokio::time::timeout(COVERED_STORE_TIME_MAX, &mut store).await.is_err() {
             covered.record_missed_scrape("a scrape was not written in time");
             store.await;
@@ -332,7 +332,7 @@ impl ScrapeLoop {
     ) {
         let (fetched, turn) = match self.admit(fetched, started, priority).await {
             Ok((response, turn)) => (Ok(response), turn),
-            // The target is not at fault, and its owner may be alive.
+            // The lack of memory is not a failure of the target, and its owner may be alive.
             Err(e @ ScrapeError::NoRoom(_)) if priority == Priority::Covered => {
                 return self.record_missed_cover(&e.to_string());
             }
@@ -346,7 +346,7 @@ impl ScrapeLoop {
             Err(ScrapeError::Body(BodyError::TooLong { .. })) => -1,
             Err(_) => 0,
         };
-        // Refused and skipped series are not known to the writer.
+        // Rejected and skipped series are not known to the writer.
         let has_skipped_series = self.memory.lock().newest.has_skipped_series;
         let last_epoch = self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch);
         // The loop is new, after a reload or a handover, or the last scrape is not stored.
@@ -419,7 +419,7 @@ impl ScrapeLoop {
         permit
     }
 
-    /// Waits until the process has room for reading a response.
+    /// Waits until the process has memory for reading a response.
     async fn admit(
         &self,
         fetched: Result<ScrapeResponse, ScrapeError>,
@@ -438,7 +438,7 @@ impl ScrapeLoop {
         Ok((response, turn))
     }
 
-    /// Reads a body, and gives up as soon as the process has no room for it.
+    /// Reads a body, and gives up as soon as the process has no memory for it.
     async fn receive(&self, mut response: httpclient::Response, expected_bytes: usize) -> Result<Vec<u8>, ScrapeError> {
         let encoding = response.header(&header::CONTENT_ENCODING);
         let mut body = Inflate::new(encoding, self.rules.job.body_bytes_limit, expected_bytes);
@@ -529,7 +529,7 @@ impl ScrapeLoop {
         }
     }
 
-    /// For errors and logs.
+    /// The target's URL without its password, for errors and logs.
     fn shown_url(&self) -> String {
         httpclient::without_password(&self.target.url)
     }
@@ -554,7 +554,7 @@ impl ScrapeLoop {
         }
     }
 
-    /// Logs the reasons that begin or end.
+    /// Records the rejected samples, and logs the reasons that begin or end.
     fn set_refused(&self, now: Vec<RefusedSamples>) {
         let before = std::mem::replace(&mut self.status.lock().details.refused_samples, now.clone());
         let lacks = |all: &[RefusedSamples], one: &RefusedSamples| all.iter().all(|other| other.reason != one.reason);
@@ -566,7 +566,7 @@ impl ScrapeLoop {
         }
     }
 
-    /// A target whose new series are refused is up, and shows why.
+    /// The error that the target's status shows. A target whose new series are rejected is up, and shows why.
     fn last_error(&self, error: &Option<ScrapeError>) -> String {
         self.shared.health.masked(&self.unmasked_error(error))
     }
@@ -607,7 +607,7 @@ impl ScrapeLoop {
         let kind = details.last_error_kind;
         let kind_before = {
             let mut status = self.status.lock();
-            // They stay until the samples are written.
+            // The previous rejections stay until this scrape's samples are written.
             details.refused_samples = std::mem::take(&mut status.details.refused_samples);
             let health = if error.is_none() { TargetHealth::Up } else { TargetHealth::Down };
             let now = Status { health, last_error, last_scrape: Some(at), last_seconds: seconds, details };

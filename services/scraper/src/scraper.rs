@@ -42,7 +42,8 @@ use crate::threads::Threads;
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 const LEAVE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Pools that relabel at once. A new pod wakes all jobs, and a thread for each would starve the scrapes.
+/// Maximum number of pools that relabel at once. A new pod wakes all jobs, and a thread for each would starve the
+/// scrapes.
 const SYNCS_MAX: usize = 2;
 
 #[derive(Clone, Copy, Debug)]
@@ -83,6 +84,13 @@ pub struct ProcessSettings {
 }
 
 /// Discovers and scrapes targets, and writes their samples.
+///
+/// [`Scraper::new`] or [`Scraper::of_cluster`] creates a scraper without jobs. Each configuration is checked first and
+/// then committed: a new job gets a discovery and a pool, a changed job reloads its pool, and a removed job ends its
+/// series. A pool starts and ends one loop per target as discovery results, the cluster map and the tenants file
+/// change. [`Scraper::leave`] keeps scraping until the other scrapers must have taken over, and then stops.
+/// [`Scraper::stop`] waits a limited time for running and buffered scrapes. It writes no staleness markers, because a
+/// restarted process continues the series. Caches and buffered scrapes do not survive a restart.
 pub struct Scraper {
     shared: Arc<Shared>,
     process_settings: ProcessSettings,
@@ -98,7 +106,7 @@ pub struct Scraper {
 
 /// A running job.
 struct Job {
-    /// Those of the pool, which may be locked for long.
+    /// A copy of the pool's settings, because the pool may be locked for long.
     settings: Arc<JobSettings>,
     pool: Arc<Mutex<Pool>>,
     discovery: Arc<Discovery>,
@@ -226,7 +234,8 @@ impl Scraper {
         self.apply_config_and(config, &[]).await.map(drop)
     }
 
-    /// The same with more jobs, each of which is applied or not. Returns the errors of the latter.
+    /// Like [`Scraper::apply_config`], with more jobs that are each applied or rejected on their own. Returns their
+    /// errors.
     pub async fn apply_config_and(&self, config: &Config, more: &[ScrapeConfig]) -> Result<Vec<JobError>, JobError> {
         let prepared = self.prepare_jobs(config, more).await?;
         Ok(self.commit_jobs(prepared).await)
@@ -416,7 +425,7 @@ async fn follow_map(
             () = tokio::time::sleep(CLEANUP_INTERVAL), if has_handed_over => {}
             _ = left.wait_for(|left| *left) => return,
         }
-        // In this order, a silence that a map has ended comes with that map.
+        // Read the cover before the map, so that a silence that a map has ended comes with that map.
         let cover = covers.borrow_and_update().clone();
         let now = map.borrow_and_update().clone();
         // This lock waits for a configuration that is being applied. Its pools may have been created with the old share

@@ -47,7 +47,7 @@ pub(crate) struct JobSettings {
     /// Headers of each request, except for the timeout.
     pub(crate) headers: HeaderMap,
     pub(crate) fallback: Option<ScrapeProtocol>,
-    /// Maximum size of a body. A smaller one is still refused if [`crate::room::Room`] has no memory for it.
+    /// Maximum size of a body. A smaller one is still rejected if [`crate::room::Room`] has no memory for it.
     pub(crate) body_bytes_limit: usize,
     config_digest: u64,
 }
@@ -83,7 +83,7 @@ impl JobSettings {
         }))
     }
 
-    /// Equal on scrapers that may cover this job for each other.
+    /// A hash that is equal on scrapers that may cover this job for each other.
     pub(crate) fn digest(&self, tenant: &TenantId) -> u64 {
         xxh3_64_with_seed(tenant.as_str().as_bytes(), self.config_digest)
     }
@@ -97,7 +97,7 @@ impl JobSettings {
                 (config.honor_labels, config.honor_timestamps, config.track_timestamps_staleness),
                 (limits.labels, limits.label_name_length, limits.label_value_length),
                 (config.name_validation, &config.metric_relabel_configs),
-                // Changes the report series.
+                // This setting changes the report series.
                 config.extra_scrape_metrics,
             )
         }

@@ -5,7 +5,7 @@
 //! received the map. Scraping a tick twice does no harm, because both scrapers write the same timestamps (`schedule`),
 //! and ingesters keep one sample for each. A scraper that receives no maps keeps its targets.
 //!
-//! Among equal nodes, a loopback target stands for one target on each machine, which only that machine's node scrapes.
+//! Among all-in-one nodes, a loopback target stands for one target on each host, which only that host's node scrapes.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub struct ShareInputs {
     pub me: NodeId,
     /// The newest cluster map.
     pub map: watch::Receiver<Arc<ClusterMap>>,
-    /// The caller runs it. The scraper stops it.
+    /// The caller runs the covering, and the scraper stops it.
     pub covering: Covering,
 }
 
@@ -46,9 +46,9 @@ pub(crate) struct Overlap {
 pub(crate) enum Share {
     /// All targets, for a scraper outside of a cluster.
     Everything { offset_seed: u64 },
-    /// None: the map has no scraper yet.
+    /// No targets, because the map has no scraper yet.
     Nothing,
-    /// The targets that the ring assigns to it. `me` is `None` once it leaves.
+    /// The targets that the ring assigns to this scraper. `me` is `None` once the scraper leaves.
     Arcs { me: Option<NodeId>, ring: Arc<Ring<NodeId>>, layout: Arc<Layout> },
 }
 
@@ -67,7 +67,7 @@ pub(crate) enum Duty {
 pub(crate) struct Layout {
     /// `None` until [`Feature::StableTargets`] is enabled, because scrapers of all versions must agree on owners and times.
     offset_seed: Option<u64>,
-    /// The hosts of equal nodes, each with a node that is up there.
+    /// The hosts of all-in-one nodes, each with a node that is up there.
     machines: BTreeMap<Arc<str>, Option<NodeId>>,
     /// Whether separate scrapers run on several hosts, so that `localhost` changes with the owner of a target.
     mixes_machines: bool,
@@ -75,7 +75,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     fn of(map: &ClusterMap) -> Layout {
-        // Equal nodes that have just founded a cluster are about to enable the feature, before any other.
+        // All-in-one nodes that have just founded a cluster are about to enable the feature, before any other.
         let is_new = |cluster: &ClusterId| cluster.is_of_equal_nodes() && map.features().is_empty();
         let is_stable = |cluster: &ClusterId| map.features().contains(Feature::StableTargets) || is_new(cluster);
         let offset_seed = map.cluster().filter(is_stable).map(offset_seed);
@@ -148,7 +148,8 @@ impl Share {
         }
     }
 
-    /// Replaces each loopback target by a copy for each machine of equal nodes, unless the job has that target already.
+    /// Replaces each loopback target by a copy for each host of all-in-one nodes, unless the job has that target
+    /// already.
     pub(crate) fn expand(&self, mut targets: Vec<Target>) -> Vec<Target> {
         let Share::Arcs { layout, .. } = self else { return targets };
         let is_expanded = |target: &mut Target| target.host == Host::Loopback && !layout.machines.is_empty();

@@ -1,4 +1,4 @@
-//! One scrape as a source for the writer, which may read the samples several times and only asks for labels that it
+//! One scrape as a source for the writer, which may read the samples several times and requests only the labels that it
 //! needs.
 
 use std::collections::{HashMap, HashSet};
@@ -68,7 +68,7 @@ impl Scrape {
         SAMPLE_BYTES * self.float_count() + histograms
     }
 
-    /// Whether it has a sample of one of these series.
+    /// Whether the scrape has a sample of one of these series.
     pub(crate) fn has_any(&self, ids: &HashSet<SeriesId>) -> bool {
         let ids_of_rows = self.rows.all().map(|row| &row.id);
         ids_of_rows.chain(self.report.0.all().iter().map(|(id, _)| id)).any(|id| ids.contains(id))

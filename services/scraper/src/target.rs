@@ -52,19 +52,19 @@ pub(crate) struct Target {
     pub(crate) host: Host,
 }
 
-/// The machine that a target's address leads to.
+/// The host that a target's address leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Host {
-    /// The same from every scraper, or `instance` does not come from the address.
+    /// The host is the same from every scraper, or `instance` does not come from the address.
     Fixed,
-    /// The scraper's own, because `instance` is a loopback address.
+    /// The scraper's own host, because `instance` is a loopback address.
     Loopback,
-    /// One copy of a loopback target, for the equal node on this host.
+    /// One copy of a loopback target, for the all-in-one node on this host.
     Pinned(Arc<str>),
 }
 
 impl Target {
-    /// The copy of a loopback target for the machine `host`.
+    /// The copy of a loopback target for `host`.
     pub(crate) fn pinned_to(&self, host: &Arc<str>) -> Target {
         let (_, port) = cluster::split_port(self.labels.get(INSTANCE).unwrap_or_default());
         let mut labels = LabelsBuilder::from_labels(&self.labels);
@@ -78,7 +78,8 @@ impl Target {
         }
     }
 
-    /// Equal for targets that write the same page into the same series, at whatever address they fetch it.
+    /// A hash that is equal for targets that write the same body into the same series, at whatever address they fetch
+    /// it.
     pub(crate) fn page_hash(&self) -> u64 {
         hash(&self.labels, self.url.splitn(4, '/').nth(3).unwrap_or_default())
     }
@@ -107,7 +108,7 @@ pub(crate) enum TargetError {
 }
 
 impl TargetError {
-    /// What to do. The error has Prometheus' text.
+    /// Advice for the user. The error itself has Prometheus' text.
     pub(crate) fn advice(&self) -> &'static str {
         match self {
             TargetError::Address(_) => ": write HOST:PORT and leave out the scheme and the path",
@@ -306,7 +307,7 @@ fn url_of(labels: &Labels, params: &BTreeMap<String, Vec<String>>) -> String {
     url::build(get(SCHEME), get(ADDRESS), get(METRICS_PATH), &params)
 }
 
-/// Must be the same in every scraper, because the phase depends on it.
+/// The hash must be the same in every scraper, because the phase depends on it.
 fn hash(labels: &Labels, url: &str) -> u64 {
     let mut hasher = Xxh3::new();
     hasher.update(labels.as_packed());

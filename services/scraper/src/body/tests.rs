@@ -6,7 +6,7 @@ use super::*;
 use crate::fuzzing::fuzz_bodies;
 use crate::settings::JobSettings;
 
-/// Bodies that have much in common, as those of a target do, with some damage.
+/// Bodies that have much in common, as those of a target do, with some corruption.
 #[test]
 fn the_memory_of_earlier_bodies_does_not_change_the_samples() {
     const LINES: [&str; 16] = [

@@ -38,7 +38,7 @@ struct Series {
 #[derive(Default)]
 pub(super) struct Samples {
     at: i64,
-    /// The floats at `at`.
+    /// The series of the float samples at `at`. `values` has their values.
     slots: Vec<Slot>,
     values: Vec<f64>,
     timestamped: Vec<(Slot, i64, f64)>,
@@ -65,7 +65,7 @@ impl Samples {
 }
 
 impl SeriesTable {
-    /// Slots stay allocated until the table is dropped.
+    /// The memory of the table. Slots stay allocated until the table is dropped.
     pub(super) fn bytes(&self) -> usize {
         self.label_bytes + SERIES_BYTES * self.series.len()
     }
@@ -75,7 +75,7 @@ impl SeriesTable {
         scrape.rows.all().all(|row| row.fresh != REMEMBERED || self.slots_by_id.contains_key(&row.id))
     }
 
-    /// The series stay in the table until the samples are released.
+    /// Converts a scrape to the compact form. Its series stay in the table until the samples are released.
     pub(super) fn record(&mut self, scrape: &Scrape) -> Samples {
         let samples = Samples { at: scrape.timestamp().0, ..Samples::default() };
         let mut recorder = Recorder { table: self, samples, slot: 0 };

@@ -109,7 +109,7 @@ fn the_overlap_is_limited() {
     assert_eq!(unbounded.last_tick_max(TimestampMs(5), DurationMs(1)).0, i64::MAX);
 }
 
-/// Equal nodes `a`, `b` and `c`, whose addresses have this host, or else their names.
+/// All-in-one nodes `a`, `b` and `c`, whose addresses have this host, or else their names.
 fn equal_nodes(host: Option<&str>) -> TestControlPlane {
     let mut control_plane = TestControlPlane::of(&[]);
     for name in ["a", "b", "c"] {

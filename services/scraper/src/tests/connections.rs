@@ -43,7 +43,7 @@ async fn a_gzip_bomb_fails_at_the_limit() {
     until("-1", || fixture.replica.last("scrape_body_size_bytes") == Some(-1.0)).await;
 }
 
-/// A server that only answers requests with this `Authorization` header.
+/// A server that only serves requests with this `Authorization` header.
 async fn guarded(expected: &'static str) -> TestServer {
     TestServer::start(move |request| match request.headers.get("authorization") {
         Some(got) if got == expected => Reply::text("a 1\n"),
