@@ -18,14 +18,15 @@ use tenants::{TENANT_LABEL, TenantsFile};
 
 const STORED_PREFIX: &str = "original_";
 
-/// Limit of the tenants that one selector reads. It bounds the calls to ingesters and stores.
+/// Maximum number of tenants that one selector reads. It bounds the calls to ingesters and stores.
 const SELECTED_TENANTS_MAX: usize = 100;
-/// Tenants that are read at the same time. Each takes a call to every group and store, and those admit few calls.
+/// Number of tenants that are read concurrently. Each tenant takes a call to every group and store, and those admit few
+/// calls.
 const ROUND_TENANTS: usize = 8;
 /// The highest bits of an id are replaced by the number of its round, so that all series are sorted by id.
 const ROUND_BITS: u32 = 16;
 
-/// A tenant of a request that reads several.
+/// One tenant of a cross-tenant request.
 #[derive(Clone, Debug)]
 pub struct NamedTenant {
     pub id: TenantId,
@@ -54,20 +55,20 @@ impl NamedTenant {
         matchers.iter().all(|m| m.name() != TENANT_LABEL || m.matches(&self.name))
     }
 
-    /// The matchers on its stored series. `None` if `matchers` exclude this tenant.
+    /// Translates `matchers` into matchers on the tenant's stored series. `None` if they exclude this tenant.
     pub fn stored_matchers(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
         if !self.is_selected(matchers) {
             return None;
         }
         let mut stored: Vec<_> = matchers.iter().filter_map(|m| Some(m.renamed(stored_name(m.name())?))).collect();
-        // Stores need a matcher that rejects the empty text.
+        // Stores need a matcher that does not match the empty string.
         if stored.iter().all(Matcher::matches_empty) {
             stored.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("it has no pattern"));
         }
         Some(stored)
     }
 
-    /// The same for alternatives. No sets select all series.
+    /// Like [`NamedTenant::stored_matchers`], for alternative sets of matchers. Empty `sets` select all series.
     pub fn stored_sets(&self, sets: &[Vec<Matcher>]) -> Option<Vec<Vec<Matcher>>> {
         let stored: Vec<_> = sets.iter().filter_map(|set| self.stored_matchers(set)).collect();
         (sets.is_empty() || !stored.is_empty()).then_some(stored)
@@ -82,8 +83,8 @@ impl NamedTenant {
     }
 }
 
-/// It ignores the tenant of a request, and has no revision and no tasks. Its series have other ids than the stored ones,
-/// so they must not be merged with those of another store.
+/// A store that reads several tenants. It ignores the tenant of a request, and has no revision and no tasks. The ids of
+/// its series differ from the stored ids, so its series must not be merged with those of another store.
 #[derive(Clone)]
 pub struct AcrossTenants {
     store: Arc<dyn Queryable>,
@@ -97,7 +98,8 @@ impl AcrossTenants {
         AcrossTenants { store, tenants: tenants.into() }
     }
 
-    /// Unites what `ask` returns for each selected tenant, after `shown` has changed it.
+    /// Returns the union of the label names or values that `ask` returns for each selected tenant, after `shown` has
+    /// mapped them.
     fn texts(
         &self,
         query: LabelQuery,
@@ -166,7 +168,7 @@ impl Queryable for AcrossTenants {
             let added = (!names.is_empty()).then(|| TENANT_LABEL.to_owned());
             names.into_iter().map(|name| prefixed(&name).unwrap_or(name)).chain(added).collect()
         };
-        // A prefix changes which names are the first.
+        // The prefix changes the order of the names, so the store must not apply the limit.
         self.texts(LabelQuery { limit: None, ..query }, |store, query| store.label_names(query), shown)
     }
 
@@ -189,7 +191,7 @@ impl Queryable for AcrossTenants {
     }
 }
 
-/// A selection while it is read.
+/// A selection in progress, which reads the tenants in rounds.
 struct Rounds {
     store: Arc<dyn Queryable>,
     request: SelectRequest,
@@ -231,7 +233,7 @@ impl Rounds {
                 Ok(batch)
             })
         };
-        // Ids hash the tenant, so the merge joins no series.
+        // The tenant is part of a series id, so the merge never joins series of different tenants.
         self.current = Selection::merged(self.waiting.drain(..self.waiting.len().min(ROUND_TENANTS)).map(select));
         self.round += 1;
     }
@@ -241,12 +243,12 @@ fn is_reserved(name: &str) -> bool {
     name.trim_start_matches(STORED_PREFIX) == TENANT_LABEL
 }
 
-/// The name that a response shows for a stored one, if it differs.
+/// The label name that a response shows for a stored name, if it differs.
 fn prefixed(stored: &str) -> Option<String> {
     is_reserved(stored).then(|| format!("{STORED_PREFIX}{stored}"))
 }
 
-/// `None` for the label that is added.
+/// The stored name of a label that a response shows. `None` for `__tenant_id__`, which is not stored.
 fn stored_name(shown: &str) -> Option<&str> {
     if is_reserved(shown) { shown.strip_prefix(STORED_PREFIX) } else { Some(shown) }
 }

@@ -38,7 +38,7 @@ pub struct ActiveQuery {
 }
 
 impl ActiveQueries {
-    /// Creates the file with room for `slots` queries. Also returns the queries that the previous process left
+    /// Creates the file with space for `slots` queries. Also returns the queries that the previous process left
     /// unfinished, as a JSON list, if there were any.
     pub fn open(folder: &Path, slots: usize) -> io::Result<(ActiveQueries, Option<String>)> {
         let path = folder.join(FILE_NAME);

@@ -30,25 +30,25 @@ use summaries::SummaryCache;
 /// How much of a query may run on the nodes that hold its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Pushdown {
-    /// Tasks, and slices with tasks of their own. Matchers cross joins.
+    /// Other nodes run tasks, and the query may be cut into slices with their own tasks. Matchers cross joins.
     #[default]
     Sliced,
-    /// The same, even if few series match.
+    /// Like `Sliced`, even if few series match.
     Always,
-    /// Tasks only, so that the statistics are those of Prometheus.
+    /// Other nodes run tasks, but the query is not sliced, so that its statistics match those of Prometheus.
     Unsliced,
-    /// Nothing: this process fetches all chunks, and no skeletons.
+    /// No pushdown: this process fetches all chunks, and no skeletons.
     Off,
 }
 
 /// Limits for all queries of an evaluator together.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Queries that are evaluated at the same time; further ones wait (`--query.max-concurrency`). Those that wait
-    /// for a store do not count.
+    /// Maximum number of concurrent queries; further queries wait (`--query.max-concurrency`). Queries that wait for a
+    /// store do not count.
     pub concurrency_max: usize,
-    /// Series that one selector may match. Protects memory: the head keeps a few bytes per selected series before
-    /// anything is decoded.
+    /// Maximum number of series that one selector may match. Protects memory: the head keeps a few bytes per selected
+    /// series before anything is decoded.
     pub series_max: usize,
 }
 
@@ -73,7 +73,7 @@ pub enum EvaluateError {
         /// What the query was doing: waiting for its turn, or evaluating.
         stage: &'static str,
     },
-    /// A bug: the engine panicked. The log has the details.
+    /// A bug: the engine panicked. The logs have the details.
     #[error("internal error: the query panicked, see the log")]
     Panicked,
 }
@@ -82,16 +82,16 @@ pub enum EvaluateError {
 #[derive(Clone)]
 pub struct Evaluator {
     store: Arc<dyn Queryable>,
-    /// The store below `store`, if that shares reads between rules.
+    /// The underlying store, if `store` shares reads between rules.
     unshared: Option<Arc<dyn Queryable>>,
     pool: ComputePool,
     limits: Limits,
     tenants: Tenants,
-    /// The tenants of a query across several; `None` for other queries.
+    /// The tenants of a cross-tenant query; `None` for other queries.
     across: Option<Arc<[TenantId]>>,
     has_owner_limit: bool,
     running: FairSemaphore,
-    /// Each query has its own.
+    /// Counts the query's jobs on the pool. Each query has its own counter.
     jobs: Jobs,
     inline: InlineBudget,
     metrics: QueryMetrics,
@@ -127,7 +127,7 @@ pub struct QueryOutcome {
     pub timings: Timings,
     /// Nodes and blocks that could not be read, as texts for `warnings`. Empty if the result is complete.
     pub missing: Vec<String>,
-    /// Those of `missing` for which rules wait ([`storage::Missing::awaited`]).
+    /// The entries of `missing` for which rules wait ([`storage::Missing::awaited`]).
     pub missing_for_now: Vec<String>,
     /// See [`storage::Missing::mark_outage`].
     pub is_outage: bool,
@@ -138,7 +138,7 @@ pub struct QueryOutcome {
 }
 
 impl QueryOutcome {
-    /// What is missing, then the engine's warnings.
+    /// The warnings about missing data, followed by the engine's warnings.
     pub fn warnings(&self) -> Vec<String> {
         let mut warnings = self.missing.clone();
         warnings.extend(self.result.annotations.render(Severity::Warning, &self.text, ANNOTATIONS_MAX));
@@ -172,7 +172,7 @@ impl Drop for CancelOnDrop {
     }
 }
 
-/// Counts a query until it is dropped.
+/// Counts a query in a gauge until the guard is dropped.
 struct GaugeGuard<'a>(&'a Gauge);
 
 impl GaugeGuard<'_> {
@@ -223,7 +223,7 @@ impl Evaluator {
         Evaluator { active: Some(active), ..self }
     }
 
-    /// The same evaluator on the threads of another priority.
+    /// Returns an evaluator that runs on the threads of another priority.
     pub fn with_priority(self, priority: Priority) -> Evaluator {
         Evaluator { pool: self.pool.with_priority(priority), ..self }
     }
@@ -233,27 +233,27 @@ impl Evaluator {
         &self.limits
     }
 
-    /// The same evaluator, with the same limits for all, over another store.
+    /// Returns a clone that reads another store. Like all clones, it shares the limits of this evaluator.
     pub fn over(&self, store: Arc<dyn Queryable>) -> Evaluator {
         Evaluator { store, unshared: None, ..self.clone() }
     }
 
-    /// The same evaluator, with the same limits for all, that reads each selector of `reads` once.
+    /// Returns a clone that reads each selector of `reads` only once.
     pub fn sharing(&self, reads: &Arc<SharedReads>) -> Evaluator {
         Evaluator { unshared: Some(Arc::clone(&self.store)), ..self.over(reads.over(Arc::clone(&self.store))) }
     }
 
-    /// The same evaluator, with the same limits for all, that counts what it reads in `progress`.
+    /// Returns a clone that counts what it reads in `progress`.
     pub fn counting(&self, progress: Progress) -> Evaluator {
         Evaluator { progress: Some(progress), ..self.clone() }
     }
 
-    /// The same evaluator, with the same limits for all, that lets other nodes do this much.
+    /// Returns a clone with another pushdown mode.
     pub fn with_pushdown(&self, pushdown: Pushdown) -> Evaluator {
         Evaluator { pushdown, ..self.clone() }
     }
 
-    /// The same evaluator, with the same limits for all, that records in `trace` which node does what.
+    /// Returns a clone that records in `trace` which node does what.
     pub fn tracing(&self, trace: Trace) -> Evaluator {
         Evaluator { trace: Some(trace), ..self.clone() }
     }
@@ -280,17 +280,19 @@ impl Evaluator {
         Evaluator { summaries: Some(Arc::new(SummaryCache::new(memory))), ..self }
     }
 
-    /// Keeps no summaries for a query that decodes fewer samples. With 0, size does not matter.
+    /// Keeps no summaries for a query that decodes fewer than `summary_samples_min` samples. With 0, size does not
+    /// matter.
     pub fn with_summary_samples_min(self, summary_samples_min: u64) -> Evaluator {
         Evaluator { summary_samples_min, ..self }
     }
 
-    /// The same evaluator, with the same limits for all, that neither uses nor keeps summaries.
+    /// Returns a clone that neither uses nor keeps summaries.
     pub fn without_summaries(&self) -> Evaluator {
         Evaluator { summaries: None, ..self.clone() }
     }
 
-    /// For rules: they have their own budget, of which other queries cannot take all, and their own queue for tasks.
+    /// Gives the evaluator the precedence of rules. Rules have their own memory budget, which other queries cannot use
+    /// up, and their own queue for tasks.
     pub fn with_precedence(self) -> Evaluator {
         Evaluator { memory: self.memory.for_purpose(Purpose::Rules), ..self }
     }
@@ -302,7 +304,8 @@ impl Evaluator {
             .with_priority(Priority::Queries)
     }
 
-    /// For rules: records their selectors. The API records those of requests, of which the cache answers some.
+    /// Records the selectors of rules in `table`. The API records the selectors of HTTP requests itself, because the
+    /// result cache serves some of them.
     pub fn with_rule_usage(self, table: usage::Table) -> Evaluator {
         Evaluator { rule_usage: Some(table), ..self }
     }
@@ -316,7 +319,7 @@ impl Evaluator {
         Evaluator { sites: Some(sites), ..self }
     }
 
-    /// `None` for a query across tenants, because sites are those of one.
+    /// `None` for a cross-tenant query, because sites belong to one tenant.
     pub fn sites(&self) -> Option<&Arc<Sites>> {
         self.sites.as_ref().filter(|_| self.across.is_none())
     }
@@ -325,7 +328,7 @@ impl Evaluator {
         Evaluator { log: Some(Arc::new(log)), ..self }
     }
 
-    /// For parts of a query, which is logged as a whole with [`Evaluator::log_query`].
+    /// Returns a clone for the parts of a query. The caller logs the whole query with [`Evaluator::log_query`].
     pub fn without_query_log(&self) -> Evaluator {
         Evaluator { log: None, ..self.clone() }
     }
@@ -354,7 +357,6 @@ impl Evaluator {
         .with_memory(other.memory().clone())
     }
 
-    /// The compute pool.
     pub fn pool(&self) -> &ComputePool {
         &self.pool
     }

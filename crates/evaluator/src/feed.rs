@@ -25,7 +25,7 @@ pub(crate) struct Feeder {
     pub(crate) cpu: Option<CpuTime>,
     pub(crate) jobs: Jobs,
     pub(crate) inline: InlineBudget,
-    /// Drops series that find no match in their join. Only for a selection with all series of the leaf.
+    /// Whether to drop series that find no match in their join. Only valid for a selection with all series of the leaf.
     pub(crate) narrows: bool,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Feeder {
 pub(crate) struct Fed {
     pub(crate) workers: Vec<LeafWorker>,
     pub(crate) missing: Missing,
-    /// Also those that were dropped for their join.
+    /// Includes series that were dropped because they have no match in their join.
     pub(crate) selected_series: usize,
     pub(crate) chunk_bytes: u64,
     pub(crate) has_only_floats: bool,

@@ -8,18 +8,19 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 /// Work with a lower estimate always runs on the calling thread.
 const LITTLE_EFFORT_MAX_NS: usize = 250_000;
-/// The estimates of all larger work that one query may do there. It takes a third to a half of this time.
+/// Maximum estimated total of the larger work that one query may do on the calling thread. The work really takes a
+/// third to a half of its estimate.
 const QUERY_EFFORT_MAX_NS: usize = 8_000_000;
 
-/// Clones belong to the same query.
+/// Limits the work that a query does on the calling thread. Clones belong to the same query.
 #[derive(Clone, Default)]
 pub(crate) struct InlineBudget {
     spent_ns: Arc<AtomicUsize>,
-    /// Whether a thread does larger work. All queries of an evaluator share it.
+    /// Whether any thread is doing larger work inline. All queries of an evaluator share this flag.
     is_taken: Arc<AtomicBool>,
 }
 
-/// Must be held during the work.
+/// A permit to work on the calling thread. It must be held during the work.
 pub(crate) struct Turn<'a>(Option<&'a AtomicBool>);
 
 impl InlineBudget {

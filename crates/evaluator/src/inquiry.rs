@@ -1,4 +1,4 @@
-//! Questions that take many ordinary queries: why an expression is empty, and what has changed.
+//! Analyses that take many ordinary queries: why an expression is empty, and what has changed.
 
 pub(crate) mod changes;
 pub(crate) mod why_empty;
@@ -17,12 +17,12 @@ use tokio::time::Instant;
 
 use crate::{EvaluateError, Evaluator, QueryOutcome};
 
-/// The queries of one question. They have one tenant and one deadline, and the priority of queries. They bypass caches,
-/// the query log and the record of usage.
+/// Runs the queries of one analysis. They share one tenant and one deadline, and run at query priority. They bypass
+/// caches, the query log and usage tracking.
 pub struct Inquiry {
     evaluator: Evaluator,
     tenant: TenantId,
-    /// The settings of all queries. Their times are replaced.
+    /// The parameters for all queries. Each query replaces the times.
     params: QueryParams,
     deadline: Instant,
 }
@@ -32,7 +32,7 @@ impl Inquiry {
         Inquiry { evaluator: evaluator.for_inquiries(), tenant: tenant.clone(), params, deadline }
     }
 
-    /// Only the times of `times` count.
+    /// Evaluates `expr`. Only the start, end and step of `times` are used.
     async fn query(&self, expr: &Expr, times: QueryParams) -> Result<QueryOutcome, EvaluateError> {
         let QueryParams { start, end, step, .. } = times;
         let text: Arc<str> = expr.to_string().into();
@@ -115,7 +115,7 @@ fn aggregate(op: AggregateOp, param: Option<f64>, operand: Expr) -> Expr {
     node(ExprKind::Aggregate(Aggregate { op, expr: Box::new(operand), param, grouping }))
 }
 
-/// `left` is a vector.
+/// Builds a binary expression. `left` must be a vector.
 fn binary(left: Expr, op: BinaryOp, right: Expr) -> Expr {
     let matching = (right.value_type() == ValueType::Vector).then(VectorMatching::default);
     node(ExprKind::Binary(Binary { op, lhs: Box::new(left), rhs: Box::new(right), matching, return_bool: false }))

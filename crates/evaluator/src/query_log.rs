@@ -24,7 +24,7 @@ impl QueryLog {
         self.lines.report_to(&process.health);
     }
 
-    /// `tenant` returns `None` while tenants are off.
+    /// Logs a query. `tenant` returns `None` while multi-tenancy is off.
     pub(crate) fn record(
         &self,
         tenant: impl FnOnce() -> Option<String>,

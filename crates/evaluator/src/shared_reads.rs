@@ -50,7 +50,7 @@ impl SharedReads {
         SharedReads { selectors, series: AtomicUsize::new(0) }
     }
 
-    /// Forgets the series of a selector, because others were written.
+    /// Forgets the series of a selector, because new ones were written.
     pub fn forget(&self, matchers: &[Matcher]) {
         if let Some(reads) = self.selectors.get(matchers) {
             reads.lock().unwrap_or_else(PoisonError::into_inner).clear();
@@ -112,7 +112,7 @@ impl Queryable for SharingStore {
         self.store.has_tasks()
     }
 
-    /// Tasks return no series that could be kept, so each query has its own.
+    /// Tasks return no series that could be kept, so each query runs its own tasks.
     fn divide(&self, request: SelectRequest, size: Size) -> Division {
         let Some(read) = self.reads.read(&request) else { return self.store.divide(request, size) };
         let store = Arc::clone(&self.store);
@@ -174,7 +174,7 @@ async fn select(
     keep(&reads, &mut read, selection, missing).await
 }
 
-/// Reads a selection, and keeps it in `read` if there is room.
+/// Reads a selection, and keeps it in `read` if it fits within [`SERIES_MAX`].
 async fn keep(reads: &SharedReads, read: &mut Read, mut selection: Selection, missing: Missing) -> Batches {
     let mut batches: Vec<SeriesBatch> = Vec::new();
     while let Some(batch) = selection.next().await {

@@ -28,7 +28,7 @@ struct State {
 }
 
 impl Steps {
-    /// Also ends the current step.
+    /// Ends the current step and begins `step`.
     pub fn begin(&self, step: Step) {
         self.end();
         let mut state = self.0.lock();

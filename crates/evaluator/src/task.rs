@@ -16,11 +16,11 @@ use crate::{CpuTime, EvaluateError, Progress};
 /// Why a node does not complete a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TaskRefusal {
-    /// The node has no thread or memory for it now.
+    /// The node has no free thread or memory for the task now.
     Busy,
-    /// Another node may complete it.
+    /// This node cannot complete the task, but another node may.
     Here(String),
-    /// No node would.
+    /// No node would complete the task.
     Everywhere(String),
 }
 

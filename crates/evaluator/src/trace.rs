@@ -7,18 +7,18 @@ use model::{Matcher, TimestampMs};
 use promql_engine::Plan;
 use storage::{TaskCost, TaskSources};
 
-/// The slices whose results make up the answer. Clones share them.
+/// The slices whose results make up the query's result. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Trace(Arc<Mutex<Vec<SliceTrace>>>);
 
-/// Some steps of a query, or all.
+/// The trace of some or all steps of a query.
 #[derive(Clone, Debug)]
 pub struct SliceTrace {
     pub start: TimestampMs,
     pub end: TimestampMs,
     pub steps: i64,
     pub tasks: Vec<TaskTrace>,
-    /// Only applies if the slice has read none.
+    /// Only applies if the slice has read no skeletons.
     pub why_no_skeletons: &'static str,
 }
 
@@ -44,14 +44,14 @@ pub enum Place {
 }
 
 impl Trace {
-    /// In the order of time.
+    /// Returns the slices in time order.
     pub fn slices(&self) -> Vec<SliceTrace> {
         let mut slices = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         slices.sort_by_key(|slice| slice.start);
         slices
     }
 
-    /// Replaces earlier attempts at these steps.
+    /// Records a slice. It replaces earlier attempts at the same steps.
     pub(crate) fn add(&self, plan: &Plan, tasks: Vec<TaskTrace>) {
         let params = plan.params();
         let start = params.start;

@@ -9,7 +9,7 @@ use tenants::{FairSemaphore, Permit, Tenants};
 const QUERY_WAIT_MAX: Duration = Duration::from_secs(10);
 const RULE_WAIT_MAX: Duration = Duration::from_secs(1);
 
-/// The bounds of a node. Rules have as many places again, so that queries cannot keep them waiting.
+/// The task limits of a node. Rules have the same limits separately, so that queries cannot keep them waiting.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
     /// Threads that compute.
@@ -40,7 +40,7 @@ pub(crate) struct TaskSlots {
 
 struct Queue {
     running: FairSemaphore,
-    /// A task is refused at once if it gets none of these permits. One tenant cannot take all.
+    /// A task is rejected at once if it gets none of these permits. One tenant cannot take all.
     waiting: FairSemaphore,
     wait_max: Duration,
 }

@@ -17,7 +17,7 @@ pub struct Unreadable(#[from] serde_json::Error);
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Page {
     pub(crate) times: Times,
-    /// For tenants with dropped entries: the latest use among those.
+    /// For each tenant with dropped entries, the latest use among those entries.
     dropped: Vec<(String, i64)>,
     entries: Vec<(String, Key, Entry)>,
     /// The next page begins after this.
@@ -35,7 +35,7 @@ struct Cursor {
 #[derive(Serialize, Deserialize)]
 struct Request {
     page: Page,
-    /// How far the sender has the table of the receiver.
+    /// The version up to which the sender has merged the receiver's table.
     received: Cursor,
 }
 

@@ -1,4 +1,4 @@
-//! The lines of configuration that a user copies. The API, the page and `narthex tool` all show these.
+//! The lines of configuration that a user copies. The API, the web UI and `narthex tool` all show these.
 
 use std::fmt::Write;
 
@@ -6,7 +6,7 @@ use promql::ParseOptions;
 use promql::ast::ExprKind;
 use serde::{Deserialize, Serialize};
 
-/// Long enough to notice a mistake, also over a weekend.
+/// The shortest suggested retention: long enough to notice a mistake, even over a weekend.
 const RETENTION_DAYS_MIN: i64 = 3;
 /// A selector that reads further back is taken to need all history.
 const RETENTION_DAYS_MAX: i64 = 3650;
@@ -26,7 +26,7 @@ pub enum LinesKind {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lines {
     pub kind: LinesKind,
-    /// What they do, and where they go.
+    /// Explains what the lines do, and where they go.
     pub help: String,
     pub yaml: String,
 }
@@ -61,7 +61,7 @@ pub(crate) fn for_sum(
     days: Option<i64>,
     tenant: Option<&str>,
 ) -> Vec<Lines> {
-    // A rule file refuses a name with braces.
+    // A rule file rejects a name with braces.
     let record = format!("sum:{}{}", metric.replace(['{', '}'], "_"), if is_counter { ":rate5m" } else { "" });
     // A sum of counters would jump whenever one of them is reset or ends.
     let parts = if is_counter { format!("rate({}[5m])", selector(metric)) } else { selector(metric) };

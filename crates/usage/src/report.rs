@@ -12,10 +12,10 @@ use crate::selector::{Key, Names, Source};
 use crate::table::{self, Entry, Reason, Table};
 use crate::unnamed::{UNNAMED_MAX, UnnamedGroup};
 
-/// Selectors that a report lists for a metric, and without a name.
+/// Maximum number of selectors that a report lists for each metric, and of selectors without a metric name.
 const SELECTORS_MAX: usize = 20;
 
-/// The answer of `/api/v1/status/usage`. Times are in milliseconds.
+/// The response of `/api/v1/status/usage`. Times are in milliseconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Report {
@@ -40,7 +40,7 @@ pub struct Report {
 pub enum State {
     Used,
     Unused,
-    /// No use is known, but `remote_write` sends it to another system.
+    /// No use is known, but `remote_write` sends the metric to another system.
     SentOn,
     /// No use is known, but some node records none at present.
     Unknown,
@@ -51,23 +51,23 @@ pub enum State {
 pub struct MetricReport {
     pub name: String,
     pub state: State,
-    /// It is [`State::Used`] only by selectors without a name, lookups or templates. This is no state of its own, because
-    /// released clients refuse a state that they do not know.
+    /// The metric is [`State::Used`] only by selectors without a name, lookups or templates. This is not a separate
+    /// state, because released clients reject a state that they do not know.
     #[serde(default)]
     pub is_perhaps_used: bool,
     pub is_sent_on: bool,
     pub last_used: Option<i64>,
     pub series: u64,
-    /// Of its recent chunks, estimated.
+    /// The estimated size of the metric's recent chunks.
     pub bytes: u64,
     pub saved_series: u64,
     pub saved_bytes: u64,
     /// Empty unless the metric is only read in sums, or the request names labels.
     pub labels: Vec<LabelReport>,
-    /// Those that would lose a label first, then the latest.
+    /// The selectors that would lose a label come first, then the most recently used.
     pub selectors: Vec<SelectorReport>,
     pub lines: Vec<Lines>,
-    /// The indexes of its entries in [`Uses`].
+    /// The indexes of the metric's entries in [`Uses`].
     #[serde(skip)]
     entries: Vec<usize>,
 }
@@ -78,33 +78,34 @@ pub struct LabelReport {
     pub name: String,
     pub values: usize,
     pub is_used: bool,
-    /// Whether the printed rule sums over it.
+    /// Whether the printed rule sums over this label.
     pub is_summed: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct SelectorReport {
-    /// It stands for all that differ only in the values of labels. Empty for a request that has read several tenants.
+    /// This selector stands for all that differ only in label values. Empty for a request that has read several
+    /// tenants.
     pub selector: String,
     pub source: Source,
     pub last_used: i64,
-    /// At least so often.
+    /// A lower bound of the number of uses.
     pub count: u64,
-    /// How many days of history it needs, at least three. `None` if that is unknown, or all.
+    /// How many days of data the selector needs, at least three. `None` if that is unknown, or if it needs all.
     pub needed_days: Option<i64>,
-    /// The labels that it looks at, and that the printed rule sums over.
+    /// The labels that the selector depends on, and that the printed rule sums over.
     pub loses: Vec<String>,
 }
 
 /// The parameters of a report.
 #[derive(Clone, Debug, Default)]
 pub struct Question {
-    /// Earlier uses do not count.
+    /// Uses before this time do not count.
     pub since: Option<TimestampMs>,
     /// How many metrics are listed. `None` for all.
     pub limit: Option<usize>,
-    /// Lists only this one.
+    /// Lists only this metric.
     pub metric: Option<String>,
     /// Sums over these labels instead of the unused ones.
     pub labels: Vec<String>,

@@ -26,13 +26,13 @@ pub enum Source {
     Lookup,
     /// A text in a template of a loaded alert that runs queries.
     Template,
-    /// One of a later version.
+    /// A source that only a later version knows.
     #[serde(other)]
     Other,
 }
 
 impl Source {
-    /// Whether it is known to read samples.
+    /// Whether this source is known to read samples.
     pub(crate) fn is_certain(self) -> bool {
         !matches!(self, Source::Lookup | Source::Template | Source::Other)
     }
@@ -168,7 +168,7 @@ impl Key {
         Key { names: names(matchers), labels: labels(matchers, context), is_rate: context.is_rate, source, is_shared }
     }
 
-    /// The size of its texts.
+    /// The size of the key's strings.
     pub(crate) fn bytes(&self) -> usize {
         let (Names::Exact(name) | Names::Pattern(name) | Names::Any(name)) = &self.names;
         let (LabelSet::Only(labels) | LabelSet::AllBut(labels)) = &self.labels;
@@ -221,7 +221,7 @@ fn labels(matchers: &[Matcher], context: Context<'_>) -> LabelSet {
 pub(crate) fn text(matchers: &[Matcher]) -> String {
     let mut metric = "";
     let mut conditions = Vec::new();
-    // Each takes at least four bytes.
+    // Each matcher takes at least four bytes.
     for m in matchers.iter().take(limits::QUOTE_BYTES_MAX / 4) {
         let value = limits::quote(m.value());
         if m.name() == METRIC_NAME && m.op() == MatchOp::Equal && model::is_legacy_metric_name(m.value()) {

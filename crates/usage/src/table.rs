@@ -1,4 +1,4 @@
-//! The selectors that a node knows to be used, and since when it would know.
+//! The selectors that a node knows to be used, and the time since which that record is complete.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
@@ -36,9 +36,9 @@ pub enum Reason {
 #[derive(Clone)]
 pub struct Table(pub(crate) Arc<Mutex<Entries>>);
 
-/// Under its lock, only that of the memory's ledger is taken.
+/// While its lock is held, only the lock of the memory ledger is taken.
 pub(crate) struct Entries {
-    /// Tells this table from that of another start.
+    /// Distinguishes this table from the table of another process start.
     pub(crate) id: u64,
     /// Counts changes.
     pub(crate) version: u64,
@@ -47,13 +47,13 @@ pub(crate) struct Entries {
     budget: Budget,
 }
 
-/// In milliseconds.
+/// The times that limit how complete a table is, in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub(crate) struct Times {
     pub(crate) began: i64,
     /// The last tick.
     pub(crate) recorded_until: i64,
-    /// Until then, a node that records nothing may have answered queries.
+    /// Until this time, a node that records nothing may have served queries.
     pub(crate) earlier_version_until: i64,
     /// The last use by a tenant that has got no memory at all.
     pub(crate) dropped_until: i64,
@@ -78,13 +78,13 @@ pub(crate) struct Entry {
     earlier_version_last: Option<i64>,
     /// One of the selectors with this key.
     pub(crate) example: String,
-    /// The version of the table that has changed it last.
+    /// The table version in which this entry last changed.
     #[serde(skip)]
     pub(crate) version: u64,
 }
 
 impl Default for Table {
-    /// Without a limit. Recording begins with the first tick.
+    /// A table without a memory limit. Recording begins with the first tick.
     fn default() -> Table {
         Table::new(Budget::default(), TimestampMs(0))
     }
@@ -139,7 +139,7 @@ impl Table {
         times.recorded_until = now.0;
     }
 
-    /// Notes that a node which records nothing may answer queries until that time.
+    /// Notes that a node which records nothing may serve queries until `until`.
     pub fn on_earlier_version(&self, until: TimestampMs) {
         let times = &mut self.0.lock().times;
         times.earlier_version_until = times.earlier_version_until.max(until.0);
@@ -179,7 +179,7 @@ impl Entry {
         if self.reach_ms.is_some() { self.earlier_version_last } else { Some(self.last) }
     }
 
-    /// Whether `other` adds nothing to it.
+    /// Whether `other` adds nothing to this entry.
     fn covers(&self, other: &Entry) -> bool {
         self.last >= other.last
             && self.count >= other.count
@@ -234,7 +234,7 @@ impl Entries {
         }
     }
 
-    /// Without memory for the tenant, it notes that a use at `at` is lost.
+    /// Returns the tenant's entries. If there is no memory for a new tenant, notes that a use at `at` is lost.
     fn of_tenant(&mut self, tenant: &TenantId, at: i64) -> Option<&mut OfTenant> {
         if !self.tenants.contains_key(tenant) {
             let mut memory = self.budget.of_tenant(tenant).reservation();

@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use model::{METRIC_NAME, MatchOp, Matcher};
 
-/// Each group costs a request to the storage.
+/// Maximum number of groups. Each costs a request to the storage.
 const GROUPS_MAX: usize = 20;
 /// With more selectors than this, each metric may be read in any way.
 pub(crate) const UNNAMED_MAX: usize = 1000;
@@ -28,7 +28,7 @@ impl UnnamedGroup {
     pub fn matcher_sets(&self) -> Option<Vec<Vec<Matcher>>> {
         let mut sets = promql::parse_selectors(self.selectors.iter().map(|(_, text)| text)).ok()?;
         for set in &mut sets {
-            // Only the answers for several tenants have this label.
+            // Only cross-tenant results have this label.
             set.retain(|matcher| matcher.name() != "__tenant_id__");
             // The storage needs a matcher that rejects the empty value.
             set.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("it has no pattern"));

@@ -29,7 +29,7 @@ pub(super) struct EvaluatedLeaf {
     pub(super) missing: Missing,
     /// Empty unless the query is traced.
     pub(super) tasks: Vec<TaskTrace>,
-    /// False if that is not known.
+    /// Whether the leaf is known to have only float samples.
     pub(super) has_only_floats: bool,
 }
 
@@ -59,7 +59,7 @@ impl Evaluator {
             return Ok(self.run_whole(plan, leaf, series, "this node keeps summaries of the windows", began).await?);
         }
         let mut request = request_for(wanted);
-        // A trace says whether the selector as it is written has series.
+        // A traced query is not narrowed, because the trace reports whether the selector as written has series.
         if !plan.narrowed_by(leaf).is_empty() && self.trace.is_none() && self.store.can_narrow(&request) {
             request.narrowed_by = plan.narrowed_by(leaf).to_vec();
         }
@@ -75,7 +75,8 @@ impl Evaluator {
             }
             DividedSelection::Tasks(tasks) => tasks,
         };
-        // A leaf without tasks would be read for the whole range before this is known.
+        // Cut only if all leaves have tasks. A leaf without tasks would be read for the whole range before the cut is
+        // known.
         if run.may_cut && (0..plan.leaves().len()).all(|leaf| plan.why_no_tasks(leaf).is_none()) {
             let slices = plan.slices_at(run.expr, leaf, &tasks.cuts);
             if !slices.is_empty() {
@@ -142,8 +143,8 @@ impl Evaluator {
         Ok(EvaluatedLeaf { workers: fed.workers, missing: fed.missing, tasks, has_only_floats: fed.has_only_floats })
     }
 
-    /// Runs tasks on their nodes, and merges their results in the order of the tasks. Returns those that no node has
-    /// completed, each with the reason.
+    /// Runs tasks on their nodes, and merges their results in the order of the tasks. Returns the tasks that no node
+    /// has completed, each with the reason.
     async fn run_elsewhere(
         &self,
         plan: &Arc<Plan>,
@@ -250,7 +251,8 @@ impl Evaluator {
     }
 }
 
-/// Merges the result of a task into those before it, so that a group is held once however many tasks have it.
+/// Merges the result of a task into the earlier results, so that an aggregation group is held only once, however many
+/// tasks have it.
 fn merge(
     plan: &Plan,
     leaf: usize,

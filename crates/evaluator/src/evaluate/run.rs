@@ -1,4 +1,4 @@
-//! Runs a planned query: whole or in slices, and again if the engine or a store asks for that.
+//! Runs a planned query, whole or in slices, and retries it if the engine or a store requires that.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -82,7 +82,7 @@ impl Evaluator {
         match self.run_cut(run, &whole, slices).await {
             Ok(Some(done)) => return Ok(done),
             Err(error @ EvaluateError::Query(QueryError::TooManyBytes)) => return Err(error),
-            // Which error comes first, and what warnings say, depends on all steps.
+            // Run the whole query instead: the first error and the text of warnings depend on all steps.
             Ok(None) | Err(EvaluateError::Query(_)) => {}
             Err(error) => return Err(error),
         }
@@ -100,7 +100,7 @@ impl Evaluator {
         let chunk_bytes = AtomicU64::new(0);
         let run = Run { chunk_bytes: Some(&chunk_bytes), ..run };
         let run_slice = |slice: QueryParams| async move {
-            // A reservation counts the most that one run has needed, so runs at the same time cannot share it.
+            // A reservation counts the peak of one run, so concurrent runs cannot share it.
             let memory = whole.memory.sibling();
             let plan = self.plan(run.expr, QueryParams { memory: memory.clone(), ..slice }).await?;
             let done = self.run_in_slices(run, plan).await.map_err(Stop::into_error)?;
@@ -124,7 +124,7 @@ impl Evaluator {
         Ok(Some((self.compute(join).await?, all_missing)))
     }
 
-    /// Runs the plan, in slices of time one after another if the engine asks for that.
+    /// Runs the plan. If the engine finds the query sparse, runs it in consecutive slices of time instead.
     async fn run_in_slices(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
         let whole = plan.params().clone();
         let mut slices = match self.run_with_retries(run, plan).await {
@@ -147,7 +147,7 @@ impl Evaluator {
         Ok((self.compute(move || slices.finish()).await?, all_missing))
     }
 
-    /// Runs the plan. Repeats it with other parameters if the engine asks for that, and without damaged blocks if the
+    /// Runs the plan. Retries with other parameters if the engine requires that, and without corrupt blocks if the
     /// store found any.
     async fn run_with_retries(&self, run: Run<'_>, mut plan: Arc<Plan>) -> Result<RunOutput, Stop> {
         let mut attempts = 1;

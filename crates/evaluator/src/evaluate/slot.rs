@@ -16,10 +16,10 @@ use tokio::time::{Instant, sleep};
 use super::Evaluator;
 use crate::ActiveQuery;
 
-/// A query keeps its slot while it waits this long. So the slots still limit the calls to stores that answer at once.
+/// A waiting query keeps its slot for this long. So the slots still limit the calls to stores that respond quickly.
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
-/// The right of a query to run.
+/// A query's permit to run.
 pub(super) struct Slot {
     _entry: Option<ActiveQuery>,
     _permit: Permit,
@@ -30,7 +30,7 @@ pub(super) struct Slot {
 #[derive(Clone, Default)]
 pub struct Jobs(Arc<AtomicUsize>);
 
-/// Counts until it is dropped.
+/// Counts one job until it is dropped.
 pub struct Job<'a>(&'a AtomicUsize);
 
 impl Jobs {

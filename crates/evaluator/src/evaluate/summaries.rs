@@ -22,17 +22,19 @@ use super::run::Run;
 
 /// Summaries end this long before the oldest sample that has just arrived, because the next may be a little older.
 const MARGIN: DurationMs = DurationMs::mins(2);
-/// Summaries are recorded if they will be used about this often.
+/// Summaries are recorded only if they will be used at least about this many times.
 const USES_MIN: i64 = 3;
 /// With fewer samples in a series, a summary saves nothing.
 const SERIES_SAMPLES_MIN: u64 = 128;
-/// The same in a cluster, where summaries replace tasks, and so the newest chunk of each series is sent.
+/// Like [`SERIES_SAMPLES_MIN`], for a cluster. There, summaries replace tasks, so the newest chunk of each series is
+/// sent.
 const CLUSTER_SERIES_SAMPLES_MIN: u64 = 512;
-/// Protects the network: in a cluster, a recording fetches all chunks.
+/// A query in a cluster that reads more chunk bytes gets no summaries. Protects the network, because a recording
+/// fetches all chunks.
 const CLUSTER_CHUNK_BYTES_MAX: u64 = 256 << 20;
-/// The summaries of a selector take at most one of this many parts of the budget.
+/// The summaries of one selector take at most the budget divided by this number.
 const LEAF_SHARE_MAX: usize = 4;
-/// Validation may take one of this many parts of a query's remaining time.
+/// Validation takes at most a query's remaining time divided by this number.
 const VALIDATION_SHARE_MAX: u32 = 4;
 /// An entry is dropped if its query is not repeated within the lifetime of its summaries, or within this time.
 const IDLE_MAX: Duration = Duration::from_secs(3600);
@@ -61,17 +63,17 @@ struct Key {
 struct Stored {
     entry: Arc<Entry>,
     expires: Instant,
-    /// Summaries have their own.
+    /// Excludes summaries, which reserve their own memory.
     _memory: Reservation,
 }
 
-/// What an evaluation leaves for the next.
+/// The state that one evaluation of a query leaves for the next.
 struct Entry {
-    /// The last step.
+    /// The last step of the evaluation.
     at: TimestampMs,
-    /// Whether the last evaluation without summaries had a size at which they pay.
+    /// Whether the last evaluation without summaries was large enough for summaries to pay off.
     is_worthwhile: bool,
-    /// All summaries stand for the samples of this revision.
+    /// The revision of the samples that all summaries of this entry represent.
     revision: Option<Revision>,
     leaves: Vec<LeafEntry>,
 }
@@ -81,7 +83,7 @@ enum LeafEntry {
     #[default]
     Empty,
     Kept(Arc<Summaries>),
-    /// The recording of the evaluation with this last step has failed.
+    /// The recording failed in the evaluation that had this last step.
     Declined(TimestampMs),
 }
 
@@ -115,7 +117,7 @@ impl SummaryCache {
         }
         let mut memory = self.memory.reservation();
         match entries.by_query.remove(&key) {
-            // A full budget must not cost a query its summaries.
+            // Replace an existing entry even if the budget is full, so that the query keeps its summaries.
             Some(_) => memory.force(bytes),
             None if memory.try_resize_leaving(bytes, 0).is_err() => return,
             None => {}
@@ -200,7 +202,7 @@ impl Evaluator {
         Some(Selection::merged([known, self.store.select(request)]))
     }
 
-    /// Stores what an evaluation has recorded. It must have a result from which nothing is missing.
+    /// Stores the summaries that an evaluation has recorded. The evaluation's result must have no missing data.
     pub(super) fn keep_summaries(&self, prepared: SummaryRun<'_>, plan: &Plan, stats: &QueryStats) {
         let SummaryRun { cache, key, mut entry, reads } = prepared;
         for (leaf, state) in entry.leaves.iter_mut().enumerate() {
@@ -219,7 +221,7 @@ impl Evaluator {
         cache.insert(key, entry, lifetime.map_or(IDLE_MAX, |lifetime| lifetime.to_std().min(IDLE_MAX)));
     }
 
-    /// The revision of all that the query reads, and of the time of its summaries.
+    /// Fetches the revision for the time that the query reads and the time that its summaries cover.
     async fn revision(&self, run: Run<'_>, plan: &Plan, known: &Entry) -> Option<Revision> {
         let of_summaries = known.leaves.iter().filter_map(|leaf| match leaf {
             LeafEntry::Kept(summaries) => Some(summaries.range()),

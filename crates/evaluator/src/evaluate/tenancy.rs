@@ -1,4 +1,4 @@
-//! What the tenant of a query decides: its turn, its memory, and how many samples it may hold.
+//! Applies a query's tenant: fair queuing, its memory budget, and its sample limit.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ impl Evaluator {
         Evaluator { has_owner_limit: true, ..self }
     }
 
-    /// The memory of queries, as far as this tenant may use it.
+    /// The tenant's view of the query memory budget.
     pub fn memory_of(&self, tenant: &TenantId) -> Budget {
         self.memory.of_tenant(tenant)
     }
@@ -44,7 +44,7 @@ impl Evaluator {
         params
     }
 
-    /// The lowest `max_samples_per_query` of the tenants that a query reads, and whose it is. See also
+    /// The lowest `max_samples_per_query` of the tenants that a query reads, and the tenant that has it. See also
     /// [`Evaluator::with_owner_limit`].
     pub fn samples_limit<'a>(&'a self, tenant: &'a TenantId) -> Option<(u64, &'a TenantId)> {
         let limit = |tenant| Some((self.tenants.limits(tenant).max_samples_per_query?, tenant));
@@ -69,7 +69,8 @@ impl Evaluator {
         }
     }
 
-    /// As in `X-Scope-OrgID`. `None` while tenants are off.
+    /// The names of the tenants that a query reads, in the format of `X-Scope-OrgID`. `None` while multi-tenancy is
+    /// off.
     pub(super) fn tenant_names(&self, tenant: &TenantId) -> Option<String> {
         let file = self.tenants.current();
         file.enabled

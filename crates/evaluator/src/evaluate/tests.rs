@@ -67,7 +67,7 @@ impl ThreadBarrier {
     }
 }
 
-/// A store whose answers a closure creates.
+/// A store whose responses come from a closure.
 struct FakeStore<F>(F);
 
 impl<F: Fn() -> Selection + Send + Sync + 'static> Queryable for FakeStore<F> {

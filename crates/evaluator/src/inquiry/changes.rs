@@ -14,15 +14,15 @@ use storage::{SelectRequest, Shard, WantedLabels, WantedSamples};
 use super::{Inquiry, binary, call, equalities, node, number, range_of, sample_interval, selector};
 use crate::EvaluateError;
 
-/// Series that the selector may match, with those that are not judged.
+/// Maximum number of series that the selector may match, including series that are not scored.
 const LISTED_SERIES_MAX: usize = 500_000;
-/// Series that are judged. The largest metrics are left out.
+/// Maximum number of series that are scored. The largest metrics are left out.
 const SERIES_MAX: usize = 50_000;
 const METRICS_MAX: usize = 2000;
-/// Leaves most slots of `--query.max-concurrency` to others.
+/// Leaves most slots of `--query.max-concurrency` to other queries.
 const CONCURRENT_QUERIES_MAX: usize = 8;
 const WARNINGS_MAX: usize = 10;
-/// Series whose samples show the scrape interval.
+/// Number of series from which the scrape interval is estimated.
 const INTERVAL_EXAMPLES: usize = 5;
 const RANGE_STEPS: i64 = 12;
 /// The baseline is four times as long as the range, and has at least this many steps.
@@ -33,16 +33,16 @@ const FEW_EVENTS: f64 = 5.0;
 pub struct ChangesQuery {
     pub matchers: Vec<Matcher>,
     pub start: TimestampMs,
-    /// After `start`.
+    /// Must be after `start`.
     pub end: TimestampMs,
     pub metadata: BTreeMap<String, Vec<Metadata>>,
 }
 
 #[derive(Default)]
 pub struct Changes {
-    /// The most unusual first.
+    /// Sorted with the most unusual change first.
     pub rows: Vec<Change>,
-    /// What could not be read.
+    /// Descriptions of the data that could not be read.
     pub missing: BTreeSet<String>,
     pub warnings: Vec<String>,
 }
@@ -53,7 +53,7 @@ pub struct Change {
     pub kind: ChangeKind,
     /// What was compared: `value`, `rate`, `mean` or `count`.
     pub of: &'static str,
-    /// Up to 1.
+    /// How unusual the change is, up to 1.
     pub score: f64,
     pub before: f64,
     pub after: f64,
@@ -103,7 +103,7 @@ enum Measure {
 struct Curves {
     metric: String,
     measure: Measure,
-    /// Without the name of the metric.
+    /// Excludes the matcher on the metric name.
     matchers: Vec<Matcher>,
     steps: Steps,
 }
@@ -220,7 +220,8 @@ impl Inquiry {
         Ok(metrics)
     }
 
-    /// The median of some series. Zero if none has two samples in the hour before `end`.
+    /// Estimates the scrape interval as the median over some series. Zero if none has two samples in the hour before
+    /// `end`.
     async fn scrape_interval(
         &self,
         metrics: &BTreeMap<String, Listed>,
@@ -235,7 +236,7 @@ impl Inquiry {
         Ok(intervals.get(intervals.len() / 2).copied().unwrap_or_default())
     }
 
-    /// Only the samples show that a metric has native histograms.
+    /// Scores a metric, and again as a native histogram if it is one. Only the samples show that.
     async fn judge_metric(&self, curves: Curves) -> Result<Judged, EvaluateError> {
         let judged = self.judge_curves(curves.clone()).await?;
         if !judged.has_histograms {
@@ -312,7 +313,7 @@ impl Steps {
 }
 
 impl Measure {
-    /// From the metadata, or else from the suffix.
+    /// Selects the measure by the metric's metadata, or else by its suffix.
     fn of(metric: &str, metrics: &BTreeMap<String, Listed>, metadata: &BTreeMap<String, Vec<Metadata>>) -> Measure {
         let has_sibling = |own: &str, other: &str| {
             metric.strip_suffix(own).is_some_and(|stem| metrics.contains_key(&format!("{stem}{other}")))

@@ -19,14 +19,14 @@ use rule_status::{Fix, Reason};
 use super::{Inquiry, aggregate, call};
 use crate::{EvaluateError, QueryOutcome};
 
-/// Queries and look-ups of labels for one expression.
+/// Maximum number of queries and label look-ups for one expression.
 const QUERIES_MAX: usize = 100;
-/// Protects the stack.
+/// Maximum depth of the search. Protects the stack.
 const DEPTH_MAX: usize = 32;
-/// The expression is parsed again for each correction, and each correction is a copy of its text.
+/// Maximum length of the expression. It is parsed again for each correction, and each correction is a copy of its text.
 const TEXT_BYTES_MAX: usize = 16 << 10;
 const TREE_BYTES_MAX: usize = 4 << 20;
-/// Series that are kept, so that no part is evaluated twice.
+/// Maximum number of series that are cached so that no part is evaluated twice.
 const KEPT_SERIES_MAX: usize = 5000;
 const REASONS_MAX: usize = 5;
 const FIXES_MAX: usize = 3;
@@ -42,7 +42,7 @@ pub struct EmptyQuery<'a> {
     /// Any text of `expr`. Positions and corrections refer to it.
     pub text: &'a str,
     pub at: TimestampMs,
-    /// Whether missing series are no fault.
+    /// Whether missing series are expected, and so no problem.
     pub may_be_empty: bool,
     /// The distinct names of all alerting rules. Empty if the caller does not know them all.
     pub alert_names: &'a [String],
@@ -51,7 +51,7 @@ pub struct EmptyQuery<'a> {
 #[derive(Clone, Copy, PartialEq)]
 enum Verdict {
     Well,
-    /// Series are missing. That is no fault in an alternative of `or`, or in a rule that may be empty.
+    /// Series are missing. That is no problem in an alternative of `or`, or in a rule that may be empty.
     Absent,
     Fault,
     Unknown,
@@ -65,7 +65,7 @@ struct Finding {
     fixes: Vec<Fix>,
 }
 
-/// Which limit or missing data prevents an answer.
+/// The limit or the missing data that prevents an explanation.
 struct Obstacle(String);
 
 type Findings = Result<Vec<Finding>, Obstacle>;
@@ -268,7 +268,7 @@ impl Search<'_> {
         Ok(vec![finding])
     }
 
-    /// No series of `range_vector` has more than one sample.
+    /// Explains a `range_vector` in which no series has more than one sample.
     async fn of_single_samples(&mut self, range_vector: &Expr, at: TimestampMs) -> Findings {
         let ExprKind::Subquery(subquery) = &range_vector.kind else {
             return self.of_sparse_window(range_vector, at).await;
@@ -379,7 +379,7 @@ fn without_parentheses(mut expr: &Expr) -> &Expr {
     expr
 }
 
-/// Only a few functions accept `anchored` and `smoothed`.
+/// Removes `anchored` and `smoothed`, which only a few functions accept.
 fn plain(range_vector: &Expr) -> Expr {
     let mut plain = range_vector.clone();
     if let ExprKind::Matrix(matrix) = &mut plain.kind {

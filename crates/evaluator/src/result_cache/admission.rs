@@ -10,7 +10,7 @@ use quick_cache::unsync::Cache;
 use crate::result_cache::Reuse;
 use crate::result_cache::entry::Key;
 
-/// Queries whose verdict is remembered.
+/// Maximum number of queries whose verdict is remembered.
 const VERDICTS_MAX: usize = 16_384;
 
 /// What the last evaluation of each query has shown: `None` if it is worth caching, else why not. A collision of hashes

@@ -46,7 +46,7 @@ impl Run<'_> {
         };
         match evaluated {
             Ok(Some(evaluated)) => Ok(Some(evaluated)),
-            // In slices of time, the whole query holds only its quantiles.
+            // The whole query may stay within the limits: run in slices of time, it holds only its quantiles.
             Ok(None)
             | Err(EvaluateError::Query(
                 QueryError::TooManySamples
@@ -146,7 +146,8 @@ fn rank(reuse: Reuse) -> u64 {
     if reuse == Reuse::Small { u64::MAX } else { reuse.steps() }
 }
 
-/// Adds the aggregated vectors of histogram functions to `found`. Returns whether they have all selectors.
+/// Adds the aggregated arguments of histogram functions to `found`. Returns whether these contain all selectors of
+/// `expr`.
 fn collect_aggregations<'a>(expr: &'a Expr, found: &mut Vec<&'a Expr>) -> bool {
     match &expr.kind {
         ExprKind::Number(_) | ExprKind::String(_) => true,
@@ -160,7 +161,7 @@ fn collect_aggregations<'a>(expr: &'a Expr, found: &mut Vec<&'a Expr>) -> bool {
             aggregate.param.as_ref().is_none_or(|param| param.selectors().is_empty())
                 && collect_aggregations(&aggregate.expr, found)
         }
-        // It selects series of its own.
+        // `info` selects series of its own.
         ExprKind::Call(call) if call.function == "info" => false,
         ExprKind::Call(call) => call.args.iter().map(unparen).all(|arg| {
             if HISTOGRAM_FUNCTIONS.contains(&call.function) && is_aggregated(arg) {
@@ -172,7 +173,7 @@ fn collect_aggregations<'a>(expr: &'a Expr, found: &mut Vec<&'a Expr>) -> bool {
     }
 }
 
-/// Whether it is an aggregation, or an operator between aggregations.
+/// Whether `expr` is an aggregation, or an operator between aggregations.
 fn is_aggregated(expr: &Expr) -> bool {
     match &unparen(expr).kind {
         ExprKind::Aggregate(_) => engine::is_independent(expr),

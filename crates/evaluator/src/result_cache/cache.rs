@@ -20,11 +20,11 @@ use crate::result_cache::metrics::Metrics;
 use crate::result_cache::reads::Reads;
 use crate::result_cache::running::Running;
 
-/// One result takes at most one of this many parts of the cache.
+/// One result takes at most the cache size divided by this number.
 const ENTRY_SHARE_MAX: u64 = 8;
 /// Smaller results are copied on the calling thread, because handing them to the pool takes as long.
 pub(super) const INLINE_BYTES_MAX: u64 = 128 << 10;
-/// Validation, and waiting for an equal query, may each take one of this many parts of a query's timeout.
+/// Validation, and waiting for an equal query, each take at most a query's timeout divided by this number.
 const VALIDATION_SHARE_MAX: u32 = 4;
 
 #[derive(Clone, Copy, Debug)]
@@ -52,7 +52,7 @@ pub struct Query<'a> {
 /// How many steps came from the cache, or why none did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reuse {
-    /// The first steps of the query.
+    /// This many steps at the start of the query came from the cache.
     Steps(u64),
     Bypassed,
     Off,
@@ -94,7 +94,7 @@ pub struct ResultCache {
     options: Options,
     /// Held for one look-up or insertion.
     entries: Mutex<Cache<Key, SizedEntry, ByBytes>>,
-    /// The weight of `entries`, under whose lock it is set.
+    /// Reserves the weight of `entries`. It is resized under the lock of `entries`.
     memory: Mutex<limits::Reservation>,
     admission: CachePolicy,
     running: Running,
@@ -115,7 +115,7 @@ impl quick_cache::Weighter<Key, SizedEntry> for ByBytes {
     }
 }
 
-/// The answer to a query, and how it came about.
+/// The result of a query, and how the cache was used for it.
 pub(super) struct Evaluated {
     pub(super) outcome: QueryOutcome,
     pub(super) reuse: Reuse,
@@ -161,7 +161,7 @@ impl ResultCache {
             let reuse = if self.options.bytes_max > 0 { Reuse::Small } else { Reuse::Off };
             return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, reuse));
         };
-        // Cached steps count against them, too.
+        // Cached steps also count against the tenant's limits.
         let params = evaluator.within_tenant_limits(tenant, params);
         let unlogged = evaluator.without_query_log();
         let deadline = Instant::now() + timeout;
@@ -223,8 +223,8 @@ impl Run<'_> {
             return self.uncached(reason).await;
         }
         let Some(reads) = self.reads().await? else { return self.never_cached().await };
-        // The revision is taken afterwards, so the answer has all samples that were acknowledged before this request.
-        // The first query may store nothing, so this one keeps time to run by itself.
+        // The revision is taken after this wait, so the result has all samples that were acknowledged before this
+        // request. The first query may store nothing, so this one keeps time to run by itself.
         let wait = self.remaining() / VALIDATION_SHARE_MAX;
         let _running = tokio::time::timeout(wait, running.enter(&self.key, self.params.start)).await;
         let entry = entries.lock().get(&self.key).map(|weighed| weighed.entry.clone());
@@ -299,8 +299,8 @@ impl Run<'_> {
         tokio::time::timeout(timeout, self.evaluator.store().revision(&request)).await.ok()?
     }
 
-    /// Evaluates the steps after those of the entry that are still right. The inner error says why the query has to
-    /// run in one piece.
+    /// Reuses the entry's steps that are still valid, and evaluates the later ones. The inner error says why the query
+    /// has to run in one piece.
     async fn continued(
         &self,
         entry: Arc<Entry>,

@@ -9,9 +9,11 @@ use storage::{Part, Revision};
 
 use crate::result_cache::reads::Reads;
 
-/// If any step is evaluated, so many are. With one step, the engine would order series as for an instant.
+/// Minimum number of steps to evaluate, unless all are reused. With one step, the engine would order series as for an
+/// instant query.
 const EVALUATED_STEPS_MIN: i64 = 2;
-/// An entry is used only if it saves one of this many steps. If the parts do not add up, their work is lost.
+/// An entry is used only if it saves at least the query's steps divided by this number. If the parts do not add up,
+/// their work is lost.
 const REUSED_SHARE_MIN: i64 = 4;
 /// Memory of an entry without its series, parts and infos.
 const ENTRY_BYTES: usize = 512;
@@ -56,9 +58,9 @@ pub(crate) fn step_count(params: &QueryParams) -> i64 {
 pub(crate) struct Entry {
     pub(crate) start: TimestampMs,
     pub(crate) end: TimestampMs,
-    /// The time of the samples that it depends on.
+    /// The time range of the samples that the result depends on.
     pub(crate) range: TimeRange,
-    /// Taken before any step was evaluated, or found to agree with that one.
+    /// The revision from before any step was evaluated, or a later one that was found to agree with it.
     pub(crate) revision: Revision,
     pub(crate) series: Vec<RangeSeries>,
     pub(crate) infos: Annotations,
@@ -80,7 +82,7 @@ impl Usage {
 }
 
 impl Entry {
-    /// How many steps from the start of a query are still right. `revision` was requested with the marks of this entry.
+    /// How many steps from the start of a query are still valid. `revision` was requested with the marks of this entry.
     pub(crate) fn reusable_steps(&self, params: &QueryParams, reads: &Reads, revision: &Revision) -> i64 {
         let common = TimeRange::new(self.range.mint.max(reads.range.mint), self.range.maxt.min(reads.range.maxt));
         let unchanged_before = revision.unchanged_before(&self.revision, common);
@@ -97,7 +99,7 @@ impl Entry {
         if reusable * REUSED_SHARE_MIN >= all { reusable } else { 0 }
     }
 
-    /// Whether a query within the steps of this entry has its infos. They may come from steps that the query lacks.
+    /// Whether the entry's infos also hold for a query within its steps. They may come from steps that the query lacks.
     fn has_infos_of(&self, params: &QueryParams) -> bool {
         let entry_steps = (self.end - self.start).0 / params.step.0 + 1;
         self.infos.of(Severity::Info).is_empty() || step_count(params) == entry_steps

@@ -5,7 +5,7 @@ use promql::ast::Expr;
 use promql_engine::{self as engine, QueryError, QueryParams};
 
 pub(crate) struct Reads {
-    /// The time of the samples of all selectors.
+    /// The time range that all selectors read together.
     pub(crate) range: TimeRange,
     pub(crate) selectors: Vec<Vec<Matcher>>,
     /// The step at `t` reads no sample after `t` plus this.

@@ -21,8 +21,8 @@ pub(crate) struct RunningGuard<'a> {
 }
 
 impl Running {
-    /// Returns at once if no equal query runs, and otherwise when that has ended. All that have waited continue together,
-    /// because the first may have stored nothing.
+    /// Returns at once if no equal query runs, and otherwise when that query has ended. All waiting queries continue
+    /// together, because the first may have stored nothing.
     pub(crate) async fn enter(&self, key: &Key, start: TimestampMs) -> Option<RunningGuard<'_>> {
         let query = (key.clone(), start);
         let mut done = match self.0.lock().entry(query.clone()) {

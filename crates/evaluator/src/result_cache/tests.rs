@@ -1,4 +1,4 @@
-//! Each answer of the cache equals that of the evaluator, over a store in memory that changes.
+//! Each result of the cache equals that of the evaluator, over a changing in-memory store.
 
 mod buckets;
 
@@ -129,7 +129,7 @@ impl Dashboard {
         minutes.for_each(|minute| self.store.0.lock().append(series, minute * MINUTE, minute as f64));
     }
 
-    /// The answer for the 41 steps until a minute, from the cache.
+    /// Queries the cache for the 41 steps that end at `minute`.
     async fn ask(&self, text: &str, minute: i64) -> (String, Option<Reuse>) {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = self.params(text, minute);
@@ -139,7 +139,7 @@ impl Dashboard {
         (shown(outcome.map(|(evaluated, _)| evaluated)), reuse)
     }
 
-    /// Compares the answer with an uncached one. Returns `None` for an error.
+    /// Compares the result with an uncached one. Returns `None` for an error.
     async fn refresh(&self, text: &str, minute: i64) -> Option<Reuse> {
         let (found, reuse) = self.ask(text, minute).await;
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();

@@ -67,7 +67,7 @@ pub(super) struct World {
     pub(super) calls: BTreeMap<String, usize>,
     /// One of this many streams breaks; 0 for none.
     pub(super) breaks_one_in: u64,
-    /// What all nodes answer to a task instead of running it.
+    /// The response of all nodes to a task, instead of running it.
     pub(super) refusal: Option<&'static str>,
     /// Ingesters do not report their partitions.
     pub(super) is_released: bool,

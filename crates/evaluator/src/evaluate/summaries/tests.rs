@@ -1,4 +1,4 @@
-//! Each answer from summaries equals that of the plain path, over a store in memory that changes.
+//! Each result from summaries equals the result of the plain path, over a changing in-memory store.
 
 use std::collections::BTreeMap;
 
@@ -151,7 +151,7 @@ impl Rules {
         self.memory.budget(Purpose::Summaries).used_bytes()
     }
 
-    /// Compares the answer with that of the plain path. Returns the number of decoded samples.
+    /// Compares the result with that of the plain path. Returns the number of decoded samples.
     async fn check(&self, text: &str, params: QueryParams) -> u64 {
         let found = evaluate(&self.evaluator, text, params.clone()).await;
         let plain = evaluate(&self.evaluator.with_pushdown(Pushdown::Off), text, params.clone()).await;

@@ -7,11 +7,12 @@ use promql_engine::RangeSeries;
 use super::{Change, ChangeKind, Curves, FEW_EVENTS, Judged, Measure, Steps};
 use crate::inquiry::{aggregate, differing_labels, equalities, rounded};
 
-/// Steady growth scores 0.2.
+/// Minimum score of a reported change. Steady growth scores 0.2.
 const SCORE_MIN: f64 = 0.5;
-/// Fewer values do not show what is usual.
+/// Minimum number of values in a baseline. Fewer values do not show what is usual.
 const BASELINE_VALUES_MIN: usize = 8;
-/// Below the score of `up` that falls to 0, which explains why series have ended.
+/// Maximum score for series that begin or end. It is below the score of an `up` that falls to 0, which explains why
+/// series have ended.
 const PRESENCE_SCORE_MAX: f64 = 0.85;
 /// Ranks a brief spike below large changes.
 const SPIKE_WEIGHT: f64 = 0.6;
@@ -46,7 +47,7 @@ pub(super) fn judge(curves: &Curves, series: &[RangeSeries]) -> Judged {
     }
 }
 
-/// Sorts the rows. One event changes many metrics, so a row takes in the weaker ones that show the same.
+/// Sorts the rows. One event changes many metrics, so a row absorbs the weaker rows that show the same event.
 pub(super) fn rank(mut changes: Vec<Change>) -> Vec<Change> {
     changes.sort_by(|a, b| b.score.total_cmp(&a.score).then_with(|| a.metric.cmp(&b.metric)));
     let mut rows: Vec<Change> = Vec::new();
@@ -68,7 +69,7 @@ impl Curve {
         Curve { labels: series.labels.without_metric_name(), values }
     }
 
-    /// 1 wherever the series has a sample, be it NaN or infinite.
+    /// Builds a curve that is 1 wherever the series has a sample, even a NaN or infinite one.
     fn of_life(series: &RangeSeries, steps: Steps) -> Curve {
         let mut values = vec![f64::NAN; steps.count];
         series.points.iter().for_each(|(at, _)| values[steps.index(at)] = 1.0);
@@ -100,20 +101,20 @@ impl Curves {
         ["_start_time_seconds", "_boot_time_seconds"].iter().any(|suffix| self.metric.ends_with(suffix))
     }
 
-    /// The unit in the name, unless the curve counts observations.
+    /// Whether the metric name contains `unit`. Always false if the curve counts observations.
     fn has_unit(&self, unit: &str) -> bool {
         let counts = self.measure == Measure::NativeRate || self.is_rate() && self.metric.ends_with("_count");
         !counts && self.metric.split(['_', ':']).any(|word| word == unit)
     }
 
-    /// The change that means nothing for a curve around `median`.
+    /// The size of an insignificant change for a curve around `median`.
     fn noise(&self, median: f64) -> f64 {
         const MIB: f64 = 1024.0 * 1024.0;
         let floor = match self.is_rate() {
             _ if self.is_start_time() => return 10.0,
             true if self.has_unit("seconds") => 0.02,
             true if self.has_unit("bytes") => MIB / 16.0,
-            // One of these is news.
+            // A single restart or OOM kill is significant.
             true if self.has_unit("restarts") || self.has_unit("oom") => 0.2 / self.steps.step.as_secs_f64(),
             true => FEW_EVENTS / self.steps.step.as_secs_f64(),
             false if self.has_unit("seconds") => 0.005,
@@ -156,7 +157,7 @@ fn of_values(curves: &Curves, all: &[Curve]) -> Option<Change> {
     let steps = curves.steps;
     let excess_of = |curve: &Curve| {
         let mut values = curve.values.clone();
-        // Next to a gap, a rate is too low. So it is in the last step, if samples arrive late.
+        // A rate is too low next to a gap, and in the last step if samples arrive late.
         for index in (steps.baseline..steps.count).filter(|_| curves.is_rate()) {
             let previous = curve.values[index - 1];
             let may_lack_end = curve.values.get(index + 1).map_or(curve.values[index] < previous, |next| next.is_nan());
@@ -231,9 +232,9 @@ fn excess(values: &[f64], steps: Steps, noise: impl Fn(f64) -> f64) -> Option<Ex
     Some(Excess { score, before, after, step })
 }
 
-/// Series that have begun or ended. Where that is usual, only their number is judged.
+/// Finds series that have begun or ended. Where such churn is usual, only the number of series is scored.
 fn of_presence(curves: &Curves, all: &[Curve]) -> Option<Change> {
-    // A mean also has gaps without observations.
+    // A mean also has gaps wherever there are no observations.
     if curves.is_mean() {
         return None;
     }
@@ -308,7 +309,7 @@ fn replaced_label(metric: &str, old: &Curve, new: &Curve) -> Option<String> {
     differing.pop().filter(|_| differing.is_empty())
 }
 
-/// `a` has the higher score.
+/// Whether two changes show the same event. `a` must have the higher score.
 fn is_same_event(a: &Change, b: &Change) -> bool {
     if a.of == "count" || b.of == "count" {
         // A rate begins and ends up to a step apart from a gauge.

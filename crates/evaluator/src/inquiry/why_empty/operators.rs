@@ -12,7 +12,7 @@ use super::selectors::reads_alerts;
 use super::{Finding, Findings, Obstacle, Search, Verdict, needs_floats, without_parentheses};
 use crate::inquiry::{call, differing_labels, node, number, rounded};
 
-/// Series of each side among which the most similar two are searched.
+/// Maximum number of series per side that are searched for the most similar pair.
 const EXAMPLES_MAX: usize = 100;
 
 /// How the series of two sides match.
@@ -114,14 +114,14 @@ impl Search<'_> {
         Ok(is_filter(binary) && self.has_series(&node(ExprKind::Binary(with_zero)), at).await?)
     }
 
-    /// `count(up == 1) < 1` is empty just when it should not be.
+    /// Explains an empty count or sum. `count(up == 1) < 1` is empty exactly when it should not be.
     async fn of_empty_total(&mut self, total: &Expr) -> Finding {
         let text = "No series meets the condition, and the count or sum of nothing is nothing, not 0.".to_owned();
         let fix = self.editing("Add or vector(0)".to_owned(), total.pos, &format!("({total} or vector(0))")).await;
         Finding { fixes: Vec::from_iter(fix), ..Finding::new("notZero", self.absent(), total, text) }
     }
 
-    /// Both sides have series.
+    /// Explains an empty operator whose sides both have series.
     async fn of_two_vectors(&mut self, part: &Expr, binary: &Binary, at: TimestampMs) -> Result<Finding, Obstacle> {
         let op = binary.op;
         let mut finding = match self.pairing(binary, at).await?.ok_or_else(Obstacle::unexplained)? {
@@ -250,7 +250,7 @@ fn corrected_matchings(binary: &Binary, example: &Labels, differing: &[String]) 
     vec![(format!("Match without {}", differing.join(", ")), ignoring), (text, on)]
 }
 
-/// One alternative is enough, so the other may lack series.
+/// Joins the findings of two alternatives. One working alternative is enough, so the other may lack series.
 fn of_alternatives(left: Vec<Finding>, right: Vec<Finding>) -> Vec<Finding> {
     let is_well = |side: &[Finding]| side.iter().all(|finding| finding.verdict == Verdict::Well);
     let has_working_side = is_well(&left) || is_well(&right);
@@ -347,7 +347,7 @@ fn pair(left: &[VectorSample], right: &[VectorSample], matching: &VectorMatching
     Some(Pairing::NoPairs { left: left.clone(), right: right.clone() })
 }
 
-/// NaN is the farthest.
+/// A NaN distance counts as the largest.
 fn distance(a: f64, b: f64) -> f64 {
     (a - b).abs()
 }

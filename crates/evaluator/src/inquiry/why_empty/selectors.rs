@@ -12,7 +12,7 @@ use crate::inquiry::{
 
 /// How far before its window a selector's newest sample is searched. Each search reads more than the one before.
 const SEARCHES: [DurationMs; 3] = [DurationMs::hours(1), DurationMs::hours(24), DurationMs::hours(7 * 24)];
-/// Bound the work of comparing names, which is quadratic in their length.
+/// These limits bound the work of comparing names, which is quadratic in their length.
 const NAMES_MAX: usize = 100_000;
 const NAME_BYTES_MAX: usize = 200;
 
@@ -42,7 +42,7 @@ struct Use<'e> {
 struct Newest {
     labels: Labels,
     at: TimestampMs,
-    /// `None` if it has only one sample.
+    /// The interval between the series' samples. `None` if it has only one sample.
     interval: Option<DurationMs>,
 }
 
@@ -108,7 +108,7 @@ impl Search<'_> {
         Ok(vec![self.of_matchers(used).await?])
     }
 
-    /// No series of the range selector `part` has more than one sample.
+    /// Explains a range selector `part` in which no series has more than one sample.
     pub(super) async fn of_sparse_window(&mut self, part: &Expr, at: TimestampMs) -> Findings {
         let used = self.use_of(part, at)?;
         let newest = self.newest(used, SEARCHES[0]).await?.ok_or_else(Obstacle::unexplained)?;
@@ -196,7 +196,7 @@ impl Search<'_> {
         Ok(Some(Newest { labels: sample.labels.clone(), at, interval }))
     }
 
-    /// The selector has samples, but its window has too few or none.
+    /// Explains a selector that has samples, but too few or none in its window.
     async fn of_gap(&mut self, used: Use<'_>, newest: Newest) -> Finding {
         let Use { part, window, at, .. } = used;
         let name = used.text();
@@ -240,7 +240,7 @@ impl Search<'_> {
             let time = Some(self.query.at - age);
             finding.fixes.push(Fix { text: "Go to that time".to_owned(), expression: None, time });
         }
-        // It may have been renamed.
+        // The metric may have been renamed.
         if metric_of(&used.selector.matchers).is_some()
             && !self.has_series(&used.with(used.name_matchers()), at).await.unwrap_or(true)
         {
@@ -304,7 +304,7 @@ impl Search<'_> {
         fixes
     }
 
-    /// The metric has series, or the selector names none.
+    /// Finds the matchers that make a selector empty. The metric has series, or the selector names no metric.
     async fn of_matchers(&mut self, used: Use<'_>) -> Result<Finding, Obstacle> {
         let matchers = &used.selector.matchers;
         let conditions = Vec::from_iter((0..matchers.len()).filter(|index| matchers[*index].name() != METRIC_NAME));
@@ -324,7 +324,7 @@ impl Search<'_> {
         Ok(finding)
     }
 
-    /// No series of the metric meets this matcher.
+    /// Explains a matcher that no series of the metric satisfies.
     async fn of_matcher(&mut self, used: Use<'_>, index: usize) -> Result<Finding, Obstacle> {
         let matcher = &used.selector.matchers[index];
         let label = matcher.name();
@@ -417,7 +417,7 @@ fn text_of(matchers: Vec<Matcher>) -> String {
     node(ExprKind::Vector(selector(matchers))).to_string()
 }
 
-/// `job="api"`
+/// Formats a matcher, such as `job="api"`.
 fn condition(matcher: &Matcher) -> String {
     format!("{}{}{}", matcher.name(), matcher.op(), promql::quoted(matcher.value().as_bytes()))
 }
