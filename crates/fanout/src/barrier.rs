@@ -1,7 +1,7 @@
-//! Lets one replica answer all reads of a [`ReadScope`] after its peers have vouched for it once.
+//! Lets one replica serve all reads of a [`ReadScope`] after its peers have vouched for it once.
 //!
 //! The barrier is the call `changes`. It returns when the replica has applied everything that the vouching peers held.
-//! A replica forgets nothing, so its later answers count for these peers, too.
+//! A replica forgets nothing, so its later responses count for these peers, too.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,8 +33,8 @@ fn serves(barrier: &Barrier, entry: &Group, range: TimeRange) -> bool {
     covers && *barrier.entry == *entry && barrier.asked.elapsed() < AGE_MAX
 }
 
-/// Whether to read from this replica behind a barrier. On another node that takes one more round trip, which only a rule
-/// group wins back.
+/// Whether to read from this replica behind a barrier. A barrier on another node takes one more round trip, which only
+/// pays off for a rule group.
 pub(crate) fn pays(shared: &Shared, scope: &ReadScope, entry: &Group, range: TimeRange, replica: &ReplicaId) -> bool {
     scope.reads == Reads::OfRuleGroup
         || shared.members.own().as_ref() == Some(replica)
@@ -87,7 +87,7 @@ pub(crate) fn passed(replica: &ReplicaId, entry: &Entry, range: TimeRange, vouch
     Barrier { replica: replica.clone(), entry: entry.clone(), range, asked: Instant::now(), vouched }
 }
 
-/// Called when the replica is late, has failed, or too few peers have vouched for it.
+/// Drops a group's barrier. Called when the replica is late, has failed, or too few peers have vouched for it.
 pub(crate) fn forget(scope: &ReadScope, group: GroupId) {
     scope.barriers.lock().by_group.remove(&group);
 }

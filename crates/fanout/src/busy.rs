@@ -12,8 +12,8 @@ use tokio::time::Instant;
 use crate::cluster::Shared;
 use crate::stream::SeriesStream;
 
-/// A group that has given no read a quorum for this long is hung, and not busy. The map does not show that while there
-/// is no Raft leader, or if only this node is cut off.
+/// A group that has not responded with a quorum for this long counts as hung instead of busy. The cluster map does not
+/// show a hung group while there is no Raft leader, or if only this node is cut off.
 const HUNG_AFTER: Duration = Duration::from_secs(5);
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -65,7 +65,8 @@ impl Shared {
         QuorumWait { shared: self, group, has_quorum: None }
     }
 
-    /// Never resolves. A wait for a group without a quorum is no load, and must not keep other queries from starting.
+    /// Marks the query as busy while `group` has a quorum. Never resolves. A wait for a group without a quorum causes
+    /// no load, and must not keep other queries from starting.
     pub(crate) async fn mark_busy<T>(&self, group: GroupId) -> T {
         while self.has_quorum(group) {
             let _busy = Busy::begin();
@@ -89,7 +90,7 @@ impl Shared {
     }
 }
 
-/// Wraps the stream of a replica of `group`.
+/// Wraps the stream of a replica of `group`, so that waiting for a batch marks the query as busy.
 pub(crate) fn stream_of_group(shared: Arc<Shared>, group: GroupId, series: SeriesStream) -> SeriesStream {
     let next = move |(shared, mut series): (Arc<Shared>, SeriesStream)| async move {
         let batch = shared.wait_for_group(group, series.next()).await?;

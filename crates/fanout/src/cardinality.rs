@@ -12,30 +12,32 @@ use crate::Cluster;
 /// How long one replica may take to count its series. Then the next one is queried.
 const REPLICA_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Groups that are queried at a time. Protects memory: with many label values an answer has megabytes.
+/// Maximum number of groups that are queried concurrently. Protects memory: with many label values, a response has
+/// megabytes.
 const CONCURRENT_GROUPS_MAX: usize = 16;
 
 impl Cluster {
     /// The cardinality of one filled replica per group, so that no series is counted twice, and a warning for each
-    /// group that did not answer. A replica may be a second behind its group.
+    /// group that did not respond. A replica may be a second behind its group.
     pub async fn cardinality(&self, tenant: TenantId) -> (Vec<Cardinality>, Vec<String>) {
         let (found, warnings) =
             self.of_each_group(std::slice::from_ref(&tenant), |member| member.cardinality(tenant.clone())).await;
         (found.into_iter().map(|(_, cardinality)| cardinality).collect(), warnings)
     }
 
-    /// The same for the limits of series.
+    /// The usage of the series limits from one replica per group, and a warning for each group that did not respond.
     pub async fn limits(&self) -> (Vec<(GroupId, LimitStatus)>, Vec<String>) {
         self.of_each_group(&[], |member| member.limits()).await
     }
 
-    /// The same for these tenants, or for all if the list is empty: a tenant is listed once for each group.
+    /// Like [`Cluster::limits`], for these tenants, or for all if the list is empty. A tenant is listed once for each
+    /// group.
     pub async fn tenant_limits(&self, tenants: Vec<TenantId>) -> (Vec<TenantStatus>, Vec<String>) {
         let (found, warnings) = self.of_each_group(&tenants, |member| member.tenant_limits(tenants.clone())).await;
         (found.into_iter().flat_map(|(_, tenants)| tenants).collect(), warnings)
     }
 
-    /// Asks the groups of these tenants, or all if the list is empty.
+    /// Calls one replica in each group of these tenants, or in all groups if the list is empty.
     async fn of_each_group<T>(
         &self,
         tenants: &[TenantId],

@@ -13,7 +13,7 @@ use crate::cluster::Shared;
 use crate::request::Request;
 use crate::stores::StoreClients;
 
-/// A block's name has the time of its cut, by the clock of an ingester.
+/// Allowance for clock skew. A block's name has the time of its cut, by the clock of an ingester.
 const CLOCK_SKEW_MAX: DurationMs = DurationMs::mins(1);
 
 /// Raises the watermarks of `readers`, whose groups have no quorum. `index` is the listing that the query reads.

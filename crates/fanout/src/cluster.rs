@@ -28,16 +28,16 @@ use crate::{Metrics, stream};
 /// Timeouts of reads.
 #[derive(Clone, Copy, Debug)]
 pub struct Timing {
-    /// If a replica or store has not started to answer after this time, others are queried, too. One that usually
+    /// If a replica or store has not started to respond after this time, others are queried, too. A node that usually
     /// takes long gets more time.
     pub hedge_after: Duration,
-    /// If a source has not started to answer after this time, its data is reported as missing.
+    /// If a source has not started to respond after this time, its data is reported as missing.
     pub give_up_after: Duration,
     /// A stream that sends nothing for this long has broken.
     pub silence_max: Duration,
     /// How long a query waits for the cluster map if ingesters have a newer one.
     pub map_wait: Duration,
-    /// An older listing of the bucket may lack blocks.
+    /// Maximum age of a bucket listing that counts as complete. An older listing may lack blocks.
     pub index_age_max: Duration,
     /// Younger time ranges need no store, unless they were closed early, or an imported block is known to reach into them.
     /// Not less than the out-of-order window of the ingesters.
@@ -57,7 +57,7 @@ impl Default for Timing {
     }
 }
 
-/// How long a replica that did not answer is queried last.
+/// How long a replica that did not respond is queried last.
 const UNRESPONSIVE_TIME: Duration = Duration::from_secs(10);
 
 /// From this degree of [`Latencies::slow`] on, a node is avoided even if that costs a cache: it takes over eight times as
@@ -71,7 +71,8 @@ const UNRESPONSIVE_MAX: usize = 1024;
 /// cores and caches of the other nodes.
 const OWN_RANGE_MAX: DurationMs = DurationMs::hours(7 * 24);
 
-/// With several groups, all reads of a node ask the same replicas for this long, so that they can share calls.
+/// With several groups, all reads of a node go to the same replicas for this long (a turn), so that they can share
+/// calls.
 const TURN_MS: u128 = 1000;
 
 /// Points per store on the hash ring of blocks. The shares of stores then differ by about ten percent, and building a
@@ -79,6 +80,12 @@ const TURN_MS: u128 = 1000;
 const STORE_POINTS: u32 = 128;
 
 /// Reads from all groups and stores of a cluster. Clones share their state.
+///
+/// A node creates one at startup for its queries and rules, and a store creates one for its tasks. It spawns no
+/// background task; each read drives itself. A read takes the newest cluster map, collects the first replies of the
+/// groups and then of the stores, records what is missing, and merges the streams. Dropping a read cancels its
+/// requests. Between reads, the `Cluster` keeps only what it has learned: latencies, unresponsive replicas, small
+/// selections, and facts about blocks. None of that is persisted, so a restarted node learns it again.
 #[derive(Clone)]
 pub struct Cluster {
     shared: Arc<Shared>,
@@ -94,15 +101,15 @@ pub(crate) struct Shared {
     pub(crate) metrics: Metrics,
     /// This node, if it prefers the replicas in its zone.
     pub(crate) prefers_zone_of: OnceLock<NodeId>,
-    /// The last version of the map that a query has waited for in vain.
+    /// The last version of the cluster map for which a query's wait has timed out.
     missed_map: Mutex<MapVersion>,
     /// Counts queries, to spread them evenly over the replicas of a group.
     turn: AtomicUsize,
-    /// Turns by time count from here.
+    /// The time from which turns of [`TURN_MS`] are counted.
     started: Instant,
-    /// Differs between nodes, also if they start in the same second.
+    /// The number of the first turn. It differs between nodes, even if they start in the same second.
     first_turn: usize,
-    /// When each unresponsive replica last failed to answer.
+    /// When each unresponsive replica last failed to respond.
     unresponsive: Mutex<BTreeMap<ReplicaId, Instant>>,
     /// No other lock is taken while it is held.
     pub(crate) group_waits: Mutex<BTreeMap<GroupId, crate::busy::GroupWaits>>,
@@ -117,7 +124,7 @@ pub(crate) struct Shared {
     pub(crate) small: SmallSelections,
     /// Blocks that groups have written. Reads without a listing get them from manifests.
     pub(crate) seen_written: SeenBlocks,
-    /// The others. Reads without a listing do without them.
+    /// Blocks that no group has written. Reads without a listing do not read them.
     pub(crate) seen_imported: SeenBlocks,
 }
 
@@ -160,7 +167,7 @@ impl Cluster {
         Cluster { shared: Arc::new(shared) }
     }
 
-    /// Among equally healthy and fast replicas, reads then go to the one in the zone of `own`.
+    /// Makes reads prefer the replica in the zone of `own`, among equally healthy and fast replicas.
     pub fn prefer_zone_of(&self, own: NodeId) {
         self.shared.prefers_zone_of.get_or_init(|| own);
     }
@@ -217,7 +224,7 @@ impl Queryable for Cluster {
     }
 }
 
-/// Whether the leader does not hear the node. It may still answer this one.
+/// Whether the Raft leader has lost contact with the node. The node may still respond to this one.
 pub(crate) fn is_down(map: &ClusterMap, node: &NodeId) -> bool {
     map.node(node).is_some_and(|node| node.state != NodeState::Up)
 }
@@ -327,7 +334,7 @@ impl Shared {
         members
     }
 
-    /// Records that a replica did not answer.
+    /// Records that a replica did not respond.
     pub(crate) fn mark_unresponsive(&self, replica: &ReplicaId) {
         let now = Instant::now();
         let mut unresponsive = self.unresponsive.lock();

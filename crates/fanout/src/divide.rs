@@ -1,8 +1,8 @@
 //! Divides a selection into tasks.
 //!
 //! A *source* is the head of a group, or a block. Sources that share a partition belong to one task, so that one worker
-//! sees all samples of a series. Tasks go by what the sources say that they hold, never by the cluster map, which may be
-//! old.
+//! sees all samples of a series. Tasks follow the partitions that the sources report, never the cluster map, which may
+//! be outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -58,11 +58,11 @@ pub(crate) async fn divide(shared: Arc<Shared>, request: SelectRequest, size: Si
 struct Survey {
     tenant: TenantId,
     range: TimeRange,
-    /// A member does not know the call.
+    /// Notified if a member does not support the call.
     is_unknown: Arc<Notify>,
 }
 
-/// What a replica has said about its head. `None` for stores.
+/// A replica's report on its head. `None` for stores.
 type HeadReply = Option<(ReadReply, PartitionSet)>;
 
 impl Request for Survey {
@@ -166,8 +166,8 @@ fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSourc
     Tasks { tasks: joined.into_iter().map(task).collect(), missing, cuts }
 }
 
-/// Between the blocks of different days, where heads alone have the samples, and around moves of partitions. Cuts only
-/// change the speed, so the map may tell the moves.
+/// Finds the times at which to cut a query into slices: between the blocks of different days, where only heads have the
+/// samples, and around partition moves. Cuts only affect speed, so the moves may come from the cluster map.
 fn cuts(map: &ClusterMap, request: &SelectRequest, gathered: &AnswerSources<HeadReply>) -> Vec<Cut> {
     let range = request.range;
     let mut days: BTreeMap<i64, TimestampMs> = BTreeMap::new();

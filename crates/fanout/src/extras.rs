@@ -12,10 +12,10 @@ use tokio::time::Instant;
 
 use crate::Cluster;
 
-/// Limit of exemplars in an answer: more than a graph can show.
+/// Maximum number of exemplars in a result: more than a graph can show.
 const EXEMPLARS_MAX: usize = 100_000;
 
-/// Limit of metric families in an answer.
+/// Maximum number of metric families in a result.
 const FAMILIES_MAX: usize = 1_000_000;
 
 /// Sorts by time and removes duplicates.
@@ -29,7 +29,7 @@ fn union(mut exemplars: Vec<Exemplar>) -> Vec<Exemplar> {
 }
 
 impl Cluster {
-    /// Exemplars of series that match one of the sets of matchers: the union of all replicas that answer, at most
+    /// Exemplars of series that match one of the sets of matchers: the union of all replicas that respond, at most
     /// 100,000.
     pub async fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Vec<ExemplarSeries> {
         let answers = self.query_all(&tenant, |member| member.exemplars(tenant.clone(), range, sets.clone())).await;
@@ -47,7 +47,7 @@ impl Cluster {
         by_series.into_iter().filter_map(union).collect()
     }
 
-    /// Metadata of metric families by name, each from one of the replicas that answer.
+    /// Metadata of metric families by name, each from one of the replicas that respond.
     pub async fn metadata(&self, tenant: TenantId) -> BTreeMap<String, Metadata> {
         let answers = self.query_all(&tenant, |member| member.metadata(tenant.clone())).await;
         let mut all = BTreeMap::new();
@@ -59,8 +59,8 @@ impl Cluster {
         all
     }
 
-    /// Queries all replicas. Returns the answers in the order of groups and members. Once one replica of each group has
-    /// answered, it waits for the others only as long as for slow replicas.
+    /// Queries all replicas. Returns the responses in the order of groups and members. Once one replica of each group
+    /// has responded, it waits for the others only as long as for slow replicas.
     async fn query_all<T: Send + 'static>(&self, tenant: &TenantId, call: impl Fn(&dyn Member) -> Answer<T>) -> Vec<T> {
         let shared = self.shared();
         let map = shared.map();

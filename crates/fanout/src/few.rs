@@ -22,20 +22,21 @@ use crate::stream::{SeriesStream, select_gathered};
 const FEW_SERIES: usize = 1024;
 const FEW_RANGE: DurationMs = DurationMs::hours(3);
 
-/// So many series are few in any range, and for any number of groups.
+/// This many series count as few in any range, and for any number of groups.
 const FEW_SERIES_MIN: usize = 8;
 
-/// A small selection is held whole before it is evaluated.
+/// Maximum size of a small selection, which is held in memory whole before it is evaluated.
 const FEW_BYTES_MAX: usize = 16 << 20;
 
-/// How long stores are spared a request that is in vain if a head has many series.
+/// How long the probe waits for a head's first batch. If a head has many series, this spares the stores a useless
+/// request.
 const FIRST_BATCH_WAIT: Duration = Duration::from_millis(100);
 
 /// The whole selection. `None` if it is not small.
 pub(crate) async fn select_if_few(shared: &Arc<Shared>, request: &SelectRequest) -> Option<Selection> {
     let length = request.range.maxt.0.saturating_sub(request.range.mint.0).max(FEW_RANGE.0);
     let few = usize::try_from(FEW_SERIES as i64 * FEW_RANGE.0 / length).unwrap_or(0).max(FEW_SERIES_MIN);
-    // Few series are spread unevenly.
+    // Allow each group more than its even share, because few series are spread unevenly.
     let share = (few / shared.group_count_of(&request.tenant) + FEW_SERIES_MIN).min(few);
     let limited =
         |series_max: usize| SelectRequest { series_max: series_max.min(request.series_max), ..request.clone() };

@@ -1,4 +1,4 @@
-//! Collects the first replies of all sources of an answer, and determines what is missing from it.
+//! Collects the first replies of all sources of a read, and determines what is missing from its result.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::placement::{Outlines, Placement};
 use crate::request::Request;
 use crate::stores::{Failures, StoreClients, read_blocks};
 
-/// The sources of an answer.
+/// The sources of a read's result.
 pub(crate) struct AnswerSources<P> {
     /// Data held by replicas.
     pub(crate) members: Vec<(GroupId, ReplicaId, P)>,
@@ -66,8 +66,8 @@ pub(crate) fn without_block(contents: &BlockContents, block: BlockName) -> impl 
 pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSources<Q::Part> {
     let mut map = shared.map();
     let mut round = query_groups(shared, request, &map).await;
-    // The age of the map proves nothing: it grows without a control plane, and a process that stood still reads old
-    // confirmations. The ingesters that have just answered know whether there is a newer one.
+    // The age of the map proves nothing: it grows without a control plane, and a process that was paused reads old
+    // confirmations. The ingesters that have just responded know whether there is a newer map.
     let newer = shared.members.newest_map().filter(|newest| newest.version > map.version());
     if let Some(newer) = &newer {
         let before = std::mem::replace(&mut map, shared.wait_for_map(newer.version).await);
@@ -79,7 +79,7 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSo
         }
     }
     let Round { mut groups, clients, mut index, open_since, foreign } = round;
-    // A long window can have shrunk, and no replica may be left to name the blocks of that time.
+    // A long out-of-order window may have shrunk, and no replica may be left to name the blocks of that time.
     if matches!(index, BlockList::NotNeeded)
         && request.range().mint < (shared.clock)() - replication::range::SHORTENED_WINDOW_MIN
         && groups.iter().any(|group| !group.reader.replicas_done())
@@ -103,7 +103,7 @@ fn group_ids(map: &ClusterMap, tenant: &TenantId) -> BTreeSet<GroupId> {
     groups_to_read(map).map(Group::id).filter(|group| map.homes().may_hold(tenant, *group)).collect()
 }
 
-/// Whether a group is not asked, so that the listing has its blocks and the map its holes.
+/// Whether a read skips the group. Its blocks then come from the listing, and its holes from the cluster map.
 fn is_drained_for(map: &ClusterMap, tenant: &TenantId, group: GroupId) -> bool {
     map.is_drained(group) || !map.homes().may_hold(tenant, group)
 }
@@ -175,7 +175,7 @@ async fn read_index<Q: Request>(shared: &Shared, clients: &StoreClients, request
     }
 }
 
-/// Whether to query blocks that no group has written, or a drained one.
+/// Whether to query imported blocks and the blocks of drained groups.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum ImportedBlocks {
     Include,
@@ -221,7 +221,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
         }
     }
 
-    /// Time ranges that drained groups have lost.
+    /// Reports the time ranges that drained groups have lost as missing.
     fn check_drained(&mut self) {
         let range = self.request.range();
         let tenant = self.request.tenant();
@@ -235,7 +235,8 @@ impl<Q: Request> SourceCollector<'_, Q> {
         }
     }
 
-    /// Imported blocks and those of drained groups appear in the listing only.
+    /// Reports older data as missing if the listing is unavailable or outdated. Imported blocks and the blocks of
+    /// drained groups appear only in the listing.
     fn check_index(&mut self, open_since: TimestampMs) {
         let is_incomplete = match &self.index {
             BlockList::NotNeeded => false,

@@ -23,14 +23,15 @@ use crate::missing::{MissingData, Reason};
 use crate::stores::StoreClients;
 use crate::{Cluster, stream};
 
-/// How long the answer of a store about recent blocks counts.
+/// How long a store's response about recent blocks stays valid.
 const VALID_FOR: Duration = Duration::from_secs(10);
-/// How long queries wait for that answer. Without it, the last one counts on.
+/// How long queries wait for a store's response about recent blocks. After a timeout, the previous response stays in
+/// use.
 const TIMEOUT: Duration = Duration::from_secs(1);
-/// Tenants whose recent blocks are remembered.
+/// Maximum number of tenants whose recent blocks are remembered.
 const TENANTS_MAX: usize = 16_384;
 
-/// What stores have last said about the recent blocks of each tenant.
+/// The stores' last responses about the recent blocks of each tenant.
 #[derive(Default)]
 pub(crate) struct RecentBlocks(Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<Recent>>>>);
 

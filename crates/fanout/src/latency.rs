@@ -1,4 +1,4 @@
-//! Measures how long replicas and stores take to start their answers.
+//! Measures how long replicas and stores take to start their responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,7 +12,8 @@ use tokio::time::Instant;
 
 use crate::cluster::Shared;
 
-/// Records its call when it is dropped: the slowest calls are cancelled, because another node has answered.
+/// Records the latency of a call when it is dropped, because the slowest calls are cancelled once another node has
+/// responded.
 struct Measurement {
     latencies: Arc<Mutex<Latencies>>,
     node: NodeId,
@@ -32,8 +33,9 @@ impl Shared {
         })
     }
 
-    /// See [`Latencies::slow`]; a node that is not listed comes first. If this node is a candidate, it may take twice as
-    /// long, and the others are listed with 0 at least: calls to it need no network.
+    /// Ranks the candidates by [`Latencies::slow`]; a node that is not listed comes first. Calls to this node need no
+    /// network. So if it is a candidate, it may take twice as long and still come first: the others are then listed
+    /// with at least 0.
     pub(crate) fn slow<'a>(&self, candidates: impl Iterator<Item = &'a NodeId> + Clone) -> BTreeMap<NodeId, u32> {
         let mut slow = self.latencies.lock().slow(candidates.clone(), Instant::now().into_std());
         if let Some(own) = self.members.own().filter(|own| candidates.clone().any(|node| *node == own.node))
@@ -47,7 +49,8 @@ impl Shared {
         slow
     }
 
-    /// When others are asked besides this node. A node without an estimate is as far as the quickest of its zone.
+    /// How long to wait for `node` before hedging. A node without a latency estimate gets that of the quickest node in
+    /// its zone.
     pub(crate) fn hedge_after(&self, node: &NodeId) -> Duration {
         let map = self.map();
         let latencies = self.latencies.lock();

@@ -1,4 +1,4 @@
-//! Queries the replicas of one group until a quorum has answered.
+//! Queries the replicas of one group until a quorum has responded.
 
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -37,14 +37,14 @@ type Reply<P> = (ReplicaId, Result<(Replies, P), Unanswered>);
 struct Requests<'a, Q: Request> {
     shared: &'a Shared,
     request: &'a Q,
-    /// How a replica is asked for its own samples.
+    /// The call that requests a replica's own samples.
     call: Call,
-    /// Set if the replica that answers for its group does so behind a barrier.
+    /// Set if the replica that responds for its group does so behind a barrier.
     scope: Option<Arc<ReadScope>>,
     calls: FuturesUnordered<BoxFuture<'static, Reply<Q::Part>>>,
-    /// At the current generation.
+    /// The replicas that were queried at the current generation.
     asked: Vec<ReplicaId>,
-    /// The one that was asked to answer for its group.
+    /// The replica that was queried on behalf of its whole group.
     asked_alone: Option<ReplicaId>,
 }
 
@@ -76,7 +76,7 @@ impl<Q: Request> Requests<'_, Q> {
         }
     }
 
-    /// Makes later reads ask this replica last.
+    /// Makes later reads query this replica last.
     fn avoid(&self, replica: &ReplicaId, group: GroupId) {
         self.shared.mark_unresponsive(replica);
         if let Some(scope) = &self.scope {
@@ -92,9 +92,9 @@ impl<Q: Request> Requests<'_, Q> {
     }
 }
 
-/// Queries one replica that can answer for a quorum, or as many as form one. Queries the others too if one of these is
-/// slow, fails, or answers only for itself. Starts again if the group has a newer generation. Returns when a quorum has
-/// answered, or when the time is over.
+/// Queries one replica that can respond for a quorum, or as many as form a quorum. Queries the others too if one of
+/// these is slow, fails, or responds only for itself. Starts again if the group has a newer generation. Returns when a
+/// quorum has responded, or at the timeout.
 pub(crate) async fn query_group<Q: Request>(
     shared: &Shared,
     entry: Entry,
@@ -158,8 +158,8 @@ pub(crate) async fn query_group<Q: Request>(
                     let counts = reader.on_reply(&from, &reply, &vouched);
                     let is_short = requests.asked_alone.as_ref() == Some(&from) && !reader.replicas_done();
                     if is_short {
-                        // Its peers did not vouch for it: it is cut off or far behind. Avoid it for a while, since this
-                        // costs a round trip.
+                        // The replica's peers did not vouch for it: it is cut off or far behind. Avoid it for a while,
+                        // since this costs a round trip.
                         requests.avoid(&from, entry.id());
                     }
                     if counts {
@@ -181,7 +181,7 @@ pub(crate) async fn query_group<Q: Request>(
                     barrier::forget(scope, entry.id());
                 }
                 if !is_alone && !parts.is_empty() {
-                    // Two of three such reads would wait for the same replica.
+                    // Avoid the slow replicas. Otherwise two of three quorum reads would wait for the same replica.
                     let has_answered = |replica: &&ReplicaId| parts.iter().any(|(from, _)| from == *replica);
                     requests.asked.iter().filter(|to| !has_answered(to)).for_each(|to| shared.mark_unresponsive(to));
                 }
@@ -195,8 +195,8 @@ pub(crate) async fn query_group<Q: Request>(
     GroupReplies { reader, parts }
 }
 
-/// Queries a group that owns no partitions yet. Its members answer only when they have got the cluster map that names
-/// them, so they have as long as a query waits for a map.
+/// Queries a group that owns no partitions yet. Its members respond only once they have the cluster map that names
+/// them, so they get as much time as a query waits for a map.
 pub(crate) async fn query_new_group<Q: Request>(shared: &Shared, entry: Entry, request: &Q) -> GroupReplies<Q::Part> {
     let deadline = Instant::now() + shared.timing.map_wait;
     loop {

@@ -6,14 +6,14 @@ use prometheus_client::registry::Registry;
 /// Counters of all read requests. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
-    /// Additional requests to replicas and stores because the first did not answer in time.
+    /// Additional requests to replicas and stores because the first did not respond in time.
     pub hedged: Counter,
     /// Groups queried again because they have a newer generation.
     pub restarted: Counter,
     /// Streams that broke and were replaced.
     pub replaced: Counter,
     pub answers: Counter,
-    /// Answers with missing data.
+    /// Results with missing data.
     pub incomplete: Counter,
     /// Tasks that ingesters and stores have completed.
     pub remote_tasks: Counter,

@@ -1,4 +1,4 @@
-//! What is missing from an answer, for its warnings.
+//! Describes what is missing from a result, for its warnings.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,23 +13,23 @@ use ulid::Ulid;
 use crate::cluster::Shared;
 use crate::gather::BlockContents;
 
-/// A group and time range whose samples may be missing from an answer.
+/// A group and time range whose samples may be missing from a result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MissingData {
     /// `None`: all groups, or blocks that no group has written.
     pub group: Option<GroupId>,
     /// Lies within the time range of the query.
     pub range: TimeRange,
-    /// Why they may be missing.
     pub reason: Reason,
 }
 
 /// Why samples may be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// No quorum of the replicas answered.
+    /// No quorum of the replicas responded.
     Replicas,
-    /// The same for a group that has failed over, if its survivor has responded and the tenant writes to other groups.
+    /// Like `Replicas`, for a group that has failed over, if its survivor has responded and the tenant writes to other
+    /// groups.
     FailedOver,
     /// The manifest of a closed range could not be read.
     Manifest,
@@ -81,7 +81,7 @@ impl MissingData {
     }
 }
 
-/// Whether nothing of `range` could be read. `blocks` are those that stores were asked for.
+/// Whether nothing of `range` could be read. `blocks` are the blocks that were requested from stores.
 pub(crate) fn is_outage(
     shared: &Shared,
     tenant: &TenantId,

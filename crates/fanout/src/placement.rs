@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::cluster::Shared;
 use crate::stores::StoreClients;
 
-/// Outlines that are remembered, of about 600 bytes each.
+/// Maximum number of cached outlines, of about 600 bytes each.
 const OUTLINES_MAX: usize = 1 << 14;
 
 /// How long a query waits for outlines. A block without one counts as having all partitions.
@@ -28,7 +28,7 @@ pub(crate) type Placement = BTreeMap<BlockName, NodeId>;
 
 pub(crate) type Outlines = BTreeMap<BlockName, Arc<BlockOutline>>;
 
-/// The outlines that stores have given. They never change.
+/// A cache of the block outlines that stores have returned. Outlines never change.
 #[derive(Default)]
 pub(crate) struct KnownOutlines(Mutex<Outlines>);
 
@@ -47,7 +47,7 @@ impl KnownOutlines {
         let mut known = self.0.lock();
         for (block, outline) in described.into_iter().filter(|(block, _)| blocks.contains(block)) {
             if known.len() >= OUTLINES_MAX {
-                // Names begin with the time at which the block was written.
+                // Evict the oldest block: names begin with the time at which the block was written.
                 known.pop_first();
             }
             let outline = Arc::new(outline);

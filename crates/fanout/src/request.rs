@@ -1,4 +1,4 @@
-//! The requests that replicas and stores answer: both selects and label queries use the same path.
+//! The requests to replicas and stores. Selects and label queries use the same path.
 
 use cluster::Replica as ReplicaId;
 use futures::stream::BoxStream;
@@ -13,17 +13,17 @@ use storage::{SelectError, SelectRequest, SeriesBatch};
 use crate::cluster::Shared;
 use crate::dropped::without_dropped;
 
-/// The reply of a replica, and the replies of the peers for which it answers, too.
+/// The reply of a replica, and the replies of the peers for which it also responds.
 pub(crate) type Replies = (ReadReply, Vec<(ReplicaId, ReadReply)>);
 
-/// How a replica is asked.
+/// What a call requests from a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Call {
-    /// For its own samples.
+    /// The replica's own samples.
     Plain,
-    /// The same, for an answer that is probably small.
+    /// The replica's own samples, if the response is probably small.
     Small,
-    /// For the samples of its group.
+    /// The samples of the replica's whole group.
     Alone,
 }
 
@@ -32,20 +32,20 @@ pub(crate) trait Request: Clone + Send + Sync + 'static {
     /// The data that one replica or store returns.
     type Part: Send + 'static;
 
-    /// Whether the parts are the answer. Otherwise they describe the replicas and blocks.
+    /// Whether the parts are the result's data. Otherwise they describe the replicas and blocks.
     const READS_DATA: bool = true;
 
     fn tenant(&self) -> &TenantId;
 
     fn range(&self) -> TimeRange;
 
-    /// How to ask the first replicas. One that answers for its group sends a request to a peer, which is worth it if
-    /// answers are large.
+    /// The call for the first replicas. A replica that responds for its group sends a request to a peer, which pays off
+    /// if responses are large.
     fn first_call(&self, _shared: &Shared) -> Call {
         Call::Plain
     }
 
-    /// Whether to ask this replica before the others.
+    /// Whether to query this replica before the others.
     fn prefers(&self, _replica: &ReplicaId) -> bool {
         false
     }

@@ -1,9 +1,9 @@
 //! The revision of a cluster, by which cached results are validated.
 //!
-//! A read may go to any replica, so the marks of one replica would not do: it may have applied a batch before its mark
-//! that the read missed elsewhere. But a batch that a majority has applied is in every read. So marks are taken from a
-//! majority, and one of them precedes each batch that the read missed. Peers vouch for each of these replicas, so that
-//! it has applied all that is acknowledged when it is asked again.
+//! A read may go to any replica, so the marks of one replica are not enough: it may have applied a batch before its
+//! mark that the read missed elsewhere. But a batch that a majority has applied is in every read. So marks are taken
+//! from a majority, and one of them precedes each batch that the read missed. Peers vouch for each of these replicas,
+//! so that it has applied all acknowledged batches when it is queried again.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,7 +94,7 @@ async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
     Some(revision)
 }
 
-/// Whether the replica could answer a read for its group.
+/// Whether the replica could serve a read for its whole group.
 fn is_vouched_for(entry: &Entry, range: TimeRange, replica: &ReplicaId, reply: &ChangesReply) -> bool {
     let timing = Timing { hedge_after: DurationMs::ZERO, give_up_after: DurationMs::ZERO };
     let mut reader = Reader::new(entry.clone(), range, timing, TimestampMs(0), Rules::ALL);
@@ -102,11 +102,11 @@ fn is_vouched_for(entry: &Entry, range: TimeRange, replica: &ReplicaId, reply: &
     reader.on_reply(replica, &reply.reply, &reply.vouched) && reader.replicas_done()
 }
 
-/// Asks a quorum of each group for its changes.
+/// Requests the changes from a quorum of each group.
 #[derive(Clone)]
 struct Changes {
     request: ChangesRequest,
-    /// Notified if a replica does not know the call. It works, so it must not count as unresponsive.
+    /// Notified if a replica does not support the call. Such a replica works, so it must not count as unresponsive.
     unsupported: Arc<Notify>,
 }
 
@@ -136,13 +136,13 @@ impl Request for Changes {
                 unsupported.notify_one();
                 return futures::future::pending().await;
             };
-            // Those who vouch do not count for the quorum here: they give no mark.
+            // Vouching peers do not count for the quorum here, because they return no mark.
             Ok(((reply.reply.clone(), Vec::new()), Some((entry, reply))))
         }
         .boxed()
     }
 
-    /// Blocks do not change. Those that a store has found damaged are in its list.
+    /// Sends nothing, because blocks do not change. A store's block list names the blocks that it has found corrupt.
     fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)> {
         futures::future::ready(Ok((blocks, None))).boxed()
     }

@@ -1,8 +1,8 @@
-//! Remembers which selections were small the last time. Rules and dashboards repeat theirs.
+//! Remembers which selections were small the last time. Rules and dashboards repeat their selections.
 //!
-//! A replica that answers for its group first asks a peer, so the read takes two round trips, one after the other. Asking
-//! a quorum takes one, and as many calls, but the series come twice. Both give the same answer, so a wrong guess only
-//! costs time.
+//! A replica that responds for its group first calls a peer, so the read takes two consecutive round trips. Querying a
+//! quorum takes one round trip and as many calls, but the series arrive twice. Both give the same result, so a wrong
+//! guess only costs time.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,7 +15,7 @@ const SMALL_BYTES_MAX: usize = 16 << 10;
 /// Selecting and merging a series costs about as much as sending this many bytes.
 const SERIES_BYTES: usize = 256;
 
-/// Selections that are remembered. One replaces another in the same slot.
+/// Number of selections that are remembered. A selection replaces another in the same slot.
 const SLOTS: usize = 1 << 15;
 
 /// The hashes of small selections.
@@ -34,7 +34,8 @@ impl SmallSelections {
         slot.load(Ordering::Relaxed) == hash
     }
 
-    /// Called when a selection begins to answer. So one that fails or is cancelled does not count as small.
+    /// Called when a selection begins to return series. So a selection that fails or is cancelled does not count as
+    /// small.
     pub(crate) fn forget(&self, request: &SelectRequest) {
         let (slot, hash) = self.slot(request);
         if slot.load(Ordering::Relaxed) == hash {

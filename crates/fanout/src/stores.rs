@@ -34,9 +34,10 @@ pub(crate) struct StoreClients {
     /// The stores that are up.
     ring: Arc<Ring<NodeId>>,
     down: Vec<NodeId>,
-    /// By their listings, which need no bucket. The time for other answers depends on what is cached.
+    /// The slow stores, by the latency of their listings, which need no bucket. The latency of other responses depends
+    /// on what is cached.
     slow: BTreeMap<NodeId, u32>,
-    /// Those of them that are so slow that the cold cache of another store is better.
+    /// The stores of `slow` that are so slow that the cold cache of another store is better.
     very_slow: Vec<NodeId>,
     pub(crate) placement: Placement,
 }
@@ -53,7 +54,7 @@ impl StoreClients {
         StoreClients { stores, ring, down, slow, very_slow, placement: Placement::new() }
     }
 
-    /// For requests that can do without an answer, and so must not wait for a store that is down.
+    /// Clients for requests that can do without a response, and so must not wait for a store that is down.
     pub(crate) fn only_up(shared: &Shared) -> StoreClients {
         StoreClients { down: Vec::new(), ..StoreClients::live(shared) }
     }
@@ -89,8 +90,8 @@ impl StoreClients {
         order.into()
     }
 
-    /// The first good answer. Tries the next store when one fails or is slow. `Err` has the last answer that was not
-    /// good.
+    /// Returns the first response that `is_good`. Tries the next store when one fails or is slow. `Err` has the last
+    /// response that was not good.
     async fn first<T: Send + 'static>(
         &self,
         shared: &Shared,
@@ -128,8 +129,8 @@ impl StoreClients {
         }
     }
 
-    /// Reads manifests in one call. Returns none if the store is slow, so that the caller asks for each one, and a
-    /// manifest in a hanging bucket does not hide the cached ones.
+    /// Reads manifests in one call. Returns none if the store is slow. The caller then requests each manifest
+    /// separately, so that a manifest in a hanging bucket does not hide the cached ones.
     pub(crate) async fn manifests(
         &self,
         shared: &Shared,

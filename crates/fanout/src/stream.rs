@@ -32,7 +32,7 @@ enum Origin {
     Store { node: NodeId, blocks: Arc<Vec<BlockName>> },
 }
 
-/// An answer that is being returned.
+/// The state of a selection while its series are being returned.
 struct AnswerStream {
     shared: Arc<Shared>,
     request: Select,
@@ -41,7 +41,7 @@ struct AnswerStream {
     reported: Vec<MissingData>,
     merge: Merge<Origin>,
     series_returned: usize,
-    /// The weight of these series. `None` if only some of the sources are read.
+    /// The weight of the returned series. `None` if only some of the sources are read.
     weight_returned: Option<usize>,
     index: BlockList,
     contents: BlockContents,
@@ -56,7 +56,7 @@ struct AnswerStream {
 /// Some of the sources of a selection.
 #[derive(Clone)]
 pub(crate) struct ChosenSources {
-    /// Groups are asked as for any selection, so that their heads and the blocks that they name fit together.
+    /// These groups are queried as for any selection, so that their heads and the blocks that they name are consistent.
     pub(crate) groups: Vec<GroupId>,
     pub(crate) blocks: Placement,
     pub(crate) contents: BlockContents,
@@ -66,7 +66,7 @@ pub(crate) struct ChosenSources {
 
 enum State {
     Start(Arc<Shared>, Select, Missing),
-    /// Of these blocks alone.
+    /// Starts a selection from only these blocks.
     StartBlocks(Arc<Shared>, Select, Missing, Vec<BlockName>),
     StartChosen(Box<AnswerStream>, Vec<GroupId>),
     Streaming(Box<AnswerStream>),
@@ -79,7 +79,7 @@ pub(crate) fn select(shared: Arc<Shared>, request: SelectRequest) -> Selection {
     Selection::new(series(start), missing)
 }
 
-/// The series of sources that have begun to answer.
+/// Streams the series of sources that have begun to respond.
 pub(crate) fn select_gathered(
     shared: Arc<Shared>,
     request: SelectRequest,
@@ -229,7 +229,7 @@ impl AnswerStream {
         self.merge.add(Origin::Store { node, blocks: Arc::new(blocks) }, series);
     }
 
-    /// The same stream, counted if the caller wants to know.
+    /// Wraps `series` so that its batches are counted for `node`, if the request tracks its sources.
     fn counted(&self, node: &NodeId, series: SeriesStream) -> SeriesStream {
         let Some(sources) = self.request.0.sources.clone() else { return series };
         let node = node.clone();

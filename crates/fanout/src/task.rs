@@ -22,7 +22,7 @@ use crate::stores::{Failures, StoreClients};
 use crate::stream::{ChosenSources, select_chosen};
 use crate::task_calls::first_result;
 
-/// Replicas or stores that are asked to run a task before the querier runs it.
+/// Maximum number of replicas or stores to which a task is sent before the querier runs it itself.
 const NODES_MAX: usize = 2;
 
 /// The ranges that the replicas of a group had dropped when the tasks were made.
@@ -54,13 +54,13 @@ pub(crate) struct ClusterTask {
     pub(crate) sources: ChosenSources,
     /// The block with the most samples.
     pub(crate) largest: Option<BlockName>,
-    /// Of its first group.
+    /// The dropped ranges of the task's first group.
     pub(crate) dropped: DroppedRanges,
-    /// Selects the replica that is asked first.
+    /// Selects the replica that is tried first.
     pub(crate) turn: usize,
 }
 
-/// Nodes in the order in which they are asked.
+/// Nodes in the order in which they are tried.
 pub(crate) type TaskNodes = Vec<(NodeId, Arc<dyn TaskNode>)>;
 
 impl ClusterTask {

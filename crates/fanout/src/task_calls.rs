@@ -1,7 +1,7 @@
 //! Sends a task to one node after another, until one has completed it.
 //!
-//! A response counts whole or not at all, and only the first of two. The next node is asked when a task does not advance,
-//! not when it takes long. Otherwise every large task would run twice.
+//! A response counts whole or not at all, and only the first of two. The task is hedged to the next node when it does
+//! not advance, not when it takes long. Otherwise every large task would run twice.
 
 use std::time::Duration;
 
@@ -18,10 +18,10 @@ use crate::Timing;
 use crate::cluster::Shared;
 use crate::task::TaskNodes;
 
-/// If a task does not advance for this long, the next node is asked, too.
+/// If a task does not advance for this long, it is also sent to the next node.
 const STALL: Duration = Duration::from_secs(2);
 
-/// Nodes report several times a second. One that is silent for this long is given up.
+/// Timeout for a silent node. Nodes report their progress several times a second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
 type HasRoom<'a> = &'a (dyn Fn(usize) -> bool + Send + Sync);
@@ -47,7 +47,7 @@ pub(crate) async fn first_result(
     let mut untried = nodes.into_iter();
     let mut calls = FuturesUnordered::new();
     loop {
-        // Each further iteration means that a node has refused or stalled.
+        // Each further iteration means that a node has rejected the task or stalled.
         match untried.next() {
             Some((id, node)) => calls.push(call(id, node.run(request.clone()), &timing, has_room, &stalled)),
             None if !calls.is_empty() => {}
@@ -176,7 +176,7 @@ mod tests {
         progress.map(TaskMessage::Progress).chain([TaskMessage::State(state.into()), end]).collect()
     }
 
-    /// The outcome if the second node answers at once, and how often it was asked as a hedge.
+    /// Returns the outcome if the second node responds at once, and the number of hedged requests to it.
     async fn check(first: Scripted) -> (String, u64) {
         let map = tokio::sync::watch::channel(Arc::default()).1;
         let metrics = Metrics::default();

@@ -1,4 +1,4 @@
-//! Compares the fan-out with a naive model: every sample that was acknowledged before the query is in the answer, or
+//! Compares the fan-out with a naive model: every sample that was acknowledged before the query is in the result, or
 //! reported as missing.
 
 mod barrier;
@@ -133,7 +133,7 @@ impl Case {
         Case { seed, fake: fake(fake_cluster), map, range, foreign, is_repeated: false }
     }
 
-    /// The samples that must be in the answer, with their group (`None`: an imported block).
+    /// The samples that must be in the result, with their group (`None`: an imported block).
     fn expected(&self) -> Vec<(Option<GroupId>, u128, i64)> {
         let fake_cluster = self.fake.fake_cluster.lock();
         let of_groups = fake_cluster.groups.iter().map(|(id, group)| (Some(*id), &group.acked));
@@ -171,7 +171,7 @@ impl Case {
     }
 }
 
-/// Adds a block that another program wrote, and returns its samples.
+/// Adds a block that another system wrote, and returns its samples.
 fn add_foreign(fake_cluster: &mut FakeCluster, random: &mut Random) -> Held {
     let mut foreign = Held::new();
     if random.one_in(2) {
@@ -238,7 +238,7 @@ fn parse(warning: &str) -> (Option<GroupId>, TimeRange) {
     (group, TimeRange::new(at(mint), at(maxt)))
 }
 
-/// Reads an answer. Checks that series are sorted and unique, and that no chunk occurs twice. Returns the samples and
+/// Reads a result. Checks that series are sorted and unique, and that no chunk occurs twice. Returns the samples and
 /// warnings.
 async fn read(
     cluster: &Cluster,
@@ -325,7 +325,7 @@ async fn missing_data_is_always_reported() {
         }
         check_labels(&Case::new(seed, Faults::Any), Faults::Any).await;
     }
-    // Some answers must be complete and some not, so that the test covers both.
+    // Some results must be complete and some not, so that the test covers both.
     assert!((100..700).contains(&incomplete), "{incomplete} of 800");
 }
 

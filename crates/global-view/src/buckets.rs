@@ -32,7 +32,7 @@ pub use metrics::BucketMetrics;
 use reading::{Reader, SourceBlock};
 use source::Source;
 
-/// How long a start waits for the first listings. Until they are done, answers have a warning.
+/// How long startup waits for the first listings. Until they are done, results have a warning.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Why the list of foreign buckets cannot be used.
@@ -50,9 +50,9 @@ pub struct ForeignBuckets {
     sources: Vec<Arc<Source>>,
     reader: Arc<Reader>,
     metrics: BucketMetrics,
-    /// The file, if it lists no bucket and does not say that this is meant.
+    /// The bucket file, if it lists no bucket and has no explicit `[]`.
     blank_file: Option<PathBuf>,
-    /// The tasks that list. They end when this is dropped.
+    /// The tasks that list the buckets. They end when this is dropped.
     listing: Vec<task::Owned>,
 }
 
@@ -103,7 +103,7 @@ impl ForeignBuckets {
         })
     }
 
-    /// Lists the problems of the buckets in `health`.
+    /// Reports the problems of the buckets to `health`.
     pub fn report_to(&self, health: &health::Registry) {
         if let Some(name) = self.blank_file.as_ref().map(|file| file.display().to_string()) {
             let description = format!("The foreign bucket file {name} lists no buckets.");
@@ -117,7 +117,7 @@ impl ForeignBuckets {
         }
     }
 
-    /// Lists the buckets from now on. Waits a moment for the first listings.
+    /// Starts listing the buckets periodically. Waits briefly for the first listings.
     pub async fn start(&mut self) {
         // Closed when all first listings have ended.
         let (running, mut ended) = mpsc::channel::<()>(1);
@@ -134,7 +134,7 @@ impl ForeignBuckets {
         drop(tokio::time::timeout(START_TIMEOUT, ended.recv()).await);
     }
 
-    /// For the series that satisfy one of the sets of matchers.
+    /// Finds the blocks that may have series that satisfy one of the sets of matchers.
     fn plan(&self, range: TimeRange, sets: &[Vec<Matcher>], margin: Margin) -> Plan {
         let mut plan = Plan::default();
         let range = if margin == Margin::Samples { dedup::widened(range) } else { range };
@@ -155,7 +155,7 @@ impl ForeignBuckets {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Margin {
     None,
-    /// Includes the time that decides which samples are used.
+    /// Widens the range by the time that decides which samples are used.
     Samples,
 }
 

@@ -28,9 +28,9 @@ pub(crate) fn widened(range: TimeRange) -> TimeRange {
     TimeRange::new(TimestampMs(mint), TimestampMs(maxt))
 }
 
-/// What one replica has of a series.
+/// One replica's data of a series.
 pub(crate) struct Replica {
-    /// Sorted, and they do not overlap.
+    /// Sorted and non-overlapping.
     pub(crate) chunks: Vec<Chunk>,
     /// The time of its downsampled samples for each resolution, the finest first.
     pub(crate) coarse: Vec<(DurationMs, TimeRange)>,
@@ -62,18 +62,18 @@ pub(crate) fn merge(
 }
 
 struct DecodedReplica {
-    /// With staleness markers.
+    /// Includes staleness markers.
     samples: Vec<Sample>,
     chunks: Vec<DecodedChunk>,
     coarse: Vec<(DurationMs, TimeRange)>,
 }
 
 struct DecodedChunk {
-    /// Its part of the replica's samples. It is not empty.
+    /// The chunk's part of the replica's samples. Never empty.
     samples: Range<usize>,
     /// `None` for a single sample.
     median_interval: Option<i64>,
-    /// `None` if a value was changed.
+    /// The original chunk. `None` if a value was changed.
     encoded: Option<Chunk>,
 }
 
@@ -117,7 +117,7 @@ impl DecodedReplica {
         self.chunks.partition_point(|chunk| chunk.samples.end <= index)
     }
 
-    /// 0 for a raw sample.
+    /// The resolution of a sample in milliseconds; 0 for a raw sample.
     fn resolution(&self, index: usize) -> i64 {
         let at = TimestampMs(self.time(index));
         self.coarse.iter().find(|(_, span)| span.contains(at)).map_or(0, |(resolution, _)| resolution.0)

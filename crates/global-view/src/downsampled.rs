@@ -8,7 +8,7 @@ use storage::{Aggregates, Chunk, ChunkEncoding, SampleUse, SelectError};
 use crate::dedup::Replica;
 use crate::source::ReplicaPart;
 
-/// Those that Thanos writes, the finest first.
+/// The resolutions that Thanos writes, the finest first.
 pub(crate) const RESOLUTIONS: [DurationMs; 2] = [DurationMs::mins(5), RESOLUTION_MAX];
 pub(crate) const RESOLUTION_MAX: DurationMs = DurationMs::hours(1);
 /// The default of `--query.lookback-delta`.
@@ -53,13 +53,13 @@ impl CoarseChunk {
         self.values.1.len() + self.counts.as_ref().map_or(0, |(_, data)| data.len())
     }
 
-    /// `None` if it is empty or damaged.
+    /// `None` if the chunk is empty or corrupt.
     fn first_timestamp(&self) -> Option<TimestampMs> {
         let (at, _) = Decoder::new(self.values.0, &self.values.1).ok()?.next()?.ok()?;
         Some(TimestampMs(at))
     }
 
-    /// The first and the last timestamp. `None` if it is empty or damaged.
+    /// The first and the last timestamp. `None` if the chunk is empty or corrupt.
     pub(crate) fn span(&self) -> Option<(i64, i64)> {
         let (last, _) = Decoder::new(self.values.0, &self.values.1).ok()?.map_while(Result::ok).last()?;
         Some((self.first_timestamp()?.0, last))

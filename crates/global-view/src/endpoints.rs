@@ -1,4 +1,5 @@
-//! All endpoints of a process, from flags, their file and `remote_read`. It finds them, and keeps what they announce.
+//! All endpoints of a process, from flags, the endpoint file and `remote_read`. Discovers them, and keeps what they
+//! announce.
 
 mod call;
 mod collect;
@@ -34,7 +35,7 @@ use remote::Remote;
 pub use source::{AddressError, check_address};
 use source::{Settings, Shared, Source};
 
-/// What flags say.
+/// The settings from flags.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
     /// `--endpoint`
@@ -48,7 +49,7 @@ pub struct Options {
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Endpoints of one address or mechanism. Each has a connection and a task.
+    /// Maximum number of endpoints per address or discovery mechanism. Each has a connection and a task.
     pub listed_max: usize,
     /// An endpoint that sends nothing for this long has failed.
     pub silence_max: Duration,
@@ -75,7 +76,7 @@ pub struct Dependencies {
     pub oldest_block: OldestBlock,
 }
 
-/// It has no endpoints until it is given a configuration, as a [`Reloader`].
+/// The endpoints of a process. There are none until it gets a configuration, as a [`Reloader`].
 pub struct Endpoints {
     pub(crate) options: Options,
     pub(crate) dependencies: Dependencies,
@@ -89,16 +90,16 @@ pub struct Endpoints {
 pub(crate) struct ConfiguredSources {
     pub(crate) sources: Vec<Arc<Source>>,
     pub(crate) remotes: Vec<Arc<Remote>>,
-    /// The file lists no endpoint, and does not say that this is meant.
+    /// The file lists no endpoint, and has no explicit `[]`.
     pub(crate) is_file_blank: bool,
     /// False until the first configuration.
     is_loaded: bool,
 }
 
-/// What could have series for a selector.
+/// The endpoints that could have series for a selector.
 #[derive(Default)]
 pub(crate) struct Targets {
-    /// One of each list is asked: the first that answers.
+    /// Each list is a group or a single endpoint. Its members are tried in order until one responds.
     pub(crate) stores: Vec<Vec<Arc<Endpoint>>>,
     pub(crate) remotes: Vec<(Arc<Remote>, TimeRange)>,
     /// Warnings about sources whose endpoints are not known.
@@ -162,7 +163,7 @@ impl Endpoints {
         targets
     }
 
-    /// Starts what is new, and keeps the rest with all that it knows.
+    /// Starts new sources and `remote_read` entries, and keeps unchanged ones with their state.
     fn configure(&self, config: &Config) -> Result<(ConfiguredSources, Report), Cause> {
         let before = self.configured();
         let (entries, is_file_blank) = self.entries()?;
@@ -202,7 +203,8 @@ impl Endpoints {
         Ok((next, report))
     }
 
-    /// Those of flags and of the file, each with a name for messages. Also returns whether the file is blank.
+    /// The endpoint entries from flags and from the file, each with a name for messages. Also returns whether the file
+    /// is blank.
     fn entries(&self) -> Result<(Vec<(String, EndpointConfig)>, bool), String> {
         let Options { addresses, groups, file, .. } = &self.options;
         let single = addresses.iter().map(|address| (address, None));

@@ -20,13 +20,13 @@ const BATCH_BYTES: usize = 4 << 20;
 
 /// What the merged series are for.
 pub(crate) struct Output {
-    /// As the caller of the view has made it.
+    /// The request as the view's caller made it.
     pub(crate) request: SelectRequest,
     pub(crate) used: Option<SampleUse>,
     pub(crate) context: Context,
 }
 
-/// The series of `own` must have no replica label. What it lacks is added to the context's list.
+/// The series of `own` must have no replica label. What is missing from `own` is added to the context's list.
 pub(crate) fn merge(
     collected: BTreeMap<SeriesId, ReplicatedSeries>,
     own: Selection,
@@ -39,12 +39,12 @@ pub(crate) fn merge(
 
 struct Merger {
     collected: BTreeMap<SeriesId, ReplicatedSeries>,
-    /// `None` after its end.
+    /// `None` once the stream has ended.
     own: Option<Selection>,
     /// Series of `own` that are not merged yet.
     read: VecDeque<Series>,
     output: Arc<Output>,
-    /// Series that were returned.
+    /// Number of series returned so far.
     count: usize,
 }
 
@@ -116,7 +116,7 @@ impl Output {
         let mut batch = Vec::with_capacity(unmerged.len());
         let mut batch_bytes = 0;
         for UnmergedSeries { id, labels, own, parts } in unmerged {
-            // A source that was asked only for labels has applied the range itself.
+            // If only labels were requested, the source has applied the range itself.
             let has_only_labels = parts.iter().any(|part| part.chunks.is_empty() && part.coarse.is_empty())
                 || own.as_ref().is_some_and(Vec::is_empty);
             let mut chunks = own.unwrap_or_default();

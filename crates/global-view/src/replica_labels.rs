@@ -9,12 +9,12 @@ use tenants::Tenants;
 pub struct ReplicaLabels {
     /// `--query.replica-label`
     pub common: Vec<String>,
-    /// Each tenant may have more.
+    /// Each tenant may have further replica labels.
     pub tenants: Tenants,
 }
 
 impl ReplicaLabels {
-    /// Sorted and unique.
+    /// The replica labels of a tenant, sorted and unique.
     pub(crate) fn of(&self, tenant: &TenantId) -> Vec<String> {
         let file = self.tenants.current();
         let mut names = self.common.clone();

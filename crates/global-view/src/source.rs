@@ -1,4 +1,4 @@
-//! What the view asks of another system, and where that puts its series.
+//! The interface between the view and another system, and the collector for that system's series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ const SERIES_BYTES: usize = 160;
 
 /// All endpoints, or all foreign buckets. They belong to the default tenant.
 pub(crate) trait ExternalSource: Send + Sync {
-    /// Whether it could have series of a selector, or would have a warning about them.
+    /// Whether the source could have series of a selector, or would have a warning about them.
     fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &Context) -> bool;
 
     /// Gives the series of [`Collector::request`] to the collector, in any order and in any number of parts.
@@ -34,7 +34,7 @@ pub(crate) trait ExternalSource: Send + Sync {
         context: &'a Context,
     ) -> BoxFuture<'a, Result<Vec<String>, SelectError>>;
 
-    /// What its series depend on, for selectors of which one matches. `None` if results must not be cached.
+    /// What the source's series depend on, for selectors of which one matches. `None` if results must not be cached.
     fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &Context) -> Option<Vec<Part>>;
 }
 
@@ -64,7 +64,8 @@ impl Memory {
         Memory { reservation, kept_bytes: Arc::default(), kept_bytes_max: u64::MAX }
     }
 
-    /// Rules may take more than queries do, so the plan limits each of their selectors.
+    /// Memory for a selector of a rule. Rules may take more than queries do, so the memory plan limits each of their
+    /// selectors.
     pub(crate) fn for_rule(budget: &Budget) -> Memory {
         let kept_bytes_max = budget.memory().plan().rule_selector_bytes_max() as u64;
         Memory { kept_bytes_max, ..Memory::new(Reservation::new(&budget.for_purpose(Purpose::Rules))) }
@@ -86,7 +87,7 @@ impl Memory {
         self.reservation.keep(bytes as u64).map_err(refused)
     }
 
-    /// Makes room for this many bytes besides those that are kept.
+    /// Reserves this many bytes besides those that are kept.
     pub(crate) fn grow_to(&self, bytes: usize) -> Result<(), SelectError> {
         self.reservation.grow_to(bytes as u64).map_err(refused)
     }
@@ -96,7 +97,7 @@ fn refused(error: Exceeded) -> SelectError {
     SelectError::Limit(QueryError::from(error).to_string())
 }
 
-/// What a user should know about an answer that is complete.
+/// Info annotations for a result that is complete.
 #[derive(Default)]
 pub(crate) struct Infos {
     pub(crate) texts: BTreeSet<String>,
@@ -126,7 +127,7 @@ impl Infos {
 /// Where chunks come from. Each origin is a replica of its own. The order is that of preference.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Origin {
-    /// Also the entries of `remote_read`, which Prometheus merges by timestamp.
+    /// The cluster itself, and the entries of `remote_read`, which Prometheus merges by timestamp.
     Own,
     Bucket(Arc<str>),
     Endpoint(Arc<str>),
@@ -157,12 +158,12 @@ pub(crate) struct ReplicatedSeries {
 
 /// Collects the series of one selector under their final labels. Nothing depends on the order in which they come.
 pub(crate) struct Collector {
-    /// For all labels, and for all samples or none. Its range is that of the query, without a margin.
+    /// Requests all labels, and either all samples or none. Its range is that of the query, without a margin.
     pub(crate) request: SelectRequest,
     pub(crate) used: Option<SampleUse>,
     pub(crate) context: Context,
     pub(crate) deleted: DeletedSeries,
-    /// Held for one series.
+    /// The lock is held while one series is added.
     pub(crate) series: Mutex<BTreeMap<SeriesId, ReplicatedSeries>>,
 }
 
@@ -227,7 +228,7 @@ impl Collector {
     }
 }
 
-/// Whether a file of sources lists none without saying so, as after a failed template. `[]` says so.
+/// Whether a file lists no sources and has no explicit `[]`, as after a failed template.
 pub(crate) fn is_blank(text: &str, source_count: usize) -> bool {
     let mut settings = text.lines().filter_map(|line| line.split('#').next());
     source_count == 0 && !settings.any(|line| line.replace(' ', "").contains("[]"))

@@ -32,7 +32,7 @@ pub struct ExternalSources {
     pub endpoints: Option<Arc<Endpoints>>,
     pub buckets: Option<Arc<ForeignBuckets>>,
     pub replica_labels: ReplicaLabels,
-    /// They hide the samples of all sources.
+    /// These deletions hide the samples of all sources.
     pub deletions: Option<Deletions>,
 }
 
@@ -48,12 +48,19 @@ pub enum Scope {
     /// StoreAPI and remote read. Without endpoints, two clusters can read each other. The client merges replicas, except
     /// those that a bucket names.
     Served,
-    /// The same without downsampled history. A Thanos querier would take its averages for raw samples, and prefer them to
-    /// the aggregates of its store gateway.
+    /// Like `Served`, without downsampled data. A Thanos querier would take its averages for raw samples, and prefer
+    /// them to the aggregates of its store gateway.
     ServedRaw,
 }
 
-/// Passes on every call that no source could match, if its tenant has no replica labels.
+/// A store that adds the series of external sources to the cluster's own, and merges replicas.
+///
+/// The API creates a view for each request ([`ExternalSources::view`]); rules share one long-lived view
+/// ([`ExternalSources::view_for_rules`]). Each call is planned first. If no source could match and the tenant has no
+/// replica labels, the call goes straight to the cluster. Otherwise the view collects the matching series of the
+/// sources and the cluster's series with replica labels in memory, then merges them with the stream of the cluster's
+/// own series. Once a query is found to be cacheable, its view reads no endpoints. A view persists nothing: endpoints
+/// and bucket listings belong to [`ExternalSources`], which outlives it.
 #[derive(Clone)]
 pub struct GlobalView {
     own: Arc<dyn Queryable>,
@@ -77,7 +84,7 @@ struct Query {
     is_cached: AtomicBool,
 }
 
-/// A call that is not passed on.
+/// The plan for a call that does not go straight to the cluster.
 struct Plan {
     sources: Vec<Arc<dyn ExternalSource>>,
     context: Context,
@@ -90,8 +97,8 @@ impl ExternalSources {
         GlobalView { own, external: self.clone(), scope, account: Account::Query(Arc::new(query)) }
     }
 
-    /// Says that deletions hide the samples of other systems only for a time. For separate roles, whose compactors end
-    /// deletions without knowing what its queriers read.
+    /// Reports that deletions hide the samples of other systems only while they are active. For separate roles, whose
+    /// compactors end deletions without knowing what the queriers read.
     pub fn deletions_problem(&self) -> Option<Problem> {
         let count = self.deletions.as_ref()?.current().len();
         let has_sources = self.buckets.is_some() || self.endpoints.as_ref().is_some_and(|all| !all.is_empty());
@@ -110,7 +117,7 @@ impl ExternalSources {
 }
 
 impl GlobalView {
-    /// Endpoints that have failed without a loss, and the time that was read downsampled.
+    /// Info annotations: the endpoints that have failed without data loss, and the time that was read downsampled.
     pub fn infos(&self) -> Vec<String> {
         match &self.account {
             Account::Query(query) => query.infos.lock().to_vec(),
@@ -141,7 +148,7 @@ impl GlobalView {
         sources
     }
 
-    /// `None` if the cluster's own series are the answer as they are.
+    /// `None` if the cluster's own series are the result, unchanged.
     fn plan(&self, tenant: &TenantId, range: TimeRange, selectors: &[Vec<Matcher>]) -> Option<Plan> {
         let mut sources = self.sources(tenant);
         let replica_labels = self.replica_labels(tenant);
@@ -169,7 +176,7 @@ impl GlobalView {
     ) -> Result<BTreeMap<SeriesId, ReplicatedSeries>, SelectError> {
         let all_deleted = self.external.deletions.as_ref().map(Deletions::current).unwrap_or_default();
         let deleted: Vec<_> = all_deleted.iter().filter(|deleted| deleted.tenant == request.tenant).collect();
-        // Only its samples tell whether a deletion has left something of a series.
+        // Only the samples show whether a deletion has left something of a series.
         let needs_no_samples = request.samples == WantedSamples::None
             && !deleted.iter().any(|deleted| deleted.range.overlaps(&request.range));
         let samples = if needs_no_samples { WantedSamples::None } else { WantedSamples::All };
@@ -185,7 +192,8 @@ impl GlobalView {
         Ok(std::mem::take(&mut *collector.series.lock()))
     }
 
-    /// The cluster's own series that have a replica label. Without it they have other ids, so they cannot be streamed.
+    /// Collects the cluster's own series that have a replica label. Removing the label changes their ids, so they
+    /// cannot be streamed.
     async fn collect_own_replicas(&self, collector: &Collector) -> Result<(), SelectError> {
         let names = &collector.context.replica_labels;
         for (at, name) in names.iter().enumerate() {
@@ -296,7 +304,7 @@ impl Queryable for GlobalView {
         .boxed()
     }
 
-    /// Entries of `remote_read` alone are no reason: they have neither replicas nor downsampled history.
+    /// Entries of `remote_read` alone do not count: they have neither replicas nor downsampled data.
     fn depends_on_function(&self, tenant: &TenantId) -> bool {
         let ExternalSources { endpoints, buckets, .. } = &*self.external;
         let has_sources = || buckets.is_some() || endpoints.as_ref().is_some_and(|endpoints| endpoints.has_stores());
@@ -311,7 +319,8 @@ impl Queryable for GlobalView {
         self.own.has_tasks()
     }
 
-    /// The sources are read first. Tasks know nothing of their series, so there are tasks only if they have none.
+    /// Reads the external sources first. Tasks do not see external series, so the selection is divided only if there
+    /// are none.
     fn divide(&self, request: SelectRequest, size: Size) -> Division {
         let Some(plan) = self.plan_select(&request) else { return self.own.divide(for_own(request), size) };
         let view = self.clone();
@@ -349,7 +358,7 @@ fn sample_use(request: &SelectRequest) -> Option<SampleUse> {
     }
 }
 
-/// The cluster has the same samples for all functions.
+/// Adapts a request for the cluster, which has the same samples for all functions.
 fn for_own(request: SelectRequest) -> SelectRequest {
     match request.samples {
         WantedSamples::For(_) => SelectRequest { samples: WantedSamples::All, ..request },

@@ -1,4 +1,4 @@
-//! Nodes that count as down are asked last.
+//! Nodes that count as down are queried last.
 
 use cluster::{Address, Command, Incarnation, NodeId, NodeState, Role, Roles, Zone};
 use tokio::time::Instant;

@@ -496,7 +496,7 @@ fn current_reply(
     (reply, batches(&member.held, range, |ts| returns_dropped || number_of(ts) >= member.dropped))
 }
 
-/// The replies of the members that vouch for `replica`, which then holds their samples as well. Sometimes none answers
+/// The replies of the members that vouch for `replica`, which then holds their samples as well. Sometimes none responds
 /// in time.
 fn vouched(
     fake: &Fake,

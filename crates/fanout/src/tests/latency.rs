@@ -1,4 +1,4 @@
-//! Nodes that answer, but late.
+//! Nodes that respond, but late.
 
 use tokio::time::Instant;
 

@@ -5,7 +5,7 @@ use tokio::time::Instant;
 
 use super::*;
 
-/// The time in which a fake member answers.
+/// The response time of a fake member.
 const ROUND_TRIP: Duration = Duration::from_millis(5);
 
 /// The calls since the last look: selections, calls for a voucher that have to follow these, and all others.

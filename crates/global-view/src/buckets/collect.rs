@@ -85,7 +85,8 @@ impl ExternalSource for ForeignBuckets {
 }
 
 impl ForeignBuckets {
-    /// Rules do not wait for what is missing of another system's blocks.
+    /// Reads the blocks of `plan`. Missing blocks are reported as permanent, so that rules do not wait for another
+    /// system's blocks.
     async fn read_all(
         &self,
         plan: Plan,

@@ -40,7 +40,7 @@ impl Mapping {
 }
 
 impl ExternalLabels {
-    /// Whether no matcher contradicts them.
+    /// Whether no matcher contradicts these labels.
     pub(crate) fn satisfy(&self, matchers: &[Matcher]) -> bool {
         matchers.iter().all(|matcher| self.get(matcher.name()).is_none_or(|value| matcher.matches(value)))
     }

@@ -18,7 +18,7 @@ pub(crate) struct ForeignBlock {
     pub(crate) labels: ExternalLabels,
     /// Held while the block is opened, so that only one thread does it.
     pub(crate) opening: Mutex<()>,
-    /// Why its last read failed, if its content is the cause.
+    /// Why the block's last read failed, if its content is the cause.
     pub(crate) damage: Mutex<Option<String>>,
 }
 
@@ -33,7 +33,7 @@ pub(crate) struct Listing {
 }
 
 impl ForeignBlock {
-    /// `None` if its tenant is not read.
+    /// `None` if the block's tenant is not read.
     pub(crate) fn new(meta: BlockMeta, mapping: &Mapping) -> Option<Arc<ForeignBlock>> {
         let labels = mapping.labels_of(&meta)?;
         Some(Arc::new(ForeignBlock {
@@ -52,7 +52,7 @@ impl ForeignBlock {
 }
 
 impl Listing {
-    /// `blocks` have no deletion mark.
+    /// `blocks` must exclude blocks with a deletion mark.
     pub(crate) fn new(blocks: Vec<Arc<ForeignBlock>>, unknown: BTreeMap<Ulid, String>, mapping: &Mapping) -> Listing {
         let empty = mapping.tenants.iter().filter(|tenant| !blocks.iter().any(|b| mapping.owns(tenant, &b.meta)));
         let empty_tenants = empty.map(|tenant| tenant.source.clone()).collect();

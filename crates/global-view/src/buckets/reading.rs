@@ -16,9 +16,9 @@ use ulid::Ulid;
 use super::listing::ForeignBlock;
 use super::source::{Source, span};
 
-/// Blocks that all queries read at the same time.
+/// Maximum number of blocks that all queries read concurrently.
 const THREADS_MAX: usize = 64;
-/// Blocks that one selector reads at the same time, so that it leaves threads to others.
+/// Maximum number of blocks that one selector reads concurrently, so that it leaves threads to others.
 const THREADS_OF_SELECTOR_MAX: usize = 16;
 /// Minimum weight of an open block. A local one maps some files, and the kernel allows a process 65,530 mappings.
 const OPEN_BLOCK_BYTES_MIN: u64 = 1 << 17;
@@ -34,9 +34,9 @@ pub(crate) struct SourceBlock {
 
 /// Why reading a block has ended early.
 pub(crate) enum Failure {
-    /// The answer lacks the block.
+    /// The query continues without the block.
     Block(ReadError),
-    /// There is no answer.
+    /// The query fails.
     Query(SelectError),
 }
 
@@ -48,9 +48,9 @@ impl From<ReadError> for Failure {
 
 pub(crate) struct Reader {
     threads: Readers,
-    /// By source and name; the least useful are evicted. Never held across I/O.
+    /// The open blocks, by source and name; the least useful are evicted. The lock is never held across I/O.
     open: Mutex<quick_cache::unsync::Cache<(String, Ulid), Arc<Block>, HeldBytes>>,
-    /// The weight of `open`, under whose lock it is set.
+    /// Reserves the weight of `open`. It is resized under the lock of `open`.
     memory: Mutex<Reservation>,
 }
 

@@ -20,7 +20,7 @@ use super::labels::Mapping;
 use super::listing::{ForeignBlock, Listing};
 use super::metrics::OfBucket;
 
-/// A list counts for this many intervals if the listings after it fail.
+/// A block list stays valid for this many intervals if the listings after it fail.
 const LIST_INTERVALS_MAX: u32 = 3;
 
 pub(crate) struct Source {
@@ -31,11 +31,11 @@ pub(crate) struct Source {
     pub(crate) replica_labels: Vec<String>,
     pub(crate) interval: Duration,
     pub(crate) metrics: BucketMetrics,
-    /// Locked for a moment.
+    /// The lock is held only briefly.
     pub(crate) state: Mutex<State>,
     /// Held during a refresh.
     pub(crate) known: tokio::sync::Mutex<KnownBlocks>,
-    /// Asks for a listing before its time, because a block could not be read. It may have been deleted.
+    /// Triggers an early listing, because a block could not be read. The block may have been deleted.
     pub(crate) outdated: Notify,
 }
 
@@ -62,7 +62,7 @@ impl Source {
     /// Lists the folder regularly, after a first [`Source::refresh`].
     pub(crate) async fn follow(&self) {
         loop {
-            // Also the least time between listings that queries ask for.
+            // This is also the minimum time between listings that queries trigger.
             let soon = bucket::RETRY_INTERVAL.min(self.interval);
             tokio::time::sleep(soon).await;
             if self.state.lock().error.is_none() {
@@ -113,7 +113,7 @@ impl Source {
         let mut unknown = BTreeMap::new();
         while let Some((ulid, read)) = reading.next().await {
             match read {
-                // The name of its folder is where a block is read.
+                // Take the ULID from the folder name, because the block is read from that folder.
                 Ok(Some(meta)) => {
                     known.blocks.insert(ulid, ForeignBlock::new(block::BlockMeta { ulid, ..meta }, &self.mapping));
                 }
@@ -128,7 +128,7 @@ impl Source {
         Ok(Listing::new(known.blocks.values().flatten().cloned().collect(), unknown, &self.mapping))
     }
 
-    /// The blocks to read of those that are wanted. Adds warnings about the others.
+    /// Returns the readable blocks for which `is_wanted` holds. Adds warnings about those that are missing.
     pub(crate) fn blocks(
         &self,
         is_wanted: impl Fn(&ForeignBlock) -> bool,
@@ -164,7 +164,7 @@ impl Source {
         self.state.lock().listed.iter_mut().for_each(|(_, at)| *at -= by);
     }
 
-    /// The warning about samples of a time.
+    /// The warning that the samples of `range` are missing.
     pub(crate) fn missing(&self, range: TimeRange, cause: &str) -> String {
         let [from, to] = [range.mint, range.maxt].map(model::date::format);
         format!("foreign bucket {}: samples between {from} and {to} are missing: {cause}", self.name)

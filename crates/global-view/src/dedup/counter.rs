@@ -59,7 +59,7 @@ struct History<'a> {
 struct Fall {
     before: i64,
     at: i64,
-    /// The level before.
+    /// The level before the fall.
     from: f64,
 }
 
@@ -75,13 +75,13 @@ impl<'a> History<'a> {
         &self.replica.samples[index].1
     }
 
-    /// Its last fall until `at`, if that was at most the greatest lag before `since`.
+    /// The replica's last fall up to `at`, if that was at most [`LAG_MAX`] before `since`.
     fn fall_between(&self, since: i64, at: i64) -> Option<&Fall> {
         let earlier = &self.falls[..self.falls.partition_point(|fall| fall.at <= at)];
         earlier.last().filter(|fall| since.saturating_sub(fall.at) <= LAG_MAX.0)
     }
 
-    /// Whether it reaches `wanted` soon after `at`, without a reset.
+    /// Whether the replica reaches `wanted` soon after `at`, without a reset.
     fn catches_up(&self, at: i64, wanted: &SampleValue) -> bool {
         let next_fall = self.falls.get(self.falls.partition_point(|fall| fall.at <= at));
         let until = at.saturating_add(LAG_MAX.0).min(next_fall.map_or(i64::MAX, |fall| fall.before));
@@ -90,7 +90,7 @@ impl<'a> History<'a> {
         soon.find(|(_, value)| !value.is_stale()).is_some_and(|(_, value)| !is_below(value, wanted))
     }
 
-    /// Its increase from `since` to a sample, if it has a float before that.
+    /// The replica's increase from `since` to a sample, if it has a float before that sample.
     fn increase(&self, since: i64, index: usize) -> Option<f64> {
         let [(before, SampleValue::Float(from)), (at, SampleValue::Float(to))] =
             &self.replica.samples[index.checked_sub(1)?..=index]
@@ -111,9 +111,9 @@ struct Counter<'a> {
     value: Cow<'a, SampleValue>,
     /// Added to the values of a replica that does not catch up. It ends with a reset, or at a replica that needs none.
     offset: Option<SampleValue>,
-    /// The last one that may have been a reset.
+    /// The last fall that may have been a reset.
     fall: Option<Fall>,
-    /// Times and levels before this sample, back to that fall or by the greatest lag.
+    /// Times and levels before this sample, back to `fall` or by [`LAG_MAX`].
     recent: VecDeque<(i64, f64)>,
 }
 
@@ -185,7 +185,7 @@ impl<'a> Counter<'a> {
         true
     }
 
-    /// Whether the counter had this value within the greatest lag. That shows a replica to lag even if it goes down, or
+    /// Whether the counter had this value within [`LAG_MAX`]. That shows that a replica lags even if it goes down, or
     /// its target restarts, before it can catch up.
     fn has_just_passed(&self, value: &SampleValue) -> bool {
         self.recent.front().is_some_and(|(_, lowest)| (*lowest..level(&self.value)).contains(&level(value)))

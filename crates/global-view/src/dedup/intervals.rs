@@ -13,12 +13,13 @@ pub(super) const SAMPLES_MIN: usize = 4;
 const INTERVAL_DEFAULT: DurationMs = DurationMs::mins(1);
 
 pub(super) struct Intervals {
-    /// From each time on, the interval until the next entry.
+    /// Pairs of a time and the interval that applies from then until the next entry.
     steps: Vec<(i64, i64)>,
     least: i64,
 }
 
-/// What a chunk says about some time. Of those that cover a time, the least counts.
+/// The scrape interval that a chunk suggests for a time range. Of the estimates that cover a time, the lowest in sort
+/// order counts.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 struct Estimate {
     /// The chunk is short, or only near that time.

@@ -36,7 +36,7 @@ pub(super) fn choose(replicas: &[DecodedReplica], charge: Charge<'_>) -> Result<
 struct Choice<'a> {
     replicas: &'a [DecodedReplica],
     intervals: Intervals,
-    /// Both by their first timestamp.
+    /// `runs` and `markers` are keyed by their first timestamp.
     runs: BTreeMap<i64, Run>,
     markers: BTreeMap<i64, Run>,
     charge: Charge<'a>,
@@ -78,7 +78,8 @@ impl Choice<'_> {
         self.replicas[run.replica].time(run.samples.end - 1)
     }
 
-    /// The timestamps that `between` may add; `None` if nothing is missing there. No run stands for an end of the series.
+    /// The timestamps that `between` may add; `None` if nothing is missing there. A `before` or `after` of `None`
+    /// stands for an end of the series.
     fn gap(&self, before: Option<&Run>, between: &Run, after: Option<&Run>) -> Option<RangeInclusive<i64>> {
         if let (Some(before), Some(after)) = (before, after) {
             let next = self.replicas[before.replica].samples.get(before.samples.end);

@@ -114,14 +114,14 @@ pub(crate) fn clipped(text: &str) -> String {
     limits::quote(text.trim()).into_owned()
 }
 
-/// What queries have got from an endpoint.
+/// The totals of the calls that queries have made to an endpoint.
 #[derive(Clone, Default)]
 pub(crate) struct Totals {
     pub(crate) calls: u64,
     pub(crate) failures: u64,
     pub(crate) series: u64,
     pub(crate) bytes: u64,
-    /// Of the last call.
+    /// The error of the last call.
     pub(crate) error: Option<String>,
 }
 
@@ -129,7 +129,7 @@ pub(crate) struct Totals {
 pub(crate) struct Calls {
     totals: Mutex<Totals>,
     metrics: CallMetrics,
-    /// How long the last call has waited in vain. Locked for a moment.
+    /// How long the last call waited before it timed out. The lock is held only briefly.
     silence: Mutex<Option<Duration>>,
     /// Held by the call that tests whether the silence has ended.
     testing: tokio::sync::Mutex<()>,

@@ -1,4 +1,4 @@
-//! Asks the endpoints that could match, and names what is missing.
+//! Queries the endpoints that could match, and reports what is missing.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -20,9 +20,9 @@ use super::{Endpoints, Targets};
 use crate::dedup::widened;
 use crate::source::{Collector, Context, ExternalSource, Origin, SourceSeries, blocking};
 
-/// Calls of one selector at a time, to servers of StoreAPI and to entries of `remote_read` each.
+/// Maximum number of concurrent calls of one selector, to StoreAPI servers and to `remote_read` entries each.
 const CONCURRENT_CALLS_MAX: usize = 256;
-/// Series that an endpoint may put into one message.
+/// Maximum number of series that an endpoint may put into one message.
 const RESPONSE_BATCH_SERIES: u32 = 64;
 
 impl ExternalSource for Endpoints {
@@ -84,7 +84,7 @@ impl ExternalSource for Endpoints {
         .boxed()
     }
 
-    /// An endpoint cannot say what has changed.
+    /// Always `None`, because an endpoint cannot report what has changed.
     fn revision(&self, _: TimeRange, _: &[Vec<Matcher>], _: &Context) -> Option<Vec<Part>> {
         None
     }
@@ -110,7 +110,7 @@ struct Call<'a> {
 
 enum Outcome {
     Answered(Arc<Endpoint>, History),
-    /// All members of a group, or a single endpoint.
+    /// All members of a group have failed, or a single endpoint.
     Failed(Vec<(Arc<Endpoint>, CallError)>),
 }
 
@@ -195,7 +195,7 @@ impl Call<'_> {
             }
             Err(CallError::NoMemory(error)) => return Err(error),
             Err(error) if remote.config.read_recent => self.context.missing.add(remote.warning(&error)),
-            // It only has old history, so rules go on, as they do in Prometheus.
+            // The entry only serves old data, so rules go on, as they do in Prometheus.
             Err(error) => self.context.missing.add_permanent(remote.warning(&error)),
         }
         Ok(None)

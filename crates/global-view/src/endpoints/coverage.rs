@@ -1,4 +1,4 @@
-//! When one endpoint has the data of another.
+//! Decides whether one endpoint has the data of another.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::hash::{DefaultHasher, Hash, Hasher};
@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::endpoint::{Endpoint, EndpointScope};
 
-/// Changes of its targets that are remembered for an endpoint.
+/// Maximum number of target changes that are remembered for an endpoint.
 const CHANGES_MAX: usize = 64;
 /// Replicas take their first samples up to a scrape interval apart. This is Prometheus' default.
 const START_DIFFERENCE_MAX: DurationMs = DurationMs::mins(1);
@@ -17,24 +17,25 @@ const START_DIFFERENCE_MAX: DurationMs = DurationMs::mins(1);
 /// The endpoints of an entry with `max_missing`.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Ring {
-    /// That of the entry.
+    /// The name of the entry.
     pub(crate) name: String,
     pub(crate) missing_max: usize,
 }
 
-/// Which series of `up` an endpoint has had. Labels cannot tell a replica from a shard, but these can.
+/// The `up` series that an endpoint has had. They distinguish a replica from a shard, which external labels cannot.
 #[derive(Default)]
 pub(crate) struct TargetHistory {
-    /// The hash of its last answer, and when that came. `None` if it had no series.
+    /// The hash of the endpoint's last response, and when that arrived. `None` if it had no series.
     last: Option<(u64, Instant)>,
     /// Earlier hashes, each with the time at which another replaced it.
     earlier: VecDeque<(u64, Instant)>,
-    /// The addresses of endpoints that were found to have had `last`, too. So they count however long it is down.
+    /// The addresses of endpoints that were found to have had `last`, too. So they count as its twins however long this
+    /// endpoint is down.
     twins: BTreeSet<String>,
 }
 
 impl TargetHistory {
-    /// `series` are without their replica labels.
+    /// Records the endpoint's current `up` series, which must have no replica labels.
     pub(crate) fn note(&mut self, series: impl Iterator<Item = Labels>) {
         let series: BTreeSet<Labels> = series.collect();
         let mut hasher = DefaultHasher::new();
@@ -55,9 +56,9 @@ impl TargetHistory {
     }
 }
 
-/// The answers to a request, as far as they decide whether a failure loses data.
+/// The responses to a request, as far as they decide whether a failure loses data.
 pub(crate) struct Coverage<'a> {
-    /// Those that have answered without a warning, and all others that were asked.
+    /// The endpoints that have responded without a warning. `incomplete` has all others that were queried.
     pub(crate) complete: Vec<Arc<Endpoint>>,
     pub(crate) incomplete: Vec<Arc<Endpoint>>,
     pub(crate) range: TimeRange,
@@ -66,7 +67,7 @@ pub(crate) struct Coverage<'a> {
 }
 
 impl Coverage<'_> {
-    /// An endpoint that has answered, and is known to hold the data of `failed`.
+    /// An endpoint that has responded, and is known to hold the data of `failed`.
     pub(crate) fn substitute(&self, failed: &Endpoint) -> Option<&Arc<Endpoint>> {
         let missing_count = self.incomplete.iter().filter(|other| other.ring == failed.ring).count();
         let ring = failed.ring.as_ref().filter(|ring| missing_count <= ring.missing_max);
@@ -99,7 +100,7 @@ fn has_time(scope: &EndpointScope, range: TimeRange) -> bool {
     scope.range.mint <= range.mint && range.maxt <= scope.range.maxt
 }
 
-/// Whether they differ in a replica label, and had the same targets when both last answered.
+/// Whether two endpoints differ in a replica label, and had the same targets when both last responded.
 fn are_twins(other: &Endpoint, failed: &Endpoint) -> bool {
     // Store gateways with the same labels share the blocks of a bucket, and some of their series.
     let differ =

@@ -21,16 +21,17 @@ use super::coverage::{Ring, TargetHistory};
 use crate::ReplicaLabels;
 use crate::source::Memory;
 
-/// An announced end that is at most this old counts as open: the endpoint has newer samples before it is asked again.
+/// An announced end that is at most this old counts as open: the endpoint gets newer samples before the next `Info`
+/// call.
 const OPEN_END: DurationMs = DurationMs::mins(5);
 /// Limit of the response to `Info`.
 const INFO_BYTES_MAX: u64 = 16 << 20;
-/// The series of `up` of this time tell which targets an endpoint has.
+/// The `up` series within this time show which targets an endpoint has.
 const TARGETS_TIME: DurationMs = DurationMs::mins(5);
-/// Limit of those series, and how many of their bytes are requested in a second, on average.
+/// Maximum size of an endpoint's `up` series, and the average rate at which they are requested.
 const TARGETS_BYTES_MAX: u64 = 64 << 20;
 const TARGETS_BYTES_PER_SECOND: u64 = 50_000;
-/// Label sets that a warning names.
+/// Maximum number of label sets that a warning names.
 const NAMED_SETS_MAX: usize = 3;
 
 pub(crate) struct Endpoint {
@@ -52,7 +53,7 @@ pub(crate) struct Endpoint {
 
 #[derive(Clone, Default)]
 pub(crate) struct State {
-    /// The last answer to `Info`, and when it came.
+    /// The last response to `Info`, and when it arrived.
     pub(crate) announced: Option<(Arc<EndpointScope>, TimestampMs)>,
     /// Why the last `Info` failed.
     pub(crate) error: Option<String>,
@@ -88,7 +89,8 @@ impl EndpointScope {
         self.component == "receive" && self.range.mint > TimestampMs::MIN
     }
 
-    /// A sidecar refuses to select series by its external labels alone. It gets a further matcher that all series pass.
+    /// A sidecar rejects requests that select series by its external labels alone. So add a matcher that all series
+    /// pass.
     fn adapted(&self, request: &Request) -> Option<Request> {
         let is_external = |matcher: &Matcher| self.label_sets.iter().any(|labels| labels.get(matcher.name()).is_some());
         if self.component != "sidecar" || request.method != Method::Series || !request.matchers.iter().all(is_external)
@@ -110,7 +112,7 @@ impl Endpoint {
         self.state.lock().announced.as_ref().map(|(announced, _)| announced.clone())
     }
 
-    /// An endpoint that has never answered could match everything.
+    /// An endpoint that has never responded could match everything.
     pub(crate) fn could_match(&self, range: TimeRange, matchers: &[Matcher]) -> bool {
         self.announced().is_none_or(|announced| {
             let has_labels = announced.label_sets.is_empty() || announced.matching_sets(matchers).next().is_some();
@@ -155,7 +157,7 @@ impl Endpoint {
         Ok(EndpointScope { component: clipped(&component), label_sets, range })
     }
 
-    /// Notes which series of `up` it has, if it announces a replica label. Returns the time until that is due again.
+    /// Records the endpoint's `up` series, if it announces a replica label. Returns the time until that is due again.
     async fn ask_for_targets(&self, scope: &EndpointScope) -> Duration {
         let names = self.replica_labels.of(&TenantId::anonymous());
         let is_replica = scope.label_sets.iter().any(|labels| names.iter().any(|name| labels.get(name).is_some()));
@@ -185,7 +187,7 @@ impl Endpoint {
                 self.targets.lock().note(std::iter::empty());
                 Duration::from_secs(TARGETS_BYTES_MAX / TARGETS_BYTES_PER_SECOND)
             }
-            // It has not answered, so its last answer stays.
+            // The endpoint has not responded, so its last response stays valid.
             Ok(_) | Err(_) => pause,
         }
     }

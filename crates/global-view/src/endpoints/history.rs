@@ -1,7 +1,7 @@
-//! Reads the series of an endpoint, with downsampled history where it has no raw samples.
+//! Reads the series of an endpoint, with downsampled data where it has no raw samples.
 //!
-//! StoreAPI returns the coarsest chunks that a request allows, and does not say which time lacks raw blocks. So the
-//! time up to the last gap of an answer is requested again, more coarsely.
+//! StoreAPI returns the coarsest chunks that a request allows, and does not report which time lacks raw blocks. So the
+//! time up to the last gap in a response is requested again, at a coarser resolution.
 
 use std::collections::HashMap;
 
@@ -17,7 +17,7 @@ use crate::source::{Memory, SourceSeries};
 /// Thanos downsamples only if it keeps raw blocks for this long.
 const RAW_RETENTION_MIN: DurationMs = DurationMs::hours(40);
 
-/// The reply to the request for raw chunks, and the series with others.
+/// The reply to the request for raw chunks, and the series with downsampled chunks.
 pub(crate) type History = (Reply, Vec<SourceSeries>);
 
 impl Endpoint {

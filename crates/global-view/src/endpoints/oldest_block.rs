@@ -1,4 +1,5 @@
-//! Where the cluster's own history begins. Entries of `remote_read` without `read_recent` are asked for earlier times.
+//! Finds where the cluster's own blocks begin. Entries of `remote_read` without `read_recent` are queried for earlier
+//! times.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,8 +14,8 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 /// Returns the start of the oldest block; `None` if there is none, or if it is not known. It must be quick.
 pub type OldestBlock = Arc<dyn Fn() -> Option<TimestampMs> + Send + Sync>;
 
-/// For blocks that other nodes know. `list` returns them as in `/api/v1/status/tsdb/blocks`. It is called in the
-/// background, and only while the result is used.
+/// An [`OldestBlock`] for blocks that other nodes know. `list` returns them as in `/api/v1/status/tsdb/blocks`. It is
+/// called in the background, and only while the result is used.
 pub fn follow_oldest_block<F>(list: impl Fn() -> F + Send + Sync + 'static) -> OldestBlock
 where
     F: Future<Output = Vec<String>> + Send + 'static,

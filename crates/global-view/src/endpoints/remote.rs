@@ -13,7 +13,7 @@ use super::call::{CallError, Calls, Reply, clipped, within};
 use super::metrics::CallMetrics;
 use crate::source::Memory;
 
-/// Without `read_recent`, an entry is asked until this long after the start of the local storage.
+/// Without `read_recent`, an entry is queried for times up to this long after the start of the local storage.
 const START_MARGIN: DurationMs = DurationMs::hours(4);
 
 pub(crate) struct Remote {
@@ -49,7 +49,7 @@ impl Remote {
         Ok(Remote { config, external_labels, name, calls: Calls::new(metrics), client, headers, mask })
     }
 
-    /// The part of `range` for which it is asked.
+    /// The part of `range` for which this entry is queried.
     pub(crate) fn range(&self, range: TimeRange, oldest_block: &OldestBlock) -> Option<TimeRange> {
         if self.config.read_recent {
             return Some(range);

@@ -39,7 +39,7 @@ enum Mechanism {
     Address(String),
     /// `HOST:PORT`, looked up as the system does it.
     Host(String),
-    /// With a port that replaces those that it finds.
+    /// A discovery mechanism, and optionally a port that replaces the discovered ports.
     Discovery(ServiceDiscovery, Option<u16>),
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct Shared {
 #[derive(Clone, PartialEq)]
 pub(crate) struct Settings {
     mechanism: Mechanism,
-    /// Without addresses and mechanisms.
+    /// The entry without its addresses and mechanisms.
     entry: EndpointConfig,
     ring: Option<Ring>,
 }
@@ -132,7 +132,7 @@ pub(crate) struct List {
 
 #[derive(Default)]
 struct EndpointList {
-    /// By address, each with the task that follows it unless it was dropped.
+    /// The endpoints by address, each with the task that follows it unless discovery has dropped it.
     endpoints: BTreeMap<String, (Arc<Endpoint>, Option<task::Owned>)>,
     has_list: bool,
     is_cut: bool,
@@ -159,7 +159,8 @@ impl Source {
             }
             Mechanism::Host(host) => Some(task::spawn_owned("endpoints", list.clone().follow_host(host))),
             Mechanism::Discovery(mechanism, port) => {
-                // With problems of its own, a mechanism that fails is told from one that finds nothing.
+                // The mechanism gets its own problem registry, so that a failure can be distinguished from an empty
+                // result.
                 let shared = discovery::Shared::default();
                 let config = list.name.clone();
                 let dependencies = discovery::Dependencies { shared, config, ..dependencies.clone() };
@@ -178,7 +179,7 @@ impl Source {
 }
 
 impl List {
-    /// With those that were dropped not long ago.
+    /// The endpoints, including those that discovery has dropped recently.
     pub(crate) fn endpoints(&self) -> Vec<Arc<Endpoint>> {
         let mut found = self.found.lock();
         let is_expired = |dropped: Instant| dropped.elapsed() >= self.shared.limits.dropped_for;
@@ -221,7 +222,7 @@ impl List {
             *task = None;
             dropped.push((*endpoint.state.lock().dropped.get_or_insert_with(Instant::now), address.clone()));
         }
-        // Those that were dropped last keep the warnings up.
+        // Keep the endpoints that were dropped last, so that their warnings continue.
         dropped.sort();
         for (_, address) in dropped.iter().rev().skip(self.shared.limits.listed_max) {
             found.endpoints.remove(address);
@@ -274,7 +275,7 @@ struct Follower {
     port: Option<u16>,
     problems: health::Registry,
     reads_files: bool,
-    /// What the list was made of.
+    /// The target groups from which the list was last built.
     seen: Option<TargetGroups>,
 }
 
