@@ -26,12 +26,19 @@ use crate::{Caller, Denial};
 pub enum Need {
     /// The route shows nothing of a tenant or of the cluster.
     Nothing,
-    /// This right at each tenant that the request names.
+    /// The caller needs this permission for each tenant that the request names.
     Right(Right),
     Operator,
 }
 
-/// Identifies callers. The default has tenants off.
+/// Identifies callers by the tenant settings in force. The default has multi-tenancy off.
+///
+/// A process creates it at startup with [`Access::open`], which loads the tenants file; clones share their state. Each
+/// reload of the file, change of the cluster map, and report from the leader recomputes the mode. If the file enables
+/// tenants, multi-tenancy is paused until the map has recorded the feature, and then on. If the map has the feature and
+/// the file lacks it, the node rejects reads and writes. With `switched_off`, multi-tenancy ends once no node enables
+/// it. An invalid reload keeps the previous file in force. `Access` persists nothing: after a restart, the file and the
+/// cluster map determine the mode again.
 #[derive(Clone, Default)]
 pub struct Access(pub(crate) Arc<Shared>);
 
@@ -46,7 +53,7 @@ pub(crate) struct Shared {
     pub(crate) has_peers: AtomicBool,
     /// Locked last.
     pub(crate) news: Mutex<TenantsNews>,
-    /// When a write last had a `THANOS-TENANT` that did not count.
+    /// When a write last had a `THANOS-TENANT` header that was ignored.
     pub(crate) header_ignored_at: Mutex<Option<Instant>>,
     /// Locked last.
     pub(crate) removed_tokens: Mutex<RemovedTokens>,
@@ -70,7 +77,7 @@ pub(crate) struct InForce {
 pub(crate) enum Mode {
     #[default]
     Off,
-    /// The file does not enable tenants, and the node has no map that says whether the cluster does.
+    /// The file does not enable tenants, and the node has no cluster map yet that shows whether the cluster does.
     NoMap,
     Paused(Pause),
     On,
@@ -100,37 +107,38 @@ impl Access {
         &self.0.tenants
     }
 
-    /// Who writes to this process. The guard records denied writes, and the distributor all others.
+    /// The senders that write to this process. The guard records denied writes, and the distributor all others.
     pub fn writes(&self) -> &WriteTable {
         &self.0.writes
     }
 
-    /// For listeners that are not behind the guard. They know no operators, so a header needs a token or
-    /// `trust_header`.
+    /// Identifies the caller on a listener that is not behind the guard. Such listeners know no operators, so a header
+    /// needs a token or `trust_header`.
     pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         self.identify_after(Login::NotNeeded, headers, need)
     }
 
-    /// The same for a listener with users, who may name any tenant.
+    /// Like [`Access::identify`], for a listener with users, who may name any tenant.
     pub fn identify_after(&self, login: Login, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         let in_force = self.in_force();
         let caller = Identity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
         caller.map_err(|denied| self.unless_files_differ(denied)).inspect_err(|denied| self.0.metrics.count(denied))
     }
 
-    /// Senders drop their samples after a 401 or 403, which the file of another node might not give.
+    /// Makes a denial retryable while the nodes' files differ. Senders drop their samples after a 401 or 403, which
+    /// another node might not return.
     pub(crate) fn unless_files_differ(&self, denied: Denial) -> Denial {
         let own = self.in_force().loaded.checksum;
         let differ = self.0.news.lock().checksums.iter().any(|checksum| *checksum != own);
         if differ && denied.depends_on_file() { Denial::FilesDiffer(Box::new(denied)) } else { denied }
     }
 
-    /// Why this process refuses all reads and writes, if it does.
+    /// Why this process rejects all reads and writes, if it does.
     pub fn refusal(&self) -> Option<Denial> {
         (self.in_force().mode == Mode::Paused(Pause::FileMissing)).then_some(Denial::FileMissing)
     }
 
-    /// The settings by the newest map. A request does not wait for the task that follows the map.
+    /// The settings under the newest cluster map. A request does not wait for the task that follows the map.
     pub(crate) fn in_force(&self) -> InForce {
         let in_force = self.0.in_force.read().clone();
         let is_current = in_force.mode == self.mode_of(&in_force.loaded.file)

@@ -20,7 +20,8 @@ use crate::routes;
 /// Limit of the target and of the body in the line. A longer one ends with `...`.
 const QUOTED_BYTES_MAX: usize = 8 << 10;
 
-/// Logs when it is dropped, because a request can take effect although its client has left.
+/// An audit record. It is logged when it is dropped, because a request can take effect although its client has
+/// disconnected.
 pub(crate) struct Record {
     request: String,
     /// The beginning of the form or rule group, as far as the handler has read it.
@@ -28,7 +29,7 @@ pub(crate) struct Record {
     client: Client,
     /// The user of the password, the name of the token, or else `operator`.
     caller: Option<String>,
-    /// Whom a gateway names. Narthex does not check it.
+    /// The user that a gateway names. Narthex does not check it.
     forwarded_user: Option<String>,
     tenant: Option<String>,
     status: Option<u16>,

@@ -10,7 +10,7 @@ use model::TenantId;
 
 use crate::Denial;
 
-/// The tenants of a request whose rights were checked. Also an extractor.
+/// The tenants of a request whose permissions were checked. Also an extractor.
 #[derive(Clone, Debug)]
 pub struct Caller {
     /// Stored names: sorted, unique, and at least one.
@@ -27,12 +27,12 @@ impl Caller {
         extensions.get().cloned().unwrap_or_else(|| Caller::new(Vec::new(), true))
     }
 
-    /// For a request whose rights another node has checked.
+    /// The caller of a request whose permissions another node has checked.
     pub fn relayed(tenant: TenantId) -> Caller {
         Caller::new(vec![tenant], false)
     }
 
-    /// The same with all that the other node knows of the caller.
+    /// Like [`Caller::relayed`], with all that the other node knows of the caller.
     pub fn relayed_as(tenants: Vec<TenantId>, is_operator: bool) -> Caller {
         Caller::new(tenants, is_operator)
     }
@@ -72,12 +72,12 @@ impl Caller {
         self.reads_all || self.tenants.len() > 1
     }
 
-    /// Several only for the right `read`.
+    /// A request can have several tenants only with the permission `read`.
     pub fn tenants(&self) -> &[TenantId] {
         &self.tenants
     }
 
-    /// The tenant of a request that is for one.
+    /// The tenant of a single-tenant request.
     pub fn tenant(&self) -> Result<&TenantId, Denial> {
         match &*self.tenants {
             [tenant] if !self.reads_all => Ok(tenant),

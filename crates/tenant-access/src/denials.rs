@@ -1,4 +1,4 @@
-//! Makes denied requests visible: in the log, and denied writes among the connections of their tenant.
+//! Makes denied requests visible: in the logs, and denied writes among the connections of their tenant.
 
 use std::time::Instant;
 
@@ -10,7 +10,8 @@ use tracing::{debug, warn};
 use crate::routes::{self, Route};
 use crate::{Access, Denial, Need, identity};
 
-/// Denied writes lose samples, so other denials must not crowd them out of the log.
+/// Rate limits the logging of denials. Denied writes lose samples, so other denials must not crowd them out of the
+/// logs.
 #[derive(Default)]
 pub(crate) struct DenialLog {
     writes: Throttle,
@@ -36,7 +37,7 @@ impl Access {
         debug!(reason = %denied, "request denied");
     }
 
-    /// Only a token shows whose write it is. Adds its name to `client`.
+    /// Records a denied write for its tenant, which only a token identifies. Adds the token's name to `client`.
     fn record_denied_write(&self, denied: &Denial, request: &Request, client: &mut Client) {
         let Ok(Some(hash)) = identity::sent_hash(request.headers()) else { return };
         let (known, reason, message) = match denied {

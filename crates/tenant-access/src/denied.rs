@@ -1,4 +1,4 @@
-//! Why a request is refused.
+//! Why a request is denied.
 
 use axum::http::StatusCode;
 use model::TenantId;
@@ -6,7 +6,7 @@ use tenants::Right;
 
 use crate::identity::TENANTS_MAX;
 
-/// Why a request is refused. Only callers who may name any tenant learn whether one exists.
+/// Why a request is denied. Only callers who may name any tenant learn whether a tenant exists.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Denial {
     #[error("X-Scope-OrgID names several tenants, but this request is for one: only queries read across tenants")]
@@ -55,7 +55,7 @@ pub enum Denial {
 }
 
 impl Denial {
-    /// 503 is for what ends without the caller's doing, so that senders keep their samples.
+    /// Denials that end without any action of the caller get 503, so that senders keep their samples.
     pub fn status(&self) -> StatusCode {
         use Denial::*;
         match self {

@@ -12,7 +12,7 @@ use model::TenantId;
 use sha2::{Digest, Sha256};
 use tenants::{TenantsFile, Token};
 
-/// Protects the memory of the process. A thousand tenants with ten tokens each take 1.3 MB.
+/// Maximum size of the file, to protect memory. A thousand tenants with ten tokens each take 1.3 MB.
 pub(crate) const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Why a tenants file is not used.
@@ -35,7 +35,7 @@ pub fn check_file(path: &Path) -> Result<Arc<TenantsFile>, FileError> {
 #[derive(Default)]
 pub(crate) struct LoadedFile {
     pub(crate) file: Arc<TenantsFile>,
-    /// By hash. The time of a look-up can reveal only parts of a hash, which lead to no token.
+    /// The tokens by hash. The timing of a look-up can reveal only parts of a hash, which lead to no token.
     pub(crate) tokens: HashMap<[u8; 32], (TenantId, Token)>,
     pub(crate) checksum: u64,
 }
@@ -64,7 +64,7 @@ pub(crate) fn read(path: &Path) -> Result<String, FileError> {
     config::text_of(bytes).map_err(failed)
 }
 
-/// The same in every version, because nodes compare it. Never zero.
+/// The checksum must be the same in every Narthex version, because nodes compare it. Never zero.
 pub(crate) fn checksum(text: &str) -> u64 {
     Sha256::digest(text).iter().take(8).fold(0, |sum, byte| sum << 8 | u64::from(*byte)).max(1)
 }

@@ -19,7 +19,7 @@ use crate::identity::{self, AllTenants, Identity, TENANT_HEADER};
 use crate::routes::{self, Route};
 use crate::{Access, Caller, Denial, Need};
 
-/// A path without a handler, for which the query API answers preflight requests as for any other.
+/// A path without a handler, for which the query API responds to preflight requests as for any other path.
 const PREFLIGHT_PATH: &str = "/api/v1/preflight";
 
 #[derive(Clone)]
@@ -33,8 +33,8 @@ struct Guard {
 
 impl Access {
     /// Checks each request before `routes` get it. Also serves Mimir's paths and `/api/v1/status/tenants`. `is_page`
-    /// recognises requests for the files of the web page, which are public so that users can enter a token.
-    /// Tenants share the `connections_max` of the listener.
+    /// recognises requests for the files of the web UI, which are public so that users can enter a token. Tenants share
+    /// the `connections_max` of the listener.
     pub fn guard(&self, routes: Router, is_page: fn(&Request) -> bool, connections_max: usize) -> Router {
         let connections = FairSemaphore::new(connections_max, self.tenants().clone());
         let guard = Guard { access: self.clone(), routes, is_page, connections };
@@ -118,7 +118,7 @@ impl Guard {
             return;
         }
         let token = identity::token(&in_force.loaded, headers).ok().flatten().filter(|_| login != Login::User);
-        // A gateway sets or removes only the other header.
+        // A gateway sets or removes only `X-Scope-OrgID`.
         if file.enabled && file.trust_header && file.operator_name.is_none() && token.is_none() {
             for name in names {
                 headers.append(HeaderName::try_from(TENANT_HEADER).expect("a valid name"), name);
@@ -149,7 +149,7 @@ impl Guard {
         response
     }
 
-    /// Lets the pages that may read the API read an answer of the guard, too.
+    /// Adds the CORS header, so that web pages that may read the API can also read the guard's responses.
     async fn with_cors(&self, mut response: Response, origin: Option<HeaderValue>) -> Response {
         if origin.is_some() {
             let allowed = self.preflight(origin).await.headers_mut().remove(header::ACCESS_CONTROL_ALLOW_ORIGIN);
@@ -168,7 +168,7 @@ impl Guard {
             add(header::RETRY_AFTER, "1");
         } else if denied.status() == StatusCode::UNAUTHORIZED {
             let scheme = request.headers().get(header::AUTHORIZATION).and_then(|value| value.as_bytes().get(..6));
-            // `Basic` makes a browser ask for a password, which helps neither a page with a token nor a known user.
+            // `Basic` makes a browser prompt for a password, which helps neither a page with a token nor a known user.
             if login != Login::User && !scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer")) {
                 add(header::WWW_AUTHENTICATE, "Basic realm=\"Narthex\"");
             }

@@ -41,7 +41,7 @@ pub(crate) enum AllTenants {
     Forbidden,
     /// The request has an operator's password or the `operator_name`.
     Permitted,
-    /// The same, and the request names `@all`.
+    /// Like `Permitted`, and the request names `@all`.
     Requested,
 }
 
@@ -62,7 +62,8 @@ pub(crate) struct Identity<'a> {
     pub(crate) token: Option<&'a Token>,
     pub(crate) is_operator: bool,
     pub(crate) all_tenants: AllTenants,
-    /// The request has a header that this node cannot judge.
+    /// The request has a token or a tenant header, which this node cannot check because its file does not enable
+    /// tenants.
     is_undecided: bool,
 }
 
@@ -176,8 +177,8 @@ impl<'a> Identity<'a> {
     }
 }
 
-/// The values of `THANOS-TENANT` that name a tenant. Thanos' default does not, unless the file has it. There are none
-/// beside `X-Scope-OrgID`.
+/// The values of `THANOS-TENANT` that name a tenant. Thanos' default names none, unless the tenants file has it. Empty
+/// if the request also has `X-Scope-OrgID`.
 pub(crate) fn thanos_names(file: &TenantsFile, headers: &HeaderMap) -> Vec<HeaderValue> {
     let is_default_listed = || file.tenants.keys().any(|id| file.name(id) == THANOS_DEFAULT_TENANT);
     let values = headers.get_all(THANOS_HEADER).iter().filter(|_| !headers.contains_key(TENANT_HEADER));
@@ -213,7 +214,8 @@ fn parse_header(headers: &HeaderMap) -> Result<TenantHeader, Denial> {
     Ok(TenantHeader { names: names.ok_or(Denial::MalformedName)?, has_all })
 }
 
-/// A proxy that appends its header to the client's must not leave the choice to the client.
+/// Rejects a header with several different values. A proxy that appends its header to the client's must not leave the
+/// choice to the client.
 fn one_value<'a>(headers: &'a HeaderMap, name: &'static str) -> Result<Option<&'a HeaderValue>, Denial> {
     let mut values = headers.get_all(name).iter();
     let first = values.next();

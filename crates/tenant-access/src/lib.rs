@@ -1,4 +1,4 @@
-//! Decides whose a request is and what it may do, by `--tenants.file`.
+//! Decides which tenant a request belongs to and what it may do, by `--tenants.file`.
 //!
 //! One guard stands in front of all routes. Handlers take their tenant from the [`Caller`] that it adds to a request.
 //!

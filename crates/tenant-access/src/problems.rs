@@ -1,4 +1,4 @@
-//! What does not work of the tenants file.
+//! Reports problems with the tenants file.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,7 +10,7 @@ use health::{Problem, ProblemName, Registry};
 use crate::Access;
 use crate::access::Mode;
 
-/// How long a write with an ignored header is a problem.
+/// How long a write with an ignored header is reported as a problem.
 const IGNORED_HEADER_LASTS: Duration = Duration::from_secs(300);
 
 pub(crate) fn report(access: &Access, health: &Registry) {

@@ -22,7 +22,8 @@ use crate::{Access, FileError, problems};
 /// being written.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A node that starts with `switched_off` obeys it if no leader has said within this time what other nodes have.
+/// A node that starts with `switched_off` obeys it if no leader has reported the settings of other nodes within this
+/// time.
 const NEWS_TIMEOUT: Duration = Duration::from_secs(20);
 
 type Cause = Box<dyn std::error::Error + Send + Sync>;
@@ -104,7 +105,8 @@ impl Access {
         }));
     }
 
-    /// The same for a process that is its own control plane. What the file needs is enabled now, and by each reload.
+    /// Like [`Access::follow_map`], for a process that is its own control plane. Enables the features that the file
+    /// needs, now and at each reload.
     pub async fn follow_own_map(
         &self,
         map: watch::Receiver<Arc<ClusterMap>>,
@@ -119,7 +121,7 @@ impl Access {
         Ok(())
     }
 
-    /// Reads the file again. If it is refused, the previous one stays in force.
+    /// Reads the file again. If it is rejected, the previous one stays in force.
     pub async fn reload(&self) -> Result<(), ReloadError> {
         let Some(source) = &self.0.source else { return Ok(()) };
         let _alone = source.reloading.lock().await;
@@ -173,7 +175,7 @@ impl Access {
                     tokio::task::spawn_blocking(move || file::read(&path).ok().map(|text| file::checksum(&text)));
                 let now = read.await.ok().flatten();
                 let has_failed = self.is_file_refused();
-                // Another trigger may have loaded or refused a text that was there only between two reads.
+                // Another trigger may have loaded or rejected a text that was there only between two reads.
                 let is_settled =
                     if now == Some(self.in_force().newest.checksum) { !has_failed } else { has_failed && now == tried };
                 if std::mem::replace(&mut seen, now) != now || is_settled {

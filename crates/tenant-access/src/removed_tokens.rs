@@ -1,5 +1,5 @@
-//! The tokens that reloads have removed. A sender that still uses one drops its samples, so that is a problem. Other
-//! wrong tokens are none, because anybody can send them.
+//! The tokens that reloads have removed. A sender that still uses one drops its samples, so that is reported as a
+//! problem. Other wrong tokens are not reported, because anybody can send them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -12,12 +12,13 @@ use tokio::time::Instant;
 
 use crate::file::LoadedFile;
 
-/// Each denied write searches them.
+/// Maximum number of removed tokens that are remembered. Each denied write searches them.
 const TOKENS_MAX: usize = 4096;
-/// How long a write is a problem. A single one ends before it becomes an alert.
+/// How long a write with a removed token is reported as a problem. The problem of a single write resolves before it
+/// becomes an alert.
 const LISTED_FOR: Duration = Duration::from_secs(180);
 
-/// Newest first.
+/// The removed tokens, newest first.
 #[derive(Default)]
 pub(crate) struct RemovedTokens(VecDeque<RemovedToken>);
 

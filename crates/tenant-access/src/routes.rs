@@ -8,13 +8,13 @@ use crate::identity::Unlisted;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Route {
-    /// Everybody who passes the listener gets its status code, and operators get its text.
+    /// A health probe. Everybody who passes the listener gets its status code, and operators also get its body.
     Probe,
-    /// `/api/v1/status/tenants`, which the guard answers.
+    /// `/api/v1/status/tenants`, which the guard serves itself.
     Tenants,
-    /// Shows all tenants to an operator, who therefore need not name one. Others need the right `read`.
+    /// Shows all tenants to an operator, who therefore need not name one. Others need the permission `read`.
     Overview,
-    /// Describes the process to an operator. Others need the right `read`, and get a reduced response.
+    /// Describes the process to an operator. Others need the permission `read`, and get a reduced response.
     ProcessStatus,
     Needs(Need),
 }

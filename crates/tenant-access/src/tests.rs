@@ -74,7 +74,7 @@ impl Node {
         Node::new(Some(&file(keys)), map(&[Feature::Tenants]))
     }
 
-    /// Every route answers with its caller and its address.
+    /// Sends a request through the guard. Every route responds with its caller and its URI.
     async fn send(&self, login: Login, line: &str, headers: Headers<'_>) -> (u16, HeaderMap, String) {
         let routes = Router::new().fallback(|caller: Caller, uri: Uri| async move {
             let names: Vec<_> = caller.tenants().iter().map(model::TenantId::as_str).collect();

@@ -1,7 +1,7 @@
 //! The token buckets of `max_samples_per_second`.
 //!
-//! A request is admitted while the bucket is not empty, and its samples are taken out when they are stored. So the bucket
-//! can go into debt. No request has to be decoded to be refused, and none is too large to ever be admitted.
+//! A request is admitted while the bucket is not empty, and its samples are taken out when they are stored. So the
+//! bucket can go into debt. No request has to be decoded to be rate limited, and none is too large to ever be admitted.
 //!
 //! The lower half of a bucket is kept for current samples, so that a sender with a backlog does not starve the others.
 
@@ -78,7 +78,7 @@ struct TokenBucket {
     refilled: Option<Instant>,
     /// See [`Rates::set_available`].
     available: f64,
-    /// The samples of each [`Backlog`].
+    /// The total samples of all pending [`Backlog`] requests.
     backlog_pending: u64,
     /// Samples that backlogs have got below half a bucket, and not yet paid for by waiting.
     backlog_debt: f64,
