@@ -127,7 +127,7 @@ pub struct ApiOptions {
     pub receivers: receivers::Receivers,
     /// Maximum size of a form in a request body, in bytes. Prometheus allows 10 MiB.
     pub body_bytes_max: usize,
-    /// Each waiting query holds one of these (`--web.max-connections`).
+    /// Maximum number of connections (`--web.max-connections`). Each waiting query holds one.
     pub connections_max: usize,
     /// Reads the cores of the process. Below one core, fewer queries start at once. `None` keeps the configured number.
     pub cores: Option<fn() -> f64>,
@@ -162,7 +162,7 @@ impl Default for ApiOptions {
     }
 }
 
-/// Where the API gets everything but series. If a role lacks a source, its endpoints answer `not_found`.
+/// Where the API gets everything but series. If a role lacks a source, its endpoints respond with `not_found`.
 #[derive(Clone)]
 pub struct ApiSources {
     pub status: Arc<dyn StatusSource>,
@@ -387,7 +387,7 @@ impl Api {
     }
 
     fn missing_routes(self: &Arc<Api>) -> Router {
-        // The answers of Prometheus when the flags for these APIs are not set.
+        // The responses of Prometheus when the flags for these APIs are not set.
         const SEARCH: Endpoint = sync_endpoint!(|_api, _form| Err(ApiError::unavailable("search API disabled")));
         let search = || self.route(GET_POST, Middleware::ReadinessAndCors, SEARCH);
         Router::new()
@@ -402,7 +402,7 @@ impl Api {
         self.route(GET, Middleware::All, endpoint)
     }
 
-    /// `methods` are sorted by name. `OPTIONS` is always answered.
+    /// `methods` are sorted by name. `OPTIONS` is always served.
     fn route(self: &Arc<Api>, methods: &'static [Method], middleware: Middleware, endpoint: Endpoint) -> MethodRouter {
         let api = self.clone();
         any(move |request: Request| async move {
@@ -450,7 +450,7 @@ impl Api {
         self.sources.process.memory.budget(Purpose::ReadBodies).of_tenant(caller.account())
     }
 
-    /// For an answer that the evaluator does not make.
+    /// A memory reservation for a response that the evaluator does not build.
     fn reservation(&self, caller: &Caller) -> engine::Reservation {
         engine::Reservation::new(&self.evaluator.memory_of(caller.account()))
     }
@@ -548,7 +548,7 @@ fn clean(path: &str) -> String {
     format!("/{}{end}", parts.join("/"))
 }
 
-/// `GET, OPTIONS, POST`
+/// The value of the `Allow` header, such as `GET, OPTIONS, POST`.
 fn allow(methods: &[Method]) -> HeaderValue {
     let mut names: Vec<&str> = methods.iter().map(Method::as_str).chain(["OPTIONS"]).collect();
     names.sort_unstable();

@@ -13,7 +13,7 @@ use tokio::time::error::Elapsed;
 
 use crate::{AlertmanagerUrls, RuleSource, WithWarnings};
 
-/// How long a ruler may take to answer.
+/// How long a ruler may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Rulers that are queried at the same time. Limits memory.
@@ -30,7 +30,7 @@ impl ClusterRules {
         ClusterRules(rulers)
     }
 
-    /// The replies of all rulers, and a warning for each that did not answer.
+    /// The replies of all rulers, and a warning for each that did not respond.
     async fn query_all(&self, tenants: &[TenantId]) -> WithWarnings<Vec<Vec<RulerStatus>>> {
         let Some(rulers) = self.0.rulers() else {
             let warning = "no rules are evaluated until every node runs a version that supports them";

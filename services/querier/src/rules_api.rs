@@ -25,13 +25,13 @@ use crate::rulers::CONCURRENT_REQUESTS_MAX;
 
 const PREFIXES: [&str; 2] = ["/prometheus/config/v1/rules", "/config/v1/rules"];
 
-/// Limit of a body. It is above the rulers' limit for a rule group, which they name in their answer.
+/// Maximum size of a body. It is above the rulers' limit for a rule group, so that their response can name that limit.
 const BODY_BYTES_MAX: usize = 128 << 10;
-/// How long a ruler may take before the next one is asked. It may have to wait for an election.
+/// How long a ruler may take before the next one is tried. It may have to wait for an election.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
-/// Rulers forget a querier after ten seconds.
+/// Time between announcements. Rulers forget a querier after ten seconds.
 const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(4);
-/// Also the pause after an announcement that no ruler has answered.
+/// Timeout of an announcement, and the pause after an announcement to which no ruler has responded.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The rules API of a cluster.
@@ -47,7 +47,7 @@ impl ClusterRulesApi {
         Arc::new(ClusterRulesApi { rulers, is_enabled: AtomicBool::new(false), bodies })
     }
 
-    /// Whether a ruler had the API when rulers last answered.
+    /// Whether any ruler had the API when rulers last responded.
     pub fn is_enabled(&self) -> bool {
         self.is_enabled.load(Ordering::Relaxed)
     }
@@ -57,7 +57,7 @@ impl ClusterRulesApi {
         paths.fold(Router::new(), |router, path| router.route(&path, any(serve))).with_state(Arc::clone(self))
     }
 
-    /// Tells the rulers again and again that users reach this querier at `url`, until `stopped` is true.
+    /// Announces periodically to the rulers that users reach this querier at `url`, until `stopped` is true.
     pub async fn announce(self: Arc<ClusterRulesApi>, url: String, stopped: watch::Receiver<bool>) {
         while !*stopped.borrow() {
             let rulers = self.rulers.rulers().unwrap_or_default();
@@ -73,7 +73,7 @@ impl ClusterRulesApi {
         }
     }
 
-    /// Asks the rulers in the order of their names, so that a client reads from the ruler to which it has written.
+    /// Tries the rulers in the order of their names, so that a client reads from the ruler to which it has written.
     /// Repeating a change at another ruler does no harm.
     async fn pass_on(&self, tenant: &TenantId, request: &RulesApiRequest) -> Response {
         let mut failures = Vec::new();

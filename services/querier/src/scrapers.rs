@@ -12,7 +12,7 @@ use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata,
 
 use crate::{TargetSource, WithWarnings};
 
-/// How long a scraper may take to answer.
+/// How long a scraper may take to respond.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Scrapers that are queried at the same time. Limits memory, because replies with many targets take megabytes.
@@ -72,7 +72,7 @@ impl ClusterScrapers {
     }
 
     async fn rules(&self, tenants: Vec<TenantId>, scrape_pool: String) -> WithWarnings<Option<Vec<Rule>>> {
-        // A scraper that does not know the pool may have an older configuration. That counts as an answer.
+        // A scraper that does not know the pool may have an older configuration. That counts as a response.
         let replies =
             self.query_all(|scraper, (of, pool)| scraper.relabel_rules(&of, pool), (tenants, scrape_pool)).await;
         let value = replies.value.into_iter().find_map(|(_, rules)| rules);

@@ -16,7 +16,7 @@ pub use target_status::{
     TargetsSnapshot,
 };
 
-/// An answer, with a warning for each missing part.
+/// A result, with a warning for each missing part.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WithWarnings<T> {
     pub value: T,
@@ -36,7 +36,7 @@ pub trait TargetSource: Send + Sync + 'static {
     fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> BoxFuture<'_, WithWarnings<TargetsSnapshot>>;
     /// Names of all `scrape_configs`, in any order.
     fn scrape_pools(&self, tenants: &[TenantId]) -> BoxFuture<'_, WithWarnings<Vec<String>>>;
-    /// The `relabel_configs` of a pool; `None` if no scraper that answered knows the pool.
+    /// The `relabel_configs` of a pool; `None` if no scraper that responded knows the pool.
     fn relabel_rules(
         &self,
         tenants: &[TenantId],
@@ -48,7 +48,7 @@ pub trait TargetSource: Send + Sync + 'static {
         tenants: &[TenantId],
         family: Option<String>,
     ) -> BoxFuture<'_, WithWarnings<Vec<TargetMetadata>>>;
-    /// Waits for the next scrape of a target, without a timeout. `None` if no scraper that answered has the target.
+    /// Waits for the next scrape of a target, without a timeout. `None` if no scraper that responded has the target.
     fn next_scrape(
         &self,
         tenants: &[TenantId],
@@ -90,13 +90,13 @@ pub struct RuntimeInfo {
     pub reload_config_success: bool,
     /// Time of the last successful reload.
     pub last_config_time: TimestampMs,
-    /// Number of damaged places found in the log.
+    /// Number of corruptions found in the WAL.
     pub corruption_count: u64,
     /// Tasks of the async runtime (`goroutineCount`).
     pub task_count: u64,
     /// Compute threads (`GOMAXPROCS`).
     pub threads: u64,
-    /// With the commit.
+    /// The version with the commit.
     pub narthex_version: &'static str,
     /// Memory limit in bytes (`GOMEMLIMIT`); `i64::MAX` without a limit.
     pub memory_limit_bytes: i64,
@@ -142,14 +142,14 @@ pub struct TsdbStatus {
     pub series_by_pair: Ranking,
 }
 
-/// Progress of recovery at the start, in segments of the log.
+/// Progress of WAL replay at startup. The numbers are WAL positions, where Prometheus counts segments.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct WalReplay {
-    /// First segment.
+    /// The position at which the replay began.
     pub min: u64,
-    /// Last segment.
+    /// The last position of the WAL.
     pub max: u64,
-    /// The segment that is being read.
+    /// The position that the replay has reached.
     pub current: u64,
 }
 
@@ -180,11 +180,11 @@ pub struct PublicSettings {
     pub scrape_interval: DurationMs,
     pub scrape_timeout: DurationMs,
     pub evaluation_interval: DurationMs,
-    /// Of a tenant without its own. `None` is no limit.
+    /// The retention of a tenant that has none of its own. `None` means no limit.
     pub retention: Option<DurationMs>,
 }
 
-/// Provides the status that only processes have that answer queries.
+/// Provides the status that only processes that serve queries have.
 pub trait StatusSource: ProcessSource {
     fn public_settings(&self) -> PublicSettings;
     /// External labels of the configuration, which federation adds. Empty if the role has no configuration.
@@ -213,7 +213,7 @@ pub trait StatusSource: ProcessSource {
     fn features(&self) -> BTreeMap<String, BTreeMap<String, bool>>;
 }
 
-/// Whether the process answers requests.
+/// Whether the process serves requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Readiness {
     /// Recovery is still running.

@@ -20,11 +20,11 @@ use usage::{Peer, Table};
 
 use crate::rulers::CONCURRENT_REQUESTS_MAX;
 
-/// A querier that is killed loses the uses of this time.
+/// Time between exchanges. A querier that is killed loses the uses of this time.
 const EXCHANGE_INTERVAL: DurationMs = DurationMs::secs(5);
-/// For all pages of one node. The next exchange goes on where this one has stopped.
+/// Timeout for exchanging all pages with one node. The next exchange continues where this one has stopped.
 const EXCHANGE_TIMEOUT: Duration = Duration::from_secs(3);
-/// So many intervals lie between two writes of the file.
+/// Number of exchange intervals between two writes of the file.
 const INTERVALS_PER_SAVE: u64 = 12;
 
 /// The table of a process. The default has no limit, no file and no other nodes.
@@ -145,7 +145,7 @@ impl UsageKeeper {
         let mut peer = self.peers.lock().get(name).copied().unwrap_or_default();
         loop {
             let Some(response) = node.exchange(peer.request(&self.table).into()).await? else {
-                // It may answer queries until the next exchange would notice it.
+                // The node records no uses, and may serve queries until the next exchange would notice it.
                 self.table.on_earlier_version(clock::now() + EXCHANGE_INTERVAL);
                 return Ok(());
             };

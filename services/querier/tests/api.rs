@@ -1,4 +1,4 @@
-//! The recorded answers of Prometheus 3.14 to the same requests over the same data.
+//! The recorded responses of Prometheus 3.14 to the same requests over the same data.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
@@ -53,8 +53,8 @@ use sources::FakeProcess;
 use store::MemoryStore;
 use tokio::net::TcpListener;
 
-/// Paths whose answers may differ, with the number of cases and the reason. A case that does not differ needs no entry, so
-/// an implemented feature lowers a count.
+/// Paths whose responses may differ, with the number of cases and the reason. A case that does not differ needs no
+/// entry, so an implemented feature lowers a count.
 const EXCEPTIONS: [(&str, usize, &str); 3] = [
     ("/api/v1/otlp/v1/metrics", 1, "the listener names the flag, not this router"),
     ("/api/v1/status/flags", 1, "the flags are Prometheus' own"),
@@ -507,7 +507,7 @@ async fn targets_of_a_cluster_are_listed_with_their_scrapers_and_warnings() {
         let answer = get(address, &format!("/api/v1/{target}")).await.text();
         assert!(answer.ends_with(r#","warnings":["scraper s2 is away"]}"#), "{answer}");
     }
-    // The scraper that does not answer may know the pool.
+    // The scraper that does not respond may know the pool.
     let unknown = get(address, "/api/v1/targets/relabel_steps?scrapePool=nope&labels=%7B%7D").await.text();
     assert_eq!(
         unknown,

@@ -48,16 +48,16 @@ use tonic::service::Routes;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-/// A fake ingester and store whose answers never end.
+/// A fake ingester and store whose responses never end.
 #[derive(Default)]
 struct Endless {
-    /// Answers in progress.
+    /// Number of responses in progress.
     open: Arc<AtomicUsize>,
     /// Number of returned series.
     returned: Arc<AtomicUsize>,
 }
 
-/// Counts an answer until it is dropped.
+/// Counts a response until it is dropped.
 struct Open(Arc<AtomicUsize>);
 
 impl Drop for Open {
@@ -160,7 +160,7 @@ impl Store for Endless {
         unanswered()
     }
 
-    /// A block from another program, which every query about its time reads.
+    /// Lists a block from another system, which every query about its time reads.
     fn index(&self, _: TenantId, range: TimeRange) -> Answer<Index> {
         let entries = vec![IndexEntry { block: 1, origin: None, range, unreadable: None }];
         Box::pin(async { Ok(Index { entries, age: Duration::ZERO, ..Index::default() }) })

@@ -36,7 +36,7 @@ const WORKERS: usize = 2;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const END_S: i64 = 1_000_000;
 
-/// A store whose answers never end: it returns series with `samples` samples, one per second.
+/// A store whose responses never end: it returns series with `samples` samples, one per second.
 #[derive(Clone)]
 struct Endless {
     samples: i64,
@@ -44,7 +44,7 @@ struct Endless {
     batches_max: u64,
     /// Number of returned batches.
     taken: Arc<AtomicU64>,
-    /// Whether an answer was started, and whether it was dropped.
+    /// Whether a response was started, and whether it was dropped.
     begun: Arc<AtomicBool>,
     dropped: Arc<AtomicBool>,
 }
@@ -57,7 +57,7 @@ impl Endless {
     }
 }
 
-/// Sets a flag when the answer that owns it is dropped.
+/// Sets a flag when the response that owns it is dropped.
 struct Dropped(Arc<AtomicBool>);
 
 impl Drop for Dropped {
@@ -380,7 +380,7 @@ fn regular_expressions_are_not_compiled_on_the_thread_of_a_socket() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lists_and_federation_count_in_the_memory_of_queries_until_they_are_sent() {
-    // The items and the answer take 30 MB each, far more than the buffers of a socket.
+    // The items and the response take 30 MB each, far more than the buffers of a socket.
     let start_with = async |budget: &Budget| {
         let options = ApiOptions { lookback: DurationMs(i64::MAX / 4), ..ApiOptions::default() };
         serve(evaluator(Wide(300), Limits::default()).with_memory(budget.clone()), options).await

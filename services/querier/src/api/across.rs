@@ -67,7 +67,7 @@ pub(crate) async fn exemplars(
     Ok(all)
 }
 
-/// What several tenants agree on is listed once.
+/// The metadata of the caller's tenants. Metadata that several tenants have is listed once.
 pub(crate) async fn metadata(
     caller: &Caller,
     source: &dyn MetadataSource,

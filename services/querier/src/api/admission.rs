@@ -18,13 +18,14 @@ use super::error::{ApiError, ErrorType};
 use super::{Api, ApiOptions};
 use gate::{Gate, GateLimits, Shed, Ticket};
 
-/// Requests of one tenant beyond `--query.max-concurrency`. Each holds one of the connections that all tenants share.
+/// Maximum number of one tenant's requests beyond `--query.max-concurrency`. Each holds one of the connections that all
+/// tenants share.
 const WAITING_MAX: usize = 100;
-/// Queries that wait at the gate while tenants are off.
+/// Maximum number of queries that wait at the gate while multi-tenancy is off.
 const SINGLE_TENANT_WAITING_MAX: usize = 1000;
 
 tokio::task_local! {
-    /// What the request has on the pool, while it runs within [`Api::in_turn`].
+    /// The request's jobs on the pool, while it runs within [`Api::in_turn`].
     static JOBS: Jobs;
 }
 
@@ -33,27 +34,29 @@ pub(super) fn jobs_of_request() -> Jobs {
     JOBS.try_with(Jobs::clone).unwrap_or_default()
 }
 
-/// While tenants are off, only the gate applies.
+/// The queues and permits for reads. While multi-tenancy is off, only the gate applies.
 pub(crate) struct Admission {
     tenants: Tenants,
-    /// Requests that run or wait, of the tenants that have some. Held for one look-up.
+    /// The number of running or waiting requests of each tenant that has any. The lock is held for one look-up.
     requests: Mutex<HashMap<TenantId, usize>>,
     requests_max: usize,
     pub(super) gate: Gate,
-    /// Queries of all tenants that wait at the gate. They leave a quarter of the connections to other requests.
+    /// Maximum number of queries of all tenants that wait at the gate. They leave a quarter of the connections to other
+    /// requests.
     waiting_max: usize,
-    /// For series, labels, exemplars, metadata and federation.
+    /// Permits for requests for series, labels, exemplars, metadata and federation.
     lookups: FairSemaphore,
     parsers: FairSemaphore,
-    /// One at a time, so that each sees the earlier ones in the share of its tenant.
+    /// Runs one deletion at a time, so that each sees the earlier ones in the share of its tenant.
     deletions: FairSemaphore,
 }
 
 /// Counts a request until it is dropped.
 pub(crate) struct AdmissionGuard<'a>(&'a Admission, &'a TenantId);
 
-/// How many requests are parsed at once. Patterns are reserved only when they are compiled, so each needs room for its
-/// largest. With two, one tenant cannot take all.
+/// How many requests are parsed at once. Patterns are reserved only when they are compiled, so each parser needs memory
+/// for its largest pattern. The memory limit never lowers the count below two, so that one tenant cannot take all
+/// parsers.
 pub(crate) fn parser_count(threads: usize, pattern_bytes_max: usize) -> usize {
     threads.min((pattern_bytes_max / promql::REGEXP_BYTES_MAX).max(2))
 }
@@ -146,7 +149,8 @@ impl Api {
         work.await
     }
 
-    /// The same for a read that is no PromQL query. While tenants are on, it waits for its permit.
+    /// Like [`Api::admitted`], for a read that is no PromQL query. While multi-tenancy is on, the read waits for a
+    /// permit.
     pub(crate) async fn lookup<T>(
         &self,
         caller: &Caller,

@@ -31,7 +31,7 @@ const REFUSED: [&str; 20] = [
     "/federate",
 ];
 
-/// Answers these routes with the error of Prometheus' agent.
+/// Makes the routes that read samples or rules respond with the error of Prometheus' agent.
 pub fn refuse_queries(router: Router) -> Router {
     router.layer(from_fn(|request: Request, next: Next| async move {
         if is_refused(request.uri().path()) {

@@ -22,7 +22,7 @@ use super::result::ResultJson;
 pub(crate) enum Answer {
     /// Data with its envelope.
     Data(Vec<u8>),
-    /// The same, if it counts in the memory of queries.
+    /// Data with its envelope, which counts in the memory of queries.
     Held(Vec<u8>, Reservation),
     /// The value of a query, which is written in pieces.
     Result(Box<ResultJson>),
@@ -172,7 +172,7 @@ impl ValueStream {
 const INLINE_BYTES_MAX: usize = 16 << 10;
 /// Results with up to this many samples are written on the calling thread, which takes up to half a millisecond.
 const PLAIN_SAMPLES_INLINE_MAX: usize = 10_000;
-/// The same if they are also compressed.
+/// Like [`PLAIN_SAMPLES_INLINE_MAX`], for results that are also compressed.
 const COMPRESSED_SAMPLES_INLINE_MAX: usize = 2_000;
 
 /// The JSON response, compressed as requested. The caller sets all headers but status, content type and encoding.

@@ -1,4 +1,4 @@
-//! Refuses the `blocked_queries` of the tenants file. Rulers do not use the API, so no rule is blocked.
+//! Rejects the `blocked_queries` of the tenants file. Rulers do not use the API, so no rule is blocked.
 
 use model::{METRIC_NAME, MatchOp, Matcher};
 use promql::ParseOptions;
@@ -12,7 +12,7 @@ use super::form::Form;
 /// Mimir's text.
 const BLOCKED: &str = "the request has been blocked by the cluster administrator";
 
-/// Refuses a query that any of the caller's tenants blocks. `expr` was parsed from `text`.
+/// Rejects a query that any of the caller's tenants blocks. `expr` was parsed from `text`.
 pub(crate) async fn check(api: &Api, form: &Form, text: &[u8], expr: Expr) -> Result<Expr, ApiError> {
     let file = api.evaluator.tenants().current();
     let caller = form.caller.clone();
@@ -36,7 +36,7 @@ pub(crate) async fn check(api: &Api, form: &Form, text: &[u8], expr: Expr) -> Re
     api.parse(&form.caller, compare).await?.inspect_err(|_| _ = api.metrics.blocked_queries.inc())
 }
 
-/// The same for a selector, which the list of slow queries shows like a query.
+/// Like [`check`], for a selector, which the list of slow queries shows like a query.
 pub(crate) async fn check_selector(api: &Api, form: &Form, text: &[u8]) -> Result<(), ApiError> {
     let owned = text.to_vec();
     if let Ok(expr) = api.parse(&form.caller, move || promql::parse_expr(&owned, &ParseOptions::ALL)).await? {
@@ -45,7 +45,7 @@ pub(crate) async fn check_selector(api: &Api, form: &Form, text: &[u8]) -> Resul
     Ok(())
 }
 
-/// Refuses a blocked query of remote read. It is compared as `{__name__="up",job="a"}`, like Mimir, and as `up{job="a"}`.
+/// Rejects a blocked remote read query. It is compared as `{__name__="up",job="a"}`, like Mimir, and as `up{job="a"}`.
 pub(crate) async fn check_matchers(api: &Api, form: &Form, matchers: &[Matcher]) -> Result<(), ApiError> {
     let file = api.evaluator.tenants().current();
     if form.caller.tenants().iter().all(|tenant| file.blocked_queries(tenant).is_empty()) {

@@ -20,7 +20,7 @@ use super::{Api, across, blocked, held, params, query, reasons};
 const DEFAULT_RANGE: DurationMs = DurationMs::mins(15);
 const RANGE_MAX: DurationMs = DurationMs::hours(31 * 24);
 const DEFAULT_LIMIT: usize = 20;
-/// Each query has a copy of the matchers.
+/// Maximum size of the selector. Each query has a copy of the matchers.
 const SELECTOR_BYTES_MAX: usize = 4 << 10;
 const RELATED_MAX: usize = 100;
 /// The JSON of a row without its texts.
@@ -35,7 +35,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
         let problem = format!("expected one selector of at most {SELECTOR_BYTES_MAX} bytes");
         return Err(ApiError::parameter("match[]", problem));
     }
-    // First, so that the regular expressions are not held twice.
+    // Check before parsing the matchers, so that the regular expressions are not held twice.
     blocked::check_selector(api, form, text).await?;
     let matchers = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?.remove(0);
     let view = View::of(api, form)?;

@@ -21,15 +21,17 @@ use super::{Api, held, params, raw};
 const DEFAULT_RANGE: DurationMs = DurationMs::mins(7 * 24 * 60);
 const DEFAULT_LIMIT: usize = 1000;
 const STATE: &str = "alertstate";
-/// Bounds the memory of parsing.
+/// Maximum size of the parameter `labels`. Bounds the memory of parsing.
 const LABELS_BYTES_MAX: usize = 64 << 10;
 
-/// Tells the alerts of one rule from those of other rules of its name. The series of alerts have only labels for that.
+/// Distinguishes the alerts of one rule from those of other rules with the same name. Alert series have only their
+/// labels for that.
 #[derive(Default)]
 struct RuleFilter {
     /// The labels of the rule that are no templates.
     own: BTreeMap<String, String>,
-    /// The same of the loaded rules that have these labels and more. Alerts that have them belong to those rules.
+    /// The constant labels of the loaded rules that have the labels of `own` and more. Alerts that have them belong to
+    /// those rules.
     narrower: Vec<BTreeMap<String, String>>,
 }
 
@@ -160,7 +162,7 @@ fn constants(labels: &BTreeMap<String, String>) -> BTreeMap<String, String> {
 }
 
 impl Episode {
-    /// With its place in a list that has just grown.
+    /// The episode's memory, including its slot in a list that has just grown.
     fn memory_bytes(&self) -> u64 {
         size_of::<Episode>() as u64 + held::labels_bytes(&self.labels)
     }

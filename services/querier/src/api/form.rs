@@ -19,11 +19,12 @@ use super::Api;
 use super::error::ApiError;
 use super::origin::Origin;
 
-/// Parameters of a URL or a body. Each takes many times the memory of its text. Prometheus allows half as many.
+/// Maximum number of parameters in a URL or a body. Each takes many times the memory of its text. Prometheus allows
+/// half as many.
 const PAIRS_MAX: usize = 20_000;
 /// The parser, the messages of a query and each source of series get a copy of a value.
 pub(super) const COPIES: usize = 7;
-/// So much of a form is not reserved, so that usual queries work while the budget is full.
+/// This many bytes of a form need no reservation, so that usual queries work while the budget is full.
 const FREE_BYTES: usize = 64 << 10;
 
 impl Api {

@@ -62,8 +62,8 @@ impl View {
         if self.partial_response != Some(false) || missing.is_empty() { Ok(()) } else { Err(incomplete(missing)) }
     }
 
-    /// For a request that has read no series during an outage of the `unavailable` sources. Clients that read no
-    /// warnings take an empty answer for zero. So that is an error, except with `partial_response=true`.
+    /// Checks a request that has read no series during an outage of the `unavailable` sources. Clients that ignore
+    /// warnings take an empty result for zero. So that is an error, except with `partial_response=true`.
     pub(crate) fn check_outage(&self, unavailable: &[String]) -> Result<(), ApiError> {
         if self.partial_response == Some(true) {
             return Ok(());
@@ -77,7 +77,7 @@ impl View {
     }
 }
 
-/// What a caller reads that is no query.
+/// The store for a caller's reads other than queries.
 pub(crate) fn store(api: &Api, caller: &Caller, scope: Scope) -> Arc<dyn Queryable> {
     across::store(api, caller, Arc::new(global_view(api, caller, scope)))
 }

@@ -1,4 +1,4 @@
-//! Answers that are built as a whole. They count in the memory of queries until they are sent.
+//! Responses that are built as a whole. They count in the memory of queries until they are sent.
 
 use bytes::Bytes;
 use model::Labels;
@@ -11,7 +11,7 @@ use super::answer::{Answer, ApiResult, enveloped};
 /// What the allocator and a growing list add to each item.
 const ITEM_BYTES: usize = 48;
 
-/// A reservation would not count a smaller answer.
+/// Responses up to this size get no reservation, which would not count them anyway.
 const SMALL_BYTES_MAX: usize = 1 << 20;
 
 pub(crate) fn text_bytes(text: &str) -> u64 {
@@ -45,7 +45,7 @@ pub(crate) fn list<T>(
     Ok(Answer::Held(json, memory))
 }
 
-/// An answer of about `bytes`. A large one is reserved first, and written on the pool.
+/// Builds a response of about `bytes`. A large one is reserved first, and written on the pool.
 pub(crate) async fn estimated(
     api: &Api,
     caller: &Caller,
@@ -69,8 +69,8 @@ pub(crate) async fn estimated(
     api.compute(write).await?
 }
 
-/// Counts an answer that was built without a reservation. That takes no wait, so only as many are uncounted as there are
-/// threads.
+/// Counts a response that was built without a reservation. Building it involves no await, so at most one response per
+/// thread is uncounted.
 pub(crate) fn count(api: &Api, caller: &Caller, answer: Answer) -> ApiResult {
     match answer {
         Answer::Data(json) if json.len() > SMALL_BYTES_MAX => {

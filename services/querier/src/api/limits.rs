@@ -1,4 +1,5 @@
-//! `/api/v1/status/limits`: how much of their limits series, budgets of memory and tenants use, and which metrics are refused.
+//! `/api/v1/status/limits`: the utilisation of series limits, memory budgets and tenant limits, and which metrics are
+//! rejected.
 
 use std::collections::BTreeMap;
 
@@ -12,7 +13,7 @@ use super::Api;
 use super::answer::{Answer, ApiResult};
 use super::form::Form;
 
-/// Refused metrics that are listed for a tenant.
+/// Maximum number of rejected metrics that are listed for a tenant.
 const REFUSED_MAX: usize = 10;
 
 pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {

@@ -7,10 +7,10 @@ use server::{Client, short_header};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origin {
     pub(crate) client: Client,
-    /// From the headers of Grafana.
+    /// The dashboard and the panel, from Grafana's headers.
     pub(crate) dashboard: Option<String>,
     pub(crate) panel: Option<String>,
-    /// The web page has asked by itself, not for an expression of the user.
+    /// The web UI has sent the request by itself, not for an expression of the user.
     pub(crate) is_background: bool,
     /// With `GET`, browsers send the header `Origin` only for pages of other origins.
     pub(crate) has_origin_header: bool,

@@ -18,7 +18,7 @@ const QUICK_TEXT_BYTES_MAX: usize = 4 << 10;
 /// The memory of what a parser builds.
 pub(super) struct ParserMemory {
     bytes: Cell<usize>,
-    /// After a refusal, its reason.
+    /// Becomes the error once the budget has rejected a resize.
     reservation: RefCell<Result<Reservation, Exceeded>>,
 }
 
@@ -27,7 +27,7 @@ impl ParserMemory {
         ParserMemory { bytes: Cell::new(0), reservation: RefCell::new(Ok(budget.reservation())) }
     }
 
-    /// After `false`, the parser must stop. Its result is replaced by the refusal.
+    /// Reserves more memory. After `false`, the parser must stop, and the budget's error replaces its result.
     pub(super) fn grow(&self, more_bytes: usize) -> bool {
         self.bytes.set(self.bytes.get().saturating_add(more_bytes));
         let mut reservation = self.reservation.borrow_mut();
@@ -55,7 +55,8 @@ impl Api {
         self.parse(caller, move || run_reserving(&budget, parser)).await?
     }
 
-    /// The same for the PromQL in the parameters `name`. It runs on the calling thread if it is quick.
+    /// Like [`Api::parse_parameter`], for the PromQL in the parameters `name`. The parser runs on the calling thread if
+    /// it is quick.
     pub(super) async fn parse_promql<T: Send + 'static>(
         &self,
         form: &Form,

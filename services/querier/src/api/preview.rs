@@ -27,14 +27,14 @@ use super::queries::Execution;
 use super::rules::{put_map, put_member};
 use super::{Api, held, params, query, reasons, usage};
 
-/// Bounds the work and the memory of parsing YAML and templates.
+/// Maximum size of the rule group. Bounds the work and the memory of parsing YAML and templates.
 const GROUP_BYTES_MAX: usize = 128 << 10;
-/// A year at 30 seconds. Bounds the number of range queries.
+/// Maximum number of evaluations: a year at 30 seconds. Bounds the number of range queries.
 const EVALUATIONS_MAX: i64 = 1_100_000;
-/// Each evaluation that fails costs a query of its own.
+/// Maximum number of failed evaluations. Each costs a query of its own.
 const FAILURES_MAX: usize = 1000;
 const DEFAULT_LIMIT: usize = 1000;
-/// Each query can name other missing data.
+/// Maximum number of warnings about missing data. Each query can name other missing data.
 const MISSING_MAX: usize = 100;
 
 /// One request.
@@ -165,7 +165,7 @@ fn evaluation_times(form: &Form, interval: DurationMs) -> Result<(TimestampMs, T
         false => Err(ApiError::parameter(name, "the time must be between 1970 and 2262")),
     };
     let start = checked("start", params::time(form, "start")?.millis())?;
-    // In the future all series are missing, which would end alerts and fire `absent`.
+    // In the future all series are missing, which would resolve alerts and fire `absent`.
     let now = process::clock::now().0;
     let end = checked("end", params::optional_time(form, "end")?.map_or(now, |end| end.millis().min(now)))?;
     let first = start + (-start).rem_euclid(interval.0);

@@ -29,18 +29,21 @@ use super::origin::Origin;
 pub use peers::QueryListsService;
 pub(crate) use slow_log::SlowLog;
 
-/// Texts whose totals are kept. Beyond it, half of them are forgotten: those that are neither slow nor frequent.
+/// Maximum number of query texts whose totals are kept. Beyond it, half of them are forgotten: those that are neither
+/// slow nor frequent.
 const TEXTS_MAX: usize = 2000;
 const TEXT_BYTES_MAX: usize = 2048;
 const LISTED_MAX: usize = 20;
-/// The oldest running queries that are listed. Keeps the reply to another querier below the 4 MiB of a message.
+/// Maximum number of running queries that are listed, the oldest first. Keeps the reply to another querier below the 4
+/// MiB of a message.
 const RUNNING_MAX: usize = 1000;
-/// Requests that call the other queriers at once. Protects memory.
+/// Maximum number of concurrent requests that call the other queriers. Protects memory.
 const FAN_OUTS_MAX: usize = 4;
 
 pub(crate) struct Queries {
     tenants: Tenants,
-    /// Consecutive ids would tell a tenant how many queries others have, and be equal on two queriers.
+    /// Hashes query numbers into ids. Consecutive ids would show a tenant how many queries others have, and be equal on
+    /// two queriers.
     ids: RandomState,
     lists: Mutex<Lists>,
     slow_log: SlowLog,
@@ -50,7 +53,7 @@ pub(crate) struct Queries {
 #[derive(Default)]
 struct Lists {
     last_number: u64,
-    /// By number.
+    /// Keyed by the query's number.
     running: BTreeMap<u64, RunningQuery>,
     totals: HashMap<Query, Totals>,
 }
@@ -87,7 +90,7 @@ struct RunningQuery {
 struct Totals {
     count: u64,
     longest: Duration,
-    /// The one that took longest.
+    /// The execution that took longest.
     slowest: Arc<Execution>,
     total: Duration,
 }

@@ -34,7 +34,7 @@ pub(crate) enum RawView {
 pub(crate) struct RawReader<'a> {
     api: &'a Api,
     caller: &'a Caller,
-    /// `None` if the read is no use of the series.
+    /// `None` if the read does not count as a use of the series.
     source: Option<Source>,
     pub(crate) view: RawView,
     pub(crate) memory: Reservation,

@@ -96,7 +96,7 @@ async fn respond(api: &Api, request: Request) -> Response {
         Err(error) => Err(ApiError::internal(error)),
     };
     let mut response = answered.unwrap_or_else(failed);
-    // As in Prometheus, even if the body is the plain text of an error.
+    // Prometheus sets this header even if the body is the plain text of an error.
     if response_type == ResponseType::Samples {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
     }

@@ -20,7 +20,7 @@ use crate::{Notification, ProcessSource, Ranking, RuntimeInfo, TsdbStatus, WithW
 /// The data of a process endpoint, with its envelope.
 type Data = Result<Vec<u8>, ApiError>;
 
-/// The endpoints about the process alone, for roles that answer no queries.
+/// The endpoints about the process alone, for roles that serve no queries.
 pub fn process_routes(source: &Arc<dyn ProcessSource>) -> Router {
     let route = |endpoint: fn(&dyn ProcessSource) -> Data| {
         let source = source.clone();

@@ -44,13 +44,13 @@ type Messages = BoxStream<'static, std::io::Result<Bytes>>;
 
 struct StoreApi {
     api: Arc<Api>,
-    /// They are announced, and each series gets them.
+    /// The labels that are announced, and added to each series.
     labels: Labels,
     access: Access,
     slots: FairSemaphore,
 }
 
-/// A call has failed. It has the status that an HTTP request would have, for metrics.
+/// The error of a call. It includes the status that an HTTP request would have, for metrics.
 struct Failure(Code, ApiError);
 
 impl From<ApiError> for Failure {
@@ -125,7 +125,7 @@ impl StoreApi {
     ) -> Result<Messages, Failure> {
         let api = &*self.api;
         let (parts, body) = request.into_parts();
-        // The announcement is the same for all tenants, and Thanos asks for it without one.
+        // The announcement is the same for all tenants, and Thanos requests it without a tenant.
         let need = if method.is_some() { Need::Right(Right::Read) } else { Need::Nothing };
         let caller =
             &self.identify(parts.extensions.get().copied().unwrap_or(Login::NotNeeded), parts.headers, need)?;
@@ -170,7 +170,8 @@ impl StoreApi {
         self.access.identify_after(login, &headers, need)
     }
 
-    /// All time: imports, late samples and other buckets can be older than any block that is known now.
+    /// Announces all time, because imports, late samples and other buckets can be older than any block that is known
+    /// now.
     fn announcement(&self) -> Announcement {
         let label_sets = Vec::from_iter((!self.labels.is_empty()).then(|| self.labels.clone()));
         Announcement {
@@ -180,7 +181,7 @@ impl StoreApi {
         }
     }
 
-    /// The matchers on stored labels. `None` if another one contradicts an announced label.
+    /// The matchers on stored labels. `None` if another matcher contradicts an announced label.
     fn stored(&self, matchers: &[Matcher]) -> Option<Vec<Matcher>> {
         let fits = matchers.iter().all(|m| self.labels.get(m.name()).is_none_or(|value| m.matches(value)));
         fits.then(|| matchers.iter().filter(|m| self.labels.get(m.name()).is_none()).cloned().collect())

@@ -101,7 +101,7 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     }))
 }
 
-/// Removes what the caller has not asked for, or may not see.
+/// Removes what the caller has not requested, or may not see.
 fn hide_details(snapshot: &mut TargetsSnapshot, form: &Form) {
     if !wants_details(form) {
         for target in &mut snapshot.active {
@@ -376,7 +376,7 @@ pub(crate) async fn relabel_steps(api: &Api, form: &Form) -> ApiResult {
     }))
 }
 
-/// The pool does not exist, or the scrapers that know it do not answer.
+/// The error if the pool does not exist, or the scrapers that know it do not respond.
 fn no_rules(pool: &str, warnings: &[String]) -> ApiError {
     let text = format!("error retrieving scrape config: scrape pool {} not found", promql::quoted(pool.as_bytes()));
     match warnings {

@@ -19,10 +19,10 @@ use super::form::Form;
 use super::{Api, held, params};
 use crate::WithWarnings;
 
-/// Each listed metric costs up to two selections.
+/// Maximum of the parameter `limit`. Each listed metric costs up to two selections.
 const LIMIT_MAX: usize = 1000;
 const LIMIT_DEFAULT: usize = 20;
-/// The bytes of a larger metric are estimated from about so many series.
+/// The bytes of a larger metric are estimated from about this many series.
 const SAMPLED_SERIES: u64 = 1000;
 /// A longer query can have many selectors, so it is recorded on the pool.
 const SHORT_QUERY_BYTES_MAX: usize = 4 << 10;
@@ -47,7 +47,7 @@ pub(crate) async fn record(api: &Api, form: &Form, expr: Expr, params: &QueryPar
     api.parse(&form.caller, record).await
 }
 
-/// Records the selectors of a request for series, labels or exemplars, unless the web page has sent it by itself.
+/// Records the selectors of a request for series, labels or exemplars, unless the web UI has sent it by itself.
 pub(crate) fn record_lookup(api: &Api, form: &Form, sets: &[Vec<Matcher>], range: TimeRange) {
     if form.origin.is_background {
         return;
@@ -134,7 +134,8 @@ async fn answer(api: &Api, form: &Form, question: Question, deadline: Instant) -
     Ok(Answer::with_warnings(warnings, |out| out.extend_from_slice(&json)))
 }
 
-/// Looks up the metrics that selectors without a name match. Without a complete answer, they count for all metrics.
+/// Looks up the metrics that selectors without a name match. Without a complete result, the selectors count for all
+/// metrics.
 async fn match_unnamed(
     api: &Api,
     tenant: &TenantId,

@@ -1,4 +1,4 @@
-//! Rulers that answer, fail, or are not asked.
+//! Rulers that respond, fail, or are not queried.
 
 use cluster::NodeId;
 use model::DurationMs;

@@ -1,4 +1,4 @@
-//! Scrapers that answer, fail or hang.
+//! Scrapers that respond, fail or hang.
 
 use cluster::NodeId;
 use role_api::Unanswered;
@@ -54,7 +54,7 @@ impl ScrapingNodes for Fakes {
 
 fn cluster(fakes: Vec<(&'static str, Fake)>) -> ClusterScrapers {
     let fakes = fakes.into_iter().map(|(name, fake)| (name, Arc::new(fake) as Arc<dyn ScrapingNode>)).collect();
-    // Healthy fakes answer at once, however slow the machine is.
+    // Healthy fakes respond at once, however slow the host is.
     ClusterScrapers::new(Arc::new(Fakes(fakes))).with_timeout(Duration::from_millis(50))
 }
 

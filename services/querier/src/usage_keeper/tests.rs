@@ -3,7 +3,7 @@ use usage::{Question, Reason, Source, State};
 
 use super::*;
 
-/// A ruler with this answer to every call.
+/// A ruler that returns this response to every call.
 struct Fixed(Result<Option<Bytes>, Unanswered>);
 
 impl UsageNode for Fixed {

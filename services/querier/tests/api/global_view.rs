@@ -93,7 +93,7 @@ enum Mood {
     SendsGarbage,
 }
 
-/// Sends all its series whatever it is asked: each chunk in a message of its own, the newest first.
+/// Sends all its series for any request: each chunk in a message of its own, the newest first.
 struct Fake {
     address: String,
     mood: Arc<Mutex<Mood>>,
@@ -198,13 +198,13 @@ impl Querier {
             .await
     }
 
-    /// Waits until each listed endpoint has been asked for `Info`.
+    /// Waits until each listed endpoint has received an `Info` call.
     async fn start_with(own: &[&str], options: Options, others: ExternalSources) -> Querier {
         let process = Process::default();
         let endpoints = open_with(options, None, others.replica_labels.clone(), &process);
         configure(&endpoints, "").await.unwrap();
         let external = Arc::new(ExternalSources { endpoints: Some(endpoints.clone()), ..others });
-        // So answers without series have their warnings, too.
+        // So responses without series have their warnings, too.
         let options = ApiOptions { external: external.clone(), partial_response: Some(true), ..ApiOptions::default() };
         let (address, _) = start_with(store(own), options).await;
         let querier = Querier { address, endpoints, external, process };
@@ -465,7 +465,7 @@ async fn a_failed_endpoint_is_an_info_if_one_with_the_same_targets_answers_and_c
         let failed = Fake::start_with("region=eu replica=a", first, targets[0]).await;
         let other = Fake::start_with(other, range, targets[1]).await;
         let querier = Querier::with_replicas(&[], options(&[&failed.address, &other.address])).await;
-        // The second request for the targets comes after the answer to the first.
+        // The second request for the targets comes after the response to the first.
         querier.until(|_| failed.calls().min(other.calls()) >= 2).await;
         failed.set(Mood::Fails);
         let mut found = querier.samples("x", &[("dedup", dedup)]).await;

@@ -1,4 +1,4 @@
-//! Remote read in both directions, against what Prometheus 3.14 has answered and asked.
+//! Remote read in both directions, against the recorded requests and responses of Prometheus 3.14.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex};
@@ -173,7 +173,7 @@ async fn stored_series_have_no_external_labels_and_come_in_shards() {
         assert_eq!(answer.header(remote_read::STORED_HEADER), header, "{query}");
     }
     let shard = async |index, count| received(&ask(&format!("stored=true&shard={index}&shards={count}")).await);
-    // A client relies on that when it splits a shard that a limit has refused.
+    // A client relies on that when it splits a shard that was rejected for a limit.
     let mut parts = [shard(0, 2).await, shard(2, 4).await, shard(3, 4).await].concat();
     parts.sort();
     assert_eq!(parts, shard(0, 1).await);
@@ -184,7 +184,7 @@ async fn stored_series_have_no_external_labels_and_come_in_shards() {
 
 type Asked = Arc<Mutex<Vec<(Uri, HeaderMap, Bytes)>>>;
 
-/// A server that answers as the case says, whatever it is asked.
+/// A server that sends the response of the test case to any request.
 async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
     let mut store = MemoryStore::default();
     let mut body = Vec::new();

@@ -1,4 +1,4 @@
-//! What `targets` adds to Prometheus' answer, and who may see it.
+//! What `targets` adds to Prometheus' response, and who may see it.
 
 use std::sync::Arc;
 

@@ -38,7 +38,7 @@ fn id(name: &str) -> TenantId {
 #[derive(Default)]
 struct Stores {
     by_tenant: BTreeMap<TenantId, MemoryStore>,
-    /// If set, each selection takes a permit before it answers.
+    /// If set, each selection takes a permit before it responds.
     gate: Option<Arc<Semaphore>>,
     /// Whether a selection makes progress before the gate, and so keeps its slot.
     is_busy: bool,

@@ -21,13 +21,13 @@ use crate::metrics::GateMetrics;
 
 /// Once the oldest query has waited this long, the newest starts first. Otherwise each would start as its client gives up.
 const NEWEST_FIRST_AFTER: Duration = Duration::from_secs(5);
-/// A shorter overload is usually one large dashboard.
+/// An overload is reported after this time. A shorter one is usually one large dashboard.
 const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// The limit on the smallest nodes. Fewer queries would leave the node idle during round trips.
 const SCALED_CONCURRENCY_MIN: usize = 4;
 
 pub(crate) struct GateLimits {
-    /// Busy queries of one tenant.
+    /// Maximum number of busy queries of one tenant.
     pub(crate) concurrency_max: usize,
     /// If set, `concurrency_max` is scaled down below one core.
     pub(crate) cores: Option<Cores>,
@@ -55,14 +55,14 @@ pub(crate) struct Ticket<'a> {
 #[derive(Default)]
 struct State {
     last_number: u64,
-    /// Only tenants with busy or waiting queries.
+    /// Has only the tenants with busy or waiting queries.
     queues: HashMap<TenantId, Queue>,
 }
 
 #[derive(Default)]
 struct Queue {
     busy: BTreeSet<u64>,
-    /// By number, so the oldest comes first.
+    /// Keyed by the query's number, so the oldest comes first.
     waiting: BTreeMap<u64, Waiter>,
     /// When the first query was shed, overtaken or given up since the queue was last empty.
     overloaded_since: Option<Instant>,
@@ -70,7 +70,7 @@ struct Queue {
 
 struct Waiter {
     since: Instant,
-    /// Dropping it sheds the query.
+    /// Dropping this sender sheds the query.
     start: oneshot::Sender<()>,
 }
 

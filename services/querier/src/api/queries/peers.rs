@@ -17,7 +17,8 @@ use crate::api::Api;
 use crate::api::answer::{Answer, ApiResult};
 use crate::api::error::ApiError;
 
-/// More than are listed, because a query may rank lower on one querier than on all together.
+/// Length of the rankings that queriers exchange. It is more than are listed, because a query may rank lower on one
+/// querier than on all together.
 const RANKED_MAX: usize = 3 * LISTED_MAX;
 
 pub struct QueryListsService {
