@@ -10,7 +10,7 @@ fn main() {
     println!("cargo::rustc-env=COMMIT={commit:.8}");
 }
 
-/// Other profiles name no commit, because each new one would compile the program again.
+/// Other profiles name no commit, because each new commit would recompile the binary.
 #[expect(clippy::disallowed_methods, reason = "cargo passes its settings in the environment")]
 fn commit_of_release() -> Option<String> {
     // `PROFILE` is also "release" in profiles that inherit from it. This folder is PROFILE/build/PACKAGE/out.

@@ -19,7 +19,9 @@ const ALLOCATOR_OPTIONS: &CStr = if cfg!(all(target_os = "linux", not(feature = 
 };
 
 #[expect(unsafe_code, reason = "jemalloc reads its options from this symbol")]
-// SAFETY: jemalloc looks for a pointer to a text that ends with a zero under this name, and nobody else does.
+// SAFETY: exporting a symbol is sound if its name is unique and its type is what its readers expect. Only jemalloc uses
+// `_rjem_malloc_conf`, and it expects a pointer to a NUL-terminated string. `ALLOCATOR_OPTIONS` is such a string, and
+// is static.
 #[unsafe(export_name = "_rjem_malloc_conf")]
 static MALLOC_CONF: AtomicPtr<c_char> = AtomicPtr::new(ALLOCATOR_OPTIONS.as_ptr().cast_mut());
 
@@ -28,7 +30,7 @@ static MALLOC_CONF: AtomicPtr<c_char> = AtomicPtr::new(ALLOCATOR_OPTIONS.as_ptr(
 pub(crate) fn purge() {
     // 4096 is `MALLCTL_ARENAS_ALL`.
     let control = c"arena.4096.purge";
-    // SAFETY: the name ends with a zero, and this control neither reads nor writes a value.
+    // SAFETY: `control` is a NUL-terminated string, and this control neither reads nor writes a value.
     let status = unsafe { tikv_jemalloc_sys::mallctl(control.as_ptr(), null_mut(), null_mut(), null_mut(), 0) };
     debug_assert_eq!(status, 0, "jemalloc knows {control:?}");
 }

@@ -48,7 +48,7 @@ impl CommandLine {
         let is_tool = arguments.get(1).is_some_and(|command| command == "tool");
         accepted::parse(arguments).unwrap_or_else(|e| {
             if is_tool && e.use_stderr() {
-                // As promtool. Nothing can be done if the text cannot be written.
+                // Exit with status 1, as promtool does. Nothing can be done if the error cannot be printed.
                 drop(e.print());
                 std::process::exit(1);
             }
@@ -57,7 +57,7 @@ impl CommandLine {
     }
 }
 
-/// Under the name `promtool`, the program is `narthex tool`.
+/// If the binary is invoked as `promtool`, it runs `narthex tool`.
 pub(crate) fn with_implied_command(mut arguments: Vec<OsString>) -> Vec<OsString> {
     if arguments.first().is_some_and(|program| Path::new(program).ends_with("promtool")) {
         arguments[0] = "tool".into();

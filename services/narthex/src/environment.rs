@@ -1,4 +1,4 @@
-//! What the program reads from environment variables.
+//! What the binary reads from environment variables.
 
 use config::Mask;
 use discovery::{ConsulEnvironment, ServiceAccount};
@@ -12,7 +12,7 @@ pub(crate) fn variable(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
-/// The variables that configurations have used. It is global, as the log and the environment are.
+/// The variables that configurations have used. It is global, like the logger and the environment.
 static EXPANDED: RwLock<Mask> = RwLock::new(Mask::new());
 
 /// The value for a `%{NAME}` in the configuration. From now on, [`masked`] hides it.
@@ -20,12 +20,12 @@ pub(crate) fn expanded_variable(name: &str) -> Option<String> {
     variable(name).inspect(|value| EXPANDED.write().add(name, value))
 }
 
-/// A line of the log, or a text of a problem, without the values of [`expanded_variable`].
+/// Masks the values of [`expanded_variable`] in a log line or a problem's text.
 pub(crate) fn masked(text: &str) -> String {
     EXPANDED.read().apply(text)
 }
 
-/// This process. End-to-end tests shorten its timers by a variable, which released versions ignore.
+/// Creates the [`Process`]. End-to-end tests shorten its timers by a variable, which released versions ignore.
 pub(crate) fn process(memory: limits::Memory) -> Process {
     let timers = if variable("NARTHEX_SHORT_TIMERS").is_some() { Timers::SHORT } else { Timers::default() };
     let process = Process { timers, ..Process::new(memory) };
@@ -78,7 +78,7 @@ pub(crate) fn discovery() -> discovery::Dependencies {
 /// The version and the commit, as in `0.4.0+1a2b3c4d`.
 pub(crate) const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("COMMIT"));
 
-/// What a node reports about its program.
+/// What a node reports about its binary.
 pub(crate) fn program() -> cluster::Program {
     cluster::Program { version: cluster::ProgramVersion::new(BUILD), ..cluster::Program::this() }
 }

@@ -42,7 +42,7 @@ fn main() -> std::process::ExitCode {
     line.log_start();
     let CommandLine { command, values, .. } = line;
     let ignored = Vec::from_iter(without_effect.iter().map(IgnoredFlag::report));
-    // Whether another node uses the others is not known yet.
+    // Log only the flags that no role uses. Whether another node uses the rest is not known yet.
     if let Some(notice) = membership::flags_notice(ignored.iter().filter(|flag| flag.reason.is_some())) {
         tracing::info!("{notice}");
     }
@@ -86,8 +86,8 @@ fn main() -> std::process::ExitCode {
     }
 }
 
-/// jemalloc reads its options before `main`, and sampling has a cost even while it is paused. So the program is executed
-/// again with the option, under the same process id. Options of the user come last, and win.
+/// Turns on heap profiling. jemalloc reads its options before `main`, and sampling has a cost even while it is paused.
+/// So the binary is executed again with the option, under the same process id. Options of the user come last, and win.
 fn sample_allocations(arguments: &[OsString]) {
     const VARIABLE: &str = "_RJEM_MALLOC_CONF";
     let given = environment::variable(VARIABLE).filter(|given| !given.is_empty());
@@ -99,7 +99,7 @@ fn sample_allocations(arguments: &[OsString]) {
     tracing::warn!(%error, "the program cannot execute itself again, so /debug/pprof/heap has no profile");
 }
 
-/// Replaces the program by itself, under the same process id. Returns only if that fails.
+/// Executes the binary again, under the same process id. Returns only if that fails.
 fn execute_again(arguments: &[OsString], variables: &[(&str, &str)]) -> std::io::Error {
     let Some((name, arguments)) = arguments.split_first() else { return std::io::ErrorKind::InvalidInput.into() };
     let execute =
@@ -107,7 +107,7 @@ fn execute_again(arguments: &[OsString], variables: &[(&str, &str)]) -> std::io:
     std::env::current_exe().map_or_else(|error| error, execute)
 }
 
-/// SIGHUP asks for a reload, and by default it ends a process. A role that reads a configuration installs a handler
+/// SIGHUP requests a reload, and by default it ends a process. A role that reads a configuration installs a handler
 /// before it reads the file; until then, and in other roles, there is nothing to reload.
 #[expect(unsafe_code, reason = "the standard library cannot ignore a signal")]
 fn ignore_hang_ups() {
@@ -119,16 +119,17 @@ fn ignore_hang_ups() {
 /// tears down the C++ library under them, so that the process would crash.
 #[expect(unsafe_code, reason = "the standard library has no such exit")]
 fn fail_at_once() -> ! {
-    // SAFETY: it accepts every status and does not return. Nothing waits in buffers: the log is written line by line.
+    // SAFETY: `_exit` accepts every status and does not return. Nothing waits in buffers: logs are written line by
+    // line.
     unsafe { libc::_exit(1) }
 }
 
-/// Shells allow 1024 open files by default, which is too few for blocks, chunk files and connections. Go programs do
-/// the same.
+/// Raises the limit of open files, as Go does. Shells allow 1024 by default, which is too few for blocks, chunk files
+/// and connections.
 fn raise_open_files_max() {
     let limit = getrlimit(Resource::Nofile);
     let raise = |current| setrlimit(Resource::Nofile, Rlimit { current, ..limit });
-    // macOS reports no maximum, and may refuse more than OPEN_MAX.
+    // macOS reports no maximum, and may reject more than OPEN_MAX.
     let open_max = limit.current.map(|current| current.max(10_240));
     if let Err(e) = raise(limit.maximum).or_else(|_| raise(open_max)) {
         tracing::warn!(error = %e, "raise the number of open files failed");

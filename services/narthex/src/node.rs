@@ -1,7 +1,7 @@
 //! A node: a process to which roles add their [`Parts`].
 //!
 //! It is a [`member`] of a cluster, or a single process with a [`LocalStorage`]. Both get their roles from the same
-//! functions `add`, which ask [`Mode`] where the two differ.
+//! functions `add`, which check [`Mode`] where the two differ.
 
 mod disk_space;
 mod local_storage;
@@ -52,7 +52,7 @@ pub(crate) struct Setup {
     pub(crate) memory: Memory,
     /// `None` if no role reads a configuration.
     pub(crate) config: Option<ConfigSetup>,
-    /// For a ruler.
+    /// Set only for a ruler.
     pub(crate) voter: Option<VoterFlags>,
 }
 
@@ -77,7 +77,7 @@ impl Setup {
         self.roles.iter().any(|role| matches!(role, Role::Ingester | Role::Ruler | Role::Store | Role::Compactor))
     }
 
-    /// As on the command line.
+    /// The role's name on the command line.
     fn role_name(&self) -> &'static str {
         if self.roles == Roles::ALL { "all" } else { self.job().name() }
     }
@@ -97,7 +97,7 @@ pub(crate) struct Basics {
     pub(crate) config: Option<Arc<ActiveConfig>>,
     pub(crate) access: Access,
     pub(crate) incarnation: Incarnation,
-    /// Shown while the node starts. An ingester updates it while it replays its log.
+    /// Shown while the node starts. An ingester updates it during WAL replay.
     pub(crate) replay: ReplayProgress,
     pub(crate) http: StartupRouter,
 }
@@ -165,7 +165,7 @@ pub(crate) struct Parts {
     reloaders: Reloaders,
     /// gRPC services, besides those for the cluster map, the voter and tasks.
     pub(crate) services: RoutesBuilder,
-    /// Those of this node's compactor, for its querier.
+    /// The routes of this node's compactor, for its querier.
     pub(crate) compactor_routes: Option<relay::Receiver>,
     pub(crate) rules: Option<Arc<Manager>>,
     pub(crate) scraper: Option<Arc<Scraper>>,
@@ -182,10 +182,10 @@ pub(crate) struct Parts {
     pub(crate) status: Vec<StatusPart>,
     /// Whether the node leaves the cluster when it stops, although it is an ingester.
     pub(crate) is_replaced: Option<Box<dyn Fn() -> bool + Send + Sync>>,
-    /// Run when the node has given up its roles but still answers requests: a scraper continues until
-    /// others have taken over its targets.
+    /// Run when the node has given up its roles but still serves requests: a scraper continues until others have taken
+    /// over its targets.
     pub(crate) wind_down: Vec<Step>,
-    /// Run in reverse order, when the node no longer answers requests.
+    /// Run in reverse order, when the node no longer serves requests.
     pub(crate) stop: Vec<Step>,
 }
 
@@ -195,7 +195,7 @@ impl Parts {
         self.stop.push(Box::pin(async move { Ok(task.await?) }));
     }
 
-    /// For tasks that change stored data. A start that is refused for a flag or a file must not have run them.
+    /// Defers tasks that change stored data. They must not have run if startup fails because of a flag or a file.
     pub(crate) fn start_when_configured(&mut self, start: impl FnOnce() -> Vec<JoinHandle<()>> + Send + 'static) {
         let (started, tasks) = oneshot::channel();
         self.on_configured.push(Box::pin(async move {
@@ -242,17 +242,17 @@ impl Node {
         self.roles == Roles::ALL
     }
 
-    /// Only for roles whose [`Setup`] has one.
+    /// Panics unless the node's [`Setup`] has a configuration.
     pub(crate) fn config(&self) -> Arc<ActiveConfig> {
         self.config.clone().expect("the role has a configuration")
     }
 
-    /// Only for roles that a single process does not have.
+    /// Panics in a single process, so only roles that a single process lacks may call it.
     pub(crate) fn member(&self) -> Arc<Member> {
         self.mode.member().expect("the node is a member of a cluster").clone()
     }
 
-    /// An agent has no queries, rules or history.
+    /// An agent has no queries, rules or long-term storage.
     pub(crate) fn is_agent(&self) -> bool {
         self.mode.local().is_some_and(|local| local.is_agent)
     }

@@ -2,8 +2,8 @@
 //!
 //! 1. [`block_on`] starts the runtime. The role reads what a user can get wrong (flags, configuration, TLS files) and
 //!    locks its data directory.
-//! 2. [`listen_http`] binds the address, and [`RunningProcess::serve`] answers requests. Until the role sets its
-//!    routes, a [`StartupRouter`](crate::startup_router::StartupRouter) answers.
+//! 2. [`listen_http`] binds the address, and [`RunningProcess::serve`] serves requests. Until the role sets its routes,
+//!    a [`StartupRouter`](crate::startup_router::StartupRouter) responds.
 //! 3. The role starts its parts. Its loops run until [`RunningProcess::stopped`] is true.
 //! 4. [`RunningProcess::wait`] waits for a reason to stop, and [`RunningProcess::stop`] stops everything in order.
 //!
@@ -29,7 +29,7 @@ use crate::flags::{ReceiverFlags, WebFlags};
 use crate::route_log::log_routes;
 use crate::startup_router::prepared;
 
-/// For tasks that still run when a role has stopped.
+/// How long shutdown waits for tasks that still run when a role has stopped.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a process that fails after a panic waits for the name of the task.
 const UNWIND_TIMEOUT: Duration = Duration::from_secs(2);
@@ -101,7 +101,7 @@ pub(crate) struct HttpListeners {
 }
 
 impl HttpListeners {
-    /// For a node of a cluster; see [`Server::with_connection_age_max`].
+    /// Limits the age of connections, for a node of a cluster; see [`Server::with_connection_age_max`].
     pub(crate) fn behind_load_balancer(mut self) -> HttpListeners {
         let limited =
             self.listeners.into_iter().map(|listener| listener.with_connection_age_max(server::CONNECTION_AGE_MAX));
@@ -210,7 +210,7 @@ impl RunningProcess {
         RunningProcess { stop, stopped, close_listeners, listeners_closed, listeners: Vec::new(), data }
     }
 
-    /// Answers HTTP requests with `router`, behind the guard of tenants.
+    /// Serves HTTP requests with `router`, behind the tenant guard.
     pub(crate) fn serve_http(&mut self, http: HttpListeners, router: Router) {
         let router = match http.profiles {
             Some(profiles) => prepared(profiles.fallback_service(router)),
@@ -223,7 +223,7 @@ impl RunningProcess {
         }
     }
 
-    /// Answers the requests of a listener with `router`.
+    /// Serves the requests of a listener with `router`.
     pub(crate) fn serve(&mut self, listener: Server, router: Router) {
         let serving = listener.serve(router, self.listeners_closed.clone());
         self.listeners.push(task::spawn_loop("listener", &self.listeners_closed, serving));
@@ -239,7 +239,7 @@ impl RunningProcess {
         }
     }
 
-    /// Frees the addresses, after open requests are answered.
+    /// Frees the addresses, after open requests have finished.
     pub(crate) async fn close_listeners(&mut self) -> anyhow::Result<()> {
         self.close_listeners.send_replace(true);
         for listener in self.listeners.drain(..) {

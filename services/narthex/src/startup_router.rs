@@ -1,5 +1,5 @@
-//! HTTP while a process starts: the web page, `/-/healthy` and the progress of the log replay. Other requests get a 503
-//! until the role sets its routes.
+//! HTTP while a process starts: the web UI, `/-/healthy` and the progress of WAL replay. Other requests get a 503 until
+//! the role sets its routes.
 
 use std::sync::{Arc, OnceLock};
 
@@ -61,7 +61,7 @@ pub(crate) fn prepared(router: Router) -> Router {
     router.with_state(())
 }
 
-/// The response of `status/walreplay`, in MiB of log. Prometheus counts segments.
+/// The response of `status/walreplay`, in MiB of WAL. Prometheus counts segments.
 fn replay_status(replay: &ReplayProgress) -> Response {
     const MIB: u64 = 1 << 20;
     let max = replay.total_bytes().div_ceil(MIB);

@@ -366,7 +366,7 @@ impl Tool {
                 "promql-experimental-functions" => options.experimental_functions = true,
                 "promql-extended-range-selectors" => options.extended_range_selectors = true,
                 "promql-binop-fill-modifiers" => options.binop_fill_modifiers = true,
-                // Always on.
+                // These features are always on.
                 "promql-duration-expr" | "promql-delayed-name-removal" | "" => {}
                 other => write!(console.out, "  WARNING: Unknown feature passed to --enable-feature: {other}")?,
             }

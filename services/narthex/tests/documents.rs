@@ -1,5 +1,5 @@
-//! Compares the documentation, alerts and dashboards with the program: named files, functions, limits and metrics
-//! exist, and no link is broken.
+//! Compares the documentation, alerts and dashboards with the code: named files, functions, limits and metrics exist,
+//! and no link is broken.
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -88,7 +88,7 @@ fn functions_and_types_that_documents_name_exist() {
     let is_about_code = |path: &Path| {
         PAGES.iter().any(|page| path.ends_with(format!("{page}.md"))) || path.iter().any(|part| part == "internals")
     };
-    // A word in lower case without an underscore may be a program, a folder or a crate.
+    // A word in lower case without an underscore may be a binary, a folder or a crate.
     let is_name = |text: &&str| {
         let is_path = text.chars().all(|c| c.is_ascii_alphanumeric() || c == '_' || c == ':');
         is_path && (text.contains(['_', ':']) || text.starts_with(char::is_uppercase))

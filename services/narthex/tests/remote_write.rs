@@ -1,5 +1,5 @@
-//! The recorded answers of Prometheus 3.14 to remote write, and what was stored then, through the distributor, the writer, the
-//! ingester and the querier as `narthex all` wires them. The disk alone is simulated.
+//! The recorded responses of Prometheus 3.14 to remote write, and what was stored then, through the distributor, the
+//! writer, the ingester and the querier as `narthex all` wires them. Only the disk is simulated.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 #![expect(clippy::unwrap_used, reason = "a test, though not all of it stands in test functions")]
 

@@ -98,7 +98,7 @@ fn with_times(page: &str, first: TimestampMs) -> String {
     out
 }
 
-/// A store that answers as the case says.
+/// A remote write receiver that sends the responses of the test case.
 async fn receiver(answers: Vec<Value>, seen: Arc<Mutex<Vec<Seen>>>) -> String {
     let answer = move |request: Request| {
         let answers = answers.clone();

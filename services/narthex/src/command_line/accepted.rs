@@ -26,7 +26,7 @@ use Form::{Switch, Value};
 pub(crate) struct IgnoredFlag {
     name: &'static str,
     form: Form,
-    /// `None` if other roles use it.
+    /// Why the flag has no effect. `None` if other roles use it.
     reason: Option<&'static str>,
 }
 
@@ -92,7 +92,7 @@ const OF_PROMETHEUS: &[(&str, Form, &str)] = &[
     ("web.user-assets", Value, "files below /user are not served"),
 ];
 
-/// Flags of `all` that an equal node does not use.
+/// Flags of `all` that an all-in-one node does not use.
 const OF_ONE_PROCESS: [&str; 2] = ["storage.remote.flush-deadline", "storage.remote.backlog-size"];
 
 /// The roles that accept these flags.

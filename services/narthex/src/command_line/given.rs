@@ -1,4 +1,4 @@
-//! What the log and the status pages say about the command line.
+//! Reports the command line in the logs and on the status pages.
 
 use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches};
@@ -9,7 +9,7 @@ use super::{Command, CommandLine, IgnoredFlag};
 use crate::flags::{GivenFlags, features_without_effect};
 
 impl CommandLine {
-    /// Tells the role which of its `flags` are given.
+    /// Records for the role which of its `flags` are on the command line.
     pub(super) fn note_given<'a>(
         &mut self,
         flags: impl Iterator<Item = &'a Arg>,
@@ -45,7 +45,7 @@ impl CommandLine {
         web.given = GivenFlags { names, without_effect: flags.chain(features).collect() };
     }
 
-    /// The first line of a server's log.
+    /// Logs a server's first message.
     pub(crate) fn log_start(&self) {
         let role = match &self.command {
             Command::All(_) => "all",

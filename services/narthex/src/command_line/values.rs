@@ -12,12 +12,12 @@ pub(super) fn read<'a>(role: &str, flags: impl Iterator<Item = &'a Arg>, given: 
     let entry = |flag: &Arg| match flag.get_long()? {
         // Clients read Prometheus' name.
         "storage.path" if role == "all" => Some(("storage.tsdb.path".to_owned(), text(flag, given))),
-        // Its default depends on the size.
+        // The default retention time depends on the retention size.
         name @ "storage.tsdb.retention.time" => {
             Some((name.to_owned(), RetentionFlags::from_arg_matches(given).ok()?.time().to_string()))
         }
         name @ "web.enable-remote-write-receiver" => Some((name.to_owned(), "true".to_owned())),
-        // It can hold credentials.
+        // This flag can hold credentials.
         name @ "objstore.config" if !text(flag, given).is_empty() => Some((name.to_owned(), "<secret>".to_owned())),
         name => Some((name.to_owned(), text(flag, given))),
     };

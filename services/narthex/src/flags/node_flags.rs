@@ -70,8 +70,8 @@ pub(crate) struct ClusterFlags {
 }
 
 impl ClusterFlags {
-    /// `recorded` is the name of the node's directory in the cluster map. A host or container may have got another name
-    /// since, and the node would give up its samples with its own.
+    /// The node's name. `recorded` is the name that the cluster map has for the node's data directory. It wins over the
+    /// host name, which may have changed since: under a new name, the node would give up its samples.
     pub(crate) fn name(&self, recorded: Option<&NodeId>) -> anyhow::Result<NodeId> {
         let host = server::host_name();
         let name = self.node_id.as_ref().or(recorded).cloned().or_else(|| NodeId::new(&host));

@@ -80,12 +80,12 @@ impl ApiFlags {
         Regexp::matcher(&self.cors_origin).context("parse --web.cors.origin")
     }
 
-    /// Lets web pages change something only if they are ours, or if the user has named them.
+    /// Allows state-changing requests only from the web UI and from origins that the user has named.
     pub(crate) fn guard(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
         Ok(server::refuse_foreign_pages(router, self.trusted_origins(web)?))
     }
 
-    /// Lets the pages write samples that may also read them.
+    /// Allows writes of samples from the origins that may also read them.
     pub(crate) fn guard_writes(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
         if self.cors_origin == ANY_ORIGIN {
             return Ok(router);

@@ -1,4 +1,4 @@
-//! Flags for the data directory, the log, the bucket and the retention.
+//! Flags for the data directory, the WAL, the bucket and the retention.
 
 use std::path::PathBuf;
 use std::time::Duration;

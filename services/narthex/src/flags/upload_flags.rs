@@ -16,7 +16,7 @@ use tokio::sync::watch;
 
 use super::{StorageFlags, byte_size};
 
-/// The check of a block may take this part of the process' memory.
+/// The check of a block may take the process' memory limit divided by this number.
 const MEMORY_PARTS: u64 = 8;
 
 #[derive(Args, Debug, Clone)]

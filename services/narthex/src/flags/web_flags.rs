@@ -49,13 +49,13 @@ pub(crate) struct WebFlags {
 /// The flags that are on the command line.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct GivenFlags {
-    /// Those with an effect, by their names in `/api/v1/status/flags`.
+    /// The flags with an effect, by their names in `/api/v1/status/flags`.
     pub(crate) names: Vec<String>,
     pub(crate) without_effect: Vec<UnusedFlag>,
 }
 
 impl GivenFlags {
-    /// For the leader, which knows whether another node uses a flag.
+    /// The report for the leader, which knows whether another node uses a flag.
     pub(crate) fn report(&self) -> proto::v1::GivenFlags {
         proto::v1::GivenFlags { used: self.names.clone(), unused: self.without_effect.clone() }
     }

@@ -53,7 +53,7 @@ impl ReceiverFlags {
         Ok(Options { otlp, start_zeros, type_and_unit_labels })
     }
 
-    /// The same for a node of a cluster.
+    /// Like `options`, for a node of a cluster.
     pub(crate) fn of_node(&self, features: &[String], lookback: DurationMs) -> anyhow::Result<Options> {
         let options = self.options(features, lookback)?;
         if options.otlp.is_some_and(|otlp| otlp.deltas == Deltas::Summed) {

@@ -32,7 +32,7 @@ use crate::roles::all::AllFlags;
 use crate::roles::read_path::OwnStorage;
 use crate::roles::wiring::{remote_write_transport, tenancy, writer_reloader};
 
-/// Maximum size of the log without what waits for `remote_write`.
+/// Maximum size of the WAL, excluding the backlog of `remote_write`.
 const LOG_BYTES_MAX: u64 = 4 << 30;
 
 /// What the storage needs from the process.
@@ -45,7 +45,7 @@ pub(crate) struct StorageInputs<'a> {
     pub(crate) replay: ReplayProgress,
     pub(crate) process: &'a Process,
     pub(crate) access: &'a Access,
-    /// The end of a loss that the start finds.
+    /// The end time of any data loss that startup finds.
     pub(crate) now: TimestampMs,
 }
 
@@ -80,7 +80,7 @@ pub(crate) struct StorageParts {
 }
 
 impl LocalStorage {
-    /// Replays the log, and imports the data of a Prometheus if the directory has some.
+    /// Replays the WAL, and imports the data of a Prometheus if the directory has some.
     pub(crate) async fn open(inputs: StorageInputs<'_>) -> anyhow::Result<(LocalStorage, StorageParts)> {
         let StorageInputs { flags, process, .. } = inputs;
         let storage = &flags.storage.path;
@@ -208,7 +208,7 @@ impl LocalStorage {
         self.uploads.as_ref().is_some_and(|uploads| !uploads.metas().is_empty())
     }
 
-    /// The loops must have ended.
+    /// Stops the ingester and the control plane. The background loops must have ended.
     pub(crate) async fn stop(&self) -> anyhow::Result<()> {
         let ingester = self.ingester.clone();
         tokio::task::spawn_blocking(move || ingester.stop()).await?;
@@ -257,7 +257,7 @@ impl StorageParts {
     }
 }
 
-/// An agent keeps no history, so any bucket will do.
+/// An agent has no long-term storage, so any bucket will do.
 async fn bind(
     inputs: &StorageInputs<'_>,
     bucket: Bucket,
@@ -317,7 +317,7 @@ fn writer_limits(window: DurationMs, memory: &limits::Memory) -> writer::Limits 
     writer::Limits { window, in_flight, ..writer::Limits::within(memory) }
 }
 
-/// Lists the damaged blocks that queries have met. They fail no rule, so nothing else would show them.
+/// Reports the corrupt blocks that queries have found. They fail no rule, so nothing else would show them.
 fn report_damage(blocks: Arc<Blocks>, health: &health::Registry) {
     health.add_source(move || {
         blocks.damaged().into_iter().map(|(ulid, reason)| {

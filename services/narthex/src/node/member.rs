@@ -39,11 +39,11 @@ use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_
 use crate::startup_router::prepared;
 use crate::status::{CompactorReports, problem_routes};
 
-/// A refusal that lasts this long is permanent, as for a wrong cluster, zone or name. A node that was killed and restarts
-/// with another address is refused until its old lease has expired. A new leader renews that lease, so this time covers
-/// two leases and an election shorter than [`OUTAGE_MIN`].
+/// A rejection that lasts this long is permanent, as for a wrong cluster, zone or name. A node that was killed and
+/// restarts with another address is rejected until its old lease has expired. A new leader renews that lease, so this
+/// time covers two leases and an election shorter than [`OUTAGE_MIN`].
 const REFUSAL_TIMEOUT: Duration = Duration::from_secs(35);
-/// This long without an answer is an outage of the rulers.
+/// This long without a response counts as an outage of the rulers.
 const OUTAGE_MIN: Duration = Duration::from_secs(10);
 
 /// How a node reaches its cluster.
@@ -85,7 +85,7 @@ impl Member {
     }
 }
 
-/// Runs a node until a signal stops it or the cluster refuses it permanently.
+/// Runs a node until a signal stops it or the cluster rejects it permanently.
 pub(crate) fn run(setup: Setup, add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>) -> anyhow::Result<()> {
     block_on(run_until(setup, add_roles, stop_signal()))
 }
@@ -126,7 +126,7 @@ pub(crate) async fn run_until(
     let outcome = tokio::select! {
         // Cancel-safe because all only wait.
         stopping = host.running.wait(stop_signal) => Ok(stopping?),
-        // The control plane needs the vote of a ruler, too, that is no member.
+        // A rejected ruler keeps running, because the control plane needs its vote even if it has not joined.
         reason = permanent_refusal(presence.join_state()), if setup.roles != RULER => {
             Err(anyhow!("the cluster refuses this node: {reason}. This node is {name} at {address}"))
         }
@@ -136,7 +136,7 @@ pub(crate) async fn run_until(
     outcome
 }
 
-/// The node has stopped in order, and the program must be executed again.
+/// The node has shut down gracefully, and the binary must be executed again.
 #[derive(Debug, thiserror::Error)]
 #[error("this node must be started again")]
 pub(crate) struct Restart;
@@ -168,7 +168,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
 
     let file = (data.is_some() && *roles != RULER).then(|| MapFile::of(storage));
     let had_map = file.as_ref().is_some_and(MapFile::exists);
-    // The follower reports a damaged file.
+    // The follower reports a corrupt file.
     let on_disk = file.as_ref().and_then(|file| file.load().ok()?).map(|(map, _)| map).unwrap_or_default();
     let name = cluster.name(on_disk.nodes().find(|(_, node)| node.incarnation == incarnation).map(|(id, _)| id))?;
     let recorded_zone = on_disk.node(&name).map(|node| &node.zone);
@@ -305,7 +305,8 @@ async fn listen_grpc(address: String, tls: Option<Arc<rustls::ServerConfig>>) ->
     Ok(listener)
 }
 
-/// Serves `services` at once, because a voter is needed while an ingester replays its log. Other calls go to `of_roles`.
+/// Serves `services` at once, because a voter is needed while an ingester replays its WAL. Other calls go to
+/// `of_roles`.
 fn before_roles(services: RoutesBuilder, of_roles: Arc<OnceLock<Router>>) -> Router {
     services.routes().into_axum_router().fallback(move |request: Request| async move {
         match of_roles.get() {
@@ -385,8 +386,8 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     presence
 }
 
-/// Resolves with the latest reason when the cluster has refused the node again and again for [`REFUSAL_TIMEOUT`]. After
-/// an outage of the rulers that time begins anew.
+/// Resolves with the latest reason when the cluster has kept rejecting the node for [`REFUSAL_TIMEOUT`]. After an
+/// outage of the rulers, that time starts again.
 async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String {
     let mut since = None;
     loop {

@@ -25,8 +25,7 @@ impl fmt::Debug for NodeMetrics {
     }
 }
 
-/// Registers the metrics of the node, of its process and of its machine. `storage` is the data directory, if it has
-/// one.
+/// Registers the metrics of the node, of its process and of its host. `storage` is the data directory, if it has one.
 pub(super) fn register(
     metrics: &Metrics,
     held: Arc<dyn MapSource>,

@@ -83,7 +83,7 @@ impl ControlPlane for Mode {
                 Mode::Cluster(member) => return Ok(member.reporter.report(&command).await?),
             };
             let features: &[Feature] = match &command {
-                // Also notifies the ingester, which adds the warnings to answers.
+                // Also notifies the ingester, which adds the warnings to query results.
                 Command::RecordHole(hole) => return Ok((local.record_loss)(hole.range).await?),
                 Command::DeleteSeries(_) => &DELETION_FEATURES,
                 Command::SetRuleGroup(_) => &[Feature::Rules],

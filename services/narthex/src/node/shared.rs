@@ -1,4 +1,4 @@
-//! The parts that several roles need. A node has each once; the first role that asks for one opens it.
+//! The parts that several roles need. A node has one of each; the first role that needs a part opens it.
 
 use std::sync::Arc;
 

@@ -24,7 +24,7 @@ use super::StatusLines;
 
 pub(super) struct StatusRoutes {
     pub(super) roles: Roles,
-    /// What the texts call the node.
+    /// The node's name in the responses.
     pub(super) name: &'static str,
     pub(super) own: Replica,
     pub(super) held: Arc<dyn MapSource>,
@@ -89,7 +89,7 @@ impl StatusRoutes {
         }
         let mut reasons = Vec::from_iter(self.not_ready_reasons.iter().flat_map(|reasons| reasons()));
         match &*self.join_state.borrow() {
-            // While no ruler answers, a node continues with the map that it has.
+            // While no ruler responds, a node continues with the map that it has.
             JoinState::Joined | JoinState::Unanswered => {}
             JoinState::Joining if self.is_found() => {}
             JoinState::Joining => {

@@ -1,5 +1,5 @@
-//! `narthex all`: all roles in one process. It is a [`single`] process, or with `--cluster.control-plane` an
-//! [`equal_node`] of a cluster.
+//! `narthex all`: all roles in one process. It is a [`single`] process, or with `--cluster.control-plane` an all-in-one
+//! node of a cluster ([`equal_node`]).
 
 mod cluster_status;
 mod equal_node;

@@ -69,7 +69,8 @@ pub(crate) struct MergeFlags {
     pub(crate) keep_deletions: bool,
 }
 
-/// Without Prometheus' old name of the flag, which has no effect in a cluster.
+/// Makes the retention flag default to forever. Removes Prometheus' old name of the flag, which has no effect in a
+/// cluster.
 fn kept_for_ever(flag: Arg) -> Arg {
     flag.default_value("0s").alias(None).help("Block retention of the cluster: 0s for forever, or at least 2d")
 }
@@ -90,7 +91,7 @@ type PolicySource = Arc<dyn Fn() -> Policy + Send + Sync>;
 /// What the compactor of a single process and that of a cluster get in different ways.
 struct Inputs {
     blocks: Arc<Blocks>,
-    /// Without what flags and features add.
+    /// The base policy, without what flags and features add.
     policy: PolicySource,
     /// Resolves when the compactor may begin. `None` if the node stops.
     cluster: BoxFuture<'static, Option<ClusterId>>,
@@ -183,7 +184,7 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
         blocks,
         scratch: node.flags.storage.path.join("merging"),
         noted_deletions: node.mode.local().map(|local| local.folder.join("cut/expired")),
-        // Known when the compactor begins.
+        // The cluster id is set when the compactor begins.
         cluster: String::new(),
         holder: node.incarnation.to_string(),
         clock: node.settled_time()?.clock(),
@@ -226,7 +227,7 @@ fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
         policy: Arc::new(move || {
             let policy = Policy::of_single_process(&config.config().storage, location, &folder);
             if ingester.upgrade().is_some_and(|ingester| ingester.is_log_out_of_space()) {
-                // A share is another file system, and may hang.
+                // A network share is another file system, and may hang.
                 let bucket = blocks.bucket();
                 return policy.with_log_out_of_space(&folder, bucket.folder().filter(|_| bucket.maps_blocks()));
             }
@@ -290,7 +291,7 @@ fn cluster_inputs(node: &mut Node, flags: &CompactorFlags, member: &Member) -> a
     })
 }
 
-/// `config` is that of a node that also answers queries.
+/// `config` is set on a node that also serves queries.
 fn whole_policy(
     flags: &CompactorFlags,
     of_mode: PolicySource,
@@ -320,7 +321,7 @@ fn retention(policy: PolicySource, tenants: Tenants) -> RetentionOfTenant {
     })
 }
 
-/// The leader of a cluster knows which ingesters still hold deleted samples. A single process has to look itself.
+/// The leader of a cluster knows which ingesters still hold deleted samples. A single process has to check that itself.
 fn forget_deletions(mode: Mode) -> ForgetDeletions {
     Arc::new(move |mut ids| {
         if let Mode::Single(local) = &mode {

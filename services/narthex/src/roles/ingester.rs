@@ -78,7 +78,7 @@ pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Resul
     node.run_tasks(source, task_runner::Limits::of_ingester)?;
     let [for_reasons, for_notes, for_status, for_leaving] = [(); 4].map(|()| ingester.clone());
     if node.has_all_roles() {
-        // Such a node is ready while it accepts writes, which the other members store.
+        // An all-in-one node is ready while it accepts writes, which the other members store.
         let voter = member.ruler().control_plane.status().clone();
         node.parts.notes.push(Box::new(move || notes_beside_voter(&for_notes, &voter)));
     } else {

@@ -55,10 +55,10 @@ pub(crate) struct ReadInputs<'a> {
 
 #[derive(Clone)]
 pub(crate) struct ReadPath {
-    /// Over the own storage alone. The API adds `external` for each request.
+    /// Evaluates over Narthex's own storage only. The API adds `external` for each request.
     pub(crate) evaluator: Evaluator,
     pub(crate) external: Arc<ExternalSources>,
-    /// They are read once they have got the configuration, as a reloader.
+    /// Queries read the endpoints once these have got the configuration, as a reloader.
     pub(crate) endpoints: Arc<Endpoints>,
 }
 

@@ -60,7 +60,7 @@ pub(super) async fn add(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<(
     add_rules(node, flags).await
 }
 
-/// The node has started the voter.
+/// Adds the status of the voter, which the node has already started.
 fn add_voter(node: &mut Node, member: &Member) {
     let voter = member.ruler().control_plane.status().clone();
     let [for_reasons, for_notes] = [(); 2].map(|()| voter.clone());

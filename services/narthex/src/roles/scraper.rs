@@ -21,8 +21,8 @@ use crate::node::{self, Member, Mode, Node, Setup};
 /// A scraper joins the cluster when it has discovered its targets, or after this time.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How long a node with all roles scrapes on at most when it stops. Its ingester's group is short of a member afterwards, and
-/// supervisors give it a minute or more.
+/// Maximum time that an all-in-one node keeps scraping when it stops. Its ingester's group is degraded afterwards, and
+/// supervisors give the node a minute or more.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml; the same for all scrapers";
@@ -55,7 +55,8 @@ pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result
     let scraper = match &node.mode {
         Mode::Single(local) => Scraper::new(writer, settings, limits, &node.process, local.cluster),
         Mode::Cluster(member) => {
-            // A clock that is ahead would put samples into the future, and then destinations of remote write refuse the present.
+            // A clock that is ahead would put samples into the future, and remote write destinations would then reject
+            // current samples.
             let clock = member.clock.clone();
             let process = process::Process { clock: Arc::new(move || clock.now()), ..node.process.clone() };
             let me = member.own.replica.node.clone();

@@ -27,7 +27,7 @@ pub(crate) fn tenancy(
     }
 }
 
-/// Lists a problem with this `consequence` while the bucket does not answer.
+/// Reports a problem with this `consequence` while the bucket does not respond.
 pub(crate) fn watch_bucket(bucket: &bucket::Bucket, consequence: &'static str, process: &Process) {
     process::task::spawn("watch of the bucket", bucket.clone().watch(consequence, process.health.clone()));
 }

@@ -6,7 +6,7 @@ use active_config::ActiveConfig;
 
 use crate::flags::{CONCURRENT_RULES, FlagValues, shown_features};
 
-/// What no flag changes.
+/// The features that no flag changes.
 const FIXED: [(&str, &str, bool); 11] = [
     ("api", "remote_write_receiver", true),
     ("rules", "keep_firing_for", true),

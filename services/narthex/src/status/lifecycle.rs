@@ -23,7 +23,7 @@ pub(crate) fn config_routes(
     status.merge(lifecycle_routes(active_config, stop, enable_lifecycle))
 }
 
-/// If `enabled` is false, the routes answer with Prometheus' error.
+/// If `enabled` is false, the routes respond with Prometheus' error.
 fn lifecycle_routes(active_config: Arc<ActiveConfig>, stop: watch::Sender<bool>, enabled: bool) -> Router {
     if !enabled {
         let refused = || async { (StatusCode::FORBIDDEN, "Lifecycle API is not enabled.") };

@@ -53,7 +53,7 @@ struct BuildLabels {
     version: String,
 }
 
-/// Registers the metrics of the machine, and the build information for dashboards that list servers by it. `storage` is
+/// Registers the metrics of the host, and the build information for dashboards that list servers by it. `storage` is
 /// the data directory, if the role has one.
 pub(crate) fn register_process(metrics: &Metrics, storage: Option<&Path>) {
     metrics.register_machine(storage);

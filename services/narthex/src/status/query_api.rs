@@ -42,7 +42,7 @@ pub(crate) struct QueryApiStatus {
     compactors: CompactorReports,
     /// Send `true` to stop the process.
     stop: watch::Sender<bool>,
-    /// A node of a cluster answers queries for a while after it was told to stop.
+    /// A node of a cluster serves queries for a while after its shutdown has begun.
     listeners_closed: watch::Receiver<bool>,
 }
 

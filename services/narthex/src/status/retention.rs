@@ -10,7 +10,7 @@ use tokio::sync::watch;
 /// Set when the node begins to join.
 pub(crate) type CompactorReports = Arc<OnceLock<watch::Receiver<Vec<CompactorReport>>>>;
 
-/// `None` is no limit.
+/// The retention limits of a cluster. `None` means no limit.
 pub(super) struct ClusterRetention {
     pub(super) time: Option<DurationMs>,
     size: Option<ByteSize>,
@@ -26,7 +26,7 @@ impl ClusterRetention {
         (!all.is_empty()).then_some(ClusterRetention { time, size })
     }
 
-    /// As Prometheus' flags, where clients such as pint look for it.
+    /// The retention as Prometheus' flags, where clients such as pint look for it.
     pub(super) fn flags(&self) -> [(String, String); 2] {
         [
             ("storage.tsdb.retention.time".to_owned(), self.time.unwrap_or(DurationMs::ZERO).to_string()),

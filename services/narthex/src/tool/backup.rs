@@ -130,7 +130,7 @@ impl CommonFlags {
     }
 }
 
-/// The clients of buckets use the provider of the process. It is an error only that there is one already.
+/// Installs the process-wide TLS provider, which bucket clients use. That only fails if there already is one.
 fn install_tls() {
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
 }
@@ -141,7 +141,7 @@ fn with_reports(
     work: impl FnOnce(&mut dyn FnMut(Report)) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut has_failed = false;
-    // The work does not depend on who reads this.
+    // Ignore write errors: the work goes on even if nobody reads the output.
     work(&mut |Report { tenant, done, warnings, errors }| {
         has_failed |= !errors.is_empty();
         for warning in warnings {

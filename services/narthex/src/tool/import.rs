@@ -265,7 +265,7 @@ fn print_progress() -> impl FnMut(Progress) {
             Progress::Blocks { done, total } => format!("blocks: {done} of {total}"),
             Progress::Log { done, total } => format!("write-ahead log: {} %", done * 100 / total.max(1)),
         };
-        // The import does not depend on who reads this.
+        // Ignore write errors: the import goes on even if nobody reads the output.
         writeln!(io::stderr(), "{line}").ok();
     }
 }

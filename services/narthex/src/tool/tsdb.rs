@@ -252,7 +252,8 @@ impl CreateBlocks {
             human_readable: self.human_readable,
             quiet: self.quiet,
         };
-        // Otherwise usage would advise to keep the metrics for as long as the backfill reads back.
+        // Without this header, the usage report would advise keeping the metrics for as long as the backfill reads
+        // back.
         let background = (HeaderName::from_static("x-narthex-background"), HeaderValue::from_static("true"));
         source.connection.with(&[background], QUERY_TIMEOUT, console, |connection, console| {
             backfill::run(&backfill, &|call| connection.send(call), &mut block_name, console)

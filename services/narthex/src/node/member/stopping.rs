@@ -1,4 +1,5 @@
-//! How a node of a cluster stops. `/-/ready` answers 503 from the beginning, and all other requests are served until the end.
+//! How a node of a cluster stops. `/-/ready` responds with 503 from the beginning, and all other requests are served
+//! until the end.
 
 use std::time::Duration;
 
@@ -11,7 +12,7 @@ use super::Host;
 use crate::node::{Node, run_to_stop};
 use crate::startup::stop_signal;
 
-/// For telling the control plane that a node leaves. If that fails, the node's lease expires.
+/// Timeout for notifying the control plane that a node leaves. If that fails, the node's lease expires.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Gives up the roles that other nodes can take, winds down, and stops the roles and the voter. Without a `presence`, the node

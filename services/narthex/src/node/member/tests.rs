@@ -93,7 +93,7 @@ impl Cluster {
     }
 }
 
-/// Status and body of a response; `None` if the node does not answer.
+/// Status and body of a response; `None` if the node does not respond.
 async fn get_page(address: &str, path: &str) -> Option<(u16, String)> {
     let mut stream = TcpStream::connect(address).await.ok()?;
     let request = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
@@ -222,7 +222,7 @@ async fn a_node_that_finds_no_control_plane_says_nothing_about_the_cluster() {
     let http = flags.web.listen_addresses[0].clone();
     let (stop, stop_signal) = oneshot::channel();
     let checks = async {
-        // It answers once the routes are set. Until then, `/-/ready` gives no reason.
+        // `/metrics` responds once the routes are set. Until then, `/-/ready` gives no reason.
         wait_for_status(&http, "/metrics", 200).await;
         let ready = wait_for_status(&http, "/-/ready", 503).await;
         assert!(ready.contains("\nno address of --cluster.control-plane has sent the cluster map yet\n"), "{ready}");

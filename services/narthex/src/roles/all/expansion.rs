@@ -21,7 +21,7 @@ use counted::{CountedServer, Reading};
 const UNRESERVED_BYTES_MAX: u64 = 32 << 20;
 /// The CPU time of ten times an input may be twenty times that of the input, and this much more for other tasks.
 const OTHER_CPU: Duration = Duration::from_millis(100);
-/// CPU time varies on a busy machine. A fault must show in each attempt.
+/// CPU time varies on a busy host, so a failure must show in each attempt.
 const ATTEMPTS: usize = 3;
 const SERVERS_AT_ONCE: usize = 4;
 /// The features that change what writes and queries hold, and that the usual site lacks.
@@ -75,7 +75,7 @@ struct Case {
     input: Input,
     /// The input is in a format of its route, which therefore must look at it.
     is_own: bool,
-    /// A flag that replaces the features of the site. The cases of one server have the same.
+    /// A flag that replaces the features of the site. All cases of one server have the same flag.
     features: Option<&'static str>,
 }
 
@@ -91,7 +91,7 @@ fn cases() -> impl Iterator<Item = Case> {
     all.filter(move |case| case.name.contains(&wanted))
 }
 
-/// Each list of cases gets a new server. Reports all faults.
+/// Each list of cases gets a new server. Reports all failures.
 fn check_all(lists: &[Vec<Case>]) -> Result<()> {
     let bucket = ForeignBucket::new()?;
     let next = AtomicUsize::new(0);

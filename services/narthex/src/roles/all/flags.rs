@@ -21,7 +21,7 @@ const AGENT_FOLDER: &str = "narthex-agent";
 /// A single process and an agent have this flag of a cluster too.
 const DOWNGRADE_WINDOW: &str = "cluster.downgrade-window";
 
-/// The beginnings of the flags that are about queries, rules or history.
+/// The prefixes of the flags for queries, rules or long-term storage.
 const SERVER_ONLY: [&str; 14] = [
     "alertmanager.",
     "cluster.",
@@ -110,7 +110,7 @@ pub(crate) struct AllFlags {
     pub(crate) matches: ArgMatches,
 }
 
-/// A single process would ignore these flags.
+/// Makes a cluster flag require `--cluster.control-plane`, because a single process would ignore it.
 fn only_in_cluster(flag: Arg) -> Arg {
     let name = flag.get_long().unwrap_or_default();
     let is_of_cluster =
@@ -128,12 +128,12 @@ impl AllFlags {
         !self.cluster.control_plane.is_empty()
     }
 
-    /// Prometheus 2 has a feature in the place of the flag.
+    /// Prometheus 2 has the feature `agent` instead of the flag.
     pub(crate) fn is_agent(&self) -> bool {
         self.agent || self.query.enables("agent")
     }
 
-    /// These flags with the data directory of their mode. Refuses flags that an agent cannot have.
+    /// Returns these flags with the data directory of their mode. Rejects flags that an agent cannot have.
     pub(crate) fn for_mode(&self) -> anyhow::Result<AllFlags> {
         let mut flags = self.clone();
         if !self.is_agent() {

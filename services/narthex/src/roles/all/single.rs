@@ -21,7 +21,7 @@ pub(super) async fn serve(
 ) -> anyhow::Result<()> {
     let (mut node, mut running) = open(flags, &setup).await?;
     add_roles(&mut node, flags).await?;
-    // Last, so that the samples of the others are sent, too.
+    // The sender stops last, so that it also sends the final samples of the other roles.
     let sender = node.mode.local().expect("it is a single process").sender.clone();
     node.parts.wind_down.push(Box::pin(async move { sender.stop().map(Ok).await }));
     node::configure(&mut node, &setup).await?;

@@ -24,7 +24,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
     if let Some(ended) = Takeover::ended(path, &bucket)? {
         return Ok(ended);
     }
-    // Not that of the node, which registers the same metrics.
+    // Use a separate `Process`, because the node's registers the same metrics.
     let process = &environment::process(setup.memory.clone());
     let source = setup.config.as_ref().expect("a node with all roles has a configuration");
     let config = ConfigFlags::load_source(source.source.clone(), source.supported, process)?.config();
@@ -53,7 +53,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
     prepared.with_context(|| format!("take over the single process in {}", path.display()))
 }
 
-/// After the roles.
+/// Adds the takeover to the node. Call it after the roles are added.
 pub(super) fn add(node: &mut Node, takeover: Takeover) {
     let takeover = Arc::new(takeover);
     let parts = takeover::Node {

@@ -1,4 +1,4 @@
-//! Tests of the process with an unreachable bucket and a damaged log.
+//! Tests of the process with an unreachable bucket and a corrupt WAL.
 
 use std::path::Path;
 use std::sync::Arc;

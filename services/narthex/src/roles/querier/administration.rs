@@ -49,7 +49,7 @@ impl Administration for Admin {
         .boxed()
     }
 
-    /// The compactors of a cluster do it all the time.
+    /// Does nothing in a cluster, whose compactors clean tombstones continuously.
     fn clean_tombstones(&self) {
         if let Mode::Single(local) = &self.mode {
             local.compact.notify_one();

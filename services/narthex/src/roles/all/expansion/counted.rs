@@ -23,12 +23,12 @@ use crate::startup::{block_on, stop_signal};
 const ARGUMENTS: &str = "NARTHEX_COUNTED_ARGUMENTS";
 const SOCKET: &str = "NARTHEX_COUNTED_SOCKET";
 
-/// What a process has taken. Peaks are those since the last reading.
+/// The resources that a process has used. Peaks are those since the last reading.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Reading {
     pub(super) allocated_bytes: u64,
     pub(super) reserved_bytes: u64,
-    /// Since the start.
+    /// CPU time since the process started.
     pub(super) cpu: Duration,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct CountedServer {
 impl CountedServer {
     pub(super) fn start(site: &Site, folder: &Path) -> Result<CountedServer> {
         let socket = folder.join("readings");
-        // A process that was killed has left it.
+        // A killed process may have left the socket file behind.
         std::fs::remove_file(&socket).ok();
         site.setup.write_config()?;
         let (_, module) = module_path!().split_once("::").context("a module")?;

@@ -50,7 +50,7 @@ fn reads_of_long_blocks_and_their_episodes_reserve_their_memory() -> Result<()> 
     // Each sample is an episode.
     let response = client
         .get(&format!("/api/v1/episodes?end={}&lookback_delta=1s&limit=2000000000", (end_ms - BLOCK_MS) / 1000))?;
-    // Its own reads of blocks are not other queries, for which a client would wait and retry.
+    // The request's own block reads must not count as other queries, for which a client would wait and retry.
     ensure!(response.status == 422 && response.excerpt().contains("memory"), "{}", response.excerpt());
     check("episodes")
 }
