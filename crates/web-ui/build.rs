@@ -1,4 +1,4 @@
-//! Writes a table of the built web page's files, whose names change with each build of the page.
+//! Writes a table of the built web UI's files, whose names change with each build of the UI.
 
 use std::error::Error;
 use std::fmt::Write as _;

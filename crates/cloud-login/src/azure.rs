@@ -15,7 +15,7 @@ pub fn azure_tokens(
     environment: &Environment,
 ) -> Result<AzureCredentialProvider, Error> {
     let authority = environment.get("AZURE_AUTHORITY_HOST").unwrap_or_else(|| authority(cloud).to_owned());
-    // The library creates providers only as a part of a store, which is never used.
+    // `object_store` creates credential providers only as part of a store. The store itself is never used.
     let builder = MicrosoftAzureBuilder::new()
         .with_account("unused")
         .with_container_name("unused")
@@ -82,7 +82,8 @@ fn authority(cloud: AzureCloud) -> &'static str {
     }
 }
 
-/// The order of Azure's SDKs: the secret of an application, the service account of a pod, the machine.
+/// Selects the identity in the order of Azure's SDKs: an application's secret, a pod's service account, the managed
+/// identity.
 fn of_environment(tenant_id: Option<String>, environment: &Environment) -> Result<AzureIdentity, Error> {
     let client_id = environment.get("AZURE_CLIENT_ID");
     let ids = client_id.clone().zip(tenant_id.or_else(|| environment.get("AZURE_TENANT_ID")));

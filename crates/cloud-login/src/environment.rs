@@ -19,13 +19,13 @@ const VARIABLES: [&str; 12] = [
     "IDENTITY_ENDPOINT",
 ];
 
-/// The variables of a process that concern logins. Empty ones count as not set. The default has none, and no metadata
-/// service either.
+/// The environment variables that concern cloud logins. Empty variables count as unset. The default has no variables
+/// and no metadata service.
 #[derive(Clone, Default)]
 pub struct Environment {
     pub(crate) aws: crate::aws::Environment,
     variables: HashMap<&'static str, String>,
-    /// Whether the metadata service at its usual address may be asked.
+    /// Whether requests may be sent to the metadata service at its usual address.
     pub(crate) has_metadata_service: bool,
 }
 

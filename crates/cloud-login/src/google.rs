@@ -15,13 +15,14 @@ const GCLOUD_FILE: &str = ".config/gcloud/application_default_credentials.json";
 pub enum GoogleKey<'a> {
     Json(&'a str),
     File(&'a str),
-    /// The order of Google's SDKs: `GOOGLE_APPLICATION_CREDENTIALS`, the file of `gcloud`, the metadata service.
+    /// Search in the order of Google's SDKs: `GOOGLE_APPLICATION_CREDENTIALS`, the file of `gcloud`, the metadata
+    /// service.
     Default,
 }
 
 /// Reads the key, and sends no request yet. With a key, a token is a signed JWT that needs no request at all.
 pub fn google_tokens(key: GoogleKey<'_>, environment: &Environment) -> Result<GcpCredentialProvider, Error> {
-    // The library creates providers only as a part of a store, which is never used.
+    // `object_store` creates credential providers only as part of a store. The store itself is never used.
     let builder = GoogleCloudStorageBuilder::new().with_bucket_name("unused").with_retry(Requests::retry());
     let (builder, change) = match key {
         GoogleKey::Json(json) => (builder.with_service_account_key(json), Change::None),

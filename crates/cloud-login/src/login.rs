@@ -37,7 +37,7 @@ pub enum Error {
 impl From<object_store::Error> for Error {
     fn from(error: object_store::Error) -> Error {
         match error {
-            // Without the name of the store, which a login does not use.
+            // Drop the name of the store from the error, because a login uses no store.
             object_store::Error::Generic { source, .. } => Error::Provider(source),
             other => Error::Provider(other.into()),
         }
@@ -59,7 +59,7 @@ enum Kind {
 }
 
 impl Login {
-    /// Reads and sends nothing yet.
+    /// Does no I/O.
     pub fn new(config: &CloudLogin, environment: &Environment) -> Result<Login, UnsupportedOption> {
         let environment = environment.clone();
         let kind = match config.clone() {
@@ -85,7 +85,7 @@ impl Login {
         }
     }
 
-    /// Adds a signature or a token to the headers of a request. Signatures are those of `POST` requests.
+    /// Adds a signature or a token to the headers of a request. Signatures are only valid for `POST` requests.
     pub async fn authorize(&self, url: &str, mut headers: HeaderMap, body: &[u8]) -> Result<HeaderMap, Error> {
         let token = match &self.kind {
             Kind::Aws(signer) => return signer.sign_post(url, headers, body).await.map_err(Error::Aws),

@@ -14,17 +14,17 @@ use object_store::{ClientOptions, RetryConfig};
 
 use crate::{Environment, Error};
 
-/// Longest response: protects memory. A token has a few kilobytes.
+/// Maximum size of a response, to protect memory. A token has a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A change to each request, for what the providers have no setting for.
+/// A change to each request of a provider, for options that the providers lack.
 #[derive(Clone, Debug)]
 pub(crate) enum Change {
     None,
-    /// Another host and port.
+    /// Send the request to this host and port instead.
     Host(String),
-    /// Azure's providers always ask for a token for storage accounts.
+    /// Request this scope instead. Azure's providers always request a token for storage accounts.
     AzureScope(String),
 }
 
@@ -41,7 +41,7 @@ impl Requests {
         Ok(Requests { client: Arc::new(Client::new(&http_client, &proxies, "Narthex")?), change })
     }
 
-    /// One retry. The caller repeats its own request anyway.
+    /// Retries once. The caller retries its own request anyway.
     pub(crate) fn retry() -> RetryConfig {
         RetryConfig { max_retries: 1, retry_timeout: TIMEOUT, ..RetryConfig::default() }
     }
@@ -55,7 +55,8 @@ impl Requests {
             (Change::Host(host), _) => {
                 url = format!("http://{host}{}", head.uri.path_and_query().map_or("/", |path| path.as_str()));
             }
-            // A managed identity has a resource in its query, the others a scope in their form.
+            // A managed identity sends a `resource` in the query string. Other identities send a `scope` in the form
+            // body.
             (Change::AzureScope(scope), Some(query)) => {
                 let resource = scope.strip_suffix("/.default").unwrap_or(scope);
                 url = url.replace(query, &with_value(query.as_bytes(), "resource", resource));

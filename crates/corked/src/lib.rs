@@ -9,20 +9,23 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// Enough for headers, a body and its end. On a busy connection, other calls would add frames until the buffer is full.
+/// Maximum number of times that one flush yields to other tasks before it sends the buffer. Three yields collect the
+/// headers, the body and the end of a message. Without a limit, other calls on a busy connection would keep adding
+/// frames and delay the flush until the buffer is full.
 const YIELDS_MAX: usize = 3;
 
-/// A connection whose flush first lets other tasks run, until they add nothing. A full buffer is sent at once.
+/// A connection whose flush first yields to other tasks, until they write no more frames. A full buffer is sent at
+/// once.
 pub struct Corked<S> {
     stream: BufWriter<S>,
     /// The length of the buffer when a flush last yielded.
     seen_bytes: usize,
-    /// Since the last completed flush.
+    /// Number of times that the pending flush has yielded to other tasks. Reset when the flush completes.
     yields: usize,
 }
 
 impl<S: AsyncWrite> Corked<S> {
-    /// Frames beyond `buffer_bytes` take further packets. With 0, each is sent at once.
+    /// Frames beyond `buffer_bytes` take further packets. With 0, each frame is sent at once.
     pub fn new(stream: S, buffer_bytes: usize) -> Corked<S> {
         Corked { stream: BufWriter::with_capacity(buffer_bytes, stream), seen_bytes: 0, yields: 0 }
     }
@@ -56,7 +59,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Corked<S> {
         if bytes > self.seen_bytes && self.yields < YIELDS_MAX {
             self.seen_bytes = bytes;
             self.yields += 1;
-            // Unlike `wake_by_ref`, this wakes no other thread.
+            // Unlike `wake_by_ref`, `yield_now` wakes no other thread.
             ready!(pin!(tokio::task::yield_now()).poll(cx));
         }
         let flushed = ready!(Pin::new(&mut self.stream).poll_flush(cx));

@@ -151,7 +151,7 @@ fn cause_of(error: &(dyn Error + 'static)) -> Option<Cause> {
     if let Some(error) = error.downcast_ref::<ConnectError>() {
         return Some(error.cause());
     }
-    // With TLS 1.3, a server refuses the certificate of a client only after the handshake.
+    // With TLS 1.3, a server rejects the certificate of a client only after the handshake.
     error.downcast_ref::<std::io::Error>()?.get_ref()?.is::<rustls::Error>().then_some(Cause::Tls)
 }
 
@@ -176,7 +176,7 @@ pub struct Client {
     config: HttpClientConfig,
     proxy: ProxyRule,
     awaited: AwaitedNames,
-    /// For requests without TLS. It reads no files.
+    /// The client for requests without TLS. It reads no files.
     plain: HyperClient,
     /// For requests with TLS. It is created at the first request and again when a file has changed. The lock is held
     /// while it is created, which takes a few milliseconds, and never across an await.
@@ -418,7 +418,7 @@ impl Client {
                 let credentials = secret("credentials", header.credentials.as_ref(), |s| s.reveal().to_owned()).await?;
                 Ok(credentials.map(|credentials| format!("{} {credentials}", header.scheme)))
             }
-            // It has tokens.
+            // OAuth 2 gets its header from `tokens`.
             Some(Authentication::OAuth2(_)) | None => Ok(None),
         }
     }

@@ -18,7 +18,7 @@ const LATE_DIAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 type Dial = BoxFuture<'static, Result<Stream, ConnectError>>;
 
-/// Locked until the dial has ended.
+/// Holds the connection of a late dial. Locked until the dial has ended.
 type Slot = Arc<tokio::sync::Mutex<Option<Stream>>>;
 
 /// At most one late dial for each host. The lock is never held across an await.

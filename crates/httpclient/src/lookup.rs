@@ -10,7 +10,8 @@ use hyper::Uri;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, watch};
 
-/// Half of tokio's threads that may block. Storage shares them, so a name server that hangs must not take them all.
+/// Maximum number of concurrent look-ups: half of tokio's blocking threads. Storage shares these threads, so a name
+/// server that hangs must not take them all.
 const LOOKUPS_MAX: usize = 256;
 
 /// Global, because the threads that it protects belong to the process.
@@ -63,7 +64,7 @@ impl Resolver {
                 Some(answer) => answer,
                 None => self.start(host).await,
             };
-            // There is no answer if the runtime that started the look-up has shut down.
+            // There is no result if the runtime that started the look-up has shut down.
             if let Ok(answer) = answer.wait_for(Option::is_some).await {
                 return answer.clone().expect("it was awaited");
             }

@@ -23,23 +23,24 @@ const EXPIRY_MARGIN: Duration = Duration::from_secs(10);
 /// Tokens that last longer are fetched again after this time.
 const LIFETIME_MAX: Duration = Duration::from_secs(30 * 86_400);
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
-/// Characters of a response in an error.
+/// Maximum number of characters of a response that an error quotes.
 const TEXT_CHARS_MAX: usize = 300;
 
 /// The tokens of a client.
 pub(crate) struct Tokens {
     config: OAuth2,
-    /// For the OAuth server.
+    /// The client for requests to the OAuth server.
     client: Client,
     /// Held while a token is fetched, so that simultaneous requests fetch one.
     current: Mutex<Option<Token>>,
-    /// The last successful renewal after a 401. Held during one, so that other requests wait for its token.
+    /// The time of the last successful renewal after a 401. The lock is held during a renewal, so that other requests
+    /// wait for its token.
     renewed_at: Mutex<Option<Instant>>,
 }
 
 struct Token {
     authorization: HeaderValue,
-    /// The client's secret for which the server returned it. Its file may change.
+    /// The client secret with which the token was fetched. The secret's file may change.
     secret: String,
     expires: Option<Instant>,
 }
@@ -89,9 +90,10 @@ impl Tokens {
         })
     }
 
-    /// The header with another token, after a server has answered 401 to `rejected`. `None` if there is no other.
+    /// Returns the header with another token, after a server has responded with 401 to `rejected`. `None` if there is
+    /// no other token.
     ///
-    /// Other servers may still accept the token, so it stays in use until a new one has arrived.
+    /// Other servers may still accept the old token, so it stays in use until a new one has arrived.
     pub(crate) fn renew<'a>(
         &'a self,
         rejected: &'a HeaderValue,
@@ -116,7 +118,8 @@ impl Tokens {
         Ok(secret("oauth2 client secret", configured, |s| s.reveal().to_owned()).await?.unwrap_or_default())
     }
 
-    /// Most servers accept the first form, and some only the second.
+    /// Sends the credentials in the header, and if that fails in the body. Most servers accept the first form, and some
+    /// only the second.
     async fn fetch_in_either_form(&self, secret: &str) -> Result<Token, FetchError> {
         match self.fetch(secret, Credentials::InHeader).await {
             Ok(token) => Ok(token),
@@ -137,7 +140,7 @@ impl Tokens {
         match credentials {
             Credentials::InBody => {
                 form.insert("client_id", client_id);
-                // As in Go. A server may take an empty secret for a wrong one.
+                // Omit an empty secret, as Go does. A server may take it for a wrong one.
                 if !secret.is_empty() {
                     form.insert("client_secret", secret);
                 }

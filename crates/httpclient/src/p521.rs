@@ -11,7 +11,7 @@ pub static SECP521R1: &dyn SupportedKxGroup = &KeyExchange;
 /// The cryptography of TLS: rustls' defaults with aws-lc-rs, and key exchange with P-521.
 pub fn crypto_provider() -> CryptoProvider {
     let mut provider = rustls::crypto::aws_lc_rs::default_provider();
-    // The last one: others are faster.
+    // P-521 comes last, because the other groups are faster.
     provider.kx_groups.push(SECP521R1);
     provider
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-/// Otherwise a target that always answers 401 would cause a token request at each scrape.
+/// Minimum time between renewals. Otherwise a target that always responds with 401 would cause a token request at each
+/// scrape.
 pub(crate) const RENEWAL_INTERVAL_MIN: Duration = Duration::from_secs(60);
 
-/// The time of the last such renewal.
+/// The time of the last renewal after a 401.
 #[derive(Default)]
 pub struct Renewals(Mutex<Option<Instant>>);
 

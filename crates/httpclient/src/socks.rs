@@ -23,7 +23,7 @@ pub(crate) fn is_socks(proxy: &Uri) -> bool {
     matches!(proxy.scheme_str(), Some("socks5" | "socks5h"))
 }
 
-/// Asks `proxy`, to which `stream` leads, for a connection. All later bytes belong to the target.
+/// Requests a connection from `proxy`, to which `stream` leads. All later bytes belong to the target.
 pub(crate) async fn connect(
     stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
     proxy: &Uri,

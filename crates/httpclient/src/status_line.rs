@@ -15,7 +15,7 @@ pub(crate) enum StatusLine {
     Never,
 }
 
-/// Both digits can be others.
+/// The expected version. Any digit matches each of its two digits.
 const VERSION: &[u8] = b"HTTP/1.1";
 
 impl StatusLine {
@@ -37,7 +37,7 @@ impl StatusLine {
                         .get(seen)
                         .is_some_and(|v| *v == *byte || v.is_ascii_digit() && byte.is_ascii_digit()) =>
                 {
-                    // 1.0 stays.
+                    // Rewrite the version to 1.1, but keep a minor version of 0.
                     if (seen + 1, *byte) != (VERSION.len(), b'0') {
                         *byte = VERSION[seen];
                     }

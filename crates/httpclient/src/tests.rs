@@ -449,13 +449,14 @@ async fn a_dial_outlives_its_request_and_serves_the_next() {
         accepted = listener.accept() => accepted.unwrap(),
         early = get(&client, &first) => panic!("{early:?}"),
     };
-    // The first request has given up, and the server answers no other connection.
+    // The first request has timed out, and the server serves no other connection.
     let stream = tls(certificate.der().clone(), &key).accept(stream).await.unwrap();
     tokio::spawn(answer(stream));
     assert!(get(&client, &format!("{url}second")).await.unwrap().starts_with("GET /second "));
 }
 
-/// Starts a SOCKS proxy for one connection. It expects and answers these messages, and then plays the target.
+/// Starts a SOCKS proxy for one connection. It expects these requests, sends their replies, and then acts as the
+/// target.
 async fn socks_proxy(messages: Vec<(&'static [u8], &'static [u8])>, tls: Option<TlsAcceptor>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();

@@ -16,7 +16,7 @@ pub(crate) fn profile() -> Result<Profile, Error> {
 fn dump() -> Result<String, Error> {
     let file = tempfile::NamedTempFile::new()?;
     let path = CString::new(file.path().as_os_str().as_bytes()).map_err(std::io::Error::from)?;
-    // SAFETY: `prof.dump` takes a pointer to a text that ends with a zero, and does not keep it.
+    // SAFETY: `prof.dump` takes a pointer to a NUL-terminated string, and does not keep the pointer.
     unsafe { tikv_jemalloc_ctl::raw::write(b"prof.dump\0", path.as_ptr()) }.map_err(Error::Jemalloc)?;
     Ok(String::from_utf8_lossy(&std::fs::read(file.path())?).into_owned())
 }

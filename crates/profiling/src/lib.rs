@@ -19,14 +19,15 @@ use tokio::task::spawn_blocking;
 
 use profile::{Profile, Sample};
 
-/// As in Go.
+/// Default duration of a CPU profile, as in Go.
 const SECONDS_DEFAULT: u64 = 30;
 const SECONDS_MAX: u64 = 300;
 /// Not 100, so that samples do not fall in step with timers.
 const SAMPLES_PER_SECOND: i32 = 99;
-/// The profiler replaces its table of samples after each profile, so it briefly has two, beside the names of functions.
+/// Memory that a CPU profile needs. The profiler replaces its table of samples after each profile, so it briefly has
+/// two tables, beside the function names.
 const CPU_PROFILE_BYTES: usize = 256 << 20;
-/// The names of functions.
+/// Memory that a heap profile needs, for the function names.
 const HEAP_PROFILE_BYTES: usize = 64 << 20;
 /// Unwinding the stack in a signal handler can deadlock if the thread is inside these libraries.
 const UNSAMPLED_LIBRARIES: [&str; 5] = ["libc.", "libgcc", "pthread", "vdso", "ld-linux"];
@@ -66,7 +67,7 @@ struct Turns {
 }
 
 impl Turns {
-    /// A profile must not make the process refuse writes.
+    /// Fails if another profile is running or memory is short. A profile must not make the process reject writes.
     fn take(self) -> Result<OwnedMutexGuard<()>, Error> {
         let turn = self.running.try_lock_owned().map_err(|_| Error::Busy)?;
         if self.memory.has_room(Mark::High, self.needed_bytes) {

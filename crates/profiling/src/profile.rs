@@ -1,7 +1,7 @@
 //! The format of pprof: `profile.proto` of github.com/google/pprof, with the names of functions but no addresses.
 //!
-//! The encoders of other crates either bring a second version of prost, or switch off its limit of recursion for the
-//! whole program.
+//! The encoders of other crates either bring a second version of prost, or switch off its recursion limit for the whole
+//! binary.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,7 +17,7 @@ pub(crate) struct Profile {
 
 #[derive(Debug, PartialEq)]
 pub(crate) struct Sample {
-    /// The innermost first.
+    /// The call stack, the innermost function first.
     pub(crate) functions: Vec<String>,
     pub(crate) value: u64,
 }

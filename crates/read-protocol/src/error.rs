@@ -1,9 +1,9 @@
-//! Why a message is refused.
+//! Why a message is rejected.
 
 use model::Labels;
 use protowire::Malformed;
 
-/// Texts about requests of remote read are those of Prometheus.
+/// The messages for remote read requests are those of Prometheus.
 #[derive(Debug, thiserror::Error)]
 pub enum DecodeError {
     #[error(transparent)]

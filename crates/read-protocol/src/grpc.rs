@@ -87,7 +87,7 @@ pub fn escape(text: &str) -> String {
     utf8_percent_encode(text, ESCAPED).collect()
 }
 
-/// Keeps what is not a valid escape.
+/// Decodes a `grpc-message`. Invalid escapes stay unchanged.
 pub fn unescape(header: &str) -> String {
     percent_decode_str(header).decode_utf8_lossy().into_owned()
 }

@@ -10,7 +10,7 @@ use crate::write::{put_bytes, put_int, put_message};
 const MATCHERS_MAX: usize = 10_000;
 const PATTERN_BYTES_MAX: usize = 64 << 20;
 
-/// By their numbers.
+/// The match operators, indexed by their protobuf numbers.
 const OPERATORS: [MatchOp; 4] = [MatchOp::Equal, MatchOp::NotEqual, MatchOp::Regex, MatchOp::NotRegex];
 
 pub(crate) fn put_matchers(out: &mut Vec<u8>, number: u64, matchers: &[Matcher]) {
@@ -23,7 +23,7 @@ pub(crate) fn put_matchers(out: &mut Vec<u8>, number: u64, matchers: &[Matcher])
     }
 }
 
-/// Is asked for more bytes as a request is decoded. Decoding fails if it returns false.
+/// A callback that reserves more bytes while a request is decoded. Decoding fails if it returns false.
 pub type Reserve<'a> = &'a dyn Fn(usize) -> bool;
 
 /// Reads the matchers of one request.

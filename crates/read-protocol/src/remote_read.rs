@@ -42,7 +42,7 @@ pub enum ResponseType {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Query {
-    /// That of the hints, if the query has some.
+    /// The range of the query's hints if it has any, else its own range.
     pub range: TimeRange,
     pub matchers: Vec<Matcher>,
     pub is_labels_only: bool,
@@ -50,9 +50,10 @@ pub struct Query {
 
 #[derive(Debug)]
 pub struct Request {
-    /// An error is about a matcher. Prometheus answers it with another status than an invalid message.
+    /// An error here means an invalid matcher. Prometheus responds to that with another status than to an invalid
+    /// message.
     pub queries: Result<Vec<Query>, DecodeError>,
-    /// The first known one of those that the client accepts.
+    /// The first known response type that the client accepts.
     pub response_type: ResponseType,
 }
 
@@ -108,7 +109,7 @@ impl Request {
         Request::decode_within(body, &|_| true)
     }
 
-    /// The same, within the memory that `reserve` grants.
+    /// Like [`Request::decode`], within the memory that `reserve` grants.
     pub fn decode_within(body: &[u8], reserve: Reserve<'_>) -> Result<Request, DecodeError> {
         let message_bytes = decompressed_len(body)?;
         at_most(message_bytes, REQUEST_BYTES_MAX, "bytes in a request")?;

@@ -30,7 +30,7 @@ impl RawSeries {
         self.overhead_bytes() + self.chunks.iter().map(|chunk| chunk.data.len()).sum::<usize>()
     }
 
-    /// The same without the bytes of its chunks, which may be slices of a response.
+    /// Like [`RawSeries::memory_bytes`], without the bytes of the chunks, which may be slices of a response.
     pub fn overhead_bytes(&self) -> usize {
         160 + self.labels.as_packed().len() + self.chunks.capacity() * size_of::<Chunk>()
     }

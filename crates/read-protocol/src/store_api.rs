@@ -88,17 +88,17 @@ pub struct Request {
     pub skip_chunks: bool,
     /// Labels to remove before series are sorted.
     pub without_labels: Vec<String>,
-    /// The most series or texts to return; 0 for all.
+    /// Maximum number of series, label names or label values to return; 0 for all.
     pub limit: u32,
-    /// The most series in a message. With 0 or 1, the client does not know batches.
+    /// Maximum number of series in a message. With 0 or 1, the client does not support batches.
     pub batch_size: u32,
-    /// `None` for raw chunks. Decoding ignores it, because a server may always answer with those.
+    /// `None` for raw chunks. Decoding ignores this field, because a server may always respond with raw chunks.
     pub downsampling: Option<Downsampling>,
     /// Set by decoding: the client reads downsampled chunks, as a Thanos querier does.
     pub names_aggregates: bool,
 }
 
-/// Asks for the coarsest chunks up to a resolution.
+/// Requests the coarsest chunks up to a resolution.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Downsampling {
     pub resolution: DurationMs,
@@ -163,7 +163,7 @@ impl Request {
         Request::decode_within(method, message, &|_| true)
     }
 
-    /// The same, within the memory that `reserve` grants.
+    /// Like [`Request::decode`], within the memory that `reserve` grants.
     pub fn decode_within(method: Method, message: &[u8], reserve: Reserve<'_>) -> Result<Request, DecodeError> {
         let numbers = method.numbers();
         let mut ends = [0; 2];

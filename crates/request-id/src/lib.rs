@@ -1,9 +1,9 @@
-//! Request ids: they connect the log lines that one request causes on all nodes.
+//! Request ids: they connect the lines that one request causes in the logs of all nodes.
 //!
 //! The id comes from the client, or is created where the request arrives. It is stored in the request's span
-//! ([`span`]), so every task that keeps the span has the id (spawn with `tracing`'s `in_current_span`). Calls to
-//! other nodes read it from the span ([`RequestId::current`]) and send it in the header [`HEADER`]. The spans of
-//! some requests also belong to a [`trace`].
+//! ([`span`]), so every task that keeps the span has the id (spawn with `tracing`'s `in_current_span`). Calls to other
+//! nodes read it from the span ([`RequestId::current`]) and send it in the header [`HEADER`]. The spans of some
+//! requests also belong to a [`trace`].
 
 pub mod trace;
 

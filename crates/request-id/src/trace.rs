@@ -80,7 +80,7 @@ pub fn step(name: &'static str) -> Option<Span> {
     is_traced(&Span::current()).then(|| error_span!(target: TARGET, "step", otel.name = name, otel.kind = "internal"))
 }
 
-/// The route, without the names and labels that may follow it. `None` for probes and the files of the web page.
+/// The route, without the names and labels that may follow it. `None` for probes and the files of the web UI.
 fn name_of(path: &str) -> Option<&str> {
     let prefixes = [BETWEEN_NODES, "/api/v1/", "/otlp/v1/", "/federate", "/opentelemetry.", "/thanos."];
     let route = &path[prefixes.iter().find_map(|prefix| path.find(prefix))?..];

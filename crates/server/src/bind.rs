@@ -14,7 +14,7 @@ pub(crate) async fn bind(address: &str) -> io::Result<TcpListener> {
     let Some((_, port)) = for_all else { return TcpListener::bind(address).await };
     let port: u16 = port.parse().map_err(|_| io::Error::new(io::ErrorKind::InvalidInput, "invalid port value"))?;
     match bind_both(port) {
-        // The machine has no IPv6.
+        // The host has no IPv6.
         Err(e) if e.kind() != io::ErrorKind::AddrInUse => TcpListener::bind((Ipv4Addr::UNSPECIFIED, port)).await,
         bound => bound,
     }

@@ -21,10 +21,10 @@ const NO_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 /// A client that sends or reads nothing for this long loses its connection.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// So much of a body is not reserved, so that usual requests pass while large ones hold the budget.
+/// This many bytes of a body need no reservation, so that usual requests pass while large ones hold the budget.
 const FREE_BYTES: usize = 32 << 10;
 
-/// An upload that takes longer gives its memory up when others lack it.
+/// An upload that takes longer gives up its memory when other requests lack memory.
 const SLOW_UPLOAD: Duration = Duration::from_secs(5);
 const SHORTAGE_INTERVAL: Duration = Duration::from_millis(250);
 
@@ -80,7 +80,7 @@ pub async fn read_body(
     let mut shortage = pin!(shortage(budget, slow_from));
     loop {
         let part = tokio::select! {
-            // Cancel-safe because the request is refused.
+            // Cancel-safe because the request is rejected.
             part = reader.next_part() => part?,
             () = &mut shortage, if all.reservation.bytes() > 0 => return Err(BodyError::Slow),
         };
@@ -98,7 +98,7 @@ pub fn reserved_body(bytes: Vec<u8>, budget: &Budget) -> Result<Bytes, Exceeded>
     Ok(Bytes::from_owner(ReservedBody { bytes, reservation }))
 }
 
-/// Resolves once the budget has refused a request after `from`.
+/// Resolves once the budget has rejected a request after `from`.
 async fn shortage(budget: &Budget, from: Instant) {
     sleep_until(from).await;
     let refusals = budget.refusals();

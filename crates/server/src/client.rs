@@ -14,7 +14,7 @@ const HEADER_CHARS_MAX: usize = 128;
 pub struct Client {
     pub address: Option<IpAddr>,
     pub user_agent: Option<String>,
-    /// The name of the token with which it writes.
+    /// The name of the token with which the client writes.
     pub token: Option<String>,
 }
 
@@ -32,7 +32,7 @@ impl Client {
     }
 }
 
-/// `10.0.0.7 (Prometheus/3.14.0) with the token eu`
+/// Formats as `10.0.0.7 (Prometheus/3.14.0) with the token eu`.
 impl fmt::Display for Client {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.address {

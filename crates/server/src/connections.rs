@@ -1,5 +1,5 @@
-//! The limit on connections. Probes are answered beyond it, so that a full listener does not get its process killed.
-//! For other requests, connections that are between two requests make room.
+//! The connection limit. Probes are served beyond it, so that a full listener does not get its process killed. For
+//! other requests, idle connections are closed to free capacity.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -35,7 +35,7 @@ pub fn default_connections_max(open_files_max: u64, memory_limit_bytes: Option<u
     let by_files = usize::try_from(open_files_max / 2).unwrap_or(usize::MAX);
     // No budget counts the buffers of a connection, which can grow to 400 KiB.
     let by_memory = memory_limit_bytes.map_or(usize::MAX, |bytes| bytes >> 20);
-    // The least is the default of Prometheus. The most bounds the search for an idle connection.
+    // The minimum is the default of Prometheus. The maximum bounds the search for an idle connection.
     by_files.min(by_memory).clamp(512, 16_384)
 }
 
@@ -61,19 +61,20 @@ impl ListenerMetrics {
     }
 }
 
-/// An extension of a request: the time since an earlier answer.
+/// A request extension: the time since an earlier response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pause {
-    /// Since the last answer on the same connection.
+    /// The time since the last response on the same connection.
     SameConnection(Duration),
-    /// Since the last answer on any closed connection, because some clients connect for each request.
+    /// The time since the last response on any closed connection, because some clients connect for each request.
     NewConnection(Duration),
 }
 
 /// The connections of a listener.
 pub(crate) struct Connections {
     shared: Arc<Shared>,
-    /// Dropping a sender closes its connection, unless that has got a permit meanwhile. Oldest first.
+    /// The connections beyond the limit, oldest first. Dropping a sender closes its connection, unless that has got a
+    /// permit meanwhile.
     extra: VecDeque<(Weak<Slot>, oneshot::Sender<()>)>,
 }
 
@@ -86,12 +87,12 @@ struct Shared {
     /// Requests that wait for a permit.
     waiting: AtomicUsize,
     reported_at: Mutex<Option<Instant>>,
-    /// The last answer on a connection that is closed. No other lock is taken while it is held.
+    /// The time of the last response on a connection that is now closed. No other lock is taken while it is held.
     closed_answer_at: Mutex<Option<Instant>>,
     metrics: ListenerMetrics,
 }
 
-/// The right of a connection to stay open.
+/// A connection's permit to stay open, and its activity.
 pub(crate) struct Slot {
     permit: OnceLock<OwnedSemaphorePermit>,
     activity: Mutex<Activity>,
@@ -110,7 +111,7 @@ struct Activity {
 /// Keeps a connection from counting as idle.
 pub(crate) struct OpenRequest(Arc<Slot>);
 
-/// Counts in [`Shared::waiting`].
+/// Counts a request in [`Shared::waiting`] until it is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl Connections {

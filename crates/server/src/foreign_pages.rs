@@ -1,5 +1,5 @@
-//! Refuses requests of foreign web pages that would change something. Any page that a user opens can
-//! make the browser post a form to any address.
+//! Rejects state-changing requests from foreign web pages. Any page that a user opens can make the browser post a form
+//! to any address.
 
 use std::sync::Arc;
 
@@ -46,7 +46,8 @@ fn refuse(
 
 fn is_own_page_or_no_page(request: &Request) -> bool {
     let headers = request.headers();
-    // Browsers say it themselves, whatever a proxy does to `Host`. But they do so only with HTTPS and on localhost.
+    // Browsers report the site in this header, whatever a proxy does to `Host`. But they do so only with HTTPS and on
+    // localhost.
     if let Some(site) = header(headers, "sec-fetch-site") {
         return matches!(site, "same-origin" | "none");
     }

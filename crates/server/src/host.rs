@@ -1,8 +1,8 @@
-//! The name of this machine.
+//! The name of this host.
 
 use std::net::SocketAddr;
 
-/// The name of this machine, as the kernel has it.
+/// The host name, as the kernel has it.
 pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }

@@ -1,4 +1,4 @@
-//! The common edge of all roles: a listener, request bodies, and the page of the program's own metrics.
+//! The HTTP layer that all roles share: a listener, request bodies, and the response to `/metrics`.
 //!
 //! It has no logic of a role and no routes of an API. The only configuration file it reads is that of the listener.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]

@@ -54,7 +54,8 @@ pub const CONNECTION_AGE_MAX: Duration = Duration::from_secs(300);
 /// Limits of a listener.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// Maximum number of open connections. Idle ones make room. Without room, only [`Probes`] are answered.
+    /// Maximum number of open connections. At the limit, idle connections are closed. If none is idle, only [`Probes`]
+    /// are served.
     pub connections_max: usize,
     /// How long a client may take for the head of its request, for a body that [`read_body`](crate::read_body) reads,
     /// and for the TLS handshake. Zero means no timeout. A client that stalls, sending or reading, gets at most a
@@ -88,7 +89,7 @@ impl Default for Limits {
     }
 }
 
-/// The pages that a supervisor asks to see whether the process works.
+/// The paths that a supervisor requests to check whether the process works.
 #[derive(Clone, Debug, Default)]
 pub struct Probes {
     pub paths: Vec<String>,
@@ -369,7 +370,7 @@ impl Connection {
         }
     }
 
-    /// Answers in a span that carries the request's id. The response has the id as well.
+    /// Handles a request in a span that carries the request's id. The response has the id as well.
     async fn answer(self: Arc<Connection>, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
         let _open = self.slot.open_request();
         let sent = request.headers().get(request_id::HEADER).and_then(|id| RequestId::parse(id.as_bytes()));
@@ -417,7 +418,7 @@ impl Connection {
         request.extensions_mut().insert(Login::NotNeeded);
         let Some(web) = web else { return router.oneshot(request).await };
         let (login, headers) = match web.admit(request.headers(), tokens.as_deref()).await {
-            // The text names nodes and their problems.
+            // Return only the status, because the body names nodes and their problems.
             Ok((Login::Missing, _)) | Err(_) if is_probe && probes.are_public => {
                 return router.oneshot(request).await.map(status_only);
             }

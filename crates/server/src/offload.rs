@@ -27,7 +27,7 @@ const DIRECT_PREFIX: &str = "/api/v1/import/";
 pub struct Offload {
     /// A permit for each handler that computes. It bounds threads, and responses that are in no budget yet.
     turns: Arc<Semaphore>,
-    /// Those of `/metrics`. A scrape that queues behind large responses would raise an alert.
+    /// Separate permits for `/metrics`. A scrape that queues behind large responses would raise an alert.
     scrape_turns: Arc<Semaphore>,
 }
 

@@ -2,8 +2,8 @@
 //! it.
 //!
 //! Go's servers accept such requests, so they work against Prometheus. The `http` crate rejects `"`, `<` and `>` in a
-//! URI, and `hyper` answers 400 before any code of ours runs. So these characters are escaped between the socket and
-//! `hyper`.
+//! URI, and `hyper` responds with 400 before any code of ours runs. So these characters are escaped between the socket
+//! and `hyper`.
 
 use std::io;
 use std::pin::Pin;

@@ -10,7 +10,7 @@ use config::url::{ParseUrlError, Url};
 use crate::unknown_routes;
 
 const PROBES: [&str; 2] = ["/-/healthy", "/-/ready"];
-/// Routes beside the probes, the API and the files of the page that an external URL could hide.
+/// The routes that an external URL could hide, besides the probes, the API and the files of the web UI.
 const OTHER_ROUTES: [&str; 6] = ["/-/quit", "/-/reload", "/cluster", "/federate", "/metrics", "/version"];
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,7 +41,7 @@ impl RoutePrefix {
         prefixes.flat_map(|prefix| PROBES.map(|probe| format!("{prefix}{probe}"))).collect()
     }
 
-    /// Also improves the answers for routes that `router` lacks.
+    /// Serves `router` below the prefix. Also improves the responses for routes that `router` lacks.
     pub fn in_front_of(self, router: Router) -> Router {
         Router::new().fallback(move |request: Request| answer(self.clone(), router.clone(), request))
     }
@@ -71,7 +71,7 @@ async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Re
     }
     let path = request.uri().path();
     match prefix.below(&request) {
-        // The page loads its files relative to the folder of its address.
+        // The web UI loads its files relative to the folder of its address.
         Some("") => redirect(&format!("{}/{}", prefix.path, query(request.uri()))),
         Some(below) if below.starts_with('/') => {
             let Some(uri) = with_path(request.uri(), below) else { return StatusCode::BAD_REQUEST.into_response() };
@@ -105,7 +105,7 @@ fn meant_write_path(path: &str) -> Option<String> {
     (is_push || WRITES.iter().any(|write| route.ends_with(write))).then(|| route + key)
 }
 
-/// The query of a URI with its question mark.
+/// The query string of a URI with its leading `?`.
 fn query(uri: &Uri) -> String {
     uri.query().map_or_else(String::new, |query| format!("?{query}"))
 }

@@ -44,7 +44,7 @@ impl Stall {
         }
         let (waits_for_client, mut changes) = watch::channel(true);
         let stall = self.clone();
-        // Ends with the body.
+        // This task ends when the body is dropped.
         task::spawn_short(async move {
             loop {
                 match timeout(stall.timeout, changes.changed()).await {
@@ -61,7 +61,7 @@ impl Stall {
 pub(crate) struct WatchedSocket<S> {
     stream: S,
     stall: Stall,
-    /// Runs while writes are pending.
+    /// The timer that runs while writes are pending.
     blocked: Option<Pin<Box<Sleep>>>,
 }
 
@@ -111,7 +111,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for WatchedSocket<S> {
     }
 }
 
-/// Hands a body out in pieces. `hyper` asks for the next one when the client has room for it.
+/// Yields a body in pieces. `hyper` polls for the next piece when the client has capacity for it.
 struct WatchedBody {
     body: Body,
     rest: Bytes,

@@ -1,4 +1,4 @@
-//! Limits a line of the log that any client can cause.
+//! Rate limits a log message that any client can cause.
 
 use std::time::{Duration, Instant};
 
@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 
 const INTERVAL: Duration = Duration::from_secs(10);
 
-/// The time of the last line.
+/// The time of the last logged message.
 #[derive(Default)]
 pub struct Throttle(Mutex<Option<Instant>>);
 

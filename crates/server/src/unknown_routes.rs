@@ -1,4 +1,4 @@
-//! Helps with requests for routes that do not exist: a slash too many, or an API of another program.
+//! Helps with requests for routes that do not exist: a slash too many, or an API of another system.
 
 use axum::Router;
 use axum::extract::Request;
@@ -24,7 +24,8 @@ pub(crate) async fn answer(router: Router, request: Request) -> Response {
         response.extensions_mut().insert(ReasonPhrase::from_static(what.as_bytes()));
         return response;
     }
-    // Elsewhere, a change without its last part could affect more: the namespace of a rule group, for example.
+    // Redirect writes only below `/-/`. Elsewhere, a path without its last segment could change more, such as the whole
+    // namespace of a rule group.
     let Some(path) = without_slash(uri.path()).filter(|path| is_read || path.starts_with("/-/")) else {
         return response;
     };
@@ -63,7 +64,7 @@ fn missing_api(path: &str) -> Option<(&'static str, &'static str)> {
     })
 }
 
-/// As in Prometheus, this does not apply below `/api/v1`.
+/// Removes trailing slashes. As in Prometheus, this does not apply below `/api/v1`.
 fn without_slash(path: &str) -> Option<&str> {
     let shorter = path.strip_suffix('/')?.trim_end_matches('/');
     // Browsers read `//host` and `/\host` as another server.

@@ -148,7 +148,7 @@ async fn tls_is_spoken_and_headers_are_set() {
     ok(answer);
     let distrusted = running.get_tls(&other.pem, None, "").await.unwrap_err();
     assert!(distrusted.starts_with("handshake: "), "{distrusted}");
-    // Plain HTTP gets no answer.
+    // Plain HTTP gets no response.
     let plain = get_over(TcpStream::connect(running.address).await.unwrap(), "").await;
     assert!(plain.as_ref().map_or(true, |answer| !answer.starts_with("HTTP/")), "{plain:?}");
 }
@@ -161,7 +161,8 @@ async fn clients_without_the_right_certificate_are_refused() {
     let server = authority.sign(NAME);
     let client = clients.sign("client");
     let stranger = strangers.sign("client");
-    // What is asked for; whether nobody, a stranger and a client get in.
+    // The client authentication mode, whether there is a CA, and whether a client without a certificate and a stranger
+    // are accepted.
     for (client_auth, ca, nobody, by_stranger) in [
         ("NoClientCert", false, true, true),
         ("RequestClientCert", false, true, true),

@@ -36,7 +36,7 @@ pub(crate) fn span(span: &Span, end: SystemTime) -> Vec<u8> {
     let nanos = |at: SystemTime| at.duration_since(UNIX_EPOCH).unwrap_or_default().as_nanos() as u64;
     let kind = match span.fields.span_kind {
         Some(SpanKind::Internal) => 1,
-        // The span of a request has no field for its kind, because the log prints all its fields.
+        // The span of a request has no field for its kind, because log lines print all its fields.
         Some(SpanKind::Server) | None => 2,
         Some(SpanKind::Client) => 3,
         Some(SpanKind::Producer) => 4,
@@ -52,7 +52,7 @@ pub(crate) fn span(span: &Span, end: SystemTime) -> Vec<u8> {
     put_number(&mut out, 6, kind);
     put_fixed64(&mut out, 7, nanos(span.fields.start_time.unwrap_or(end)));
     put_fixed64(&mut out, 8, nanos(end));
-    // Fields without a namespace are for the log, such as the whole path.
+    // Fields without a namespace, such as the whole path, are only for the logs.
     for attribute in span.fields.attributes.iter().flatten().filter(|attribute| attribute.key.as_str().contains('.')) {
         put_attribute(&mut out, 9, attribute);
     }

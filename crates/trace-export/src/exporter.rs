@@ -14,13 +14,14 @@ use crate::collector::{Collector, Rejected};
 use crate::metrics::Metrics;
 use crate::{Cause, Resource, encode};
 
-/// Protects memory while the collector hangs. A span takes a few hundred bytes.
+/// Maximum number of queued spans. Protects memory while the collector hangs. A span takes a few hundred bytes.
 const QUEUED_MAX: usize = 8192;
 const BATCH_MAX: usize = 1024;
 /// A batch that is not full waits this long for more spans.
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 const PROBLEM: ProblemName = ProblemName::TracesNotSent;
-/// Shorter than the delay of alerts, so that one failed request raises none.
+/// How long a failed export is reported as a problem. It is shorter than the delay of alerts, so that one failed
+/// request raises none.
 const PROBLEM_LASTS: DurationMs = DurationMs::mins(2);
 
 /// The exporter that was configured last. It is global like the subscriber that feeds it.
@@ -70,7 +71,7 @@ impl Exporter {
         exporter
     }
 
-    /// After an error, traces are off.
+    /// Applies a configuration. After an error, tracing is off.
     pub fn apply(&self, config: Option<&TracingConfig>) -> Result<(), Cause> {
         let collector = config.map(Collector::new).transpose();
         request_id::trace::set_sampling(config.filter(|_| collector.is_ok()).map(|config| config.sampling_fraction));

@@ -1,4 +1,4 @@
-//! What has become of spans.
+//! Metrics of the span export.
 
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::registry::Registry;

@@ -1,7 +1,7 @@
-//! The web page: the files of `ui/dist/`, embedded into the binary, and their routes.
+//! The web UI: the files of `ui/dist/`, embedded into the binary, and their routes.
 //!
-//! The page decides by its own address which of its areas it shows, so all of its addresses are answered with `index.html`.
-//! Everything else that it loads lies under `assets/`, compressed, with a hash of its content in the name.
+//! The UI selects the page to show by its own address, so all of its addresses serve `index.html`. Everything else that
+//! it loads lies under `assets/`, compressed, with a hash of its content in the name.
 
 use std::io::Read;
 
@@ -16,7 +16,7 @@ use tower::ServiceExt;
 
 include!(concat!(env!("OUT_DIR"), "/files.rs"));
 
-/// Addresses of the page, those of Prometheus' pages among them. `/cluster` is also an address of the API.
+/// The addresses of the web UI, including those of Prometheus' pages. `/cluster` is also an address of the API.
 const ADDRESSES: [&str; 16] = [
     "/",
     "/query",
@@ -36,19 +36,19 @@ const ADDRESSES: [&str; 16] = [
     "/runtimeinfo",
 ];
 
-/// The page loads nothing from other servers and has no inline scripts. Its editor and its charts set inline styles.
+/// The web UI loads nothing from other servers and has no inline scripts. Its editor and its charts set inline styles.
 /// [`Page::frame_ancestors`] are appended.
 const CONTENT_SECURITY_POLICY: &str =
     "default-src 'self'; img-src 'self' data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'self'";
 
-/// The title of the page if the user chooses none.
+/// The default title of the web UI.
 pub const TITLE: &str = "Narthex";
 
-/// The settings of the web page.
+/// The settings of the web UI.
 #[derive(Clone, Debug)]
 pub struct Page {
     pub title: String,
-    /// Other sites that may show the page in a frame.
+    /// Other sites that may show the web UI in a frame.
     pub frame_ancestors: Vec<FrameAncestor>,
 }
 
@@ -81,7 +81,7 @@ struct Index {
     policy: HeaderValue,
 }
 
-/// Serves the page at its addresses, and `others` at all other addresses.
+/// Serves the web UI at its addresses, and `others` at all other addresses.
 pub fn in_front_of(others: Router, page: &Page) -> Router {
     let ancestors = String::from_iter(page.frame_ancestors.iter().map(|ancestor| format!(" {}", ancestor.0)));
     let policy = HeaderValue::try_from(format!("{CONTENT_SECURITY_POLICY}{ancestors}")).expect("ancestors are ASCII");
@@ -94,7 +94,7 @@ pub fn in_front_of(others: Router, page: &Page) -> Router {
     router.route("/cluster", index_for_browsers(page, others.clone())).fallback_service(others)
 }
 
-/// Whether [`in_front_of`] answers this request itself.
+/// Whether [`in_front_of`] serves this request itself.
 pub fn is_page(request: &Request) -> bool {
     let path = request.uri().path();
     let is_asset = path.strip_prefix("/assets/").is_some_and(|name| !name.is_empty() && !name.contains('/'));
@@ -103,7 +103,7 @@ pub fn is_page(request: &Request) -> bool {
         || (path == "/cluster" && accepts(request.headers(), &header::ACCEPT, "text/html"))
 }
 
-/// The page reads its title from this file.
+/// The web UI reads its title from this file.
 fn with_title(title: &str) -> Bytes {
     if title == TITLE {
         return Bytes::from_static(INDEX);
@@ -123,7 +123,7 @@ fn index(page: Index) -> Response {
     (headers, [(header::CONTENT_SECURITY_POLICY, page.policy)], page.html).into_response()
 }
 
-/// Answers requests that accept HTML with the page, and leaves all other requests to `others`.
+/// Serves the web UI to requests that accept HTML, and leaves all other requests to `others`.
 fn index_for_browsers(page: Index, others: Router) -> MethodRouter {
     get(move |request: Request| async move {
         let mut response = match accepts(request.headers(), &header::ACCEPT, "text/html") {

@@ -52,14 +52,14 @@ pub struct Credentials {
     identity: Identity,
     environment: Environment,
     transport: Transport,
-    /// The result of the last search, with its time. Locked for a moment.
+    /// The result of the last search, with its time. The lock is held only briefly.
     last: Mutex<Option<(Result<Credential, Error>, Instant)>>,
-    /// Held during a search, so that there is one at a time. Taken before `last`.
+    /// Held during a search, so that only one search runs at a time. Taken before `last`.
     search: tokio::sync::Mutex<()>,
 }
 
 impl Credentials {
-    /// Reads and sends nothing yet. Requests to STS use the TLS settings and the proxy of `http_client`.
+    /// Does no I/O. Later requests to STS use the TLS settings and the proxy of `http_client`.
     pub fn new(
         identity: Identity,
         environment: &Environment,
@@ -75,18 +75,18 @@ impl Credentials {
         })
     }
 
-    /// The region of the variables, else of the profile, else of the instance.
+    /// Finds the region in the environment variables, else in the profile, else in the instance metadata.
     pub async fn region(&self) -> Result<String, Error> {
         let shared = self.identity.shared_config();
         let context = self.context(None);
         if let Some(region) = shared.resolve_region(&context).await? {
             return Ok(region);
         }
-        // Other machines have no metadata service.
+        // Hosts outside of EC2 have no metadata service.
         IMDSv2RegionProvider::new().resolve_region(&context).await.ok().flatten().ok_or(Error::NoRegion)
     }
 
-    /// The credentials for a request to `region`. Those that have not expired stay in use while their renewal runs or
+    /// Returns the credentials for a request to `region`. Unexpired credentials stay in use while their renewal runs or
     /// fails.
     pub async fn current(&self, region: &str) -> Result<Credential, Error> {
         if let Some(result) = self.fresh() {
@@ -128,7 +128,7 @@ impl Credentials {
         head.headers.extend(headers);
         let context = Context::new().with_crypto(RustCryptoProvider);
         RequestSigner::new(service, region).sign_request(&context, &mut head, Some(&credential), None).await?;
-        // The client sends the same value, in the way of its HTTP version.
+        // The HTTP client sends the same host itself, in the form that its HTTP version requires.
         head.headers.remove(HOST);
         Ok(head.headers)
     }

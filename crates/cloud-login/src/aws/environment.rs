@@ -54,11 +54,11 @@ const PARTITIONS: [(&str, &str); 6] = [
     ("us-isof-", "csp.hci.ic.gov"),
 ];
 
-/// The variables of a process that concern Amazon's services. Empty ones count as not set.
+/// The environment variables that concern Amazon's services. Empty variables count as unset.
 #[derive(Clone)]
 pub struct Environment(HashMap<String, String>);
 
-/// No variables, and no metadata service.
+/// The default has no variables and no metadata service.
 impl Default for Environment {
     fn default() -> Environment {
         Environment::read(&|name| (name == "AWS_EC2_METADATA_DISABLED").then(|| "true".to_owned()))
@@ -82,11 +82,11 @@ impl Environment {
         self.custom_endpoint(service).unwrap_or_else(|| format!("https://{service}.{region}.{domain}"))
     }
 
-    /// Client settings for users that have none of their own: the proxy of the environment.
+    /// HTTP client settings for callers that have none of their own. They use the proxy from the environment.
     pub fn http_client(&self) -> (HttpClientConfig, EnvironmentProxy) {
         let value = |name: &str| self.0.get(name).cloned().unwrap_or_default();
         let mut http_client = HttpClientConfig::parse("{}", "").expect("an empty mapping is a client with defaults");
-        // A SOCKS4 proxy is not supported, and must not keep keys that need no request from being used.
+        // SOCKS4 proxies are not supported. Ignore such a proxy, so that keys that need no request still work.
         http_client.proxy.from_environment =
             !value("HTTPS_PROXY").starts_with("socks") || value("HTTPS_PROXY").starts_with("socks5");
         (
@@ -100,11 +100,12 @@ impl Environment {
         own.or_else(|| self.0.get("AWS_ENDPOINT_URL")).cloned()
     }
 
-    /// The variables for `reqsign`. `region` is that of STS, unless a variable names one.
+    /// The variables for `reqsign`. `region` is the region for STS, unless a variable sets one.
     pub(crate) fn variables(&self, region: Option<&str>) -> StaticEnv {
         let mut envs = self.0.clone();
         let region = self.0.get("AWS_DEFAULT_REGION").map(String::as_str).or(region);
-        // The transport sends requests for STS to a custom endpoint. One in a profile is usually meant for S3 only.
+        // The transport itself redirects STS requests to a custom endpoint. An endpoint in a profile is usually meant
+        // for S3 only.
         envs.insert("AWS_IGNORE_CONFIGURED_ENDPOINT_URLS".to_owned(), "true".to_owned());
         let defaults = [("AWS_ROLE_SESSION_NAME", "narthex"), ("AWS_STS_REGIONAL_ENDPOINTS", "regional")];
         for (name, value) in defaults.into_iter().chain(region.map(|region| ("AWS_REGION", region))) {

@@ -1,4 +1,4 @@
-//! Signs requests as a `sigv4` block says.
+//! Signs requests according to a `sigv4` block.
 
 use config::cloud_login::SigV4;
 use httpclient::{HeaderMap, UnsupportedOption};
@@ -9,12 +9,12 @@ use crate::aws::{Credential, Credentials, Environment, Error, Identity, Role};
 pub struct Signer {
     credentials: Credentials,
     service: String,
-    /// Found at the first request if the configuration has none.
+    /// If the configuration has no region, the signer looks it up at the first request.
     region: OnceCell<String>,
 }
 
 impl Signer {
-    /// Reads and sends nothing yet. As in Prometheus, the client settings of the signed requests do not apply to STS.
+    /// Does no I/O. As in Prometheus, the client settings of the signed requests do not apply to STS.
     pub fn new(config: &SigV4, environment: &Environment) -> Result<Signer, UnsupportedOption> {
         let identity = Identity {
             keys: config.keys.as_ref().map(|(id, secret)| Credential {
@@ -40,7 +40,7 @@ impl Signer {
     }
 }
 
-/// The signature covers the header `Host`, in which the client leaves out the port of HTTPS.
+/// The signature covers the `Host` header, in which the client omits the default HTTPS port.
 fn without_default_port(url: &str) -> String {
     let Some(rest) = url.strip_prefix("https://") else { return url.to_owned() };
     let (authority, path) = rest.split_at(rest.find(['/', '?']).unwrap_or(rest.len()));

@@ -9,13 +9,13 @@ use reqsign::{Context, ProvideCredential, Signer};
 
 use crate::aws::Error;
 
-/// What a configuration says about credentials. The default leaves everything to the environment.
+/// The credential settings of a configuration. The default leaves everything to the environment.
 #[derive(Clone, Debug, Default)]
 pub struct Identity {
     pub keys: Option<Credential>,
     /// A profile of `~/.aws/config` or `~/.aws/credentials`.
     pub profile: Option<String>,
-    /// Assumed with the credentials that were found.
+    /// A role to assume with the credentials that were found.
     pub role: Option<Role>,
 }
 
@@ -51,7 +51,7 @@ impl Identity {
         if let Some(credential) = of_profile(context, region, &profile).await? {
             return Ok(credential);
         }
-        // A profile that only selects a region is meant for the role of the machine.
+        // A profile that only selects a region is meant to be used with the workload's role.
         if self.profile.is_some() && profile.get("region").is_none() {
             return Err(Error::Profile(profile.name().to_owned()));
         }

@@ -1,4 +1,4 @@
-//! Files, programs and HTTP requests for `reqsign`.
+//! Reads files, runs commands and sends HTTP requests for `reqsign`.
 
 use std::fmt;
 use std::process::Stdio;
@@ -13,17 +13,18 @@ use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend,
 
 use crate::aws::Environment;
 
-/// Longest response: protects memory. Credentials have a few kilobytes.
+/// Maximum size of a response, to protect memory. Credentials have a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
-/// Timeout of requests to the metadata service of an instance or a container. Other machines drop them.
+/// Timeout of requests to the metadata service of an instance or a container. On other hosts, these requests are
+/// dropped.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone)]
 pub(crate) struct Transport {
-    /// For STS and SSO.
+    /// The client for STS and SSO.
     services: Arc<Client>,
-    /// For metadata services, which no proxy reaches.
+    /// The client for metadata services, which no proxy can reach.
     metadata: Arc<Client>,
     sts_endpoint: Option<String>,
 }

@@ -1,5 +1,5 @@
-//! Verifies the certificates of clients. Webpki refuses two kinds that Go accepts and openssl makes by default: one of
-//! version 1, and one that is marked as an authority. These are verified here.
+//! Verifies the certificates of clients. Webpki rejects two kinds that Go accepts and openssl makes by default: version
+//! 1 certificates, and certificates that are marked as an authority. These are verified here.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use super::x509::Certificate;
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
     pub(super) is_mandatory: bool,
-    /// Without it, any certificate is accepted: for `RequestClientCert` and `RequireAnyClientCert`.
+    /// With `None`, any certificate is accepted: for `RequestClientCert` and `RequireAnyClientCert`.
     pub(super) trust: Option<Trust>,
     pub(super) algorithms: WebPkiSupportedAlgorithms,
 }
@@ -56,7 +56,7 @@ impl Trust {
             roots.add(der.clone())?;
         }
         let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), self.provider.clone());
-        // It fails without roots.
+        // Building the verifier fails if there are no roots.
         let webpki = builder.build().map_err(|_| CertificateError::UnknownIssuer)?;
         webpki.verify_client_cert(end_entity, intermediates, now)
     }

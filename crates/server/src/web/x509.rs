@@ -21,7 +21,7 @@ const NAME_CONSTRAINTS: &[u8] = &[0x55, 0x1d, 30];
 const EXTENDED_KEY_USAGE: &[u8] = &[0x55, 0x1d, 37];
 const ANY_PURPOSE: &[u8] = &[0x55, 0x1d, 37, 0];
 const CLIENT_AUTH: &[u8] = &[0x2b, 6, 1, 5, 5, 7, 3, 2];
-/// In the first byte of the key usage.
+/// The bit `keyCertSign`, in the first byte of the key usage.
 const KEY_CERT_SIGN: u8 = 0x04;
 
 pub(crate) struct Certificate<'a> {
