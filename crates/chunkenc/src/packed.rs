@@ -22,14 +22,14 @@ use crate::{DecodeError, Scale};
 pub use self::levels::put_level_run;
 
 pub const PACKED_SAMPLES_MAX: usize = 1 << 15;
-/// In the place of the scale.
+/// The value of the scale byte if the values are floats.
 const FLOATS: u8 = 0xff;
 const ZSTD_LEVEL: i32 = 3;
 
 /// The values of a packed chunk, still compressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PackedValues<'a> {
-    /// Samples, with staleness markers.
+    /// Number of samples, including staleness markers.
     pub count: u16,
     /// `None` for floats.
     pub scale: Option<Scale>,
@@ -216,7 +216,8 @@ impl Unpacker {
     }
 }
 
-/// Without markers, `values` are the wanted ones. With markers, they are all others.
+/// Without staleness markers, `values` are only the wanted values. With markers, they are all values except the
+/// markers.
 fn append(levels: &[u8], markers: usize, wanted: Range<usize>, values: impl Iterator<Item = f64>, out: &mut Vec<f64>) {
     if markers == 0 {
         return out.extend(values);

@@ -1,6 +1,6 @@
 //! Floats as integers. Most values are decimals with few digits, and their differences pack much better than their bits.
 
-/// Each is exact as a float, so the quotient of [`Scale::to_float`] is the same in every program.
+/// Each power is exact as a float, so every reader computes the same quotient as [`Scale::to_float`].
 const POWERS: [f64; 10] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9];
 
 /// A number of decimal digits, from 0 to 9. The integer `i` stands for the float `i / 10^digits`.

@@ -20,10 +20,11 @@ pub const CELL_TAIL_MS: i64 = 60_000;
 /// The samples of one cell that a skeleton omits.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Omitted {
-    /// Timestamp of the first sample of the cell, which is kept. A window that fits has them if it has that sample.
+    /// Timestamp of the first sample of the cell, which is kept. A window that fits the cells contains the omitted
+    /// samples if it contains that sample.
     pub after: i64,
     pub count: u32,
-    /// Their sum and its rounding error. Zero if sums were not decoded.
+    /// The sum of the omitted samples, and its rounding error. Zero if sums were not decoded.
     pub sum: (f64, f64),
 }
 

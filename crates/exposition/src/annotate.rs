@@ -90,7 +90,7 @@ impl AddedLabels {
         }
         let mut encoder = Encoder::new(ResponseFormat::Text, Escaping::AllowUtf8);
         encoder.put_series("x", self.labels());
-        // Without the name and the closing brace.
+        // Strips the name and the closing brace.
         self.text = encoder.out.get(1..encoder.out.len() - 1).unwrap_or_default().to_vec();
     }
 }

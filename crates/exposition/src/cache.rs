@@ -62,7 +62,6 @@ pub enum Outcome {
 pub enum Line<'a> {
     /// A remembered series line.
     Known {
-        /// The slot of the line.
         slot: Slot,
         sample: Sample,
         /// Whether the same text occurred in this body before. As Prometheus: the sample is then rejected unless it
@@ -248,7 +247,6 @@ impl<T: Hash + Eq> ScrapeCache<T> {
         self.slots.len() - self.free.len()
     }
 
-    /// Whether the cache is empty.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }

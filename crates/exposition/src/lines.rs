@@ -125,7 +125,7 @@ impl LinesWriter {
         self.encoder.out.extend_from_slice(text);
     }
 
-    /// The same with a name and labels.
+    /// Like [`LinesWriter::begin_line`], with a name and labels.
     pub(crate) fn begin_series<'l>(&mut self, name: &str, labels: impl IntoIterator<Item = (&'l str, &'l str)>) {
         self.encoder.put_series(name, labels);
     }

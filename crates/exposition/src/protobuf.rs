@@ -20,7 +20,7 @@ use model::quote::Quoted;
 /// Why a protobuf body is invalid.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProtobufError {
-    /// It is not valid protobuf.
+    /// The body is not valid protobuf.
     #[error(transparent)]
     Malformed(#[from] Malformed),
     /// A family has no name, or one that is not UTF-8 or contains a zero byte. (Prometheus accepts zero bytes.)
@@ -109,7 +109,7 @@ struct Head<'a> {
     kind: Kind,
 }
 
-/// In the order of their numbers.
+/// The metric types, in the order of their numbers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Counter,

@@ -81,7 +81,6 @@ impl<'a> Cursor<'a> {
         self.byte(self.at)
     }
 
-    /// Whether the end is reached.
     #[inline]
     pub(crate) fn is_at_end(&self) -> bool {
         self.at >= self.end

@@ -20,7 +20,7 @@ pub struct Date {
     pub year: i64,
     /// From 1 to 12.
     pub month: i64,
-    /// From 1.
+    /// The day of the month, counted from 1.
     pub day: i64,
 }
 
@@ -45,7 +45,7 @@ impl Date {
         year.saturating_mul(365).saturating_add(leap_days + of_year - EPOCH_DAYS)
     }
 
-    /// 28 to 31.
+    /// The number of days in the month, from 28 to 31.
     pub fn days_in_month(self) -> i64 {
         match self.month {
             2 if self.year % 4 == 0 && (self.year % 100 != 0 || self.year % 400 == 0) => 29,
@@ -55,7 +55,7 @@ impl Date {
         }
     }
 
-    /// From 1.
+    /// The day of the year, counted from 1.
     pub fn day_of_year(self) -> i64 {
         self.days() - Date { month: 1, day: 1, ..self }.days() + 1
     }
@@ -81,7 +81,7 @@ pub fn format(at: TimestampMs) -> String {
     text
 }
 
-/// The same of nanoseconds since the epoch.
+/// Like [`format`], for nanoseconds since the epoch.
 pub fn format_ns(at: i64) -> String {
     const SECOND_NS: i64 = 1_000_000_000;
     let seconds = at.div_euclid(SECOND_NS);
@@ -126,7 +126,7 @@ pub fn parse(text: &str) -> Option<TimestampMs> {
     Some(TimestampMs(days * DAY_MS + hour * 3_600_000 + minute * 60_000 + second * 1000 + ms))
 }
 
-/// Up to nine digits.
+/// Parses up to nine digits.
 fn digits(text: &[u8]) -> Option<i64> {
     text.iter().try_fold(0, |n, b| b.is_ascii_digit().then(|| n * 10 + i64::from(b - b'0')))
 }

@@ -366,7 +366,7 @@ pub fn atanh(x: f64) -> f64 {
 pub fn pow(x: f64, y: f64) -> f64 {
     const TWO_63: f64 = 9_223_372_036_854_775_808.0;
     if x.is_nan() || y.is_nan() || x == 0.0 || x == 1.0 || y == 0.0 || y == 1.0 || x.is_infinite() || y.is_infinite() {
-        // The result of these is exactly defined.
+        // The result of these special cases is exactly defined.
         return x.powf(y);
     }
     if y.abs() == 0.5 {

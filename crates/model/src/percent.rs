@@ -51,7 +51,7 @@ pub fn unescape_query(text: &[u8]) -> Result<Vec<u8>, InvalidEscape> {
     Ok(out)
 }
 
-/// The library keeps an invalid escape as it is, and Go refuses it.
+/// The library keeps an invalid escape as it is, whereas Go rejects it.
 fn check_escapes(text: &[u8]) -> Result<(), InvalidEscape> {
     for at in (0..text.len()).filter(|at| text[*at] == b'%') {
         let escape = &text[at..text.len().min(at + 3)];

@@ -25,7 +25,7 @@ impl SampleValue {
         }
     }
 
-    /// Whether both have the same meaning, whatever their spans.
+    /// Whether both values have the same meaning, whatever their spans.
     pub fn means(&self, other: &SampleValue) -> bool {
         match (self, other) {
             (SampleValue::Float(a), SampleValue::Float(b)) => a.to_bits() == b.to_bits(),

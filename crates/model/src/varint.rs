@@ -18,7 +18,7 @@ pub fn uvarint_len(n: usize) -> usize {
     (usize::BITS - (n | 1).leading_zeros()).div_ceil(7) as usize
 }
 
-/// For streams of bits, in which a varint may begin inside a byte.
+/// Writes a varint byte by byte, for streams of bits in which it may begin inside a byte.
 #[inline]
 pub fn write_uvarint(mut n: u64, mut put_byte: impl FnMut(u8)) {
     while n >= 0x80 {
@@ -40,13 +40,13 @@ pub fn put_varint(out: &mut Vec<u8>, n: i64) {
     put_uvarint(out, zigzag(n));
 }
 
-/// For any source of bytes. Returns `None` if the number exceeds 64 bits.
+/// Reads a varint from any source of bytes. Returns `None` if the number exceeds 64 bits.
 #[inline]
 pub fn read_uvarint<E>(mut next_byte: impl FnMut() -> Result<u8, E>) -> Result<Option<u64>, E> {
     let mut n = 0;
     for i in 0..10 {
         let byte = next_byte()?;
-        // The tenth byte has room for one bit.
+        // The tenth byte can hold only one bit.
         if i == 9 && byte > 1 {
             break;
         }

@@ -102,7 +102,7 @@ pub(crate) fn bytes(h: &Histogram) -> usize {
     size_of::<Histogram>() + 8 * (spans + h.positive_buckets.len() + h.negative_buckets.len() + h.custom_values.len())
 }
 
-/// The index of a bucket after the resolution was halved so often.
+/// The index of a bucket after the resolution was halved `halvings` times.
 fn coarser(index: i64, halvings: i32) -> i64 {
     ((index - 1) >> halvings) + 1
 }

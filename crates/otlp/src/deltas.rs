@@ -67,7 +67,7 @@ impl Totals {
     ) -> Result<(), RequestError> {
         samples.deltas.reverse();
         while !samples.deltas.is_empty() {
-            // The room may wait for memory, so it grows without the lock.
+            // `take` may wait for memory, so it is called without the lock.
             room.take(self.add_within(samples, tenant, accepted, now, room.left_bytes()))?;
         }
         Ok(())
@@ -95,7 +95,8 @@ impl Totals {
             && let Some((index, layout)) = deltas.pop()
         {
             let row = &mut rows[index];
-            // The writer rejects it. A total in the future would make all other deltas late.
+            // The writer rejects a sample outside of `accepted`. A total in the future would make all other deltas
+            // late.
             if !accepted.contains(TimestampMs(row.at_ms)) || row.value.as_ref().is_some_and(SampleValue::is_stale) {
                 continue;
             }
@@ -110,7 +111,7 @@ impl Totals {
                     first_error.get_or_insert(error);
                 }
             }
-            // Once for the row, and once for its batch.
+            // The growth counts twice: once for the row, and once for its batch.
             grown_bytes += 2 * row.value.as_ref().map_or(0, bytes).saturating_sub(delta_bytes);
         }
         if let Some(error) = &first_error {

@@ -6,7 +6,7 @@ use model::HistogramError;
 use model::quote::Quoted;
 use protowire::Malformed;
 
-/// Bytes of a name that an error shows.
+/// Maximum number of bytes of a name that an error shows.
 const EXCERPT_BYTES_MAX: usize = 200;
 
 /// Why nothing of a request is stored.
@@ -16,7 +16,7 @@ pub enum RequestError {
     Protobuf(#[from] Malformed),
     #[error("invalid JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// The [`Room`](crate::Room) did not grow.
+    /// The request's [`Room`](crate::Room) was not granted more memory.
     #[error("the request needs too much memory")]
     NoRoom,
 }
@@ -60,7 +60,7 @@ pub(crate) enum Invalid {
 #[derive(Debug)]
 pub(crate) enum Fault {
     Request(RequestError),
-    /// In a box, so that the results of functions that run for each attribute stay small.
+    /// Boxed, so that the results of functions that run for each attribute stay small.
     Invalid(Box<Invalid>),
 }
 
@@ -97,7 +97,7 @@ impl Excerpt {
 }
 
 impl fmt::Display for Excerpt {
-    /// Escaped, but without the quotes.
+    /// Prints the excerpt escaped, but without quotes.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let quoted = self.quoted().to_string();
         f.write_str(&quoted[1..quoted.len() - 1])

@@ -32,7 +32,8 @@ pub fn from_json(json: &[u8], room: &mut Room<'_>) -> Result<Vec<u8>, RequestErr
     }
 }
 
-/// The memory of the parser, which cannot ask for it: copies of the longest text, and a stack for values that it skips.
+/// The memory of the JSON parser, which cannot reserve memory itself: copies of the longest text, and a stack for
+/// values that it skips.
 fn parser_bytes(json: &[u8]) -> usize {
     let mut longest = 0;
     let mut depth = 0_usize;

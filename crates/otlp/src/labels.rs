@@ -20,7 +20,7 @@ const INSTANCE: &[u8] = b"service.instance.id";
 
 /// Maximum number of characters in the labels of an exemplar, from OpenMetrics.
 const EXEMPLAR_CHARS_MAX: usize = 128;
-/// Names of a request whose collisions are counted.
+/// Maximum number of names per request whose collisions are counted.
 const COLLISIONS_MAX: usize = 64;
 
 /// Which value a label gets if a point has an attribute of its name.

@@ -154,11 +154,11 @@ impl<'a> Metric<'a> {
 pub(crate) struct Point<'a> {
     pub(crate) attributes: Vec<&'a [u8]>,
     pub(crate) exemplars: Vec<&'a [u8]>,
-    /// Of a histogram with explicit bounds, not cumulative.
+    /// The bucket counts of a histogram with explicit bounds. They are not cumulative.
     pub(crate) bucket_counts: Vec<u64>,
-    /// The bits of floats.
+    /// The bounds, as the bits of floats.
     pub(crate) bounds: Vec<u64>,
-    /// Each with its value.
+    /// Each quantile with its value.
     pub(crate) quantiles: Vec<(f64, f64)>,
     pub(crate) values: Values<'a>,
 }

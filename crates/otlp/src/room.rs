@@ -13,7 +13,7 @@ pub struct Room<'a> {
 }
 
 impl<'a> Room<'a> {
-    /// `grow` gets the bytes that are needed in all. It returns how many it grants, at least as many, or `None`.
+    /// `grow` receives the total number of bytes needed. It returns how many it grants, at least as many, or `None`.
     pub fn new(grow: &'a mut dyn FnMut(usize) -> Option<usize>) -> Room<'a> {
         Room { grow, granted_bytes: 0, used_bytes: 0 }
     }
@@ -28,7 +28,7 @@ impl<'a> Room<'a> {
         Ok(())
     }
 
-    /// What `take` gives without growing.
+    /// The bytes that `take` can use without calling `grow`.
     pub(crate) fn left_bytes(&self) -> usize {
         self.granted_bytes.saturating_sub(self.used_bytes)
     }

@@ -6,7 +6,7 @@ use storage::{Appender, SampleSource};
 
 use crate::error::Invalid;
 
-/// Errors that a response names.
+/// Maximum number of errors that a response names.
 const ERRORS_MAX: usize = 20;
 
 /// The samples, exemplars and metadata of a request.
@@ -15,7 +15,7 @@ pub struct Samples<'a> {
     /// Packed labels and units. The series of a point share its labels, and the points of a metric its name.
     pub(crate) text: Vec<u8>,
     pub(crate) rows: Vec<Row>,
-    /// Each with the index of its row, in that order.
+    /// The exemplars, each with the index of its row, sorted by that index.
     pub(crate) exemplars: Vec<(usize, Exemplar)>,
     /// The rows with deltas that become totals, each with a hash of the bounds of its point.
     pub(crate) deltas: Vec<(usize, u64)>,
@@ -102,7 +102,6 @@ pub(crate) struct PointLabels {
     pub(crate) end: u32,
 }
 
-/// A sample.
 pub(crate) struct Row {
     pub(crate) labels: PointLabels,
     /// The packed label of the metric name.

@@ -41,7 +41,7 @@ pub struct Settings<'a> {
     pub deltas: Deltas,
     /// Whether series get `__type__` and `__unit__`.
     pub type_and_unit_labels: bool,
-    /// That of queries. `target_info` gets two samples in this time.
+    /// The lookback of queries. `target_info` gets two samples in this time.
     pub lookback: DurationMs,
     /// The times that the writer accepts.
     pub accepted: TimeRange,

@@ -103,7 +103,6 @@ pub struct Annotations {
 }
 
 impl Annotations {
-    /// Whether there are no annotations.
     pub fn is_empty(&self) -> bool {
         self.by_text.is_empty()
     }
@@ -254,7 +253,8 @@ impl Annotations {
 }
 
 impl Annotations {
-    /// For the annotations of pipelines. Only nodes of the tree correct histograms.
+    /// Encodes the annotations of pipelines. They have no monotonicity details, because only nodes of the tree correct
+    /// histograms.
     pub(crate) fn put(&self, out: &mut Writer) {
         out.index(self.by_text.len());
         for Annotation { severity, text, pos, after, monotonicity, occurrences } in self.by_text.values() {

@@ -63,7 +63,7 @@ pub(crate) struct DecodedSeries {
     to: usize,
     /// The staleness markers among these, by their number when they were decoded.
     markers: Vec<usize>,
-    /// The same without staleness markers, only filled if any but the last sample is one.
+    /// The samples in the range without staleness markers. Only filled if any but the last sample is a marker.
     clean_ts: Vec<i64>,
     clean_values: Vec<f64>,
     clean_starts: Vec<i64>,
@@ -158,7 +158,7 @@ impl DecodedSeries {
             self.clean_ts.splice(..0, samples.ts.iter().copied());
             self.clean_values.splice(..0, samples.values.iter().copied());
         }
-        // No function that reads summaries reads these.
+        // No function that reads summaries reads start timestamps.
         self.starts.clear();
         self.to = self.to - self.from + samples.ts.len();
         self.from = 0;

@@ -4,11 +4,11 @@ use promql::ast::{AggregateOp, BinaryOp, Expr, ExprKind};
 
 use crate::{Plan, invariant};
 
-/// For one step of one series in one operation, of any kind.
+/// Estimated time for one step of one series in one operation, of any kind.
 const CELL_NS: usize = 500;
-/// The same for a float in a query that [`is_simple`].
+/// Like [`CELL_NS`], for a float in a query that [`is_simple`].
 const SIMPLE_CELL_NS: usize = 20;
-/// Decoding takes a third of this, sorting a long window the rest.
+/// Estimated time per byte of chunks. Decoding takes a third of it, sorting a long window the rest.
 const BYTE_NS: usize = 16;
 /// Each further byte of the patterns of `label_replace` costs about a nanosecond for each series.
 const SMALL_REGEXP_BYTES: usize = 64 << 10;

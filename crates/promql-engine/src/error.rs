@@ -100,7 +100,7 @@ pub enum QueryError {
     /// Plan again with `types_vary` to get Prometheus' result.
     #[error("series of one name may have several types")]
     TypesVary,
-    /// A skeleton overlaps another chunk, is damaged, or belongs to a series with histograms. Plan again without
+    /// A skeleton overlaps another chunk, is corrupt, or belongs to a series with histograms. Plan again without
     /// skeletons to get Prometheus' result.
     #[error("a skeleton cannot stand for the samples of its series")]
     Skeleton,
@@ -198,7 +198,7 @@ pub enum QueryError {
     /// not removed.
     #[error("cannot do range evaluation of matrix selector")]
     RangeInParentheses,
-    /// The same in an instant query, in which Prometheus panics.
+    /// Like [`QueryError::RangeInParentheses`], in an instant query, in which Prometheus panics.
     #[error("{function}() takes no range vector in parentheses within the parameter of an aggregation")]
     HiddenRange { function: &'static str },
     /// `count_values("v", h / 0)` of histograms with custom buckets. Their text would contain a zero bucket.

@@ -32,7 +32,7 @@ impl Diagnostics {
         Diagnostics { annotations: Annotations::default(), stats: QueryStats::default(), steps: plan.step_stats() }
     }
 
-    /// Adds those of another thread.
+    /// Adds the diagnostics of another thread.
     pub(crate) fn merge(&mut self, other: Diagnostics) {
         self.annotations.merge(other.annotations);
         self.stats.add(&other.stats);
@@ -89,9 +89,9 @@ impl JoinedPart {
 struct Partition {
     /// Index of the part of the tree.
     part: usize,
-    /// For each buffered leaf.
+    /// The series of each buffered leaf.
     series: Vec<Vec<Series>>,
-    /// For each pipeline whose rows are complete already.
+    /// The rows of each pipeline that is complete already.
     rows: Vec<(Vec<Row>, Load)>,
 }
 

@@ -91,9 +91,8 @@ const TASK_QUERIES: [&str; 12] = [
     "max without (i) (rate({i='2'}[1m]))",
 ];
 
-/// The first byte selects a query. Each following pair changes one byte of its real task and result, so that the
-/// fuzzer reaches every field. The bytes are also decoded as they are. A result must be refused, or merged like any
-/// other.
+/// The first byte selects a query. Each following pair changes one byte of its real task and result, so that the fuzzer
+/// reaches every field. The bytes are also decoded as they are. A result must be rejected, or merged like any other.
 pub fn fuzz_task(bytes: &[u8]) {
     let Some((selector, changes)) = bytes.split_first() else { return };
     let text = TASK_QUERIES[usize::from(selector >> 1) % TASK_QUERIES.len()];

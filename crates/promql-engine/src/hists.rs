@@ -63,7 +63,7 @@ impl Hists {
         all.enumerate().filter_map(|(i, h)| Some((i, h.as_ref()?)))
     }
 
-    /// Number of samples that they count for.
+    /// Number of samples that the histograms count for.
     pub(crate) fn weight(&self) -> usize {
         self.iter().map(|(_, h)| weight(h)).sum()
     }

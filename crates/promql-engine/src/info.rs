@@ -22,7 +22,7 @@ const IDENTIFYING: [&str; 2] = ["instance", "job"];
 #[derive(Clone, Debug)]
 pub(crate) struct InfoNode {
     pub(crate) input: Node,
-    /// Returns the sample time of each info series at each step.
+    /// The pipeline that returns the sample time of each info series at each step.
     pub(crate) pipeline: usize,
     /// Matchers for the names of info series.
     pub(crate) names: Vec<Matcher>,
@@ -188,7 +188,7 @@ fn duplicate(existing: &Row, new: &Row, at: f64) -> QueryError {
 fn enrich(node: &InfoNode, row: &Row, infos: &[Row], newest: &Newest<'_>, first: &mut FirstError) -> Vec<Row> {
     let target = row.key.labels.only(&IDENTIFYING);
     let columns: Vec<&Vec<u32>> = newest.by_name.values().filter_map(|targets| targets.get(&target)).collect();
-    // By the info series that were joined.
+    // Keyed by the info series that were joined.
     let mut row_by_infos: HashMap<Vec<u32>, Option<usize>> = HashMap::new();
     let mut rows: Vec<Row> = Vec::new();
     let mut joined = Vec::with_capacity(columns.len());

@@ -124,7 +124,7 @@ pub struct QueryParams {
     /// Approximate number of series per partition if joins are evaluated partition by partition. Callers that set it
     /// must check [`Plan::replan_params`] after an error.
     pub partition_series: Option<usize>,
-    /// Which samples storage may leave out. [`QueryError::Skeleton`] asks for fewer shortcuts.
+    /// Which samples storage may leave out. After [`QueryError::Skeleton`], the query is planned with fewer shortcuts.
     pub shortcuts: Shortcuts,
     /// Lets matchers cross joins, see [`LeafWorker::narrow`]. The statistics then lack the samples of dropped series.
     /// Callers that set it must check [`Plan::replan_params`] after an error.
@@ -145,7 +145,7 @@ pub struct QueryParams {
     pub memory: Reservation,
     /// Cancels the query.
     pub interrupt: Interrupt,
-    /// The query text, for the log of active queries.
+    /// The query text, for the active query log.
     pub text: Arc<str>,
 }
 
@@ -202,7 +202,7 @@ pub struct Options {
 /// One selection that the engine needs from storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leaf {
-    /// Series must satisfy all of them.
+    /// The matchers that a series must all satisfy.
     pub matchers: Vec<Matcher>,
     /// Time range of the samples.
     pub range: TimeRange,
@@ -218,9 +218,9 @@ pub(crate) struct PlanState {
     params: QueryParams,
     planned: PlanTree,
     budget: Budget,
-    /// For each leaf. Set before its first worker starts.
+    /// The summary mode of each leaf. It is set before the leaf's first worker starts.
     summaries: Vec<OnceLock<summaries::SummaryMode>>,
-    /// For each leaf.
+    /// Indexed by leaf.
     known_rows: Vec<worker::KnownRows>,
 }
 

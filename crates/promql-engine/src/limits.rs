@@ -166,7 +166,7 @@ pub(crate) struct Budget {
     peak: AtomicU64,
     series: AtomicU64,
     chunk_bytes: AtomicU64,
-    /// Of all rows that were kept and all buffers of subqueries, also if they are gone.
+    /// Memory of all rows that were kept and of all subquery buffers, including those that were freed since.
     other_bytes: AtomicU64,
     limits: Limits,
     cached_ms: i64,
@@ -367,7 +367,7 @@ impl Ticker {
         Ok(())
     }
 
-    /// Whether a loop over so many samples must check for cancellation.
+    /// Whether a loop over this many samples must check for cancellation.
     #[inline]
     pub(crate) fn is_long(samples: usize) -> bool {
         samples > TICK_SAMPLES

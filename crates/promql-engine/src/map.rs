@@ -15,9 +15,9 @@ use super::row::Key;
 use super::source::{self, Env, Input, Out, SamplesSeen};
 use super::window::{HistSamples, Number, Samples};
 
-/// The labels of a row: four times what a stored series can have. Nested functions multiply their length.
+/// Maximum length of a row's labels: four times what a stored series can have. Nested functions multiply their length.
 const LABELS_BYTES_MAX: usize = 1 << 20;
-/// A replacement is not even expanded if it could exceed the limit so many times.
+/// A replacement is not even expanded if it could exceed the limit by this factor.
 const EXPANSION_FACTOR_MAX: usize = 16;
 
 /// The current row.

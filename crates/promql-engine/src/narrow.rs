@@ -182,7 +182,7 @@ fn is_silent_source(pipeline: &Pipeline, planned: &PlanTree) -> bool {
         }
 }
 
-/// The same for an operation, which must also keep all labels but the name.
+/// Like [`is_silent_source`], for an operation, which must also keep all labels but the name.
 fn is_silent_step(step: &Step) -> bool {
     step.unique.is_none()
         && match &step.op {

@@ -258,7 +258,7 @@ pub(crate) struct Pipeline {
 }
 
 impl Pipeline {
-    /// Whether both return the samples of the same selector at the same steps.
+    /// Whether both pipelines return the samples of the same selector at the same steps.
     pub(crate) fn is_same_selector(&self, other: &Pipeline) -> bool {
         let plain = |pipeline: &Pipeline| match &pipeline.source {
             Source::Instant { end, lookback }

@@ -60,7 +60,7 @@ pub(crate) struct PlanTree {
 /// A vector during planning: either still evaluated series by series, or a node that needs all rows.
 struct PlannedVector {
     kind: BuiltKind,
-    /// Its steps.
+    /// The steps of the vector.
     grid: Grid,
     /// Rows may differ in the metric name alone.
     names_vary: bool,

@@ -65,7 +65,7 @@ pub struct RangeSeries {
 #[derive(Clone, Debug)]
 pub struct Points {
     floats: Layout,
-    /// Ordered by time.
+    /// The histograms, ordered by time.
     hists: Vec<(i64, Arc<FloatHistogram>)>,
 }
 
@@ -87,7 +87,7 @@ impl Points {
         Points { floats: Layout::OnGrid { grid, values }, hists }
     }
 
-    /// Like [`Points::on_grid`], without room for steps that have no value if those are many.
+    /// Like [`Points::on_grid`], but allocates no space for steps without a value if there are many.
     pub(crate) fn compact(grid: Grid, column: &[f64], hists: Vec<(i64, Arc<FloatHistogram>)>) -> Points {
         let end = column.iter().rposition(|v| !is_absent(*v)).map_or(0, |last| last + 1);
         let first = column[..end].iter().position(|v| !is_absent(*v)).unwrap_or(0);
@@ -151,7 +151,6 @@ impl Points {
         }
     }
 
-    /// Whether there are no samples.
     pub fn is_empty(&self) -> bool {
         self.hists.is_empty() && self.iter().next().is_none()
     }

@@ -17,16 +17,16 @@ const GAP_MIN: DurationMs = DurationMs::mins(20);
 /// Which samples storage may leave out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shortcuts {
-    /// None: the plain path. Each series is also computed by itself, at all steps.
+    /// Storage leaves out nothing: the plain path. Each series is also computed by itself, at all steps.
     None,
     /// The chunks that no window reads.
     SkipChunks,
-    /// Those, and the samples that skeletons omit.
+    /// The chunks that no window reads, and the samples that skeletons omit.
     Skeletons,
 }
 
 impl Shortcuts {
-    /// In the order of their numbers.
+    /// All variants, in the order of their numbers.
     pub(crate) const ALL: [Shortcuts; 3] = [Shortcuts::None, Shortcuts::SkipChunks, Shortcuts::Skeletons];
 }
 
@@ -41,7 +41,8 @@ enum Obstacle {
 }
 
 impl Plan {
-    /// Why no skeletons were read, if none were. Of several selectors, it speaks of the one that came closest.
+    /// Why no skeletons were read, if none were. With several selectors, the reason is that of the one that came
+    /// closest.
     pub fn why_no_skeletons(&self) -> &'static str {
         let params = self.params();
         let planned = &self.state.planned;

@@ -1,8 +1,8 @@
 //! Evaluates a range query over short-lived series in slices of time.
 //!
-//! A row has room for every step of its query, with a value or not. If most of that room stays empty, the plan ends with
-//! [`QueryError::Sparse`]. The steps of a range query do not depend on each other, so the caller evaluates fewer of them
-//! at once, over only the series that live then, and [`Slices`] joins the results as lists of points.
+//! A row allocates space for every step of its query, with a value or not. If most of that space stays empty, the plan
+//! ends with [`QueryError::Sparse`]. The steps of a range query do not depend on each other, so the caller evaluates
+//! fewer of them at once, over only the series that live then, and [`Slices`] joins the results as lists of points.
 
 mod cuts;
 
@@ -44,7 +44,7 @@ fn steps(params: &QueryParams) -> i64 {
 /// The slices of a query that are still to be evaluated, and the results of the others.
 #[derive(Debug)]
 pub struct Slices {
-    /// The earliest is the last.
+    /// The slices that are not evaluated yet. The earliest comes last.
     pending: Vec<QueryParams>,
     whole: QueryParams,
     series: HashMap<Labels, ListedPoints>,
@@ -61,7 +61,7 @@ struct ListedPoints {
 }
 
 impl Slices {
-    /// For a query that has ended with [`QueryError::Sparse`].
+    /// Divides a query that has ended with [`QueryError::Sparse`] into slices.
     pub fn new(whole: QueryParams) -> Slices {
         let mut slices = Slices::joining(whole.clone());
         slices.divide(&whole);

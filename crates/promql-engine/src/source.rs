@@ -194,7 +194,6 @@ pub(crate) struct Reach {
 enum SampleField {
     Value,
     Timestamp,
-    /// The start timestamp.
     Start,
     /// For floats the timestamp in milliseconds. Histograms are returned as they are, so that they can be rejected:
     /// info series may have none.

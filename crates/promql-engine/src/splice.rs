@@ -61,7 +61,7 @@ pub fn splice(
 }
 
 impl RangeSeries {
-    /// About how much memory it takes.
+    /// Estimated memory of the series.
     pub fn memory_bytes(&self) -> u64 {
         let hists: usize = self.points.histograms().map(|(_, h)| weight(h)).sum();
         (ROW_BYTES + self.labels.as_packed().len() + self.points.float_bytes()) as u64 + hists as u64 * SAMPLE_BYTES

@@ -31,7 +31,7 @@ const INTERVAL: DurationMs = DurationMs::secs(30);
 #[derive(Debug)]
 pub struct Summaries {
     content: Content,
-    /// The time of the samples for which they stand.
+    /// The time range of the samples that the summaries replace.
     range: TimeRange,
     /// All samples before this time are kept.
     reduced_from: TimestampMs,
@@ -68,12 +68,13 @@ pub(crate) struct Recording {
     windows: StepWindows,
     keeps_falls: bool,
     bytes_max: usize,
-    /// `None` after a series that has no summary, or no room. Held to add one series.
+    /// `None` after a series that has no summary, or whose summary does not fit into memory. The lock is held to add
+    /// one series.
     summaries: Mutex<Option<Summaries>>,
 }
 
 impl Summaries {
-    /// The time of the samples for which they stand.
+    /// The time range of the samples that the summaries replace.
     pub fn range(&self) -> TimeRange {
         self.range
     }
@@ -148,7 +149,7 @@ impl Plan {
         Some(Leaf { samples, labels: WantedLabels::All, ..wanted.clone() })
     }
 
-    /// What the workers of a leaf have recorded. To be called when the query has its result. `None` if a series has
+    /// Returns what the workers of a leaf have recorded. Call it when the query has its result. `None` if a series has
     /// histograms of which a function needs all, or if the memory was too small.
     pub fn take_summaries(&self, leaf: usize) -> Option<Summaries> {
         let SummaryMode::Record(recording) = self.state.summaries[leaf].get()? else { return None };

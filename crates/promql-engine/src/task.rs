@@ -17,9 +17,9 @@ use crate::{Interrupt, LeafWorker, Limits, Options, Plan, QueryError, QueryParam
 /// Maximum length of an encoded result. Protects the querier, which holds a result whole before it merges it.
 pub const RESULT_BYTES_MAX: usize = 64 << 20;
 
-/// Nodes exchange the state of the engine, so they run tasks only for queriers with the same version. Raise it with every
-/// change of plans, states or results; `tests/task_version.rs` fails if a recorded one changes. It travels as text,
-/// which earlier versions read and refuse.
+/// Nodes exchange the state of the engine, so they run tasks only for queriers with the same version. Raise it with
+/// every change of plans, states or results; `tests/task_version.rs` fails if a recorded one changes. It is sent as
+/// text, which earlier versions read and reject.
 pub(crate) const VERSION: &str = "3";
 
 /// Up to this step, the chunks of a series are smaller than its row.
@@ -183,7 +183,8 @@ impl DecodedTask {
     }
 }
 
-/// Differs if the text is not the source of the expression, or has lost bytes that are no UTF-8.
+/// A hash of the expression. It differs between nodes if the text is not the source of the expression, or has lost
+/// bytes that are not UTF-8.
 fn fingerprint(expr: &Expr) -> u64 {
     xxhash_rust::xxh3::xxh3_64(format!("{}:{}:{expr}", expr.pos.start, expr.pos.end).as_bytes())
 }

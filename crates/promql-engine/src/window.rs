@@ -121,14 +121,14 @@ pub(crate) struct Windows {
 pub(crate) struct Totals {
     /// Sum over all windows.
     pub(crate) seen: u64,
-    /// The same without samples that the previous window contained.
+    /// Like `seen`, without samples that the previous window contained.
     pub(crate) read: u64,
     /// The larger of the first and the last window.
     pub(crate) largest_end: u64,
 }
 
 impl Totals {
-    /// The sum of both.
+    /// Adds two totals.
     pub(crate) fn and(self, other: Totals) -> Totals {
         Totals {
             seen: self.seen + other.seen,

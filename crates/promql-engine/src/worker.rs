@@ -69,11 +69,11 @@ pub(crate) struct PipelineState {
     pub(crate) sink: Sink,
     /// Labels of the source's rows, if they must be checked for duplicates.
     pub(crate) source_seen: SeenLabels,
-    /// The same for each operation.
+    /// Like `source_seen`, for each operation.
     pub(crate) step_seen: Vec<SeenLabels>,
     /// Samples that the source returned.
     pub(crate) source_count: Count,
-    /// The same for each operation.
+    /// Like `source_count`, for each operation.
     pub(crate) step_counts: Vec<Count>,
     /// The first error in Prometheus' order.
     pub(crate) fault: Option<Fault>,

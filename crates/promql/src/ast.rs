@@ -137,7 +137,6 @@ pub enum ExprKind {
     Vector(VectorSelector),
 }
 
-/// A number literal.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct NumberLiteral {
     /// The value; seconds for a duration.
@@ -244,7 +243,6 @@ pub enum BinaryOp {
 /// How many series of each side may match.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Cardinality {
-    /// One to one.
     #[default]
     OneToOne,
     /// `group_left`
@@ -390,7 +388,6 @@ pub struct MatrixSelector {
     pub range: DurationExpr,
 }
 
-/// A subquery.
 #[derive(Clone, Debug)]
 pub struct Subquery {
     pub expr: Box<Expr>,

@@ -118,7 +118,7 @@ impl Rune {
         self.is_alpha() || self.is_digit()
     }
 
-    /// Whether `step`, `range`, `max_of` or `min_of` can start with it.
+    /// Whether `step`, `range`, `max_of` or `min_of` can start with this character.
     fn starts_duration_keyword(self) -> bool {
         matches!(self, Rune::Char('s' | 'S' | 'r' | 'R' | 'm' | 'M'))
     }

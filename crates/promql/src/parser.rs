@@ -77,10 +77,10 @@ impl Default for ParseOptions {
 /// over the tree within the stack of a thread.
 pub const DEPTH_MAX: usize = 1000;
 
-/// Is asked for more bytes as a tree grows. Parsing ends with an error if it returns false.
+/// A callback that reserves more bytes as a tree grows. Parsing ends with an error if it returns false.
 pub type Reserve<'a> = &'a dyn Fn(usize) -> bool;
 
-/// What a token can add to a tree, without its text.
+/// The bytes that a token can add to a tree, without its text.
 const TOKEN_BYTES: usize = size_of::<Expr>();
 
 /// Parses an expression and checks its types. `text` need not be UTF-8, but invalid bytes are an error outside of

@@ -63,7 +63,7 @@ pub(crate) struct Automaton {
     pub(crate) suffix: String,
     /// Length in bytes of the shortest match.
     pub(crate) len_min: usize,
-    /// The estimated size of the engine, if asking for its memory must not build it.
+    /// The estimated size of the engine. Set if reporting its memory must not build it.
     pub(crate) estimated_bytes: Option<usize>,
     /// Built on first use if that cannot fail. A configuration may have thousands, of which few are ever run.
     pub(crate) engine: LazyLock<meta::Regex, Box<dyn FnOnce() -> meta::Regex + Send>>,

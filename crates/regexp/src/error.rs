@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-/// An error quotes at most so much of the pattern.
+/// An error quotes at most this many bytes of the pattern.
 const QUOTED_BYTES_MAX: usize = 1024;
 /// As Go, the error shows the shortest patterns that nest too deeply in full.
 const NESTED_BYTES_MAX: usize = 2100;
@@ -85,7 +85,6 @@ impl Error {
         Error { kind, expr: shown }
     }
 
-    /// The kind of error.
     pub fn kind(&self) -> ErrorKind {
         self.kind
     }

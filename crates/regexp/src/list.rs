@@ -38,7 +38,7 @@ impl List {
             List { entries: Vec::new(), folds: pattern.starts_with("(?i"), has_group: false, has_tail: false };
         let rest = pattern.strip_prefix("(?i)").unwrap_or(pattern);
         let rest = rest.strip_prefix('^').unwrap_or(rest);
-        // If a character that is cut from the end was escaped, a lone backslash remains, which `read` refuses.
+        // If a character that is cut from the end was escaped, a lone backslash remains, which `read` rejects.
         let mut rest = rest.strip_suffix('$').unwrap_or(rest);
         if let Some(open) = ["(?i:", "(?:", "("].into_iter().find(|open| rest.starts_with(open)) {
             list.folds |= open == "(?i:";

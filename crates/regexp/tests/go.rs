@@ -1,11 +1,11 @@
 //! Compares random patterns and texts with the results of Go: new ones if Go is installed (`go/main.go` calls its
 //! `regexp`), and recorded ones.
 //!
-//! `go.txt` was generated once with Go 1.26 and the `github.com/grafana/regexp` of Prometheus 3.14, from seeded
-//! random patterns (from a grammar of the whole syntax and of typical use, a fifth of them damaged) and texts that
-//! nearly match. Each line has five columns separated by tabs, with `\\`, `\n`, `\t`, `\r` escaped: pattern; text;
-//! matcher: `+` or `-` for match or no match; wrapped: `+` and the template of `expand` below; unanchored: `=` and
-//! the text after replacement. If Go rejects the pattern, the column contains `!` and Go's error.
+//! `go.txt` was generated once with Go 1.26 and the `github.com/grafana/regexp` of Prometheus 3.14, from seeded random
+//! patterns (from a grammar of the whole syntax and of typical use, a fifth of them corrupted) and texts that nearly
+//! match. Each line has five columns separated by tabs, with `\\`, `\n`, `\t`, `\r` escaped: pattern; text; matcher:
+//! `+` or `-` for match or no match; wrapped: `+` and the template of `expand` below; unanchored: `=` and the text
+//! after replacement. If Go rejects the pattern, the column contains `!` and Go's error.
 
 #[path = "go/patterns.rs"]
 mod patterns;

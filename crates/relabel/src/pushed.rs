@@ -6,7 +6,7 @@ use model::{Labels, LabelsBuilder, METRIC_NAME};
 use crate::rule::has_variable;
 use crate::{Rule, Verdict, process};
 
-/// Has the name of the tenant while the rules run, as in Mimir.
+/// This label has the name of the tenant while the rules run, as in Mimir.
 const TENANT_LABEL: &str = "__meta_tenant_id";
 
 /// Returns the labels of a series of `tenant` after `rules`, or `None` if it is dropped.

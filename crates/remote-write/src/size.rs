@@ -7,16 +7,17 @@ use protowire::{Content, Fields, Malformed};
 
 use crate::v2::Symbols;
 
-/// A label, sample or symbol in a decoder's list, or a sample in a batch.
+/// The memory of a label, sample or symbol in a decoder's list, or of a sample in a batch.
 const ITEM_BYTES: usize = 32;
-/// A series, histogram, exemplar or metric family, without its texts and buckets.
+/// The memory of a series, histogram, exemplar or metric family, without its texts and buckets.
 const GROUP_BYTES: usize = 96;
 /// A text is in a batch builder, and then in the batch.
 const TEXT_COPIES: usize = 2;
 /// A bucket takes one byte or more in a request, and eight when it is decoded.
 const BUCKET_BYTES: usize = 8;
 
-/// For remote write 1.0. A malformed request counts up to its fault, where decoding ends too.
+/// Estimates the memory of a remote write 1.0 request. A malformed request counts up to its error, where decoding ends
+/// too.
 pub(crate) fn of_v1(request: &[u8]) -> usize {
     let mut bytes = 0;
     each_field(request, |number, content| match (number, content) {
@@ -36,7 +37,7 @@ pub(crate) fn of_v1(request: &[u8]) -> usize {
     bytes
 }
 
-/// For remote write 2.0. With `unit_is_label`, each series has a copy of its unit.
+/// Estimates the memory of a remote write 2.0 request. With `unit_is_label`, each series has a copy of its unit.
 pub(crate) fn of_v2(request: &[u8], symbols: &Symbols<'_>, unit_is_label: bool) -> usize {
     let text = |reference: u64| symbols.get(reference & u64::from(u32::MAX)).map_or(&[][..], |symbol| symbol.bytes());
     let referenced = |reference: u64| ITEM_BYTES + TEXT_COPIES * text(reference).len();

@@ -24,7 +24,7 @@ impl LabelMap {
         }
     }
 
-    /// Sorted by name.
+    /// Iterates over the labels, sorted by name.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         let (labels, map) = match self {
             LabelMap::Labels(labels) => (Some(labels), None),
@@ -69,7 +69,7 @@ pub struct AlertData {
 /// A sample in the result of the function `query`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sample {
-    /// Including the name of the metric.
+    /// The labels, including the name of the metric.
     pub labels: Labels,
     pub value: SampleValue,
 }

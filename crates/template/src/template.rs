@@ -97,7 +97,7 @@ impl Template {
         self.expand_counting(data, environment, &mut 0)
     }
 
-    /// The same, and adds the work to `steps`, also if it fails. A step takes about 0.1 µs.
+    /// Like [`Template::expand`], but adds the work to `steps`, even if it fails. A step takes about 0.1 µs.
     pub fn expand_counting(
         &self,
         data: &AlertData,

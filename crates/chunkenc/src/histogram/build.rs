@@ -345,6 +345,6 @@ fn check_buckets<H: ChunkHistogram>(layout: &LayoutRef<'_>, counts: &Counts<'_, 
     assert_eq!(counts.negative.len(), bucket_count(layout.negative), "negative buckets");
 }
 
-// Millions of float series have none of these. A series with histograms has one.
+// Each histogram series has a builder in memory. The millions of float series have none.
 const _: () = assert!(size_of::<Builder<FloatHistogram>>() <= 256);
 const _: () = assert!(size_of::<FloatField>() == 16);

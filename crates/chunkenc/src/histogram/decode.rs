@@ -305,8 +305,7 @@ impl Iterator for IntegerHistogramSamples<'_> {
     }
 }
 
-/// Like [`Histogram::to_float`], but buckets are added as integers. As Prometheus: it does this when it reads a
-/// chunk.
+/// Like [`Histogram::to_float`], but adds buckets as integers, as Prometheus does when it reads a chunk.
 fn to_float(h: Histogram) -> FloatHistogram {
     let floats = |deltas: Vec<i64>| absolute::<IntegerField>(deltas.into_iter()).map(|n| n as f64).collect();
     FloatHistogram {

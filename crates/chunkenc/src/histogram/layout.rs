@@ -100,7 +100,7 @@ fn take_spans(bits: &mut BitReader<'_>) -> Result<Vec<Span>, DecodeError> {
     Ok(spans)
 }
 
-/// Reads a number of items of at least `bits_each` bits. A damaged number must not cause a large allocation.
+/// Reads a number of items of at least `bits_each` bits. A corrupt number must not cause a large allocation.
 fn take_count(bits: &mut BitReader<'_>, bits_each: usize) -> Result<usize, DecodeError> {
     let count = take_uint(bits);
     match usize::try_from(count) {

@@ -17,7 +17,6 @@ pub trait ChunkHistogram: Clone + Default + Sized {
     /// The encoding of its counts.
     type Field: Field;
 
-    /// The counter reset hint.
     fn hint(&self) -> CounterResetHint;
     /// The layout of its buckets.
     fn layout(&self) -> LayoutRef<'_>;
@@ -281,7 +280,7 @@ impl<F: Field> State<F> {
         let sum = FloatField::take_first_count(bits);
         let positive_count = bucket_count(&layout.positive);
         let bucket_count = layout.bucket_count();
-        // A damaged number must not cause a large allocation.
+        // A corrupt number must not cause a large allocation.
         if bucket_count * F::FIRST_BITS_MIN > bits.left_bits() {
             return Err(DecodeError::LayoutCount { count: bucket_count as u64, left_bits: bits.left_bits() });
         }

@@ -17,7 +17,7 @@ const BLOCK: usize = 128;
 const MINIBLOCKS: usize = 4;
 const MINIBLOCK: usize = BLOCK / MINIBLOCKS;
 const MINIBLOCK_BYTES_MAX: usize = MINIBLOCK * 8;
-/// A miniblock with room for a load of 16 bytes at any position in it.
+/// Size of a miniblock, with padding for a load of 16 bytes at any position in it.
 const WINDOW_BYTES: usize = MINIBLOCK_BYTES_MAX + 16;
 
 /// The most bytes that `count` values take.
@@ -124,8 +124,8 @@ fn total(window: &[u8; WINDOW_BYTES], width: usize) -> i64 {
     by_width!(2 3 4 5 6 7 8 9 10 11 12 13 14)
 }
 
-/// Adds several numbers with each addition. Every second number is masked out, which leaves room for the carries if
-/// `width` is at least 2. Four numbers fit into a word at any bit if it is at most 14.
+/// Adds several numbers with each addition. Every second number is masked out, which leaves space for the carries if
+/// `width` is at least 2. Four numbers fit into a word at any bit if `width` is at most 14.
 #[inline(always)]
 fn total_in_lanes(window: &[u8; WINDOW_BYTES], width: usize) -> i64 {
     let in_word = if width <= 8 { 8 } else { 4 };
@@ -142,7 +142,7 @@ fn total_in_lanes(window: &[u8; WINDOW_BYTES], width: usize) -> i64 {
     lanes.map(|shift| lane(even, shift) + lane(odd, shift)).sum::<u64>().cast_signed()
 }
 
-/// At least 57 bits from this one on.
+/// Returns at least 57 bits, starting at `bit`.
 #[inline(always)]
 fn word(window: &[u8; WINDOW_BYTES], bit: usize) -> u64 {
     u64::from_le_bytes(*window[bit / 8..].first_chunk().expect("within the window")) >> (bit % 8)

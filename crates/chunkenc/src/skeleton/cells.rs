@@ -6,7 +6,8 @@ use super::{CELL_MS, CELL_TAIL_MS};
 
 /// A series with more falls in a cell is no counter, and its falls are not worth keeping.
 const FALLS_MAX: usize = 4;
-/// Beyond these, a sum depends on the order of its terms, or may overflow.
+/// Limits on the ratio and the magnitude of values. Beyond them, a sum depends on the order of its terms, or may
+/// overflow.
 const SPREAD_MAX: f64 = 1e9;
 const MAGNITUDE_MAX: f64 = 1e290;
 

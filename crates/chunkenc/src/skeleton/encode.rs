@@ -8,14 +8,14 @@ use super::columns;
 use super::{HAS_FALLS, NO_SCALE, two_sum};
 use crate::Scale;
 
-/// A skeleton that keeps more than one of so many samples saves too little.
+/// A skeleton that keeps more than one in this many samples saves too little.
 const SAMPLES_PER_KEPT_MIN: usize = 3;
 /// Keeps the arithmetic on timestamps from overflowing.
 const TIMESTAMP_MAX: i64 = 1 << 60;
-/// The scrape interval is the median of the distances between so many first samples.
+/// The scrape interval is the median of the distances between this many first samples.
 const INTERVAL_SAMPLES: usize = 32;
 
-/// Reuses its buffers for the next skeleton.
+/// Encodes skeletons, and reuses its buffers for the next one.
 #[derive(Default)]
 pub struct SkeletonEncoder {
     zstd: Compressor<'static>,

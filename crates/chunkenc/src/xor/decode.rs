@@ -293,9 +293,9 @@ pub fn decode_xor(bytes: &[u8], timestamps: &mut Vec<i64>, values: &mut Vec<f64>
     append(count, timestamps, values, |columns| columns.fill(bytes)).ok_or_else(|| first_error(bytes))
 }
 
-/// Appends all samples of several chunks and returns their number. If one is damaged, returns `None` and appends
-/// nothing; [`decode_xor`] tells which one. This is faster than decoding the chunks separately, because the processor
-/// works on two at once.
+/// Appends all samples of several chunks and returns their number. If one is corrupt, returns `None` and appends
+/// nothing; [`decode_xor`] finds out which one. This is faster than decoding the chunks separately, because the
+/// processor works on two at once.
 pub fn decode_many_xor<'a>(
     chunks: impl Iterator<Item = &'a [u8]> + Clone,
     timestamps: &mut Vec<i64>,
@@ -325,7 +325,7 @@ fn append(
     Some(count)
 }
 
-/// Number of samples in a chunk. Fails if the chunk is too short for them, so that a damaged count does not cause a
+/// Number of samples in a chunk. Fails if the chunk is too short for them, so that a corrupt count does not cause a
 /// large allocation.
 fn count(bytes: &[u8]) -> Result<usize, DecodeError> {
     let sample_count = header(bytes)?;
@@ -337,7 +337,7 @@ fn count(bytes: &[u8]) -> Result<usize, DecodeError> {
     Ok(usize::from(sample_count))
 }
 
-/// The first error of a damaged chunk.
+/// The first error of a corrupt chunk.
 #[cold]
 fn first_error(bytes: &[u8]) -> DecodeError {
     let read_all = || {

@@ -16,8 +16,8 @@ const TIMESTAMP_BYTES_MAX: usize = 10;
 
 /// An [`XorEncoder`](super::XorEncoder) without its bytes. There is one in memory for each active series.
 ///
-/// A `chunk` in these methods is all that [`XorState::append`] has written. Its first two bytes are room for the count,
-/// because updating them would write to another cache line.
+/// A `chunk` in these methods is all that [`XorState::append`] has written. Its first two bytes are only a placeholder
+/// for the count, because updating them would write to another cache line.
 #[derive(Clone, Copy, Debug)]
 pub struct XorState {
     timestamp_ms: i64,
@@ -230,7 +230,7 @@ impl XorState {
         self.put_joined(out, header, 13, differing >> trailing, significant);
     }
 
-    /// Writes both in one step if they fit.
+    /// Writes the header and the bits after it in one step if they fit.
     fn put_joined(&mut self, out: &mut Vec<u8>, header: u64, header_bits: u32, body: u64, body_bits: u32) {
         if header_bits + body_bits <= 64 {
             self.put(out, header << body_bits | body, header_bits + body_bits);

@@ -1,4 +1,4 @@
-//! Tests with chunks written by Prometheus 3.14, round trips, and damaged chunks.
+//! Tests with chunks written by Prometheus 3.14, round trips, and corrupt chunks.
 
 use proptest::prelude::*;
 
@@ -206,7 +206,7 @@ proptest! {
         before.iter().for_each(|(t, v)| first.append(&mut chunk, *t, f64::from_bits(*v)));
         first.save(&chunk, &mut saved);
         prop_assert_eq!(saved.len(), first.saved_bytes(&chunk));
-        // Older programs decode what is saved.
+        // Older versions decode the saved bytes.
         for mut resumed in [encode(before).bytes(), &saved].map(|bytes| XorEncoder::from_bytes(bytes).unwrap()) {
             after.iter().for_each(|(t, v)| resumed.append(*t, f64::from_bits(*v)));
             prop_assert_eq!(resumed.bytes(), encoder.bytes());

@@ -283,7 +283,7 @@ pub fn decode_xor2(
     values: &mut Vec<f64>,
 ) -> Result<usize, DecodeError> {
     let mut decoder = Xor2Decoder::new(bytes)?;
-    // A sample takes at least one bit. A damaged count must not cause a large allocation.
+    // A sample takes at least one bit. A corrupt count must not cause a large allocation.
     let count = usize::from(decoder.sample_count).min(bytes.len() * 8);
     let before = (starts.len(), timestamps.len(), values.len());
     starts.reserve(count);

@@ -1,4 +1,4 @@
-//! Tests with chunks written by Prometheus 3.14, round trips, and damaged chunks.
+//! Tests with chunks written by Prometheus 3.14, round trips, and corrupt chunks.
 
 use proptest::prelude::*;
 

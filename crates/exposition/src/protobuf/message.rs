@@ -18,7 +18,7 @@ pub(super) struct Metric<'a> {
     pub(super) summary_sum: f64,
     pub(super) quantiles: Vec<(f64, f64)>,
     pub(super) histogram: RawHistogram<'a>,
-    /// Of a counter or summary.
+    /// The start time of a counter or summary.
     pub(super) start: Option<TimestampMs>,
     timestamp_ms: i64,
 }

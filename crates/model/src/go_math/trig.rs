@@ -147,7 +147,7 @@ pub fn tan(x: f64) -> f64 {
     })
 }
 
-/// For numbers in [0, 0.66].
+/// The arc tangent of a number in [0, 0.66].
 fn atan_near_zero(x: f64) -> f64 {
     const P: [f64; 5] = [
         -8.750_608_600_031_904_122_785e-1,
@@ -189,7 +189,7 @@ pub fn atan(x: f64) -> f64 {
 /// `math.Atan2`
 pub fn atan2(y: f64, x: f64) -> f64 {
     if y.is_nan() || x.is_nan() || y == 0.0 || x == 0.0 || x.is_infinite() || y.is_infinite() {
-        // The result of these is exactly defined.
+        // The result of these special cases is exactly defined.
         return y.atan2(x);
     }
     let angle = atan(y / x);

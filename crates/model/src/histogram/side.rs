@@ -46,8 +46,8 @@ pub(super) struct Place {
     starts: bool,
 }
 
-/// The positions of all buckets, in order. Damaged spans may claim a huge number, so callers take only as many as
-/// there are counts.
+/// The positions of all buckets, in order. Corrupt spans may claim a huge number, so callers take only as many as there
+/// are counts.
 pub(super) fn places(spans: &[Span]) -> impl Iterator<Item = Place> + '_ {
     let mut next = 0i32;
     spans.iter().flat_map(move |span| {

@@ -19,7 +19,7 @@ pub(crate) struct Grouper {
     without: bool,
     /// The names of `by`, or all names that `without` removes. Sorted.
     names: Vec<String>,
-    /// The same for rows whose metric name was dropped.
+    /// Like `names`, for rows whose metric name was dropped.
     names_if_dropped: Vec<String>,
     delayed: bool,
     /// The hash of each group's labels, and its number.

@@ -188,7 +188,7 @@ impl HistTotals {
     }
 }
 
-/// By their number in the result of a task.
+/// The variants of [`End`], indexed by their number in the result of a task.
 const ENDS: [End; 4] =
     [End::Open, End::AfterFloat, End::Incompatible { had_float: false }, End::Incompatible { had_float: true }];
 

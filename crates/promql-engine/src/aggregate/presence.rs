@@ -111,7 +111,7 @@ impl Single {
     pub(crate) fn put(&self, out: &mut Writer) {
         out.list(&self.values, |out, (value, count)| {
             out.f64(*value);
-            // Only none, one and several differ.
+            // Only the counts none, one and several are distinguished.
             out.u8((*count).min(2) as u8);
         });
     }

@@ -154,7 +154,7 @@ impl TopK {
             self.tops[group] = vec![f64::NAN; self.k.len()];
         }
         if let Some(first) = self.lone[group].take() {
-            // Its values are held already.
+            // The values of this row already count as held.
             self.offer_row(group, first.key.clone(), first.view())?;
         }
         tally.hold(self.offer_row(group, key, column)?)

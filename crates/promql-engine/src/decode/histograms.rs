@@ -26,7 +26,7 @@ pub(super) struct DecodedHists {
     clean: Option<Clean>,
     /// See [`HistSamples::omitted`]. If it is set, all histograms are in the range and none is a staleness marker.
     omitted: Vec<OmittedHists>,
-    /// The same with the weights of `stats`.
+    /// Like `omitted`, with the weights of `stats`.
     omitted_stats: Vec<OmittedHists>,
     /// The time of the last sample that was skimmed, and whether any was not after the one before it.
     last_skimmed: Option<i64>,

@@ -19,7 +19,7 @@ pub(crate) struct DecodedSkeletons {
 }
 
 impl DecodedSkeletons {
-    /// In the order of time.
+    /// The omitted samples of each cell, ordered by time.
     pub(crate) fn omitted(&self) -> &[Omitted] {
         &self.omitted
     }

@@ -60,7 +60,7 @@ files! {
 fn all_upstream_scripts_are_tested() {
     let Some(folder) = conformance::promql_scripts() else { return };
     let names = std::fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
-    // A checkout of Prometheus has more scripts than the recorded answers.
+    // A checkout of Prometheus has more scripts than there are recorded results for.
     for name in names.filter(|name| !FILES.contains(&name.as_str())) {
         let text = std::fs::read_to_string(folder.join(&name)).unwrap();
         assert_eq!(failures(&text), [""; 0], "{name}");

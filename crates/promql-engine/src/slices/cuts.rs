@@ -7,7 +7,7 @@ use storage::Cut;
 use super::{STEPS_MIN, steps};
 use crate::{Plan, QueryParams, QueryResult, Severity, invariant};
 
-/// Each slice asks all groups again.
+/// Maximum number of slices. Each slice queries all groups again.
 const SLICES_MAX: usize = 64;
 
 impl Plan {
@@ -16,7 +16,7 @@ impl Plan {
     pub fn slices_at(&self, expr: &Expr, leaf: usize, cuts: &[Cut]) -> Vec<QueryParams> {
         let whole = self.params();
         let grid = self.state.planned.grid;
-        // Which of equal values they select depends on how many values the query has.
+        // Which of equal values `topk` and `bottomk` select depends on how many values the query has.
         let has_ties = |kind: &ExprKind| matches!(kind, ExprKind::Aggregate(a) if matches!(a.op, AggregateOp::Topk | AggregateOp::Bottomk));
         if cuts.is_empty() || whole.counts_steps || !self.is_step_local(expr) || invariant::contains(expr, has_ties) {
             return Vec::new();
@@ -58,8 +58,8 @@ impl Plan {
 }
 
 impl QueryResult {
-    /// Whether the result of a slice says the same as the whole query would. The texts of warnings and of infos that
-    /// count can depend on all steps.
+    /// Whether the result of a slice agrees with what the whole query would return. The texts of warnings, and of infos
+    /// that count occurrences, can depend on all steps.
     pub fn can_be_joined(&self) -> bool {
         !self.annotations.has_summary() && self.annotations.of(Severity::Warning).is_empty()
     }

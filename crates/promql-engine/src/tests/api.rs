@@ -1,4 +1,4 @@
-//! Runs the conformance cases of the HTTP API that the engine alone can answer, including positions of annotations
+//! Runs the conformance cases of the HTTP API that the engine alone can evaluate, including positions of annotations
 //! and statistics.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,7 +57,7 @@ fn histogram(text: &str) -> FloatHistogram {
     }
 }
 
-/// The query parameters of a request, if the engine alone can answer it.
+/// The query parameters of a request, if the engine alone can evaluate it.
 fn params(case: &Json) -> Option<(String, QueryParams)> {
     let mut all: BTreeMap<&str, &str> = BTreeMap::new();
     for pair in case["query"].as_array()? {

@@ -1,4 +1,4 @@
-//! With omitted histograms, and with summaries of them, each answer equals that of the plain path.
+//! With omitted histograms, and with summaries of them, each result equals that of the plain path.
 
 use std::collections::BTreeMap;
 
@@ -141,7 +141,7 @@ fn storage_of(chunks: Vec<Chunk>) -> FakeStorage {
     storage
 }
 
-/// Damages the bytes of a chunk, or hides from the engine that chunks overlap.
+/// Corrupts the bytes of a chunk, or hides from the engine that chunks overlap.
 fn damage(chunks: &mut [Chunk], random: &mut Random) {
     if !chunks.is_sorted_by(|a, b| a.maxt < b.mint) {
         for (at, chunk) in (HOUR..).zip(chunks) {

@@ -45,7 +45,7 @@ pub(crate) struct OmittedHists {
 }
 
 impl OmittedHists {
-    /// The sum of both.
+    /// Adds two totals of omitted histograms.
     pub(crate) fn and(self, other: OmittedHists) -> OmittedHists {
         OmittedHists { count: self.count + other.count, weight: self.weight + other.weight }
     }

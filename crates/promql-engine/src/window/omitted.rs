@@ -11,7 +11,7 @@ use crate::error::QueryError;
 use crate::limits::Ticker;
 use crate::math::kahan;
 
-/// Both lists are empty if no sample is omitted.
+/// The counts and sums of the samples that skeletons omit. Both lists are empty if no sample is omitted.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OmittedSamples {
     /// For each index, and for the end, the number of omitted samples that are added before it.
@@ -44,7 +44,7 @@ impl Windows {
                 before[at] = total;
                 at += 1;
             }
-            // Otherwise the cell is outside of the range.
+            // If its first sample is missing, the cell is outside of the range.
             if at > 0 && ts[at - 1] == cell.after {
                 total += cell.count as usize;
                 sums.push((at - 1, cell.sum));

@@ -12,7 +12,7 @@ struct Body {
     args: Vec<Expr>,
     /// Depth of the deepest argument.
     height: usize,
-    /// The token after it was read to find out that it is complete.
+    /// Whether the parser read the token after the body to find out that the body is complete.
     overread: bool,
 }
 

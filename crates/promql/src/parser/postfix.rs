@@ -12,9 +12,9 @@ use crate::token::{Kind, Token};
 /// An expression while its modifiers are parsed.
 struct Subject {
     tree: Tree,
-    /// It is a range over something other than a selector. That was reported.
+    /// Whether the expression is a range over something other than a selector. The error is already reported.
     invalid_range: bool,
-    /// It has both `anchored` and `smoothed`. That was reported.
+    /// Whether the expression has both `anchored` and `smoothed`. The error is already reported.
     both_edges: bool,
 }
 

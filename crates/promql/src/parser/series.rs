@@ -119,7 +119,7 @@ impl Parser<'_> {
         Ok(())
     }
 
-    /// Returns `count` if so many values can be added.
+    /// Returns `count` if that many values can be added.
     fn check_count(&mut self, values: &[SequenceValue], count: u64) -> ParseResult<u64> {
         let present = u64::try_from(values.len()).unwrap_or(u64::MAX);
         if count.saturating_add(present) > VALUES_MAX {

@@ -50,7 +50,7 @@ const REPEATS: &[(&str, usize)] = &[
 /// A pattern and a text.
 pub(crate) fn pair(random: &mut Random) -> (String, String) {
     let (mut pattern, mut text) = sequence(random, 3);
-    // Damages a fifth of the patterns and a third of the texts. Names of classes stay unchanged, because Go accepts
+    // Corrupts a fifth of the patterns and a third of the texts. Names of classes stay unchanged, because Go accepts
     // more spellings since 1.25 than the package that Prometheus uses.
     if random.below(5) == 0 && !pattern.contains("\\p") && !pattern.contains("\\P") {
         damage(random, &mut pattern, &['(', ')', '[', ']', '{', '}', '*', '+', '?', '\\', '|', '-', '^', 'Q', 'x']);

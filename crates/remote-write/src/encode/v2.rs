@@ -75,7 +75,7 @@ pub(super) fn encode(items: &[SentItem], family: impl Fn(&str) -> Option<Metadat
             value.clear();
             let number = put_value(item, &mut symbols, &mut packed, &mut value);
             put_bytes(&mut series, number, &value);
-            // Receivers refuse a series that has only exemplars.
+            // Receivers reject a series that has only exemplars.
             next = items.next_if(|next| matches!(next.value, SentValue::Exemplar { .. }) && next.labels == item.labels);
         }
         value.clear();

@@ -1,5 +1,5 @@
-//! Remembers which metadata was stored recently and need not be written again. Remote write 2.0 and OTLP send it
-//! with every request, and it would take a considerable part of the log.
+//! Remembers which metadata was stored recently and need not be written again. Remote write 2.0 and OTLP send it with
+//! every request, and it would take a considerable part of the WAL.
 
 use std::collections::HashSet;
 use std::collections::hash_map::RandomState;
@@ -40,7 +40,7 @@ impl KnownFamilies {
     /// Forgets all families after ten minutes.
     pub fn forget_old(&self, now: TimestampMs) {
         let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-        // Also if the clock moved back.
+        // The families are also forgotten if the clock moved back.
         let is_recent = known.since.is_some_and(|since| since <= now && now - since < REMEMBERED_FOR);
         if !is_recent {
             known.hashes.clear();

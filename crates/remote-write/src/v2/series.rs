@@ -131,7 +131,7 @@ impl<'a> Series<'a> {
             let labels = self.in_words();
             return Err(format!("invalid labels for series, labels {labels}, duplicated label {}", shortened(twice)));
         }
-        // Prometheus sends each exemplar in a series of its own, although it refuses that itself.
+        // Prometheus sends each exemplar in a series of its own, although it rejects such a series itself.
         if self.sample_count() == 0 && self.exemplars.is_empty() {
             return Err(format!(
                 "TimeSeries must contain at least one sample or histogram for series {}",

@@ -107,7 +107,7 @@ impl DecodedHists {
                     pending = Some(passed + 1);
                 }
                 _ => {
-                    // It may also be the last of another window.
+                    // This histogram may also be the last of another window.
                     self.build_last(&chunk, 0, pending.unwrap_or(0) + 1, edges.last_count).map_err(&corrupt)?;
                     pending = Some(0);
                 }
