@@ -1,6 +1,5 @@
 //! The outcomes of the write requests of a connection.
 
-/// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     /// Status 2xx. Its samples must be in the system.
@@ -26,7 +25,7 @@ pub struct Record {
 /// The records of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Account {
-    /// By request number.
+    /// Indexed by request number.
     pub requests: Vec<Record>,
     /// Whether the ledger stopped normally. Otherwise, one more request may have been sent.
     pub finished: bool,

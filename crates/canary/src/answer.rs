@@ -1,4 +1,4 @@
-//! Instant queries and their answers.
+//! Instant queries and their responses.
 
 use std::collections::BTreeMap;
 
@@ -56,7 +56,7 @@ impl Answer {
         if answer.status == "success" { Ok(answer) } else { Err(RequestError::Query(answer.error)) }
     }
 
-    /// `None` if the answer is complete.
+    /// `None` if the response is complete.
     pub fn warning(&self) -> Option<String> {
         self.warnings.first().cloned().or_else(|| self.is_partial.then(|| "the answer is partial".to_owned()))
     }

@@ -65,9 +65,9 @@ impl Summary {
 pub enum Scope {
     /// Acknowledged samples must be there.
     Complete,
-    /// The system returned this warning for it.
+    /// The system returned this warning for the time.
     Warned(String),
-    /// The pass did not look at it.
+    /// The pass did not read this time.
     Outside,
 }
 
@@ -81,7 +81,7 @@ enum State {
 /// Takes the samples of a system one by one, and counts them by class.
 pub struct Classifier<'a> {
     plan: &'a Plan,
-    /// By connection.
+    /// Indexed by connection.
     accounts: &'a [Account],
     states: HashMap<SeriesKey, Vec<State>>,
     /// Samples whose timestamp is not in the plan.
@@ -203,7 +203,7 @@ impl<'a> Classifier<'a> {
             };
             match (state, scope) {
                 (State::Present, _) => self.summary.found += 1,
-                // Already counted.
+                // The sample is already counted.
                 (State::Altered, _) => {}
                 (State::Absent, Scope::Warned(warning)) => {
                     self.summary.warned += 1;
@@ -247,7 +247,8 @@ mod tests {
     use crate::account::Record;
     use crate::plan::tests::plan;
 
-    /// Requests 0 and 1 are acknowledged, 2 is refused, 3 given up, and 4 may have been sent. The other connection sent nothing.
+    /// Requests 0 and 1 are acknowledged, 2 is rejected, 3 given up, and 4 may have been sent. The other connection
+    /// sent nothing.
     fn accounts() -> Vec<Account> {
         let outcomes = [Outcome::Acked, Outcome::Acked, Outcome::Refused(400), Outcome::GivenUp];
         let record = |(request, outcome)| Record { outcome, attempts: 1, request: request as u64, at_ms: 5 };

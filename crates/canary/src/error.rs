@@ -7,7 +7,7 @@ use httpclient::{BodyError, FetchError};
 /// Characters of a server's text that an error shows.
 const SHOWN_MAX: usize = 300;
 
-/// URLs have no password.
+/// Why a request failed. The URLs in these errors contain no password.
 #[derive(Debug, thiserror::Error)]
 pub enum RequestError {
     #[error("there is no server")]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use crate::{Account, Answer, Classifier, Counts, Outcome, Plan, Record, Scope};
 
 pub(crate) const STEP_MS: i64 = 1000;
-/// Enough to reach each of a dozen groups, almost always.
+/// Enough series to reach each of a dozen groups, almost always.
 const SERIES: u64 = 100;
 /// Values repeat in each window. With a prime, samples that are shifted by a minute or an hour have wrong values.
 const WINDOW_MS: i64 = 13 * STEP_MS;
@@ -20,7 +20,7 @@ const UNCHECKED_READS_MAX: usize = 6;
 pub(crate) struct Ledger {
     run: String,
     grace_ms: i64,
-    /// By their start.
+    /// Keyed by the start of the window.
     windows: BTreeMap<i64, Window>,
     retired: Counts,
     pub(crate) example: Option<String>,
@@ -113,7 +113,8 @@ impl Ledger {
         }
     }
 
-    /// Returns a copy of a window, because an answer need not have what is acknowledged while the query runs.
+    /// Returns a copy of a window, because a response need not contain samples that are acknowledged while the query
+    /// runs.
     pub(crate) fn begin_read(&mut self, start_ms: i64, now_ms: i64) -> Option<Window> {
         let window = self.windows.get_mut(&start_ms)?;
         window.read_ms = now_ms;
@@ -121,7 +122,7 @@ impl Ledger {
         Some(window.clone())
     }
 
-    /// Takes the answers to [`Window::queries`].
+    /// Records the responses to [`Window::queries`].
     pub(crate) fn record_read(&mut self, read: &Window, mut raw: Answer, sum: &Answer) {
         let plan = &read.plan;
         let Some(Window { counts, .. }) = self.windows.get_mut(&plan.base_ms) else { return };
@@ -138,7 +139,7 @@ impl Ledger {
             });
         summary.examples.remove("warned");
 
-        // The samples of a failed write may be in one answer and not in the next.
+        // The samples of a failed write may be in one response and not in the next.
         let allowed =
             read.sum(|record| is_due(record) && sum.warning().is_none())..=read.sum(|record| record.attempts > 0);
         let total = sum.total();
@@ -150,7 +151,7 @@ impl Ledger {
                 .insert("sum".to_owned(), format!("{query} at {} is {total}, not in {allowed:?}", read.end_ms()));
         }
 
-        // A sample stays lost if it returns, because a complete answer has lacked it.
+        // A sample stays lost even if it reappears, because a complete response has lacked it.
         counts.lost = counts.lost.max(summary.lost);
         counts.wrong = counts.wrong.max(summary.altered + summary.duplicated + summary.phantom);
         counts.found = summary.found.min(counts.acknowledged - counts.lost);
@@ -172,7 +173,7 @@ impl Window {
         (self.plan.base_ms / WINDOW_MS) as usize + self.reads
     }
 
-    /// For the raw samples and for their sum, both at [`Window::end_ms`].
+    /// The queries for the raw samples and for their sum. Both are evaluated at [`Window::end_ms`].
     pub(crate) fn queries(&self) -> [String; 2] {
         let raw = self.plan.selector(0, self.end_ms() - self.plan.base_ms);
         let sum = format!("sum(sum_over_time({raw}))");
@@ -184,7 +185,7 @@ impl Window {
         self.plan.base_ms + STEP_MS * self.account.requests_sent().cast_signed()
     }
 
-    /// Exact in any order of addition, because the values are small integers.
+    /// The sum is exact in any order of addition, because the values are small integers.
     fn sum(&self, includes: impl Fn(&Record) -> bool) -> f64 {
         let records = self.account.requests.iter().filter(|record| includes(record));
         records.flat_map(|record| self.plan.series_of(0).map(|key| self.plan.value_of(key, record.request))).sum()

@@ -19,21 +19,21 @@ const WRITE_HEADERS: [(&str, &str); 3] = [
     ("content-encoding", "snappy"),
     ("x-prometheus-remote-write-version", "0.1.0"),
 ];
-/// A correct answer has about 50 kB.
+/// A correct response has about 50 kB.
 const ANSWER_BYTES_MAX: usize = 4 << 20;
 /// After the grace, the last check goes on for this many timeouts.
 const LAST_CHECK_TIMEOUTS: u32 = 5;
 
 pub struct Options {
-    /// Must not follow redirects: a login page would acknowledge writes.
+    /// The client must not follow redirects: a login page would acknowledge writes.
     pub client: Client,
     /// Added to each request.
     pub headers: HeaderMap,
-    /// How long an acknowledged sample may be missing from complete answers.
+    /// How long an acknowledged sample may be missing from complete responses.
     pub grace: DurationMs,
-    /// Of one request.
+    /// Timeout of one request.
     pub timeout: Duration,
-    /// The run fails after a longer time without writes or without complete answers.
+    /// The run fails after a longer time without writes or without complete responses.
     pub downtime_max: Option<Duration>,
 }
 
@@ -44,7 +44,7 @@ pub struct Server {
     pub query_url: String,
 }
 
-/// No lock is held while another is taken.
+/// Writes samples and reads them back. It never holds one of its locks while it takes another.
 pub struct Canary {
     options: Options,
     run: String,
@@ -147,8 +147,8 @@ impl Canary {
         self.writes.lock().record(self.began.elapsed(), error.map(|error| error.to_string()));
     }
 
-    /// Stops at the first failed query, and returns its error. After an incomplete answer, those about other windows do not
-    /// end the outage.
+    /// Stops at the first failed query, and returns its error. After an incomplete response, complete responses for
+    /// other windows do not end the outage.
     async fn read(&self, starts: Vec<i64>) -> Option<RequestError> {
         let mut problem = None;
         for start_ms in starts {
@@ -165,7 +165,7 @@ impl Canary {
         None
     }
 
-    /// Returns the warning of an incomplete answer.
+    /// Returns the warning of an incomplete response.
     async fn read_window(&self, start_ms: i64) -> Result<Option<String>, RequestError> {
         let Some(window) = self.ledger.lock().begin_read(start_ms, clock::now().0) else { return Ok(None) };
         let [raw, sum] = window.queries();

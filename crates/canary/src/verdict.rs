@@ -9,16 +9,16 @@ pub struct Counts {
     pub acknowledged: u64,
     pub found: u64,
     pub lost: u64,
-    /// Changed, doubled or never sent. A wrong sum counts as one.
+    /// Samples that were changed, duplicated or never sent. A wrong sum counts as one.
     pub wrong: u64,
-    /// Not read yet, or missing from the last response under a warning.
+    /// Samples that were not read yet, or are missing from the last response under a warning.
     pub unchecked: u64,
 }
 
 /// The times between successes, of writes or of reads.
 #[derive(Clone, Debug, Default)]
 pub struct Outages {
-    /// Since the start of the run.
+    /// Time of the last success, measured from the start of the run.
     last_success: Duration,
     pub current: Duration,
     pub longest: Duration,
@@ -33,7 +33,7 @@ pub struct Verdict {
     pub example: Option<String>,
     pub writes: Outages,
     pub answers: Outages,
-    /// The run fails after a longer time without writes or without complete answers.
+    /// The run fails after a longer time without writes or without complete responses.
     pub downtime_max: Option<Duration>,
     /// The last error of each server that reads skip. It does not affect the exit code.
     pub unreachable: Vec<String>,

@@ -144,7 +144,7 @@ impl Checker<'_> {
     }
 }
 
-/// A query that both servers reject is broken today, and says nothing about either.
+/// A query that both servers reject with the same status is already broken, and shows no difference between them.
 fn failure(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> Verdict {
     let status = |error: &Option<QueryError>| match error {
         Some(QueryError::Rejected { status, .. }) => Some(*status),

@@ -8,7 +8,7 @@ use serde_json::Value;
 use crate::input::{DEFAULT_RANGE, Entry, QueryGroup};
 
 pub(crate) struct Variable {
-    /// Whether `query` is sent to the data source. Otherwise it is a list of options, or a constant.
+    /// Determines what `query` is: a query for the data source, a list of options, or a constant.
     pub(crate) kind: VariableKind,
     pub(crate) query: String,
     /// Filters the options of a query, and extracts a part of each.
@@ -27,7 +27,7 @@ pub(crate) enum VariableKind {
     Constant,
 }
 
-/// Returns `None` if `json` is no dashboard. `file` begins the source of each query.
+/// Returns `None` if `json` is not a dashboard. `file` begins the source of each query.
 pub(crate) fn parse(file: &str, json: &Value) -> Option<QueryGroup> {
     let mut reader = Reader {
         dashboard: json,

@@ -8,7 +8,7 @@ use crate::result::{LabelSet, PointValue, QueryResult};
 
 /// The order of a sum changes its last digits.
 const RELATIVE_ERROR_MAX: f64 = 1e-9;
-/// After a subtraction, those digits can be all that is left.
+/// After a subtraction, the rounding error of a sum can be all that is left.
 const ABSOLUTE_ERROR_MAX: f64 = 1e-12;
 
 /// How two results are compared.
@@ -33,7 +33,7 @@ pub(crate) struct Difference {
     pub(crate) has_other_timestamps: bool,
 }
 
-/// Sorted by time.
+/// The points of a series, sorted by time.
 type Points<'a> = Vec<&'a (TimestampMs, PointValue)>;
 
 impl Comparison<'_> {
@@ -65,7 +65,7 @@ impl Comparison<'_> {
         Some(Difference { labels: labels.clone(), at, narthex, reference, series_count, has_other_timestamps })
     }
 
-    /// Whether both have the same floats at each time, in whichever series.
+    /// Whether both results have the same floats at each time, in whichever series.
     pub(crate) fn have_same_values(self, narthex: &QueryResult, reference: &QueryResult) -> bool {
         let sides = [narthex, reference].map(|result| {
             let mut points: Points<'_> = result.series.iter().flat_map(|series| &series.points).collect();

@@ -13,9 +13,9 @@ use crate::dashboard::{self, Variable};
 use crate::interpolate::refers_to;
 use crate::run::Error;
 
-/// For rules, lists, and dashboards with an absolute time range.
+/// The time range for rules, lists, and dashboards with an absolute time range.
 pub(crate) const DEFAULT_RANGE: DurationMs = DurationMs::hours(1);
-/// A file is read into memory.
+/// Bounds memory, because a file is read as a whole.
 const FILE_BYTES_MAX: u64 = 64 << 20;
 
 /// The queries of one dashboard, or of a file without dashboards.
@@ -105,7 +105,7 @@ pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<QueryGroup>, String> {
     Ok(groups)
 }
 
-/// Without blank lines and comments.
+/// The lines with their numbers, without blank lines and comments.
 fn lines(text: &str) -> impl Iterator<Item = (usize, &str)> {
     (1..).zip(text.lines().map(str::trim)).filter(|(_, line)| !line.is_empty() && !line.starts_with('#'))
 }

@@ -17,12 +17,12 @@ use crate::server::{self, QueryError, Times};
 use crate::variables::{OptionSource, Resolver};
 use crate::window::windows;
 
-/// About as many as a panel of half the screen's width has.
+/// A panel of half the screen's width has about this many steps.
 const STEPS_MAX: i64 = 600;
 
 pub(crate) struct PlannedQuery {
     pub(crate) source: String,
-    /// With the values of its variables.
+    /// The query, with its variables replaced by their values.
     pub(crate) text: String,
     pub(crate) action: Action,
 }
@@ -93,7 +93,7 @@ impl Planner<'_> {
     }
 }
 
-/// In whole seconds, as `$__range` is.
+/// Limits `range` to the scope. The result is in whole seconds, as `$__range` is.
 fn shortened(scope: &Scope, range: DurationMs) -> DurationMs {
     DurationMs::secs((range.min(scope.end - scope.start).0 / 1000).max(1))
 }

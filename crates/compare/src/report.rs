@@ -12,7 +12,7 @@ use crate::difference::Difference;
 use crate::result::{PointValue, series_name};
 use crate::scope::Scope;
 
-/// In the order of the summary.
+/// The statuses, in the order of the summary.
 const STATUSES: [&str; 5] = ["equal", "different", "empty", "failed", "skipped"];
 /// *All* can expand to thousands of values. The JSON has the whole query.
 const LINE_CHARS_MAX: usize = 500;
@@ -21,7 +21,7 @@ const EQUAL_SAMPLES: &str = "the raw samples of that point are equal. Either an 
                              `check rules --require-label`), or the servers evaluate the query differently";
 
 pub struct Report {
-    /// Of Narthex, and of the reference.
+    /// The URLs of Narthex and of the reference.
     pub(crate) urls: [String; 2],
     pub(crate) scope: Scope,
     pub(crate) tolerance: f64,
@@ -35,7 +35,7 @@ pub(crate) struct CheckedQuery {
     pub(crate) latencies: Option<Latencies>,
 }
 
-/// The first of these that applies.
+/// The overall result of a comparison: the first variant that applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conclusion {
     Different,

@@ -112,7 +112,7 @@ impl Scope {
                 selector.remove_matchers(name);
             }
             selector.matchers.extend_from_slice(matchers);
-            // Such a selector would be invalid.
+            // A selector whose matchers all match the empty value would be invalid.
             if selector.matchers.iter().all(Matcher::matches_empty) {
                 selector.matchers.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("no pattern"));
             }

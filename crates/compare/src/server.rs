@@ -71,7 +71,7 @@ pub(crate) fn timed_query(
     Ok((result, latency))
 }
 
-/// The values of a label, sorted. Without a label, the names of all labels.
+/// The values of a label, sorted. Without a label, returns the names of all labels.
 pub(crate) fn label_values(
     server: &Connection,
     label: Option<&str>,

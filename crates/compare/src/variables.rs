@@ -13,7 +13,7 @@ const DEPTH_MAX: usize = 32;
 
 /// Where the options of query variables come from.
 pub(crate) trait OptionSource {
-    /// Without a label, the names of all labels.
+    /// The values of a label. Without a label, returns the names of all labels.
     fn label_values(&self, label: Option<&str>, selector: Option<&str>) -> Result<Vec<String>, String>;
     /// A line for each series, as in `up{job="node"} 1 1700000000000`.
     fn query_result(&self, query: &str) -> Result<Vec<String>, String>;

@@ -14,7 +14,7 @@ use crate::yaml::Refusal;
 /// The `alerting` block.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct AlertingConfig {
-    /// Apply to all alerts.
+    /// Relabelling rules for all alerts.
     pub alert_relabel_configs: Vec<RelabelConfig>,
     /// Each entry sends alerts to all Alertmanagers that it discovers.
     pub alertmanagers: Vec<AlertmanagerConfig>,
@@ -32,9 +32,9 @@ pub struct AlertmanagerConfig {
     pub http_client: HttpClientConfig,
     /// Set only if `http_client` has no authentication.
     pub sigv4: Option<SigV4>,
-    /// Apply to discovered Alertmanagers.
+    /// Relabelling rules for discovered Alertmanagers.
     pub relabel_configs: Vec<RelabelConfig>,
-    /// Apply to alerts for these Alertmanagers, after the common rules.
+    /// Relabelling rules for alerts to these Alertmanagers. They run after the common rules.
     pub alert_relabel_configs: Vec<RelabelConfig>,
     /// The discovery mechanisms, except those that Narthex does not support.
     pub service_discoveries: Vec<ServiceDiscovery>,

@@ -19,7 +19,7 @@ pub enum CloudLogin {
     },
 }
 
-/// Amazon's signature. What is `None` is left to the environment.
+/// Settings for AWS Signature Version 4. Fields that are `None` come from the environment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SigV4 {
     pub region: Option<String>,
@@ -35,7 +35,7 @@ pub struct SigV4 {
 pub struct AzureAd {
     pub identity: AzureIdentity,
     pub cloud: AzureCloud,
-    /// `None` is Azure Monitor in that cloud.
+    /// `None` means Azure Monitor in `cloud`.
     pub scope: Option<String>,
 }
 
@@ -46,10 +46,10 @@ pub enum AzureCloud {
     Government,
 }
 
-/// Who asks Microsoft Entra ID for tokens.
+/// The identity that requests tokens from Microsoft Entra ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AzureIdentity {
-    /// An identity of the machine. Without `client_id`, the one that the system has assigned.
+    /// A managed identity of the machine. Without `client_id`, the system-assigned identity is used.
     Managed { client_id: Option<String> },
     /// A Kubernetes service account. Without `token_file`, the environment names the file.
     Workload { client_id: String, tenant_id: String, token_file: Option<String> },
@@ -57,7 +57,7 @@ pub enum AzureIdentity {
     WorkloadOfEnvironment,
     /// An application with its secret.
     Application { client_id: String, tenant_id: String, secret: Secret },
-    /// The one that environment variables describe, as in Azure's SDKs.
+    /// The identity that environment variables describe, as in Azure's SDKs.
     Environment { tenant_id: Option<String> },
 }
 

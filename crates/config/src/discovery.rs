@@ -32,7 +32,7 @@ pub enum ServiceDiscovery {
     Dns(DnsDiscovery),
     /// Services of Consul.
     Consul(Box<ConsulDiscovery>),
-    /// Containers of a Docker daemon, or what a swarm has.
+    /// Containers of a Docker daemon, or the objects of a swarm.
     Docker(Box<DockerDiscovery>),
     /// Instances of Amazon EC2.
     Ec2(Box<Ec2Discovery>),
@@ -49,7 +49,7 @@ pub enum ServiceDiscovery {
 }
 
 impl ServiceDiscovery {
-    /// Its name in metrics and problems.
+    /// The mechanism's name in metrics and problems.
     pub fn name(&self) -> &'static str {
         match self {
             ServiceDiscovery::Static(_) => "static",
@@ -68,7 +68,7 @@ impl ServiceDiscovery {
         }
     }
 
-    /// How often it looks for changes. Zero if it learns of them at once.
+    /// How often the mechanism polls for changes. Zero if it learns of them at once.
     pub fn polling_interval(&self) -> DurationMs {
         match self {
             ServiceDiscovery::Static(_) | ServiceDiscovery::File(_) | ServiceDiscovery::Kubernetes(_) => {

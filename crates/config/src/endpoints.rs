@@ -22,10 +22,10 @@ pub struct EndpointConfig {
     /// `http` or `https`
     pub scheme: String,
     pub http_client: HttpClientConfig,
-    /// In the forms of `--endpoint`. They are not checked yet.
+    /// Addresses in the forms of `--endpoint`. They are not checked yet.
     pub addresses: Vec<String>,
     pub service_discoveries: Vec<ServiceDiscovery>,
-    /// Apply to what `service_discoveries` find.
+    /// Relabelling rules for the endpoints that `service_discoveries` find.
     pub relabel_configs: Vec<RelabelConfig>,
 }
 

@@ -16,7 +16,7 @@ const SYNC_INTERVAL_MIN: DurationMs = DurationMs::secs(1);
 /// A bucket that another system writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignBucket {
-    /// Names it in warnings and metrics. Unique, and of letters, digits, `_`, `-` and `.`.
+    /// The bucket's name in warnings and metrics. It is unique, and consists of letters, digits, `_`, `-` and `.`.
     pub name: String,
     /// A file in the format of `--objstore.config-file`, as the user wrote its name.
     pub objstore_config_file: String,
@@ -40,9 +40,9 @@ pub enum Layout {
 /// A tenant of the other system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignTenant {
-    /// Its folder in Mimir, or its `tenant_id` in Thanos. Empty for the blocks of Thanos without that label.
+    /// The tenant's folder in Mimir, or its `tenant_id` in Thanos. Empty for the blocks of Thanos without that label.
     pub source: String,
-    /// Added to all of its series. They differ between the tenants of a bucket.
+    /// Labels that are added to all of the tenant's series. They differ between the tenants of a bucket.
     pub labels: BTreeMap<String, String>,
 }
 
@@ -166,7 +166,7 @@ impl RawTenant {
     }
 }
 
-/// Each item with each later one.
+/// Pairs each item with each later one.
 fn pairs<T>(items: &[T]) -> impl Iterator<Item = (&T, &T)> {
     items.iter().enumerate().flat_map(|(at, first)| items[at + 1..].iter().map(move |second| (first, second)))
 }

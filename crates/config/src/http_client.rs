@@ -18,7 +18,6 @@ pub struct HttpClientConfig {
     /// At most one of the ways to authenticate.
     pub authentication: Option<Authentication>,
     pub tls: TlsConfig,
-    /// Whether to follow redirects.
     pub follow_redirects: bool,
     /// Whether to offer HTTP/2.
     pub enable_http2: bool,
@@ -112,9 +111,9 @@ pub struct OAuth2 {
 pub struct OAuth2Token {
     /// Not empty.
     pub access_token: String,
-    /// Its scheme in the header `Authorization`. Empty for `Bearer`.
+    /// The token's scheme in the header `Authorization`. Empty for `Bearer`.
     pub token_type: String,
-    /// Seconds that it lasts, if the server says so.
+    /// The token's lifetime in seconds, if the server reports it.
     pub expires_in: Option<u64>,
 }
 

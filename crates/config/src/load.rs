@@ -78,7 +78,7 @@ pub struct Config {
     pub unsupported: Vec<UnsupportedBlock>,
     /// Variables in external labels that are empty or do not exist.
     pub empty_variables: Vec<String>,
-    /// For messages that may quote the value of a `%{NAME}`.
+    /// Masks messages that may quote the value of a `%{NAME}`.
     pub mask: Mask,
     scrape_features: ScrapeFeatures,
     raw: RawConfig,
@@ -275,8 +275,8 @@ impl Config {
         self.to_yaml_with(std::iter::empty())
     }
 
-    /// Like [`Config::to_yaml`], with the jobs of further texts. Those that [`Config::more_jobs`] refuses and those
-    /// whose name is taken are left out.
+    /// Like [`Config::to_yaml`], with the jobs of further texts. Leaves out texts that [`Config::more_jobs`] rejects,
+    /// and jobs whose name is taken.
     pub fn to_yaml_with<'a>(&self, more_jobs: impl Iterator<Item = &'a str>) -> String {
         let is_free = |job: &RawScrapeConfig| self.scrape_configs.iter().all(|own| own.job_name != job.job_name);
         let jobs = more_jobs.filter_map(|text| self.read_jobs(text).ok()).flatten();
@@ -301,13 +301,13 @@ impl Config {
         out.print()
     }
 
-    /// Reads more jobs, as in a file of `scrape_config_files`, with the defaults of this configuration. Refuses
-    /// mechanisms that Narthex does not have.
+    /// Reads more jobs, as in a file of `scrape_config_files`, with the defaults of this configuration. Rejects
+    /// mechanisms that Narthex does not support.
     pub fn more_jobs(&self, text: &str) -> Result<Vec<ScrapeConfig>, TextError> {
         Ok(self.read_jobs(text)?.into_iter().map(|(_, job)| job).collect())
     }
 
-    /// Refuses the blocks that an agent cannot have, because it only scrapes and sends.
+    /// Rejects the blocks that an agent cannot have, because it only scrapes and sends.
     pub fn check_for_agent(&self) -> Result<(), NotForAgent> {
         let alerting = &self.raw.alerting;
         let blocks = [
@@ -336,7 +336,7 @@ impl Config {
 impl GlobalConfig {
     fn from_raw(raw: &RawGlobal) -> GlobalConfig {
         let labels = raw.external_labels.0.iter().filter_map(|(name, value)| {
-            // Both were validated. A file without a `global` block has no external labels.
+            // Name and value were validated. A file without a `global` block has no external labels.
             Some((str::from_utf8(&name.0).ok()?, str::from_utf8(&value.0).ok()?))
         });
         GlobalConfig {

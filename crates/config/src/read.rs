@@ -10,7 +10,7 @@ pub(crate) fn read_into<T: Decode>(text: &str, out: &mut T) -> Result<(), TextEr
     read_document(&doc, out)
 }
 
-/// The same for a parsed document.
+/// Like [`read_into`], for a parsed document.
 pub(crate) fn read_document<T: Decode>(doc: &Document, out: &mut T) -> Result<(), TextError> {
     let Some(root) = doc.root() else { return Ok(()) };
     let mut decoder = Decoder::new(doc);

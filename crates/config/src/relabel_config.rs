@@ -114,7 +114,7 @@ pub struct RelabelConfig {
     pub separator: String,
     /// The regular expression as written, without anchors. `Regexp::wrapped` accepts it.
     pub regex: String,
-    /// For `hashmod`, where it is not 0.
+    /// The modulus of `hashmod`. It is not 0 for that action.
     pub modulus: u64,
     /// The label that is set or compared with. For `replace`, it can contain `$1`.
     pub target_label: String,

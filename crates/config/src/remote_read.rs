@@ -18,10 +18,10 @@ pub struct RemoteReadConfig {
     pub frame_bytes_max: u64,
     /// Additional headers. Names may be invalid.
     pub headers: BTreeMap<String, String>,
-    /// Whether it is also asked for times that the local storage has.
+    /// Whether the server is also queried for times that the local storage has.
     pub read_recent: bool,
     pub http_client: HttpClientConfig,
-    /// It is only asked by selectors that have each of these as an equality matcher.
+    /// The server is only queried for selectors that have each of these labels as an equality matcher.
     pub required_matchers: BTreeMap<String, String>,
     /// Whether the external labels are added to requests and removed from responses.
     pub filter_external_labels: bool,

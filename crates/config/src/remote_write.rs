@@ -33,7 +33,7 @@ pub struct RemoteWriteConfig {
     pub message: RemoteWriteMessage,
     /// Additional headers. Names may be invalid.
     pub headers: BTreeMap<String, String>,
-    /// Apply to all series, after external labels were added.
+    /// Relabelling rules for all series. They run after external labels are added.
     pub write_relabel_configs: Vec<RelabelConfig>,
     pub send_exemplars: bool,
     pub send_native_histograms: bool,
@@ -48,7 +48,7 @@ pub struct RemoteWriteConfig {
 /// The `queue_config` of an entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueueConfig {
-    /// Maximum number of waiting samples per shard. At least 1, as are the next three.
+    /// Maximum number of waiting samples per shard. This field and the next three are at least 1.
     pub capacity: usize,
     pub shards_max: usize,
     pub shards_min: usize,

@@ -68,7 +68,7 @@ pub struct RuleGroup {
     pub is_aligned: bool,
     /// Labels of all rules in the group.
     pub labels: BTreeMap<String, String>,
-    /// In the order of evaluation.
+    /// The rules, in the order of evaluation.
     pub rules: Vec<Rule>,
 }
 

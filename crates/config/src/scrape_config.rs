@@ -89,9 +89,9 @@ pub struct ScrapeConfig {
     pub extra_scrape_metrics: bool,
     pub features: ScrapeFeatures,
     pub http_client: HttpClientConfig,
-    /// Apply to targets.
+    /// Relabelling rules for targets.
     pub relabel_configs: Vec<RelabelConfig>,
-    /// Apply to samples.
+    /// Relabelling rules for samples.
     pub metric_relabel_configs: Vec<RelabelConfig>,
     /// The discovery mechanisms, except those that Narthex does not support.
     pub service_discoveries: Vec<ServiceDiscovery>,

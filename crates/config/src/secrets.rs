@@ -7,11 +7,11 @@ pub(crate) const IN_URL: &str = "xxxxx";
 /// Parts of the names of parameters and headers that carry a secret.
 const SECRET_WORDS: [&str; 10] =
     ["token", "secret", "pass", "pwd", "key", "auth", "signature", "credential", "cookie", "jwt"];
-/// The same as whole names: InfluxDB's password, and the signature of Azure.
+/// Whole names that carry a secret: InfluxDB's password, and the signature of Azure.
 const SECRET_NAMES: [&str; 2] = ["p", "sig"];
 /// Headers of `headers` that name a tenant. All others may carry a token.
 const TENANT_HEADERS: [&str; 2] = ["x-scope-orgid", "thanos-tenant"];
-/// A user without password who is this long is taken for a token.
+/// A user name of at least this length without a password is treated as a token.
 const TOKEN_BYTES_MIN: usize = 20;
 
 /// Replaces the password of a URL, a token in place of the user, and secret parameters with `mask`.
@@ -21,7 +21,8 @@ pub fn without_secrets(url: &str, mask: &str) -> String {
     without_secret_parameters(&without_password(url, start, end, mask), mask)
 }
 
-/// The same for a text that is no valid URL: its password may have any character, and its scheme may be missing.
+/// Like [`without_secrets`], for a text that is not a valid URL: its password may have any character, and its scheme
+/// may be missing.
 pub(crate) fn without_possible_secrets(text: &str) -> String {
     let start = text.find("://").map_or(0, |at| at + 3);
     without_secret_parameters(&without_password(text, start, text.len(), IN_URL), IN_URL)

@@ -29,16 +29,18 @@ pub struct TenantsFile {
     pub enabled: bool,
     /// Whether `X-Scope-OrgID` names a tenant without a token.
     pub trust_header: bool,
-    /// With `trust_header`, the value of `X-Scope-OrgID` that stands for an operator. Requests without the header are then
-    /// refused.
+    /// With `trust_header`, the value of `X-Scope-OrgID` that stands for an operator. Requests without the header are
+    /// then rejected.
     pub operator_name: Option<TenantId>,
-    /// Whether requests without header and token are refused. Otherwise they belong to the default tenant.
+    /// Whether requests without header and token are rejected. Otherwise they belong to the default tenant.
     pub require_tenant: bool,
-    /// What requests call the default tenant, if not `anonymous`.
+    /// The default tenant's name in requests, if it is not `anonymous`.
     pub default_tenant: Option<TenantId>,
-    /// By the name under which their data is stored, and with `defaults` applied. A parsed file always has `anonymous`.
+    /// The tenants, keyed by the name under which their data is stored, with `defaults` applied. A parsed file always
+    /// has `anonymous`.
     pub tenants: BTreeMap<TenantId, Tenant>,
-    /// The operator wants tenants off although the cluster has had them on. Never together with `enabled`.
+    /// Whether the operator wants multi-tenancy off although the cluster has had it on. Never set together with
+    /// `enabled`.
     pub switched_off: bool,
     /// Not a key of the file: a process sets it, and clears `enabled`, while its file and the cluster map disagree.
     pub pause: Option<Pause>,
@@ -59,17 +61,17 @@ pub enum Pause {
 pub struct Tenant {
     pub tokens: Vec<Token>,
     pub limits: TenantLimits,
-    /// The number of groups in its home, a power of two. `None` if it uses all groups.
+    /// The number of groups in the tenant's home, a power of two. `None` if it uses all groups.
     pub groups: Option<usize>,
-    /// `None` if samples of pairs are stored as they come.
+    /// Settings for HA deduplication. `None` if samples of HA pairs are stored as they come.
     pub ha_pairs: Option<PairLabels>,
-    /// Rules for the series that it pushes by remote write and OTLP.
+    /// Relabelling rules for the series that the tenant pushes by remote write and OTLP.
     pub metric_relabel_configs: Vec<RelabelConfig>,
     /// The first entry that matches a series decides how long it is kept.
     pub retention_by_series: Arc<[SeriesRetention]>,
-    /// They do not apply to its rules.
+    /// Queries that the API rejects. They do not apply to the tenant's rules.
     pub blocked_queries: Arc<[BlockedQuery]>,
-    /// Labels that its queries remove to merge replicas, besides those of `--query.replica-label`.
+    /// Labels that the tenant's queries remove to merge replicas, besides those of `--query.replica-label`.
     pub replica_labels: Vec<String>,
     /// Names of jobs. A job belongs to at most one tenant, and otherwise to the default tenant.
     pub scrape_jobs: Vec<String>,
@@ -77,9 +79,10 @@ pub struct Tenant {
     pub rule_files: Vec<String>,
     /// If empty, the tenant's alerts go to the Alertmanagers of `prometheus.yml`.
     pub alertmanagers: Vec<AlertmanagerConfig>,
-    /// The stored names of the tenants that its rule groups may read. All are listed in the file.
+    /// The stored names of the tenants that this tenant's rule groups may read. All are listed in the file.
     pub allowed_source_tenants: BTreeSet<TenantId>,
-    /// They override the global ones in its alerts and templates. An empty value removes a label.
+    /// Labels that override the global external labels in the tenant's alerts and templates. An empty value removes a
+    /// label.
     pub external_labels: BTreeMap<String, String>,
 }
 
@@ -100,7 +103,7 @@ pub struct TenantLimits {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Token {
-    /// For people and logs.
+    /// The token's name, for people and logs.
     pub name: String,
     pub sha256: [u8; 32],
     pub rights: BTreeSet<Right>,
@@ -123,7 +126,7 @@ pub enum Right {
 impl Right {
     pub const ALL: [Right; 6] = [Right::Read, Right::Write, Right::Rules, Right::Admin, Right::Upload, Right::Backup];
 
-    /// Its name in the file.
+    /// The name in the tenants file.
     pub fn as_str(self) -> &'static str {
         match self {
             Right::Read => "read",
@@ -143,7 +146,7 @@ impl Right {
 /// The labels by which the samples of an HA pair are recognised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairLabels {
-    /// Together they name the pair. Sorted, and at least one.
+    /// The labels that together name the pair. Sorted, and at least one.
     pub cluster_labels: Vec<String>,
     /// Names one server of the pair. It is not stored.
     pub replica_label: String,
@@ -167,8 +170,8 @@ impl TenantsFile {
         Some(labels.build())
     }
 
-    /// Whether these settings may not be the cluster's. Then nothing may be deleted by them. `map_has_tenants` says
-    /// whether the caller's cluster map has the feature, which a handle learns a moment later.
+    /// Whether these settings may differ from the cluster's. Nothing may then be deleted based on them.
+    /// `map_has_tenants` says whether the caller's cluster map has the feature, which a handle learns a moment later.
     pub fn is_behind(&self, map_has_tenants: bool) -> bool {
         self.pause.is_some() || (map_has_tenants && !self.enabled && !self.switched_off)
     }
@@ -189,7 +192,7 @@ impl TenantsFile {
         self.tenants.get(tenant).filter(|_| self.enabled || tenant.is_anonymous()).map(|of| &*of.retention_by_series)
     }
 
-    /// The list in force. That of the default tenant needs no `enabled`.
+    /// The tenant's blocked queries that are in force. Those of the default tenant apply even without `enabled`.
     pub fn blocked_queries(&self, tenant: &TenantId) -> &[BlockedQuery] {
         self.tenants.get(tenant).filter(|_| self.enabled || tenant.is_anonymous()).map_or(&[], |of| &of.blocked_queries)
     }
@@ -215,7 +218,7 @@ impl TenantsFile {
         default_tenant.limits.retention.filter(|_| !self.enabled && !self.switched_off)
     }
 
-    /// What requests, responses and messages call a stored tenant.
+    /// The name of a stored tenant in requests, responses and messages.
     pub fn name<'a>(&'a self, tenant: &'a TenantId) -> &'a str {
         self.default_tenant.as_ref().filter(|_| tenant.is_anonymous()).unwrap_or(tenant).as_str()
     }

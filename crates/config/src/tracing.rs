@@ -14,12 +14,12 @@ const TIMEOUT_DEFAULT: DurationMs = DurationMs::secs(10);
 /// Where spans are sent by OTLP.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TracingConfig {
-    /// Otherwise HTTP.
+    /// Whether spans are sent by gRPC instead of HTTP.
     pub is_grpc: bool,
     /// `host:port`
     pub endpoint: String,
     pub sampling_fraction: f64,
-    /// Without TLS.
+    /// Whether to connect without TLS.
     pub is_insecure: bool,
     pub http_client: HttpClientConfig,
     pub headers: BTreeMap<String, String>,

@@ -78,7 +78,7 @@ impl Url {
         Ok(url)
     }
 
-    /// In lower case. Empty for a relative URL.
+    /// The scheme in lower case. Empty for a relative URL.
     pub fn scheme(&self) -> &str {
         &self.scheme
     }
@@ -359,7 +359,7 @@ fn escape(bytes: &[u8], part: Part) -> String {
     percent_encode(bytes, escaped_in(part)).collect()
 }
 
-/// Has Go's rules for escapes in hosts and zones, and reports the first fault of any kind.
+/// Follows Go's rules for escapes in hosts and zones, and reports the first error of any kind.
 fn unescape(text: &str, part: Part) -> Result<Vec<u8>, String> {
     let bytes = text.as_bytes();
     let mut out = Vec::with_capacity(bytes.len());

@@ -7,7 +7,7 @@ use crate::error::TextError;
 use crate::secrets::{IN_URL, without_possible_secrets, without_secrets};
 use crate::yaml::Document;
 
-/// A shorter value cannot be told from the ordinary words of a message, unless it is quoted.
+/// A shorter value cannot be distinguished from the ordinary words of a message, unless it is quoted.
 const DISTINCT_BYTES_MIN: usize = 6;
 
 /// Reads an environment variable.

@@ -98,7 +98,7 @@ fn what_is_printed_loads_and_prints_the_same() {
 #[test]
 fn promtool_files_are_judged_by_their_names() {
     let Some(folder) = conformance::path("promtool") else { return };
-    // Whether named files exist is promtool's question, not the parser's.
+    // promtool, not the parser, checks whether named files exist.
     for (file, loads) in [
         ("authorization_credentials_file.bad.yml", true),
         ("authorization_credentials_file.good.yml", true),

@@ -21,12 +21,11 @@ use crate::console::{Console, Outcome};
 use crate::files;
 use evaluation::{Evaluation, stored_samples};
 
-/// Between two reads of a sample that queries do not see yet.
+/// Pause between two reads of a sample that queries do not see yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How far back the newest live result of a rule is looked for.
 const LIVE_LOOKBACK: DurationMs = DurationMs::hours(1);
 
-/// Options of the command.
 #[derive(Clone, Debug)]
 pub struct Backfill {
     pub files: Vec<String>,
@@ -197,7 +196,7 @@ fn store(
     let mut progress = Progress::new("backfill", steps as u64, "samples");
     let mut probes = Vec::new();
     for day in transfer::days(range) {
-        // A new name each time, so that results which were deleted can be computed again.
+        // Each block gets a new name, so that results which were deleted can be computed again.
         let name = Ulid::generate();
         let mut block = BlockBuilder::new(scratch, name)?;
         let mut probe = None;

@@ -10,7 +10,7 @@ use model::TimestampMs;
 use rcgen::{CertificateParams, DnType, IsCa, KeyPair};
 
 const VALIDITY: Duration = Duration::from_hours(3650 * 24);
-/// The certificate is valid from this long ago, so that a machine whose clock is behind accepts it.
+/// The certificate is valid from this long ago, so that a node whose clock is behind accepts it.
 const CLOCK_TOLERANCE: Duration = Duration::from_hours(24);
 
 const CONFIG: &str = "\
@@ -32,7 +32,7 @@ pub enum CertificateError {
 }
 
 /// Changes no file that exists, because a new key would lock out the nodes that have the old one. `name` is the one
-/// that all nodes share. Returns what to tell the user.
+/// that all nodes share. Returns a message for the user.
 pub fn write(folder: &Path, name: &str, now: TimestampMs) -> Result<String, CertificateError> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(folder);
     created.map_err(|e| CertificateError::Write(folder.to_owned(), e))?;

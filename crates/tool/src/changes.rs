@@ -10,7 +10,7 @@ use crate::console::{Console, Outcome};
 use crate::query::{self, Client, Fields};
 use crate::usage::printable;
 
-/// Related metrics that are named.
+/// Maximum number of related metrics that the output names.
 const RELATED_MAX: usize = 3;
 
 pub struct Changes {

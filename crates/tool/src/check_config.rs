@@ -16,12 +16,12 @@ use crate::check_rules::{Findings, RuleLint, check_files};
 use crate::console::{Console, Outcome};
 use crate::files;
 
-/// Checks that depend on other parts of the program.
+/// Checks that depend on other parts of the binary.
 #[derive(Clone, Copy)]
 pub struct TargetChecks<'a> {
     /// Returns an error if the job cannot use a group from this source.
     pub scrape: &'a dyn Fn(&TargetGroup, &str, &ScrapeConfig) -> Result<(), String>,
-    /// Returns an error if the server refuses a configuration that is valid for Prometheus.
+    /// Returns an error if the server rejects a configuration that is valid for Prometheus.
     pub supported: &'a dyn Fn(&Config) -> Result<(), String>,
     /// The blocks of a configuration that are valid, and that the server does not act on.
     pub without_effect: &'a dyn Fn(&Config) -> Vec<UnsupportedBlock>,
@@ -255,7 +255,7 @@ fn check_discoveries(
                     }
                 }
             }
-            // Nothing is known before they are asked.
+            // The targets of the remaining mechanisms are unknown until discovery runs.
             _ => {}
         }
     }

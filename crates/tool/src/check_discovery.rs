@@ -16,7 +16,7 @@ pub struct DiscoveredTarget {
     pub discovered: Labels,
     /// Empty if relabelling has dropped the target, or if it is invalid.
     pub relabeled: Labels,
-    /// Why it is invalid.
+    /// Why the target is invalid.
     pub error: Option<String>,
 }
 

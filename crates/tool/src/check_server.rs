@@ -7,14 +7,14 @@ use transfer::Endpoint;
 use crate::console::{Console, Outcome};
 use crate::query::{Call, Client};
 
-/// What the server is asked.
+/// The endpoint that is probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Probe {
     Healthy,
     Ready,
 }
 
-/// Succeeds if the server at `url` answers with 200.
+/// Succeeds if the server at `url` responds with 200.
 pub fn run(url: &str, probe: Probe, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
     let path = match probe {
         Probe::Healthy => "/-/healthy",

@@ -14,7 +14,7 @@ use transfer::Connection;
 use crate::console::{Console, Outcome};
 use crate::files;
 
-/// Checks tenants files. `load` reads one as a server does. `server` says what their retentions would remove.
+/// Checks tenants files. `load` reads one as a server does. `server` reports what their retentions would remove.
 pub fn run<E: Display>(
     paths: &[String],
     load: fn(&Path) -> Result<Arc<TenantsFile>, E>,
@@ -75,7 +75,7 @@ fn check_grants(file: &TenantsFile) -> GrantFindings {
     findings
 }
 
-/// What is valid, but hardly meant.
+/// Warnings about settings that are valid, but probably unintended.
 fn warnings(file: &TenantsFile) -> Vec<String> {
     let mut warnings = Vec::new();
     let has_access_rules = file.require_tenant || file.tenants.values().any(|tenant| !tenant.tokens.is_empty());

@@ -22,7 +22,7 @@ impl Console<'_> {
 pub enum Outcome {
     Good,
     Failed,
-    /// Lint errors, if the user asked for a separate exit code.
+    /// Lint errors, if the user requested a separate exit code.
     Lint,
 }
 

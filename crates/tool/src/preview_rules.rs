@@ -48,7 +48,7 @@ struct LoadedRule {
     labels: BTreeMap<String, String>,
 }
 
-/// The server's answer for one rule.
+/// The server's response for one rule.
 #[derive(Clone)]
 struct Preview {
     interval: DurationMs,
@@ -58,7 +58,7 @@ struct Preview {
     warnings: Vec<String>,
 }
 
-/// The preview of a loaded rule, if there is one. Its failure is only a warning, because the file may mend that rule.
+/// The preview of a loaded rule, if there is one. Its failure is only a warning, because the file may fix that rule.
 type LoadedPreview = Option<Result<Preview, String>>;
 
 impl PreviewRules {
@@ -209,7 +209,7 @@ impl PreviewRules {
         }
         let lacks_route = |problem: &str| problem.starts_with("client_error: client error: 404");
         let mut answered = query::post(&self.url, "/api/v1/preview", &fields, send);
-        // Version 0.5 has only this path. With tenants, it answers 403 at a path that it does not know.
+        // Version 0.5 has only this path. With multi-tenancy, it responds with 403 at a path that it does not know.
         if answered.as_ref().is_err_and(|problem| lacks_route(problem) || problem.contains("client error: 403")) {
             answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
         }

@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 
 /// How often the line changes. Shorter commands show none.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The clock is read once for so many steps.
+/// The clock is read once in this many steps.
 const STEPS: u64 = 256;
 
-/// Disappears when it is dropped. Without a terminal nothing is shown.
+/// A progress line, which disappears when it is dropped. Without a terminal nothing is shown.
 pub(crate) struct Progress {
     what: &'static str,
     total: u64,
@@ -24,7 +24,8 @@ impl Progress {
         Progress { what, total, done: 0, written, is_visible: false }
     }
 
-    /// For commands whose results go to standard output: they are enough to see on a terminal.
+    /// Progress for a command whose results go to standard output. If that is a terminal, the results show the
+    /// progress, and no line is written.
     pub(crate) fn of_output(what: &'static str, total: u64) -> Progress {
         let progress = Progress::new(what, total);
         if stdout().is_terminal() { Progress { written: None, ..progress } } else { progress }

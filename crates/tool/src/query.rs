@@ -67,7 +67,6 @@ pub struct Call {
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// The status code.
     pub status: u16,
     /// The uncompressed body.
     pub body: Vec<u8>,

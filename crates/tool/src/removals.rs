@@ -1,4 +1,4 @@
-//! `narthex tool removals`: prints the answer of `/api/v1/status/removals`.
+//! `narthex tool removals`: prints the response of `/api/v1/status/removals`.
 
 use model::{TimestampMs, date};
 use serde::Deserialize;

@@ -1,4 +1,4 @@
-//! `narthex admin senders`: prints the answer of `/api/v1/status/senders`.
+//! `narthex admin senders`: prints the response of `/api/v1/status/senders`.
 
 use std::fmt::{self, Write};
 

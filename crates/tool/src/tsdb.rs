@@ -1,5 +1,5 @@
 //! `tsdb`: lists and prints the blocks in a data directory of Prometheus or Narthex, and creates blocks from text. It
-//! does not read logs.
+//! does not read the WAL.
 
 pub mod analyze;
 pub mod backfill;
@@ -106,7 +106,7 @@ fn open(folder: &Path) -> Result<Block, ReadError> {
 }
 
 /// Opens all blocks, sorted by time. A block without a readable `meta.json` is being written or deleted, and is
-/// ignored. A damaged block is an error, unless another block was compacted from it.
+/// ignored. A corrupt block is an error, unless another block was compacted from it.
 fn open_all(path: &Path) -> Result<Vec<(PathBuf, Block)>, Stop> {
     let folder = folder_of(path);
     let mut blocks = Vec::new();

@@ -1,4 +1,4 @@
-//! `narthex tool usage`: prints the answer of `/api/v1/status/usage`.
+//! `narthex tool usage`: prints the response of `/api/v1/status/usage`.
 
 use std::fmt::{self, Write};
 
@@ -140,7 +140,7 @@ pub(crate) fn printable(name: &str) -> String {
     if name.contains(char::is_control) { promql::quoted(name.as_bytes()) } else { name.to_owned() }
 }
 
-/// RFC 3339, in whole seconds.
+/// Formats a time as RFC 3339, in whole seconds.
 fn date(at: TimestampMs) -> String {
     let mut quoted = Vec::new();
     json::put_date(&mut quoted, TimestampMs(at.0 - at.0 % 1000));

@@ -24,7 +24,8 @@ fn ledger() -> Ledger {
     ledger
 }
 
-/// Answers with the samples of the requests `raw`, and the sum of those of `summed`. Returns found, lost, wrong and unchecked.
+/// Responds with the samples of the requests `raw`, and the sum of those of `summed`. Returns found, lost, wrong and
+/// unchecked.
 fn read(ledger: &mut Ledger, second: i64, raw: &[u64], summed: &[u64], warnings: &[&str]) -> [u64; 4] {
     let window = ledger.begin_read(START_MS, START_MS + second * 1000).unwrap();
     respond(ledger, &window, raw, summed, warnings)

@@ -18,7 +18,7 @@ pub struct GceDiscovery {
     pub port: i64,
     pub tag_separator: String,
     pub refresh_interval: DurationMs,
-    /// The block has no settings for it: the defaults, with the proxy of the environment.
+    /// The default client settings, with the proxy of the environment. The block has no keys for them.
     pub http_client: HttpClientConfig,
 }
 
@@ -28,7 +28,7 @@ pub struct AzureDiscovery {
     /// The name of the cloud, as written.
     pub environment: String,
     pub subscription_id: String,
-    /// The value of a label. `identity` has the tenant of the login.
+    /// Only the value of a label. `identity` has the tenant of the login.
     pub tenant_id: String,
     /// Empty for the whole subscription.
     pub resource_group: String,
@@ -70,7 +70,7 @@ impl AzureDiscovery {
             "ManagedIdentity" => AzureIdentity::Managed { client_id: given(&raw.client_id) },
             "WorkloadIdentity" => AzureIdentity::WorkloadOfEnvironment,
             "SDK" => AzureIdentity::Environment { tenant_id: given(&raw.tenant_id) },
-            // `OAuth`. Other methods were refused.
+            // `OAuth`. Validation has rejected other methods.
             _ => AzureIdentity::Application {
                 client_id: raw.client_id.clone(),
                 tenant_id: raw.tenant_id.clone(),

@@ -8,7 +8,7 @@ use crate::raw::discovery::kubernetes::KubernetesSd;
 /// One entry of `kubernetes_sd_configs`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct KubernetesDiscovery {
-    /// What becomes targets.
+    /// The kind of objects that become targets.
     pub role: KubernetesRole,
     /// How the API server is reached.
     pub access: KubernetesAccess,
@@ -16,7 +16,7 @@ pub struct KubernetesDiscovery {
     pub own_namespace: bool,
     /// Namespaces that are searched; all if there are none, unless `own_namespace` is set.
     pub namespaces: Vec<String>,
-    /// What the API server selects, by role.
+    /// The selectors that the API server applies, by role.
     pub selectors: BTreeMap<KubernetesRole, KubernetesSelector>,
     /// Labels of related objects.
     pub attach: AttachMetadata,
@@ -42,14 +42,13 @@ pub enum KubernetesRole {
 /// How an API server is reached.
 #[derive(Clone, Debug, PartialEq)]
 pub enum KubernetesAccess {
-    /// With the service account of Narthex' own pod.
+    /// Uses the service account of Narthex's own pod.
     ServiceAccount,
-    /// As this kubeconfig file says.
+    /// Uses the settings in this kubeconfig file.
     Kubeconfig(String),
-    /// At a URL, with the client's own settings.
+    /// Connects to a URL, with the client's own settings.
     Server {
         url: String,
-        /// How to connect.
         http_client: Box<HttpClientConfig>,
     },
 }
@@ -57,9 +56,9 @@ pub enum KubernetesAccess {
 /// Selectors in the syntax of Kubernetes. An empty one selects everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KubernetesSelector {
-    /// By labels.
+    /// The label selector.
     pub label: String,
-    /// By fields.
+    /// The field selector.
     pub field: String,
 }
 

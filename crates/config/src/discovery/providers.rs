@@ -49,7 +49,7 @@ pub enum Provider {
 pub struct Ecs {
     /// Region, endpoint and credentials.
     pub access: Box<Ec2Discovery>,
-    /// Empty for all.
+    /// Empty for all clusters.
     pub clusters: Vec<String>,
     pub request_concurrency: i64,
 }
@@ -57,7 +57,7 @@ pub struct Ecs {
 #[derive(Clone, Debug, PartialEq)]
 pub struct OpenStack {
     pub role: OpenStackRole,
-    /// `None` for that of the environment.
+    /// `None` uses the credentials of the environment.
     pub login: Option<KeystoneLogin>,
     pub region: String,
     /// `public`, `internal` or `admin`.
@@ -273,7 +273,7 @@ impl ProviderDiscovery {
             consumer_key: sd.consumer_key.clone(),
         };
         let provider = if sd.service == "vps" { Provider::OvhVps(ovh) } else { Provider::OvhDedicatedServers(ovh) };
-        // Its targets have no port.
+        // The targets of this mechanism have no port.
         let mut discovery = Self::new(provider, 0, sd.refresh_interval, &RawHttpClient::defaults());
         discovery.http_client.proxy.from_environment = true;
         discovery
@@ -299,7 +299,7 @@ impl ProviderDiscovery {
 
     fn new(provider: Provider, port: i64, refresh_interval: DurationMs, client: &RawHttpClient) -> ProviderDiscovery {
         let mut http_client = HttpClientConfig::from_raw(client);
-        // These send credentials in bodies or headers that a redirect would take to another host.
+        // These providers send credentials in bodies or headers that a redirect would take to another host.
         http_client.follow_redirects &=
             !["ecs", "lightsail", "openstack", "ovhcloud", "scaleway"].contains(&provider.name());
         ProviderDiscovery { provider, port, refresh_interval, http_client }

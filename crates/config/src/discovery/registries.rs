@@ -14,7 +14,7 @@ pub struct NomadDiscovery {
     /// `*` stands for all namespaces.
     pub namespace: String,
     pub region: String,
-    /// Whether any server may answer, not only the leader.
+    /// Whether any server may respond, not only the leader.
     pub allow_stale: bool,
     pub tag_separator: String,
     pub refresh_interval: DurationMs,

@@ -1,4 +1,4 @@
-//! Mechanisms that ask a server every now and then: DNS, Consul, Docker, EC2.
+//! Mechanisms that poll a server: DNS, Consul, Docker, EC2.
 
 use std::collections::BTreeMap;
 
@@ -45,19 +45,19 @@ pub struct ConsulDiscovery {
     pub server: String,
     /// `http` or `https`
     pub scheme: String,
-    /// What stands in front of the paths of the API.
+    /// The prefix of the API's paths.
     pub path_prefix: String,
     /// The ACL token.
     pub token: Secret,
-    /// The agent's own, if empty.
+    /// If empty, the agent's own datacenter is used.
     pub datacenter: String,
     /// Only in Consul Enterprise.
     pub namespace: String,
     /// Only in Consul Enterprise.
     pub partition: String,
-    /// Stands between, before and behind tags.
+    /// The text between, before and after tags.
     pub tag_separator: String,
-    /// Whether any server may answer, not only the leader.
+    /// Whether any server may respond, not only the leader.
     pub allow_stale: bool,
     /// Minimum time between two requests for the same service.
     pub refresh_interval: DurationMs,
@@ -71,7 +71,6 @@ pub struct ConsulDiscovery {
     pub filter: String,
     /// Filters instances, in Consul's language.
     pub health_filter: String,
-    /// How to connect.
     pub http_client: HttpClientConfig,
 }
 
@@ -80,19 +79,19 @@ pub struct ConsulDiscovery {
 pub struct DockerDiscovery {
     /// Where the daemon listens: `unix:///var/run/docker.sock`, `tcp://…`, `http://…` or `https://…`.
     pub host: String,
-    /// What becomes targets.
+    /// The kind of objects that become targets.
     pub role: DockerRole,
     /// The port of targets that publish none.
     pub port: i64,
-    /// What the daemon selects: values by name.
+    /// The filters that the daemon applies: values by name.
     pub filters: BTreeMap<String, Vec<String>>,
-    /// How often the daemon is asked.
+    /// How often the daemon is polled.
     pub refresh_interval: DurationMs,
-    /// How to connect, unless `host` is a socket.
+    /// Client settings. If `host` is a socket, no proxy is used.
     pub http_client: HttpClientConfig,
 }
 
-/// What Docker knows and becomes targets.
+/// A kind of Docker object that becomes targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DockerRole {
     /// Containers of one daemon.
@@ -113,11 +112,11 @@ pub enum DockerRole {
 /// `ec2_sd_configs`
 #[derive(Clone, Debug, PartialEq)]
 pub struct Ec2Discovery {
-    /// URL of the API; that of the region, if empty.
+    /// URL of the API. If empty, the region's URL is used.
     pub endpoint: String,
-    /// The region; that of the environment, if empty.
+    /// If empty, the region comes from the environment.
     pub region: String,
-    /// The key with which requests are signed; that of the environment, if it or its secret is empty.
+    /// The key with which requests are signed. If it or its secret is empty, the key comes from the environment.
     pub access_key: String,
     /// The secret of the key.
     pub secret_key: Secret,
@@ -127,13 +126,12 @@ pub struct Ec2Discovery {
     pub role_arn: String,
     /// A condition of the role.
     pub external_id: String,
-    /// How often the API is asked.
+    /// How often the API is polled.
     pub refresh_interval: DurationMs,
     /// The port of all targets.
     pub port: i64,
-    /// What the API selects: values by name.
+    /// The filters that the API applies: values by name.
     pub filters: Vec<(String, Vec<String>)>,
-    /// How to connect.
     pub http_client: HttpClientConfig,
 }
 
@@ -144,7 +142,7 @@ impl DnsDiscovery {
             "AAAA" => DnsRecordType::Aaaa,
             "MX" => DnsRecordType::Mx,
             "NS" => DnsRecordType::Ns,
-            // Others were refused.
+            // Validation has rejected other types.
             _ => DnsRecordType::Srv,
         };
         DnsDiscovery { names: raw.names.clone(), record, port: raw.port, refresh_interval: raw.refresh_interval }
@@ -201,7 +199,7 @@ impl DockerDiscovery {
         let role = match raw.role.as_str() {
             "nodes" => DockerRole::Nodes,
             "services" => DockerRole::Services,
-            // Others were refused.
+            // Validation has rejected other roles.
             _ => DockerRole::Tasks,
         };
         DockerDiscovery {

@@ -14,7 +14,7 @@ const DOMAIN: &str = "core.windows.net";
 /// A container of Azure Blob Storage.
 #[derive(Clone, Debug, PartialEq)]
 pub struct AzureConfig {
-    /// Not empty, as is `container`.
+    /// Neither `account` nor `container` is empty.
     pub account: String,
     pub container: String,
     /// The URL of the account, without `/` at its end.

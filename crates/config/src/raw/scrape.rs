@@ -116,7 +116,7 @@ impl RawScrapeConfig {
         }
     }
 
-    /// Writes them out, so that they are printed.
+    /// Stores the job's effective protocols in `scrape_protocols`, so that they are printed.
     pub(crate) fn fill_protocols(&mut self, features: ScrapeFeatures) {
         let names = self.protocols(features).into_iter().map(|protocol| ProtocolName(protocol.name().to_owned()));
         self.scrape_protocols.0 = Some(names.collect());

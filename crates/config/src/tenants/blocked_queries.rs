@@ -1,4 +1,4 @@
-//! `blocked_queries`: the queries that the API refuses. The keys `pattern`, `regex` and `reason` are Mimir's.
+//! `blocked_queries`: the queries that the API rejects. The keys `pattern`, `regex` and `reason` are Mimir's.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use super::values::Text;
 use crate::error::{Position, TextError};
 use crate::yaml::record;
 
-/// Entries of one list. Each query is compared with all of them.
+/// Maximum number of entries in one list. Each query is compared with all of them.
 const ENTRIES_MAX: usize = 256;
-/// Memory of the regular expressions of one list.
+/// Maximum memory of the regular expressions of one list.
 const REGEXP_BYTES_MAX: usize = 8 << 20;
 
 /// An entry of `blocked_queries`. A query must fulfil all of its conditions.
@@ -29,7 +29,7 @@ pub struct BlockedQuery {
 enum Pattern {
     /// The expression as Prometheus prints it, so that its layout does not matter.
     Printed(String),
-    /// As in Mimir, it also matches a query that equals its text.
+    /// As in Mimir, a regular expression also matches a query that equals its text.
     Regexp(Regexp, String),
 }
 
@@ -39,7 +39,7 @@ pub struct AskedQuery<'a> {
     pub text: &'a str,
     /// The expression as Prometheus prints it.
     pub printed: &'a str,
-    /// From the headers of Grafana.
+    /// The dashboard that Grafana's headers name.
     pub dashboard: Option<&'a str>,
     pub panel: Option<&'a str>,
 }

@@ -18,7 +18,7 @@ use crate::yaml::{Document, Encode, Out, Refusal, record};
 use crate::{AlertingConfig, AlertmanagerConfig, NameValidation, RelabelConfig, go};
 
 const START: Position = Position { line: 1, column: 1 };
-/// Distributors look for each of these labels in every series.
+/// Maximum number of cluster labels. Distributors look for each of them in every series.
 const CLUSTER_LABELS_MAX: usize = 8;
 
 /// Parses the text of the file. File names in it are relative to `dir`.
@@ -26,8 +26,8 @@ pub fn parse_tenants(text: &str, dir: &str) -> Result<TenantsFile, TextError> {
     read(text)?.check(dir)
 }
 
-/// The same for a text that replaces `in_force`, with which tenants are on. It also refuses omissions that would show
-/// data to others: a file that is cut off is often valid YAML.
+/// Like [`parse_tenants`], for a text that replaces `in_force`, with which multi-tenancy is on. It also rejects
+/// omissions that would expose data to other tenants: a truncated file is often valid YAML.
 pub fn parse_next_tenants(text: &str, dir: &str, in_force: &TenantsFile) -> Result<TenantsFile, TextError> {
     let raw = read(text)?;
     let file = raw.check(dir)?;
@@ -272,7 +272,7 @@ impl RawFile {
 }
 
 impl RawTenant {
-    /// `at` is the position of its name.
+    /// `at` is the position of the tenant's name.
     fn check(&self, at: Position, defaults: &RawSettings, dir: &str) -> Result<Tenant, TextError> {
         if self.scrape_jobs.iter().chain(&self.rule_files).any(|entry| entry.text.is_empty()) {
             return refuse(&[at], "scrape_jobs and rule_files cannot have an empty entry");

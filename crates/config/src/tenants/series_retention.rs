@@ -10,11 +10,11 @@ use super::values::Text;
 use crate::error::{Position, TextError};
 use crate::yaml::record;
 
-/// Entries of one list. Each series of a block is compared with all of them.
+/// Maximum number of entries in one list. Each series of a block is compared with all of them.
 const RETENTION_ENTRIES_MAX: usize = 256;
-/// Text of the selectors of one list. The bucket keeps it for each tenant.
+/// Maximum length of the selectors of one list. The bucket keeps their text for each tenant.
 const SELECTOR_BYTES_MAX: usize = 64 << 10;
-/// Memory of the matchers of one list. Parsing a selector may take twice as much.
+/// Maximum memory of the matchers of one list. Parsing a selector may take twice as much.
 const MATCHER_BYTES_MAX: usize = 8 << 20;
 /// A shorter retention probably has minutes instead of months.
 const RETENTION_MIN: DurationMs = DurationMs::hours(1);
@@ -23,7 +23,7 @@ const RETENTION_MIN: DurationMs = DurationMs::hours(1);
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SeriesRetention {
     pub selector: String,
-    /// Zero is for ever.
+    /// Zero keeps the series forever.
     pub retention: DurationMs,
     pub line: usize,
     /// The line of an earlier entry that certainly matches all series of this one.
@@ -103,7 +103,7 @@ pub(super) fn check(raw: &[Option<RawEntry>], at: Position) -> Result<Arc<[Serie
     Ok(checked.into_iter().map(|(entry, _)| entry).collect())
 }
 
-/// Whether all series that satisfy `matchers` satisfy `condition`. In doubt they do not.
+/// Whether all series that satisfy `matchers` satisfy `condition`. Returns false in doubt.
 fn implies(matchers: &[Matcher], condition: &Matcher) -> bool {
     let is_pattern = |pattern: &str| condition.op() == MatchOp::Regex && condition.value() == pattern;
     let wants_any_value = is_pattern(".+") || (condition.op() == MatchOp::NotEqual && condition.value().is_empty());

@@ -14,7 +14,7 @@ pub(crate) struct Text {
     pub(crate) at: Position,
 }
 
-/// The value of a limit. Go's YAML would read `1.000` as 1, `0.5` as 0 and `0100` as 64; these are refused.
+/// The value of a limit. Go's YAML would read `1.000` as 1, `0.5` as 0 and `0100` as 64; these are rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Count(pub(crate) u64);
 

@@ -110,7 +110,7 @@ pub(crate) trait Decode: Default {
 /// What to do with unknown keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownKeys {
-    /// They are errors.
+    /// Unknown keys are errors.
     Refuse,
     Ignore,
 }

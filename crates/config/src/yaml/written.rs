@@ -4,7 +4,7 @@ use super::tree::Kind;
 use super::{Document, NodeId, Out};
 use crate::secret::SHOWN;
 
-/// The document must have been decoded, which marks its secrets and refuses excessive or circular aliases.
+/// The document must have been decoded, which marks its secrets and rejects excessive or circular aliases.
 pub(crate) fn as_written(doc: &Document, id: NodeId) -> Out {
     let id = doc.resolve(id);
     match &doc.node(id).kind {

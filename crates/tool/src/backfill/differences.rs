@@ -20,7 +20,7 @@ const RELATIVE_ERROR_MAX: f64 = 1e-9;
 #[derive(Default)]
 pub(super) struct Differences {
     count: u64,
-    /// The times of the first and the last one.
+    /// The times of the first and the last difference.
     span_ms: Option<(i64, i64)>,
 }
 

@@ -15,9 +15,9 @@ use super::{Error, Probe};
 use crate::query::print::{At, Metric, Number};
 use crate::query::{form, seconds, shown};
 
-/// Evaluations in one query, unless the server refuses as many.
+/// Number of evaluations in one query, unless the server rejects that many.
 const STEPS_MAX: i64 = 2880;
-/// Of one answer. Its samples take about three times as much memory.
+/// Maximum size of one response. Its samples take about three times as much memory.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 /// How long a query finds a sample, by default.
 const LOOKBACK_MS: i64 = DurationMs::mins(5).0;
@@ -27,7 +27,7 @@ pub(super) type Samples = Vec<(i64, SampleValue)>;
 
 pub(super) struct Evaluation<'a> {
     pub(super) rule: &'a RuleDefinition,
-    /// Neither counts staleness markers.
+    /// Neither `new_samples` nor `old_samples` counts staleness markers.
     pub(super) new_samples: u64,
     pub(super) old_samples: u64,
     pub(super) differences: Differences,
@@ -250,7 +250,7 @@ impl<'a> Evaluation<'a> {
     }
 }
 
-/// Refuses what a ruler would not store.
+/// Rejects samples that a ruler would not store.
 fn check(labels: &Labels, samples: &Samples) -> Result<(), Error> {
     if let Some(pair) = samples.windows(2).find(|pair| pair[0].0 == pair[1].0) {
         return Err(Error::Duplicate { labels: labels.clone(), at: TimestampMs(pair[0].0) });
@@ -282,7 +282,7 @@ fn follows_other_writer(stored: &[i64], at: i64, interval_ms: i64) -> bool {
     previous % interval_ms != 0 || later.first().is_some_and(|next| next - previous <= LOOKBACK_MS)
 }
 
-/// Whether fewer steps may help: after a limit of the server, its timeout, or a long answer.
+/// Whether fewer steps may help: after a limit of the server, its timeout, or a response that is too long.
 fn is_too_large(error: &transfer::Error) -> bool {
     match error {
         transfer::Error::Refused { status: 422, .. } | transfer::Error::Body { .. } => true,

@@ -14,7 +14,7 @@ use crate::usage::printable;
 #[derive(Default)]
 struct Findings {
     corrected: Vec<String>,
-    /// These need a different expression.
+    /// Findings that need a different expression.
     uncorrected: Vec<String>,
     warnings: Vec<String>,
 }
@@ -22,7 +22,7 @@ struct Findings {
 /// A label that rules must keep.
 struct RequiredLabel<'a> {
     name: &'a str,
-    /// The recorded metrics that cannot have it, such as constants.
+    /// The recorded metrics that cannot have the label, such as constants.
     metrics_without: BTreeSet<&'a str>,
 }
 

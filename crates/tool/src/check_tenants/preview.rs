@@ -1,4 +1,4 @@
-//! Asks a server what the retentions of a tenants file would remove.
+//! Queries a server for what the retentions of a tenants file would remove.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -38,7 +38,7 @@ enum PreviewError {
 }
 
 pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console<'_>) -> io::Result<Outcome> {
-    // By line and selector. An entry of `defaults` is in use if any tenant uses it.
+    // Keyed by line and selector. An entry of `defaults` is in use if any tenant uses it.
     let mut is_unused = BTreeMap::new();
     let mut removes = false;
     let mut stored_blocks = 0;

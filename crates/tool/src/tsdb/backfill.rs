@@ -1,4 +1,5 @@
-//! `tsdb create-blocks-from rules`: asks a server for the past of recording rules, and writes it as blocks.
+//! `tsdb create-blocks-from rules`: evaluates recording rules over the past on a server, and writes the results as
+//! blocks.
 
 use std::fs;
 use std::io;
@@ -18,7 +19,7 @@ use crate::query::{Client, matrix, seconds, shown, time_or};
 
 /// The default end is this long ago, because a server still holds newer samples in its head.
 const END_AGO: DurationMs = DurationMs::hours(3);
-/// Evaluations in one request. Servers refuse more than 11,000.
+/// Number of evaluations in one request. Servers reject more than 11,000.
 const STEPS_MAX: i64 = 10_000;
 
 /// Options of the command.
@@ -34,7 +35,7 @@ pub struct Backfill {
     pub now: TimestampMs,
     /// The data directory.
     pub output: PathBuf,
-    /// As in [`Creation`](super::create::Creation).
+    /// Maximum time range of a block, as in [`Creation`](super::create::Creation).
     pub block_duration_max: DurationMs,
     pub human_readable: bool,
     pub quiet: bool,

@@ -79,7 +79,7 @@ fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console:
     Ok(())
 }
 
-/// Unlike the other commands, this one must not pass over a block without a word: its user may delete the old folder.
+/// Unlike the other commands, `convert` must not skip a block silently: its user may delete the old folder.
 fn metas(path: &Path, console: &mut Console<'_>) -> Result<Vec<BlockMeta>, Stop> {
     let mut metas = Vec::new();
     for ulid in names(path)? {
@@ -112,7 +112,7 @@ fn convert(
     deletions: &ListedDeletions,
 ) -> Result<Option<BlockMeta>, Box<dyn std::error::Error>> {
     let block = Arc::new(open(folder)?);
-    // Nothing takes the new block for complete before it is checked. An interrupted run may have left the folder.
+    // No reader may treat the new block as complete before it is checked. An interrupted run may have left the folder.
     let scratch = to.join(format!("converted{CREATION_SUFFIX}"));
     LocalDirectory.remove_dir(&scratch)?;
     LocalDirectory.create_dir(&scratch)?;

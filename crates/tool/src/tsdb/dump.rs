@@ -40,7 +40,7 @@ pub struct Dump {
 
 /// Prints the samples in all blocks, sorted by labels and time.
 pub fn run(dump: &Dump, console: &mut Console<'_>) -> io::Result<Outcome> {
-    // The log of Prometheus, and that of Narthex.
+    // The WAL folders of Prometheus and of Narthex.
     let has_log = ["wal", "log"].iter().any(|name| has_files(&dump.path.join(name)));
     if has_log {
         writeln!(console.err, "samples that are not in blocks yet are left out")?;
