@@ -1,4 +1,4 @@
-//! Requests to the query API, and the comparison of answers.
+//! Requests to the query API, and the comparison of results.
 
 use std::collections::BTreeMap;
 
@@ -43,7 +43,7 @@ struct Vectors<'a> {
     result: Vec<Series<'a>>,
 }
 
-/// Parses an answer that is a vector or a matrix.
+/// Parses a response whose result is a vector or a matrix.
 pub fn parse(body: &[u8]) -> Result<Vec<Series<'_>>> {
     let envelope: Envelope<'_> = serde_json::from_slice(body).context("not an answer of the query API")?;
     match envelope.data {
@@ -55,12 +55,12 @@ pub fn parse(body: &[u8]) -> Result<Vec<Series<'_>>> {
 #[derive(Debug)]
 pub enum Reply {
     Answer(Vec<u8>),
-    /// The status was 4xx: the system does not support the query, or refuses to run it.
+    /// The status was 4xx: the system does not support the query, or rejects it.
     Refusal(String),
 }
 
 impl Reply {
-    /// Fails unless the answer has series.
+    /// Fails unless the result has series.
     pub fn with_series(self) -> Result<Vec<u8>> {
         match self {
             Reply::Answer(body) if parse(&body)?.is_empty() => bail!("the answer is empty"),
@@ -70,7 +70,7 @@ impl Reply {
     }
 }
 
-/// Runs a range query, or without a step an instant query at the end of the range. A refusal is no error.
+/// Runs a range query, or without a step an instant query at the end of the range. A rejection is not an error.
 pub fn ask(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: Option<i64>) -> Result<Reply> {
     ask_below(client, "", query, start_ms, end_ms, step_ms)
 }
@@ -146,7 +146,7 @@ pub fn key<'a>(labels: impl Iterator<Item = (&'a str, &'a str)>) -> String {
     key
 }
 
-/// The relative error up to which answers are equal, because systems add values in different orders.
+/// The relative error up to which results are equal, because systems add values in different orders.
 pub const ERROR: f64 = 1e-9;
 
 /// Whether two values are equal within a relative error; NaN equals NaN.
@@ -154,7 +154,7 @@ pub fn close(a: f64, b: f64, relative: f64) -> bool {
     a == b || (a.is_nan() && b.is_nan()) || (a - b).abs() <= relative * a.abs().max(b.abs())
 }
 
-/// Describes the first difference between two answers, if there is one. Values may differ by a relative error.
+/// Describes the first difference between two results, if there is one. Values may differ by a relative error.
 pub fn compare(ours: &[u8], theirs: &[u8], relative: f64) -> Result<Option<String>> {
     let ours = by_labels(ours)?;
     let theirs = by_labels(theirs)?;

@@ -230,7 +230,7 @@ pub struct Bench {
     pub systems: Vec<System>,
     /// Narthex, for the phases with a cluster.
     pub narthex: System,
-    /// Another program of Narthex, for the phases `history`, `recent` and `overload`.
+    /// Another Narthex binary, for the phases `history`, `recent` and `overload`.
     pub baseline: Option<System>,
     /// The clusters of the phase `replicas`.
     pub clusters: Vec<System>,

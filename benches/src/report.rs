@@ -56,7 +56,7 @@ struct Row {
 pub struct Report {
     file: File,
     rows: Vec<Row>,
-    /// Differing answers and failed phases. They do not end the run.
+    /// Differing results and failed phases. They do not end the run.
     pub failures: Vec<String>,
 }
 

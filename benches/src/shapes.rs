@@ -22,8 +22,8 @@ pub struct Shape {
 }
 
 impl Shape {
-    /// The relative error up to which answers are equal. In a bucket of a native histogram, Prometheus 2 interpolates linearly and
-    /// Prometheus 3 exponentially.
+    /// The relative error up to which results are equal. In a bucket of a native histogram, Prometheus 2 interpolates
+    /// linearly and Prometheus 3 exponentially.
     pub fn error(&self) -> f64 {
         if self.query.contains(native::NAME) { 1e-2 } else { ERROR }
     }
@@ -84,9 +84,9 @@ impl Class {
 
 /// The name, the number of series, and the query. `$one` is the instance of one target.
 ///
-/// All results are small, so that the time of the engine is measured and not that of writing JSON. No result is empty, because
-/// an empty one counts as "cannot answer". Windows in subqueries whose steps are at the times of samples are no multiples of
-/// 15 s: Prometheus 2 includes a sample on the left edge of a window, 3 does not.
+/// All results are small, so that the time of the engine is measured and not that of writing JSON. No result is empty,
+/// because an empty one counts as an unsupported query. Windows in subqueries whose steps are at the times of samples
+/// are no multiples of 15 s: Prometheus 2 includes a sample on the left edge of a window, 3 does not.
 const TABLE: [(&str, Reads, &str); 36] = [
     ("single series", Reads::Few, r#"node_load1{instance="$one"}"#),
     ("single series, rate", Reads::Few, r#"rate(process_cpu_seconds_total{instance="$one"}[5m])"#),

@@ -1,4 +1,4 @@
-//! The systems that are compared: their programs, command lines and differences.
+//! The systems that are compared: their binaries, command lines and differences.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,7 @@ use crate::fleet::Fleet;
 use crate::machine;
 use crate::phases::RULES_INTERVAL_S;
 
-/// A program and its mode.
+/// A binary and its mode.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
     /// Narthex with default settings, which acknowledges a write when it is on disk.
@@ -26,7 +26,7 @@ pub enum Kind {
     Groups,
     /// Narthex with `--compactor.format=parquet`.
     Parquet,
-    /// Another program of Narthex, such as the last release.
+    /// Another Narthex binary, such as the last release.
     Baseline,
     /// VictoriaMetrics as a cluster with three replicas.
     VictoriaCluster,
@@ -57,7 +57,7 @@ impl Kind {
         }
     }
 
-    /// The name of the program.
+    /// The name of the binary.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Narthex | Kind::NarthexInterval | Kind::Cluster3 | Kind::Groups | Kind::Parquet | Kind::Baseline => {
@@ -69,7 +69,7 @@ impl Kind {
         }
     }
 
-    /// The environment variable that names the program of a peer.
+    /// The environment variable that names a peer's binary.
     pub fn variable(self) -> &'static str {
         match self {
             Kind::Prometheus => "NARTHEX_PROMETHEUS",
@@ -97,12 +97,12 @@ impl std::str::FromStr for Kind {
     }
 }
 
-/// An installed program.
+/// An installed binary.
 #[derive(Clone, Debug)]
 pub struct System {
     pub kind: Kind,
     pub binary: PathBuf,
-    /// The version, from the program or its package.
+    /// The version, from the binary or its package.
     pub version: String,
     /// The year of the release or, if it is not known, of the build. Empty if neither is.
     pub year: String,
@@ -318,7 +318,7 @@ pub(crate) fn libfaketime() -> Result<PathBuf> {
     Ok(peer("libfaketime", "NARTHEX_PEER_LIBFAKETIME")?.0)
 }
 
-/// The program of a peer and the version of its package, from the environment or from `tools/peers.sh`.
+/// A peer's binary and the version of its package, from the environment or from `tools/peers.sh`.
 fn peer(name: &str, variable: &str) -> Result<(PathBuf, String)> {
     if let Some(path) = harness::variable(variable) {
         return Ok((PathBuf::from(path), packaged_version(name)));

@@ -1,7 +1,7 @@
 //! Checks stored samples: reads them with queries and compares them with the values that follow from the seed.
 //!
-//! After remote write, the count and the sum of each series' samples are compared, which keeps answers small. For some targets
-//! each sample is compared with its time.
+//! After remote write, the count and the sum of each series' samples are compared, which keeps responses small. For
+//! some targets each sample is compared with its time.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::time::Duration;

@@ -1,5 +1,5 @@
 //! Counts the instructions of inner loops with callgrind. Other load on the machine does not change the result, so that
-//! changes of a few per cent are visible, unlike in measured times. The program compares the counts with `kept.txt`,
+//! changes of a few per cent are visible, unlike in measured times. This binary compares the counts with `kept.txt`,
 //! and fails if a loop takes a tenth more.
 //!
 //! Each loop runs in two processes under valgrind, with one and with three rounds. The difference is the cost of two
@@ -106,7 +106,7 @@ fn collected(said: &str) -> Option<u64> {
     line.1.trim().parse().ok()
 }
 
-/// The version of the compiler in the path, with which `make` built this program.
+/// The version of the compiler in the path, with which `make` built this binary.
 fn rustc_version() -> Result<String> {
     let output = Command::new("rustc").arg("--version").output().context("run rustc")?;
     ensure!(output.status.success(), "rustc --version: {}", output.status);

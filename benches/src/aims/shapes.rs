@@ -14,7 +14,7 @@ const PEERS: [Kind; 2] = [Kind::Prometheus, Kind::VictoriaMetrics];
 struct Speed {
     class: Class,
     peer: Kind,
-    /// The geometric mean over the queries of the class that the peer can answer.
+    /// The geometric mean over the queries of the class that the peer can evaluate.
     mean: f64,
     /// The minimum for each of these queries.
     each: f64,
@@ -27,8 +27,8 @@ const SPEEDS: [Speed; 4] = [
     speed(Class::Instant, Kind::VictoriaMetrics, 2.0, 0.0),
 ];
 
-/// Aims that are not reached yet. These lower bounds are checked instead, so that a regression is noticed. They leave room for
-/// a noisy machine.
+/// Aims that are not reached yet. These lower bounds are checked instead, so that a regression is noticed. They leave a
+/// margin for a noisy machine.
 const LOWER_BOUNDS: [(Phase, Speed); 4] = [
     (Phase::Promql, speed(Class::ManyOverRange, Kind::Prometheus, 13.0, 3.0)),
     (Phase::Promql, speed(Class::Instant, Kind::Prometheus, 4.0, 0.0)),
@@ -72,8 +72,8 @@ impl Verdict {
     }
 }
 
-/// Checks one phase. If a peer cannot answer a query, only the other peer counts. A peer without any figure was not measured,
-/// which fails the check. So does a query without a figure of Narthex.
+/// Checks one phase. If a peer cannot evaluate a query, only the other peer counts. A peer without any figure was not
+/// measured, which fails the check. So does a query without a figure of Narthex.
 pub(super) fn judge(report: &Report, phase: Phase) -> Verdict {
     let mut verdict = Verdict { text: String::new(), met: true };
     let measured =
@@ -183,7 +183,7 @@ mod tests {
 
     const PHASE: Phase = Phase::Promql;
 
-    /// The milliseconds of a query. `None`: the system cannot answer it.
+    /// The milliseconds of a query. `None` if the system cannot evaluate it.
     type Times = fn(Kind, &str, Form, Class) -> Option<f64>;
     /// Mebibytes at the peak over all queries, and in the query "sum(rate), 15 s".
     type Memory = fn(Kind) -> (f64, f64);

@@ -122,7 +122,7 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     subjects.iter().try_for_each(|subject| subject.verify(history))
 }
 
-/// Measures the CPU of all processes per query, and compares the answers.
+/// Measures the CPU of all processes per query, and compares the results.
 fn queries(subjects: &[Subject<'_>], history: History) -> Result<()> {
     let Some(first) = subjects.first() else { return Ok(()) };
     let fleet = first.fleet;

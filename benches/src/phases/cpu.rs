@@ -39,7 +39,7 @@ pub(super) fn during<T>(processes: &[&Process], work: impl FnOnce() -> Result<T>
     Ok((result, read()?.iter().zip(&before).map(|(now, before)| now.ms_since(before)).sum()))
 }
 
-/// The answer to a query, and its mean CPU time in milliseconds while it is repeated for `time` after a warm-up.
+/// The result of a query, and its mean CPU time in milliseconds while it is repeated for `time` after a warm-up.
 pub(super) fn of_query<T>(
     processes: &[&Process],
     time: Duration,

@@ -75,7 +75,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     Ok(())
 }
 
-/// Returns the answers to the panels.
+/// Returns the results of the panels.
 fn measure_system(
     bench: &Bench,
     run: usize,

@@ -17,7 +17,7 @@ const RECEIVED: &str = "narthex_distributor_received_samples_total ";
 
 pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut Report) -> Result<()> {
     if system.kind == Kind::VictoriaMetrics {
-        // It leaves sending to another program.
+        // VictoriaMetrics leaves sending to a separate binary.
         return Ok(());
     }
     let fleet = bench.fleet(bench.scale.targets);

@@ -52,7 +52,7 @@ struct Run<'a> {
     systems: &'a [System],
     day_ms: i64,
     end_ms: i64,
-    /// Of each Narthex whose answers were compared with Prometheus'.
+    /// Number of results that differ from Prometheus', for each kind of Narthex that was compared.
     different: BTreeMap<Kind, u32>,
 }
 
@@ -89,8 +89,8 @@ impl Run<'_> {
         self.measure("month", &samples, &queries)
     }
 
-    /// All kinds of series, with churn, for the bytes. No block is longer than a window, so more would change nothing.
-    /// The query only checks the answers.
+    /// Measures the stored bytes of all kinds of series, with churn. No block is longer than a window, so a longer time
+    /// would change nothing. The query only checks the results.
     fn whole_target(&mut self) -> Result<()> {
         let fleet = self.bench.fleet(1);
         let mut samples = self.samples(&fleet, MONTH_DAYS, |_| true);
@@ -171,7 +171,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// `expected` takes the answer of Prometheus. Those of VictoriaMetrics differ by design.
+    /// Stores Prometheus' result in `expected`, and compares Narthex's with it. VictoriaMetrics' results differ by
+    /// design.
     fn ask(&mut self, loaded: &Loaded<'_>, query: &Query, expected: &mut Option<Vec<u8>>) -> Result<()> {
         let system = loaded.running.system;
         let mut client = loaded.running.client();

@@ -171,7 +171,7 @@ fn start_flag(start_ms: i64) -> String {
     format!("--start={}", start_ms / 1000)
 }
 
-/// Runs `narthex tool`, with its log in the folder of `server`. Returns the log, too.
+/// Runs `narthex tool`, and writes its logs to the folder of `server`. Also returns these logs.
 fn tool(server: &Running<'_>, arguments: &[String]) -> Result<(Usage, String)> {
     let mut command = process::command(&server.system.binary);
     command.arg("tool").args(arguments);

@@ -39,7 +39,7 @@ const BLOCKS_TIME_MAX: Duration = Duration::from_secs(1_800);
 /// The time between two measurements of memory during a query.
 const MEMORY_PAUSE: Duration = Duration::from_millis(1);
 
-/// The answers of a system to all queries. `None`: it cannot answer the query.
+/// A system's results for all queries. `None` if it cannot evaluate the query.
 type Answers = Vec<Option<Vec<u8>>>;
 
 /// A running system with its measurements.
@@ -49,12 +49,12 @@ struct Subject<'a> {
     first_bytes: u64,
     peak_bytes: u64,
     answers: Answers,
-    /// The current query. `None`: the system cannot answer it.
+    /// The measurement of the current query. `None` if the system cannot evaluate it.
     current: Option<Measurement>,
 }
 
-/// Sends the history to each system, runs each query on one system after the other, and compares the answers. The systems take
-/// turns because the speed of the machine changes within minutes.
+/// Sends the history to each system, runs each query on one system after the other, and compares the results. The
+/// systems take turns because the speed of the machine changes within minutes.
 pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Report) -> Result<()> {
     let minutes = bench.scale.minutes;
     let history = if phase == Phase::Promql { History::recent(minutes) } else { History::past_range(minutes) };
@@ -232,8 +232,8 @@ struct Measurement {
 }
 
 impl Measurement {
-    /// Measures memory in the first run, so that this does not affect the times of the others. Returns the answer, too, or why
-    /// there is none.
+    /// Measures memory in the first run, so that this does not affect the times of the other runs. Also returns the
+    /// result, or why there is none.
     fn begin(
         mut client: Client,
         process: &Process,
@@ -243,7 +243,8 @@ impl Measurement {
         let (peak_bytes, reply) = ask_watched(&mut client, process, query)?;
         let answer = match reply {
             Reply::Refusal(reason) => return Ok(Err(reason)),
-            // All queries have results. If the answer is empty, the system does not support the function or the type of samples.
+            // All queries have results. If the result is empty, the system does not support the function or the type of
+            // samples.
             Reply::Answer(body) if parse(&body)?.is_empty() => return Ok(Err("the answer is empty".to_string())),
             Reply::Answer(body) => body,
         };
@@ -295,8 +296,8 @@ fn ask_watched(client: &mut Client, process: &Process, query: &Query<'_>) -> Res
     })
 }
 
-/// Compares answers with Prometheus'. Those of Narthex must be equal. Differences of VictoriaMetrics' are counted, because its
-/// language differs by design.
+/// Compares results with Prometheus'. Narthex's must be equal. VictoriaMetrics' differences are only counted, because
+/// its language differs by design.
 fn compare_answers(
     run: usize,
     phase: Phase,

@@ -1,4 +1,4 @@
-//! A range query whose answer must be complete and equal on every path and from every system.
+//! A range query whose result must be complete and equal on every path and from every system.
 
 use std::time::{Duration, Instant};
 
@@ -16,7 +16,7 @@ const FIRST_STEP_MS: i64 = 5 * 60_000 + OFF_GRID_MS;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Mode {
-    /// As a dashboard asks: with tasks and the result cache.
+    /// Like a dashboard's query: with tasks and the result cache.
     Cached,
     /// With tasks, without the result cache.
     Tasks,
@@ -61,7 +61,7 @@ impl Query {
         2 * (self.end_ms - self.start_ms) > minutes as i64 * 60_000
     }
 
-    /// Fails if the answer is empty, has a warning, or differs from the first one.
+    /// Fails if the result is empty, has a warning, or differs from the first one.
     pub(super) fn ask(&mut self, client: &mut Client, mode: Mode) -> Result<()> {
         let body = self.request(client, mode)?;
         match &self.first_answer {
@@ -79,7 +79,7 @@ impl Query {
         Ok(())
     }
 
-    /// The body of an answer without warnings.
+    /// Returns the body of a response without warnings.
     pub(super) fn request(&mut self, client: &mut Client, mode: Mode) -> Result<Vec<u8>> {
         let [start, end, step] = [self.start_ms, self.end_ms, STEP_MS].map(seconds);
         let mut form = format!("query={}&start={start}&end={end}&step={step}", percent(&self.text));

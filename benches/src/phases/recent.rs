@@ -18,7 +18,7 @@ const AGGREGATION: &str = "sum by (route) (rate(http_requests_total[5m]))";
 const DASHBOARDS: i64 = 100;
 /// Samples of each series in a request, and between the first query of a dashboard and its refresh.
 const LATE_STEPS: u64 = 10;
-/// Programs get small queries in short turns, because the speed of a machine varies by more than they differ.
+/// The binaries get small queries in short turns, because the speed of a machine varies by more than they differ.
 const TURNS: usize = 800;
 const QUERIES_PER_TURN: usize = 25;
 

@@ -72,7 +72,7 @@ fn rule_file(fleet: &Fleet) -> String {
 
 pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut Report) -> Result<()> {
     if system.kind == Kind::VictoriaMetrics {
-        // It leaves rules to another program.
+        // VictoriaMetrics leaves rules to a separate binary.
         return Ok(());
     }
     let fleet = bench.fleet(bench.scale.targets);

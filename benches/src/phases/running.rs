@@ -70,7 +70,8 @@ impl<'a> Running<'a> {
         Ok(began.elapsed())
     }
 
-    /// Waits for a condition. If the process ends or the time is over, the error has the end of the log.
+    /// Waits for a condition. If the process exits or the wait times out, the error includes the last lines of its
+    /// logs.
     pub(super) fn wait(&mut self, what: &str, most: Duration, mut holds: impl FnMut(&Self) -> bool) -> Result<()> {
         let began = Instant::now();
         while !holds(self) {

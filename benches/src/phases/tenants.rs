@@ -135,7 +135,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     };
     let [others @ .., with_rules] = Mode::ALL;
     let mut all = others.into_iter().map(start).collect::<Result<Vec<_>>>()?;
-    // An older program refuses the rules.
+    // An older binary rejects the rules.
     all.extend(report.attempt(with_rules.title(), start(with_rules)));
     let start_ms = harness::now_ms() - AGE_MS - steps as i64 * STEP_MS;
     let mut requests = [&[][..], &[("__replica__", "a")], &[("__replica__", "b")]]

@@ -16,7 +16,7 @@ use crate::system::{Kind, Purpose, System};
 /// edge, 3 does not.
 const OFF_GRID_MS: i64 = 7_000;
 
-/// The answers of a system to all queries. `None`: the query failed.
+/// A system's results for all queries. `None` if the query failed.
 type Answers = Vec<Option<Vec<u8>>>;
 
 /// Writes one sample per series and request, and measures queries and a restart with this history.
@@ -119,8 +119,8 @@ fn query(
     Ok(answers)
 }
 
-/// Compares answers with Prometheus'. Those of Narthex must be equal. Differences of VictoriaMetrics' are counted, because its
-/// language differs by design: its rates do not extrapolate and include the sample before the window.
+/// Compares results with Prometheus'. Narthex's must be equal. VictoriaMetrics' differences are only counted, because
+/// its language differs by design: its rates do not extrapolate and include the sample before the window.
 fn compare_answers(
     bench: &Bench,
     run: usize,

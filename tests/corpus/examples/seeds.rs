@@ -1,4 +1,4 @@
-//! Writes the seeds that are not text into `fuzz/corpus`: each made by our own encoders, or a damaged copy of one.
+//! Writes the seeds that are not text into `fuzz/corpus`: each made by our own encoders, or a corrupted copy of one.
 //!
 //! To be run in the root of the checkout when a format changes: `cargo run -p corpus --example seeds`. The other seeds
 //! there are written by hand.

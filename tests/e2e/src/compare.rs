@@ -1,10 +1,10 @@
-//! Compares two answers. Labels must be equal, and values equal except for rounding. NaN equals NaN.
+//! Compares two results. Labels must be equal, and values equal except for rounding. NaN equals NaN.
 
 use std::collections::BTreeMap;
 
 use crate::api::{Answer, Labels, Points};
 
-/// The allowed relative difference. Correct programs can add values in different orders.
+/// The allowed relative difference. Correct implementations can add values in different orders.
 pub const RELATIVE_MAX: f64 = 1e-12;
 
 /// Whether the order of series matters.
@@ -15,7 +15,7 @@ pub enum Order {
     Free,
 }
 
-/// The first difference between two answers.
+/// The first difference between two results.
 pub fn difference(ours: &Answer, theirs: &Answer, order: Order) -> Option<String> {
     match (ours, theirs) {
         (Answer::Vector(ours), Answer::Vector(theirs)) | (Answer::Matrix(ours), Answer::Matrix(theirs)) => {

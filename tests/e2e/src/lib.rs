@@ -1,5 +1,5 @@
-//! What end-to-end tests need beside the [`rig`]: single servers, the programs that tests compare Narthex with, and
-//! released versions. No crate of the program is linked.
+//! What end-to-end tests need beside the crate [`rig`]: single servers, the binaries that tests compare Narthex with,
+//! and released versions. No crate of Narthex is linked.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod alertmanager;

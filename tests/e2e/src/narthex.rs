@@ -88,7 +88,7 @@ impl Setup {
         self
     }
 
-    /// Runs another version of the program.
+    /// Runs another version of the binary.
     pub fn run_by(mut self, program: &Path) -> Setup {
         self.program = program.to_path_buf();
         self
@@ -99,7 +99,7 @@ impl Setup {
         Ok(self)
     }
 
-    /// Whether the program is a Prometheus 3 or later.
+    /// Whether the binary is a Prometheus 3 or later.
     pub fn is_prometheus_3(&self) -> Result<bool> {
         Ok(self.prometheus_version()?.0 >= 3)
     }
@@ -154,7 +154,7 @@ impl Setup {
         Process::start(command, &self.folder.join(log))
     }
 
-    /// The command line, without the program.
+    /// The command line, without the binary.
     pub fn arguments(&self) -> Vec<String> {
         let data = self.data().display().to_string();
         let mut arguments = if self.flags.iter().any(|flag| flag == "--agent") {

@@ -1,10 +1,11 @@
 //! Released versions of Narthex with their data, for tests of upgrades.
 //!
-//! The folder that `NARTHEX_RELEASED` names has a folder for each commit of `tests/released.txt`, with the program (`narthex.xz`), a data directory and
-//! configuration file (`data.tar.xz`), recorded answers of the program about this data (`answers.json`), and the help of its
-//! sub-commands (`flags.txt`). If the data has rule groups from the rules API, `rules.yml` is that API's list of them. Later versions
-//! have further data (`NAME.tar.xz`), with flags and answers (`NAME-answers.json`): `tenants` has several tenants, and `history`
-//! has Parquet blocks and their backup. `tools/released.sh` builds such a folder, with only the program and its help.
+//! The folder that `NARTHEX_RELEASED` names has a folder for each commit of `tests/released.txt`, with the binary
+//! (`narthex.xz`), a data directory and configuration file (`data.tar.xz`), recorded responses of the binary about this
+//! data (`answers.json`), and the help of its sub-commands (`flags.txt`). If the data has rule groups from the rules
+//! API, `rules.yml` is that API's list of them. Later versions have further data (`NAME.tar.xz`), with flags and
+//! responses (`NAME-answers.json`): `tenants` has several tenants, and `history` has Parquet blocks and their backup.
+//! `tools/released.sh` builds such a folder, with only the binary and its help.
 
 use std::fs::File;
 use std::os::unix::fs::PermissionsExt as _;
@@ -21,7 +22,7 @@ pub struct Released {
     folder: PathBuf,
 }
 
-/// A request to the HTTP API, and the recorded answer.
+/// A request to the HTTP API, and the recorded response.
 #[derive(Clone, Debug)]
 pub struct Answered {
     /// Path and query of a GET request.
@@ -33,7 +34,7 @@ pub struct Answered {
 
 #[derive(Clone, Debug)]
 pub struct FurtherData {
-    /// The flags of the program that answered.
+    /// The flags of the binary that gave the responses.
     pub flags: Vec<String>,
     pub answers: Vec<Answered>,
 }
@@ -79,7 +80,7 @@ impl Released {
         has_data
     }
 
-    /// The path of the program. It is unpacked once, beside the running test.
+    /// The path of the binary. It is unpacked once, beside the running test.
     pub fn program(&self) -> Result<PathBuf> {
         let archive = self.folder.join("narthex.xz");
         let name = format!("released-{}-{}", self.version, archive.metadata()?.len());
@@ -116,7 +117,7 @@ impl Released {
         Ok(Some(FurtherData { flags, answers: parse_answers(&recorded["answers"])? }))
     }
 
-    /// The recorded answers about its data.
+    /// The recorded responses about its data.
     pub fn answers(&self) -> Result<Vec<Answered>> {
         parse_answers(&self.read_json("answers.json")?)
     }

@@ -1,4 +1,4 @@
-//! After a crash, the log names the queries that were running.
+//! After a crash, the server's logs name the queries that were running.
 
 use std::path::Path;
 use std::thread::JoinHandle;

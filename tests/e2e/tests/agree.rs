@@ -1,4 +1,4 @@
-//! Runs a table of queries on Narthex and Prometheus over the same samples, and compares the answers.
+//! Runs a table of queries on Narthex and Prometheus over the same samples, and compares the results.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +17,7 @@ use samples::{BASE_MS, INTERVAL_MS, LENGTH_MS};
 
 /// The seed is fixed, so that a difference is found again.
 const SEED: u64 = 42;
-/// The minimum number of queries with a non-empty answer.
+/// The minimum number of queries with a non-empty result.
 const QUERIES_MIN: usize = 300;
 /// The same for each feature.
 const QUERIES_PER_FEATURE_MIN: usize = 3;
@@ -33,7 +33,7 @@ struct Grid {
     step_ms: i64,
     /// The time for `@`.
     at: &'static str,
-    /// Whether Prometheus 2 gives other answers.
+    /// Whether Prometheus 2 gives other results.
     needs_3: bool,
 }
 
@@ -121,7 +121,7 @@ struct Comparison {
     fixes_parameters: bool,
     failures: Vec<String>,
     compared: usize,
-    /// The number of non-empty answers by feature.
+    /// The number of non-empty results by feature.
     with_content: BTreeMap<&'static str, usize>,
 }
 

@@ -1,4 +1,4 @@
-//! Invalid input, a full disk and a damaged log. Errors are clear, and no acknowledged sample is lost.
+//! Invalid input, a full disk and a corrupt WAL. Errors are clear, and no acknowledged sample is lost.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -266,7 +266,7 @@ fn a_full_disk_refuses_writes_answers_reads_and_recovers() -> Result<()> {
         Ok((status == 204).then_some(()))
     })
     .with_context(|| server.process.log_tail())?;
-    // The refused request had other values. If it was stored, the greater value of each sample is kept.
+    // The rejected request had other values. If it was stored, the greater value of each sample is kept.
     acknowledged += 1;
     check_bulk(&mut server, base_ms, acknowledged).context("after space was freed")?;
     server.kill()?;
@@ -285,7 +285,7 @@ fn newest_segment(setup: &Setup) -> Result<PathBuf> {
     files.pop().context("the log has no file")
 }
 
-/// The number after `bytes=` in the log line about a torn log.
+/// The number after `bytes=` in the line that the server logs about a torn WAL.
 fn torn_bytes(log: &str) -> Option<u64> {
     let line = log.lines().find(|line| line.contains("form no record"))?;
     let digits = line.split("bytes=").nth(1)?;
@@ -352,7 +352,7 @@ fn answers_always_name_damaged_samples() -> Result<()> {
     bytes[middle] ^= 0x40;
     std::fs::write(&segment, bytes)?;
 
-    // The first start finds the damage. The second one has it on record.
+    // The first start finds the corruption. The second one has it on record.
     for start in ["finds", "remembers"] {
         let mut server = start_with_log(&setup, start)?;
         let count = server.number("count_over_time(damaged[10m])", at_ms)?;

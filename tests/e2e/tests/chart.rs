@@ -33,7 +33,7 @@ impl Chart {
         Ok(Some(Self { helm, kubectl, folder: tempfile::tempdir()? }))
     }
 
-    /// Runs a program in the test's folder, without access to any Kubernetes. Returns its output.
+    /// Runs a binary in the test's folder, without access to any Kubernetes. Returns its output.
     fn run(&self, program: impl AsRef<Path>, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(program.as_ref());
         let output = command.args(arguments).current_dir(&self.folder).env("KUBECONFIG", "/dev/null").output()?;
@@ -94,7 +94,7 @@ impl Chart {
         Ok(text_of(&release["info"]["notes"]).to_owned())
     }
 
-    /// The rendered `prometheus.yml`, which the program has checked.
+    /// The rendered `prometheus.yml`, which the binary has checked.
     fn config(&self, values: &Value) -> Result<Value> {
         let objects = self.render(values)?;
         let text = text_of(&objects["ConfigMap/narthex"]["data"]["prometheus.yml"]);
@@ -424,7 +424,7 @@ fn equal_pods_need_three_nodes_unless_a_constraint_for_nodes_says_otherwise() ->
 
 #[test]
 fn an_equal_pod_waits_for_its_repair_but_not_for_missing_peers() -> Result<()> {
-    // Answers `/-/healthy` for the hosts in RUNNING, and `/-/ready` with READY unless that is empty.
+    // Responds to `/-/healthy` for the hosts in RUNNING, and `/-/ready` with READY unless that is empty.
     const WGET: &str = r#"#!/bin/sh
 for url; do :; done
 host=${url#http://}

@@ -53,7 +53,7 @@ fn deleted_samples_are_gone_from_every_querier_at_once_and_from_the_bucket_after
         cluster.until_number(querier, &count("deleted_total"), SERIES as f64)?;
     }
 
-    // Refused until the leader has seen that every node can hide deleted samples.
+    // The request is rejected until the leader has seen that every node can hide deleted samples.
     let end = (now_ms() - 24 * HOUR_MS) / 1000;
     let delete = format!("/api/v1/admin/tsdb/delete_series?match[]=deleted_total&end={end}");
     wait::until_ok("the deletion is taken", PATIENCE, || cluster.post("querier-1", &delete))?;

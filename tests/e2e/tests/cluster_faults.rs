@@ -6,7 +6,7 @@ use e2e::wait;
 use e2e::write::Series;
 use harness::now_ms;
 
-/// Length of the log before it is damaged, so that it has many records.
+/// Length of the WAL before it is corrupted, so that it has many records.
 const LOG_BYTES: u64 = 32 << 10;
 const SERIES: i64 = 50;
 
@@ -86,7 +86,7 @@ fn a_group_that_lost_two_disks_takes_no_writes_and_its_answers_say_what_may_be_m
         ensure!(page.contains("group 0 is short: ingester-"), "{page}");
         cluster.until_logged(name, &["the cluster is short", "came back with another directory"])?;
     }
-    // The answer comes before the client's timeout of two minutes.
+    // The response comes before the client's timeout of two minutes.
     let status = cluster.push("querier-1", &series("never"))?;
     ensure!(status == 503, "a write to a group that lost two disks: status {status}");
     let answer = cluster.query("querier-1", "count(before)")?;
@@ -127,7 +127,7 @@ fn a_machine_that_went_down_before_the_log_was_synced_costs_the_directory_and_a_
     until_complete(&cluster, "querier-1", "before")
 }
 
-/// Checks that a refused node ends, and that its log and that of the ruler have the reason.
+/// Checks that a rejected node exits, and that its logs and those of the ruler have the reason.
 fn check_refused(cluster: &mut Cluster, name: &str, on_record: &str, reason: &str) -> Result<()> {
     let code = cluster.until_ended(name)?;
     ensure!(code == Some(1), "{name} ended with {code:?}");
@@ -170,7 +170,7 @@ fn of_two_nodes_of_one_name_one_is_refused_with_the_reason_on_both_sides() -> Re
     let second = cluster.add("querier", "z1")?;
     cluster.rename(&second, "querier-1");
     cluster.launch(&second)?;
-    // Usually the second node is refused. If the machine was blocked for longer than a lease, it can be the first one.
+    // Usually the second node is rejected. If the machine was blocked for longer than a lease, it can be the first one.
     let refused = wait::until("one of the two ends", PATIENCE, || {
         Ok(["querier-1", &second].into_iter().find(|name| cluster.has_ended(name)).map(str::to_owned))
     })?;

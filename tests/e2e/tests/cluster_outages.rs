@@ -11,7 +11,8 @@ use e2e::wait;
 use e2e::write::{self, Series};
 use harness::{Client, free_address, now_ms};
 
-/// Series with samples of a minute ago, a millisecond apart. Their values take as much of the log as any.
+/// Series with samples of a minute ago, a millisecond apart. Their values take as much space in the WAL as any values
+/// can.
 fn series(name: &str, count: i64, samples: i64) -> Vec<Series> {
     let from_ms = now_ms() - 60_000;
     let one = |n: i64| Series {
@@ -125,7 +126,7 @@ fn losses_of_a_single_replica_are_named_at_once_and_always() -> Result<()> {
     cluster.kill("ingester-1")?;
     cluster.damage_log("ingester-1")?;
     cluster.start("ingester-1")?;
-    // No ruler can record the loss. Writes continue, and answers have a warning.
+    // No ruler can record the loss. Writes continue, and responses have a warning.
     cluster.write("querier-1", &series("m", 50, 10))?;
     cluster.until_says("ingester-1", "were lost, and the control plane does not know it yet")?;
     let answer = cluster.query("querier-1", "sum(count_over_time(m[1h]))")?;

@@ -33,7 +33,7 @@ const STALL_MS: i64 = INTERVAL_MS / 2;
 /// Timestamps of scrapes by target.
 type Ticks = BTreeMap<String, Vec<i64>>;
 
-/// Answers each request with a counter that always grows.
+/// Responds to each request with a counter that always grows.
 fn serve(stream: &TcpStream, began: Instant) -> Result<()> {
     stream.set_nodelay(true)?;
     let mut out = stream;

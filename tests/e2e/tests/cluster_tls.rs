@@ -112,7 +112,7 @@ fn http2(address: &str, tls: &Tls) -> Result<()> {
     Ok(())
 }
 
-/// Runs an instant query and returns the whole answer.
+/// Runs an instant query and returns the whole response.
 fn query(address: &str, tls: &Tls, expr: &str) -> Result<Value> {
     let path = format!("/api/v1/query?query={}&time={}", percent(expr), now_ms() / 1000);
     let response = get(address, tls, &path)?;
@@ -215,7 +215,7 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
     until_number(&querier, &web, "sum(sum_over_time(written[1h]))", "3")?;
     until_number(&querier, &web, "count(max_over_time(up{job=\"narthex\"}[1h]) == 1)", "2")?;
 
-    // Each node refuses clients without a certificate, with one of another authority, and without TLS, on both ports.
+    // Each node rejects clients without a certificate, with one of another authority, and without TLS, on both ports.
     for name in cluster.names() {
         let page = cluster.http(&name);
         let nodes = cluster.grpc(&name);

@@ -125,7 +125,7 @@ fn admin_at_a_wrong_port_names_each_address_and_its_cause_before_the_timeout() -
     Ok(())
 }
 
-/// In a new cluster, the store would take the old blocks for those of open ranges, and leave them out of answers.
+/// In a new cluster, the store would take the old blocks for those of open ranges, and leave them out of results.
 #[test]
 fn a_store_with_the_map_of_a_lost_cluster_makes_new_rulers_wait_and_joins_no_other_cluster() -> Result<()> {
     let folder = tempfile::tempdir()?;

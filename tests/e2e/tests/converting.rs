@@ -1,4 +1,5 @@
-//! Blocks that `tool tsdb convert` has written: a server answers the same from them, and promtool reads the way back.
+//! Blocks that `tool tsdb convert` has written: a server returns the same results from them, and promtool reads blocks
+//! that are converted back.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -13,7 +14,7 @@ use harness::now_ms;
 
 const DAY_MS: i64 = 86_400_000;
 
-/// Runs a program in `folder`, and returns its output.
+/// Runs a binary in `folder`, and returns its output.
 fn run(program: &Path, folder: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<String> {
     let mut command = process::command(program);
     let output = command.args(arguments).current_dir(folder).output()?;

@@ -1,4 +1,4 @@
-//! In one process, only what the user asks for is deleted, and it stays deleted.
+//! In one process, only what the user requests is deleted, and it stays deleted.
 
 use std::path::Path;
 

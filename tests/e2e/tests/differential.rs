@@ -1,14 +1,15 @@
 //! Runs random expressions on Narthex and Prometheus, and compares results, warnings and errors.
 //!
-//! With a Prometheus 3 (`NARTHEX_PROMETHEUS`), the expressions use the whole language. With Debian's 2.42, they use the part that
-//! `since.rs` describes. Each round has other samples and other features. If Prometheus panics, the expression is rewritten
-//! (`panics.rs`). Four kinds of differences are allowed, and counted:
-//! - Prometheus gives no answer within 20 seconds.
-//! - Prometheus gives another answer when the query is repeated, or when `info()` is combined with a selector that adds nothing. One of
-//!   its answers must be equal to ours, or ours must be between them if all differ.
-//! - The answer depends on where Prometheus started a chunk of native histograms. Both must agree on histograms without empty buckets.
-//! - `topk` chose another one of equal values, or `limitk` other series. The rest of the expression must give the same without the
-//!   choice.
+//! With a Prometheus 3 (`NARTHEX_PROMETHEUS`), the expressions use the whole language. With Debian's 2.42, they use the
+//! part that `since.rs` describes. Each round has other samples and other features. If Prometheus panics, the
+//! expression is rewritten (`panics.rs`). Four kinds of differences are allowed, and counted:
+//! - Prometheus does not respond within 20 seconds.
+//! - Prometheus gives another result when the query is repeated, or when `info()` is combined with a selector that adds
+//!   nothing. One of its results must be equal to ours, or ours must be between them if all differ.
+//! - The result depends on where Prometheus started a chunk of native histograms. Both must agree on histograms without
+//!   empty buckets.
+//! - `topk` chose another one of equal values, or `limitk` other series. The rest of the expression must give the same
+//!   without the choice.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -38,7 +39,7 @@ const ROUND: usize = 500;
 const PICKED: usize = 50;
 /// The most random expressions to find one of them.
 const DRAWS_MAX: usize = 20_000;
-/// How often a query with a different answer is repeated on Prometheus.
+/// How often a query with a different result is repeated on Prometheus.
 const REPEATS: usize = 40;
 const EMPTY_PERCENT_MAX: usize = 20;
 const ERROR_PERCENT_MAX: usize = 10;
@@ -47,7 +48,7 @@ const ALLOWED_PER_MILLE_MAX: usize = 20;
 
 const FEATURES: &str = "promql-experimental-functions,promql-extended-range-selectors,promql-binop-fill-modifiers,\
     promql-per-step-stats";
-/// Expressions that had a wrong answer once, one per line. Lines that begin with `-- ` are comments.
+/// Expressions that had a wrong result once, one per line. Lines that begin with `-- ` are comments.
 const FIXED: &str = include_str!("differential/fixed.txt");
 /// Joins whose matchers may cross, in the same format. Every Prometheus knows them.
 const JOINS: &str = include_str!("differential/joins.txt");
@@ -192,7 +193,7 @@ struct Tally {
     /// Expressions that were rewritten because Prometheus panicked.
     rewritten: usize,
     allowed: Allowed,
-    /// Lines of [`DIFFERING`] with a different answer.
+    /// Lines of [`DIFFERING`] with a different result.
     differing: BTreeSet<&'static str>,
     failures: usize,
 }
@@ -298,7 +299,7 @@ impl Servers<'_> {
         Ok(())
     }
 
-    /// Compares the answers to an expression, and returns that of Prometheus.
+    /// Compares the results of an expression, and returns that of Prometheus.
     fn compare(&mut self, expression: &Expression, when: When, tally: &mut Tally) -> Result<Answer> {
         let theirs = match answers::ask(&mut self.theirs, &expression.text, when) {
             // With a float and a histogram of the same time, these functions never end in Prometheus.
@@ -361,7 +362,7 @@ impl Servers<'_> {
         When::Over(Range { start_ms, end_ms, step_ms })
     }
 
-    /// Whether Prometheus gives our answer when the query is repeated, or its answers vary and ours is between them.
+    /// Whether Prometheus gives our result when the query is repeated, or its results vary and ours is between them.
     fn agrees_after_repeats(
         &mut self,
         expression: &Expression,
@@ -381,9 +382,9 @@ impl Servers<'_> {
         Ok(varies && answers::is_among(ours, &repeated))
     }
 
-    /// Whether Prometheus gives our answer if the query also has a selector that adds nothing but reads further back. For `info()`,
-    /// Prometheus reads only chunks that overlap the ranges of the other selectors, although the lookback of `info()` is longer. So its
-    /// answer depends on where a chunk started.
+    /// Whether Prometheus gives our result if the query also has a selector that adds nothing but reads further back.
+    /// For `info()`, Prometheus reads only chunks that overlap the ranges of the other selectors, although the lookback
+    /// of `info()` is longer. So its result depends on where a chunk started.
     fn depends_on_range_read(
         &mut self,
         expression: &Expression,
@@ -399,9 +400,10 @@ impl Servers<'_> {
         Ok(answers::difference(ours, &again, strictness).is_none())
     }
 
-    /// Whether both agree if no histogram has an empty bucket. In a chunk, each histogram has the buckets of all histograms. After a
-    /// negation, or if values are NaN, Prometheus distinguishes empty buckets from missing ones, so its answer depends on where a chunk
-    /// started. Two Prometheus with the same samples differ in the same way if one got some histograms later.
+    /// Whether both agree if no histogram has an empty bucket. In a chunk, each histogram has the buckets of all
+    /// histograms. After a negation, or if values are NaN, Prometheus distinguishes empty buckets from missing ones, so
+    /// its result depends on where a chunk started. Two Prometheus with the same samples differ in the same way if one
+    /// got some histograms later.
     fn depends_on_chunks(&mut self, expression: &Expression, when: When, strictness: Strictness) -> Result<bool> {
         let bare =
             ["_gauge", "_float", "_custom"].iter().fold(expression.text.clone(), |text, end| text.replace(end, ""));
@@ -413,8 +415,8 @@ impl Servers<'_> {
         Ok(answers::difference(&ours, &theirs, strictness).is_none())
     }
 
-    /// Whether the answers differ only because aggregations made other valid choices. Without the choices, the expression must have the
-    /// same answer.
+    /// Whether the results differ only because aggregations made other valid choices. Without the choices, the
+    /// expression must have the same result.
     fn differs_by_choice(&mut self, expression: &Expression, when: When) -> Result<bool> {
         // Within subqueries, choices are made at other times, too.
         let residue_ms = when.start_ms().rem_euclid(1000);
@@ -475,7 +477,7 @@ impl Servers<'_> {
     }
 }
 
-/// What to compare in answers to `expression`.
+/// What to compare in the results of `expression`.
 fn strictness(language: Language, expression: &Expression, when: When) -> Strictness {
     let order = match when {
         When::Over(_) => Order::OfSeries,

@@ -1,17 +1,18 @@
-//! End-to-end tests: the binary alone, in clusters, and beside other programs. Each test starts its processes in its
+//! End-to-end tests: the binary alone, in clusters, and beside other binaries. Each test starts its processes in its
 //! own folder and on free ports, and waits for conditions.
 //!
 //! - `NARTHEX_BIN`: the binary under test. Default: the one in the build folder of this test.
-//! - `NARTHEX_PEER_*`: a program to test with. Default: the one that `tools/peers.sh` has unpacked.
-//! - `NARTHEX_PROMETHEUS`: the Prometheus to compare with. Default: Debian's 2.42. Only with a Prometheus 3, tests also compare
-//!   edges of windows, newer functions and error texts.
-//! - `NARTHEX_THANOS`: the program `thanos`, which reads and serves StoreAPI, and looks for faults in merged blocks. Without it,
-//!   those tests are skipped.
+//! - `NARTHEX_PEER_*`: a binary to test with. Default: the one that `tools/peers.sh` has unpacked.
+//! - `NARTHEX_PROMETHEUS`: the Prometheus to compare with. Default: Debian's 2.42. Only with a Prometheus 3, tests also
+//!   compare edges of windows, newer functions and error texts.
+//! - `NARTHEX_THANOS`: the binary `thanos`, which reads and serves StoreAPI, and looks for errors in merged blocks.
+//!   Without it, those tests are skipped.
 //! - `NARTHEX_LABEL_PROXY`, `NARTHEX_OAUTH2_PROXY`: the same for `prom-label-proxy` and `oauth2-proxy`.
 //! - `NARTHEX_RELEASED`: a folder of released versions. Without it, tests of upgrades are skipped.
 //! - `NARTHEX_CGROUP=FOLDER`: a control group below which the test of the greedy tenant creates one of 512 MiB.
-//! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, ten thousand random expressions instead of one
-//!   thousand, the tests of overload at full size and with bounds on time, and longer outages in the test of the migration.
+//! - `NARTHEX_FULL=1`: a million series instead of 50,000 in the test of memory, ten thousand random expressions
+//!   instead of one thousand, the tests of overload at full size and with bounds on time, and longer outages in the
+//!   test of the migration.
 //! - `NARTHEX_SEED`: the seed that a failed test printed.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 

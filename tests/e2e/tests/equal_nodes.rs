@@ -159,7 +159,7 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
             let query = if number % 50 == 0 { HEAVY } else { &many };
             scope.spawn(move || {
                 while let Some(left) = end.checked_duration_since(Instant::now()) {
-                    // Queries may be refused or late.
+                    // Queries may be rejected or late.
                     drop(Client::new(&address, left).post_form("/api/v1/query", &[("query", query)]));
                 }
             });
@@ -231,7 +231,7 @@ fn a_node_that_runs_on_without_its_vote_is_repaired_and_lists_no_old_rules() -> 
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
     cluster.flags.push("--web.enable-rules-api".to_owned());
     cluster.start_all()?;
-    // Queriers ask the first ruler by name.
+    // Queriers query the first ruler by name.
     admin(&cluster, &["remove-voter", "all-1"])?;
     cluster.until_says("all-1", "\nrepaired\nthis node has no vote")?;
     let group = b"{name: later, rules: [{record: r, expr: vector(1)}]}";

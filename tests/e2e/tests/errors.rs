@@ -19,7 +19,7 @@ const REQUESTS: &str = include_str!("errors/requests.txt");
 
 /// The time of the newest samples and of queries.
 const AT_MS: i64 = 1_772_322_300_000;
-/// The minimum number of compared requests, and of refused ones among them.
+/// The minimum number of compared requests, and of rejected ones among them.
 const REQUESTS_MIN: usize = 700;
 const REFUSED_MIN: usize = 500;
 /// A low limit, so that queries can exceed it.
@@ -54,7 +54,7 @@ fn errors_and_warnings_are_those_of_prometheus() -> Result<()> {
     Ok(())
 }
 
-/// The answer to a request without its result.
+/// The response to a request without its result.
 #[derive(Debug, PartialEq)]
 struct Outcome {
     status: u16,
@@ -65,7 +65,7 @@ struct Outcome {
 
 fn outcome(server: &mut Server, request: &str) -> Result<Outcome> {
     let response = server.client.get(request)?;
-    // The answer for an unknown path is no JSON.
+    // The response for an unknown path is no JSON.
     let body: Value = serde_json::from_slice(&response.body).unwrap_or_default();
     let text = |name: &str| body[name].as_str().unwrap_or_default().to_string();
     Ok(Outcome {

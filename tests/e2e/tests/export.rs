@@ -97,7 +97,7 @@ fn bad_input_ends_an_export_with_the_cause_and_leaves_no_part_of_a_day() -> Resu
     fs::write(&tenants, "enabled: true\n")?;
     fs::write(&token, "wrong")?;
     let setup = Setup::narthex(folder.path())?.with_flag(&format!("--tenants.file={}", tenants.display()));
-    // Blocks within one window of two days would be merged, and the damage would hit a replaced block.
+    // Blocks within one window of two days would be merged, and the corruption would hit a replaced block.
     let window_start = (now_ms() - 48 * HOUR_MS) / (48 * HOUR_MS) * 48 * HOUR_MS;
     backfill(&setup.data(), &[window_start - HOUR_MS], 1)?;
     backfill(&setup.data(), &[window_start + HOUR_MS], 1)?;

@@ -70,7 +70,7 @@ fn foreign_flag(file: &Path, buckets: &str) -> Result<String> {
     Ok(format!("--objstore.foreign-config-file={}", file.display()))
 }
 
-/// The answer, once it has no warning.
+/// The result, once it has no warning.
 fn complete(client: &mut Client, expr: &str, at_ms: i64) -> Result<Answer> {
     wait::until_ok(expr, PATIENCE, || {
         let found = api::query(client, expr, at_ms)?;

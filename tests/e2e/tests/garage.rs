@@ -92,7 +92,8 @@ fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_re
     cluster.bucket_config = bucket.replace(S3_ADDRESS, &garages[2].1);
     cluster.launch("all-3")?;
     cluster.until_repaired("all-3")?;
-    // Only the new node can read the bucket now, whose quorum needs the new Garage. The answer warns of recent samples.
+    // Only the new node can read the bucket now, whose quorum needs the new Garage. The response warns of recent
+    // samples.
     cluster.kill("all-1")?;
     cluster.kill("all-2")?;
     garages[0].0.kill()?;

@@ -85,7 +85,7 @@ impl Proxy {
     }
 }
 
-/// Each step has what DNS answers, and the host that must then get requests.
+/// Each step has the DNS response, and the host that must then get requests.
 fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
     let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
     let write_status = if config == COMPOSE { 503 } else { 404 };
@@ -119,7 +119,7 @@ fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
 
 #[test]
 fn haproxy_starts_while_names_do_not_resolve_and_follows_new_addresses() -> Result<()> {
-    // The C library would ask the DNS server of this machine.
+    // The C library would query the DNS server of this machine.
     check(&THREE_MACHINES.replace("libc,none", "none"), &[(2, 2), (3, 3)])?;
     check(COMPOSE, &[(2, 2), (3, 3)])
 }

@@ -1,4 +1,4 @@
-//! Old samples are written with a long window and closed into blocks with a short one. Answers stay the same, and
+//! Old samples are written with a long window and closed into blocks with a short one. Results stay the same, and
 //! promtool and Prometheus can read the blocks.
 
 use std::collections::BTreeMap;
@@ -94,7 +94,7 @@ fn wait_until_closed(server: &mut Server, oldest_ms: i64, window_ms: i64) -> Res
     closed.with_context(|| format!("{seen:?}\n{}", server.process.log_tail()))
 }
 
-/// Runs queries over all samples, and returns queries and answers.
+/// Runs queries over all samples, and returns queries and results.
 fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, Answer)>> {
     let raw = ["history_total[4w]", "history_ratio{job=\"b\"}[4w]", "{n=~\"1.\"}[6h] offset 12h"];
     let instant =

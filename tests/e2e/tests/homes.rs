@@ -212,7 +212,7 @@ fn homes_wait_for_a_released_node_and_leave_the_way_back_open() -> Result<()> {
     for (program, tenants, value) in
         [(e2e::narthex::binary()?, "a: {groups: 1}", 1.0), (released.program()?, "a: {}", 2.0)]
     {
-        // The querier stays, and refuses the file with `groups`.
+        // The querier stays, and rejects the file with `groups`.
         set_tenants(folder.path(), tenants)?;
         for name in ["ruler-1", "ingester-1", "ingester-2"] {
             cluster.stop(name)?;

@@ -17,7 +17,7 @@ fn run(command: &mut Command) -> Result<String> {
     Ok(String::from_utf8(stdout)?)
 }
 
-/// Starts an installed program with a command line of Prometheus. It scrapes itself and answers.
+/// Starts an installed binary with a command line of Prometheus. It scrapes itself and serves queries.
 fn check_program(program: &Path, folder: &Path) -> Result<()> {
     harness::use_real_clock();
     let address = harness::free_address()?;
@@ -117,7 +117,7 @@ fn make_install_puts_the_program_where_it_is_told() -> Result<()> {
     std::os::unix::fs::symlink(binary()?, release.join("narthex"))?;
     let set = |name: &str, part: &str| format!("{name}={}", folder.path().join(part).display());
     let mut make = Command::new("make");
-    // `-o build`: the program is built already.
+    // `-o build`: the binary is built already.
     make.current_dir(checkout()).args(["-o", "build", "install", "PREFIX=/usr"]);
     run(make.args([set("TARGET", "target"), set("DESTDIR", "root")]))?;
     let program = folder.path().join("root/usr/bin/narthex");

@@ -141,7 +141,7 @@ fn settled(server: &Server) -> Result<u64> {
     Ok(least)
 }
 
-/// Runs the query, and returns `data` of the answer and the peak of anonymous memory.
+/// Runs the query, and returns `data` of the response and the peak of anonymous memory.
 fn with_peak(server: &mut Server, base_ms: i64, steps: i64) -> Result<(serde_json::Value, u64)> {
     let start_ms = base_ms + WINDOW_SAMPLES * STEP_MS;
     let start = seconds(start_ms);

@@ -30,7 +30,7 @@ fn add_flags(site: &mut Site, step: u8) -> Result<()> {
     site.change("narthex", |all| all.extend(flags.map(str::to_owned)))
 }
 
-/// Whether all servers answer the dashboard without a warning. Fails if such an answer is wrong.
+/// Whether all servers serve the dashboard without a warning. Fails if such a result is wrong.
 fn is_complete(site: &Site, dashboard: &Dashboard, servers: &[&str]) -> Result<bool> {
     let mut is_complete = true;
     for server in servers {
@@ -56,7 +56,7 @@ fn kill_each(site: &mut Site, dashboard: &Dashboard, servers: &[&str]) -> Result
                 std::thread::sleep(down_for / 4);
             }
             site.launch(name)?;
-            // Thanos does not notice that a receiver answers before it is ready.
+            // Thanos does not notice that a receiver responds before it is ready.
             let strict: Vec<&str> = servers.iter().copied().filter(|server| *server == "narthex").collect();
             wait::until("it is ready", PATIENCE, || {
                 is_complete(site, dashboard, &strict)?;

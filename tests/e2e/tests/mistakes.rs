@@ -109,7 +109,7 @@ impl History {
         self.check().context("days later")?;
         self.site.backup()?;
         match self.site.restore_into_new_process(RETENTION) {
-            // A server refuses the block of the wrong time, and takes the others.
+            // A server rejects the block of the wrong time, and takes the others.
             Err(e) if self.mistake == ClockAhead && e.to_string().contains("reaches into the future") => {}
             restored => restored?,
         }

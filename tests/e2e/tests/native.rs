@@ -1,5 +1,5 @@
-//! Scraped native histograms, from protobuf and converted from classic ones. Queries return the same after kills, from the log and
-//! from a block.
+//! Scraped native histograms, from protobuf and converted from classic ones. Queries return the same after kills, from
+//! the WAL and from a block.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -108,7 +108,7 @@ const QUERIES: [&str; 6] = [
     "histogram_fraction(1, 1.5, classic_seconds)",
 ];
 
-/// Runs queries over the first half of the scrapes, which is complete, and returns queries and answers.
+/// Runs queries over the first half of the scrapes, which is complete, and returns queries and results.
 fn answers(server: &mut Server, base_ms: i64) -> Result<Vec<(String, Answer)>> {
     let end_ms = base_ms + SCRAPES as i64 * STEP_MS / 2;
     let range = Range { start_ms: base_ms, end_ms, step_ms: STEP_MS };
@@ -195,7 +195,7 @@ fn queries_of_scraped_native_histograms_return_the_same_after_kills_and_from_a_b
     prometheus_reads(&setup.data().join("bucket"), &folder.path().join("prometheus"), &before, base_ms)
 }
 
-/// Checks that a Prometheus on the blocks gives the same answers.
+/// Checks that a Prometheus on the blocks gives the same results.
 fn prometheus_reads(bucket: &Path, folder: &Path, before: &[(String, Answer)], base_ms: i64) -> Result<()> {
     let Some(setup) = Setup::prometheus(folder)? else { return Ok(()) };
     blocks::copy(bucket, &setup.data())?;

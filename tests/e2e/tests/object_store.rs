@@ -141,7 +141,7 @@ fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()>
     let later = another.query("s3_test[1w]", until_ms)?;
     let last = later.series().iter().flat_map(|one| one.samples.last()).map(|sample| sample.0).max();
     ensure!(last.is_some_and(|last| last < closed_before), "{last:?} is not before {closed_before}");
-    // The same query again is answered from the cache.
+    // The same query again is served from the cache.
     moto.kill()?;
     ensure_answered(&mut another, &series, closed_before)?;
     another.stop()

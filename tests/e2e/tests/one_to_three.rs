@@ -158,7 +158,7 @@ fn alert_starts(client: &mut Client, count: usize) -> Result<Vec<String>> {
     })
 }
 
-/// Compares what a released version has answered about samples and stored rule groups.
+/// Compares a released version's recorded responses about samples and stored rule groups.
 fn check_recorded(client: &mut Client, answers: &[Answered]) -> Result<()> {
     let is_kept = |request: &str| !request.contains("exemplars") && !request.contains("metadata");
     for Answered { request, headers, answer } in answers.iter().filter(|answered| is_kept(&answered.request)) {
@@ -183,7 +183,7 @@ struct Ledger {
 #[derive(Default)]
 struct LedgerState {
     addresses: Vec<String>,
-    /// The addresses that have acknowledged a sample and then given a complete answer.
+    /// The addresses that have acknowledged a sample and then given a complete response.
     served: BTreeSet<String>,
 }
 
@@ -208,7 +208,7 @@ impl Ledger {
         Ledger { state, thread }
     }
 
-    /// Waits until a node takes samples and answers with all of them. Fails if any answer so far was wrong.
+    /// Waits until a node takes samples and returns all of them. Fails if any response so far was wrong.
     fn until_served_by(self, site: &Site, name: &str) -> Result<Ledger> {
         let address = site.cluster.http(name).to_owned();
         let mut state = self.state.lock().expect("no holder panics");
@@ -232,7 +232,7 @@ impl Ledger {
     }
 }
 
-/// Returns whether the write was acknowledged and the answer had no warning.
+/// Returns whether the write was acknowledged and the response had no warning.
 fn take_turn(client: &mut Client, acknowledged: &mut BTreeSet<i64>) -> Result<bool> {
     let at = now_ms();
     let is_written = write::push(client, &[Series::new("ledger", &[]).with_sample(at, 1.0)]).is_ok();
@@ -346,8 +346,8 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     for file in ["incarnation", "takeover/blocks"] {
         kill_when(&mut site, file, &|_| node.join(file).exists())?;
     }
-    // The bucket does not answer the first write of: a file of an old block, its end, a manifest, the state, the end of a
-    // block of recent samples, and the adoption, which comes after all commands.
+    // The bucket does not respond to the first write of: a file of an old block, its end, a manifest, the state, the
+    // end of a block of recent samples, and the adoption, which comes after all commands.
     for step in
         ["/index", "/meta.json", &format!("{own}0/"), &format!("{own}state.json"), "/meta.json", "adoption.json"]
     {

@@ -1,4 +1,4 @@
-//! Compares `/api/v1/openapi.yaml` with the routes that a server logs, and with its answers to the file's examples.
+//! Compares `/api/v1/openapi.yaml` with the routes that a server logs, and with its responses to the file's examples.
 
 use std::collections::BTreeSet;
 
@@ -56,7 +56,7 @@ fn the_description_has_every_route_and_fits_the_answers() -> Result<()> {
     let log = server.process.log();
     let lists = log.lines().filter(|line| line.contains("serving routes")).filter_map(|l| l.split_once(" paths="));
     let served = lists.flat_map(|(_, list)| list.trim_matches('"').split_whitespace()).chain(NOT_LOGGED);
-    // The description explains Mimir's prefix once, and the search API only refuses.
+    // The description explains Mimir's prefix once, and the search API only rejects requests.
     let is_api = |path: &&str| !PAGE.contains(path) && !path.starts_with("/prometheus/") && !path.contains("/search/");
     let served = BTreeSet::from_iter(
         served.filter(is_api).filter(|path| !EARLIER.contains(path)).map(|path| path.replace('*', "")),
@@ -95,7 +95,7 @@ impl Description {
         value["$ref"].as_str().map_or(value, |to| self.root.pointer(&to[1..]).expect("references have a target"))
     }
 
-    /// Sends the examples. A method that is not described must be refused.
+    /// Sends the examples. A method that is not described must be rejected.
     fn check(&self, client: &mut Client, path: &str, item: &Value, method: &str) -> Result<()> {
         let operation = &item[method];
         let id = operation["operationId"].as_str().unwrap_or_default();

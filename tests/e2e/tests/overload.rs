@@ -78,7 +78,7 @@ impl Explosion {
         Ok(())
     }
 
-    /// After a restart, new series are still refused, and the old ones have all their samples.
+    /// After a restart, new series are still rejected, and the old ones have all their samples.
     fn check(&self, writes: &str, reads: &str) -> Result<()> {
         ensure!(self.send(&mut Client::new(writes, PATIENCE), self.requests + 1)? == 400);
         let found = wait::until_ok("a complete answer", PATIENCE, || {

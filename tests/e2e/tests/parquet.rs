@@ -1,5 +1,5 @@
-//! `--compactor.format`: every reader gets the same from both formats, and other programs delete no Parquet block.
-//! `services/compactor` tests crashes and damage during a conversion.
+//! `--compactor.format`: every reader gets the same from both formats, and other binaries delete no Parquet block.
+//! `services/compactor` tests crashes and corruption during a conversion.
 
 use std::fs;
 use std::path::{Path, PathBuf};

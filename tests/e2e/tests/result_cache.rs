@@ -1,4 +1,4 @@
-//! A dashboard refreshes while its samples change. Each answer equals the one without the result cache.
+//! A dashboard refreshes while its samples change. Each result equals the one without the result cache.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ impl Dashboard {
         })
     }
 
-    /// Each panel once. An attempt counts if the answers are complete, and nothing changes meanwhile.
+    /// Queries each panel once. An attempt counts if the results are complete, and nothing changes meanwhile.
     fn refresh(&mut self) -> Result<()> {
         for panel in PANELS {
             let client = &mut self.client;

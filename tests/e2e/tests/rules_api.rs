@@ -87,7 +87,7 @@ fn mimirtool_and_grafana_change_rules_and_a_restart_keeps_them() -> Result<()> {
         &mut server,
         &GRAFANA,
         &[
-            // Grafana asks for this group to see whether the API is there.
+            // Grafana requests this group to see whether the API is there.
             ("GET /config/v1/rules/test/test", "", 404, "group does not exist\n"),
             ("POST /config/v1/rules/a%2Fb", OF_GRAFANA, 202, ACCEPTED),
             ("GET /config/v1/rules/node%20rules", "", 200, listed),

@@ -53,8 +53,8 @@ fn scraped_samples_survive_a_kill() -> Result<()> {
     server.stop()
 }
 
-/// Waits until there is a rate for each mode. Returns the time of the query and the answer. The time is half a second ago, so that
-/// all scrapes until then are complete.
+/// Waits until there is a rate for each mode. Returns the time of the query and the result. The time is half a second
+/// ago, so that all scrapes until then are complete.
 fn wait_for_rates(server: &mut Server) -> Result<(i64, Answer)> {
     let found = wait::until("rates of node_cpu_seconds_total", SCRAPE_TIMEOUT, || {
         server.process.ensure_running()?;
@@ -76,7 +76,7 @@ fn same(a: &Answer, b: &Answer) -> bool {
 }
 
 const INTERVAL_MS: i64 = 500;
-/// How long Prometheus scrapes before it is asked.
+/// How long Prometheus scrapes before it is queried.
 const SCRAPED_MS: i64 = 9_000;
 
 /// All windows are multiples of a second. Those of counters are shorter than the series: if a counter begins within the window near

@@ -44,7 +44,7 @@ fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> 
     }
     statuses.dedup();
     ensure!(statuses == [204, 400], "{statuses:?}");
-    // Known series and other jobs are not affected, also in a request with refused series.
+    // Known series and other jobs are not affected, also in a request with rejected series.
     let mixed = [numbered("api", 0..10), numbered("api", 900_000..900_010), numbered("node", 0..100)].concat();
     ensure!(post(&mut server, &mixed)? == 400);
     ensure!(server.number(r#"count(requests{job="node"})"#, now_ms())? == 100.0);

@@ -23,7 +23,7 @@ fn tool(arguments: &[&str], paths: &[&Path]) -> Result<String> {
     Ok(text)
 }
 
-/// Waits for these numbers of samples of [`METRICS`], in answers without warnings.
+/// Waits for these numbers of samples of [`METRICS`], in responses without warnings.
 fn until_samples(server: &mut Server, expected: [&str; 3]) -> Result<()> {
     let waited = wait::until_ok("the samples", Duration::from_secs(10), || {
         for (metric, expected) in METRICS.into_iter().zip(expected) {

@@ -1,4 +1,4 @@
-//! SIGHUP asks for a reload. Supervisors send it to every role, and at any time.
+//! SIGHUP requests a reload. Supervisors send it to every role, and at any time.
 
 use std::fs::File;
 use std::io::Write as _;

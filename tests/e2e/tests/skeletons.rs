@@ -1,4 +1,4 @@
-//! Long queries read the skeletons of merged blocks, and give the answers of the plain path.
+//! Long queries read the skeletons of merged blocks, and give the results of the plain path.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
@@ -55,7 +55,7 @@ impl History {
         format!("query={query}&start={start}&end={}&step={step}", start + 7 * 3600)
     }
 
-    /// Compares all queries with the plain path, and returns their answers. `reason` is a part of what `explain` says
+    /// Compares all queries with the plain path, and returns their results. `reason` is a part of what `explain` says
     /// if it must not use skeletons.
     fn check(&self, get: Get<'_>, pushdown: &str, reason: Option<&str>) -> Result<Vec<Value>> {
         let mut answers = Vec::new();

@@ -56,7 +56,7 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
     fresh.samples.push((now_ms(), 1.0));
     write::push(&mut server.client, &[fresh]).context("write right after the start")?;
 
-    // Until all blocks are known, answers have a warning.
+    // Until all blocks are known, responses have a warning.
     let mut read = 0;
     wait::until("all blocks are known", READY_MAX, || {
         server.process.ensure_running()?;

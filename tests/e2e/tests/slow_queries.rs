@@ -1,4 +1,4 @@
-//! The log of slow queries, and the lists of several queriers.
+//! The slow query log, and the lists of several queriers.
 
 use anyhow::{Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};

@@ -29,7 +29,7 @@ mount -t proc -o subset=pid proc /proc
 exec setpriv --reuid=65534 --regid=65534 --clear-groups --pdeathsig KILL sh -c "$BEFORE
 exec ./narthex \"\$@\"" sh "$@"' sh "$@"
 "#;
-/// Deletes the imported folders, whose links would keep their blocks. Then another program fills the disk.
+/// Deletes the imported folders, whose links would keep their blocks. Then another process fills the disk.
 const FILL: &str = "rm -rf data/0*; cat /dev/zero >> data/other; sync -f data; cat /dev/zero >> data/other";
 
 struct Machine {

@@ -19,7 +19,7 @@ const DOCKER: &str = "docker ";
 /// How the commands begin that this test cannot run, and the test that covers them.
 const NOT_RUN: [(&str, &str); 5] = [
     ("make install", "tests/e2e/tests/install.rs"),
-    // No test runs systemd. This one checks the unit, and starts its program.
+    // No test runs systemd. This one checks the unit, and starts its binary.
     ("systemctl ", "tests/e2e/tests/install.rs"),
     // That test makes its images in another way, because it can pull none.
     (DOCKER, "tools/deploy-tests/test-compose.sh"),

@@ -1,4 +1,5 @@
-//! Narthex starts on the data directory of a killed Prometheus, and gives the same answers. Prometheus can be started on it again.
+//! Narthex starts on the data directory of a killed Prometheus, and gives the same results. Prometheus can be started
+//! on it again.
 
 use std::path::Path;
 use std::process::Command;
@@ -161,7 +162,7 @@ fn check(prometheus: Setup) -> Result<()> {
     server.stop()?;
     ensure!(blocks(&data.join("bucket"))? > imported, "the new samples are in no block");
 
-    // What the log calls removable is not needed.
+    // The files that the server's logs call removable are not needed.
     for entry in std::fs::read_dir(&data)? {
         let path = entry?.path();
         let is_removable = ["wal", "wbl", "chunks_head"].iter().any(|name| path.ends_with(name));

@@ -34,7 +34,7 @@ fn start(setup: &Setup, file: &Path, text: &str) -> Result<Server> {
         .start()
 }
 
-/// The number of the tenant's samples, from an answer without warnings.
+/// The number of the tenant's samples, from a response without warnings.
 fn samples(server: &mut Server, tenant: &str) -> Result<u32> {
     let path = "/api/v1/query?query=sum(count_over_time(sales[1y]))";
     let response = server.client.request("GET", path, &[("X-Scope-OrgID", tenant)], &[])?.success(tenant)?;

@@ -107,7 +107,7 @@ fn until_members(address: &str, tenant: &str, path: &str, name: &str, expected: 
     })
 }
 
-/// Checks a process that answers queries at `address`. Its rules and metrics are at `ruler`.
+/// Checks a process that serves queries at `address`. Its rules and metrics are at `ruler`.
 fn check_separation(surroundings: &Surroundings, address: &str, ruler: &str) -> Result<()> {
     let tenants = [("a", "ja"), ("b", "jb"), ("anonymous", "jd")];
     for (tenant, job) in tenants {

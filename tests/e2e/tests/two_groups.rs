@@ -25,7 +25,7 @@ fn a_query_reads_both_groups_after_each_has_lost_an_ingester() -> Result<()> {
     let querier = cluster.add("querier", "z1")?;
     cluster.start_all()?;
 
-    // The rig has waited for all that the first request needs.
+    // The test harness has waited for all that the first request needs.
     let status = cluster.data_of(&querier, "/api/v1/status/cluster")?;
     ensure!(features::are_defaults(&status), "{status}");
     ensure!([0, 1].iter().all(|group| status["groups"][group]["partitions"].as_u64() > Some(0)), "{status}");

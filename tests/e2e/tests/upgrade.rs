@@ -18,7 +18,7 @@ use serde_json::Value;
 /// Ranges are closed every half minute.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(240);
 
-/// Whether two answers are equal except for rounding and the order of series.
+/// Whether two results are equal except for rounding and the order of series.
 pub(crate) fn same(ours: &Value, theirs: &Value) -> bool {
     match (ours, theirs) {
         (Value::Array(ours), Value::Array(theirs)) => {
@@ -102,7 +102,7 @@ pub(crate) fn check_stored_rules(server: &mut Server, released: &Released) -> Re
     Ok(())
 }
 
-/// Unpacks the data of a released version, for today's program.
+/// Unpacks the data of a released version, for the current binary.
 pub(crate) fn setup_on_data(released: &Released, folder: &Path) -> Result<Setup> {
     released.unpack_data(folder)?;
     let config = std::fs::read_to_string(folder.join("prometheus.yml")).context("read the configuration")?;
@@ -184,8 +184,8 @@ fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
     Ok(())
 }
 
-/// A released version has deleted series: it has rewritten a block without them, and marked the original. The test undoes the
-/// rewrite, so that only the stored deletion keeps the series out of the answers.
+/// A released version has deleted series: it has rewritten a block without them, and marked the original. The test
+/// undoes the rewrite, so that only the stored deletion keeps the series out of the results.
 #[test]
 fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
     let versions = released::all_with_data();
@@ -210,7 +210,7 @@ fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
     Ok(())
 }
 
-/// The features that a program knows, as a cluster of that program lists them.
+/// The features that a binary knows, as a cluster of that binary lists them.
 fn features_of(program: &Path) -> Result<BTreeSet<String>> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
@@ -247,7 +247,7 @@ fn check_way_back(released: &Released) -> Result<()> {
     push(&mut server, "orders", "before")?;
     server.stop()?;
 
-    // So much that a snapshot replaces the beginning of the log, even if that is compressed.
+    // Writes so much that a snapshot replaces the beginning of the WAL, even if the WAL is compressed.
     let files = std::fs::read_dir(current.data().join("log"))?.flatten();
     let first_segment = files.map(|file| file.path()).min().context("a log")?;
     let mut random = harness::Random::new(1);

@@ -42,7 +42,7 @@ fn until_pushed(address: &str, tenant: Option<&str>, metric: &str) -> Result<()>
     wait::until_ok("the write is acknowledged", PATIENCE, || push(address, tenant, metric)?.success(metric).map(drop))
 }
 
-/// Waits for a complete answer, which must have exactly these metrics.
+/// Waits for a complete response, which must have exactly these metrics.
 fn check_metrics(address: &str, tenant: Option<&str>, expected: &[&str]) -> Result<()> {
     let found = wait::until_ok("a complete answer", PATIENCE, || {
         let found = get(address, tenant, "/api/v1/label/__name__/values")?;
@@ -136,7 +136,7 @@ fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result
     }
     let last = cluster.add("distributor", "z1")?;
 
-    // A released ruler creates the cluster. A new one would enable its features at once, and refuse the released node.
+    // A released ruler creates the cluster. A new one would enable its features at once, and reject the released node.
     let program = released.program()?;
     cluster.run_by("ruler-1", program.clone());
     cluster.run_by(&last, program);

@@ -276,7 +276,7 @@ fn the_last_use_outlives_a_restart_of_every_node_and_stays_with_its_tenant() -> 
     query(&cluster, "querier-2", "b", "second{of='secret-b'} or {of='secret-b'}")?;
     let after = now_ms();
 
-    // Each tenant asks the querier that has not answered its query. Returns the dates and the last uses.
+    // Each tenant gets the report from the querier that did not run its query. Returns the dates and the last uses.
     let check = |cluster: &Cluster| {
         let mut times = Vec::new();
         let cases =

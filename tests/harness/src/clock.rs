@@ -26,7 +26,7 @@ pub fn clock_behind_ms() -> i64 {
     })
 }
 
-/// For a test in which another program reads the clock. Looking for a peer or a released version calls it.
+/// For a test in which another binary reads the clock. Looking for a peer or a released version calls it.
 #[track_caller]
 pub fn use_real_clock() {
     let behind_ms = *BEHIND_MS.get_or_init(|| 0);

@@ -1,10 +1,10 @@
-//! Recorded answers of Prometheus, in the folder that `NARTHEX_CONFORMANCE` names. They are not part of the repository.
+//! Recorded results of Prometheus, in the folder that `NARTHEX_CONFORMANCE` names. They are not part of the repository.
 
 use std::path::PathBuf;
 
 use serde_json::{Value, json};
 
-/// A file or folder of the recorded answers. If the folder is not there, it reports the test as skipped.
+/// A file or folder of the recorded results. If the folder is not there, it reports the test as skipped.
 pub fn path(name: &str) -> Option<PathBuf> {
     let folder = crate::variable("NARTHEX_CONFORMANCE");
     if folder.is_none() {
@@ -13,8 +13,8 @@ pub fn path(name: &str) -> Option<PathBuf> {
     folder.map(|folder| PathBuf::from(folder).join(name))
 }
 
-/// The folder of Prometheus' scripts `*.test`: in the checkout that `NARTHEX_PROMETHEUS_SOURCE` names, or else among the
-/// recorded answers.
+/// The folder of Prometheus' scripts `*.test`: in the checkout that `NARTHEX_PROMETHEUS_SOURCE` names, or else among
+/// the recorded results.
 pub fn promql_scripts() -> Option<PathBuf> {
     let Some(checkout) = crate::variable("NARTHEX_PROMETHEUS_SOURCE") else { return path("promqltest") };
     let folder = PathBuf::from(checkout).join("promql/promqltest/testdata");

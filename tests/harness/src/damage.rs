@@ -1,9 +1,9 @@
-//! Damaged bytes for tests of decoders.
+//! Corrupt bytes for tests of decoders.
 
 use crate::Random;
 
 /// Endless copies of the samples, in turn, each with a few bytes or bits changed or its end cut off. The same `seed`
-/// gives the same damage. No sample is empty.
+/// gives the same corruption. No sample is empty.
 pub fn damaged(samples: &[Vec<u8>], seed: u64) -> impl Iterator<Item = Vec<u8>> {
     let mut random = Random::new(seed);
     samples.iter().cycle().map(move |sample| {

@@ -1,5 +1,5 @@
-//! What the tests of many crates share: free ports, a seeded random generator, damaged bytes, an HTTP client, the
-//! recorded answers of Prometheus, other programs to test with, generated pages, and the report of skipped tests.
+//! What the tests of many crates share: free ports, a seeded random generator, corrupt bytes, an HTTP client, the
+//! recorded results of Prometheus, other binaries to test with, generated pages, and the report of skipped tests.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 mod clock;

@@ -1,4 +1,4 @@
-//! Finds programs that Narthex is tested with: by `NARTHEX_PEER_*`, or those that `tools/peers.sh` has unpacked.
+//! Finds binaries that Narthex is tested with: by `NARTHEX_PEER_*`, or those that `tools/peers.sh` has unpacked.
 
 use std::collections::HashMap;
 use std::path::{Path, PathBuf};
@@ -7,8 +7,8 @@ use std::sync::OnceLock;
 
 use anyhow::{Result, ensure};
 
-/// The path of a program, by the name after `NARTHEX_PEER_`. If there is none, it reports the test as skipped. A variable
-/// that names a missing file is an error.
+/// The path of a binary, by the name after `NARTHEX_PEER_`. If there is none, it reports the test as skipped. A
+/// variable that names a missing file is an error.
 pub fn find(name: &str) -> Result<Option<PathBuf>> {
     static UNPACKED: OnceLock<HashMap<String, String>> = OnceLock::new();
     let variable = format!("NARTHEX_PEER_{name}");
@@ -20,7 +20,7 @@ pub fn find(name: &str) -> Result<Option<PathBuf>> {
     Ok(Some(PathBuf::from(path)))
 }
 
-/// The path of a program that a variable names.
+/// The path of a binary that a variable names.
 pub fn named(variable: &str) -> Option<String> {
     crate::use_real_clock();
     crate::variable(variable)

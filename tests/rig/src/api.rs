@@ -1,4 +1,4 @@
-//! Sends queries to Prometheus' query API and parses the answers.
+//! Sends queries to Prometheus' query API and parses the responses.
 
 use std::collections::BTreeMap;
 
@@ -8,7 +8,7 @@ use serde_json::Value;
 
 pub type Labels = BTreeMap<String, String>;
 
-/// A series of an answer.
+/// A series of a response.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Points {
     pub labels: Labels,
@@ -101,18 +101,18 @@ pub fn plain_query_range(client: &mut Client, expr: &str, range: &Range) -> Resu
     annotated(&parse(&path, &client.request("GET", &path, &[("Cache-Control", "no-store")], &[])?)?)
 }
 
-/// Sends a GET request and returns `data` of the answer, for endpoints that take no form.
+/// Sends a GET request and returns `data` of the response, for endpoints that take no form.
 pub fn get(client: &mut Client, path: &str) -> Result<Value> {
     let response = client.get(path)?;
     Ok(parse(path, &response)?["data"].take())
 }
 
-/// Sends a form and returns `data` of the answer.
+/// Sends a form and returns `data` of the response.
 pub fn data(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Value> {
     Ok(body(client, path, fields)?["data"].take())
 }
 
-/// The warnings and infos of an answer, sorted.
+/// The warnings and infos of a response, sorted.
 pub fn annotations(body: &Value) -> Vec<String> {
     let all = ["warnings", "infos"].into_iter().flat_map(|name| body[name].as_array().into_iter().flatten());
     let mut all: Vec<String> = all.filter_map(Value::as_str).map(str::to_string).collect();
@@ -124,7 +124,7 @@ fn body(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Valu
     parse(&format!("{path} {fields:?}"), &client.post_form(path, fields)?)
 }
 
-/// The body of a successful answer. `request` names the request in errors.
+/// The body of a successful response. `request` names the request in errors.
 fn parse(request: &str, response: &Response) -> Result<Value> {
     let excerpt = response.excerpt();
     ensure!(response.status == 200, "{request}: status {}: {excerpt}", response.status);
@@ -133,7 +133,7 @@ fn parse(request: &str, response: &Response) -> Result<Value> {
     Ok(body)
 }
 
-/// Callers judge missing data by the warnings, also if no series could be read.
+/// Callers recognise missing data by the warnings, also if no series could be read.
 fn answer(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Annotated> {
     annotated(&body(client, path, &[fields, &[("partial_response", "true")]].concat())?)
 }

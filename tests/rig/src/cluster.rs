@@ -23,7 +23,7 @@ const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Member {
     node: Node,
-    /// Replaces the cluster's program.
+    /// Replaces the cluster's binary.
     program: Option<PathBuf>,
     process: Option<Process>,
 }
@@ -54,7 +54,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// As [`Cluster::new`], with another program than the one under test, and real timers.
+    /// As [`Cluster::new`], with another binary than the one under test, and real timers.
     pub fn of_program(program: &Path, folder: &Path, rulers: usize) -> Result<Cluster> {
         let mut cluster = Cluster {
             folder: folder.to_owned(),
@@ -151,7 +151,7 @@ impl Cluster {
         self.folder.join(name).join("prometheus.yml")
     }
 
-    /// Sets the program of a node for its next start.
+    /// Sets the binary of a node for its next start.
     pub fn run_by(&mut self, name: &str, program: PathBuf) {
         self.member_mut(name).program = Some(program);
     }
@@ -293,7 +293,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Judges by the node's own cluster map.
+    /// Checks the node's own cluster map.
     fn ensure_settled(&self, name: &str) -> Result<()> {
         let status = self.data_of(name, "/api/v1/status/cluster")?;
         let list = |value: &Value| value.as_array().cloned().unwrap_or_default();
@@ -356,7 +356,7 @@ impl Cluster {
         self.process(name).and_then(Process::ensure_running).is_err()
     }
 
-    /// The log of a node, with that of earlier processes.
+    /// The logs of a node, with those of earlier processes.
     pub fn log(&self, name: &str) -> String {
         // An unreadable log counts as empty, because tests only search or print it.
         let bytes = std::fs::read(self.folder.join(name).join("log")).unwrap_or_default();
@@ -369,7 +369,7 @@ impl Cluster {
         format!("the end of the log of {name}:\n{}", lines[lines.len().saturating_sub(15)..].join("\n"))
     }
 
-    /// Waits until a line of the log contains all of `parts`.
+    /// Waits until a line of the node's logs contains all of `parts`.
     pub fn until_logged(&mut self, name: &str, parts: &[&str]) -> Result<()> {
         wait::until_ok(&format!("{parts:?} in the log of {name}"), PATIENCE, || {
             let log = self.log(name);
@@ -443,7 +443,7 @@ impl Cluster {
         })
     }
 
-    /// Sends a GET request to the API and returns `data` of the answer.
+    /// Sends a GET request to the API and returns `data` of the response.
     pub fn data_of(&self, name: &str, path: &str) -> Result<Value> {
         let response = self.get(name, path)?;
         ensure!(response.status == 200, "{path}: status {}: {}", response.status, response.excerpt());

@@ -27,7 +27,7 @@ pub fn start(answer: impl Fn(&str) -> Page + Send + Sync + 'static) -> Result<St
 /// The bodies of all requests that a server has got.
 pub type Bodies = Arc<Mutex<Vec<Vec<u8>>>>;
 
-/// Starts a server that answers 200 and keeps the bodies of requests.
+/// Starts a server that responds with 200 and keeps the bodies of requests.
 pub fn start_receiver() -> Result<(String, Bodies)> {
     let bodies = Bodies::default();
     let received = Arc::clone(&bodies);

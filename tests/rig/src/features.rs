@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-/// A cluster enables these only if `--tenants.file` or a flag asks for them.
+/// A cluster enables these only if `--tenants.file` or a flag requests them.
 const ON_REQUEST: [&str; 8] = [
     "tenants",
     "more-rules",

@@ -1,5 +1,5 @@
 //! Starts processes and clusters for end-to-end tests, chaos and benchmarks, and talks to them by remote write and the
-//! query API. No crate of the program is linked: to the rig, Narthex is a binary with Prometheus' interface.
+//! query API. No crate of Narthex is linked: to this crate, Narthex is a binary with Prometheus' interface.
 
 pub mod api;
 pub mod cluster;

@@ -23,7 +23,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// The command line after the program. `control_plane` has the gRPC addresses from which the node gets the cluster map.
+    /// The command line after the binary. `control_plane` has the gRPC addresses from which the node gets the cluster
+    /// map.
     pub fn arguments(&self, control_plane: &[String]) -> Vec<String> {
         let mut arguments = vec![
             self.role.to_owned(),

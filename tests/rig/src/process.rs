@@ -20,7 +20,7 @@ pub fn binary() -> Result<PathBuf> {
     Ok(PathBuf::from(path))
 }
 
-/// A binary in the build folder of this program or test.
+/// A binary in the build folder of the running binary or test.
 pub fn built_binary(name: &str) -> Result<PathBuf> {
     let this = std::env::current_exe().context("path of this program")?;
     // <target>/debug/chaos-run, <target>/debug/deps/e2e-0123456789abcdef
@@ -28,8 +28,8 @@ pub fn built_binary(name: &str) -> Result<PathBuf> {
     found.with_context(|| format!("no {name} beside {}: build it with `cargo build --bin {name}`", this.display()))
 }
 
-/// A command that the kernel kills when the thread that started it ends. `setpriv` execs, so the process id is that of the program.
-/// A Narthex that it starts has the clock of the test.
+/// A command that the kernel kills when the thread that started it ends. `setpriv` execs, so the process id is that of
+/// the binary. A Narthex that it starts has the clock of the test.
 pub fn command(program: &Path) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
     let mut command = Command::new(program);
@@ -90,13 +90,13 @@ impl Process {
         Ok(Process { child: child.with_context(|| format!("start {command:?}"))?, log: log.to_path_buf() })
     }
 
-    /// The content of the log, with that of earlier processes.
+    /// The process's logs, with those of earlier processes.
     pub fn log(&self) -> String {
         // An unreadable log counts as empty, because tests only search or print it.
         std::fs::read(&self.log).map(|bytes| String::from_utf8_lossy(&bytes).into_owned()).unwrap_or_default()
     }
 
-    /// The log without terminal escape sequences.
+    /// The process's logs without terminal escape sequences.
     pub fn plain_log(&self) -> String {
         let log = self.log();
         let mut parts = log.split('\u{1b}');
@@ -106,7 +106,7 @@ impl Process {
         plain
     }
 
-    /// The last lines of the log, for error messages.
+    /// The last lines of the process's logs, for error messages.
     pub fn log_tail(&self) -> String {
         let log = self.plain_log();
         let lines: Vec<&str> = log.lines().collect();
@@ -114,7 +114,7 @@ impl Process {
     }
 
     pub fn signal(&self, signal: Signal) -> Result<()> {
-        // `kill` of the shell, because some machines lack the program.
+        // `kill` of the shell, because some machines lack the binary.
         let script = format!("kill -{} {}", signal.name(), self.child.id());
         let status = Command::new("sh").args(["-c", &script]).status().context("run sh")?;
         ensure!(status.success(), "{script}: {status}");

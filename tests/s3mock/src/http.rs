@@ -15,7 +15,7 @@ pub struct Request {
     /// Headers by name in lower case.
     pub headers: BTreeMap<String, String>,
     /// The length of the longest chain of requests that ends with this one, in which each arrived after the one before
-    /// was answered. Chains begin anew when the requests are taken.
+    /// got its response. Chains begin anew when the requests are taken.
     pub in_a_row: usize,
 }
 

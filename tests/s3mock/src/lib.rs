@@ -5,7 +5,7 @@
 //! deletion, and multipart uploads. URLs contain the bucket in the path, and any bucket name is accepted. Of
 //! signatures, only the region is checked.
 //!
-//! It also answers the XML API of Google Cloud Storage, which differs in one header, and Azure Blob Storage.
+//! It also serves the XML API of Google Cloud Storage, which differs in one header, and Azure Blob Storage.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 mod answer;
@@ -47,13 +47,13 @@ pub struct Nature {
     pub is_distant: bool,
     /// Requests signed for another region are rejected. `None` accepts any region.
     pub region: Option<String>,
-    /// Whether listings group keys by folder if the client asks for it. Small servers always list every object.
+    /// Whether listings group keys by folder if the client requests it. Small servers always list every object.
     pub lists_folders: bool,
     /// Whether `DeleteObjects` is supported.
     pub deletes_in_bulk: bool,
     /// Whether uploads without a checksum are rejected, as by buckets with a default retention of Object Lock.
     pub needs_checksum: bool,
-    /// Whether `ListObjectsV2` is supported. Old servers answer it as `ListObjects`.
+    /// Whether `ListObjectsV2` is supported. Old servers treat it as `ListObjects`.
     pub lists_by_token: bool,
     /// Maximum number of keys in a page of a listing.
     pub page_keys: usize,
@@ -106,7 +106,7 @@ struct State {
     doomed: Vec<Doomed>,
     requests: Vec<Request>,
     received: u64,
-    /// The longest chain of answered requests.
+    /// The longest chain of completed requests.
     in_a_row: usize,
 }
 

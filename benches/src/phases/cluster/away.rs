@@ -13,7 +13,7 @@ use crate::verify;
 pub(crate) const FAILED_WRITES: &str = "writes that failed while an ingester was away";
 
 const AWAY: &str = "ingester-2";
-/// The limit of the log for each target. Three quarters of it take six minutes of samples.
+/// The WAL size limit per target. Three quarters of it hold six minutes of samples.
 const LOG_BYTES_PER_TARGET: usize = 800_000;
 const AWAY_MINUTES: u64 = 8;
 const COPY_TIME_MAX: Duration = Duration::from_secs(900);
@@ -49,7 +49,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     note(FAILED_WRITES, sent.repeats as f64, Unit::Number)?;
     note("samples that it missed", sent.samples as f64, Unit::Number)?;
     note("from its start until it has copied them", began.elapsed().as_secs_f64(), Unit::Seconds)?;
-    // The member that was away and one other answer for the group.
+    // The member that was down and one other now serve the group's reads.
     processes.cluster.kill("ingester-1")?;
     let written = all.written(processes.query_address(), bench.scale.raw_targets);
     verify::totals(&fleet, &written)?.ensure_equal()?;

@@ -27,7 +27,7 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     note(FILLED, seconds, Unit::Seconds)?;
     note(FILL_RATE, sent.samples as f64 / seconds, Unit::SamplesPerSecond)?;
     note("samples", sent.samples as f64, Unit::Number)?;
-    // The new member and one other answer for the group.
+    // The new member and one other now serve the group's reads.
     processes.signal("ingester-1", Signal::Stop)?;
     let verdict = bench.verify(processes.query_address(), fleet.targets(), history, bench.scale.raw_targets);
     processes.signal("ingester-1", Signal::Continue)?;

@@ -132,7 +132,7 @@ impl Run<'_> {
         Ok(sent)
     }
 
-    /// `ours` takes the answers of Narthex, which Thanos must give, too.
+    /// `ours` collects Narthex's results. Thanos must return the same ones.
     fn queries(&self, report: &mut Report, ours: &mut BTreeMap<&'static str, Vec<u8>>) -> Result<()> {
         let (small, large): (Vec<Shape>, Vec<Shape>) =
             shapes(self.fleet).into_iter().partition(|shape| shape.name.starts_with("single series"));

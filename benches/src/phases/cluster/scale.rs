@@ -191,7 +191,7 @@ pub(super) fn send_paced(processes: &Processes, tenants: usize, size: usize, int
     Ok((requests * size) as f64 / 1000.0)
 }
 
-/// Six at a time, as a browser asks.
+/// Queries six panels at a time, as a browser does.
 fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     let address = processes.query_address();
     at_once(6, |browser| {
@@ -201,7 +201,7 @@ fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     Ok((6 * INSTANCES) as f64)
 }
 
-/// Asks for a panel of each instance. Fails at a wrong value or a warning.
+/// Queries a panel for each instance. Fails at a wrong value or a warning.
 pub(super) fn check_panels(client: Client, instances: impl Iterator<Item = usize>, range_ms: i64) -> Result<()> {
     let mut client = client.with_header("Cache-Control", "no-store");
     let range = api::Range { start_ms: now_ms() - range_ms, end_ms: now_ms(), step_ms: range_ms / PANEL_STEPS };

@@ -79,7 +79,7 @@ fn queries(end_ms: i64, day_ms: i64) -> [Query; 3] {
 }
 
 impl Run<'_> {
-    /// `expected` takes the first answer, which the others must equal.
+    /// Stores the first result in `expected`. Later results must equal it.
     fn ask(&mut self, system: &System, s3: &MockS3, query: &Query, expected: &mut Option<Vec<u8>>) -> Result<()> {
         let folder = self.bench.work.join("object-store");
         empty(&folder)?;
@@ -161,7 +161,7 @@ impl Run<'_> {
         )
     }
 
-    /// Starts a system that answers at `address`, and waits until it has listed the blocks.
+    /// Starts a system that listens at `address`, and waits until it has listed the blocks.
     fn start(&self, system: &System, s3: &MockS3, folder: &Path, address: &str) -> Result<Vec<Process>> {
         let bucket = bucket_flag(s3, folder)?;
         let mut processes = Vec::new();

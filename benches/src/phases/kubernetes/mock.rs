@@ -65,7 +65,7 @@ impl MockCluster {
                 let line = |series| format!("requests_total{{path=\"/{series}\"}} {}\n", seconds * series);
                 ("200 OK", "text/plain; version=0.0.4", (0..SERIES_PER_POD).map(line).collect())
             } else if path.contains("sendInitialEvents") {
-                // The client then asks for a list.
+                // The client then requests a list.
                 ("400 Bad Request", "application/json", "{}".to_owned())
             } else if path.contains("watch=") {
                 let version =

@@ -97,7 +97,7 @@ fn for_every_route(path: &str) -> Vec<Input> {
     ]
 }
 
-/// A usual request with each parameter that lifts a limit or chooses another way to answer.
+/// A usual request with each parameter that lifts a limit or chooses another way to evaluate it.
 fn extreme_parameters(path: &str, scale: usize) -> Vec<Request> {
     const PARAMETERS: [&str; 3] = [
         "limit=2000000000&limit_per_metric=2000000000&group_limit=2000000000&lookback_delta=1ms",

@@ -184,7 +184,7 @@ pub(crate) fn difference(ours: &Answer, theirs: &Answer, strictness: Strictness)
     }
 }
 
-/// Whether each number of an answer is in the range of the other answers' numbers, extended by its width on both sides.
+/// Whether each number of a result is in the range of the other results' numbers, extended by its width on both sides.
 /// Errors must have the same text, except for the series that they name.
 pub(crate) fn is_among(ours: &Answer, others: &[Answer]) -> bool {
     if ours.is_error() {
@@ -239,7 +239,7 @@ fn without_series(text: &str) -> String {
     out
 }
 
-/// Whether the other answer contains all samples of this one.
+/// Whether the other result contains all samples of this one.
 pub(crate) fn is_part_of(part: &Answer, whole: &Answer) -> bool {
     let whole = whole.samples();
     part.samples().iter().all(|(place, value)| whole.get(place).is_some_and(|other| same(value, other)))

@@ -19,7 +19,7 @@ const REPLACEMENTS: [(&str, &str); 2] = [(UNNAMED, "'A'"), (PINNED_LABELS, "{zon
 const NAME: &str = "A";
 
 impl Servers<'_> {
-    /// Whether our answer to an expression with which Prometheus panics is right. Prometheus panics if
+    /// Whether our result for an expression with which Prometheus panics is right. Prometheus panics if
     /// - it does not support the parameter of an aggregation: Narthex must return an error, too;
     /// - the metric name is dropped from series with an empty label name: the label gets a name for the comparison;
     /// - the label selector of `info()` has `@`, which has no effect there: it is removed for the comparison;
@@ -33,7 +33,7 @@ impl Servers<'_> {
     ) -> Result<bool> {
         let other = rewritten(expression);
         if other.text != expression.text {
-            // This counts a difference between the answers to the rewritten expression.
+            // This counts a difference between the results of the rewritten expression.
             self.compare(&other, when, tally)?;
             let again = answers::ask(&mut self.ours, &other.text, when)?.with_label_renamed(NAME, "");
             // `limit_ratio` chooses series by a hash that includes label names.
@@ -49,7 +49,7 @@ impl Servers<'_> {
         }
     }
 
-    /// Whether both agree on a range selector for each series by itself. Prometheus may panic if our answer is empty.
+    /// Whether both agree on a range selector for each series by itself. Prometheus may panic if our result is empty.
     fn agrees_per_series(&mut self, selector: &str, window: &str, when: When, ours: &Answer) -> Result<bool> {
         let end = e2e::api::seconds(BASE_MS + LENGTH_MS);
         let all = format!("last_over_time({selector}[{LENGTH_MS}ms] @ {end})");

@@ -1,5 +1,5 @@
-//! Start timestamps of counters: a Prometheus 3 with its experimental storage scrapes them and writes a block. Narthex and
-//! Prometheus then answer queries over copies of that block.
+//! Start timestamps of counters: a Prometheus 3 with its experimental storage scrapes them and writes a block. Narthex
+//! and Prometheus then evaluate queries over copies of that block.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;

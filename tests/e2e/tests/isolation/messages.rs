@@ -118,7 +118,7 @@ pub(super) fn any_name() -> Vec<u8> {
     matcher
 }
 
-/// Asks for all series. The type of the response is 0 for samples, and 1 for chunks.
+/// Requests all series. The type of the response is 0 for samples, and 1 for chunks.
 pub(super) fn remote_read(response_type: u8) -> Body {
     let mut request = Vec::new();
     let mut query = Vec::new();

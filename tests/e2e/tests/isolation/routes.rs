@@ -41,7 +41,7 @@ pub(super) struct Read {
     pub(super) shows: &'static [&'static str],
 }
 
-/// The addresses of the web page, which are all answered with the same file.
+/// The addresses of the web UI, which all return the same file.
 pub(crate) const PAGE: [&str; 17] = [
     "/",
     "/alertmanager-discovery",
@@ -104,7 +104,7 @@ fn check_of_api(route: &str) -> Option<Check> {
         "backup/blocks/{block}" | "backup/blocks/{block}/{*path}" | "backup/emptied/{block}" => Check::BackupOfBlock,
         "format_query" | "parse_query" | "features" | "status/buildinfo" | "status/walreplay" => Check::NoData,
         "openapi.yaml" => Check::NoData,
-        // These answer that they are not implemented.
+        // These routes respond that they are not implemented.
         "search/metric_names" | "search/label_names" | "search/label_values" => Check::NoData,
         _ => Check::Reads(reads_of(route)?),
     })

@@ -42,7 +42,7 @@ pub(super) fn calls() -> [Call; 4] {
 impl Call {
     /// The headers and the body of the response.
     pub(super) fn send(&self, address: &str, headers: &Headers) -> Result<Vec<u8>> {
-        // Some versions of curl drop a refusal that arrives before they have sent the whole request.
+        // Some versions of curl drop a rejection that arrives before they have sent the whole request.
         wait::until_ok("curl gets a response", PATIENCE, || self.send_once(address, headers))
     }
 

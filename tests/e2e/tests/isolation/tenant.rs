@@ -57,7 +57,7 @@ impl Tenant {
         text.replace("WORD", self.word).replace("VALUE", &self.value.to_string()).replace("TENANT", &self.name)
     }
 
-    /// The credentials with all rights.
+    /// The credentials with all permissions.
     pub(super) fn headers(&self) -> Headers {
         let token = self.token("all");
         let header = ("X-Scope-OrgID", self.name.clone());
@@ -69,7 +69,7 @@ impl Tenant {
         }
     }
 
-    /// The token `all` has all rights, `no-read` all others, and so on.
+    /// The token `all` has all permissions, `no-read` all others, and so on.
     pub(super) fn token(&self, name: &str) -> String {
         format!("token-{}-{name}", self.word)
     }

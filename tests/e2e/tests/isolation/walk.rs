@@ -35,7 +35,7 @@ impl Node {
     /// Takes the routes from the debug log. Fails if the test has no request for one.
     pub(super) fn from_log(name: &str, address: &str, log: &str) -> Result<Node> {
         let routers = Vec::from_iter(log.lines().filter(|line| line.contains("msg=\"serving routes\"")));
-        // Each fallback leads to a router that is logged, too. Only that of the query API answers 404 itself.
+        // Each fallback leads to a router that is logged, too. Only that of the query API responds with 404 itself.
         let fallbacks = routers.iter().filter(|line| line.contains("has_fallback=true")).count();
         let has_query_api = name == "all" || name.starts_with("querier");
         ensure!(fallbacks + 1 == routers.len() + usize::from(has_query_api), "{name} hides routes: {routers:#?}");
@@ -44,7 +44,7 @@ impl Node {
         let paths = lists.flat_map(|(_, list)| list.trim_matches('"').split_whitespace().map(str::to_owned));
         let mut paths = BTreeSet::from_iter(paths);
         ensure!(paths.contains("/-/ready"), "{name} has logged {routers:#?}");
-        // The guard in front of the routers answers one path itself, and maps Mimir's paths to theirs.
+        // The guard in front of the routers serves one path itself, and maps Mimir's paths to theirs.
         paths.insert("/api/v1/status/tenants".to_owned());
         if paths.contains("/api/v1/write") {
             paths.insert("/api/v1/push".to_owned());
@@ -174,7 +174,7 @@ impl Walk {
         Ok(())
     }
 
-    /// Damages a file of one of the two blocks of the second tenant.
+    /// Corrupts a file of one of the two blocks of the second tenant.
     pub(super) fn damage_block(&self, block: usize, file: &str) -> Result<()> {
         Ok(std::fs::write(self.bucket.join(&self.tenants[1].blocks[block]).join(file), "damaged")?)
     }
@@ -190,8 +190,9 @@ impl Walk {
         [first, default].into_iter().try_for_each(|tenant| self.check_reads(tenant))
     }
 
-    /// A block without a readable `meta.json` may be any tenant's, so no answer about its time is known to be complete.
-    /// Remote read has no warnings, so it may refuse. No response to the other tenants names the block.
+    /// A block without a readable `meta.json` may be any tenant's, so no response about its time is known to be
+    /// complete. Remote read has no warnings, so it may reject the request. No response to the other tenants names the
+    /// block.
     pub(super) fn check_beside_damaged_meta(&self) -> Result<()> {
         let [first, _, default] = &self.tenants;
         let request = Request::new("GET", OLD_SAMPLES);

@@ -1,4 +1,4 @@
-//! The samples that each of two clusters has, and the true answers about them.
+//! The samples that each of two clusters has, and the true results of queries over them.
 
 use std::fmt::Write as _;
 use std::ops::Range;

@@ -32,7 +32,7 @@ pub(super) struct Site {
 }
 
 impl Site {
-    /// Starts all but Narthex. `None` if a program is missing.
+    /// Starts all but Narthex. `None` if a binary is missing.
     pub(super) fn of_thanos(folder: &Path) -> Result<Option<(Site, Dashboard)>> {
         let Some(thanos) = harness::peer::named("NARTHEX_THANOS").map(PathBuf::from) else {
             harness::skip("Thanos (NARTHEX_THANOS)");

@@ -85,7 +85,7 @@ fn send_greedily(site: &Site, inputs: &[Input], next: &AtomicUsize, is_over: &At
     let mut unfinished = Vec::<TcpStream>::new();
     while !is_over.load(Ordering::Relaxed) {
         for request in inputs[next.fetch_add(1, Ordering::Relaxed) % inputs.len()].requests(10) {
-            // This tenant may be refused in any way.
+            // This tenant may be rejected in any way.
             request.once().send(site, &mut unfinished).ok();
         }
         unfinished.drain(..unfinished.len().saturating_sub(UNFINISHED_MAX));

@@ -5,8 +5,8 @@ use std::thread;
 
 use super::*;
 
-/// Sends `requests` requests to a server that accepts one connection per answer and then closes it. `|` separates the
-/// responses of a connection.
+/// Sends `requests` requests to a server that accepts one connection per entry of `answers` and then closes it. `|`
+/// separates the responses of a connection.
 fn check(answers: &'static [&'static str], requests: usize) -> Vec<Result<(u16, String)>> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();

@@ -98,7 +98,7 @@ impl Process {
 /// The user and system time of a process, in seconds.
 pub fn cpu_seconds(id: u32) -> Result<f64> {
     let stat = read(id, "stat")?;
-    // The second field is the program's name in parentheses, which may contain spaces and parentheses.
+    // The second field is the command name in parentheses, which may contain spaces and parentheses.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
     let ticks = |index: usize| fields.get(index).and_then(|field| field.parse::<f64>().ok());
     let user = ticks(11).context("utime")?;

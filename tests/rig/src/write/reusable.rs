@@ -20,7 +20,7 @@ pub struct ReusableRequest {
 pub struct Slot(usize);
 
 impl ReusableRequest {
-    /// Adds a series with encoded labels, and room for samples. Each of them must be set before the request is sent.
+    /// Adds a series with encoded labels, and space for samples. Each of them must be set before the request is sent.
     pub fn push_series(&mut self, labels: &[u8], samples: usize) -> Slot {
         self.message.push(0x0a);
         put_varint(&mut self.message, (labels.len() + samples * SAMPLE_BYTES) as u64);

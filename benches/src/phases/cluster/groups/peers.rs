@@ -1,4 +1,4 @@
-//! The other programs of the phase `groups`: MinIO as the bucket, and Thanos.
+//! The other binaries of the phase `groups`: MinIO as the bucket, and Thanos.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -24,7 +24,7 @@ impl Bucket {
     }
 }
 
-/// An empty bucket in MinIO, or in a folder if `NARTHEX_MINIO` names no program.
+/// Creates an empty bucket in MinIO, or in a folder if `NARTHEX_MINIO` names no binary.
 pub(super) fn start_bucket(folder: &Path) -> Result<Bucket> {
     let file = folder.join("bucket.yml");
     let objects = folder.join("objects");
@@ -51,8 +51,8 @@ pub(super) fn start_bucket(folder: &Path) -> Result<Bucket> {
     Ok(Bucket { file, server: Some(nodes) })
 }
 
-/// A store gateway and a querier with default settings, and their name with the version. `None` if `NARTHEX_THANOS`
-/// names no program.
+/// Starts a store gateway and a querier with default settings. Also returns their name with the version. Returns `None`
+/// if `NARTHEX_THANOS` names no binary.
 pub(super) fn start_thanos(folder: &Path, bucket: &Bucket) -> Result<Option<(Nodes, String)>> {
     let Some(thanos) = harness::variable("NARTHEX_THANOS").map(PathBuf::from) else {
         eprintln!("Thanos is left out: NARTHEX_THANOS names no program");

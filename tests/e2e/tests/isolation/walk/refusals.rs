@@ -27,7 +27,7 @@ impl Walk {
             Check::NoData => Ok(()),
             Check::Operator(method) if route.ends_with("/next_scrape") => self.check_next_scrape(node, method, route),
             Check::Operator(method) => self.check_for_operators(node, &Request::new(method, route)),
-            // This route lists the rights of any caller.
+            // This route lists the permissions of any caller.
             Check::Reads(reads) if route.ends_with("/status/tenants") => {
                 refuses(None, self.request_of(route, &reads[0], tenant.word))
             }
@@ -66,7 +66,7 @@ impl Walk {
         Ok(())
     }
 
-    /// That no refused deletion was done shows when the tenants find their data.
+    /// Rejected deletions are checked when the tenants find their data.
     pub(super) fn check_nothing_refused_is_stored(&self) -> Result<()> {
         for tenant in &self.tenants {
             for target in ["/api/v1/label/__name__/values", "/api/v1/metadata", "/config/v1/rules"] {
@@ -163,7 +163,7 @@ impl Walk {
             ensure!(is_refused, "{} gets {}: {}", tenant.name, response.status, response.excerpt());
         }
         if request.method == "GET" {
-            // A role without a configuration answers 404 for it.
+            // A role without a configuration responds with 404 for it.
             let response = node.send(&self.operator, request)?;
             ensure!(
                 matches!(response.status, 200 | 404),
