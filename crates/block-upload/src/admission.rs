@@ -1,4 +1,4 @@
-//! Judges the `meta.json` of a block before any file is received.
+//! Validates the `meta.json` of a block before any file is received.
 
 use std::collections::BTreeMap;
 
@@ -7,19 +7,20 @@ use model::{DurationMs, TenantId, TimestampMs};
 
 use crate::error::Error;
 
-/// How far the range of a block may be ahead. That of the current day or two hours has not ended yet.
+/// How far in the future a block's range may end. The range of the current day or two hours has not ended yet.
 const RANGE_AHEAD_MAX: DurationMs = DurationMs::hours(25);
-/// A block may have one more chunk file for this many bytes. Queries map each, and a process has 65,530 mappings.
+/// A block may have one more chunk file for each multiple of this size. Queries memory-map each file, and a process is
+/// limited to 65,530 mappings.
 const BYTES_PER_CHUNK_FILE: u64 = 16 << 20;
-/// Labels in which Narthex and Thanos, and Mimir and Cortex, name the tenant.
+/// The labels that hold the tenant: the first in Narthex and Thanos, the second in Mimir and Cortex.
 const TENANT_LABELS: [&str; 2] = ["tenant_id", "__org_id__"];
-/// What these programs write while they have no tenants.
+/// The tenant names that these systems write while multi-tenancy is off.
 const NO_TENANT: [&str; 3] = [TenantId::ANONYMOUS, "default-tenant", "fake"];
 pub(crate) const SHARD_LABEL: &str = "__compactor_shard_id__";
 /// Labels of Mimir and Cortex that are no part of the series.
 const INTERNAL_LABELS: [&str; 4] = [SHARD_LABEL, "__ingester_id__", "__shard_id__", "__out_of_order__"];
 
-/// Returns the sizes of the files to receive, by their paths. `names` are what the tenant is called.
+/// Validates `meta`. Returns the sizes of the files to receive, by path. `names` are the names of the tenant.
 pub(crate) fn admit(
     meta: &BlockMeta,
     names: &[&str],

@@ -1,4 +1,4 @@
-//! Why an upload does not go on.
+//! Errors that stop an upload.
 
 use axum::http::StatusCode;
 use block::VerifyError;
@@ -6,7 +6,8 @@ use model::{DurationMs, TimestampMs, date};
 use server::BodyError;
 use tenant_access::Denial;
 
-/// The text is for the client. Sources that are not in it name paths and buckets, and go only to the log.
+/// The message is sent to the client. Error sources that are not part of it contain paths and bucket names, so they are
+/// only logged.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum Error {
     #[error(transparent)]
@@ -45,7 +46,7 @@ pub(crate) enum Error {
         "with this block, storage.tsdb.retention.size would remove the oldest blocks: raise it, or give --accept-retention"
     )]
     BeyondSize,
-    /// The text is Mimir's.
+    /// Uses the same message as Mimir.
     #[error("block already exists")]
     Exists,
     #[error("no upload of this block has started here")]

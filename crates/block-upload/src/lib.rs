@@ -1,10 +1,10 @@
-//! Mimir's API for the upload of blocks, which the compactor and `narthex all` serve.
+//! Mimir's block upload API, which the compactor and `narthex all` serve.
 //!
-//! Files are received into a local folder. A block enters the bucket only after all of it was checked, under a name
-//! that no other tenant can have. An upload never replaces or removes a stored block.
+//! Files are received into a local folder. A block enters the bucket only after it was completely verified, under a
+//! name that no other tenant can have. An upload never replaces or removes a stored block.
 //!
-//! `admission` judges `meta.json`, `uploads` keeps what is under way, `storing` checks and stores, `names` maps names,
-//! and `routes` is the HTTP.
+//! `admission` validates `meta.json`, `uploads` tracks the uploads in progress, `storing` verifies and stores blocks,
+//! `names` maps block names, and `routes` has the HTTP handlers.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod admission;

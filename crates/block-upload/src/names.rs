@@ -1,8 +1,9 @@
 //! The names of uploaded blocks in the bucket.
 //!
-//! All tenants share one set of names, and readers skip a block if another one lists its sources. So a client must
-//! choose neither. The sources are hashes of the tenant and of what the client has sent, so a block is known again by them.
-//! The name is random: after a deletion, an expiry or a loss, caches and backups may have other samples under an earlier one.
+//! All tenants share one namespace, and readers skip a block if another block lists its sources. So a client must
+//! choose neither the name nor the sources. The sources are hashes of the tenant and of the IDs that the client sent,
+//! so they identify a repeated upload. The name is random: after a deletion, an expiry or a loss, caches and backups
+//! may hold other samples under an earlier name.
 
 use std::collections::{BTreeSet, HashSet};
 
@@ -14,12 +15,12 @@ use ulid::Ulid;
 
 use crate::admission::SHARD_LABEL;
 
-/// Imported blocks of a tenant that are not merged yet, and their sources. Each process that lists the bucket has
-/// these in memory.
+/// Limits per tenant for imported blocks that are not merged yet, and for their sources. Each process that lists the
+/// bucket keeps both in memory.
 const BLOCKS_MAX: usize = 20_000;
 const SOURCES_MAX: usize = 1_000_000;
 
-/// What a tenant has in the bucket.
+/// The blocks that a tenant already has in the bucket.
 pub(crate) struct Held {
     tenant: TenantId,
     /// The names of its blocks, and their sources.
@@ -47,7 +48,8 @@ impl Held {
         self.has_name(meta.ulid) || self.new_sources(meta).is_empty()
     }
 
-    /// The sources of the block that is stored as `name`. It lists none of another block, so it supersedes none.
+    /// The sources of the block that is stored as `name`. They include no source of another block, so the block
+    /// supersedes no other.
     pub(crate) fn stored_sources(&self, meta: &BlockMeta, name: Ulid) -> Vec<Ulid> {
         let mut sources = self.new_sources(meta);
         sources.extend([self.derive("", meta.ulid), name]);
@@ -60,19 +62,20 @@ impl Held {
         unknown.map(|source| self.derive(&shard, *source)).filter(|source| !self.names.contains(source)).collect()
     }
 
-    /// Keeps the time in the name.
+    /// Derives a tenant-specific ULID from `name`, with the same timestamp.
     fn derive(&self, shard: &str, name: Ulid) -> Ulid {
         let hash = Sha256::digest(format!("{name} {} {shard}", self.tenant));
         Ulid::from_parts(name.timestamp_ms(), u128::from_be_bytes(*hash.first_chunk().expect("32 bytes")))
     }
 }
 
-/// Mimir and Cortex split blocks into several with the same sources and different series. Empty for other blocks.
+/// The shard of a block, or an empty string. Mimir and Cortex split blocks into shards with the same sources and
+/// different series.
 fn shard(meta: &BlockMeta) -> String {
     let Some(thanos) = &meta.thanos else { return String::new() };
     let partition = thanos.extensions.as_ref().and_then(|all| all.get("partition_info"));
     let partition = partition.map(|of| format!("{}_of_{}", of["partition_id"], of["partition_count"]));
     let shard = thanos.labels.get(SHARD_LABEL).cloned().or(partition).unwrap_or_default();
-    // It is hashed again for each source.
+    // Limit the length, because the shard is hashed again for each source.
     shard.chars().take(64).collect()
 }

@@ -1,4 +1,4 @@
-//! Refuses a block that the retention would remove, or for which it would remove others.
+//! Rejects a block that retention would delete, or that would make retention delete other blocks.
 
 use axum::http::HeaderMap;
 use block::BlockMeta;
@@ -8,10 +8,10 @@ use crate::Uploads;
 use crate::error::Error;
 use crate::uploads::Upload;
 
-/// The compactor adds skeletons of at most this part of a block.
+/// The skeletons that the compactor adds take at most a block's size divided by this number.
 const SKELETON_PARTS: u64 = 3;
 
-/// The loss that a request accepts.
+/// The data loss through retention that a request accepts with the header `x-narthex-accept-retention`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum AcceptedLoss {
     None,
@@ -30,7 +30,7 @@ impl AcceptedLoss {
 }
 
 impl Uploads {
-    /// Lists the bucket if the retention has a size.
+    /// Checks an upload against the retention. Lists the bucket if the retention has a size limit.
     pub(crate) async fn check_retention(&self, tenant: &TenantId, upload: &Upload) -> Result<(), Error> {
         let retention = (self.options.retention)(tenant.as_str());
         let end = TimestampMs(upload.meta.max_time);
@@ -45,7 +45,8 @@ impl Uploads {
         if bytes > bytes_max { Err(Error::BeyondSize) } else { Ok(()) }
     }
 
-    /// Of the blocks of all tenants that stay. In an object store, those of other programs do not count.
+    /// Total size of the blocks of all tenants, without superseded blocks and those marked for deletion. In an object
+    /// store, blocks of other systems are excluded.
     async fn stored_bytes(&self) -> Result<u64, Error> {
         let blocks = &self.options.blocks;
         let listed = blocks.bucket().inventory().await?;

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::retention::AcceptedLoss;
 use crate::uploads::Phase;
 
-/// Enough for 30,000 sources.
+/// Maximum size of `meta.json`: enough for 30,000 sources.
 const META_BYTES_MAX: usize = 1 << 20;
 
 type Shared = State<Arc<Uploads>>;
@@ -100,7 +100,8 @@ async fn start(
         let text = read_body(&head.extensions, body, META_BYTES_MAX, &budget).await?;
         let _parsed = budget.reserve(parsed_bytes(&text)).map_err(BodyError::Memory)?;
         let mut meta = BlockMeta { ulid, ..BlockMeta::parse(&text)? };
-        // As a tree, the rest of the extensions could take many times its size for as long as the upload lasts.
+        // Keep only `partition_info`. Parsed, the other extensions could take many times their size for the whole
+        // upload.
         if let Some(extensions) = meta.thanos.as_mut().and_then(|thanos| thanos.extensions.as_mut()) {
             let partition = &extensions["partition_info"];
             *extensions = match (partition["partition_id"].as_u64(), partition["partition_count"].as_u64()) {
@@ -119,7 +120,7 @@ async fn start(
     uploads.respond(&caller, started)
 }
 
-/// The most memory that JSON takes as a tree. An object is at least one node of a map.
+/// Upper bound for the memory of `json` once it is parsed into a tree. An object takes at least one node of a map.
 fn parsed_bytes(json: &[u8]) -> usize {
     let of_byte = |byte: &u8| match byte {
         b'{' => 700,

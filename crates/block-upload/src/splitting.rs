@@ -1,6 +1,6 @@
 //! Splits an uploaded block by the partitions of the tenant's stored blocks. The compactor merges large blocks only if
-//! they list the same partitions. A block with series of all would stay, and keep queries of its time from using tasks
-//! and skeletons.
+//! they list the same partitions. A block with series of all partitions would stay unmerged, and keep queries of its
+//! time range from using tasks and skeletons.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -13,8 +13,8 @@ use compaction::{LENGTH_MAX, Merge, MergeError};
 use model::{Labels, PartitionId, SeriesId, TenantId, TimeRange, TimestampMs};
 use ulid::Ulid;
 
-/// Disjoint lists that have all partitions together, for a block of `range`. `stored` are the tenant's blocks. Returns
-/// `None` unless those nearest to `range` are sharded.
+/// The shards for a block of `range`: disjoint lists that together cover all partitions. `stored` are the tenant's
+/// blocks. Returns `None` unless the stored blocks nearest to `range` are sharded.
 pub(crate) fn shards(stored: &[Arc<BlockMeta>], range: TimeRange) -> Option<Vec<Partitions>> {
     let distance = |meta: &BlockMeta| (range.mint.0 - meta.max_time + 1).max(meta.min_time - range.maxt.0 + 1).max(0);
     let near = stored.iter().filter(|meta| distance(meta) < LENGTH_MAX.0);
@@ -41,7 +41,7 @@ pub(crate) struct Split<'a> {
     pub(crate) from: &'a Path,
     pub(crate) meta: &'a BlockMeta,
     pub(crate) tenant: &'a TenantId,
-    /// Gets a folder for each part.
+    /// The folder in which each part gets a subfolder.
     pub(crate) to: &'a Path,
     pub(crate) memory: ReadMemory,
     pub(crate) progress: &'a dyn Fn() -> ControlFlow<()>,

@@ -22,11 +22,12 @@ use crate::uploads::Upload;
 
 /// How far a sample may be ahead of the clock.
 const SAMPLE_AHEAD_MAX: DurationMs = DurationMs::mins(10);
-/// Other uploads wait for a check and for a split, so each must end.
+/// Timeout for verifying a block and for splitting it. Other uploads wait for both.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(3600);
-/// Higher levels are cut to this, so that merges can count on.
+/// Higher compaction levels are capped at this value, so that merges can still increment them.
 const LEVEL_MAX: u32 = 100;
-/// No compactor has this name, so they remove the parts of an interrupted upload only after a day.
+/// The holder name in the record of a begun upload. No compactor has this name, so compactors remove the remains of an
+/// interrupted upload only after a day.
 const HOLDER: &str = "upload";
 
 impl Uploads {
@@ -39,7 +40,7 @@ impl Uploads {
             return Err(Error::Future(verified.last_sample));
         }
         let series = verified.series_at_once;
-        // Ingesters admit a quarter more, and a tenant must be able to restore its own blocks.
+        // Ingesters admit 25 % more series than the limit, and a tenant must be able to restore its own blocks.
         let is_exceeded = |max: &u64| series > max.saturating_add(max.div_ceil(4));
         if let Some(series_max) = self.options.tenants.limits(tenant).max_series.filter(is_exceeded) {
             return Err(Error::TooManySeries { series, series_max });
@@ -48,7 +49,7 @@ impl Uploads {
         let bucket = blocks.bucket();
         let held = Held::of(blocks, tenant);
         if !held.has(&upload.meta) {
-            // Other uploads may have taken the room since this one began.
+            // Other uploads may have used the space since this one began.
             self.check_retention(tenant, upload).await?;
             let meta = stored_meta(upload, &verified, &held, tenant, &cluster, now);
             for (folder, meta) in self.prepare_parts(tenant, upload, meta).await? {
@@ -115,7 +116,7 @@ impl Uploads {
         Ok(tokio::task::spawn_blocking(split).await.map_err(io::Error::other)??)
     }
 
-    /// Breaks after [`CHECK_TIMEOUT`], or when the process stops.
+    /// Returns a progress callback that breaks after [`CHECK_TIMEOUT`], or when the process stops.
     fn progress(&self) -> impl Fn() -> ControlFlow<()> + use<> {
         let stopped = self.options.stopped.clone();
         let deadline = Instant::now() + CHECK_TIMEOUT;

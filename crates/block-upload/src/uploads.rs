@@ -1,4 +1,4 @@
-//! The uploads under way, and their files on the local disk.
+//! The uploads in progress, and their files on the local disk.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::io;
@@ -27,27 +27,27 @@ use crate::metrics::Metrics;
 use crate::names::Held;
 use crate::retention::AcceptedLoss;
 
-/// Uploads of a tenant at a time. Each has its `meta.json` in memory.
+/// Maximum number of concurrent uploads per tenant. Each keeps its `meta.json` in memory.
 const UPLOADS_MAX: usize = 16;
-/// Requests of all tenants whose `meta.json` is read at a time.
+/// Maximum number of requests, across all tenants, whose `meta.json` is read concurrently.
 const STARTS_MAX: usize = 16;
 /// An upload without a request for this long is removed.
 const IDLE_MAX: DurationMs = DurationMs::hours(24);
-/// After this long without a request, an upload makes room for another one of its tenant.
+/// After this long without a request, an upload can be evicted for another upload of its tenant.
 const REPLACED_AFTER: DurationMs = DurationMs::mins(2);
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);
-/// Free space that uploads leave to the log and to merges, or a tenth of a small disk.
+/// Free disk space that uploads leave for the WAL and for merges. On a small disk, they leave a tenth of the disk.
 const RESERVE_BYTES: u64 = 10 << 30;
-/// Bytes of a file between two looks at the free space.
+/// Bytes of a file that are received between two checks of the free space.
 const SPACE_CHECK_BYTES: u64 = 4 << 20;
 const BUFFER_BYTES: usize = 64 << 10;
 /// How long a request waits for the first listing of the bucket.
 const LISTING_TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Options {
-    /// A folder of its own. It is emptied at the start.
+    /// A folder used only for uploads. It is emptied at startup.
     pub folder: PathBuf,
-    /// Something else must refresh them regularly.
+    /// The caller must refresh these blocks regularly.
     pub blocks: Arc<Blocks>,
     /// The id of the cluster that owns the blocks, once it is known.
     pub cluster: Box<dyn Fn() -> Option<String> + Send + Sync>,
@@ -55,9 +55,9 @@ pub struct Options {
     pub format_max: Box<dyn Fn() -> Format + Send + Sync>,
     pub tenants: Tenants,
     pub retention: RetentionOfTenant,
-    /// Of a block, and of all unfinished uploads of a tenant.
+    /// Size limit for one block, and for all unfinished uploads of a tenant together.
     pub bytes_max: u64,
-    /// For checking a block.
+    /// Memory limit for verifying a block.
     pub memory_bytes_max: u64,
     pub clock: Clock,
     pub stopped: watch::Receiver<bool>,
@@ -65,9 +65,9 @@ pub struct Options {
 
 pub struct Uploads {
     pub(crate) options: Options,
-    /// By the names that clients use. Never held across I/O.
+    /// The uploads by tenant and by the client's block name. The lock is never held across I/O.
     entries: Mutex<HashMap<TenantId, HashMap<Ulid, Entry>>>,
-    /// One block is checked and stored at a time, for the tenants in turn.
+    /// Lets one block be verified and stored at a time. Tenants take turns.
     pub(crate) storing: FairSemaphore,
     /// A permit for each `meta.json` that is being read into memory.
     pub(crate) starting: FairSemaphore,
@@ -88,16 +88,16 @@ pub(crate) enum Phase {
 }
 
 pub(crate) struct Upload {
-    /// As the client has sent it.
+    /// `meta.json` as the client sent it.
     pub(crate) meta: BlockMeta,
     /// Sizes by path.
     pub(crate) files: BTreeMap<String, u64>,
     /// Deletions after this time apply to the block.
     pub(crate) as_of: Option<TimestampMs>,
     pub(crate) accepted: AcceptedLoss,
-    /// Removed with the upload.
+    /// Temporary folder, removed with the upload.
     scratch: TempDir,
-    /// The files that are complete. Held while one is written, and while the block is checked and stored.
+    /// The completely received files. Locked while a file is written, and while the block is verified and stored.
     received: Arc<tokio::sync::Mutex<BTreeSet<String>>>,
 }
 
@@ -106,7 +106,7 @@ impl Upload {
         self.scratch.path().join("block")
     }
 
-    /// Has a folder for each part of a block that is split.
+    /// The folder with one subfolder for each part of a split block.
     pub(crate) fn parts_folder(&self) -> PathBuf {
         self.scratch.path().join("parts")
     }
@@ -130,7 +130,8 @@ impl Entry {
 }
 
 impl Uploads {
-    /// Removes what an earlier process has left. Must be called within a runtime, which removes abandoned uploads.
+    /// Removes the files that an earlier process left. Must be called within a runtime, on which a task removes
+    /// abandoned uploads.
     pub fn open(options: Options, process: &process::Process) -> io::Result<Arc<Uploads>> {
         if options.folder.exists() {
             std::fs::remove_dir_all(&options.folder)?;
@@ -179,7 +180,7 @@ impl Uploads {
         Ok(Held::of(blocks, tenant))
     }
 
-    /// Begins an upload, or begins it again.
+    /// Starts or restarts an upload.
     pub(crate) async fn start(
         &self,
         tenant: &TenantId,
@@ -205,11 +206,11 @@ impl Uploads {
         let upload = Upload { meta, files, as_of, accepted, scratch, received: Arc::default() };
         self.check_retention(tenant, &upload).await?;
         std::fs::create_dir_all(upload.folder().join("chunks"))?;
-        // An earlier attempt gives its space back first.
+        // Release the disk space of an earlier attempt first.
         drop(self.take_idle(tenant, name)?);
         self.check_space(upload.bytes())?;
 
-        // Declared before the lock, so that their files are removed after it is released.
+        // Declared before the lock, so that the files of removed uploads are deleted after the lock is released.
         let mut removed = Vec::new();
         let mut entries = self.entries.lock();
         let of_tenant = entries.entry(tenant.clone()).or_default();
@@ -247,7 +248,7 @@ impl Uploads {
         if bytes <= free_bytes { Ok(()) } else { Err(Error::NoSpace(bytes)) }
     }
 
-    /// Also counts as a request for the upload.
+    /// Returns the phase of an upload. The call also resets the upload's idle time.
     pub(crate) fn phase(&self, tenant: &TenantId, name: Ulid) -> Option<Phase> {
         let mut entries = self.entries.lock();
         let entry = entries.get_mut(tenant)?.get_mut(&name)?;
@@ -322,7 +323,7 @@ impl Uploads {
                 Ok(()) => drop(this.metrics.stored.inc()),
                 Err(e) => this.note_failure(&tenant, e),
             }
-            // Before the client learns the result. Nothing is left after a move.
+            // Remove the files before the client sees the result. None are left if the block was moved into the bucket.
             tokio::fs::remove_dir_all(upload.scratch.path()).await.ok();
             let last_request = (this.options.clock)();
             let mut entries = this.entries.lock();

@@ -10,7 +10,7 @@ use xxhash_rust::xxh3::Xxh3Default;
 use crate::ChunkFault;
 use crate::rows::Floats;
 
-/// XXH3 with 128 bits. It detects faults, not forgery.
+/// XXH3 with 128 bits. It detects bugs and corruption, not forgery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Digest(u128);
 
@@ -31,7 +31,7 @@ impl Digester {
         self.add_bytes(&[]);
     }
 
-    /// Floats count with their timestamps and bits. Other chunks are never converted, so they count with their bytes.
+    /// Hashes floats by their timestamps and bits. Other chunks are never converted, so their bytes are hashed.
     pub fn add_chunk(&mut self, chunk: &Chunk) -> Result<(), ChunkFault> {
         self.floats.clear();
         self.bytes.clear();

@@ -35,7 +35,7 @@ impl fmt::Display for BlockFile {
     }
 }
 
-/// The kind of damage.
+/// The kind of corruption.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Damage {
     #[error("checksum is {computed:08x}, {stored:08x} is stored")]
@@ -43,7 +43,7 @@ pub enum Damage {
     /// The file or section ends in the middle of an entry.
     #[error("ends too early")]
     Truncated,
-    /// It is another kind of file.
+    /// The magic number is that of another kind of file.
     #[error("magic number is {0:08x}")]
     Magic(u32),
     #[error("it is of another version or another block")]
@@ -93,10 +93,10 @@ pub enum ReadError {
     Corrupt { file: BlockFile, offset: u64, damage: Damage },
     #[error("meta.json is damaged")]
     Meta(#[source] serde_json::Error),
-    /// A newer or a much older program wrote the file.
+    /// Newer or much older software wrote the file.
     #[error("{file} has the unknown version {version}")]
     UnknownVersion { file: BlockFile, version: u32 },
-    /// For example Thanos' aggregates (255).
+    /// A chunk has an unknown encoding, for example Thanos' aggregates (255).
     #[error("{file} has a chunk of the unknown encoding {encoding} at {offset}")]
     UnknownEncoding { file: BlockFile, offset: u64, encoding: u8 },
     #[error("more than {limit} series match")]
@@ -106,7 +106,7 @@ pub enum ReadError {
 }
 
 impl ReadError {
-    /// Whether the request has reached a limit. That says nothing about the block.
+    /// Whether the request has reached a limit. Such an error does not indicate a problem with the block.
     pub fn is_limit(&self) -> bool {
         matches!(self, ReadError::TooManySeries { .. } | ReadError::Memory(_))
     }
@@ -124,7 +124,7 @@ impl ReadError {
         }
     }
 
-    /// Converts the error for the answer to a query. `block` is the name of the block in it.
+    /// Converts the error for a query response. `block` is the block's name in the message.
     pub fn into_select_error(self, block: &str) -> SelectError {
         match self {
             ReadError::TooManySeries { limit } => SelectError::TooManySeries { limit },

@@ -11,7 +11,7 @@ use crate::BlockFile;
 const KIND_SHIFT: u32 = 30;
 const FILES_MAX: u32 = 1 << KIND_SHIFT;
 
-/// Ordered by version. A program that reads a format also reads those before it.
+/// The format of a block, ordered by version. A binary that reads a format also reads all earlier ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Format {
     #[default]
@@ -30,7 +30,7 @@ pub struct UnknownFormat;
 impl Format {
     pub const ALL: [Format; 3] = [Format::Prometheus, Format::Parquet, Format::CompactParquet];
 
-    /// The version in `meta.json`. Programs that know only Prometheus' format refuse any other than 1.
+    /// The version in `meta.json`. Tools that know only Prometheus' format reject any version other than 1.
     pub const fn version(self) -> u32 {
         match self {
             Format::Prometheus => 1,
@@ -43,7 +43,7 @@ impl Format {
         Format::ALL.into_iter().find(|format| format.version() == version)
     }
 
-    /// Of either version.
+    /// Whether this is either version of the Parquet format.
     pub fn is_parquet(self) -> bool {
         self != Format::Prometheus
     }

@@ -42,7 +42,7 @@ pub enum HeaderError {
     },
     #[error(transparent)]
     Block(#[from] ReadError),
-    /// The file is damaged and must be created again.
+    /// The file is corrupt and must be recreated.
     #[error("index header {path} is damaged")]
     Damaged { path: PathBuf },
 }

@@ -1,12 +1,12 @@
 //! Prometheus' blocks: immutable directories with series, chunks and an index for a time range.
 //!
-//! [`Writer`] writes blocks that Prometheus, promtool and Thanos can read. [`Block`] reads blocks of all these
-//! programs, from a directory or any other [`BlockSource`]. The formats are those of `tsdb/docs/format` (index version
-//! 2). All code is synchronous and uses no clock, network or threads. Callers decide which blocks exist, and upload and
-//! merge them.
+//! [`Writer`] writes blocks that Prometheus, promtool and Thanos can read. [`Block`] reads blocks of all these tools,
+//! from a directory or any other [`BlockSource`]. The formats are those of `tsdb/docs/format` (index version 2). All
+//! code is synchronous and uses no clock, network or threads. Callers decide which blocks exist, and upload and merge
+//! them.
 //!
-//! A block of [`Format::Parquet`] has its floats in Parquet files, and only Narthex and SQL read it. One
-//! of [`Format::CompactParquet`] also has its index and its skeletons compressed.
+//! A block of [`Format::Parquet`] has its floats in Parquet files, and only Narthex and SQL read it. One of
+//! [`Format::CompactParquet`] also has its index and its skeletons compressed.
 
 mod cursor;
 mod digest;

@@ -28,7 +28,8 @@ pub struct BlockMeta {
     pub compaction: Compaction,
     /// See [`Format::version`].
     pub version: u32,
-    /// Of the samples that were merged into the block, if it or one of its parents is a Parquet block.
+    /// Digest of the samples that were merged into the block. Set if the block or one of its parents is a Parquet
+    /// block.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<Digest>,
     /// Absent in blocks that Prometheus wrote.
@@ -59,7 +60,8 @@ impl BlockMeta {
         files.iter().find(|known| known.rel_path == path && known.size_bytes > 0).map(|known| known.size_bytes)
     }
 
-    /// This name, range and origin for the files of `written`, which was written anew from this block.
+    /// Returns this `meta.json` with the statistics, version and digest of `written`, a rewritten copy of this block.
+    /// Name, range and origin stay.
     #[must_use]
     pub fn with_files_of(&self, written: &BlockMeta) -> BlockMeta {
         BlockMeta { stats: written.stats.clone(), version: written.version, digest: written.digest, ..self.clone() }
@@ -77,7 +79,7 @@ impl BlockMeta {
 pub struct BlockStats {
     #[serde(skip_serializing_if = "is_zero")]
     pub num_samples: u64,
-    /// Absent in blocks that older programs wrote.
+    /// Absent in blocks that older software wrote.
     #[serde(skip_serializing_if = "is_zero")]
     pub num_float_samples: u64,
     #[serde(skip_serializing_if = "is_zero")]
@@ -134,7 +136,7 @@ pub struct ThanosMeta {
     #[serde(deserialize_with = "or_empty")]
     pub labels: BTreeMap<String, String>,
     pub downsample: Downsample,
-    /// The program that uploaded the block.
+    /// The component that uploaded the block.
     pub source: String,
     /// All files, sorted by path. `meta.json` has no size here.
     #[serde(deserialize_with = "or_empty", skip_serializing_if = "Vec::is_empty")]
@@ -142,7 +144,7 @@ pub struct ThanosMeta {
     /// Maximum sizes, which help readers to choose the size of their reads.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub index_stats: Option<IndexStats>,
-    /// Additional data of the program that wrote the block.
+    /// Additional data from the software that wrote the block.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub extensions: Option<serde_json::Value>,
 }

@@ -19,7 +19,7 @@ use crate::{CRC_BYTES, Damage};
 pub(crate) const PIECE_BYTES: u64 = 64 << 10;
 pub(crate) const FOOTER_BYTES: u64 = 8 + MAGIC.len() as u64 + CRC_BYTES;
 
-/// With the version.
+/// The magic number, followed by the version.
 const MAGIC: &[u8; 5] = b"NXZP\x01";
 const ENTRY_BYTES: u64 = 4;
 /// Bounds the table in memory at 32 MiB. The series of an index end at 64 GiB.
@@ -29,14 +29,14 @@ const STORED_BYTES_MAX: u64 = PIECE_BYTES + 1024;
 /// Higher levels save less than 2 %.
 const ZSTD_LEVEL: i32 = 3;
 
-/// Where the pieces of a file are.
+/// The positions of the pieces of a file.
 pub(crate) struct PieceTable {
     /// The offset of each piece, and the end of the last.
     offsets: Vec<u64>,
     pub(crate) content_bytes: u64,
 }
 
-/// Memory: one piece, and the table.
+/// Compresses a file. Keeps one piece and the table in memory.
 pub(crate) struct PieceEncoder {
     zstd: Compressor<'static>,
     open: Vec<u8>,
@@ -45,7 +45,7 @@ pub(crate) struct PieceEncoder {
 }
 
 impl PieceTable {
-    /// The size of table and footer, by the footer.
+    /// Computes the total size of table and footer from the footer.
     pub(crate) fn size(footer: &[u8]) -> Result<u64, Damage> {
         Ok(content_bytes(footer)?.div_ceil(PIECE_BYTES) * ENTRY_BYTES + FOOTER_BYTES)
     }
@@ -75,7 +75,7 @@ impl PieceTable {
         self.offsets[pieces.start as usize]..self.offsets[pieces.end as usize]
     }
 
-    /// The content of a piece, from its frame. zstd writes no more than a piece has.
+    /// Decompresses the frame of a piece. zstd's output is limited to the size of the piece.
     pub(crate) fn decompress(&self, piece: u64, frame: &[u8]) -> Result<Vec<u8>, Damage> {
         let expected = (self.content_bytes - piece * PIECE_BYTES).min(PIECE_BYTES) as usize;
         zstd::bulk::decompress(frame, expected).ok().filter(|content| content.len() == expected).ok_or(Damage::Piece)

@@ -67,7 +67,7 @@ impl ChunkMeta {
     }
 }
 
-/// Offsets of the sections of the index, except for the label indices, which no program reads any more.
+/// Offsets of the sections of the index, except for the label indices, which nothing reads any more.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Toc {
     symbols: u64,
@@ -92,8 +92,7 @@ struct ReadSizes {
     last_series_bytes: u64,
     /// Bytes that are read beyond the planned size of a chunk. Chunks with 120 floats are smaller.
     last_chunk_bytes: u64,
-    /// Number of series in the first batch of an answer. Each following batch has up to twice as many as the one
-    /// before.
+    /// Number of series in the first batch of a result. Each following batch has up to twice as many as the one before.
     batch_series_first: usize,
     /// Maximum number of series in a batch.
     batch_series: usize,
@@ -127,8 +126,8 @@ impl ReadSizes {
         batch_bytes: 1 << 24,
     };
 
-    /// A read from a cache costs as much as copying some kilobytes. The cache joins what it lacks into large requests,
-    /// and sends those of a round at the same time.
+    /// A read from a cache costs as much as copying some kilobytes. The cache coalesces its misses into large requests,
+    /// and sends the requests of a round concurrently.
     const CACHED: ReadSizes = ReadSizes {
         gap_bytes: 1 << 13,
         read_bytes: 1 << 16,
@@ -195,7 +194,7 @@ impl Block {
         let front = section(0, toc.series)?;
         check_version(&front)?;
         let tables = Tables::read(&front, &section(toc.table, toc.end)?, toc)?;
-        // Programs that delete samples from a block update this count.
+        // Tools that delete samples from a block update this count.
         let has_tombstones = index.is_mapped() || meta.thanos.is_none() || meta.stats.num_tombstones > 0;
         let tombstones = if has_tombstones { Tombstones::read(&*source, checksums)? } else { Tombstones::default() };
         Ok(Block::of_parts(meta, source, checksums, index, tables, tombstones))
@@ -235,7 +234,7 @@ impl Block {
         }
     }
 
-    /// Lets reads reserve their bytes in `memory`, instead of that of the source.
+    /// Makes reads reserve their bytes in `memory` instead of in the source's budget.
     pub fn with_memory(self, memory: ReadMemory) -> Block {
         Block { memory, ..self }
     }
@@ -244,7 +243,7 @@ impl Block {
         &self.memory
     }
 
-    /// Lets the block keep in `cache` which series satisfy which matchers, and what it has decompressed.
+    /// Makes the block use `cache` for the series that satisfy matchers, and for decompressed pieces.
     pub fn with_cache(self, cache: Arc<ReadCache>) -> Block {
         self.index.use_cache(&cache, self.meta.ulid);
         Block { cache: Some(cache), ..self }
@@ -272,7 +271,7 @@ impl Block {
 
     /// Approximate memory usage of the open block in bytes.
     pub fn memory_bytes(&self) -> usize {
-        // The skeletons are opened later. Compressed, they hold about as much as the index.
+        // The skeletons are opened later. If compressed, they take about as much memory as the index.
         self.symbols.memory_bytes() + self.table.memory_bytes() + 2 * self.index.memory_bytes()
     }
 

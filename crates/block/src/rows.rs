@@ -5,9 +5,9 @@ use model::{DurationMs, TimestampMs};
 use storage::values::CHUNK_SAMPLES_MAX;
 use storage::{Chunk, ChunkEncoding};
 
-/// Longer rows compress better, and make a query of one hour decode more.
+/// Time span of a row. Longer rows compress better, but make a query of one hour decode more.
 const ROW: DurationMs = DurationMs::hours(8);
-/// Stretches of 8 hours with fewer samples share a row, up to multiples of `SPARSE_ROW`.
+/// Periods of 8 hours with fewer samples than this share a row, which ends at the next multiple of `SPARSE_ROW`.
 const DENSE_SAMPLES_MIN: usize = 960;
 const SPARSE_ROW: DurationMs = DurationMs::hours(48);
 /// Bounds the memory for a series, however many samples it has.
@@ -107,7 +107,7 @@ impl Floats {
         self.values.clear();
     }
 
-    /// Appends the samples of a chunk if a row can hold them, and says whether it can.
+    /// Appends the samples of a chunk if a row can hold them. Returns whether it did.
     pub(crate) fn append(&mut self, chunk: &Chunk) -> Result<bool, DecodeError> {
         let Floats { times, values, starts } = self;
         let before = times.len();

@@ -10,7 +10,7 @@
 
 use crate::{BlockMeta, CRC_BYTES};
 
-/// With the version.
+/// The magic number, followed by the version.
 pub(crate) const MAGIC: &[u8; 5] = b"NXSK\x01";
 pub(crate) const FOOTER_BYTES: u64 = MAGIC.len() as u64 + 16 + 8 + 4 + CRC_BYTES;
 pub(crate) const ENTRY_BYTES: usize = 16;

@@ -53,7 +53,7 @@ pub trait BlockSource: Send + Sync {
     /// Removes the block from the cache.
     fn discard_cached(&self) {}
 
-    /// Where reads of the block reserve their bytes.
+    /// The budget in which reads of the block reserve their bytes.
     fn memory(&self) -> ReadMemory {
         ReadMemory::default()
     }
@@ -65,7 +65,8 @@ pub(crate) fn read_each(file: &(impl RangeRead + ?Sized), ranges: &[Range<u64>])
     ranges.iter().map(|range| file.read(range.start, len(range)?)).collect()
 }
 
-/// Repeats a read that finds damage, without what the cache has: the bytes may have been damaged on their way into it.
+/// Retries a read that finds corruption, after evicting the block from the cache. The bytes may have been corrupted on
+/// their way into the cache.
 pub(crate) fn with_refetch<T>(
     source: &dyn BlockSource,
     mut read: impl FnMut() -> Result<T, ReadError>,
@@ -163,7 +164,7 @@ pub(crate) enum Checksums {
 #[derive(Clone)]
 pub(crate) struct OpenFile {
     pub(crate) name: BlockFile,
-    /// Like all offsets, it is that of the content if the file is decompressed.
+    /// Size of the file. For a compressed file, this size and all offsets refer to the decompressed content.
     pub(crate) len: u64,
     pub(crate) checksums: Checksums,
     reader: Arc<dyn RangeRead>,
@@ -202,7 +203,8 @@ impl OpenFile {
         if format.compresses() { self.decompressing() } else { Ok(self) }
     }
 
-    /// The same, and a second view that has the last `end_bytes` in memory. It takes one request.
+    /// Like [`OpenFile::content`], and also returns a second view that has the last `end_bytes` in memory. It takes one
+    /// request.
     pub(crate) fn content_with_end(self, format: Format, end_bytes: u64) -> Result<(OpenFile, OpenFile), ReadError> {
         if format.compresses() {
             return self.decompressing_with_end(end_bytes);

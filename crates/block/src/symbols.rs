@@ -71,7 +71,7 @@ impl Texts {
 /// Sorted strings that can be looked up by content. A writer needs them.
 #[derive(Debug, Default)]
 pub struct Symbols {
-    /// In the order of their arrival, because sorting them would need a second copy.
+    /// The strings in insertion order, because sorting them would need a second copy.
     texts: Texts,
     /// The place of each symbol in `texts`.
     places: Vec<u32>,
@@ -138,7 +138,8 @@ impl SymbolsBuilder {
         SymbolsBuilder::default()
     }
 
-    /// A text that grows leaves copies behind, which the allocator keeps for seconds.
+    /// Preallocates `bytes` for the strings. A growing buffer leaves copies behind, which the allocator keeps for
+    /// seconds.
     pub fn with_text_capacity(bytes: usize) -> SymbolsBuilder {
         let mut builder = SymbolsBuilder::default();
         builder.0.texts.text.reserve_exact(bytes);

@@ -148,7 +148,7 @@ pub(crate) fn answer(series: &[Series]) -> Answer {
     series.iter().map(one).collect()
 }
 
-/// The expected answer, from checking every series.
+/// The expected result, from checking every series.
 pub(crate) fn naive(series: &[Written], request: &SelectRequest) -> Answer {
     let mut found = Vec::new();
     for one in series {

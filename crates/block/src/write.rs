@@ -61,7 +61,7 @@ pub struct Origin {
     pub hints: Vec<String>,
     /// Labels that Thanos adds to every series, such as `tenant_id`.
     pub labels: BTreeMap<String, String>,
-    /// The program that uploads the block.
+    /// The component that uploads the block.
     pub source: String,
     /// Stored as `thanos.extensions`.
     pub extensions: Option<serde_json::Value>,

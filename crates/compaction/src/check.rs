@@ -21,7 +21,7 @@ pub enum CheckError {
 }
 
 impl CheckError {
-    /// Whether the block is wrong. Otherwise another attempt may succeed.
+    /// Whether the block is corrupt. Otherwise another attempt may succeed.
     pub fn is_damage(&self) -> bool {
         match self {
             CheckError::Read(error) => error.class() == ErrorClass::Corrupt,

@@ -53,7 +53,7 @@ pub(crate) fn join_overlapping(mut parts: Vec<Part>) -> Result<Vec<Part>, Undeco
     Ok(joined)
 }
 
-/// Takes all of `overlapping`. A single chunk stays as it is.
+/// Drains `overlapping` and re-encodes its samples. A single chunk stays as it is.
 fn encode_again(overlapping: &mut Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     let parts = std::mem::take(overlapping);
     let [first, _, ..] = parts.as_slice() else { return Ok(parts) };
@@ -98,7 +98,7 @@ pub(crate) fn join_small(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
     Ok(joined)
 }
 
-/// Takes all of `run`, chunks of floats, as one chunk.
+/// Drains `run`, which has chunks of floats, and encodes it as one chunk.
 fn encode_run(run: &mut Vec<Part>) -> Result<Option<Part>, Undecodable> {
     if run.len() < 2 {
         return Ok(run.pop());
@@ -118,7 +118,7 @@ fn encode_run(run: &mut Vec<Part>) -> Result<Option<Part>, Undecodable> {
     Ok(Some(Part { block, chunk }))
 }
 
-/// The chunk without its samples in `deleted`: as it was, in one or several chunks, or not at all.
+/// Removes the samples in `deleted` from a chunk. Returns the chunk unchanged, one or several new chunks, or none.
 pub fn without_deleted(whole: Chunk, deleted: &[TimeRange]) -> Result<Vec<Chunk>, DecodeError> {
     let is_deleted = |t: TimestampMs| deleted.iter().any(|range| range.contains(t));
     if deleted.iter().any(|range| range.contains(whole.mint) && range.contains(whole.maxt)) {

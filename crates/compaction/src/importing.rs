@@ -1,4 +1,4 @@
-//! Parquet blocks on their way to a cluster that cannot read them.
+//! Converts Parquet blocks for a cluster that cannot read them.
 
 use std::ops::ControlFlow;
 use std::path::Path;

@@ -22,11 +22,11 @@ use crate::symbols::MergedTexts;
 
 /// The memory of the series that are read at once, of all blocks together.
 const READ_AHEAD_BYTES_MAX: usize = 128 << 20;
-/// Series of a block that are read at once at most.
+/// Maximum number of series that are read from a block at once.
 const READ_AHEAD_SERIES_MAX: u64 = 8192;
-/// A guess where `meta.json` does not say how large the chunk files are.
+/// Assumed size of a series if `meta.json` lacks the sizes of the chunk files.
 const SERIES_BYTES: u64 = 4 << 10;
-/// Series after which the caller is asked whether to go on.
+/// Number of series between two calls of the progress callback.
 pub(crate) const PROGRESS_SERIES: u64 = 1024;
 
 /// Calls a function with each number below a count. The calls may run at the same time.
@@ -55,7 +55,7 @@ pub enum MergeError {
     #[error("block {block} is damaged: {what}")]
     Damaged {
         block: Ulid,
-        /// The contradiction.
+        /// A description of the contradiction.
         what: String,
     },
     /// The merged block cannot be written.
@@ -64,7 +64,7 @@ pub enum MergeError {
     /// The merged block does not have the samples of its inputs, or cannot be read. It was removed.
     #[error("check the merged block")]
     Check(#[source] CheckError),
-    /// The caller stopped it.
+    /// The caller stopped the merge.
     #[error("the merge was stopped")]
     Stopped,
 }
@@ -85,7 +85,7 @@ impl MergeError {
     }
 }
 
-/// What is to be merged, and where to.
+/// The inputs and the destination of a merge.
 pub struct Merge<'a> {
     /// The blocks, of one tenant; at least one. A single block is written anew.
     pub blocks: &'a [Arc<Block>],
@@ -93,7 +93,7 @@ pub struct Merge<'a> {
     pub ulid: Ulid,
     /// The folder in which it is written.
     pub folder: &'a Path,
-    /// Of the merged block. The inputs may have any.
+    /// Format of the merged block. The inputs may have any format.
     pub format: Format,
     /// `thanos.extensions` of the merged block.
     pub extensions: serde_json::Value,
@@ -103,7 +103,7 @@ pub struct Merge<'a> {
     pub progress: &'a dyn Fn(u64) -> ControlFlow<()>,
 }
 
-/// Where the series of a merge go.
+/// The writer of the merged block, with its helpers.
 struct Output {
     writer: Writer,
     /// Only if a Parquet block is read or written.
@@ -112,7 +112,7 @@ struct Output {
     rows: Option<RowBuilder>,
 }
 
-/// Whose labels the writer has as symbols.
+/// The series whose labels are the writer's symbols.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SymbolsOf {
     AllSeries,
@@ -194,7 +194,7 @@ impl Merge<'_> {
         leave_out(all.collect(), &(self.deleted)(block, labels)).map_err(|e| self.undecodable(e))
     }
 
-    /// Removes the block unless it passes.
+    /// Reads the merged block back and compares its digest. Removes the block if the check fails.
     fn check(&self, folder: &Path) -> Result<(), MergeError> {
         let block = Block::open(Arc::new(LocalBlock::new(folder))).map_err(CheckError::from);
         let block = block.map(|block| block.with_memory(self.blocks[0].read_memory().clone()));
@@ -214,7 +214,8 @@ impl Merge<'_> {
         TimeRange::new(TimestampMs(mint), TimestampMs(maxt))
     }
 
-    /// Breaks at a series that has symbols and keeps no sample. `reported` counts the series that `progress` has got.
+    /// Writes all series. Breaks at a series that has symbols but keeps no sample. `reported` counts the series that
+    /// were reported to `progress`.
     fn write_series(
         &self,
         output: &mut Output,
@@ -346,10 +347,10 @@ pub(crate) struct Reader<'a> {
     at: usize,
     batch_series: usize,
     batch_bytes: usize,
-    /// At most two, and none is empty.
+    /// Batches that were read ahead: at most two, and none is empty.
     read: VecDeque<OrderedBatch>,
     last: Option<Labels>,
-    /// Of the series that [`Reader::next`] returned last.
+    /// The chunks of the series that [`Reader::next`] returned last.
     pub(crate) chunks: Vec<Chunk>,
 }
 
@@ -379,7 +380,7 @@ impl Reader<'_> {
 
     fn push(&mut self, batch: OrderedBatch) {
         self.at += batch.series.len();
-        // The index entries of series that do not fit are read in vain.
+        // Adapt the batch size, because the index entries of series that do not fit are read in vain.
         self.batch_series = (2 * batch.series.len()).min(READ_AHEAD_SERIES_MAX as usize);
         self.read.push_back(batch);
     }

@@ -16,7 +16,7 @@ pub const LENGTHS: [DurationMs; 3] = [DurationMs::hours(8), DurationMs::hours(2 
 /// Length of the longest merged block.
 pub const LENGTH_MAX: DurationMs = LENGTHS[LENGTHS.len() - 1];
 
-/// A block is deleted when all of it is older than the retention. So it may hold a seventh of that time at most.
+/// A block spans at most the retention divided by this number, because it is deleted only when all of it has expired.
 const RETENTION_PARTS: i64 = 7;
 
 /// A block that may be merged.
@@ -37,11 +37,11 @@ pub struct Candidate {
 pub struct Limits {
     /// Windows that end later are left alone, because blocks may still be added to them.
     pub settled: TimestampMs,
-    /// Bytes of the blocks that are merged at once. They limit the free space that a merge needs.
+    /// Maximum total size of the blocks that are merged at once. It limits the free space that a merge needs.
     pub bytes_max: u64,
-    /// Number of blocks that are merged at once. They are all open.
+    /// Maximum number of blocks that are merged at once. They are all open.
     pub blocks_max: usize,
-    /// Bytes of a tenant's blocks in a window up to which they are merged whatever their partitions.
+    /// A tenant's blocks in a window are merged regardless of their partitions if their total size is at most this.
     pub small_window_bytes: u64,
 }
 
@@ -79,7 +79,7 @@ fn labels(meta: &BlockMeta) -> Option<&BTreeMap<String, String>> {
 }
 
 fn jobs<'a>(candidates: impl Iterator<Item = &'a Candidate>, length: DurationMs, limits: &Limits) -> Vec<Job> {
-    // By start and labels, because only blocks of one tenant are merged.
+    // Group the blocks by window start and labels, because only blocks of one tenant are merged.
     let mut windows: BTreeMap<_, Vec<&Candidate>> = BTreeMap::new();
     for candidate in candidates {
         let meta = &candidate.meta;

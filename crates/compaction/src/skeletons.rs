@@ -9,7 +9,7 @@ use block::{Block, BlockFile, Directory, LocalBlock, LocalDirectory, ReadMemory,
 use crate::MergeError;
 use crate::merge::Reader;
 
-/// Reads all of `block`, and writes its file of skeletons to `path`. `go_on` is asked before each series.
+/// Reads all of `block`, and writes its file of skeletons to `path`. `go_on` is called before each series.
 pub fn write_skeletons(block: &Block, path: &Path, go_on: &dyn Fn() -> ControlFlow<()>) -> Result<(), MergeError> {
     let disk: Arc<dyn Directory> = Arc::new(LocalDirectory);
     let mut writer = SkeletonWriter::create(&disk, path.to_owned(), block.meta().ulid, block.meta().format())?;
@@ -30,8 +30,8 @@ pub fn write_skeletons(block: &Block, path: &Path, go_on: &dyn Fn() -> ControlFl
     Ok(())
 }
 
-/// Adds skeletons to the local block in `folder`. If that fails, the block does without: the compactor tries again when it
-/// is in the bucket, and reports the error then.
+/// Adds skeletons to the local block in `folder`. If that fails, the block has no skeletons: the compactor retries once
+/// the block is in the bucket, and reports the error then.
 pub(crate) fn add_skeletons(
     folder: &Path,
     memory: &ReadMemory,

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
-/// Merges sorted texts; each comes once.
+/// Merges sorted lists of strings, and removes duplicates.
 pub(crate) struct MergedTexts<'a, I> {
     lists: Vec<I>,
     /// The next text of each list.

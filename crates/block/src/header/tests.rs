@@ -1,4 +1,4 @@
-//! A block with an index header must give the same answers as the block itself, and read little of it.
+//! A block with an index header must return the same results as the block itself, and read little of it.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -19,12 +19,12 @@ const MAGIC: &[u8] = b"PAR1";
 const GROUP_ROWS_MAX: usize = 4096;
 /// Bounds the memory for long labels.
 const GROUP_COLUMN_BYTES_MAX: usize = 4 << 20;
-/// The most that a row takes in the other columns without its labels, that a label takes beside its text, and that a
-/// row group takes in headers and in the footer.
+/// Upper bounds for the size of a row in the other columns without its labels, for the overhead of a label, and for the
+/// headers and footer entry of a row group.
 const ROW_BYTES: usize = 48;
 const LABEL_BYTES: usize = 16;
 const GROUP_BYTES: usize = 4 << 10;
-/// Some readers ignore statistics unless it has this form.
+/// Some readers ignore statistics unless `created_by` has this form.
 const CREATED_BY: &str = "narthex version 1";
 
 /// A page with what SQL needs to find it.
@@ -43,7 +43,7 @@ pub struct FileWriter {
     kind: PageKind,
     format: Format,
     schema: SchemaDescPtr,
-    /// Holds the bytes that were not taken yet, and counts all.
+    /// Buffers the bytes that were not returned yet, and counts all written bytes.
     out: TrackedWrite<Vec<u8>>,
     groups: Vec<RowGroupMetaData>,
     open: OpenGroup,
@@ -53,9 +53,9 @@ pub struct FileWriter {
 #[derive(Default)]
 struct OpenGroup {
     columns: Columns,
-    /// The most that `columns` take in the file.
+    /// Upper bound for the size of `columns` in the file.
     column_bytes: usize,
-    /// Of the lists.
+    /// Total number of elements in the lists.
     elements: usize,
     page_bytes: usize,
     plain_page_bytes: usize,
@@ -81,7 +81,7 @@ impl FileWriter {
         self.out.bytes_written() as u64
     }
 
-    /// The most bytes that the file has if it ends now.
+    /// Upper bound for the size of the file if it is finished now.
     pub fn bytes_max(&self) -> u64 {
         self.position() + (self.open.column_bytes + (self.groups.len() + 1) * GROUP_BYTES) as u64
     }
@@ -155,8 +155,8 @@ impl FileWriter {
     }
 }
 
-/// Gives the list the column order `TYPE_ORDER`. The library always writes `IEEE_754_TOTAL_ORDER` for doubles, for which
-/// Polars 1.35 refuses the file. An order only says how to read statistics, and the list has none.
+/// Gives the list the column order `TYPE_ORDER`. The library always writes `IEEE_754_TOTAL_ORDER` for doubles, which
+/// makes Polars 1.35 reject the file. An order only defines how to read statistics, and the list has none.
 fn use_type_order(file_end: &mut [u8], columns: usize) {
     // In Thrift, an order is the field of a union and the ends of two structs.
     const TOTAL_ORDER: [u8; 3] = [0x2c, 0, 0];

@@ -18,9 +18,9 @@ use model::varint::{put_uvarint, put_varint};
 use crate::Format;
 use crate::parquet_pages::PageKind;
 
-/// No header is longer.
+/// Maximum size of a page header.
 pub const HEADER_BYTES_MAX: usize = 80;
-/// Twice the size of the largest row, so that a damaged header causes no large read.
+/// Twice the size of the largest row, so that a corrupt header cannot cause a large read.
 const BODY_BYTES_MAX: usize = 20 * chunkenc::PACKED_SAMPLES_MAX;
 
 /// A field begins with the distance of its number from the one before, and its type.
@@ -216,7 +216,7 @@ impl Header {
     }
 }
 
-/// `crc` gets `out` as it is before the checksum.
+/// Appends the extension as integer fields. `crc` is called with the content of `out` up to the checksum.
 fn put_integer_extension(out: &mut Vec<u8>, values: Option<(u8, u64)>, crc: impl Fn(&[u8]) -> u32) {
     let (digits, times) = values.unwrap_or_default();
     out.extend(INTEGER_EXTENSION);

@@ -1,5 +1,5 @@
-//! Builds a batch of an answer: series with their labels and chunks. The index tells what each series will take, so
-//! the batch is planned and reserved before any chunk is fetched.
+//! Builds one batch of a query result: series with their labels and chunks. The index gives the size of each series, so
+//! the batch is planned and its memory reserved before any chunk is fetched.
 
 use bytes::Bytes;
 use limits::Reservation;
@@ -24,7 +24,7 @@ pub(super) struct BatchBuilder<'a> {
     names: Option<Vec<u64>>,
     /// `None` if the series has no samples in the range.
     series: Vec<Option<Series>>,
-    /// Of each series; empty if the block has none for the request.
+    /// The skeletons of each series. Empty if the block has none for the request.
     skeletons: Vec<SeriesSkeletons>,
     skeleton_bytes: usize,
     /// The chunks to read, with the index of their series.
@@ -33,7 +33,7 @@ pub(super) struct BatchBuilder<'a> {
     /// The memory that each series needs, and their sum. Beyond the allowance, series are only measured.
     series_bytes: Vec<usize>,
     planned_bytes: usize,
-    /// Series that the answer will have, whatever their chunks contain.
+    /// Number of series that are certain to be in the result, whatever their chunks contain.
     certain_series: usize,
     /// Buffers that are reused for each series.
     labels: LabelsWriter,
@@ -43,7 +43,7 @@ pub(super) struct BatchBuilder<'a> {
 /// The result of an attempt to read some series.
 pub(super) enum BatchRead {
     Done(Batch),
-    /// They need too much memory. So many of the first ones may fit.
+    /// The series need too much memory. The first `fitting` of them may fit.
     TooLarge {
         fitting: usize,
     },
@@ -54,12 +54,12 @@ pub(super) struct Batch {
     /// Number of matching series that it covers, also those without samples in the range.
     pub(super) processed: usize,
     pub(super) chunk_bytes: usize,
-    /// How many such series the memory would have allowed.
+    /// How many series of this size would have fit into the memory.
     pub(super) fitting: usize,
     pub(super) memory: Reservation,
 }
 
-/// How many of the first items fit together. One always does.
+/// Returns how many leading items fit together. The first item always counts as fitting.
 pub(super) fn fitting_count(item_bytes: &[usize], fits: &mut dyn FnMut(usize) -> bool) -> usize {
     let mut sum = 0;
     let beyond = item_bytes.iter().position(|bytes| {
@@ -79,7 +79,7 @@ struct CopiedChunk {
 }
 
 impl<'a> BatchBuilder<'a> {
-    /// `returned` is the number of series in earlier batches of the answer.
+    /// `returned` is the number of series in earlier batches of the result.
     pub(super) fn new(
         block: &'a Block,
         request: &'a SelectRequest,
@@ -116,7 +116,7 @@ impl<'a> BatchBuilder<'a> {
         }
     }
 
-    /// The series to add: the first of those that it was given.
+    /// The series to add: a prefix of those passed to [`BatchBuilder::new`].
     pub(super) fn found(&self) -> &'a [MatchingSeries] {
         self.found
     }
@@ -134,7 +134,7 @@ impl<'a> BatchBuilder<'a> {
         let is_gone = |chunk: &ChunkMeta| deleted.iter().any(|i| i.contains(chunk.mint.0) && i.contains(chunk.maxt.0));
         let windows = request.samples.windows();
         let is_in_window = |chunk: &ChunkMeta| windows.is_none_or(|windows| windows.overlap(chunk.mint, chunk.maxt));
-        // The index does not say which chunks have histograms, and those are all needed.
+        // The index does not record which chunks have histograms, and all histogram chunks are needed.
         let may_skip = block.has_only_floats();
         let is_wanted = |chunk: &ChunkMeta| {
             chunk.overlaps(&request.range)
@@ -152,7 +152,7 @@ impl<'a> BatchBuilder<'a> {
         }
         let before = self.wanted.len();
         if request.samples != WantedSamples::None {
-            // The chunk before the first may tell its size.
+            // Include the chunk before the first one, because it may give an estimate of the first one's size.
             self.wanted.extend(block.plan_chunks(&chunks[first.saturating_sub(1)..], at, is_wanted));
         }
         let wanted = &self.wanted[before..];

@@ -12,12 +12,12 @@ use ulid::Ulid;
 use super::select::MatchingSeries;
 use crate::BlockFile;
 
-/// Default size of the cache in bytes: room for 2.8 million series, or a thousand pieces.
+/// Default size of the cache in bytes: enough for 2.8 million series, or a thousand pieces.
 const BYTES_MAX: usize = 64 << 20;
 /// Fixed size of an entry, without its series and strings.
 const KEY_BYTES: usize = 256;
 
-/// The least useful entries are evicted.
+/// The cache of matches and pieces. It evicts the least useful entries.
 pub struct ReadCache(Mutex<Cache<Key, Value, ByBytes>>);
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]

@@ -17,15 +17,15 @@ use crate::{
     BlockFile, BlockMeta, CRC_BYTES, Damage, Format, ReadError, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, SEGMENT_VERSION,
 };
 
-/// The size of a chunk if `meta.json` has no sizes of files.
+/// Assumed size of a chunk if `meta.json` has no file sizes.
 const UNKNOWN_CHUNK_BYTES: u32 = 512;
-/// If two chunks of a series are further apart, others are probably between them.
+/// If two chunks of a series are further apart than this, other chunks are probably between them.
 const CHUNK_DISTANCE_MAX: u64 = 1 << 20;
-/// The timestamps of a row. The index does not have their size.
+/// Estimated size of a row's timestamps, which the index does not record.
 const ROW_TIMES_BYTES: usize = 2 << 10;
-/// What describes a chunk while it is read: its place, its copy, and the chunk in its series.
+/// Memory for the metadata of a chunk while it is read: its position, its copy, and the chunk in its series.
 pub(super) const CHUNK_OVERHEAD_BYTES: usize = size_of::<WantedChunk>() + 2 * size_of::<Chunk>() + 16;
-/// A series with usual labels, without its chunks.
+/// Memory for a series with typical labels, without its chunks.
 pub(super) const SERIES_OVERHEAD_BYTES: usize = 256;
 
 /// A chunk to read.
@@ -34,7 +34,7 @@ pub(super) struct WantedChunk {
     pub(super) meta: ChunkMeta,
     /// Identifies the chunk for the caller.
     pub(super) tag: usize,
-    /// Its size in the file, as far as the index tells.
+    /// Size of the chunk in its file, estimated from the index.
     pub(super) bytes: u32,
 }
 
@@ -76,7 +76,8 @@ impl Block {
         Ok((labels, chunks))
     }
 
-    /// The wanted ones among all chunks of a series. Writers store these in a row, so each ends where the next begins.
+    /// Selects the wanted chunks of a series and estimates their sizes. Writers store a series' chunks contiguously, so
+    /// each ends where the next begins.
     pub(super) fn plan_chunks(
         &self,
         all: &[ChunkMeta],
@@ -109,8 +110,8 @@ impl Block {
     }
 
     /// Calls `visit` with the data of each chunk, in the order of their positions, so that adjacent chunks are read
-    /// together. The data shares memory with everything that was read together. A row may lose its samples outside of
-    /// `windows`: `visit` then gets the times of the rest.
+    /// together. The data shares memory with everything that was read together. Samples outside of `windows` may be
+    /// removed from a row: `visit` then gets the time range of the remaining samples.
     pub(super) fn visit_chunks(
         &self,
         mut wanted: &mut [WantedChunk],
@@ -134,7 +135,7 @@ impl Block {
         })
     }
 
-    /// Like [`Block::visit_chunks`], with the number of any encoding.
+    /// Like [`Block::visit_chunks`], but passes the encoding as a number and accepts any encoding.
     pub(super) fn visit_encoded(
         &self,
         wanted: &mut [WantedChunk],

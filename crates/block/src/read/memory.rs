@@ -1,14 +1,14 @@
-//! The memory for reading blocks. A read reserves its bytes before it fetches them. If there is little room, it takes
-//! fewer series or ranges at once. It never waits, because a merge of streams needs a batch of each.
+//! The memory budget for reading blocks. A read reserves its bytes before it fetches them. If memory is scarce, it
+//! takes fewer series or ranges at once. It never waits, because a merge of streams needs a batch of each stream.
 
 use limits::{Budget, Exceeded, Purpose, Reservation};
 
-/// What all reads take together in a process without a limit.
+/// Memory for all reads together in a process without a memory limit.
 const UNLIMITED_BYTES: usize = 4 << 30;
 /// One series of up to this size is read even if the budget is full.
 const SMALL_SERIES_BYTES_MAX: usize = 1 << 20;
 
-/// Clones share the budget. The default has no limit.
+/// The memory budget of block reads. Clones share it. The default has no limit.
 #[derive(Clone, Debug, Default)]
 pub struct ReadMemory(Budget);
 
@@ -26,7 +26,7 @@ impl ReadMemory {
         ReadMemory(budget)
     }
 
-    /// What all reads may take together.
+    /// Maximum memory of all reads together.
     pub fn bytes_max(&self) -> usize {
         self.0.bytes_max().map_or(UNLIMITED_BYTES, |bytes| bytes - self.spare_bytes())
     }
@@ -42,7 +42,7 @@ impl ReadMemory {
 }
 
 impl Allowance {
-    /// Whether a plan may have `bytes` in all. After a refusal the allowance grows no more.
+    /// Whether a plan may use `bytes` in total. Once the budget rejects a reservation, the allowance stops growing.
     pub(super) fn allows(&mut self, bytes: usize) -> bool {
         let granted = self.granted_bytes();
         if granted < bytes && bytes <= self.bytes_max {
@@ -54,12 +54,13 @@ impl Allowance {
         bytes <= self.bytes_max
     }
 
-    /// The limit, which a refusal lowers.
+    /// The limit of the allowance. It is lowered when the budget rejects a reservation.
     pub(super) fn bytes_max(&self) -> usize {
         self.bytes_max
     }
 
-    /// Reserves what so many series need, even beyond the limit. A single series may take the whole budget.
+    /// Reserves `bytes` for this number of series, even beyond the allowance's limit. A single series may take the
+    /// whole budget.
     pub(super) fn require(&mut self, bytes: usize, series: usize) -> Result<(), Exceeded> {
         if bytes <= self.granted_bytes() || series == 1 && bytes <= SMALL_SERIES_BYTES_MAX {
             self.reservation.force(bytes.max(self.reservation.bytes()));
@@ -82,7 +83,7 @@ impl Allowance {
     }
 }
 
-/// Each growth takes a lock, and may ask the kernel.
+/// Adds 25 %, because each growth of a reservation takes a lock and may query the kernel.
 fn with_headroom(bytes: usize) -> usize {
     bytes.saturating_add(bytes / 4)
 }

@@ -10,7 +10,7 @@ use super::{Block, SeriesRef};
 use crate::ReadError;
 use crate::source::with_refetch;
 
-/// Series in the order of their labels. They count in the memory of reads until this is dropped.
+/// Series in the order of their labels. They count against the read budget until the batch is dropped.
 pub struct OrderedBatch {
     pub series: std::vec::IntoIter<(Labels, Vec<Chunk>)>,
     _memory: Reservation,
@@ -42,7 +42,7 @@ impl Block {
         })
     }
 
-    /// `admit` gets the memory that each series needs, until it refuses one.
+    /// Calls `admit` with the memory that each series needs, and stops at the first series that it rejects.
     fn read_while(
         &self,
         series: &[SeriesRef],

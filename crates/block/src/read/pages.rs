@@ -14,7 +14,7 @@ use crate::format::page_reference;
 use crate::source::OpenFile;
 use crate::{BlockFile, Damage, ReadError};
 
-/// A page is some times as large as a chunk of Prometheus.
+/// A page is several times as large as a Prometheus chunk.
 const LAST_PAGE_FACTOR: u64 = 4;
 
 /// A row whose timestamps are not read yet.
@@ -82,8 +82,8 @@ impl Block {
         )
     }
 
-    /// Calls `visit` with the checked page of each entry, and gives the damage that it finds a place. `entries` are
-    /// sorted by reference, and `bytes` estimates their sizes.
+    /// Calls `visit` with the verified page of each entry. If `visit` reports corruption, adds the file and offset to
+    /// the error. `entries` are sorted by reference, and `bytes` estimates their sizes.
     fn visit_pages<T>(
         &self,
         entries: &[T],

@@ -138,7 +138,7 @@ impl Block {
         Ok(Candidates { series, unchecked })
     }
 
-    /// The number of the condition with the shortest postings lists, and these. Reads only the table.
+    /// Returns the index of the condition with the shortest postings lists, and those lists. Reads only the table.
     fn most_selective(&self, conditions: &[Condition<'_>]) -> Result<Option<(usize, Vec<ListRange>)>, ReadError> {
         let mut best: Option<(usize, Vec<ListRange>)> = None;
         let mut best_bytes = None;

@@ -13,9 +13,9 @@ use super::{Block, SeriesRef};
 use crate::ReadError;
 use crate::source::with_refetch;
 
-/// Index entries of this size stay in memory between the search and the batches.
+/// Index entries up to this total size stay in memory between the search and the batches.
 const ENTRIES_BYTES_MAX: usize = 256 << 10;
-/// The entries of more series are read again.
+/// If more series match, their index entries are read again for the batches.
 const ENTRIES_MAX: usize = 1024;
 
 /// The memory of a batch while the budget is full.
@@ -45,7 +45,7 @@ impl MatchingSeries {
 
 /// The series that satisfy the matchers of a request, and how many of them were returned.
 pub struct MatchedSeries {
-    /// Without its matchers.
+    /// The request, without its matchers.
     request: SelectRequest,
     /// Sorted by id.
     found: Arc<[MatchingSeries]>,
@@ -58,12 +58,12 @@ pub struct MatchedSeries {
     /// Maximum number of series in the next batch.
     batch_series: usize,
     batch_bytes_max: usize,
-    /// Of the last two batches, which the caller may still work on.
+    /// Reservations of the last two batches, which the caller may still be using.
     memory: [Option<Reservation>; 2],
 }
 
 impl MatchedSeries {
-    /// Also those without samples in the range.
+    /// Number of matching series, including those without samples in the range.
     pub fn series_count(&self) -> usize {
         self.found.len()
     }
@@ -110,7 +110,7 @@ impl Block {
         self.has_only_floats() && ["__type__", "__unit__"].iter().all(|name| self.table.extent(name).0 == 0)
     }
 
-    /// False also if `meta.json` does not say.
+    /// Whether all samples are floats. Returns false if `meta.json` does not record it.
     pub(super) fn has_only_floats(&self) -> bool {
         let stats = &self.meta.stats;
         stats.num_samples > 0 && stats.num_float_samples == stats.num_samples
@@ -130,7 +130,7 @@ impl Block {
         Ok(MatchedSeries { entries, ..self.matched(request, found) })
     }
 
-    /// The same if the cache of matches has them. Needs no reads.
+    /// Like [`Block::find_matching`], but returns only a cached result. Needs no reads.
     pub fn known_matching(&self, request: &SelectRequest) -> Option<MatchedSeries> {
         let found = self.cache.as_ref()?.matches(self.meta.ulid, request)?;
         Some(self.matched(request, found))
@@ -210,7 +210,7 @@ impl Block {
             };
             matched.processed += batch.processed;
             let usual = self.sizes.batch_bytes / batch.chunk_bytes.div_ceil(batch.processed).max(1);
-            // With some room for larger series, a batch is seldom planned twice.
+            // Leave headroom for larger series, so that a batch is seldom planned twice.
             let fitting = batch.fitting - batch.fitting / 8;
             matched.batch_series = (2 * count).min(self.sizes.batch_series).min(usual).min(fitting).max(1);
             matched.returned += batch.series.len();

@@ -10,7 +10,7 @@ use crate::source::OpenFile;
 use crate::symbols::Texts;
 use crate::{CRC_BYTES, Damage, ReadError, SERIES_ALIGN};
 
-/// A longer entry may take reads of its own.
+/// A longer entry may need separate reads.
 const ENTRY_READ_BYTES_MAX: u64 = 64 << 10;
 
 /// The entry of a series, with a verified checksum.
@@ -118,7 +118,7 @@ impl<'a> SeriesEntry<'a> {
         Ok(())
     }
 
-    /// What follows the labels. Only the ends of their symbols are looked for.
+    /// Returns a cursor at the data after the labels. It skips their symbols without decoding them.
     fn after_labels(&self) -> Option<Cursor<'a>> {
         let mut cursor = Cursor::new(self.body);
         let mut symbols = cursor.uvarint()?.checked_mul(2)?;

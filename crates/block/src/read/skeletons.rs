@@ -1,4 +1,4 @@
-//! Reads the file `skeletons`. Whatever is wrong with it, the block reads chunks instead.
+//! Reads the file `skeletons`. After any error with this file, the block reads chunks instead.
 
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, Instant};
@@ -16,21 +16,21 @@ use crate::skeletons::{ENTRY_BYTES, FOOTER_BYTES, MAGIC, PAGE_ENTRIES};
 use crate::source::OpenFile;
 use crate::{BlockFile, CRC_BYTES, Damage, Format, ReadError};
 
-/// Time until a block looks again for a file that was missing or damaged. The compactor may have added it.
+/// Time until a block retries a file that was missing or corrupt. The compactor may have added it.
 const RETRY_AFTER: Duration = Duration::from_secs(3600);
-/// Size of the first read at the end of the file. It has the directory of a million series.
+/// Size of the first read at the end of the file. It covers the directory of a million series.
 const END_BYTES: u64 = 16 << 10;
 /// A block with more periods than this is not checked for windows that fit.
 const PERIODS_CHECKED_MAX: i64 = 64;
 
 const PAGE_BYTES: u64 = (PAGE_ENTRIES * ENTRY_BYTES) as u64 + CRC_BYTES;
 
-/// What a block knows about its file.
+/// The state of a block's `skeletons` file.
 #[derive(Default)]
 pub(super) struct SkeletonState {
     file: Option<Arc<SkeletonFile>>,
     is_unusable: bool,
-    /// The last time before the file was found unusable.
+    /// Time of the last query before the file was found unusable.
     tried: Option<Instant>,
 }
 
@@ -62,7 +62,7 @@ struct RecordPlace {
 }
 
 impl SeriesSkeletons {
-    /// Whether one of them stands for this chunk.
+    /// Whether one of the accepted skeletons replaces this chunk.
     pub(super) fn cover(&self, chunk: &ChunkMeta) -> bool {
         let next = self.accepted.partition_point(|skeleton| skeleton.maxt < chunk.maxt);
         self.accepted.get(next).is_some_and(|skeleton| skeleton.mint <= chunk.mint)
@@ -70,7 +70,7 @@ impl SeriesSkeletons {
 }
 
 impl Block {
-    /// To be called before a query. Lets the block look again for skeletons that were missing or damaged an hour ago.
+    /// Call this before a query. It lets the block retry skeletons that were missing or corrupt an hour ago.
     pub fn retry_skeletons(&self, now: Instant) {
         let mut state = self.skeleton_state();
         if !state.is_unusable || state.tried.is_none_or(|tried| now.duration_since(tried) >= RETRY_AFTER) {
@@ -96,7 +96,7 @@ impl Block {
             Vec::new()
         });
         for (skeletons, series) in all.iter_mut().zip(series) {
-            // A skeleton has counted the deleted samples.
+            // A skeleton includes the deleted samples, so series with tombstones need their chunks.
             if !self.tombstones.get(*series).is_empty() {
                 *skeletons = SeriesSkeletons::default();
             }
@@ -104,7 +104,8 @@ impl Block {
         all
     }
 
-    /// Whether the windows fit a skeleton that fills its period. Others are too rare to read the file for them.
+    /// Whether the windows fit a skeleton that fills its period. Shorter skeletons are too rare to justify reading the
+    /// file.
     fn may_fit(&self, windows: &StepWindows) -> bool {
         let first = self.meta.min_time;
         let last = self.meta.max_time.saturating_sub(1);
@@ -118,7 +119,7 @@ impl Block {
         periods.end() - periods.start() > PERIODS_CHECKED_MAX || periods.any(fits)
     }
 
-    /// The lock is not held while the file is opened, so that a slow bucket does not stop other queries.
+    /// Opens the file on first use. The lock is not held meanwhile, so that a slow bucket does not block other queries.
     fn skeleton_file(&self) -> Result<Option<Arc<SkeletonFile>>, ReadError> {
         let state = self.skeleton_state();
         if state.file.is_some() || state.is_unusable {
@@ -137,13 +138,13 @@ impl Block {
     fn on_unreadable_skeletons(&self, error: &ReadError) {
         let is_damaged = error.class() == ErrorClass::Corrupt;
         if is_damaged {
-            // The bytes may have been damaged on their way into the cache.
+            // The bytes may have been corrupted on their way into the cache.
             self.source.discard_cached();
         }
         let is_missing = matches!(error, ReadError::Io { source, .. } if source.kind() == std::io::ErrorKind::NotFound);
         let mut state = self.skeleton_state();
         state.file = None;
-        // Looking into a local folder costs nothing.
+        // A local block retries at once, because checking a local folder is cheap.
         state.is_unusable = (is_damaged || is_missing) && !self.index.is_mapped();
     }
 

@@ -7,7 +7,8 @@ use chunkenc::{DecodeError, PackedValues, XorEncoder, decode_packed_times};
 use model::TimestampMs;
 use storage::{Chunk, ChunkEncoding, StepWindows};
 
-/// Windows may cover one of so many parts of the time. With more, encoding their samples costs more than it saves.
+/// Rows are cut only if a window is at most the step divided by this number. For wider windows, encoding their samples
+/// costs more than it saves.
 const PARTS_MIN: i64 = 8;
 
 /// Works on the rows that share one list of timestamps at a time, and reuses its memory.
@@ -38,7 +39,7 @@ impl SparseRows {
         let last_end = first_end + (steps - 1) * step;
         let mut from = 0;
         while let Some(t) = self.times.get(from).copied().filter(|t| *t <= last_end) {
-            // Of the first window that does not end before this sample.
+            // The end of the first window that does not end before this sample.
             let end = if t <= first_end { first_end } else { t + (first_end - t).rem_euclid(step) };
             let to = from + 1 + self.times[from + 1..].partition_point(|t| *t <= end);
             let start = from + self.times[from..to].partition_point(|t| *t <= end - width);

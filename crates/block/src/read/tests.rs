@@ -1,4 +1,4 @@
-//! Tests blocks of our writer: reading everything, matchers, deletions and damage.
+//! Tests blocks of our writer: reading everything, matchers, deletions and corruption.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -242,7 +242,7 @@ fn what_matched_once_is_known() {
     assert_eq!(read_bytes.load(Ordering::Relaxed), 0);
 }
 
-/// After the first series, an answer may only have the requested labels.
+/// After the first series, a result may only have the requested labels.
 #[test]
 fn labels_that_nobody_wants_are_not_read() {
     let series = random_series(&mut Random::new(59), 900);

@@ -17,16 +17,16 @@ use crate::cursor::Cursor;
 use crate::source::{BlockSource, Checksums, OpenFile};
 use crate::{BlockFile, BlockMeta, BlockStats, ReadError};
 
-/// Size of a series in the index: enough for half a million chunks, whose positions are in memory together.
+/// Maximum size of a series in the index: enough for half a million chunks, whose positions are in memory together.
 const ENTRY_BYTES_MAX: usize = 4 << 20;
-/// Size of the labels of a series. Each query that selects the series copies them.
+/// Maximum size of the labels of a series. Each query that selects the series copies them.
 const LABELS_BYTES_MAX: usize = 1 << 20;
 /// A chunk must fit into a message between nodes, and merges decode it whole.
 const CHUNK_BYTES_MAX: usize = 3 << 20;
 /// Series with samples in the same window were in a head together.
 const WINDOW: DurationMs = DurationMs::hours(2);
 
-/// What [`Block::verify`] has counted. Samples under tombstones are included.
+/// The statistics that [`Block::verify`] collects. Samples under tombstones are included.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
     pub stats: BlockStats,
@@ -71,7 +71,8 @@ pub enum ChunkFault {
     Undecodable(#[from] DecodeError),
 }
 
-/// A sum over label pairs with their series, whatever the order. That of the series must equal that of the postings.
+/// An order-independent hash of label pairs with their series. The sum over the series entries must equal the sum over
+/// the postings.
 #[derive(Default, PartialEq, Eq)]
 struct PairSum {
     count: u64,
@@ -83,7 +84,8 @@ struct Verifier<'a> {
     progress: &'a dyn Fn() -> ControlFlow<()>,
     hasher: RandomState,
     pairs: PairSum,
-    /// Of the chunk files. It bounds the work for an index that names a chunk many times.
+    /// Bytes of the chunk files that are not accounted for yet. This bounds the work for an index that references a
+    /// chunk many times.
     chunk_bytes_left: u64,
     stats: BlockStats,
     last_sample: TimestampMs,
@@ -243,7 +245,7 @@ impl Verifier<'_> {
         Ok(())
     }
 
-    /// No list is longer than that of all series, which has `all_bytes`.
+    /// Checks the postings lists. No list may be longer than the list of all series, whose size is `all_bytes`.
     fn check_postings(&self, all_bytes: u64) -> Result<(), VerifyError> {
         let block = self.block;
         let mut sum = PairSum::default();

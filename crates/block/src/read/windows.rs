@@ -16,7 +16,7 @@ pub const CACHE_PAGE_BYTES: u64 = 64 << 10;
 pub const GAP_BYTES_MAX: u64 = 256 << 10;
 
 const ROUND_BYTES_MIN: usize = 1 << 20;
-/// Enough for all requests that a read has under way.
+/// Maximum size of a round: enough for all requests that a read has in flight.
 const ROUND_BYTES_MAX: usize = 64 << 20;
 
 pub(super) struct Windows<'a> {
@@ -40,7 +40,7 @@ impl Windows<'_> {
             let start = extent(first).start;
             return visit(entries, start, self.file.read(start, self.end - start)?);
         }
-        // The rest stays for batches and other reads.
+        // A round takes at most three quarters of the budget. The rest is for batches and other reads.
         let bytes_max = (self.memory.bytes_max() / 4 * 3).clamp(ROUND_BYTES_MIN, ROUND_BYTES_MAX);
         let mut rest = entries;
         while !rest.is_empty() {
@@ -82,12 +82,13 @@ impl Windows<'_> {
         Some((count, start..end.min(self.end)))
     }
 
-    /// A window of a compressed file, and the piece from which it is copied.
+    /// Memory for decompressing a window: the window, and the piece from which it is copied. Zero for an uncompressed
+    /// file.
     fn decompressed_bytes(&self, window: &Range<u64>) -> usize {
         if self.file.is_compressed() { (window.end - window.start + PIECE_BYTES) as usize } else { 0 }
     }
 
-    /// What a window adds to the memory of its round. A compressed file is fetched in whole pieces.
+    /// The memory that a window adds to its round. A compressed file is fetched in whole pieces.
     fn memory_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
         if !self.file.is_compressed() {
             return self.fetched_bytes(before, window);
@@ -98,7 +99,7 @@ impl Windows<'_> {
         self.fetched_bytes(before.as_ref(), &(start..stored.end))
     }
 
-    /// A cache copies a window from whole pages, and fetches short gaps too.
+    /// The memory for fetching a window. A cache copies the window from whole pages, and also fetches short gaps.
     fn fetched_bytes(&self, before: Option<&Range<u64>>, window: &Range<u64>) -> usize {
         let len = window.end - window.start;
         if !self.sizes.has_pages {

@@ -13,23 +13,24 @@ use crate::pieces::{FOOTER_BYTES, PIECE_BYTES, PieceTable, pieces_of};
 use crate::read::PieceKey;
 use crate::{Damage, ReadCache, ReadError};
 
-/// A few stored bytes can stand for much content. This is the postings list of 67 million series.
+/// Limit for the content of one read, because a few stored bytes can expand to much content. It equals the postings
+/// list of 67 million series.
 const READ_BYTES_MAX: u64 = 256 << 20;
-/// Adjacent pieces in one request: at most 2 MiB, as for other files.
+/// Maximum number of adjacent pieces in one request: 2 MiB, as for other files.
 const REQUEST_PIECES_MAX: usize = 32;
-/// Without a cache, a file keeps so many pieces. An entry may cross from one piece into the next.
+/// Number of pieces that a file keeps if it has no cache. An entry may cross from one piece into the next.
 const RECENT_PIECES: usize = 2;
-/// The first read at the end of a file has its table if the file has at least this many bytes for each byte of that.
-/// It does unless the content is more than 16 times as large as the file.
+/// The first read at the end of a file includes the table if the file is at least this many times as large as its
+/// table. That holds unless the content is more than 16 times as large as the file.
 const FILE_BYTES_PER_TABLE_BYTE: u64 = 1024;
 
-/// What the views of an open compressed file share.
+/// The state that all views of an open compressed file share.
 pub(super) struct Pieces {
     table: PieceTable,
     table_crc: u32,
     read_bytes_max: OnceLock<u64>,
     cache: OnceLock<(Arc<ReadCache>, Ulid)>,
-    /// Each piece has the slot of its number's remainder. The lock is never held across I/O.
+    /// Recently decompressed pieces, indexed by piece number modulo `RECENT_PIECES`. The lock is never held across I/O.
     recent: Mutex<[Option<(u64, Bytes)>; RECENT_PIECES]>,
 }
 
@@ -38,7 +39,8 @@ pub(super) type Fetched = BTreeMap<u64, Piece>;
 
 pub(super) enum Piece {
     Content(Bytes),
-    /// It is decompressed when its range is read, so that a round of requests takes little memory.
+    /// A compressed piece. It is decompressed only when its range is read, so that a round of requests takes little
+    /// memory.
     Stored(Bytes),
 }
 
@@ -155,7 +157,7 @@ impl Pieces {
     }
 
     fn decompress(&self, file: &OpenFile, piece: u64, stored: &[u8]) -> Result<Bytes, ReadError> {
-        // The range before may have needed it too.
+        // The previous range may have decompressed this piece already.
         if let Some(content) = self.cached(file, piece) {
             return Ok(content);
         }

@@ -75,7 +75,7 @@ impl OutputFile for fs::File {
 /// Size of the write buffer.
 const BUFFER_BYTES: usize = 1 << 20;
 
-/// Replaces a finished file in the folder `dir` by the same in compressed pieces. Returns its new size.
+/// Replaces a finished file in the folder `dir` by a copy in compressed pieces. Returns the new size.
 pub(super) fn compress(disk: &Arc<dyn Directory>, dir: &Path, file: BlockFile) -> Result<u64, WriteError> {
     let path = dir.join(file.to_string());
     let failed = |source| WriteError::Io { path: path.clone(), source };
@@ -99,7 +99,7 @@ pub(super) struct Output {
     file: Box<dyn OutputFile>,
     path: PathBuf,
     buffer: Vec<u8>,
-    /// In the content, if the file is compressed.
+    /// The write offset. For a compressed file, it refers to the uncompressed content.
     position: u64,
     pieces: Option<PieceEncoder>,
     stored_bytes: u64,

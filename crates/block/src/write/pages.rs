@@ -1,4 +1,5 @@
-//! The Parquet files in `chunks/`. A packed chunk becomes a page of values, and one of timestamps unless the block has it.
+//! The Parquet files in `chunks/`. A packed chunk becomes a page of values, and a page of timestamps unless the block
+//! already has an equal one.
 
 use std::collections::HashMap;
 use std::io;
@@ -15,23 +16,24 @@ use super::disk::{Directory, Output};
 use crate::format::page_reference;
 use crate::{BlockFile, Damage, Format, ThanosFile, WriteError};
 
-/// Lists of timestamps that are remembered. They fill a table of 50 MiB. Later ones are not shared.
+/// Maximum number of timestamp lists that are remembered for sharing. They fill a table of 50 MiB. Later lists are not
+/// shared.
 const KNOWN_TIMES_MAX: usize = (1 << 21) / 8 * 7;
 
 pub(super) struct PageWriter {
     disk: Arc<dyn Directory>,
-    /// Of the block.
+    /// The directory of the block.
     dir: PathBuf,
     file_bytes_max: u64,
-    /// By kind.
+    /// The open file of each page kind.
     open: [Option<OpenPages>; 3],
     finished: Vec<(BlockFile, u64)>,
-    /// Keys of pages of timestamps, by the two halves of their hash, which take less room than a `u128`.
+    /// Keys of pages of timestamps, by the two halves of their hash, which take less memory than a `u128`.
     known_times: HashMap<(u64, u64), u64>,
 }
 
 struct OpenPages {
-    /// Among the files of its kind, from 0.
+    /// Index of the file among those of its kind, from 0.
     index: u32,
     writer: FileWriter,
     out: Output,
@@ -88,7 +90,7 @@ impl PageWriter {
         Ok(self.finished.iter().map(file).collect())
     }
 
-    /// A file that has room for `bytes` more, or is empty.
+    /// Returns a file that has space for `bytes` more, or is empty.
     fn file_for(&mut self, kind: PageKind, bytes: u64, format: Format) -> Result<&mut OpenPages, WriteError> {
         let open = self.open[kind as usize].as_ref();
         if open.is_none_or(|open| open.writer.bytes_max() + bytes > self.file_bytes_max) {

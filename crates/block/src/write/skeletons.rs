@@ -12,7 +12,7 @@ use crate::cursor::{put_crc, put_uvarint, put_varint};
 use crate::skeletons::{ENTRY_BYTES, MAGIC, PAGE_ENTRIES};
 use crate::{Format, SeriesRef, WriteError};
 
-/// Memory: 16 bytes for each series.
+/// Writes the skeletons of a block. Uses 16 bytes of memory for each series.
 pub struct SkeletonWriter {
     out: Output,
     block: Ulid,
