@@ -30,24 +30,24 @@ use crate::{Bucket, Error, OpenError, StoredDeletion, StoredRuleGroup};
 
 /// Size of one read of a file. A slow consumer holds this much memory, and no request to the object store.
 const PIECE_BYTES: u64 = 4 << 20;
-/// Past deletions that are kept of each tenant; they are one object.
+/// Maximum number of past deletions that are kept per tenant. They are stored in one object.
 const PAST_DELETIONS_MAX: usize = 10_000;
 
-/// What a server has of a tenant: the response of `/api/v1/backup`. Times are in milliseconds since 1970.
+/// A tenant's data on a server: the response of `/api/v1/backup`. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct TenantContents {
     pub cluster: String,
-    /// The clusters whose place it has taken.
+    /// The clusters that this cluster has replaced.
     #[serde(default)]
     pub predecessors: Vec<String>,
-    /// The stored name.
+    /// The tenant's name as it is stored.
     pub tenant: String,
     pub time: i64,
     /// All samples before this time are in `blocks`.
     pub complete_before: i64,
     /// The blocks that queries read.
     pub blocks: Vec<TenantBlock>,
-    /// Those in force and past ones, by the cluster that has taken the request.
+    /// Active and past deletions, by the cluster that accepted the request.
     pub deletions: BTreeMap<String, Vec<StoredDeletion>>,
     pub rule_groups: Vec<StoredRuleGroup>,
     /// Start and end of the times in which the cluster has lost samples.
@@ -68,13 +68,13 @@ impl TenantContents {
     }
 }
 
-/// What a server keeps of a tenant's blocks, as in `/api/v1/upload/limits`. `None` is no limit.
+/// A server's retention for a tenant's blocks, as in `/api/v1/upload/limits`. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ServerRetention {
     pub retention_ms: Option<i64>,
-    /// After it, some series are removed. Without `retention_by_series`, it is `retention_ms`.
+    /// Shortest retention of any series. Without `retention_by_series`, it equals `retention_ms`.
     pub retention_min_ms: Option<i64>,
-    /// Of the blocks of all tenants.
+    /// Size limit for the blocks of all tenants together.
     pub retention_bytes: Option<u64>,
 }
 
@@ -101,7 +101,7 @@ impl BackupFile {
     }
 }
 
-/// Whether a path within a block names one of Prometheus' files, or a Parquet file. Marks are none.
+/// Whether a path within a block names one of Prometheus' files, or a Parquet file. Marks do not count.
 pub fn is_block_file(path: &str) -> bool {
     let is_number = |name: &str| !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_digit());
     matches!(path, "meta.json" | "index" | "tombstones")
@@ -174,7 +174,7 @@ impl Bucket {
         Ok(self.read_json(&past_deletions_key(cluster, tenant)).await?.unwrap_or_default())
     }
 
-    /// To be called before the deletions leave the cluster map.
+    /// Records deletions as past deletions. Call it before they are removed from the cluster map.
     #[inline(never)]
     pub fn add_past_deletions<'a>(
         &'a self,
@@ -194,7 +194,8 @@ impl Bucket {
         })
     }
 
-    /// Notes in a server's bucket that a backup of the tenant is complete. The time is that of the object.
+    /// Records in a server's bucket that a backup of the tenant is complete. The object's modification time is the time
+    /// of the backup.
     pub async fn note_backup(&self, cluster: &str, tenant: &TenantId) -> Result<(), Error> {
         let key = Key::parse(format!("closed/{cluster}/backups/{tenant}.json")).expect("both names are valid in keys");
         self.write_json(&key, &serde_json::json!({})).await

@@ -1,7 +1,7 @@
 //! Binds a data directory to its bucket (`docs/internals/binding.md`).
 //!
 //! A bucket is the right one if it has the cluster's mark and the newest manifest that the node remembers. A bound
-//! [`Bucket`] checks that before each listing, and refuses listings and changes while it is another one.
+//! [`Bucket`] checks that before each listing, and rejects listings and changes while the check fails.
 
 mod moving;
 #[cfg(test)]
@@ -28,29 +28,30 @@ pub use moving::Move;
 const FILE: &str = "binding.json";
 const DAMAGE_ADVICE: &str =
     "It may be deleted. Then only the newest manifest shows whether the bucket is the right one";
-/// How long after its start a node that knows no bucket waits for the leader to name one.
+/// How long after startup an unbound node waits for the leader to announce the bucket.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(10);
 const ANNOUNCEMENT_POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// The least out-of-order window. Younger samples are in no closed range.
+/// The minimum out-of-order window. Younger samples are in no closed range.
 const OPEN_TIME: DurationMs = DurationMs::hours(1);
 
 /// The object `closed/<cluster>/mark.json`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BucketMark {
-    /// Random.
+    /// A random ID.
     pub id: String,
-    /// When an operator accepted the bucket in the place of another, in ms; otherwise 0. The latest acceptance holds.
+    /// When an operator accepted the bucket as a replacement for another, in ms; otherwise 0. The latest acceptance
+    /// wins.
     pub accepted: i64,
 }
 
-/// Names a manifest of the cluster.
+/// Identifies a manifest of the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ManifestId {
     pub start: i64,
     pub group: u32,
 }
 
-/// What a node has learned from its cluster.
+/// The identity of the cluster's bucket, as the leader announces it to a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Announcement {
     pub cluster: String,
@@ -61,7 +62,14 @@ pub struct Announcement {
     pub node: String,
 }
 
-/// The bucket that a data directory belongs to. Clones share it.
+/// The bucket that a data directory belongs to. Clones share the state.
+///
+/// A process opens its binding at startup from `binding.json`. A new directory is unbound until a check adopts the
+/// bucket's mark. Only an ingester creates a mark if the bucket has none. Each [`Bucket::check_binding`] compares the
+/// bucket with the recorded or announced mark and manifest, and finds it usable, wrong, or still the target of a move.
+/// While it is not usable, listings and changes fail, until a later check succeeds. Each closed range advances the
+/// recorded manifest, and a mark that an operator accepted later replaces the recorded mark. The record survives a
+/// restart; the result of the last check does not.
 #[derive(Clone)]
 pub struct Binding(Arc<Inner>);
 
@@ -69,44 +77,44 @@ struct Inner {
     storage: PathBuf,
     announcement: Box<dyn Fn() -> Option<Announcement> + Send + Sync>,
     opened: Instant,
-    /// Never held across I/O.
+    /// The lock is never held across I/O.
     state: Mutex<State>,
-    /// What the file has. Held while it is written.
+    /// The record as it is in the file. Locked while the file is written.
     saved: Mutex<Record>,
     /// Held while a mark is created, because the store may lack conditional writes.
     creating: tokio::sync::Mutex<()>,
-    /// Held while a role of the process asks whether the bucket answers.
+    /// Held while a role of the process probes whether the bucket is reachable.
     probing: tokio::sync::Mutex<()>,
 }
 
 #[derive(Clone, Default)]
 struct State {
     record: Record,
-    /// Of the last check that could read the bucket.
+    /// Result of the last check that could read the bucket.
     verdict: Option<Verdict>,
-    /// What that check went by.
+    /// The announcement that the last check used.
     announced: Option<Announcement>,
-    /// Whether this node closes ranges. Only such a node makes a mark.
+    /// Whether this node closes ranges. Only such a node creates a mark.
     is_ingester: bool,
     /// The mark whose `mark-ID` this process has written or found.
     proven: Option<BucketMark>,
-    /// When the bucket has last answered a check or a probe.
+    /// When a check or a probe last got a response from the bucket.
     answered: Option<Instant>,
     local: moving::LocalBucket,
 }
 
-/// The file of the data directory.
+/// The content of `binding.json` in the data directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Record {
     cluster: String,
     mark: Option<BucketMark>,
     newest: Option<ManifestId>,
-    /// The mark of `bucket/` in the data directory, while that has all history.
+    /// The mark of `bucket/` in the data directory, while that folder has all blocks.
     local: Option<BucketMark>,
     /// The mark that the last move gave its object store.
     moved_to: Option<BucketMark>,
-    /// The marks of the moves before it, the latest first.
+    /// The marks of earlier moves, the latest first.
     moved_earlier: Vec<BucketMark>,
     /// How long the process has run since the last move.
     mirrored_ms: i64,
@@ -114,9 +122,9 @@ struct Record {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Verdict {
-    /// It is the cluster's, or nothing is known against it.
+    /// The bucket is the cluster's, or there is no evidence that it is not.
     Usable,
-    /// It gets the history of the local bucket first.
+    /// The blocks of the local bucket must be copied to this bucket first.
     Moving,
     Wrong {
         lacks: &'static str,
@@ -125,7 +133,7 @@ enum Verdict {
 }
 
 impl Binding {
-    /// `announcement` returns `None` until the leader has answered.
+    /// Loads the binding of the data directory `storage`. `announcement` returns `None` until the leader has responded.
     pub fn open(
         storage: &Path,
         announcement: impl Fn() -> Option<Announcement> + Send + Sync + 'static,
@@ -147,25 +155,25 @@ impl Binding {
         })))
     }
 
-    /// Says that this node closes ranges of `cluster`. `newest` is the last one in its log; it binds the data of versions
-    /// that made no mark.
+    /// Declares that this node closes ranges of `cluster`. `newest` is the last closed range in its WAL. It binds data
+    /// from versions that created no mark.
     pub fn set_ingester(&self, cluster: &str, newest: Option<ManifestId>) {
         let mut state = self.0.state.lock();
         state.is_ingester = true;
         state.record.set_cluster(cluster);
-        // A bucket that was accepted lacks the earlier manifests.
+        // A bucket that an operator accepted lacks the earlier manifests.
         if accepted(state.record.mark.as_ref()) == 0 {
             state.record.newest = state.record.newest.max(newest);
         }
     }
 
-    /// What this node is bound to, for its heartbeats.
+    /// The mark and the newest manifest that this node is bound to, for its heartbeats.
     pub fn bound_to(&self) -> Option<(BucketMark, Option<ManifestId>)> {
         let record = &self.0.state.lock().record;
         Some((record.mark.clone()?, record.newest))
     }
 
-    /// Lists a wrong bucket, and the state of a move.
+    /// Reports a wrong bucket, and the state of a move, as problems.
     pub fn report_to(&self, health: &health::Registry) {
         let binding = self.clone();
         health.add_source(move || {
@@ -216,7 +224,7 @@ impl Binding {
         }
     }
 
-    /// `bucket` is not bound.
+    /// Checks the bucket and updates the state. `bucket` must be a handle without a binding.
     async fn check(&self, bucket: &Bucket) -> Result<Verdict, Error> {
         loop {
             let announced = self.announcement().await;
@@ -230,7 +238,7 @@ impl Binding {
             let mut record = before.record.clone();
             let verdict = self.judge(bucket, &before, &mut record).await?;
             let mut state = self.0.state.lock();
-            // Otherwise another task has bound the directory or closed a range meanwhile.
+            // Retry if another task has bound the directory or closed a range meanwhile.
             if state.record == before.record {
                 state.record = record;
                 state.announced = before.announced;
@@ -251,10 +259,11 @@ impl Binding {
         let is_proven = match (&read, &expected) {
             (_, None) => false,
             (Ok(Some(found)), Some(expected)) if found == expected || found.accepted > expected.accepted => false,
-            // Founders can overwrite each other's mark, and a lifecycle rule can archive or delete it.
+            // The nodes that found a cluster can overwrite each other's mark, and a lifecycle rule can archive or
+            // delete it.
             (_, Some(expected)) => {
                 match bucket.has_object(&proof_key(&record.cluster, expected)).await {
-                    // The first error says more: the answer to a HEAD has no body.
+                    // Prefer the first error: the response to a HEAD request has no body with details.
                     Err(_) if read.is_err() => false,
                     found => found?,
                 }
@@ -300,8 +309,8 @@ impl Binding {
         Ok(Verdict::Usable)
     }
 
-    /// Returns the mark that the bucket has afterwards. A bucket that takes no writes can still be read, and has a
-    /// problem of its own.
+    /// Creates the mark unless one exists. Returns the mark that the bucket has afterwards. Write errors are ignored: a
+    /// bucket that rejects writes can still be read, and is reported as a separate problem.
     async fn create_mark(&self, bucket: &Bucket, cluster: &str, mark: BucketMark) -> Option<BucketMark> {
         let _creating = self.0.creating.lock().await;
         // The proof comes first: a node that has read this mark needs it if another founder overwrites the mark.
@@ -310,7 +319,7 @@ impl Binding {
         bucket.mark(cluster).await.ok()?
     }
 
-    /// After a failure, the next check tries again.
+    /// Writes `mark-ID`, the proof that the bucket has had this mark. After a failure, the next check retries.
     async fn prove(&self, bucket: &Bucket, cluster: &str, mark: &BucketMark) {
         if let Ok(()) | Err(object_store::Error::AlreadyExists { .. }) =
             bucket.create(&proof_key(cluster, mark), b"\n".to_vec()).await
@@ -319,7 +328,7 @@ impl Binding {
         }
     }
 
-    /// Runs `probe`, unless the bucket has answered any role of this process within `interval`.
+    /// Runs `probe`, unless any role of this process got a response from the bucket within `interval`.
     pub(crate) async fn unless_answered(
         &self,
         interval: Duration,
@@ -410,7 +419,7 @@ impl Bucket {
         bucket
     }
 
-    /// Makes this the bucket of a cluster, whatever it lacks. Its nodes follow at their next check.
+    /// Makes this the bucket of a cluster, even if it lacks data. The cluster's nodes bind to it at their next check.
     pub async fn accept_for(&self, cluster: &str, now: TimestampMs) -> Result<(), Error> {
         self.write_json(&mark_key(cluster), &BucketMark::new(now.0)).await
     }
@@ -429,7 +438,8 @@ impl Bucket {
         })
     }
 
-    /// As [`Bucket::check_binding`], without a request if the last check has passed and the leader has said nothing new.
+    /// Like [`Bucket::check_binding`], but sends no request if the last check passed and the leader's announcement is
+    /// unchanged.
     pub async fn ensure_binding(&self) -> Result<(), Error> {
         let is_current = self.binding.as_ref().is_none_or(|binding| {
             let announced = (binding.0.announcement)();
@@ -439,7 +449,7 @@ impl Bucket {
         if is_current { Ok(()) } else { self.check_binding().await }
     }
 
-    /// Whether the last check has shown that the history is elsewhere.
+    /// Whether the last check found that the cluster's blocks are in another bucket.
     pub fn is_refused(&self) -> bool {
         self.verdict().is_some_and(|verdict| verdict != Verdict::Usable)
     }
@@ -460,7 +470,8 @@ impl Bucket {
         }
     }
 
-    /// From now on, a bucket without this manifest is another one. To be called before its range is dropped.
+    /// Records the newest manifest. From now on, a bucket without it is a wrong bucket. Call this before the range is
+    /// dropped.
     #[inline(never)]
     pub fn remember_manifest(&self, manifest: ManifestId) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
@@ -505,7 +516,7 @@ impl Bucket {
         })
     }
 
-    /// True if none is wanted.
+    /// Whether the bucket has the manifest. True if `wanted` is `None`.
     async fn has_manifest(&self, cluster: &str, wanted: Option<ManifestId>) -> Result<bool, Error> {
         let Some(ManifestId { start, group }) = wanted else { return Ok(true) };
         self.has_object(&Key::from(Bucket::manifest_name(cluster, group, start))).await

@@ -1,5 +1,5 @@
-//! The blocks of the bucket as one queryable. A block is opened when a query needs it, and stays open while there is
-//! room in the cache.
+//! The blocks of the bucket as one queryable. A block is opened when a query needs it, and stays open while the cache
+//! has capacity.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
@@ -31,9 +31,9 @@ use crate::{
     stream_block,
 };
 
-/// Blocks that are read at the same time: enough to keep a disk or an object store busy.
+/// Number of blocks that are read concurrently: enough to keep a disk or an object store busy.
 const THREADS_MAX: usize = 64;
-/// Refreshes after which folders of other systems are searched for blocks again.
+/// Number of refreshes after which folders of other systems are searched for blocks again.
 const FOLDER_REFRESHES: u32 = 20;
 /// Limit of the bytes of symbols and tables that idle open blocks keep in memory. A block usually has some megabytes.
 const OPEN_BYTES_MAX: u64 = 1 << 30;
@@ -43,7 +43,7 @@ const OPEN_BLOCK_BYTES_MIN: u64 = 1 << 16;
 const OPENING_LOCKS: usize = 1024;
 /// How long a query without a deadline waits for a block to be opened.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(30);
-/// Samples up to this age are taken to be in the head.
+/// Samples up to this age are assumed to be in the head.
 const RECENT: DurationMs = DurationMs::hours(1);
 
 type Item = Result<SeriesBatch, SelectError>;
@@ -54,9 +54,9 @@ pub struct Blocks(Arc<Inner>);
 
 struct Inner {
     bucket: Bucket,
-    /// Never held across I/O.
+    /// The lock is never held across I/O.
     known: RwLock<BlockList>,
-    /// Never held across I/O.
+    /// The lock is never held across I/O.
     open: Mutex<Open>,
     /// Held until the thread that opens a block has ended.
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
@@ -109,7 +109,8 @@ impl Blocks {
         }))
     }
 
-    /// Says that queries read a head, too. One of recent samples then has no outage while blocks are unavailable.
+    /// Declares that queries also read a head. A query of recent samples then has no outage while blocks are
+    /// unavailable.
     pub fn serve_beside_head(&self, clock: Clock) {
         self.0.head_clock.get_or_init(|| clock);
     }
@@ -145,7 +146,7 @@ impl Blocks {
                 let meta_read = match meta {
                     Ok(Some(meta)) => {
                         let meta = Arc::new(meta);
-                        // Before a query can open the block.
+                        // Read the deletions before a query can open the block.
                         self.read_other_deletions(std::slice::from_ref(&meta), &mut followed).await?;
                         MetaRead::Meta(meta)
                     }
@@ -178,7 +179,7 @@ impl Blocks {
         })
     }
 
-    /// What queries hide in the blocks of other clusters.
+    /// The deletions that queries apply to the blocks of other clusters.
     pub fn other_deletions(&self) -> Arc<DeletionsByCluster> {
         self.0.other_deletions.current()
     }
@@ -200,7 +201,7 @@ impl Blocks {
         Ok(())
     }
 
-    /// New queries read no block any more.
+    /// Forgets all blocks, so that new queries read none.
     pub(crate) fn forget_all(&self) {
         *self.0.known.write() = BlockList::default();
         self.0.open.lock().clear();
@@ -237,14 +238,14 @@ impl Blocks {
         metas.iter().map(|meta| json(meta).expect("it is plain data")).collect()
     }
 
-    /// The same as [`Blocks::metas`], and `meta.json` of damaged blocks.
+    /// Like [`Blocks::metas`], but includes corrupt blocks.
     pub fn all_metas(&self) -> Vec<Arc<BlockMeta>> {
         let known = self.0.known.read();
         let damaged = known.unreadable().filter_map(|(_, block)| block.meta.as_ref());
         known.metas().chain(damaged.filter(|meta| !foreign_labels(meta))).cloned().collect()
     }
 
-    /// The blocks that answers do without, because a merged block has their samples; each with that block.
+    /// The blocks that queries skip because a merged block has their samples, each mapped to that block.
     pub fn superseded(&self) -> BTreeMap<Ulid, Ulid> {
         self.0.known.read().superseded()
     }
@@ -264,7 +265,7 @@ impl Blocks {
         self.0.known.read().unreadable().map(|(ulid, block)| (*ulid, block.reason.clone())).collect()
     }
 
-    /// Blocks that answers lack until they are restored or deleted, with the reason.
+    /// Corrupt blocks, with the reason. Query results lack their samples until the blocks are restored or deleted.
     pub fn damaged(&self) -> Vec<(Ulid, String)> {
         let known = self.0.known.read();
         let damaged = known.lacking().filter(|(_, block)| block.retry == Retry::Never);
@@ -312,7 +313,8 @@ impl Blocks {
         self.0.open.lock().get(&ulid).cloned()
     }
 
-    /// The open block, or the warning of an answer without it. `None` if it was deleted since the query began.
+    /// Returns the open block, or the warning for a result that lacks it. `None` if the block was deleted since the
+    /// query began.
     async fn open(&self, meta: &Arc<BlockMeta>, timeout: Duration) -> Result<Option<Arc<Block>>, String> {
         match tokio::time::timeout(timeout, self.open_once(meta)).await {
             Ok(opened) => opened,
@@ -351,8 +353,8 @@ impl Blocks {
         opening.await.unwrap_or_else(|e| Err(format!("open block {ulid}: {e}")))
     }
 
-    /// Converts the error for the query, and marks the block as unreadable. A query that exceeds one of its limits
-    /// says nothing about the block.
+    /// Converts the error for the query, and marks the block as unreadable, unless the query only exceeded one of its
+    /// limits.
     fn failed(&self, meta: &Arc<BlockMeta>, e: ReadError) -> SelectError {
         let ulid = meta.ulid;
         if e.is_limit() {
@@ -376,7 +378,7 @@ impl Blocks {
         }
     }
 
-    /// Whether neither the head nor one of the `wanted` blocks has answered for the range.
+    /// Whether no source serves the range: the head does not cover it, and none of the `wanted` blocks is open.
     fn is_unanswered(&self, range: TimeRange, wanted: &[Arc<BlockMeta>]) -> bool {
         self.0.head_clock.get().is_none_or(|clock| range.maxt <= clock() - RECENT)
             && wanted.iter().all(|meta| self.opened(meta.ulid).is_none())
@@ -471,7 +473,7 @@ fn retry(e: &ReadError) -> Retry {
 
 impl Queryable for Blocks {
     fn select(&self, request: SelectRequest) -> Selection {
-        // If a block turns out to be damaged while it is read, this query fails; the next one lists the block as
+        // If a block turns out to be corrupt while it is read, this query fails; the next one lists the block as
         // missing.
         let missing = self.unread_samples(&request.tenant, request.range);
         self.foreign(&request.tenant, request.range).into_iter().for_each(|warning| missing.add_permanent(warning));

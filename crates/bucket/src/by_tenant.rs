@@ -9,7 +9,7 @@ use ulid::Ulid;
 
 use crate::{superseded, tenant_of};
 
-/// What is known of a block.
+/// Whether a block is readable, with its `meta.json` if that is known.
 #[derive(Clone, Debug)]
 pub enum BlockState {
     Readable(Arc<BlockMeta>),
@@ -30,7 +30,7 @@ pub struct BlocksByTenant {
 
 #[derive(Debug, Default)]
 struct TenantBlocks {
-    /// By the end of their range, because most queries are about the newest ones.
+    /// Ordered by the end of their range, because most queries read the newest blocks.
     readable: BTreeMap<(i64, Ulid), Arc<BlockMeta>>,
     unreadable: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Blocks that are not read, each with the readable block that has their samples.
@@ -51,7 +51,7 @@ impl BlocksByTenant {
         self.states.insert(ulid, state);
     }
 
-    /// The blocks that it superseded are read again at once.
+    /// Removes a block. Queries immediately read the blocks that it superseded again.
     pub fn remove(&mut self, ulid: Ulid) {
         match self.states.remove(&ulid) {
             Some(BlockState::Readable(meta) | BlockState::Unreadable(meta)) => {

@@ -10,7 +10,7 @@ thread_local! {
     static CURRENT: RefCell<Option<BytesRead>> = const { RefCell::new(None) };
 }
 
-/// Clones share the counts.
+/// The bytes that a query has read, by origin. Clones share the counts.
 #[derive(Clone, Debug, Default)]
 pub struct BytesRead(Arc<Counts>);
 

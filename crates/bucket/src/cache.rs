@@ -1,7 +1,7 @@
 //! The page cache: parts of remote blocks in a local file.
 //!
-//! The file is an array of slots, each for one aligned page of a file of a block. Which slot has which page, and the
-//! checksums, are in memory only, so the cache starts empty. Whatever goes wrong with the file is a cache miss.
+//! The file is an array of slots, each for one aligned page of a file of a block. The mapping of pages to slots and the
+//! checksums are only in memory, so the cache starts empty. Any error with the file is a cache miss.
 
 mod metrics;
 mod slots;
@@ -29,7 +29,7 @@ pub(crate) use self::source::BucketCache;
 const PAGE_BYTES: usize = block::CACHE_PAGE_BYTES as usize;
 /// The unit of reading from the file. Each sector has a checksum, so that a small read need not load its whole page.
 const SECTOR_BYTES: usize = 4 << 10;
-/// The cache leaves as much space free as it takes, but at most this part of the disk.
+/// The cache leaves as much disk space free as it uses, but at most the disk size divided by this number.
 const RESERVED_PARTS: u64 = 5;
 
 type Checksums = [u32; PAGE_BYTES / SECTOR_BYTES];
@@ -79,7 +79,7 @@ impl Space {
         Space { free: disk.f_bavail.saturating_mul(disk.f_frsize), disk: disk.f_blocks.saturating_mul(disk.f_frsize) }
     }
 
-    /// What a cache with this many slots leaves free for the log, index headers and merges.
+    /// The disk space that a cache with this many slots leaves free for the WAL, index headers and merges.
     fn reserved(self, slots: usize) -> u64 {
         position(slots).min(self.disk / RESERVED_PARTS)
     }
@@ -91,7 +91,7 @@ impl PageCache {
         let path = folder.join("pages");
         let slots_max = (bytes_max / PAGE_BYTES as u64) as usize;
         if slots_max == 0 {
-            // An earlier process may have left one.
+            // An earlier process may have left a cache file.
             drop(std::fs::remove_file(path));
             return PageCache::new(None, 0);
         }
@@ -117,7 +117,7 @@ impl PageCache {
         Some(BucketCache { cache: self.clone(), bucket: self.0.buckets.fetch_add(1, Ordering::Relaxed) })
     }
 
-    /// Halves the file while others have taken half of the space that it leaves free.
+    /// Halves the file repeatedly while less than half of the reserved disk space is free.
     fn release_space(&self, space: impl Fn(&File) -> Space) {
         let Some(file) = &self.0.file else { return };
         loop {

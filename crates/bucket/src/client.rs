@@ -17,7 +17,7 @@ const RETRIES_MAX: u64 = 20;
 /// No retry starts later than this after the first attempt. After that, the operation fails, and its caller decides
 /// when to run it again.
 const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
-/// The same for queries, because a user waits for them.
+/// The retry timeout for queries. It is shorter, because a user is waiting.
 const READ_RETRY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Longest wait between two attempts.
 const BACKOFF_MAX: Duration = Duration::from_secs(5);
@@ -66,11 +66,11 @@ pub(crate) struct Stores {
 pub(crate) struct Settings<'a> {
     /// Names the store in errors, such as `an S3 bucket`.
     pub(crate) kind: &'static str,
-    /// Of the server.
+    /// The URL of the server.
     pub(crate) url: &'a str,
     pub(crate) prefix: &'a str,
     pub(crate) http: &'a StoreHttp,
-    /// 0 is the default.
+    /// Maximum number of retries. 0 selects the default.
     pub(crate) retries_max: u64,
     pub(crate) part_bytes: u64,
     pub(crate) stalled_after: Duration,

@@ -22,19 +22,20 @@ pub struct Adoption {
     pub time: i64,
     /// [`ClusterState::written`] of the lost cluster at that time. If it writes again, the adoption is void.
     pub state_written: Option<i64>,
-    /// Whether the adopting cluster has the deletions. Until then it must not merge the blocks.
+    /// Whether the adopting cluster has taken over the deletions. Until then it must not merge the blocks.
     pub has_deletions: bool,
-    /// Whether it has the rule groups. They are added once, so that a user can delete them.
+    /// Whether the adopting cluster has taken over the rule groups. They are added only once, so that a user can delete
+    /// them.
     pub has_rule_groups: bool,
 }
 
-/// What a bucket has of a cluster, beside blocks.
+/// A cluster's objects in a bucket, other than blocks.
 #[derive(Clone, Debug, Default)]
 pub struct ClusterObjects {
     /// The groups of ingesters that have manifests.
     pub groups: BTreeSet<u32>,
     pub state: Option<ClusterState>,
-    /// `None` if it is void.
+    /// `None` if the cluster is not adopted, or the adoption is void.
     pub adoption: Option<Adoption>,
 }
 
@@ -55,7 +56,7 @@ impl Clusters {
     pub fn successor<'a>(&'a self, cluster: &'a str) -> &'a str {
         let next = |cluster: &&'a str| Some(self.get(cluster)?.adoption.as_ref()?.cluster.as_str());
         let last = std::iter::successors(Some(cluster), next).take(self.0.len() + 1).last();
-        // Adoptions in a circle count for nothing.
+        // A cycle of adoptions has no effect.
         last.filter(|last| next(last).is_none()).unwrap_or(cluster)
     }
 
@@ -78,7 +79,7 @@ impl Clusters {
 }
 
 impl Adoption {
-    /// Whether the lost cluster has shown no sign of life since. Version 0.5 knows no confirmations.
+    /// Whether the lost cluster has shown no sign of life since the adoption. Version 0.5 does not know confirmations.
     fn follows(&self, state: &ClusterState) -> bool {
         self.state_written == Some(state.written)
             || state.changed.is_some() && self.state_written == state.changed && state.written <= self.time
@@ -90,7 +91,7 @@ fn adoption_key(cluster: &str) -> Key {
 }
 
 impl Bucket {
-    /// Whether [`Bucket::clusters`] may find another one than `own`. It takes one request.
+    /// Whether [`Bucket::clusters`] may find a cluster other than `own`. It takes one request.
     pub async fn has_other_clusters(&self, own: &str, metas: &[Arc<BlockMeta>]) -> Result<bool, Error> {
         let has_other_blocks = metas.iter().filter_map(|meta| written_by(meta)).any(|cluster| cluster != own);
         Ok(has_other_blocks || self.folders_in("closed").await?.iter().any(|cluster| cluster != own))

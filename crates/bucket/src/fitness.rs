@@ -1,4 +1,4 @@
-//! Probes the bucket of a role that writes, and lists what it lacks as problems.
+//! Probes the bucket of a role that writes, and reports missing capabilities as problems.
 
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
@@ -14,7 +14,7 @@ const NAME: ProblemName = ProblemName::BucketUnfit;
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 
 impl Bucket {
-    /// Probes until the bucket has all that its writers need.
+    /// Probes the bucket and reports its defects, until it supports everything that writers need.
     #[inline(never)]
     pub fn report_defects(self, health: Registry) -> BoxFuture<'static, ()> {
         Box::pin(async move {
@@ -23,7 +23,7 @@ impl Bucket {
             let (listed, shown) = watch::channel(Vec::<Problem>::new());
             health.add_source(move || shown.borrow().clone());
             loop {
-                // An unreachable bucket has a problem of its own.
+                // An unreachable bucket is reported as a separate problem.
                 if let Ok(defects) = self.lasting_defects(name).await {
                     let problems: Vec<Problem> = defects.iter().map(problem).collect();
                     let before = listed.send_replace(problems.clone());
@@ -39,7 +39,8 @@ impl Bucket {
         })
     }
 
-    /// Probes again if a request has failed. The client repeats no conditional write, so one lost connection fails it.
+    /// Probes the bucket, and probes again if a request failed. The client does not retry conditional writes, so one
+    /// lost connection fails a probe.
     pub(crate) async fn lasting_defects(&self, name: u64) -> Result<Vec<Defect>, crate::Error> {
         let defects = self.defects(name).await?;
         let has_failed = defects.iter().any(|defect| matches!(defect, Defect::Request(_)));

@@ -20,7 +20,8 @@ use object_store::{
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 
-/// Calls on one share at the same time. A call that hangs keeps up to two threads, which ingestion and rules need too.
+/// Maximum number of concurrent calls on one share. A call that hangs blocks up to two threads, which ingestion and
+/// rules also need.
 const CALLS_MAX: usize = 24;
 /// Bytes that one call reads.
 const READ_BYTES_MAX: u64 = 8 << 20;
@@ -45,7 +46,8 @@ impl Folder {
         Folder { path, calls, is_network, was_network }
     }
 
-    /// Asked before each listing, because a share may be mounted after the start. It may hang.
+    /// Whether the folder is on a network share. Called before each listing, because a share may be mounted after
+    /// startup. The call may hang.
     pub(crate) fn is_network(&self) -> bool {
         let is_network = (self.is_network)(&self.path);
         self.was_network.fetch_or(is_network, Ordering::Relaxed);
@@ -56,7 +58,8 @@ impl Folder {
         self.was_network.load(Ordering::Relaxed)
     }
 
-    /// Files in a bare mount point would be lost to the cluster, and can prevent the next mount.
+    /// Fails if the share was unmounted. Files in a bare mount point would be lost to the cluster, and can prevent the
+    /// next mount.
     pub(crate) fn check_mounted(&self) -> io::Result<()> {
         if self.was_network() && !self.is_network() {
             Err(io::Error::other("the share is not mounted"))
@@ -94,7 +97,7 @@ impl Calls {
         tokio::time::timeout(timeout, run).await.unwrap_or_else(no_answer)
     }
 
-    /// The library blocks in some of its futures, and when it closes a file.
+    /// Runs a future on a thread that may block. The library blocks in some of its futures, and when it closes a file.
     async fn drive<T: Send + 'static>(
         self,
         timeout: Duration,
@@ -104,7 +107,7 @@ impl Calls {
     }
 }
 
-/// Whether another machine or program serves the folder. A mapped file ends the process with SIGBUS if such a read fails.
+/// Whether another host or process serves the folder. If a read of a mapped file there fails, SIGBUS ends the process.
 #[cfg(target_os = "linux")]
 pub(crate) fn is_network(folder: &Path) -> bool {
     // NFS, SMB in three versions, FUSE, Ceph, 9p, Lustre, GPFS, BeeGFS, AFS in two versions, VirtualBox.
@@ -228,7 +231,7 @@ impl ObjectStore for BoundedFolder {
     }
 }
 
-/// Its parts must be awaited one after the other.
+/// A multipart upload behind [`Calls`]. Its parts must be awaited one after the other.
 #[derive(Debug)]
 struct BoundedUpload {
     upload: Arc<Mutex<Box<dyn MultipartUpload>>>,

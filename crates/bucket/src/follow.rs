@@ -21,25 +21,27 @@ use crate::store::fail;
 use crate::{Bucket, Error, ForeignFolders, ListedBlock};
 
 const NOTICE: &str = "closed/changed.json";
-/// Of a longer notice only the time and the ETag are compared.
+/// For a change notice longer than this, only the time and the ETag are compared.
 const NOTICE_BYTES_MAX: u64 = 1 << 10;
 /// Objects in the response to a listing.
 const PAGE_OBJECTS: usize = 1000;
-/// Up to this size a whole listing takes no more requests than following does.
+/// Up to this number of objects, a whole listing takes no more requests than an incremental refresh.
 const SMALL_OBJECTS_MAX: usize = 3 * PAGE_OBJECTS;
-/// Refreshes that a sweep takes at most: six hours. Ingesters name a block for a day; after that only the listing does.
+/// Maximum number of refreshes per sweep: six hours. Ingesters report a block for a day; after that, only a listing
+/// finds it.
 const SWEEP_REFRESHES_MAX: usize = 720;
 /// A block is recent for this long after the time in its name.
 const RECENT_MS: u64 = 3_600_000;
-/// A block that is complete later than this gets a change notice. The other half is for clocks that differ.
+/// A block that is completed this long after the time in its name gets a change notice. The other half of `RECENT_MS`
+/// allows for clock skew.
 const NOTICE_AFTER_MS: u64 = RECENT_MS / 2;
-/// Names that are further ahead are left to the sweep: they may be folders of other systems.
+/// Names further in the future than this are left to the sweep: they may be folders of other systems.
 const AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The blocks of a bucket, as far as the listings have shown them.
 pub struct Follower {
     bucket: Bucket,
-    /// Held by a refresh.
+    /// Locked during a refresh.
     state: tokio::sync::Mutex<State>,
     is_whole_wanted: AtomicBool,
 }
@@ -54,16 +56,16 @@ struct State {
     is_ordered: bool,
     /// The change notice before the last whole listing. `None` if that listing has to be repeated.
     notice: Option<String>,
-    /// When the last refresh began, by the clock in names of blocks.
+    /// When the last refresh began, by the clock that block names use.
     refreshed_ms: u64,
     sweep: Sweep,
 }
 
 struct FollowState {
     is_marked: bool,
-    /// The last sweep during which it was listed.
+    /// The last sweep that listed the block.
     seen: u64,
-    /// The last sweep during which it was listed without a deletion mark.
+    /// The last sweep that listed the block without a deletion mark.
     seen_unmarked: u64,
 }
 
@@ -105,7 +107,7 @@ impl Follower {
         self.is_whole_wanted.store(true, Ordering::Relaxed);
     }
 
-    /// Returns the same as [`Bucket::survey`], but without what the sweep has yet to find.
+    /// Returns the same as [`Bucket::survey`], except for changes that the sweep has not reached yet.
     #[inline(never)]
     pub fn refresh(&self) -> BoxFuture<'_, Result<(Vec<ListedBlock>, ForeignFolders), Error>> {
         Box::pin(async move {
@@ -149,7 +151,8 @@ impl State {
         Ok(())
     }
 
-    /// A known block gets its mark at the end of a sweep.
+    /// Records a listed block. For a block that is already known, a deletion mark takes effect only at the end of a
+    /// sweep.
     fn add(&mut self, ListedBlock { ulid, marked_for_deletion: is_marked }: ListedBlock) {
         let sweep = self.sweep.number;
         let block = self.blocks.entry(ulid).or_insert(FollowState { is_marked, seen: sweep, seen_unmarked: sweep });
@@ -185,8 +188,9 @@ impl State {
         Ok(())
     }
 
-    /// A block that is marked or gone may have been merged into one whose name the sweep had passed. So it counts until
-    /// one more sweep has ended: otherwise answers would lack its samples without a warning.
+    /// Ends a sweep. A block that is marked or gone may have been merged into one whose name the sweep had already
+    /// passed. So the block is kept until one more sweep has ended: otherwise query results would lack its samples
+    /// without a warning.
     fn end_sweep(&mut self) {
         let next = Sweep { number: self.sweep.number + 1, ..Sweep::default() };
         let ended = std::mem::replace(&mut self.sweep, next);
@@ -234,7 +238,8 @@ impl Bucket {
         })
     }
 
-    /// To be called when a block is complete.
+    /// Writes a change notice if the block is too old to be found among the recent ones. Call it when a block is
+    /// complete.
     pub(crate) async fn announce_if_old(&self, ulid: Ulid) {
         if now_ms().abs_diff(ulid.timestamp_ms()) > NOTICE_AFTER_MS {
             self.write_change_notice().await;

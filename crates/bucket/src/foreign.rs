@@ -11,7 +11,7 @@ use crate::{Tenancy, foreign_labels, is_downsampled, sources, tenant_of};
 
 /// Folders that Narthex or Thanos keep beside blocks.
 const OWN_FOLDERS: [&str; 6] = ["closed", "cut", "debug", "merging", "snapshots", "uploads"];
-/// Folders with blocks that are remembered. One is enough for a warning.
+/// Maximum number of folders with blocks that are remembered. One is enough for a warning.
 pub(crate) const FOLDERS_MAX: usize = 16;
 
 /// Folders at the top of a bucket that have blocks below them, each with its newest block.
@@ -19,12 +19,12 @@ pub(crate) const FOLDERS_MAX: usize = 16;
 pub struct ForeignFolders(BTreeMap<String, ForeignBlocks>);
 
 impl ForeignFolders {
-    /// Whether a name at the top of a bucket may be such a folder.
+    /// Whether a name at the top of a bucket may be a folder with foreign blocks.
     pub(crate) fn is_candidate(name: &str) -> bool {
         name.parse::<Ulid>().is_err() && !OWN_FOLDERS.contains(&name)
     }
 
-    /// Takes note of the key of an object.
+    /// Records the key of an object.
     pub(crate) fn add(&mut self, key: &str) {
         let Some(path) = key.strip_suffix("/meta.json") else { return };
         let (Some((top, _)), Some((_, name))) = (path.split_once('/'), path.rsplit_once('/')) else { return };
@@ -54,12 +54,12 @@ pub(crate) fn created(ulid: Ulid) -> TimestampMs {
 pub struct Foreign {
     by_tenant: HashMap<String, Vec<ForeignBlocks>>,
     folders: ForeignFolders,
-    /// The blocks of other tenants than the default one, if tenants were off.
+    /// The blocks of tenants other than the default one, if multi-tenancy was off.
     of_named_tenants: Vec<ForeignBlocks>,
 }
 
 impl Foreign {
-    /// Finds them among all blocks of a bucket.
+    /// Finds the foreign blocks among all blocks of a bucket.
     pub fn find<'a>(
         metas: impl Iterator<Item = &'a BlockMeta> + Clone,
         folders: &ForeignFolders,
@@ -95,7 +95,7 @@ impl Foreign {
         found
     }
 
-    /// What an answer about a range lacks: one entry for each cause.
+    /// The foreign blocks that a query result for this range lacks: one entry for each cause.
     pub fn of(&self, tenant: &TenantId, range: TimeRange, tenancy: Tenancy) -> Vec<ForeignBlocks> {
         let sees_all = tenancy == Tenancy::Off && tenant.is_anonymous();
         // Mimir names a folder after its tenant.

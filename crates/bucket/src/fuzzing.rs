@@ -1,4 +1,4 @@
-//! Fuzz targets: objects that other programs put into the bucket.
+//! Fuzz targets: objects that other software puts into the bucket.
 
 use std::fmt::Debug;
 

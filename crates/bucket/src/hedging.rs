@@ -1,14 +1,14 @@
-//! Decides when a slow read gets a copy. A round of 64 requests ends with its slowest, so one slow request in a hundred
-//! would delay every second round.
+//! Decides when to hedge a slow read with a second request. A round of 64 requests ends with its slowest, so one slow
+//! request in a hundred would delay every second round.
 
 use std::time::Duration;
 
 /// A request is slow after this many times the usual wait for a response.
 const SLOW_FACTOR: u32 = 3;
 const DELAY_MIN: Duration = Duration::from_millis(100);
-/// So many responses allow one copy, so that a store that is slow for all gets few further requests.
+/// Number of responses that earn one hedged request, so that a store that is slow for all requests gets few extra ones.
 const RESPONSES_PER_COPY: u32 = 20;
-/// Copies that can be saved up.
+/// Maximum credit, in hedged requests.
 const COPIES_MAX: u32 = 16;
 /// The usual wait is an average over about this many responses.
 const AVERAGED_RESPONSES: u32 = 32;
@@ -16,7 +16,7 @@ const AVERAGED_RESPONSES: u32 = 32;
 #[derive(Debug, Default)]
 pub(crate) struct Hedging {
     usual: Option<Duration>,
-    /// Responses that no copy has used yet.
+    /// Number of responses that have not been spent on a hedged request.
     credit: u32,
 }
 
@@ -33,7 +33,7 @@ impl Hedging {
         (self.usual.unwrap_or_default() * SLOW_FACTOR).max(DELAY_MIN)
     }
 
-    /// Whether a copy may be sent now. If so, it is counted.
+    /// Whether a hedged request may be sent now. If so, its credit is spent.
     pub(crate) fn admit_copy(&mut self) -> bool {
         let Some(left) = self.credit.checked_sub(RESPONSES_PER_COPY) else { return false };
         self.credit = left;

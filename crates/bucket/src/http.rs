@@ -1,5 +1,5 @@
-//! HTTP requests to object stores, with features that the client library lacks: a slow read is sent again, the server's
-//! answer corrects the region of the bucket, listings are repaired, and a refused condition is not retried.
+//! HTTP requests to object stores, with features that the client library lacks: a slow read is hedged, the server's
+//! response corrects the region of the bucket, listings are repaired, and a rejected condition is not retried.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -26,9 +26,9 @@ use tracing::info;
 use crate::hedging::Hedging;
 use crate::listing::{self, Listing};
 
-/// Copies of a read that may run at the same time.
+/// Maximum number of concurrent attempts of a read.
 const TRIES_MAX: u32 = 3;
-/// The most that is allocated for a body because its header announces it.
+/// Maximum size that is preallocated for a body based on its `Content-Length`.
 const ANNOUNCED_BYTES_MAX: usize = 64 << 20;
 
 /// Settings of the requests to a bucket. Clones share the region that they learn.
@@ -36,9 +36,9 @@ const ANNOUNCED_BYTES_MAX: usize = 64 << 20;
 pub(crate) struct Requests {
     /// Host and port of the bucket. Requests to other hosts are passed through.
     pub(crate) authority: String,
-    /// If no byte of a response arrives for this long, a copy of the request is sent.
+    /// If no byte of a response arrives for this long, another attempt starts in parallel.
     pub(crate) stalled_after: Duration,
-    /// If no byte arrives for this long after the last copy, the read fails.
+    /// If no byte arrives for this long after the last attempt, the read fails.
     pub(crate) timeout_after: Duration,
     /// Uploads carry the MD5 of their bodies, as Thanos' do. S3 requires a checksum if Object Lock is enabled by
     /// default, and every store supports this one.
@@ -76,7 +76,7 @@ pub(crate) fn is_condition_refused(e: &object_store::Error) -> bool {
 struct Service {
     inner: HttpClient,
     requests: Requests,
-    /// For reads of ranges. Never held across a wait.
+    /// The hedging state for range reads. The lock is never held across a wait.
     hedging: Mutex<Hedging>,
 }
 
@@ -143,7 +143,7 @@ impl Service {
         if request.method().is_safe() { self.read(request).await } else { self.inner.execute(request).await }
     }
 
-    /// Reads a response with its body, which the callers need in memory anyway. The first copy that succeeds counts.
+    /// Reads a response with its body, which the callers need in memory anyway. The first attempt that succeeds wins.
     async fn read(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let Requests { stalled_after, timeout_after, .. } = self.requests;
         let progress = Progress { began: Instant::now(), last_ms: AtomicU64::new(0) };
@@ -222,7 +222,8 @@ fn lasting(e: impl std::error::Error + Send + Sync + 'static) -> HttpError {
     HttpError::new(HttpErrorKind::Unknown, e)
 }
 
-/// Backblaze B2 refuses a conditional write with 501, and Alibaba OSS with 400 `NotImplemented`.
+/// Detects unsupported conditional writes. Backblaze B2 rejects them with 501, and Alibaba OSS with 400
+/// `NotImplemented`.
 async fn check_condition(response: HttpResponse) -> Result<HttpResponse, HttpError> {
     let (parts, body) = response.into_parts();
     let body = body.bytes().await?;

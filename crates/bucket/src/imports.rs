@@ -1,4 +1,5 @@
-//! What `meta.json` and marks say about imported blocks: when they came, and which cluster may merge and delete them.
+//! The data on imported blocks in `meta.json` and marks: when they were imported, and which cluster may merge and
+//! delete them.
 
 use block::BlockMeta;
 use model::TimestampMs;
@@ -14,7 +15,7 @@ const IMPORTED: &str = "imported";
 const IMPORTED_AT: &str = "imported_at";
 /// Set if the block belongs to whichever cluster uses the bucket.
 const ANY_CLUSTER: &str = "any_cluster";
-/// In merged blocks: the deletions that spared some of the blocks in them.
+/// In merged blocks: the deletions that spared some of the input blocks.
 pub(crate) const SPARED_BY: &str = "spared_by";
 
 /// Who may merge and delete an imported block.
@@ -54,8 +55,8 @@ pub fn imported_for(owner: &Owner, now: TimestampMs) -> Value {
     json!({ SOURCE: own })
 }
 
-/// `extensions` from [`imported_for`] for a block that may have been in a bucket before. The deletions that spared it
-/// there still do.
+/// Adapts `extensions` from [`imported_for`] for a block that may have been in a bucket before. The deletions that
+/// spared the block there still spare it.
 pub fn imported_again(mut extensions: Value, meta: &BlockMeta) -> Value {
     if let Some(before) = own_extension(meta) {
         let own = &mut extensions[SOURCE];
@@ -72,8 +73,8 @@ pub fn import_owner(meta: &BlockMeta) -> Option<Owner> {
     own_extension(meta).filter(|own| own.get(IMPORTED).is_some()).map(Owner::from_json)
 }
 
-/// What spares a block from deletions. `None` if all apply to it, because ingesters may have held its samples, or it
-/// is not known when it came.
+/// The import data that exempts a block from deletions. `None` if all deletions apply to it, because ingesters may have
+/// held its samples, or its import time is unknown.
 pub fn imported_block(meta: &BlockMeta) -> Option<ImportedBlock> {
     let block = |imported, spared_by| Some(ImportedBlock { block: meta.ulid.0, imported, spared_by });
     if let Some(own) = own_extension(meta) {
@@ -90,7 +91,7 @@ pub fn imported_block(meta: &BlockMeta) -> Option<ImportedBlock> {
             || meta.compaction.level > 1
             || thanos.extensions.as_ref().is_some_and(|e| e.get(SOURCE).is_some())
     });
-    // It was put into the bucket as it is, at the earliest when it was made.
+    // The block was copied into the bucket unchanged, at the earliest when it was created.
     let made = sources(meta).iter().map(|source| created(*source)).min()?;
     block(made, Vec::new()).filter(|_| !may_be_ours)
 }

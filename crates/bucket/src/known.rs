@@ -18,15 +18,15 @@ const TENANT_LABEL: &str = "tenant_id";
 pub(crate) const SOURCE: &str = "narthex";
 /// Set in the extensions of merged blocks.
 const MERGED: &str = "merged";
-/// Names the deletions that were applied, in the extensions of merged blocks.
+/// Key of the list of applied deletions, in the extensions of merged blocks.
 const DELETIONS: &str = "deletions";
-/// Blocks that an answer names individually; of the others it gives the number.
+/// Maximum number of blocks that the warnings of a response name individually. The others are only counted.
 const NAMED_MAX: usize = 20;
 /// Warnings for tenants about blocks without a `meta.json` in memory. They name no block, which may be another tenant's.
 const NOT_READ_YET: &str = "the list of blocks is still being read, samples may be missing";
 const OF_UNKNOWN_TENANT: &str = "a block of an unknown tenant cannot be read, samples may be missing";
 
-/// Whether another program's block has external labels, which would have to be added to every series.
+/// Whether a block from other software has external labels, which would have to be added to every series.
 pub fn foreign_labels(meta: &BlockMeta) -> bool {
     meta.thanos.as_ref().is_some_and(|t| t.labels.keys().any(|k| k != TENANT_LABEL))
 }
@@ -35,7 +35,7 @@ pub fn belongs(meta: &BlockMeta, tenant: &TenantId) -> bool {
     tenant_of(meta) == tenant.as_str()
 }
 
-/// The stored name of the tenant. Other programs may have written one that is no valid [`TenantId`].
+/// The stored name of the tenant. Other software may have written a name that is not a valid [`TenantId`].
 pub fn tenant_of(meta: &BlockMeta) -> &str {
     let named = meta.thanos.as_ref().and_then(|t| t.labels.get(TENANT_LABEL));
     named.map_or(TenantId::ANONYMOUS, String::as_str)
@@ -51,7 +51,7 @@ pub fn is_downsampled(meta: &BlockMeta) -> bool {
     meta.thanos.as_ref().is_some_and(|t| t.downsample.resolution != 0)
 }
 
-/// The cluster that wrote or imported a block, as an ingester or by merging. `None` if another program wrote it. Thanos'
+/// The cluster that wrote or imported a block, as an ingester or by merging. `None` if other software wrote it. Thanos'
 /// compactor keeps the extensions of a block that it merges.
 pub fn written_by(meta: &BlockMeta) -> Option<&str> {
     let own = own_extension(meta)?;
@@ -61,8 +61,8 @@ pub fn written_by(meta: &BlockMeta) -> Option<&str> {
     own.get("cluster")?.as_str().filter(|_| is_merged || is_imported || meta.compaction.level <= 1)
 }
 
-/// `thanos.extensions` of a block that a compactor of this cluster writes without the samples of these deletions.
-/// `spared_by` are those of them that came before the import of some of its blocks.
+/// `thanos.extensions` of a block that a compactor of this cluster writes without the samples of `deletions`.
+/// `spared_by` are the deletions that were requested before some of the input blocks were imported.
 pub fn merged_by(cluster: &str, deletions: &[u64], spared_by: &[u64]) -> serde_json::Value {
     let texts = |ids: &[u64]| ids.iter().map(|id| format!("{id:016x}")).collect::<Vec<_>>();
     serde_json::json!({
@@ -104,10 +104,10 @@ impl Unreadable {
 /// What the next listing does with an unreadable block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retry {
-    /// The block is damaged and stays unreadable until it is deleted.
+    /// The block is corrupt and stays unreadable until it is deleted.
     Never,
-    /// A file is missing. If `meta.json` is gone as well, the block is being deleted. If the file is back, a share
-    /// was not mounted. Otherwise the block is damaged.
+    /// A file is missing. If `meta.json` is gone as well, the block is being deleted. If the file is back, a share was
+    /// not mounted. Otherwise the block is corrupt.
     IfDeleted(BlockFile),
     /// The store was out of reach. The block is read again.
     Always,
@@ -116,16 +116,16 @@ pub(crate) enum Retry {
 #[derive(Default)]
 pub(crate) struct BlockList {
     blocks: BTreeMap<Ulid, Arc<BlockMeta>>,
-    /// `blocks` and `unreadable`. [`BlockList::index`] follows each change of these.
+    /// An index of `blocks` and `unreadable`. [`BlockList::index`] must be called after each change of these.
     by_tenant: BlocksByTenant,
     /// Downsampled copies; queries do not use them.
     copies: BTreeMap<Ulid, Arc<BlockMeta>>,
-    /// Listed, but `meta.json` was not read yet. Such a block may have samples of any time. Only until a refresh has
-    /// completed: a later one is like a listing that has not happened yet, until it has read what is new.
+    /// Listed blocks whose `meta.json` was not read yet. Such a block may have samples of any time. This set is filled
+    /// only until the first refresh completes: a later listing takes effect only once its new blocks are read.
     unread: BTreeSet<Ulid>,
     /// Names without a `meta.json` when it was last looked for: uploads in progress, and remains of deleted blocks.
     absent: BTreeSet<Ulid>,
-    /// Listed as missing in answers that would need them.
+    /// Blocks that are reported as missing in query results that need them.
     unreadable: BTreeMap<Ulid, Unreadable>,
     /// Uploaded by this process; no listing has shown them yet.
     uploaded: BTreeMap<Ulid, Arc<BlockMeta>>,
@@ -138,8 +138,8 @@ pub(crate) struct BlockList {
 }
 
 impl BlockList {
-    /// Updates the state from a listing. Returns the names whose `meta.json` must be read, the newest first.
-    /// [`BlockList::finish`] follows when they are.
+    /// Updates the state from a listing. Returns the names whose `meta.json` must be read, the newest first. Call
+    /// [`BlockList::finish`] after reading them.
     pub(crate) fn list(&mut self, listed: &BTreeSet<Ulid>) -> Vec<Ulid> {
         self.is_listed = true;
         self.unread.retain(|ulid| listed.contains(ulid));
@@ -167,7 +167,7 @@ impl BlockList {
         unread
     }
 
-    /// The files that queries have missed since the last listing.
+    /// The files that queries found missing since the last listing.
     pub(crate) fn missed_files(&self) -> Vec<(Ulid, BlockFile)> {
         let missed = |(ulid, block): (&Ulid, &Unreadable)| match block.retry {
             Retry::IfDeleted(file) => Some((*ulid, file)),
@@ -180,7 +180,8 @@ impl BlockList {
         self.unreadable.entry(ulid).and_modify(|block| block.retry = Retry::Always);
     }
 
-    /// Forgets the blocks that a listing lacks. Not before the new ones are read, which may have their samples.
+    /// Forgets the blocks that a listing lacks. Call it only after the new blocks are read, because they may have the
+    /// samples of the forgotten ones.
     pub(crate) fn finish(&mut self, listed: &BTreeSet<Ulid>) {
         self.is_read = true;
         let known = self.blocks.keys().chain(self.copies.keys()).chain(self.unreadable.keys());
@@ -197,7 +198,7 @@ impl BlockList {
         let before = self.unreadable.remove(&ulid);
         match (read, before) {
             (MetaRead::Absent, _) => drop(self.absent.insert(ulid)),
-            // `meta.json` is there, so the block is not being deleted: it is damaged.
+            // `meta.json` exists, so the block is not being deleted: it is corrupt.
             (MetaRead::Meta(_), Some(before)) if matches!(before.retry, Retry::IfDeleted(_)) => {
                 self.unreadable.insert(ulid, Unreadable { retry: Retry::Never, ..before });
             }
@@ -249,7 +250,7 @@ impl BlockList {
         !self.unread.is_empty() || !self.by_tenant.unknown().is_empty()
     }
 
-    /// Whether a block was deleted, if it was there before.
+    /// Whether a block that was known earlier has been deleted.
     pub(crate) fn is_forgotten(&self, ulid: Ulid) -> bool {
         !self.contains(ulid) && !self.unreadable.contains_key(&ulid)
     }
@@ -309,7 +310,7 @@ impl BlockList {
         self.is_listed
     }
 
-    /// Warnings about samples of the tenant and range that may be missing. Those about damaged blocks are permanent.
+    /// Warnings about samples of the tenant and range that may be missing. Those about corrupt blocks are permanent.
     pub(crate) fn missing(&self, tenant: &TenantId, range: TimeRange, tenancy: Tenancy) -> Missing {
         let mut temporary = Warnings::default();
         let mut permanent = Warnings::default();
@@ -341,7 +342,7 @@ impl BlockList {
         missing
     }
 
-    /// The unreadable blocks that answers of any tenant would use.
+    /// The unreadable blocks that queries of any tenant would read.
     pub(crate) fn lacking(&self) -> impl Iterator<Item = (&Ulid, &Unreadable)> {
         self.unreadable
             .iter()
@@ -349,12 +350,12 @@ impl BlockList {
     }
 }
 
-/// The warning of an answer that lacks an unreadable block.
+/// The warning for a result that lacks an unreadable block.
 pub(crate) fn unreadable_warning(ulid: Ulid, reason: &str) -> String {
     format!("block {ulid} cannot be read, its samples are missing: {reason}")
 }
 
-/// The warning of an answer that lacks a block that is not open yet.
+/// The warning for a result that lacks a block that is not open yet.
 pub(crate) fn not_open_warning(ulid: Ulid) -> String {
     format!("block {ulid} is not open yet, its samples are missing")
 }

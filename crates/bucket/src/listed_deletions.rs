@@ -28,8 +28,8 @@ impl ListedDeletions {
         Ok(ListedDeletions { clusters, by_cluster })
     }
 
-    /// Whether the list for a block is up to date. A cluster without a running compactor takes deletions, but does not
-    /// list them.
+    /// Whether the list of deletions for a block is up to date. A cluster without a running compactor accepts
+    /// deletions, but does not list them in the bucket.
     pub fn is_current(&self, meta: &BlockMeta, now: TimestampMs) -> bool {
         let is_fresh = |cluster: &str| self.state(cluster).is_some_and(|state| state.is_fresh(now));
         if let Some(owner) = owner(meta) {
@@ -64,7 +64,8 @@ impl ListedDeletions {
         open
     }
 
-    /// The deletions of a cluster cover the blocks of earlier clusters, but not those of one that has run beside it.
+    /// Whether the deletions of `cluster` apply to blocks of `owner`. They cover the blocks of earlier clusters, but
+    /// not those of a cluster that ran at the same time.
     fn deletes_for(&self, cluster: &str, owner: &str) -> bool {
         let has_run_beside = self.state(cluster).zip(self.state(owner)).is_some_and(|(a, b)| a.since < b.written);
         cluster == owner || cluster == self.clusters.successor(owner) || !has_run_beside

@@ -30,7 +30,7 @@ pub(crate) enum PageError {
 }
 
 impl Listing {
-    /// The listing that the library asks for with this query.
+    /// The kind of listing that the library requests with this query string.
     pub(crate) fn of(query: &str) -> Option<Listing> {
         query.split('&').find_map(|pair| match pair {
             "list-type=2" => Some(Listing::ByToken),

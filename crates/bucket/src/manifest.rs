@@ -15,7 +15,7 @@ pub struct Manifest {
     pub start: i64,
     /// First instant after the range, in ms.
     pub end: i64,
-    /// Node, incarnation and log position of each replica that sealed the range.
+    /// Node, incarnation and WAL position of each replica that sealed the range.
     pub sealed: Vec<(String, u64)>,
     /// All blocks of the range; empty if it has no samples.
     pub blocks: Vec<ManifestBlock>,

@@ -1,4 +1,5 @@
-//! What a compactor writes beside blocks: marks on blocks that are going to be deleted, and names of uploads under way.
+//! The objects that a compactor writes beside blocks: marks on blocks that are going to be deleted, and records of
+//! uploads in progress.
 
 use std::path::Path;
 
@@ -28,7 +29,7 @@ pub struct DeletionMark {
     pub id: String,
     /// Always 1.
     pub version: u32,
-    /// Why, for people.
+    /// The reason, for human readers.
     #[serde(default)]
     pub details: String,
     /// When it was marked, in seconds since 1970.
@@ -94,7 +95,7 @@ impl Bucket {
         }
     }
 
-    /// Says that a block is going to be deleted. `now` is in milliseconds since 1970.
+    /// Marks a block for deletion. `now` is in milliseconds since 1970.
     pub async fn mark_for_deletion(&self, ulid: Ulid, details: String, now: i64) -> Result<(), Error> {
         let id = ulid.to_string();
         let deletion_time = now.div_euclid(1000);
@@ -107,7 +108,7 @@ impl Bucket {
         self.read_json(&Key::from(format!("{ulid}/{DELETION_MARK}"))).await
     }
 
-    /// Keeps a block that was marked.
+    /// Removes the deletion mark, so that the block is kept.
     pub async fn remove_deletion_mark(&self, ulid: Ulid) -> Result<(), Error> {
         self.remove(&Key::from(format!("{ulid}/{DELETION_MARK}"))).await
     }
@@ -117,7 +118,7 @@ impl Bucket {
         self.write_json(&Key::from(format!("{ulid}/{ADOPTION_MARK}")), &owner.to_json()).await
     }
 
-    /// Who has adopted a block.
+    /// The owner that has adopted a block.
     pub async fn adopted_by(&self, ulid: Ulid) -> Result<Owner, Error> {
         let mark = self.read_json(&Key::from(format!("{ulid}/{ADOPTION_MARK}"))).await?;
         Ok(mark.as_ref().map_or(Owner::Nobody, Owner::from_json))
@@ -186,12 +187,13 @@ impl Bucket {
         })
     }
 
-    /// Notes that a block is deleted because all of its samples were. An ingester that was away must not look for it.
+    /// Records that a block is deleted because all of its samples were deleted. An ingester that was down must not look
+    /// for the block.
     pub async fn note_emptied(&self, cluster: &str, ulid: Ulid) -> Result<(), Error> {
         self.write_json(&emptied_key(cluster, ulid), &serde_json::json!({})).await
     }
 
-    /// Whether a block was deleted for that reason.
+    /// Whether a block was deleted because all of its samples were deleted.
     pub async fn is_emptied(&self, cluster: &str, ulid: Ulid) -> Result<bool, Error> {
         let noted: Option<serde_json::Value> = self.read_json(&emptied_key(cluster, ulid)).await?;
         Ok(noted.is_some())

@@ -1,4 +1,4 @@
-//! The retention that each node of a cluster was given.
+//! The retention that each node of a cluster is configured with.
 
 use std::collections::BTreeMap;
 
@@ -18,11 +18,11 @@ pub struct NodeRetention {
     pub bytes: Option<u64>,
 }
 
-/// The files of the last reading, each with its ETag.
+/// The files from the last read, each with its ETag.
 pub(crate) type ReadRetentions = BTreeMap<Key, (String, NodeRetention)>;
 
 impl Bucket {
-    /// A damaged file sets no limit.
+    /// Reads the retention of each node. A corrupt file sets no limit.
     pub async fn node_retentions(&self, cluster: &str) -> Result<BTreeMap<NodeId, NodeRetention>, Error> {
         self.ensure_binding().await?;
         let folder = Key::from(format!("closed/{cluster}/nodes"));
@@ -32,7 +32,7 @@ impl Bucket {
         let mut found = BTreeMap::new();
         for ObjectMeta { location: key, e_tag, .. } in listed {
             let Some(node) = key.filename().and_then(|name| NodeId::new(name.strip_suffix(".json")?)) else { continue };
-            // A folder makes its tags of the time and the size, which can stay the same.
+            // A local folder derives ETags from modification time and size, which can stay the same after a change.
             let tag = e_tag.filter(|_| self.is_remote());
             let retention = match before.get(&key).filter(|(known, _)| Some(known) == tag.as_ref()) {
                 Some((_, retention)) => *retention,

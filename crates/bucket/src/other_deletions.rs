@@ -22,7 +22,7 @@ use crate::{
 #[derive(Default)]
 pub struct OtherDeletions(Mutex<Arc<DeletionsByCluster>>);
 
-/// The deletions at one time.
+/// A snapshot of the deletions of each other cluster.
 #[derive(Clone, Default)]
 pub struct DeletionsByCluster(BTreeMap<String, ClusterDeletions>);
 
@@ -30,7 +30,7 @@ pub struct DeletionsByCluster(BTreeMap<String, ClusterDeletions>);
 struct ClusterDeletions {
     stored: Vec<StoredDeletion>,
     parsed: Arc<[DeletedRange]>,
-    /// The cluster has stopped writing its state. Then they also apply to blocks without an owner.
+    /// Whether the cluster has stopped writing its state. Its deletions then also apply to blocks without an owner.
     is_lost: bool,
 }
 

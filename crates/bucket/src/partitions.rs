@@ -16,7 +16,7 @@ const PARTITIONS: &str = "partitions";
 /// Limits the memory of a list that was read. A cluster has at most 4,096 partitions.
 const COUNT_MAX: u32 = 1 << 16;
 
-/// At least one partition.
+/// A non-empty list of partitions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Partitions {
     count: u32,
@@ -64,7 +64,7 @@ impl Partitions {
         self.count
     }
 
-    /// Sorted.
+    /// The partition IDs, sorted.
     pub fn ids(&self) -> &[PartitionId] {
         &self.ids
     }

@@ -12,17 +12,17 @@ pub struct Permit {
 /// Only [`Reason::Gate`] removes samples from the results of queries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reason {
-    /// The compactor's gate has decided it, with this text of the deletion mark.
+    /// The compactor's gate has approved the removal. The string is the text of the deletion mark.
     Gate(String),
     /// The block lacks its `meta.json` or another file, so no reader has its samples.
     Incomplete,
-    /// An ingester has cut it in an attempt that has failed before its manifest. The head has its samples.
+    /// An ingester cut the block in an attempt that failed before its manifest was written. The head has the samples.
     Unlisted,
-    /// An earlier move has copied it to the object store. The local bucket has rewritten or emptied it since.
+    /// An earlier move copied the block to the object store. The local bucket has rewritten or emptied it since.
     OutdatedCopy,
-    /// It has waited in the data directory, and the object store has it now.
+    /// The block waited in the data directory, and is now in the object store.
     Uploaded,
-    /// A backup has replaced it, or was asked to drop it.
+    /// A backup has replaced the block, or the user requested that the backup drop it.
     PrunedBackup,
 }
 

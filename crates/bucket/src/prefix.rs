@@ -61,10 +61,11 @@ impl EitherPrefix {
         Ok(PrefixStore::new(self.inner.clone(), prefix.clone()))
     }
 
-    /// The escaped prefix if it has objects, unless a server uses the written one.
+    /// Chooses the escaped prefix if it has objects, unless a server uses the prefix as written.
     async fn choose(&self) -> Result<Key> {
         let closed: Key = self.written.parts().chain(["closed".into()]).collect();
-        // Credentials may be good for only one of the two. Any other error leaves the choice to the next request.
+        // Credentials may be valid for only one of the two prefixes. Any other error leaves the choice to the next
+        // request.
         let denial = match self.has_objects(&closed).await {
             Ok(true) => return Ok(self.written.clone()),
             Ok(false) => None,

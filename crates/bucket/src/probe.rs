@@ -1,4 +1,4 @@
-//! Tries what a writer needs of a bucket, so that a defect shows at the start and not hours later.
+//! Tests the operations that a writer needs from a bucket, so that a defect shows at startup and not hours later.
 
 use std::fmt::Display;
 
@@ -11,7 +11,7 @@ use crate::{Bucket, Error};
 
 const CONTENT: &str = "Narthex has tested this bucket. This object can be deleted.\n";
 
-/// Something that a bucket lacks.
+/// A capability that a bucket lacks.
 #[derive(Debug, thiserror::Error)]
 pub enum Defect {
     #[error("does not list an object that was just written")]

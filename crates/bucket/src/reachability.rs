@@ -1,4 +1,5 @@
-//! Lists a bucket that does not answer. The work of a role comes seldom, and waits for minutes on a bucket that hangs.
+//! Reports a bucket that does not respond. A role's own work uses the bucket rarely, and waits for minutes if the
+//! bucket hangs.
 
 use std::time::Duration;
 
@@ -10,13 +11,13 @@ use ulid::Ulid;
 use crate::Bucket;
 
 const INTERVAL: Duration = Duration::from_secs(5);
-/// Each request costs money, so one answer serves all roles of the process for this long.
+/// How long one response counts for all roles of the process. Each request costs money.
 const ANSWER_LASTS: Duration = Duration::from_secs(14);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 impl Bucket {
-    /// Asks for one object every few seconds, for ever. `consequence` completes "The bucket cannot be used, so …".
+    /// Requests one object every few seconds, forever. `consequence` completes "The bucket cannot be used, so …".
     pub async fn watch(self, consequence: &'static str, health: Registry) {
         let ask = || async {
             let probe = async {
@@ -29,7 +30,7 @@ impl Bucket {
             };
             answer.map_err(|e| storage::chain(&e))
         };
-        // Follows the leader's announcements sooner than the work of a role does. The binding lists its own problem.
+        // Applies the leader's announcements sooner than a role's own work would. The binding reports its own problem.
         let follow = async {
             loop {
                 sleep(INTERVAL).await;
@@ -42,9 +43,10 @@ impl Bucket {
 
 struct LastAnswer {
     at: Instant,
-    /// Of a later request.
+    /// The error of a request after the last response.
     error: Option<String>,
-    /// When a later request first failed. Silence alone proves nothing, because the process may have been paused.
+    /// When a request first failed after the last response. Silence alone proves nothing, because the process may have
+    /// been paused.
     failed_at: Option<Instant>,
 }
 

@@ -23,7 +23,7 @@ impl ReadOnlyBucket {
         let mut config = read_config(file)?;
         config.prefix = format!("{}/{folder}", config.prefix).trim_matches('/').to_owned();
         if let Kind::Filesystem { directory } = &config.bucket {
-            // Opening would create it.
+            // Check that the directory exists, because opening the bucket would create it.
             let path = Path::new(directory).join(&config.prefix);
             std::fs::read_dir(&path).map_err(|e| OpenError::Read(path.clone(), e))?;
         }

@@ -18,9 +18,9 @@ use crate::cache::BucketCache;
 
 /// Limit for `meta.json` and `tombstones`, which are read completely.
 const SMALL_FILE_BYTES_MAX: u64 = 256 << 20;
-/// Requests that one read of several ranges has under way.
+/// Maximum number of requests in flight for one read of several ranges.
 pub(crate) const REQUESTS_MAX: usize = 64;
-/// The same for all reads of a bucket. Each request takes a socket and its buffers.
+/// Maximum number of requests in flight for all reads of a bucket. Each request takes a socket and its buffers.
 const BUCKET_REQUESTS_MAX: usize = 256;
 
 /// Reads blocks from a store. Reads block the calling thread.
@@ -106,7 +106,7 @@ impl RangeRead for RemoteFile {
 
     fn read_many(&self, ranges: &[Range<u64>]) -> io::Result<Vec<Bytes>> {
         let fetch = |at: usize| self.fetch(ranges[at].clone()).map_ok(move |bytes| (at, bytes));
-        // In any order, so that a slow request does not hold back those after it.
+        // Requests complete in any order, so that a slow one does not hold back those after it.
         let fetches = futures::stream::iter(0..ranges.len()).map(fetch).buffer_unordered(REQUESTS_MAX);
         let mut read: Vec<(usize, Bytes)> = self.reads.runtime.block_on(fetches.try_collect())?;
         read.sort_unstable_by_key(|(at, _)| *at);

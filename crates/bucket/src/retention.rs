@@ -1,4 +1,4 @@
-//! What a compactor remembers of retention: how far each tenant's history has expired, and which retention is in force.
+//! The compactor's records of retention: how far each tenant's blocks have expired, and which retention is in force.
 
 use std::collections::BTreeMap;
 
@@ -10,13 +10,13 @@ use ulid::Ulid;
 
 use crate::{Bucket, Error};
 
-/// How far the history of a cluster has expired. Blocks that end by these times, in milliseconds since 1970, may have been
-/// deleted.
+/// How far the blocks of a cluster have expired. Blocks that end by these times, in milliseconds since 1970, may have
+/// been deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ExpiryTimes {
-    /// Of the default tenant. Versions without tenants read only this.
+    /// The expiry time of the default tenant. Versions without multi-tenancy read only this field.
     before: i64,
-    /// Of the other tenants.
+    /// The expiry times of the other tenants.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     tenants: BTreeMap<String, i64>,
 }
@@ -118,7 +118,7 @@ impl Bucket {
         Ok(self.read_json(&expired_key(cluster)).await?.unwrap_or_default())
     }
 
-    /// To be called before such blocks are deleted.
+    /// Stores the expiry times. Call it before the expired blocks are deleted.
     pub async fn set_expired(&self, cluster: &str, expired: &ExpiryTimes) -> Result<(), Error> {
         self.write_json(&expired_key(cluster), expired).await
     }

@@ -109,7 +109,7 @@ fn amazon_region(host: &str) -> Option<&str> {
     region.filter(|region| !region.contains('.'))
 }
 
-/// The region in the file, else the one in Amazon's host name, else the default. The server's answer corrects a wrong
+/// The region in the file, else the one in Amazon's host name, else the default. The server's response corrects a wrong
 /// default.
 pub(crate) fn region(s3: &S3Config) -> &str {
     let named = [s3.region.as_str(), amazon_region(host(s3)).unwrap_or("")];

@@ -1,4 +1,4 @@
-//! What the bucket says of `retention_by_series`: the lists in force, and which of them a block was written by.
+//! The bucket's records of `retention_by_series`: the lists in force, and which of them was applied to a block.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use serde_json::Value;
 use crate::known::{SOURCE, own_extension};
 use crate::{Bucket, Error};
 
-/// In the extensions of blocks that may lack expired series.
+/// Key in the extensions of blocks that may lack expired series.
 const EXPIRED_SERIES: &str = "expired_series";
 
 /// The tenants that have a list, or had one until lately.
@@ -19,7 +19,7 @@ pub struct SeriesRetentions {
     pub tenants: BTreeMap<String, RetentionLists>,
 }
 
-/// A series is kept as long as any of the lists says.
+/// A tenant's current and earlier lists. A series is kept as long as any of them requires.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RetentionLists {
     pub current: Vec<RetentionEntry>,
@@ -27,11 +27,11 @@ pub struct RetentionLists {
     pub earlier: Vec<EarlierList>,
 }
 
-/// A list that was replaced and still holds.
+/// A list that was replaced and is still in force.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EarlierList {
     pub entries: Vec<RetentionEntry>,
-    /// In milliseconds since 1970.
+    /// When the list stops applying, in milliseconds since 1970.
     pub until: i64,
 }
 

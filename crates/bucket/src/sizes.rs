@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use crate::known::{SOURCE, own_extension};
 
-/// The bytes of 1,000 samples in Prometheus' chunks.
+/// Key in the extensions for the size of 1,000 samples in Prometheus' chunks, in bytes.
 const PROMETHEUS_BYTES: &str = "prometheus_bytes_per_1000";
 const SAMPLES: u128 = 1000;
-/// For Parquet blocks without that note, such as imported ones.
+/// Assumed size ratio for Parquet blocks without that key, such as imported ones.
 const USUAL_RATIO: u64 = 3;
-/// By about this much, compression shrinks the index and the skeletons.
+/// Approximate factor by which compression shrinks the index and the skeletons.
 const COMPRESSION_RATIO: u64 = 3;
 
 /// The estimated size in Prometheus' format of a block that has `bytes`.

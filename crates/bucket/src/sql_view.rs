@@ -24,9 +24,9 @@ const WILDCARDS: [char; 3] = ['*', '?', '['];
 pub struct SqlView {
     /// Creates the view `samples`.
     pub sql: String,
-    /// How its rows differ from the answers of queries.
+    /// Warnings about how the view's rows differ from query results.
     pub warnings: Vec<String>,
-    /// The statement that DuckDB needs before, with dots for the credentials. Only for an object store.
+    /// The statement that DuckDB must run first, with dots in place of the credentials. Only for an object store.
     pub secret: Option<String>,
 }
 
@@ -48,7 +48,7 @@ pub enum SqlViewError {
 
 /// Where DuckDB finds the blocks.
 struct Location {
-    /// Without a slash at its end.
+    /// The bucket's path or URL, without a trailing slash.
     root: String,
     secret: Option<String>,
 }
@@ -103,7 +103,7 @@ async fn open(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result
     let chosen = spelling(&objects, &written).await;
     let prefix = chosen.map_err(|source| Error::Store { action: "list", key: written, source })?;
     let root = format!("{root}/{prefix}").trim_end_matches('/').to_owned();
-    // In a URL, DuckDB has no escape for them.
+    // DuckDB cannot escape these characters in a URL.
     if root.contains(WILDCARDS) || root.contains('\\') {
         return Err(SqlViewError::Path(root.into()));
     }
@@ -130,7 +130,7 @@ fn s3_secret(store: &S3Config) -> String {
     )
 }
 
-/// The oldest first. Blocks that are marked for deletion would soon break the view.
+/// The blocks of the view, the oldest first. Blocks that are marked for deletion would soon break the view.
 async fn blocks_to_read(bucket: &Bucket, tenant: &TenantId) -> Result<Vec<BlockMeta>, SqlViewError> {
     let (listed, _) = bucket.survey().await?;
     let kept = listed.into_iter().filter(|block| !block.marked_for_deletion);

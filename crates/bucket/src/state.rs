@@ -14,18 +14,18 @@ pub struct ClusterState {
     pub cluster: String,
     /// When the cluster first wrote this file.
     pub since: i64,
-    /// When it last did, or last found the file current: see [`Bucket::confirm_state`].
+    /// When the cluster last wrote the file, or last confirmed it: see [`Bucket::confirm_state`].
     pub written: i64,
     /// The time in the file, if `written` is that of a confirmation.
     #[serde(skip)]
     pub changed: Option<i64>,
     /// The groups of ingesters that take samples.
     pub groups: Vec<u32>,
-    /// Start and end of the times in which it has lost samples.
+    /// Start and end of the time ranges in which the cluster has lost samples.
     pub holes: Vec<(i64, i64)>,
     pub deletions: Vec<StoredDeletion>,
     pub rule_groups: Vec<StoredRuleGroup>,
-    /// What the control plane had committed at least. Zero if an earlier version wrote the file.
+    /// Versions that the control plane had at least committed. Zero if an earlier version of Narthex wrote the file.
     pub versions: StateVersions,
     /// Whether the feature `compact-formats` is enabled, so that the cluster may adopt blocks that need it.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -99,7 +99,7 @@ pub struct StoredRuleGroup {
     pub tenant: String,
     pub namespace: String,
     pub name: String,
-    /// As YAML.
+    /// The rule group as YAML.
     pub definition: String,
 }
 
@@ -150,13 +150,13 @@ impl Bucket {
         Ok(Some(state))
     }
 
-    /// The same without its confirmation.
+    /// Like [`Bucket::state`], but ignores the confirmation.
     pub async fn stored_state(&self, cluster: &str) -> Result<Option<ClusterState>, Error> {
         self.read_json(&state_key(cluster)).await
     }
 
-    /// Says that `stored` is current at `now`, without writing it again: it can have megabytes, and a bucket may keep each
-    /// version.
+    /// Confirms that `stored` is current at `now`, without writing it again: it can have megabytes, and a bucket may
+    /// keep each version.
     pub async fn confirm_state(&self, stored: &ClusterState, now: TimestampMs) -> Result<(), Error> {
         let confirmation = Confirmation { state_written: stored.written, time: now.0 };
         self.write_json(&confirmation_key(&stored.cluster), &confirmation).await

@@ -33,7 +33,8 @@ const PART_BYTES: usize = 8 << 20;
 const CREATE_ATTEMPTS_MAX: u32 = 4;
 const CREATE_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What file systems and NAS devices keep at the top of a volume. Some are unreadable, and others have old copies of blocks.
+/// Folders that file systems and NAS devices keep at the top of a volume. Some are unreadable, and others have old
+/// copies of blocks.
 const VOLUME_FOLDERS: [&str; 9] = [
     "lost+found",
     ".snapshot",
@@ -107,7 +108,7 @@ pub struct Bucket {
     memory: limits::Memory,
     part_bytes: usize,
     tenancy: Arc<dyn Fn() -> Tenancy + Send + Sync>,
-    /// The cluster that answers queries from it.
+    /// The cluster that serves queries from this bucket.
     pub(crate) reader: Option<Arc<str>>,
     pub(crate) binding: Option<crate::Binding>,
     pub(crate) read_retentions: Arc<parking_lot::Mutex<crate::node_retention::ReadRetentions>>,
@@ -116,9 +117,9 @@ pub struct Bucket {
 /// Whether tenants share a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tenancy {
-    /// Only the default tenant is read. Its answers name the blocks of all others as foreign.
+    /// Only the default tenant is read. Its query results report the blocks of all other tenants as foreign.
     Off,
-    /// No answer names a block that may belong to another tenant.
+    /// No query result names a block that may belong to another tenant.
     On,
 }
 
@@ -139,8 +140,8 @@ impl Bucket {
         Ok(Bucket::new(files, Some(folder), None, PART_BYTES))
     }
 
-    /// The same for a folder that may hang or fail. If `is_network` says so, blocks are not mapped. Must be called within a
-    /// runtime.
+    /// Like [`Bucket::local`], for a folder that may hang or fail. If `is_network` returns true, blocks are not mapped.
+    /// Must be called within a runtime.
     pub(crate) fn shared(folder: &Path, is_network: fn(&Path) -> bool) -> Result<Bucket, Error> {
         let (path, files) = open_folder(folder)?;
         let folder = Folder::new(path, Calls::bounded(), is_network);
@@ -186,7 +187,8 @@ impl Bucket {
         }
     }
 
-    /// `tenancy` is asked for each query, because tenants are switched on while a process runs.
+    /// Sets the source of the tenancy. `tenancy` is called for each query, because multi-tenancy can be enabled while a
+    /// process runs.
     pub fn with_tenancy(self, tenancy: impl Fn() -> Tenancy + Send + Sync + 'static) -> Bucket {
         Bucket { tenancy: Arc::new(tenancy), ..self }
     }
@@ -249,7 +251,7 @@ impl Bucket {
         called.map_err(|source| Error::Local { path: folder.path.clone(), source })
     }
 
-    /// The library lists a folder that has vanished, such as an unmounted share, as empty.
+    /// Fails if the bucket's folder has vanished, such as an unmounted share. The library would list it as empty.
     pub(crate) async fn check_folder(&self) -> Result<(), Error> {
         if self.is_remote() { Ok(()) } else { self.in_folder(|folder| std::fs::metadata(folder).map(drop)).await }
     }
@@ -337,7 +339,7 @@ impl Bucket {
                 if block.join("meta.json").exists() {
                     return Ok(false);
                 }
-                // A folder without `meta.json` is the rest of a block.
+                // A folder without `meta.json` is a leftover of a block.
                 remove_folder(&block)?;
                 if std::fs::rename(from, &block).is_err() {
                     return Ok(false);
@@ -548,7 +550,7 @@ impl Bucket {
 
     /// Creates an object; fails if it exists. In a store without conditional writes, two calls at once may both succeed.
     pub(crate) async fn create(&self, key: &Key, content: Vec<u8>) -> object_store::Result<()> {
-        // Some servers ignore the condition, and some refuse it.
+        // Some servers ignore the condition, and some reject it.
         if self.is_remote() {
             match self.store.head(key).await {
                 Ok(_) => {
@@ -598,8 +600,8 @@ impl Bucket {
                     // one, because block names are unique.
                     Some(there) if there == *manifest => return Ok(CreateOutcome::Ours),
                     Some(there) => return Ok(CreateOutcome::Theirs(there)),
-                    // S3 answers 409 while another operation on the key is in progress, and stores nothing. The client
-                    // reports that as "already exists", too.
+                    // S3 responds with 409 while another operation on the key is in progress, and stores nothing. The
+                    // client reports that as "already exists", too.
                     None if attempt < CREATE_ATTEMPTS_MAX => {
                         tokio::time::sleep(CREATE_BACKOFF * 2u32.pow(attempt - 1)).await;
                         attempt += 1;

@@ -29,15 +29,15 @@ const BATCHES_PER_STREAM: usize = 5;
 /// With smaller batches, thousands of streams would take a request for each series.
 const BATCH_BYTES_MIN: usize = 64 << 10;
 
-/// A read of a mapped block is repeated on the calling thread if at most so many series match, and their chunks have at
-/// most this size.
+/// A read of a mapped block is repeated on the calling thread if at most this many series match, and their chunks have
+/// at most this size.
 const SMALL_READ_SERIES_MAX: usize = 128;
 const SMALL_READ_BYTES_MAX: usize = 256 << 10;
 
 /// Limits that all streams of a process share.
 pub struct Readers {
     threads: Arc<Threads>,
-    /// Each stream holds a clone, which counts it.
+    /// Each stream holds a clone, so the reference count gives the number of streams.
     streams: Arc<()>,
     bytes: Option<BytesRead>,
     /// Small reads of mapped blocks.
@@ -50,7 +50,7 @@ impl Readers {
         Readers { threads: Threads::new(threads_max), streams: Arc::default(), bytes: None, recent: Arc::default() }
     }
 
-    /// The same threads and limits. What they read for the result is added to `bytes`.
+    /// Returns readers that share these threads and limits, and add the bytes that they read to `bytes`.
     pub fn counting(&self, bytes: BytesRead) -> Arc<Readers> {
         let recent = self.recent.clone();
         Arc::new(Readers { threads: self.threads.clone(), streams: self.streams.clone(), bytes: Some(bytes), recent })
@@ -158,7 +158,7 @@ pub fn stream_block(
     let first = reading.begin(request, known);
     futures::stream::unfold((reading, Some(first)), |(reading, step)| async move {
         match step?.await {
-            // At the end, no thread is started only to find nothing.
+            // After the last batch, do not start another read that would find nothing.
             Ok(Ok(Some((batch, matched)))) if matched.is_at_end() => {
                 Some((Ok(batch), (BlockRead { _finished: Some(matched), ..reading }, None)))
             }

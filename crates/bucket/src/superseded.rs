@@ -33,7 +33,8 @@ pub fn superseded<'a>(
     superseded
 }
 
-/// By names of blocks that were merged: the best block that contains them. It can be asked for their samples when they are gone.
+/// Maps each block that was merged to the best block that contains it. Readers can get its samples from that block once
+/// it is gone.
 pub fn substitutes<'a>(readable: impl IntoIterator<Item = &'a BlockMeta>) -> BTreeMap<Ulid, Ulid> {
     let mut best: BTreeMap<Ulid, &BlockMeta> = BTreeMap::new();
     for meta in readable {
@@ -61,7 +62,8 @@ fn is_better(holder: &BlockMeta, meta: &BlockMeta) -> bool {
     rank(holder) > rank(meta) && spans && are_whole && labels(holder) == labels(meta) && covers(holder, meta)
 }
 
-/// Whether the Cortex partition of `holder` has all series of that of `meta`. In doubt it has not.
+/// Whether the Cortex partition of `holder` includes all series of the partition of `meta`. Returns false if that is
+/// uncertain.
 fn covers(holder: &BlockMeta, meta: &BlockMeta) -> bool {
     match (cortex_partition(holder), cortex_partition(meta)) {
         (Some((holder_id, holder_count)), Some((id, count))) => {

@@ -9,7 +9,7 @@ use ulid::Ulid;
 use crate::marks::{ADOPTION_MARK, DELETION_MARK, NO_COMPACT_MARK};
 use crate::{Bucket, Error, ForeignFolders, Manifest};
 
-/// Objects of a foreign folder that are looked at: ten requests.
+/// Maximum number of objects that are listed of a foreign folder: ten requests.
 const FOLDER_OBJECTS_MAX: usize = 10_000;
 
 /// The objects under the name of a block.
@@ -25,7 +25,7 @@ pub struct BlockObjects {
     pub has_adoption_mark: bool,
     /// Bytes of all files.
     pub bytes: u64,
-    /// Those of them in the file `skeletons`, which `meta.json` does not list. Zero if there is none.
+    /// The part of `bytes` in the file `skeletons`, which `meta.json` does not list. Zero if there is no such file.
     pub skeleton_bytes: u64,
 }
 
@@ -93,7 +93,8 @@ impl Bucket {
         Ok((listing.complete().collect(), listing.folders.clone()))
     }
 
-    /// Those of these folders that have blocks. What cannot be listed is left out: it need not be readable for us.
+    /// Returns the folders among `names` that have blocks. A folder that cannot be listed is skipped, because Narthex
+    /// need not have access to it.
     pub(crate) async fn foreign_folders(&self, names: &[String]) -> ForeignFolders {
         let mut folders = ForeignFolders::default();
         for name in names {

@@ -384,7 +384,7 @@ async fn a_damaged_block_stays_unreadable_while_others_answer() {
     let bucket = Bucket::local(folder.path()).unwrap();
     let blocks = Blocks::new(bucket.clone());
     let [early, late, good] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await, put(&bucket, 0, "c").await];
-    // One block cannot be opened. The other has a damaged chunk, which only shows when it is read.
+    // One block cannot be opened. The other has a corrupt chunk, which only shows when it is read.
     let damage = |ulid: Ulid, file: &str| {
         let file = folder.path().join(ulid.to_string()).join(file);
         let mut bytes = std::fs::read(&file).unwrap();

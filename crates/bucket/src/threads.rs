@@ -16,7 +16,7 @@ const LINGER: Duration = Duration::from_millis(20);
 
 type Job = Box<dyn FnOnce() + Send>;
 
-/// Threads of one call of [`side_by_side`].
+/// Maximum number of threads for one call of [`side_by_side`].
 const SIDE_BY_SIDE_MAX: usize = 32;
 
 /// Calls `read` with each number below `count`, on several threads, so that their waits for the bucket overlap. Blocks
@@ -35,17 +35,17 @@ pub fn side_by_side(count: usize, read: &(dyn Fn(usize) + Sync)) {
 
 pub(crate) struct Threads {
     max: usize,
-    /// Not held while a job runs.
+    /// The lock is not held while a job runs.
     queue: Mutex<Queue>,
     wake: Condvar,
 }
 
 #[derive(Default)]
 struct Queue {
-    /// At most one for each block of each running query.
+    /// Queued jobs: at most one for each block of each running query.
     jobs: VecDeque<Job>,
     threads: usize,
-    /// Those of `threads` that wait for a job.
+    /// How many of `threads` wait for a job.
     idle: usize,
 }
 
@@ -81,7 +81,7 @@ impl Threads {
     fn work(&self) {
         let mut queue = self.queue.lock();
         while let Some(job) = queue.jobs.pop_front() {
-            // The hook has logged a panic.
+            // The panic hook has already logged any panic.
             MutexGuard::unlocked(&mut queue, || drop(catch_unwind(AssertUnwindSafe(job))));
             queue.idle += 1;
             self.wake.wait_while_for(&mut queue, |queue| queue.jobs.is_empty(), LINGER);

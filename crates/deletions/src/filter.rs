@@ -17,11 +17,12 @@ use storage::{Part, Revision, RevisionRequest};
 use crate::tasks::without_deleted_tasks;
 use crate::{DeletedRange, DeletedSeries, Deletions};
 
-/// Filters the responses of a store. Names and values of labels are not filtered: as in Prometheus, they disappear with the samples
-/// themselves.
+/// Filters the responses of a store. Names and values of labels are not filtered: as in Prometheus, they disappear with
+/// the samples themselves.
 ///
-/// All deletions are applied to the whole response. Blocks that some of them spare are read once more, and filtered by the
-/// others alone. So a failure can leave spared samples out, with a warning, but cannot bring deleted ones back.
+/// All deletions are applied to the whole response. Blocks that some deletions spare are read once more, and filtered
+/// only by the other deletions. So a failure can leave spared samples out, with a warning, but cannot bring deleted
+/// ones back.
 #[derive(Clone)]
 pub struct WithoutDeleted {
     store: Arc<dyn Queryable>,
@@ -58,7 +59,7 @@ impl WithoutDeleted {
     }
 }
 
-/// The series of the blocks that some of `deleted` spare, without the samples of the others.
+/// The series of the blocks that some of `deleted` spare, without the samples of the deletions that do apply.
 fn spared(
     blocks: Arc<dyn ImportedBlocks>,
     deleted: Arc<[DeletedRange]>,
@@ -69,7 +70,7 @@ fn spared(
     let range = request.range;
     let reported = missing.clone();
     let series = async move {
-        // By the deletions that apply to them, as indices.
+        // Group the blocks by the indices of the deletions that apply to them.
         let mut classes: BTreeMap<Vec<usize>, Vec<u128>> = BTreeMap::new();
         for block in blocks.list(&request.tenant, range, &missing).await {
             if deleted.iter().any(|deleted| deleted.spares(&block)) {
@@ -125,7 +126,7 @@ impl Queryable for WithoutDeleted {
         }
         let range = request.range;
         let samples = request.samples;
-        // Which samples were deleted depends on all labels, and whether a series is left, on its samples.
+        // The filter needs all labels to match the deletions, and all samples to decide whether a series remains.
         let request = SelectRequest { labels: WantedLabels::All, samples: WantedSamples::All, ..request };
         let series: DeletedSeries = deleted.iter().collect();
         let left = self.store.select(request.clone()).map_batches(move |batch| filter(batch, &series, range, samples));

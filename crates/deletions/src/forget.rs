@@ -5,11 +5,11 @@ use cluster::{ClosedRanges, ClusterMap};
 /// The places outside of the bucket in which a single process may have deleted samples. The compactor sees none of them.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct OtherCopies {
-    /// The ranges that have left the head. `None` if the ingester cannot tell.
+    /// The ranges that have left the head. `None` if the ingester does not know them.
     pub closed: Option<ClosedRanges>,
     /// Imported blocks wait for their upload.
     pub is_uploading: bool,
-    /// The data directory has files of a Prometheus that a start may import.
+    /// The data directory has files from Prometheus that the next startup may import.
     pub may_import: bool,
 }
 

@@ -1,7 +1,7 @@
-//! Deleted samples. The cluster map lists them; answers leave them out until no node or block has them any more.
+//! Deleted samples. The cluster map lists them; query results leave them out until no node or block has them any more.
 //!
-//! Heads and blocks are not changed by a deletion. [`WithoutDeleted`] filters what they return, and the compactor leaves deleted
-//! samples out when it writes blocks. A deletion spares blocks that were imported after it.
+//! Heads and blocks are not changed by a deletion. [`WithoutDeleted`] filters what they return, and the compactor
+//! leaves deleted samples out when it writes blocks. A deletion spares blocks that were imported after it.
 
 mod filter;
 mod forget;
@@ -35,11 +35,11 @@ pub struct DeletedRange {
     pub id: u64,
     /// Owner of the series.
     pub tenant: TenantId,
-    /// Series that satisfy all of them.
+    /// The deletion applies to the series that satisfy all these matchers.
     pub matchers: Arc<[Matcher]>,
     /// The time of the samples.
     pub range: TimeRange,
-    /// `None` if an earlier version has taken the request. Then no block is spared.
+    /// When the deletion was requested. `None` if an earlier version accepted the request. Then no block is spared.
     pub requested: Option<TimestampMs>,
 }
 
@@ -83,7 +83,7 @@ impl DeletedRange {
     }
 }
 
-/// Deletions by the metric that they name, so that a series is compared with few of a thousand.
+/// Deletions indexed by metric name, so that a series is compared with only a few of a thousand deletions.
 #[derive(Default)]
 pub struct DeletedSeries {
     by_metric: HashMap<String, Vec<DeletedRange>>,
@@ -128,7 +128,7 @@ pub fn selector(matchers: &[Matcher]) -> String {
 pub struct Deletions {
     map: watch::Receiver<Arc<ClusterMap>>,
     budget: Budget,
-    /// Held for a moment by each query. Nothing is parsed under it.
+    /// Each query locks this briefly. Nothing is parsed under the lock.
     parsed: Arc<Mutex<ParsedDeletions>>,
 }
 
@@ -146,7 +146,8 @@ impl Deletions {
         Deletions::within(map, Budget::default())
     }
 
-    /// Also counts the deletions in `budget`. Those of the map apply even if they exceed it.
+    /// Like [`Deletions::new`], and reserves the memory of the deletions in `budget`. The deletions of the map apply
+    /// even if they exceed it.
     pub fn within(map: watch::Receiver<Arc<ClusterMap>>, budget: Budget) -> Deletions {
         Deletions { map, budget, parsed: Arc::default() }
     }
@@ -174,7 +175,8 @@ impl Deletions {
         for (tenant, bytes) in bytes {
             let budget = self.budget.of_tenant(tenant);
             let mut reservation = budget.reservation();
-            // An earlier version may have stored far more. That must not refuse the deletions of other tenants.
+            // An earlier version may have stored far more than the budget. That must not cause deletions of other
+            // tenants to be rejected.
             reservation.force(bytes.min(budget.bytes_max().unwrap_or(usize::MAX)));
             parsed.reservations.push(reservation);
         }

@@ -35,9 +35,9 @@ pub enum RequestError {
 }
 
 impl DeletionRequest {
-    /// What the deletion takes in each node that has it.
+    /// The memory that the deletion takes on each node that has it.
     pub(crate) fn memory(&self) -> Result<usize, RequestError> {
-        // The same selector was parsed for the request, so only a limit can refuse it.
+        // The same selector was parsed for the request, so only a limit can reject it.
         let stored = promql::parse_stored_selector(&short_selector(&self.matchers)?);
         let bytes = stored.ok().map(|matchers| crate::memory_of(&matchers));
         bytes.filter(|bytes| *bytes <= PATTERN_BYTES_MAX).ok_or(RequestError::PatternsTooLarge)
@@ -84,7 +84,7 @@ pub struct ShareExceeded {
     max: usize,
 }
 
-/// Checks that `new` leaves room for the deletions of other tenants.
+/// Checks that `new` leaves capacity for the deletions of other tenants.
 fn check_share<'a>(in_force: impl Iterator<Item = &'a Deletion>, new: &'a Deletion) -> Result<(), ShareExceeded> {
     let (own, others): (Vec<_>, Vec<_>) = in_force.chain([new]).partition(|deletion| deletion.tenant == new.tenant);
     let check = |what, all_max: usize, size: fn(&Deletion) -> usize| {
@@ -96,7 +96,8 @@ fn check_share<'a>(in_force: impl Iterator<Item = &'a Deletion>, new: &'a Deleti
     check("bytes of selectors of deletions", Deletion::DATED_BYTES_MAX, |deletion| deletion.selector.len())
 }
 
-/// Samples that come later are not deleted, so the range ends now. `None` if nothing is left of it.
+/// Creates the deletion. Its range ends now at the latest, because later samples are not deleted. `None` if the range
+/// is then empty.
 fn new_deletion(
     tenant: TenantId,
     matchers: &[Matcher],

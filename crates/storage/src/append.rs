@@ -11,7 +11,7 @@ pub enum ErrorClass {
     Overload,
     /// A component is down, starting or stopping. A retry may succeed.
     Unavailable,
-    /// Stored data is damaged.
+    /// Stored data is corrupt.
     Corrupt,
 }
 
@@ -30,9 +30,9 @@ pub enum RejectReason {
     InvalidHistogram,
     /// The exemplar is invalid.
     InvalidExemplar,
-    /// The series is new, and the ingesters have no room for more series of its metric.
+    /// The series is new, and the ingesters have no capacity for more series of its metric.
     SeriesLimit,
-    /// The series belongs to an HA pair whose name is too long, or for which there is no room.
+    /// The series belongs to an HA pair whose name is too long, or for which there is no capacity.
     HaPair,
 }
 
@@ -55,11 +55,11 @@ impl RejectReason {
 /// Samples that were rejected permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rejection {
-    /// The reason that all of them have in common.
+    /// The reason that all these samples have in common.
     pub reason: RejectReason,
     /// Number of samples.
     pub sample_count: u64,
-    /// A description of one of them.
+    /// A description of one of the samples.
     pub example: String,
 }
 
@@ -68,7 +68,7 @@ pub struct Rejection {
 pub struct AppendOutcome {
     /// Number of samples that are durable now.
     pub stored_samples: u64,
-    /// Number of native histograms among them.
+    /// Number of native histograms among the stored samples.
     pub stored_histograms: u64,
     /// Number of exemplars that were stored.
     pub stored_exemplars: u64,
@@ -109,7 +109,7 @@ fn overload_message(limit_bytes: usize) -> String {
 }
 
 impl AppendError {
-    /// The cause, which tells whether a retry is useful.
+    /// The class of the error, which determines whether a retry is useful.
     pub fn class(&self) -> ErrorClass {
         match self {
             AppendError::Malformed(_) => ErrorClass::Caller,

@@ -4,7 +4,7 @@ use model::{Labels, Metadata, SampleValue, SeriesId};
 
 use crate::RejectReason;
 
-/// Samples that can be iterated several times: again if a replica asks for the labels of a series.
+/// Samples that can be iterated several times. They are iterated again if a replica requests the labels of a series.
 pub trait SampleSource {
     /// Passes all samples to `appender`. If it returns an error, which describes what is malformed, nothing is stored.
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String>;
@@ -61,7 +61,7 @@ pub trait Appender {
     /// resolution that is too fine is reduced, and a staleness marker keeps nothing but its sum.
     fn histogram(&mut self, id: SeriesId, timestamp: i64, value: SampleValue);
 
-    /// Adds an exemplar of a series given before. Exemplars of rejected series are dropped: a replica would ask for a
+    /// Adds an exemplar of a series given before. Exemplars of rejected series are dropped: a replica would request a
     /// definition that does not exist, and reject the whole batch.
     fn exemplar(&mut self, id: SeriesId, timestamp: i64, value: f64, labels: &Labels);
 

@@ -1,4 +1,4 @@
-//! What a store of blocks says about blocks that its own ingesters have not written.
+//! Information about blocks that the cluster's own ingesters have not written: imported and foreign blocks.
 
 use std::fmt;
 
@@ -13,7 +13,7 @@ use crate::{Missing, SelectError, SelectRequest, SeriesBatch};
 pub struct ImportedBlock {
     /// Its ULID.
     pub block: u128,
-    /// When it was imported. The least time for a merged block.
+    /// When the block was imported. For a merged block, the minimum timestamp.
     pub imported: TimestampMs,
     /// For a merged block: the deletions that have spared some of the blocks in it, and were applied to the others.
     pub spared_by: Vec<u64>,
@@ -21,7 +21,7 @@ pub struct ImportedBlock {
 
 /// Reads imported blocks apart from the rest of a store. What cannot be read is added to `missing`.
 pub trait ImportedBlocks: Send + Sync + 'static {
-    /// Those of a tenant in a range.
+    /// Lists the imported blocks of a tenant in a range.
     fn list(&self, tenant: &TenantId, range: TimeRange, missing: &Missing) -> BoxFuture<'static, Vec<ImportedBlock>>;
 
     /// The series of these blocks, sorted by id.
@@ -33,29 +33,30 @@ pub trait ImportedBlocks: Send + Sync + 'static {
     ) -> BoxStream<'static, Result<SeriesBatch, SelectError>>;
 }
 
-/// Blocks of another system that Narthex does not read. Their text is the warning of an answer about their time.
+/// Blocks of another system that Narthex does not read. Their `Display` text is the warning for query results in their
+/// time range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForeignBlocks {
     /// Why they are not read.
     pub cause: ForeignCause,
     /// The time in which they may have samples.
     pub range: TimeRange,
-    /// The ULID of one of them.
+    /// The ULID of one of the blocks.
     pub block: u128,
-    /// Where that one is in the bucket.
+    /// The path of that block in the bucket.
     pub path: String,
 }
 
 /// Why blocks of another system are not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ForeignCause {
-    /// Their labels would have to be added to each series.
+    /// The blocks' external labels would have to be added to each series.
     ExternalLabels,
-    /// They belong to a tenant that no query can name.
+    /// The blocks belong to a tenant that no query can name.
     Tenant,
-    /// They are not at the top of the bucket.
+    /// The blocks are not at the top of the bucket.
     Folder,
-    /// The raw blocks that they were made from are gone.
+    /// The blocks are downsampled, and the raw blocks that they were made from are gone.
     Downsampled,
 }
 

@@ -18,7 +18,7 @@ const ALLOCATION_BYTES: usize = 32;
 /// A timestamp in milliseconds with its value.
 pub type Sample = (i64, SampleValue);
 
-/// Counts more bytes in the memory of a query, or refuses them.
+/// Charges more bytes to the memory of a query, or rejects them.
 pub type Charge<'a> = &'a dyn Fn(usize) -> Result<(), SelectError>;
 
 impl From<DecodeError> for SelectError {
@@ -54,7 +54,7 @@ pub fn disjoint(mut chunks: Vec<Chunk>, charge: Charge<'_>) -> Result<Vec<Chunk>
     writer.finish()
 }
 
-/// Replaces packed chunks, which other programs cannot read, with XOR chunks of their samples in `range`. Those can be
+/// Replaces packed chunks, which other systems cannot read, with XOR chunks of their samples in `range`. Those can be
 /// much larger.
 pub fn unpacked(chunks: Vec<Chunk>, range: TimeRange, charge: Charge<'_>) -> Result<Vec<Chunk>, SelectError> {
     if chunks.iter().all(|chunk| chunk.encoding != ChunkEncoding::Packed) {
@@ -139,7 +139,7 @@ impl<'a> Writer<'a> {
         Ok(())
     }
 
-    /// All chunks.
+    /// Returns all chunks.
     pub fn finish(mut self) -> Result<Vec<Chunk>, SelectError> {
         self.flush()?;
         Ok(self.chunks)
@@ -156,7 +156,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Holds one sample of each chunk at a time, but all of a packed one.
+/// Merges overlapping chunks into `writer`. Keeps one sample of each chunk in memory at a time, but all samples of a
+/// packed chunk.
 fn join_into(writer: &mut Writer<'_>, overlapping: &[Chunk], charge: Charge<'_>) -> Result<(), SelectError> {
     let mut decoders = Vec::with_capacity(overlapping.len());
     let mut earliest = BinaryHeap::new();

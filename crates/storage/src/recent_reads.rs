@@ -1,8 +1,8 @@
 //! Remembers which selections have read mapped files a moment ago.
 //!
-//! A read of a mapped file can wait for the disk, so it belongs on a thread that may block. Waking that thread costs more
-//! than a small read. But pages that were just read are as surely in memory as the code of the program. So a store may
-//! repeat such a selection on the calling thread.
+//! A read of a mapped file can wait for the disk, so it belongs on a thread that may block. Waking that thread costs
+//! more than a small read. But pages that were just read are as surely in memory as the code of the binary. So a store
+//! may repeat such a selection on the calling thread.
 
 use std::hash::BuildHasher;
 use std::mem::discriminant;
@@ -24,7 +24,7 @@ const SHIFT_MAX: DurationMs = DurationMs::mins(5);
 
 /// Completed selections, by a hash. After a collision, a read may wait for the disk on the calling thread.
 pub struct RecentReads {
-    /// Held for one look-up or insertion.
+    /// The lock is held for one lookup or insertion.
     reads: Mutex<Cache<u64, (TimeRange, Instant)>>,
     hasher: RandomState,
 }

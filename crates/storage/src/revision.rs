@@ -1,10 +1,11 @@
-//! The state of a store as far as a query depends on it. Two states tell from which time on answers may differ.
+//! The state of a store as far as a query depends on it. Comparing two states gives the time from which query results
+//! may differ.
 
 use std::collections::HashSet;
 
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 
-/// Asks for a [`Revision`].
+/// A request for a [`Revision`].
 #[derive(Clone, Debug)]
 pub struct RevisionRequest {
     /// Owner of the series.
@@ -20,22 +21,22 @@ pub struct RevisionRequest {
 /// What a store holds in a time range. It is taken before a query reads, so that it misses no later change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revision {
-    /// What decides which samples there are.
+    /// The blocks, deletions and heads that determine which samples exist.
     pub parts: HashSet<Part>,
-    /// How far each head has come.
+    /// The progress of each head.
     pub marks: Vec<LogMark>,
-    /// The oldest sample that the heads have got after [`RevisionRequest::since`].
+    /// The oldest sample that the heads have received after [`RevisionRequest::since`].
     pub appended_from: Option<TimestampMs>,
 }
 
 /// A block, a deletion or a head. If it changes other than by appends, it is another part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Part {
-    /// Keeps the ids of different things apart.
+    /// The kind of the part. It separates the IDs of different kinds.
     pub kind: &'static str,
-    /// Its name.
+    /// The ID of the part within its kind.
     pub id: u128,
-    /// Tells its states apart.
+    /// Distinguishes the states of the part.
     pub version: u64,
     /// The time of the samples that depend on it.
     pub range: TimeRange,
@@ -48,14 +49,14 @@ pub struct LogMark {
     pub replica: u64,
     /// Chosen at random at each start.
     pub run: u64,
-    /// The log position of the last batch that counts.
+    /// The WAL position of the last batch that counts.
     pub position: u64,
 }
 
-/// What a head says about its changes.
+/// A head's report of its changes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadChanges {
-    /// How far it has come.
+    /// The progress of the head.
     pub mark: LogMark,
     /// The start of its samples. It moves when the head drops a range.
     pub held_from: TimestampMs,

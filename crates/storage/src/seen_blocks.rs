@@ -1,8 +1,8 @@
 //! The blocks that reads have seen, as parts of a revision.
 //!
-//! A revision and the read after it each get a list of blocks, and the lists may differ: a block has come in between,
-//! or another store has answered. So every list is noted here, and a block gets a new version whenever a list disagrees
-//! with the last one. The next revision then differs, even if the block is gone again.
+//! A revision and the read after it each get a list of blocks, and the lists may differ: a block was added in between,
+//! or another store has responded. So every list is recorded here, and a block gets a new version whenever a list
+//! disagrees with the last one. The next revision then differs, even if the block is gone again.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -11,16 +11,16 @@ use model::{TenantId, TimeRange, TimestampMs};
 
 use crate::Part;
 
-/// Blocks that are remembered, of all tenants, including those that are gone. Beyond it, all are forgotten.
+/// Maximum number of remembered blocks of all tenants, including those that are gone. Beyond it, all are forgotten.
 const BLOCKS_MAX: usize = 1 << 18;
 
-/// Notes lists of blocks.
+/// Records the lists of blocks that reads have used.
 #[derive(Debug, Default)]
 pub struct SeenBlocks(Mutex<BlockSummaries>);
 
 #[derive(Debug, Default)]
 struct BlockSummaries {
-    /// By the end of a block first, so that a recent query looks at few.
+    /// Each tenant's blocks, ordered by their end first, so that a recent query visits few.
     by_tenant: BTreeMap<TenantId, BTreeMap<(TimestampMs, u128, TimestampMs), Presence>>,
     count: usize,
     /// The last version that was given out.

@@ -107,11 +107,11 @@ impl Chunk {
 pub struct Aggregates {
     /// The number of raw samples.
     pub count: Option<(ChunkEncoding, Bytes)>,
-    /// Their sum.
+    /// The sum of the raw samples.
     pub sum: Option<(ChunkEncoding, Bytes)>,
-    /// Their least value.
+    /// The minimum of the raw samples.
     pub min: Option<(ChunkEncoding, Bytes)>,
-    /// Their greatest value.
+    /// The maximum of the raw samples.
     pub max: Option<(ChunkEncoding, Bytes)>,
     /// The last value, as if no counter reset had happened since the start of the chunk. For floats, the first raw sample
     /// comes before these, and the last raw value after them with the last timestamp again.
@@ -181,8 +181,8 @@ pub enum WantedSamples {
     All,
     /// Like `All`, for one kind of function. Only for a store that [depends on it](Queryable::depends_on_function).
     For(SampleUse),
-    /// The floats in these windows, and all histograms in the range. Skeletons that the windows accept may replace chunks,
-    /// so whatever changes series must ask for `All` instead.
+    /// The floats in these windows, and all histograms in the range. Skeletons that the windows accept may replace
+    /// chunks, so a store that changes series must request `All` instead.
     Windows(StepWindows),
 }
 
@@ -196,7 +196,7 @@ impl WantedSamples {
     }
 }
 
-/// What a query computes from samples. It selects the aggregate of downsampled history, which is otherwise the average.
+/// What a query computes from samples. It selects the aggregate of downsampled blocks, which is otherwise the average.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SampleUse {
     /// The newest sample at each step, as for a plain selector.
@@ -209,14 +209,14 @@ pub enum SampleUse {
     Min,
     /// `max_over_time`
     Max,
-    /// A function that takes a fall for a counter reset.
+    /// A function that treats a decrease as a counter reset.
     Counter,
     /// Such a function of a subquery of a plain selector, as in `rate(x[2d:5m])`.
     CounterLookback,
 }
 
 impl SampleUse {
-    /// Whether a fall is taken for a counter reset.
+    /// Whether a decrease is treated as a counter reset.
     pub fn is_counter(self) -> bool {
         matches!(self, SampleUse::Counter | SampleUse::CounterLookback)
     }
@@ -259,9 +259,9 @@ pub struct SelectRequest {
     pub tenant: TenantId,
     /// Time range of the samples: `mint <= t < maxt`.
     pub range: TimeRange,
-    /// Series must satisfy all of them. At least one must not match the empty text.
+    /// Series must satisfy all these matchers. At least one must not match the empty text.
     pub matchers: Vec<Matcher>,
-    /// The part of the ids.
+    /// The requested part of the series IDs.
     pub shard: Shard,
     /// The requested samples of each series.
     pub samples: WantedSamples,
@@ -358,11 +358,11 @@ pub enum SelectError {
 }
 
 impl SelectError {
-    /// How often a selection is made while it fails as [`SelectError::Unreadable`]. A store excludes each damaged block
-    /// that it finds.
+    /// Maximum number of attempts of a selection that fails with [`SelectError::Unreadable`]. A store excludes each
+    /// corrupt block that it finds.
     pub const UNREADABLE_ATTEMPTS_MAX: usize = 4;
 
-    /// The cause, which tells whether a retry is useful.
+    /// The class of the error, which determines whether a retry is useful.
     pub fn class(&self) -> ErrorClass {
         match self {
             SelectError::TooManySeries { .. } | SelectError::Limit(_) => ErrorClass::Caller,
@@ -532,13 +532,13 @@ pub trait Queryable: Send + Sync + 'static {
     /// Returns the matching series in batches of limited size, sorted by id, and a list of missing data.
     fn select(&self, request: SelectRequest) -> Selection;
 
-    /// The state of the store for a query. `None` if the store cannot tell what changes, or if data is missing. Then
+    /// The state of the store for a query. `None` if the store cannot track its changes, or if data is missing. Then
     /// the query is not cached.
     fn revision(&self, _request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
         Box::pin(std::future::ready(None))
     }
 
-    /// Whether the samples of a tenant may depend on the function that reads them. Queries then say which it is
+    /// Whether the samples of a tenant may depend on the function that reads them. Queries then name the function
     /// ([`WantedSamples::For`]), and read a selector once for each.
     fn depends_on_function(&self, _tenant: &TenantId) -> bool {
         false

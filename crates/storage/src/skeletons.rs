@@ -11,7 +11,7 @@ pub const SKELETON_PERIOD: DurationMs = DurationMs::hours(2 * 24);
 /// A run ends after this many samples, because all are decoded at once.
 const RUN_SAMPLES_MAX: usize = 1 << 19;
 
-/// Reuses its buffers for the next series.
+/// Builds the skeletons of series. It reuses its buffers for the next series.
 #[derive(Default)]
 pub struct SkeletonBuilder {
     encoder: SkeletonEncoder,
@@ -45,7 +45,7 @@ impl SkeletonBuilder {
         chunks.iter().take_while(|chunk| self.ts.len() < RUN_SAMPLES_MAX && self.append(chunk)).count()
     }
 
-    /// Appends nothing if it returns false.
+    /// Decodes the floats of a chunk into the buffers. Appends nothing if it returns false.
     fn append(&mut self, chunk: &Chunk) -> bool {
         match chunk.encoding {
             ChunkEncoding::Xor => decode_xor(&chunk.data, &mut self.ts, &mut self.values).is_ok(),

@@ -9,7 +9,7 @@ use crate::SeriesBatch;
 /// What one node returned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct SourceCounts {
-    /// Series. Several nodes may return the same one.
+    /// Number of series. Several nodes may return the same one.
     pub series: u64,
     /// Samples in the chunks of these series. Chunks may reach beyond the range of the selection.
     pub samples: u64,

@@ -2,7 +2,7 @@
 //! first events of a counter.
 //!
 //! Prometheus adds the zero only if the series has no sample at or after that time. Narthex accepts samples in any
-//! order, so storage cannot refuse it, and a zero between two samples would be a false counter reset. This module
+//! order, so storage cannot reject it, and a zero between two samples would be a false counter reset. This module
 //! remembers the newest sample of each series instead. A series that it does not know gets its zero, which changes
 //! nothing if that was stored before.
 
@@ -15,7 +15,8 @@ use model::{
 };
 use parking_lot::Mutex;
 
-/// Series in each of two generations, at 17 to 34 bytes each. All tenants together have no more than twice as many.
+/// Maximum number of series in each of two generations, at 17 to 34 bytes each. All tenants together have no more than
+/// twice as many.
 const SERIES_MAX: usize = 900_000;
 /// The oldest accepted time advances while a request is written. A zero must not be the reason for a rejection.
 const MARGIN: DurationMs = DurationMs::mins(1);
@@ -31,7 +32,7 @@ struct ByTenant {
 }
 
 impl ByTenant {
-    /// Beyond the limit, the tenant with the most series forgets its oldest.
+    /// Records newer sample times. Beyond the limit, the tenant with the most series forgets its old generation.
     fn raise(&mut self, tenant: &TenantId, newest: HashMap<u64, i64>, generation_max: usize) {
         let own = self.tenants.entry(tenant.clone()).or_default();
         self.series -= own.len();
@@ -46,7 +47,7 @@ impl ByTenant {
     }
 }
 
-/// When the young one is full it becomes the old one.
+/// Two generations of series. When the young one is full, it becomes the old one.
 #[derive(Default)]
 struct Generations {
     young: HashMap<u64, i64>,

@@ -13,9 +13,9 @@ use crate::{Missing, Queryable, SelectRequest, Selection};
 /// What the caller of [`Queryable::divide`] knows about a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Size {
-    /// It may have so few series that tasks cost more than they save.
+    /// The selection may have so few series that tasks cost more than they save.
     Unknown,
-    /// It has many series.
+    /// The selection has many series.
     Large,
 }
 
@@ -37,7 +37,7 @@ pub enum DividedSelection {
 
 /// The tasks of a selection.
 pub struct Tasks {
-    /// In a fixed order.
+    /// The tasks, in a fixed order.
     pub tasks: Vec<Arc<dyn Task>>,
     /// Data that no task has.
     pub missing: Missing,
@@ -84,7 +84,7 @@ pub struct Work {
     pub query: Bytes,
     /// Samples to leave out: those of series that satisfy all matchers, within the range.
     pub deleted: Vec<(Vec<Matcher>, TimeRange)>,
-    /// Tasks of rules do not wait for those of other queries.
+    /// Whether the task belongs to a rule. Tasks of rules do not wait for those of other queries.
     pub is_rule: bool,
     /// Whether the caller has memory for a result of this many bytes.
     pub has_room: Arc<dyn Fn(usize) -> bool + Send + Sync>,
@@ -95,9 +95,9 @@ pub struct Work {
 pub struct TaskResult {
     /// The node that ran it.
     pub node: String,
-    /// As the engine has encoded it.
+    /// The result state, as the engine has encoded it.
     pub state: Bytes,
-    /// What it cost there.
+    /// The resources that the task used on that node.
     pub cost: TaskCost,
     /// Descriptions of data that is lost for good. A task that lacks other data has no result.
     pub lost: Vec<String>,

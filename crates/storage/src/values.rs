@@ -17,7 +17,7 @@ pub const CHUNK_SAMPLES_MAX: u16 = 120;
 /// disturbance, and no chunk crosses a two-hour range.
 pub const CHUNK_ALIGN_MS: i64 = 30 * 60 * 1000;
 
-/// As Prometheus: a chunk of histograms with at least this many samples ends at [`HISTOGRAM_CHUNK_BYTES_AIM`].
+/// As in Prometheus, a chunk of histograms with at least this many samples ends at [`HISTOGRAM_CHUNK_BYTES_AIM`].
 const HISTOGRAM_SAMPLES_MIN: u16 = 10;
 const HISTOGRAM_CHUNK_BYTES_AIM: usize = 1024;
 /// Size at which a chunk ends even with fewer samples. Prometheus has no such limit, but here a chunk must fit into a
@@ -32,7 +32,7 @@ pub struct EncodedChunk {
     pub encoding: ChunkEncoding,
     /// Timestamp of the first sample.
     pub mint: i64,
-    /// Timestamp of the last.
+    /// Timestamp of the last sample.
     pub maxt: i64,
     /// The encoded samples.
     pub data: Vec<u8>,
@@ -74,7 +74,7 @@ impl OpenHistograms {
         Some(OpenHistograms { mint: t, maxt: t, builder })
     }
 
-    /// Continues a chunk that was encoded before. Returns `None` if it is damaged, empty, or contains floats.
+    /// Continues a chunk that was encoded before. Returns `None` if it is corrupt, empty, or contains floats.
     pub fn from_bytes(encoding: ChunkEncoding, bytes: &[u8]) -> Option<OpenHistograms> {
         let mut samples = HistogramSamples::new(encoding == ChunkEncoding::FloatHistogram, bytes);
         let (mint, _) = samples.next()?.ok()?;
@@ -177,7 +177,7 @@ enum Reader<'a> {
 }
 
 impl<'a> Decoder<'a> {
-    /// Fails if the header is damaged. A packed chunk is decoded at once.
+    /// Creates a decoder. Fails if the header is corrupt. A packed chunk is decoded at once.
     pub fn new(encoding: ChunkEncoding, bytes: &'a [u8]) -> Result<Decoder<'a>, DecodeError> {
         Ok(Decoder(match encoding {
             ChunkEncoding::Xor => Reader::Xor(XorDecoder::new(bytes)?),

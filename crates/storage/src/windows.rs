@@ -17,25 +17,26 @@ pub struct StepWindows {
     width: i64,
     /// Which skeletons may replace chunks.
     pub skeletons: SkeletonUse,
-    /// As in [`crate::WantedSamples::For`].
+    /// What the query computes from the samples, as in [`crate::WantedSamples::For`].
     pub used: Option<SampleUse>,
 }
 
 /// What a query needs of the samples in its windows, as far as a skeleton has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SkeletonUse {
-    /// It needs all samples.
+    /// The query needs all samples.
     Never,
     /// The newest sample. The start of a window does not matter then.
     Newest,
     /// The first sample, the last two, the extremes, the count or the sum.
     Summary,
-    /// The same, and the samples around each fall.
+    /// Like `Summary`, and also the samples around each decrease.
     Falls,
 }
 
 impl StepWindows {
-    /// All in milliseconds. `None` if there is no window, or if a time is millions of years away.
+    /// Creates the windows. Times and lengths are in milliseconds. `None` if there is no window, or if a time is
+    /// millions of years away.
     pub fn new(first_end: i64, step: i64, count: i64, width: i64, skeletons: SkeletonUse) -> Option<StepWindows> {
         let step = if count == 1 { 1 } else { step };
         let are_lengths = [step, count, width, step.checked_mul(count)?].iter().all(|n| (1..TIME_MAX).contains(n));

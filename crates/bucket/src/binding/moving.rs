@@ -1,7 +1,7 @@
-//! Moves the history of a single process from `bucket/` of its data directory to an object store.
+//! Moves the blocks of a single process from `bucket/` in its data directory to an object store.
 //!
-//! The object store gets its mark last, so a move that is interrupted starts again. The local bucket then gets all new
-//! blocks for a while, so that removing the flag undoes the move.
+//! The object store gets its mark last, so an interrupted move starts again. After the move, the local bucket still
+//! gets all new blocks for a while, so that removing `--objstore.config-file` undoes the move.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt;
@@ -27,9 +27,9 @@ use crate::{Blocks, Bucket, Error, sources, tenant_of, written_by};
 const FOLDER: &str = "bucket";
 /// How often the time since the move is recorded.
 const COUNT_INTERVAL: DurationMs = DurationMs::mins(1);
-/// Blocks or manifests that are copied at the same time. Each holds up to two parts of a file in memory.
+/// Number of blocks or manifests that are copied concurrently. Each holds up to two parts of a file in memory.
 const COPIES_AT_ONCE: usize = 4;
-/// Object stores of earlier moves to which the history can move again.
+/// Maximum number of earlier moves that are remembered. The blocks can move to their object stores again.
 const EARLIER_MOVES_MAX: usize = 16;
 /// Size of a part that is read back.
 const COMPARED_BYTES: usize = 4 << 20;
@@ -39,13 +39,13 @@ const COMPARED_BYTES: usize = 4 << 20;
 pub(super) enum LocalBucket {
     #[default]
     Absent,
-    /// It is the bucket of the process.
+    /// The folder is the bucket of the process.
     InUse,
-    /// It has all history, and answers queries until the object store is listed.
+    /// The folder has all blocks, and serves queries until the object store is listed.
     Source { bucket: Bucket, error: Option<String> },
-    /// It gets a copy of each new block.
+    /// The folder gets a copy of each new block.
     Mirror(Bucket),
-    /// It has blocks that nothing reads.
+    /// The folder has blocks that nothing reads.
     LeftBehind,
 }
 
@@ -54,12 +54,13 @@ impl LocalBucket {
         matches!(self, LocalBucket::Source { .. })
     }
 
-    /// Whether a bucket with the mark `found` has yet to get the local history.
+    /// Whether the local blocks must still be copied to a bucket with the mark `found`.
     pub(super) fn moves_to(&self, record: &Record, found: Option<&BucketMark>, has_newest: bool) -> bool {
-        // Without marks, only a closed range can show that the bucket has the history.
+        // Without marks, only a closed range can prove that the bucket has the blocks.
         let is_proven = if found.is_none() { record.newest.is_some() } else { record.mark != record.local };
         let is_moved = has_newest && found == record.mark.as_ref() && is_proven;
-        // Any other mark shows a later history, as after this directory was put back. Old blocks must not return to it.
+        // Any other mark indicates newer data, for example after this directory was restored. Old blocks must not
+        // return to such a bucket.
         let mut own = record.local.iter().chain(&record.moved_to).chain(&record.moved_earlier);
         let is_known = found.is_none_or(|found| own.any(|mark| mark == found));
         self.answers() && is_known && !is_moved
@@ -109,15 +110,16 @@ fn folder_exists(storage: &Path) -> bool {
     storage.join(FOLDER).is_dir()
 }
 
-/// A move to an object store that is not over.
+/// An unfinished move to an object store.
 pub struct Move {
     binding: Binding,
-    /// Queries must read these too, before those of the object store.
+    /// The blocks of the local bucket. Queries must also read them, before those of the object store.
     pub blocks: Arc<Blocks>,
 }
 
 impl Binding {
-    /// The binding of a single process that was given `bucket`. `newest` is the last closed range in its log.
+    /// Opens the binding of a single process that is configured with `bucket`. `newest` is the last closed range in its
+    /// WAL.
     #[inline(never)]
     pub fn of_single_process<'a>(
         storage: &'a Path,
@@ -160,7 +162,7 @@ impl Binding {
         self.0.state.lock().local = local;
     }
 
-    /// From now on, the local bucket is a wrong one.
+    /// Stops using the local bucket. From now on, it counts as a wrong bucket.
     async fn leave_local(&self) -> Result<(), Error> {
         {
             let mut state = self.0.state.lock();
@@ -172,15 +174,16 @@ impl Binding {
 }
 
 impl Record {
-    /// A bucket that was accepted after the move has another mark, and may lack the blocks.
+    /// Whether the directory is bound to the target of the last move. A bucket that was accepted after the move has
+    /// another mark, and may lack the blocks.
     fn is_moved(&self) -> bool {
         self.moved_to.is_some() && self.moved_to == self.mark
     }
 }
 
 impl Move {
-    /// Copies the history to the bound bucket of `target`, and keeps the local bucket complete until the process has run
-    /// for `delay` since.
+    /// Copies all blocks and manifests to the bound bucket of `target`. Then keeps the local bucket complete until the
+    /// process has run for `delay`.
     #[inline(never)]
     pub fn run(
         self,
@@ -220,7 +223,7 @@ impl Move {
                 break;
             }
             tokio::time::sleep(step.to_std()).await;
-            // The next check of the bucket saves it.
+            // The next check of the bucket saves the record.
             state.lock().record.mirrored_ms += step.0;
         }
         if let Err(e) = self.binding.leave_local().await {
@@ -277,7 +280,7 @@ async fn list(bucket: &Bucket, folder: &str) -> Result<Vec<ObjectMeta>, Error> {
     bucket.objects().list(Some(&folder)).try_collect().await.map_err(fail("list", &folder))
 }
 
-/// Copies `meta.json` last, so a block that has one was checked.
+/// Copies a block, with `meta.json` last. So a copy that has a `meta.json` was verified.
 async fn copy_block(local: &Bucket, to: &Bucket, ulid: Ulid) -> Result<(), Error> {
     if !local.has(ulid).await? || to.has(ulid).await? && to.block_files(ulid).await? == local.block_files(ulid).await? {
         return Ok(());
@@ -301,8 +304,8 @@ async fn copy_note(local: &Bucket, to: &Bucket, cluster: &str, key: Key) -> Resu
     copy_file(local, to, &key).await
 }
 
-/// Deletes what an earlier move has left of blocks that the local bucket has rewritten or emptied since. These copies may have
-/// samples of a deletion that is forgotten, and a merged one would hide the local blocks.
+/// Deletes copies from an earlier move whose blocks the local bucket has rewritten or emptied since. These copies may
+/// have samples of a forgotten deletion, and a merged copy would hide the local blocks.
 async fn delete_outdated_copies(local: &Bucket, to: &Bucket, cluster: &str) -> Result<(), Error> {
     let notes = list(local, &format!("closed/{cluster}/emptied")).await?;
     let emptied: BTreeSet<Ulid> =
@@ -344,8 +347,8 @@ async fn copy_file(local: &Bucket, to: &Bucket, key: &Key) -> Result<(), Error> 
 }
 
 impl Bucket {
-    /// Gives this bucket the history of a single process that has ended, and changes nothing in its directory. Fails if
-    /// the history is in another object store. Returns whether all blocks of the local bucket have a copy here.
+    /// Copies the blocks and manifests of a stopped single process to this bucket, without changing its directory.
+    /// Fails if they are in another object store. Returns whether all blocks of the local bucket have a copy here.
     #[inline(never)]
     pub fn inherit_history<'a>(
         &'a self,
@@ -396,7 +399,7 @@ impl Bucket {
     }
 }
 
-/// A full local disk must not keep blocks from the object store.
+/// Ends the mirroring if the local copy failed. A full local disk must not keep blocks from the object store.
 async fn end_mirror_on_error(binding: &Binding, copied: Result<(), Error>) -> Result<(), Error> {
     let Err(e) = copied else { return Ok(()) };
     warn!(error = chain(&e), "the local bucket gets no more blocks, so the move can no longer be undone");

@@ -12,7 +12,8 @@ use ulid::Ulid;
 use super::{Fetch, PAGE_BYTES, PageCache, PageKey, SECTOR_BYTES, Space, State};
 use crate::BytesRead;
 
-/// Adjacent pages in one request: 1 MiB, whose transfer takes about as long as the wait for its first byte.
+/// Maximum number of adjacent pages in one request: 1 MiB, whose transfer takes about as long as the wait for its first
+/// byte.
 const REQUEST_PAGES_MAX: usize = 16;
 
 const PAGE: u64 = PAGE_BYTES as u64;
@@ -48,7 +49,7 @@ struct Part {
     place: Range<usize>,
 }
 
-/// The pages that a reader has to fetch. Dropping it ends the wait of others, also after a panic.
+/// The pages that a reader has to fetch. Dropping this value wakes the readers that wait for them, also after a panic.
 struct ClaimedPages<'a> {
     file: &'a CachedFile,
     /// Sorted by page.
@@ -63,7 +64,7 @@ impl BucketCache {
     /// Shrinks the cache if its disk is filling up.
     pub(crate) async fn release_space(&self) {
         let cache = self.cache.clone();
-        // The hook has logged a panic.
+        // The panic hook has already logged any panic.
         drop(tokio::task::spawn_blocking(move || cache.release_space(Space::of)).await);
     }
 }
@@ -81,7 +82,7 @@ impl CachedBlock {
 impl BlockSource for CachedBlock {
     fn open(&self, file: BlockFile) -> io::Result<Arc<dyn RangeRead>> {
         match file {
-            // Others may rewrite these, and they are read once.
+            // These files are not cached: other tools may rewrite them, and they are read only once.
             BlockFile::Meta | BlockFile::Tombstones => self.remote.open(file),
             BlockFile::Index | BlockFile::Skeletons | BlockFile::Segment(_) | BlockFile::Pages(..) => {
                 self.cached(file, self.remote.open(file)?)
@@ -184,7 +185,7 @@ impl CachedFile {
                 false
             });
             drop(state);
-            // Its own pages come first, so that two readers never wait for each other.
+            // A reader fetches its own pages first, so that two readers never wait for each other.
             claimed.fetch(&mut pages)?;
             for (page, fetch) in awaited {
                 let fetched = fetch.wait().clone().map_err(|(kind, text)| io::Error::new(kind, text))?;
@@ -243,7 +244,7 @@ impl ClaimedPages<'_> {
         Ok(())
     }
 
-    /// Passes an error to the readers that wait for a page which has not come.
+    /// Passes an error to the readers that wait for a page that has not arrived.
     fn fail(&self, e: &io::Error) {
         for (_, fetch) in &self.fetches {
             fetch.get_or_init(|| Err((e.kind(), e.to_string())));

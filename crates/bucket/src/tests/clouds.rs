@@ -1,5 +1,5 @@
 //! The contract of buckets on Google Cloud Storage and Azure Blob Storage: against the mock, and against Microsoft's
-//! emulator if `NARTHEX_AZURITE` names its program `azurite-blob`.
+//! emulator if `NARTHEX_AZURITE` names its binary `azurite-blob`.
 
 use std::io::{BufRead, BufReader};
 use std::process::{Child, Command, Stdio};

@@ -18,7 +18,7 @@ fn old(n: u64) -> Ulid {
     Ulid::from_parts(n, 0)
 }
 
-/// Adds the objects of a block as another program does: without a change notice.
+/// Adds the objects of a block as other software does: without a change notice.
 fn copy_in(mock: &MockS3, ulid: Ulid) {
     for file in ["chunks/000001", "index", "meta.json", "tombstones"] {
         mock.put(&format!("{ulid}/{file}"), *b"{}");

@@ -100,7 +100,7 @@ impl LongBlock {
         LongBlock { meta: Arc::new(writer.finish(Origin::default()).unwrap()), folder }
     }
 
-    /// Opens the block with an empty cache, and counts the samples of the answer.
+    /// Opens the block with an empty cache, and counts the samples of the result.
     async fn read(
         &self,
         request: SelectRequest,

@@ -1,4 +1,4 @@
-//! What the answers of one tenant say of the blocks of another.
+//! What one tenant's query results reveal about the blocks of another.
 
 use super::*;
 use crate::Tenancy;
