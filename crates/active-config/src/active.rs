@@ -25,12 +25,12 @@ use crate::support::unsupported;
 use crate::triggers::Fingerprint;
 use crate::{Cause, Peers, Reloaders, Source, SupportedParts};
 
-/// Why a configuration is not in force.
+/// Why a configuration was not applied.
 #[derive(Debug, thiserror::Error)]
 pub enum ReloadError {
     #[error(transparent)]
     Load(#[from] LoadError),
-    /// The message of the cause names the block or file.
+    /// A reloader rejected the configuration. The message of `cause` names the block or file.
     #[error("{cause}")]
     Refused { reloader: &'static str, cause: Cause },
     #[error("internal error: loading the configuration panicked, see the log")]
@@ -51,36 +51,43 @@ pub struct Notice {
 #[derive(Clone, Debug)]
 pub struct LastReload {
     pub success: bool,
-    /// Why it failed.
+    /// Error message if the reload failed.
     pub error: Option<String>,
     /// When a configuration was last loaded successfully.
     pub at: TimestampMs,
     pub notices: Vec<Notice>,
 }
 
-/// The tenants file, which also reloads itself.
+/// Callbacks for the tenants file, which also reloads on its own.
 pub(crate) struct TenantsFile {
     reload: Box<dyn Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync>,
     pub(crate) is_refused: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
-/// The configuration of a process, with its last reload.
+/// The configuration of a process, with the result of its last reload.
+///
+/// The process creates it at startup with [`ActiveConfig::load`], which applies nothing yet. [`ActiveConfig::start`]
+/// applies the configuration to the role's reloaders, and spawns the task that reloads on SIGHUP and on changed files.
+/// `/-/reload` and peers also trigger reloads, which run one at a time. A reload loads the tenants file and the
+/// configuration, lets every reloader validate it, and only then applies it. If a step fails, the previous
+/// configuration stays active and [`ActiveConfig::last_reload`] has the error. At shutdown, the task ends after the
+/// current reload. Nothing is persisted: a restart reads the files again.
 pub struct ActiveConfig {
     pub(crate) source: Source,
     supported: SupportedParts,
     config: ArcSwap<Config>,
-    /// Of the files in force. No other lock is taken while it is held.
+    /// Digests of the active files. No other lock is taken while this one is held.
     pub(crate) digests: Mutex<Digests>,
     /// Set in a cluster, when the node begins to join.
     pub(crate) peers: OnceLock<Peers>,
-    /// Held during a reload, so that there is one at a time.
+    /// Locked during a reload, so that only one runs at a time.
     pub(crate) reloaders: tokio::sync::Mutex<Reloaders>,
-    /// `max_exemplars` at the start. An ingester does not apply changes of it.
+    /// `max_exemplars` at startup. An ingester applies a change only after a restart.
     exemplars_max: Option<i64>,
     last_reload: Mutex<LastReload>,
     /// Remembers a SIGHUP that arrives before [`ActiveConfig::start`].
     hang_ups: Mutex<Option<Signal>>,
-    /// The files before the first load, if they are watched.
+    /// Fingerprint of the files before the first load, if they are watched.
     pub(crate) first_seen: Option<Fingerprint>,
     pub(crate) monitors: OnceLock<Monitors>,
     pub(crate) refusals: Refusals,
@@ -97,7 +104,7 @@ impl ActiveConfig {
         supported: SupportedParts,
         process: &Process,
     ) -> Result<Arc<ActiveConfig>, ReloadError> {
-        // Before the file is read, so that no later change is missed.
+        // Take the fingerprint before the file is read, so that no later change is missed.
         let first_seen = source.auto_reload.map(|_| Fingerprint::take(&source));
         let hang_ups = signal(SignalKind::hangup()).map_err(ReloadError::Signal)?;
         let config = source.load()?;
@@ -131,7 +138,7 @@ impl ActiveConfig {
         self.config.load_full()
     }
 
-    /// Adds the files in force to a heartbeat. Rule files count only where rules are evaluated.
+    /// Adds the digests of the active files to a heartbeat. Rule files are included only on nodes that evaluate rules.
     pub fn report_files(&self, work: &mut Work) {
         let digests = self.digests.lock();
         work.summary.get_or_insert_default().files_digest = digests.total(self.scope());
@@ -149,7 +156,7 @@ impl ActiveConfig {
         self.source.auto_reload.is_some()
     }
 
-    /// How old accepted samples can be.
+    /// The out-of-order window: how old accepted samples can be.
     pub fn window(&self) -> DurationMs {
         self.config.load().storage.window()
     }
@@ -194,8 +201,8 @@ impl ActiveConfig {
         Ok(())
     }
 
-    /// Makes each reload begin with the tenants file, and fail with it. Otherwise a new job could start before it has
-    /// its tenant. A reload that has failed with it is repeated when `is_refused` becomes false.
+    /// Makes each reload load the tenants file first, and fail if that fails. Otherwise a new job could start before
+    /// its tenant exists. Such a failed reload is retried when `is_refused` becomes false.
     pub fn reload_tenants_first(
         &self,
         reload: impl Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync + 'static,
@@ -204,8 +211,8 @@ impl ActiveConfig {
         self.tenants_file.get_or_init(|| TenantsFile { reload: Box::new(reload), is_refused: Box::new(is_refused) });
     }
 
-    /// Reloads this node and its peers in a task of its own, so that the reload finishes if the client that asked for it
-    /// disconnects. Returns a line for each peer.
+    /// Reloads this node and its peers in a separate task, so that the reload finishes even if the client disconnects.
+    /// Returns one line of results for each peer.
     pub fn spawn_reload(self: Arc<Self>) -> BoxFuture<'static, Result<String, ReloadError>> {
         let task = task::spawn_short(async move {
             self.reload().await?;
@@ -273,7 +280,7 @@ impl ActiveConfig {
         let mut texts = self.report_without_effect(&config, refused_entries);
         if let Some(name) = self.source.unexpanded_variable() {
             warn!(variable = name, "a variable of the configuration is not replaced without --config.expand-env");
-            // It raises no alert, because a file of Prometheus may mean the text as written.
+            // This notice raises no alert, because a file written for Prometheus may mean the text literally.
             texts.push((Severity::Info, format!("%{{{name}}} is not replaced without --config.expand-env.")));
         }
         let notice =
@@ -299,14 +306,14 @@ impl ActiveConfig {
             warn!(%error, "this entry of the configuration does nothing");
             texts.push((Severity::Warning, format!("{error}. This entry does nothing.")));
         }
-        // In a cluster, ingesters send.
+        // Skip `remote_write`: in a cluster, the ingesters do the sending.
         for block in unsupported(config, self.supported).into_iter().filter(|block| block.block != "remote_write") {
             self.metrics.unsupported.get_or_create(&Block { block: block.block.clone() }).set(1);
             let jobs = (!block.jobs.is_empty()).then(|| block.jobs.join(", "));
             warn!(block = block.block, jobs, "this part of the configuration is not supported yet and does nothing");
             let of_jobs = jobs.map(|jobs| format!(" (jobs: {jobs})")).unwrap_or_default();
             let text = format!("Configuration block {}{of_jobs} is not supported yet and does nothing.", block.block);
-            // Without its mechanism of discovery, a job lacks targets, and alerts lack an Alertmanager.
+            // Without its service discovery mechanism, a job lacks targets, and alerts lack an Alertmanager.
             texts.push(match block.block.ends_with("_sd_configs") {
                 true => (Severity::Warning, format!("{text} List its targets by http_sd_configs or file_sd_configs.")),
                 false => (Severity::Info, text),

@@ -1,4 +1,4 @@
-//! Digests of the files of a configuration, by which nodes find out whether they have the same.
+//! Digests of the configuration files. Nodes compare them to detect differing configurations.
 
 use std::path::Path;
 
@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::files;
 
-/// Which files count.
+/// Which files a digest includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Scope {
     WithoutRules,
@@ -30,7 +30,7 @@ impl Digests {
         Digests { of_config, of_rules: read_matches(main, &config.rule_files) }
     }
 
-    /// Rule files are loaded later than the others.
+    /// Updates the digests of the rule files, which are loaded later than the other files.
     pub(crate) fn read_rules_again(&mut self, main: &Path, config: &Config) {
         self.of_rules = read_matches(main, &config.rule_files);
     }
@@ -39,7 +39,7 @@ impl Digests {
         self.of_config.iter().chain(self.of_rules.iter().filter(move |_| scope == Scope::WithRules))
     }
 
-    /// One digest for all files. The name of the configuration file does not count.
+    /// One digest for all files. It excludes the name of the configuration file.
     pub(crate) fn total(&self, scope: Scope) -> u64 {
         let mut hash = Xxh3::new();
         self.files(scope).skip(1).for_each(|file| hash.update(file.name.as_bytes()));
@@ -48,7 +48,7 @@ impl Digests {
     }
 }
 
-/// Of the entries of `rule_files`, as they are resolved from the path of the configuration file.
+/// Digest of the entries of `rule_files`, after they are resolved relative to the configuration file.
 pub(crate) fn of_rule_paths(config: &Config) -> u64 {
     if config.rule_files.is_empty() { 0 } else { xxh3_64(config.rule_files.join("\n").as_bytes()) }
 }
@@ -57,7 +57,8 @@ fn read_matches(main: &Path, patterns: &[String]) -> Vec<FileDigest> {
     patterns.iter().flat_map(|pattern| files(pattern)).map(|file| read(main, Path::new(&file))).collect()
 }
 
-/// Nodes may keep their files in different folders, so the name is relative to that of `main`.
+/// Computes the digest of `file`. Its name is relative to the folder of `main`, because nodes may keep their files in
+/// different folders.
 fn read(main: &Path, file: &Path) -> FileDigest {
     let file = std::path::absolute(file).unwrap_or_else(|_| file.to_owned());
     let main = std::path::absolute(main).unwrap_or_default();

@@ -1,8 +1,8 @@
 //! The current configuration of a process, and its reloads.
 //!
-//! A role names its [`Reloader`]s once. The start, SIGHUP, `/-/reload` and a changed file all do the same with that list:
-//! each reloader checks the new configuration, and if none refuses it, each applies it, in the order of the list. The
-//! crate knows no component that it configures.
+//! A role registers its [`Reloader`]s once. Startup, SIGHUP, `/-/reload` and a changed file all use that list in the
+//! same way: each reloader validates the new configuration, and if none rejects it, each applies it, in the order of
+//! the list. This crate does not depend on the components that it configures.
 
 mod active;
 mod digests;

@@ -1,4 +1,4 @@
-//! Follows the monitoring objects of Kubernetes, and reports those that have no effect.
+//! Watches Kubernetes monitoring objects, and reports those that have no effect.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,18 +11,18 @@ use tracing::warn;
 
 use crate::{ActiveConfig, Notice};
 
-/// How long the start waits for monitoring objects.
+/// How long startup waits for monitoring objects.
 const MONITORS_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How often events on refused monitoring objects are created again. Kubernetes deletes them after an hour.
+/// Interval at which events on rejected monitoring objects are recreated. Kubernetes deletes events after an hour.
 const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 
-/// Why monitoring objects are left out.
+/// The rejected monitoring objects, with the reasons.
 #[derive(Default)]
 pub(crate) struct Refusals {
-    /// For users of the API.
+    /// The reasons as messages for API users.
     notices: Mutex<Vec<Notice>>,
-    /// For events on these objects.
+    /// The rejections for which Kubernetes events are created.
     current: watch::Sender<Vec<Refusal>>,
 }
 
@@ -31,7 +31,7 @@ impl Refusals {
         self.notices.lock().clone()
     }
 
-    /// Logs each reason once.
+    /// Replaces all rejections. Logs only the reasons that are new.
     pub(crate) fn replace(&self, refused: Vec<Refusal>) {
         let mut notices = self.notices.lock();
         let text = |Refusal { object, reason }: &Refusal| format!("{object} {reason}");
@@ -46,7 +46,7 @@ impl Refusals {
         self.current.send_replace(refused);
     }
 
-    /// Creates events on refused monitoring objects, again and again.
+    /// Creates events on rejected monitoring objects, periodically and after each change.
     async fn create_events(&self, monitors: &Monitors) {
         let mut changes = self.current.subscribe();
         let mut is_logged = false;
@@ -67,8 +67,8 @@ impl Refusals {
 }
 
 impl ActiveConfig {
-    /// Adds the jobs and rules of monitoring objects. To be called once, before [`ActiveConfig::start`]. Waits for the
-    /// API server for a moment, so that alerts go on after a restart.
+    /// Adds the jobs and rules of monitoring objects. Call it once, before [`ActiveConfig::start`]. It waits briefly
+    /// for the API server, so that alerts continue after a restart.
     pub async fn add_monitors(&self, monitors: Monitors) {
         let mut objects = monitors.objects();
         if tokio::time::timeout(MONITORS_TIMEOUT, objects.wait_for(Option::is_some)).await.is_err() {
@@ -90,7 +90,7 @@ impl ActiveConfig {
         self.monitors.get().and_then(|monitors| monitors.objects().borrow().clone()).unwrap_or_default()
     }
 
-    /// Applies changes of monitoring objects, and creates events on those that are refused.
+    /// Applies changes of monitoring objects, and creates events on rejected objects.
     pub(crate) async fn follow_monitors(&self) {
         let Some(monitors) = self.monitors.get() else { return };
         let apply = async {

@@ -1,5 +1,5 @@
-//! Passes a reload on to the other nodes of a cluster. Each reloads if its files on disk have the same content, so a request
-//! through a load balancer reaches all of them.
+//! Forwards a reload to the other nodes of a cluster, so that one request through a load balancer reaches all of them.
+//! A node reloads only if its files on disk have the same content.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -20,10 +20,10 @@ use tracing::info;
 use crate::ActiveConfig;
 use crate::digests::{Digests, Scope};
 
-/// How long the answer to a reload waits for another node.
+/// How long a reload request waits for another node.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How a node reaches the others.
+/// What a node needs to call the other nodes.
 pub struct Peers {
     /// `--cluster.name`.
     pub cluster: String,
@@ -32,23 +32,24 @@ pub struct Peers {
     pub dialer: Dialer,
 }
 
-/// Answers the other nodes.
+/// Serves reload requests from other nodes.
 pub struct ReloadService {
     cluster: String,
     active: Arc<ActiveConfig>,
-    /// A reload starts jobs and rule groups, which must not run on the threads of gRPC.
+    /// Runs the reloads. They start jobs and rule groups, which must not run on the gRPC threads.
     runtime: Handle,
 }
 
 impl ActiveConfig {
-    /// From now on, reloads are passed on to `peers`. Returns the service for theirs, which reloads on the current runtime.
+    /// Starts forwarding reloads to `peers`. Returns the service for their reload requests, which runs the reloads on
+    /// the current runtime.
     pub fn share_reloads(self: &Arc<Self>, peers: Peers) -> ReloadsServer<ReloadService> {
         let cluster = self.peers.get_or_init(|| peers).cluster.clone();
         ReloadsServer::new(ReloadService { cluster, active: self.clone(), runtime: Handle::current() })
             .max_decoding_message_size(SMALL_BYTES_MAX)
     }
 
-    /// Returns a line for each other node that has a configuration.
+    /// Requests a reload from the other nodes. Returns one line of results for each node that has a configuration.
     pub(crate) async fn reload_peers(&self) -> String {
         let Some(peers) = self.peers.get() else { return String::new() };
         let digests = self.digests.lock().clone();
@@ -58,7 +59,7 @@ impl ActiveConfig {
             digest_with_rules: digests.total(Scope::WithRules),
         };
         let map = peers.map.borrow().clone();
-        // A node that is down, or stops, reads its files at its next start.
+        // A node that is down or shutting down reads its files at its next start.
         let running = map.nodes().filter(|(id, node)| {
             **id != peers.own && node.state == NodeState::Up && (!node.is_equal() || node.roles == Roles::ALL)
         });

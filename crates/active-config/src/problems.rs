@@ -1,4 +1,4 @@
-//! What does not work of the configuration.
+//! Reports the parts of the configuration that do not work as problems.
 
 use health::{Advice, Problem, ProblemName, Severity};
 use model::DurationMs;

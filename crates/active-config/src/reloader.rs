@@ -8,13 +8,13 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use tokio::sync::watch;
 
-/// Why a reloader refuses a configuration, or a part of it.
+/// Why a reloader rejects a configuration, or a part of it.
 pub type Cause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Applies a checked configuration when it is awaited. Dropping it changes nothing.
 pub type Commit<'a> = BoxFuture<'a, Report>;
 
-/// What a reloader has left out.
+/// The parts of a configuration that a reloader skipped.
 #[derive(Debug, Default)]
 pub struct Report {
     /// Monitoring objects without effect.
@@ -32,7 +32,8 @@ pub trait Reloader: Send + Sync {
         objects: &'a [MonitoringObject],
     ) -> BoxFuture<'a, Result<Commit<'a>, Cause>>;
 
-    /// Applies changed monitoring objects beside the current configuration. Returns why some are left out.
+    /// Applies changed monitoring objects in addition to the current configuration. Returns the rejected objects with
+    /// the reasons.
     fn apply_objects<'a>(
         &'a self,
         _config: &'a Config,
@@ -63,7 +64,8 @@ impl Reloaders {
         })
     }
 
-    /// The same for a block whose entries are applied one by one. `apply` returns why some do nothing.
+    /// Like [`Reloaders::with_fn`], for a block whose entries are applied one by one. `apply` returns an error for each
+    /// entry that has no effect.
     #[must_use]
     pub fn with_entries(
         self,
@@ -73,7 +75,7 @@ impl Reloaders {
         self.with(block, Arc::new(Function(apply)))
     }
 
-    /// Appends a reloader that only refuses configurations.
+    /// Appends a reloader that only validates configurations.
     #[must_use]
     pub fn with_check(self, name: &'static str, check: fn(&Config) -> Result<(), Cause>) -> Reloaders {
         self.with(name, Arc::new(Check(check)))

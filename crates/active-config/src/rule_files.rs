@@ -1,5 +1,4 @@
-//! Points out entries of `rule_files` that match no file. Prometheus ignores them, so a typing mistake silently turns
-//! alerts off.
+//! Reports entries of `rule_files` that match no file. Prometheus ignores them, so a typo silently turns alerts off.
 
 use std::path::Path;
 
@@ -12,7 +11,8 @@ use crate::files;
 #[error("rule_files: {0} matches no file")]
 pub(crate) struct UnmatchedPattern(String);
 
-/// The entries that look like mistakes. A wildcard in a folder that exists may wait for files, and is only logged.
+/// Returns the unmatched entries that look like mistakes. A wildcard in an existing folder may match files later, so it
+/// is only logged.
 pub(crate) fn unmatched(config: &Config) -> Vec<UnmatchedPattern> {
     let mut mistakes = Vec::new();
     for pattern in config.rule_files.iter().filter(|pattern| files(pattern).is_empty()) {

@@ -16,7 +16,7 @@ pub struct Source {
     /// `--storage.tsdb.retention.size`. Zero sets no limit.
     pub retention_size: ByteSize,
     pub scrape_features: ScrapeFeatures,
-    /// How often to look for changed files, if at all.
+    /// Interval between checks for changed files. `None` disables automatic reloads.
     pub auto_reload: Option<Duration>,
     /// Reads an environment variable.
     pub variable: fn(&str) -> Option<String>,
@@ -40,12 +40,13 @@ impl Source {
         }
     }
 
-    /// The error has file, line and column.
+    /// Loads the configuration. An error includes file, line and column.
     pub(crate) fn load(&self) -> Result<Config, LoadError> {
         self.load_with(&files, self.lookup())
     }
 
-    /// The patterns of other files in the file, whether those are valid or not. `None` if the file itself is invalid.
+    /// The patterns in `rule_files` and `scrape_config_files`, even if the files that they match are invalid. `None` if
+    /// the main file is invalid.
     pub(crate) fn patterns(&self) -> Option<Vec<String>> {
         let config = self.load_with(&|_| Vec::new(), self.lookup()).ok()?;
         Some([config.rule_files, config.scrape_config_files].concat())

@@ -5,7 +5,7 @@ use httpclient::{Client, EnvironmentProxy};
 
 use crate::Cause;
 
-/// The way to authenticate to a store that Narthex does not support.
+/// The remote write authentication method that Narthex does not support.
 const UNSUPPORTED_CREDENTIALS: &str = "azuread.certificate";
 
 /// A block that Prometheus accepts and Narthex cannot use.
@@ -19,7 +19,7 @@ pub enum UnusableBlock {
     Client { block: String, cause: Cause },
 }
 
-/// Returns an error for entries of `remote_write` that cannot be sent to. The server starts with them.
+/// Returns an error if a `remote_write` entry is unusable. The server starts despite such entries.
 pub fn check_remote_write(config: &Config, proxies: &EnvironmentProxy) -> Result<(), UnusableBlock> {
     if config.unsupported.iter().any(|u| u.block.strip_prefix("remote_write.") == Some(UNSUPPORTED_CREDENTIALS)) {
         return Err(UnusableBlock::Credentials(UNSUPPORTED_CREDENTIALS));
@@ -52,7 +52,7 @@ pub struct SupportedParts {
     pub rules: bool,
     /// The retention of blocks.
     pub retention: bool,
-    /// Their retention by a share of the disk.
+    /// Block retention by a percentage of the disk.
     pub retention_by_disk: bool,
 }
 

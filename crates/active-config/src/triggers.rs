@@ -1,4 +1,4 @@
-//! Starts reloads: at SIGHUP, when a file has changed, and when the tenants file is no longer refused.
+//! Triggers reloads: on SIGHUP, when a file changes, and when the tenants file is no longer rejected.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
@@ -8,33 +8,33 @@ use tokio::signal::unix::Signal;
 
 use crate::{ActiveConfig, Source, files};
 
-/// The shortest interval between two looks for a changed configuration, as in Prometheus.
+/// Minimum interval between checks for a changed configuration, as in Prometheus.
 const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 impl ActiveConfig {
     pub(crate) async fn reload_on_sighup(&self, mut hang_ups: Signal) {
         while hang_ups.recv().await.is_some() {
-            // Both log their outcome.
+            // Both calls log their outcome.
             if self.reload().await.is_ok() {
                 self.reload_peers().await;
             }
         }
     }
 
-    /// Reloads when the configuration or a file that it names has changed, if the source asks for that.
+    /// Reloads when the configuration file or a file that it references changes, if automatic reloads are enabled.
     pub(crate) async fn reload_on_change(&self) {
         let Some((interval, mut seen)) = self.source.auto_reload.zip(self.first_seen.clone()) else { return };
         loop {
             tokio::time::sleep(interval.max(RELOAD_INTERVAL_MIN)).await;
             if seen.is_outdated(&self.source) {
                 seen = Fingerprint::take(&self.source);
-                // `reload` logs its errors. A wrong file is read again when it changes.
+                // `reload` logs its errors. An invalid file is read again when it changes.
                 drop(self.reload().await);
             }
         }
     }
 
-    /// Repeats a reload that has failed with the tenants file, once that file has reloaded itself.
+    /// Retries a reload that failed because of the tenants file, once that file has reloaded successfully.
     pub(crate) async fn reload_after_tenants(&self) {
         let mut waits = self.waits_for_tenants.subscribe();
         while waits.wait_for(|waits| *waits).await.is_ok() {
@@ -48,8 +48,8 @@ impl ActiveConfig {
     }
 }
 
-/// The state of the configuration file and of the files that it names, also if a reload refuses them. It is taken before
-/// the files are loaded, so that a change during the load causes another one.
+/// The state of the configuration file and of the files that it references, even if a reload rejects them. The
+/// fingerprint is taken before the files are loaded, so that a change during the load triggers another reload.
 #[derive(Clone, Debug)]
 pub(crate) struct Fingerprint {
     of_main_file: u64,

@@ -9,7 +9,8 @@ use crate::chunk_files::SealedChunk;
 use crate::series::MemSeries;
 use crate::{Head, work};
 
-/// Counted at the first request, and updated by appends from then on.
+/// Number of sealed chunks by time range. They are counted at the first request, and appends update the counts from
+/// then on.
 pub(crate) struct ChunkCounts {
     length: DurationMs,
     by_start: BTreeMap<TimestampMs, u64>,
@@ -50,13 +51,13 @@ impl ChunkCounts {
         })
     }
 
-    /// `None` if `t` divides a range.
+    /// Removes the counts before `t`. Returns `None` if `t` is inside a range.
     pub(crate) fn without_before(mut self, t: TimestampMs) -> Option<ChunkCounts> {
         self.by_start.retain(|start, _| *start >= t);
         (t.0 % self.length.0 == 0).then_some(self)
     }
 
-    /// Counts the chunks that a series has behind `ends`.
+    /// Counts the chunks that a series has gained after `ends`.
     pub(crate) fn add_since(&mut self, series: &MemSeries, ends: ChunkListEnds) {
         for chunk in series.sealed[ends.sealed..].iter().chain(&late_chunks(series)[ends.late..]) {
             let start = chunk.mint() - chunk.mint().rem_euclid(self.length.0);

@@ -5,7 +5,7 @@
 //! record = len u32 · crc32c u32 · encoding u8 · data   (little-endian; the checksum covers encoding and data)
 //! ```
 //!
-//! The log contains everything that a snapshot does not refer to, so these files need not survive a crash. A snapshot
+//! The WAL contains everything that a snapshot does not refer to, so these files need not survive a crash. A snapshot
 //! syncs them first. A file is deleted when all its chunks are older than any chunk that a kept snapshot refers to.
 
 use std::collections::BTreeMap;
@@ -164,8 +164,8 @@ impl ChunkFiles {
         inner.next_file = inner.next_file.max(referred + 1);
     }
 
-    /// Stores an encoded chunk. If the disk cannot be written, the chunk stays in memory and is written later. This
-    /// is bounded, because the log rejects samples while the disk is full.
+    /// Stores an encoded chunk. If the disk cannot be written, the chunk stays in memory and is written later. This is
+    /// bounded, because the WAL rejects samples while the disk is full.
     pub(crate) fn append(
         &self,
         mint: i64,
@@ -192,7 +192,8 @@ impl ChunkFiles {
         let file = inner.files.get_mut(&number).expect("the current file is open");
         file.maxt = file.maxt.max(maxt);
         if inner.buffer.len() >= BUFFER_BYTES {
-            // Ignored here. The next chunk and the next snapshot try again, and the snapshot reports the error.
+            // The error is ignored here. The next chunk and the next snapshot try again, and the snapshot reports the
+            // error.
             if let Err(e) = flush(&mut inner) {
                 drop(e);
             }
@@ -296,7 +297,7 @@ impl ChunkFiles {
     }
 
     /// Writes and syncs all chunks, so that chunks stored before survive power loss. After a failed sync, all later
-    /// ones fail, too: then only the log has the samples, until the files are opened again.
+    /// ones fail, too: then only the WAL has the samples, until the files are opened again.
     pub(crate) fn sync(&self) -> Result<(), Error> {
         let mut inner = self.inner.lock();
         if inner.sync_failed {
@@ -328,7 +329,7 @@ impl ChunkFiles {
         }
     }
 
-    /// Whether a sync has failed. Then only the log has the chunks stored since the last successful one.
+    /// Whether a sync has failed. Then only the WAL has the chunks stored since the last successful one.
     pub(crate) fn has_failed(&self) -> bool {
         self.inner.lock().sync_failed
     }
@@ -393,7 +394,7 @@ fn read_record(file: &dyn File, offset: u32) -> std::io::Result<Vec<u8>> {
     Ok(record)
 }
 
-/// The length of the record with this header. It is limited to the length of a file, in case the header is damaged.
+/// The length of the record with this header. It is limited to the length of a file, in case the header is corrupt.
 fn record_bytes(header: &[u8; RECORD_HEADER_BYTES]) -> usize {
     let len = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
     RECORD_HEADER_BYTES + usize::try_from(u64::from(len).min(FILE_BYTES)).expect("a file is mapped whole")

@@ -5,9 +5,9 @@ use model::{METRIC_NAME, MatchOp, Matcher};
 
 use crate::work;
 
-/// Maximum memory of the verdicts of all patterns of a selection. Further values are tested each time.
+/// Maximum memory for the cached match results of all patterns of a selection. Further values are tested each time.
 const VERDICTS_BYTES_MAX: usize = 64 << 10;
-/// Memory of a verdict besides the bytes of its value.
+/// Memory of a cached match result besides the bytes of its value.
 const VERDICT_BYTES: usize = 48;
 
 pub(crate) struct Condition<'a> {

@@ -8,11 +8,12 @@ use model::{Exemplar, ExemplarSeries, Labels, SeriesId, TimestampMs};
 /// Memory of an exemplar and of a series besides their labels. The ring grows by doubling.
 const ENTRY_BYTES: usize = 2 * size_of::<(SeriesId, Labels, Exemplar)>();
 const SERIES_BYTES: usize = 2 * size_of::<(SeriesId, Newest)>();
-/// Memory is reserved in steps of this size. The first is free, so that a full budget leaves each tenant its newest.
+/// Memory is reserved in steps of this size. The first step is free, so that each tenant keeps its newest exemplars
+/// even if the budget is full.
 const STEP_BYTES: usize = 16 << 10;
 
-/// The newest exemplar of a series. As Prometheus: older exemplars and repeats are dropped, and of those with the
-/// same timestamp, values that are not larger.
+/// The newest exemplar of a series. As in Prometheus, older exemplars and duplicates are dropped, and so is an exemplar
+/// with the same timestamp unless its value is larger.
 struct Newest {
     at: i64,
     value: f64,
@@ -73,7 +74,7 @@ impl ExemplarRing {
         self.newest.iter().map(|(id, newest)| (*id, newest.labels.clone())).collect()
     }
 
-    /// Adds their exemplars within `range` to these series.
+    /// Adds the exemplars within `range` to the series in `wanted`.
     pub(crate) fn fill(&self, range: model::TimeRange, wanted: &mut foldhash::HashMap<SeriesId, ExemplarSeries>) {
         for (id, _, e) in &self.entries {
             if range.contains(e.timestamp.unwrap_or(TimestampMs(0)))

@@ -1,4 +1,4 @@
-//! Entry points for fuzzing: snapshots and chunk files, with damaged and with valid checksums.
+//! Entry points for fuzzing: snapshots and chunk files, with corrupt and with valid checksums.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -18,8 +18,8 @@ use crate::snapshot::{self, SnapshotFormat};
 const LIMITS: Limits = Limits { partition_count: 4, exemplars_max: 8, metadata_families_max: 8 };
 const ALL: TimeRange = TimeRange { mint: TimestampMs::MIN, maxt: TimestampMs::MAX };
 
-/// Fuzzes a snapshot, as it is and with valid checksums. If it loads, the head must answer queries, accept samples,
-/// and be the same after another snapshot of either format.
+/// Fuzzes a snapshot, as it is and with valid checksums. If it loads, the head must serve queries, accept samples, and
+/// be the same after another snapshot of either format.
 pub fn fuzz_snapshot(bytes: &[u8]) {
     load(bytes);
     load(&snapshot::with_valid_checksums(bytes.to_vec()));

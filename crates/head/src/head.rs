@@ -63,13 +63,13 @@ pub struct Head {
     pub(crate) mint: AtomicI64,
     pub(crate) maxt: AtomicI64,
     pub(crate) appended: AtomicU64,
-    /// Of all tenants together.
+    /// The series usage of all tenants together.
     pub(crate) usage: Mutex<Usage>,
-    /// What was removed of tenants that are forgotten.
+    /// Counts of removed series and chunks of tenants that the head has forgotten.
     pub(crate) forgotten: Mutex<RemovedCounts>,
     pub(crate) limits_of: std::sync::OnceLock<LimitsOf>,
     pub(crate) metadata_budget: std::sync::OnceLock<Budget>,
-    /// Metadata that was not stored because its tenant has too much.
+    /// How often metadata was not stored because its tenant has too much.
     pub(crate) dropped_metadata: AtomicU64,
     pub(crate) has_room: std::sync::OnceLock<crate::select::HasRoom>,
     pub(crate) matches: crate::matches::MatchCache,
@@ -86,7 +86,7 @@ pub type Keep<'a> = &'a dyn Fn(TimestampMs) -> bool;
 /// Problems found while a batch was applied.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ApplyOutcome {
-    /// Samples of unknown series. They only occur after damage to the log.
+    /// Samples of unknown series. They only occur after WAL corruption.
     pub unknown_series_samples: u64,
     /// Definitions whose labels differ from the known ones of the same id.
     pub conflicting_definitions: u64,
@@ -130,13 +130,14 @@ impl Head {
         self.tenants.read().iter().map(|(id, tenant)| (id.clone(), tenant.clone())).collect()
     }
 
-    /// Asks `limits_of` whenever exemplars or metadata are applied. Only the first call has an effect.
+    /// Sets the source of per-tenant limits. `limits_of` is called whenever exemplars or metadata are applied. Only the
+    /// first call has an effect.
     pub fn limit_tenants(&self, limits_of: impl Fn(&TenantId) -> TenantLimits + Send + Sync + 'static) {
         self.limits_of.get_or_init(|| Box::new(limits_of));
     }
 
-    /// Keeps further metadata within `budget`, and exemplars within theirs of the same process. What the snapshot had
-    /// stays. Only the first call has an effect.
+    /// Limits new metadata to `budget`, and new exemplars to the exemplar budget of the same process. Data from the
+    /// snapshot is kept. Only the first call has an effect.
     pub fn limit_memory(&self, budget: Budget) {
         let budget = self.metadata_budget.get_or_init(|| budget);
         for (id, tenant) in self.all_tenants() {
@@ -270,8 +271,8 @@ impl Head {
         None
     }
 
-    /// Applies a logged batch. Readers see all of it or nothing. After an error, the batch can be applied again
-    /// without duplicating samples.
+    /// Applies a batch that is in the WAL. Readers see all of it or nothing. After an error, the batch can be applied
+    /// again without duplicating samples.
     pub fn apply(&self, position: u64, batch: &Batch, refs: &Refs) -> Result<ApplyOutcome, Error> {
         self.apply_kept(position, batch, refs, None)
     }
@@ -298,8 +299,8 @@ impl Head {
         Ok(applied)
     }
 
-    /// Applies one section during replay of a log. Sections of different partitions may be applied in parallel, those
-    /// of one partition in order. Samples that the snapshot contains are skipped. There must be no readers yet.
+    /// Applies one section during WAL replay. Sections of different partitions may be applied in parallel, those of one
+    /// partition in order. Samples that the snapshot contains are skipped. There must be no readers yet.
     pub fn replay_section(
         &self,
         position: u64,
@@ -335,7 +336,7 @@ impl Head {
     ) -> Result<ApplyOutcome, Error> {
         let mut applied = ApplyOutcome::default();
         let Some(mut partition) = tenant.get(section.partition) else {
-            // Only possible in a log with another partition count.
+            // Only possible in a WAL with another partition count.
             return Ok(applied);
         };
         if tenant.applied(section.partition) >= position {
@@ -360,7 +361,7 @@ impl Head {
                     }
                 }
                 Column::Floats(floats) => {
-                    // Batches from the log or from a peer come without positions.
+                    // Batches from the WAL or from a peer come without the positions of their series.
                     let mut found = Vec::new();
                     let hints = refs.split_off(..floats.run_count()).unwrap_or_else(|| {
                         partition.find_all(&floats, &mut found, drop);

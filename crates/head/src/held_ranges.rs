@@ -1,4 +1,5 @@
-//! Which time ranges a partition has samples in. The closer asks every few seconds, and the answer rarely changes.
+//! The time ranges in which a partition has samples. The closer requests them every few seconds, and the result rarely
+//! changes.
 
 use std::collections::{BTreeSet, btree_set};
 
@@ -12,15 +13,15 @@ use crate::work;
 /// ones.
 const RANGES_MAX: i64 = 1024;
 
-/// The last answer, and the times of the samples that were appended since. The default knows nothing.
+/// The last result, and the time span of the samples that were appended since. The default has no cached result.
 #[derive(Default)]
 pub(crate) struct HeldRanges {
-    /// The `from` and `length` of the last answer.
+    /// The `from` and `length` of the last result.
     asked: Option<(TimestampMs, DurationMs)>,
     starts: BTreeSet<TimestampMs>,
     appended_mint: i64,
     appended_maxt: i64,
-    /// `None` until they are requested.
+    /// `None` until the counts are first requested.
     pub(crate) chunk_counts: Option<ChunkCounts>,
 }
 
@@ -39,7 +40,7 @@ impl HeldRanges {
         length: DurationMs,
     ) -> btree_set::Range<'_, TimestampMs> {
         let first_wanted = TimestampMs(from.0.div_euclid(length.0).saturating_mul(length.0));
-        // An answer from an earlier time includes this one.
+        // A result for an earlier `from` includes the result for this one.
         let earlier = self.asked.filter(|asked| asked.0 <= from && asked.1 == length && first_wanted == from);
         let from = earlier.map_or(from, |asked| asked.0);
         let ranges = |mint: i64, maxt: i64| {

@@ -1,4 +1,4 @@
-//! Lets batches be applied while a large selection notes what is visible of its series. Each batch first reports the
+//! Lets batches be applied while a large selection records the visible part of its series. Each batch first reports the
 //! state of its series, and the selection takes the earliest state of each.
 
 use batch::{Batch, Column};
@@ -12,9 +12,10 @@ use crate::tenant::Tenant;
 
 #[derive(Default)]
 pub(crate) struct Isolation {
-    /// Held by the one [`Reader`]. It is taken before the apply lock.
+    /// Locked by the only active [`Reader`]. It is taken before the apply lock.
     turn: Mutex<()>,
-    /// Taken after the apply lock, and before the lock of an index.
+    /// The series that batches have changed during the read. The lock is taken after the apply lock, and before the
+    /// lock of an index.
     changed: Mutex<Option<ChangedSeries>>,
 }
 
@@ -39,7 +40,7 @@ impl Isolation {
         self.changed.lock().is_some()
     }
 
-    /// Must be called under the apply lock.
+    /// Records the state of a batch's series for the active reader. Must be called under the apply lock.
     pub(crate) fn before_apply(&self, tenant: &Tenant, batch: &Batch) {
         if let Some(changed) = self.changed.lock().as_mut().filter(|changed| changed.tenant == *batch.tenant()) {
             for (id, visible) in states_of(tenant, batch) {
@@ -73,7 +74,7 @@ impl Drop for Reader<'_> {
     }
 }
 
-/// What is visible of the series for which a batch has samples.
+/// The visible part of each series for which a batch has samples.
 fn states_of(tenant: &Tenant, batch: &Batch) -> Vec<(SeriesId, Visible)> {
     let mut states = Vec::new();
     for section in batch.sections() {

@@ -13,16 +13,16 @@ pub(crate) fn sorted_by_labels(
     series: &[(u32, SelectedSeries)],
     range: TimeRange,
 ) -> Vec<(u32, SelectedSeries)> {
-    // A list that grows is copied, while unused capacity takes no memory.
+    // Preallocate for all labels: a growing list is copied, while unused capacity takes no memory.
     let label_count = tenant.walk().map(|index| index.postings().series_symbols().len()).sum();
-    // Each partition has its own symbols. These are common to all.
+    // Each partition has its own symbols. `common` numbers the labels across all partitions.
     let mut common = Symbols::with_text_capacity(tenant.symbol_bytes());
     let mut keys = Vec::with_capacity(label_count);
     let mut ends = Vec::with_capacity(series.len());
     // The place in `series` of each key.
     let mut places: Vec<u32> = Vec::with_capacity(series.len());
     let mut first = series.len();
-    // Backwards, as `Tenant::walk`.
+    // Visit the partitions backwards, as `Tenant::walk` does.
     for of_partition in series.chunk_by(|a, b| a.0 == b.0).rev() {
         first -= of_partition.len();
         let index = tenant.lock(of_partition[0].0);

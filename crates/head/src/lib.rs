@@ -3,8 +3,8 @@
 //! A batch is applied and seen as a whole ([`Head::apply`]). A reader sees all of a scrape or nothing of it, although
 //! partitions have separate locks. Snapshots make restarts short.
 //!
-//! The head never reads the clock, starts no thread that outlives a call, does not know logs, sealing or replicas,
-//! and does not decide which samples are admitted.
+//! The head never reads the clock, starts no thread that outlives a call, knows nothing of the WAL, sealing or
+//! replicas, and does not decide which samples are admitted.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod chunk_counts;

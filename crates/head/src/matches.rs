@@ -17,7 +17,7 @@ pub(crate) const SERIES_MAX: usize = 65_536;
 /// Memory of an entry without its key and its lists.
 const ENTRY_BYTES: usize = 256;
 
-/// By [`storage::SelectRequest::series_key`]. The lock is held for one look-up or insertion.
+/// The matches of selectors, by [`storage::SelectRequest::series_key`]. The lock is held for one lookup or insertion.
 pub(crate) struct MatchCache(Mutex<Cache<Vec<u8>, Arc<Matches>, ByBytes>>);
 
 /// The series of a selector in each index.
@@ -75,7 +75,7 @@ impl Matches {
         self.indexes.iter().map(move |(bounds, end)| (*bounds, &self.refs[std::mem::replace(&mut start, *end)..*end]))
     }
 
-    /// The number of series that indexes with these bounds have got since. `None` if they must be searched anew.
+    /// The number of series added between the search and `bounds`. `None` if the indexes must be searched again.
     pub(crate) fn added_until(&self, bounds: &[Bounds]) -> Option<usize> {
         let added =
             self.indexes.iter().zip(bounds).map(|((then, _), now)| now.added_since(*then).map(|refs| refs.len()));

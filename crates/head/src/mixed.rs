@@ -1,6 +1,6 @@
 //! Finds counters that two senders write. Their samples arrive out of order, and sorted by time they jump between two
-//! rising rows of values. The late samples of retries and backlogs fit between the timely ones.
-//! A sender whose clock steps back mixes its new samples with its old ones in the same way, but only for the length of the step.
+//! rising sequences of values. The late samples of retries and backlogs fit between the timely ones. A sender whose
+//! clock steps back mixes its new samples with its old ones in the same way, but only for the length of the step.
 
 use chunkenc::XorDecoder;
 use model::{DurationMs, Labels, TenantId, TimestampMs};
@@ -11,18 +11,19 @@ use crate::head::Head;
 use crate::partition::Partition;
 use crate::postings::SeriesRef;
 
-/// Series that one call examines, and of these in one partition. They bound its work and the time of each lock.
+/// Maximum number of series that one call examines, in total and per partition. These limits bound its work and the
+/// time of each lock.
 const SERIES_MAX: usize = 256;
 const SERIES_PER_PARTITION_MAX: usize = 16;
-/// Sealed chunks of each kind that are read of a series.
+/// Maximum number of sealed chunks of each kind that are read per series.
 const CHUNKS_MAX: usize = 8;
 
-/// Older samples are not examined.
+/// Samples older than this are not examined.
 const WINDOW: DurationMs = DurationMs::mins(30);
-/// The last fall must be this recent.
+/// The last decrease must be at most this old.
 const FALL_AGE_MAX: DurationMs = DurationMs::mins(10);
 const FALLS_MIN: u32 = 10;
-/// So many timely samples must not fall up to the step of a clock. That tells a counter from a gauge.
+/// This many timely samples up to a clock step must not decrease. That distinguishes a counter from a gauge.
 const MONOTONIC_MIN: usize = 8;
 
 const COUNTER_SUFFIXES: [&str; 3] = ["_total", "_count", "_bucket"];
@@ -35,7 +36,7 @@ enum Arrival {
 
 type Sample = (i64, Arrival, f64);
 
-/// What is copied of a series under the lock of its partition.
+/// The data of a series that is copied under the lock of its partition.
 struct Candidate {
     labels: Labels,
     samples: Vec<Sample>,
@@ -51,7 +52,7 @@ impl Head {
         let mut candidates = Vec::new();
         for (id, tenant) in rotated(tenants.len(), seed).map(|at| &tenants[at]) {
             let partition_count = tenant.index_count();
-            // Backwards, as `Tenant::walk`.
+            // Visit the partitions backwards, as `Tenant::walk` does.
             for number in rotated(partition_count as usize, seed).rev() {
                 let room = SERIES_PER_PARTITION_MAX.min(SERIES_MAX - candidates.len());
                 let partition = tenant.lock(number as u32);
@@ -75,7 +76,7 @@ impl Head {
     }
 }
 
-/// Each number below `len` once.
+/// Yields each number below `len` once.
 fn rotated(len: usize, seed: u32) -> impl DoubleEndedIterator<Item = usize> {
     let first = seed as usize % len.max(1);
     (first..len).chain(0..first)
@@ -102,7 +103,7 @@ impl Candidate {
         Some(Candidate { labels: partition.postings().labels(r), samples, sealed })
     }
 
-    /// Leaves damaged chunks to queries, which report them.
+    /// Decodes the sealed chunks. Skips corrupt chunks, because queries report them.
     fn read_sealed(&mut self, files: &ChunkFiles) {
         for (chunk, arrival) in &self.sealed {
             let mut bytes = Vec::new();
@@ -121,10 +122,10 @@ fn decode(chunk: &[u8], arrival: Arrival, samples: &mut Vec<Sample>) {
     }
 }
 
-/// The time of the last fall between a late and a timely sample, if there are enough of them. A gauge with the name of a
-/// counter falls too, so the values must also form two rows that never fall, and that rise.
+/// The time of the last decrease between a late and a timely sample, if there are enough decreases. A gauge with the
+/// name of a counter decreases too, so the values must also form two sequences that never decrease, and that increase.
 fn last_jump(samples: &[Sample]) -> Option<i64> {
-    // The last values of the two rows.
+    // The last values of the two sequences.
     let mut high = samples.first()?.2;
     let mut low: Option<f64> = None;
     let mut rises = 0;
@@ -138,7 +139,7 @@ fn last_jump(samples: &[Sample]) -> Option<i64> {
             rises += u32::from(low.is_some_and(|low| value > low));
             low = Some(value);
         } else {
-            // A gauge, or the reset of a counter. The count begins again.
+            // This is a gauge, or a counter reset. Restart the counts.
             high = value;
             low = None;
             rises = 0;

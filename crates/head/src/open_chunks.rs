@@ -3,7 +3,7 @@
 //! All chunks begin at the same half hour and grow at different speeds. With an allocation for each, the slow ones keep
 //! the allocator from reusing the pages that the fast ones have left, which wastes more memory than the chunks take.
 //!
-//! Here each chunk has a slot with some room to grow. A chunk that outgrows its slot gets a new one at the end. When a
+//! Here each chunk has a slot with spare capacity. A chunk that outgrows its slot gets a new one at the end. When a
 //! sixteenth of the bytes are abandoned, all chunks are packed into new slots, in the order of their series. That is
 //! the order in which they are written and read.
 
@@ -18,7 +18,7 @@ pub(crate) const OPEN_CHUNK_BYTES_MAX: usize = 4096;
 const SEGMENT_BYTES: usize = 12 << 10;
 /// Slots are multiples of this, so that 32 bits address 32 GiB.
 const WORD_BYTES: usize = 8;
-/// Holds the first samples of a chunk.
+/// Minimum size of a slot. It holds the first samples of a chunk.
 const SLOT_BYTES_MIN: usize = 32;
 
 /// The size of a new slot for a chunk of this length.
@@ -98,7 +98,7 @@ pub(crate) struct OpenChunks {
 }
 
 impl OpenChunks {
-    /// Makes room for exactly this many more series.
+    /// Reserves capacity for exactly `count` more series.
     pub(crate) fn reserve(&mut self, count: usize) {
         self.slots.reserve_exact(count);
     }

@@ -24,7 +24,7 @@ use crate::symbols::reserve_eighth;
 pub(crate) struct Partition {
     /// Maps ids to positions in `ids` and `series`. Short ids find their series here, too.
     by_id: HashTable<SeriesRef>,
-    /// Separate from `series`, so that a lookup touches only a fifth of the memory.
+    /// The series IDs. They are separate from `series`, so that a lookup touches only a fifth of the memory.
     ids: Vec<SeriesId>,
     series: Vec<MemSeries>,
     open_chunks: OpenChunks,
@@ -38,14 +38,14 @@ pub(crate) struct Partition {
     postings: Arc<Postings>,
     /// The metric names of the series with [`MemSeries::had_histograms`].
     histogram_metrics: foldhash::HashSet<Box<str>>,
-    /// Whatever changes samples must note them here, or reset this.
+    /// The cached time ranges with samples. Code that changes samples must record them here, or reset this field.
     held: HeldRanges,
     /// Incremented when series get new numbers.
     epoch: u32,
     removed: RemovedCounts,
 }
 
-/// What was removed since the process started.
+/// Counts of series and chunks that were removed since the process started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RemovedCounts {
     pub(crate) series: u64,
@@ -69,7 +69,8 @@ impl Bounds {
         Bounds { epoch: (bits >> 32) as u32, series_count: bits as u32 }
     }
 
-    /// The series that the partition has got since `earlier`. `None` if that is not earlier, or series got new numbers.
+    /// The series that were added since `earlier`. `None` if `earlier` is not an earlier state, or series were
+    /// renumbered.
     pub(crate) fn added_since(self, earlier: Bounds) -> Option<Range<SeriesRef>> {
         let is_continued = self.epoch == earlier.epoch && self.series_count >= earlier.series_count;
         is_continued.then_some(earlier.series_count..self.series_count)
@@ -85,7 +86,7 @@ pub(crate) struct SelectedSeries {
 }
 
 fn hash(id: SeriesId) -> u64 {
-    // The table also needs different high bits.
+    // The hash table also needs distinct high bits.
     (ShortIdBytes::MIN.shorten(id).0 as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
@@ -125,8 +126,8 @@ impl Partition {
         }
     }
 
-    /// Replaces short ids with the ids that they stand for, up to the first unknown one. Among several series, the order
-    /// of the last batches decides.
+    /// Replaces short IDs with the IDs that they stand for, up to the first unknown one. If several series match, the
+    /// order of the last batches decides.
     pub(crate) fn complete_ids(&self, ids: &mut [SeriesId], stands_for: impl Fn(SeriesId, SeriesId) -> bool) {
         let fits = |short: SeriesId, r: SeriesRef| self.ids.get(r as usize).is_some_and(|id| stands_for(short, *id));
         let mut expected = SeriesRef::MAX;
@@ -203,7 +204,7 @@ impl Partition {
         }
     }
 
-    /// Joins what a snapshot has of the same series. `None` if two of them have the same id.
+    /// Builds a partition from the parts of its series in a snapshot. `None` if two series have the same ID.
     pub(crate) fn restore(
         ids: Vec<SeriesId>,
         next: Vec<SeriesRef>,
@@ -227,7 +228,7 @@ impl Partition {
         &self.next
     }
 
-    /// Makes room for exactly this many more series.
+    /// Reserves capacity for exactly `count` more series.
     pub(crate) fn reserve(&mut self, count: usize) {
         self.ids.reserve_exact(count);
         self.next.reserve_exact(count);
@@ -414,7 +415,7 @@ impl Partition {
         }
     }
 
-    /// Whether a series is marked, and has got no sample since.
+    /// Whether a series is marked for removal, and has received no sample since.
     pub(crate) fn is_removable(&self, r: SeriesRef) -> bool {
         !self.is_live(r) && self.get(r).is_empty()
     }

@@ -115,7 +115,7 @@ impl Postings {
     pub(crate) fn add(&mut self, labels: PackedLabels<'_>) -> SeriesRef {
         let r = SeriesRef::try_from(self.series_ends.len()).expect("fewer than 2^32 series in a partition");
         work::note(|work| work.visits += 1);
-        // The series before is mostly of the same target, and comparing is quicker than a lookup.
+        // The previous series is usually from the same target, and comparing with it is quicker than a lookup.
         let mut before = r.checked_sub(2).map_or(0, |r| self.series_ends[r as usize])..self.series_symbols.len();
         for label in labels.split() {
             let expected = before.next().map(|at| self.series_symbols[at]);
@@ -170,7 +170,7 @@ impl Postings {
         part(&self.series_symbols, &self.series_ends, r)
     }
 
-    /// Empty if the series has none.
+    /// The metric name of a series. Empty if it has none.
     pub(crate) fn metric_name(&self, r: SeriesRef) -> &str {
         self.find_name(METRIC_NAME).and_then(|name| self.value_of(r, name)).unwrap_or("")
     }

@@ -1,7 +1,8 @@
 //! Removes series that have ended or were deleted, in two steps.
 //!
 //! A series without samples is first marked: its next sample must come with its definition. A batch that was checked
-//! before may still be on its way to the log. The owner of the head removes marked series once such batches are applied.
+//! before may still be on its way to the WAL. The owner of the head removes marked series once such batches are
+//! applied.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -72,7 +73,8 @@ impl Head {
     }
 }
 
-/// `change` returns `None` if its series got new numbers, as in a split. The walk then starts again.
+/// Calls `change` for each index and sums the results. `change` returns `None` if its series were renumbered, as in a
+/// split. The walk then starts again.
 fn sum_over_indexes(tenant: &Tenant, mut change: impl FnMut(Index<'_>) -> Option<usize>) -> usize {
     let mut sum = 0;
     while tenant.walk().try_for_each(|index| change(index).map(|count| sum += count)).is_none() {}
@@ -84,7 +86,7 @@ pub(crate) struct Rebuild {
     old: UnlockedIndex,
     old_ids: Vec<SeriesId>,
     old_usage: Usage,
-    /// Numbers in the old index, like `kept`.
+    /// The marked series. Like `kept`, it has their numbers in the old index.
     marked: Vec<SeriesRef>,
     kept: Vec<SeriesRef>,
     postings: Postings,

@@ -41,13 +41,14 @@ const UNUSED_BYTES_MAX: usize = 16 << 10;
 /// at once.
 const BATCH_CHUNKS: usize = 1536;
 
-/// If a tenant has got more series since a selector was searched, searching again is cheaper than checking them all.
+/// If a tenant has gained more series than this since a selector was searched, searching again is cheaper than checking
+/// them all.
 const ADDED_SERIES_MAX: usize = 4096;
 
-/// A larger selection notes what is visible without the apply lock: see `isolation.rs`.
+/// A selection with more series records their visible part without the apply lock: see `isolation.rs`.
 pub(crate) const LOCKED_SERIES_MAX: usize = 16_384;
 
-/// A list of series, or of label names or values, up to this size is never refused.
+/// A list of series, or of label names or values, up to this size is never rejected.
 const LIST_BYTES_FREE: usize = 1 << 20;
 
 /// A graph shows a series for the lookback, or the window of `rate`, after its last sample. Label values include it for
@@ -83,7 +84,7 @@ pub struct Selection {
     batch_series: usize,
     /// Expected size of the next batch in bytes, from the last one.
     batch_bytes: usize,
-    /// Number of damaged chunks that were skipped. `None` means that they are errors.
+    /// Number of corrupt chunks that were skipped. `None` means that they are errors.
     skipped_chunks: Option<usize>,
     skipped_range: Option<TimeRange>,
 }
@@ -114,14 +115,15 @@ impl Head {
         })
     }
 
-    /// A time range that includes the damaged chunks that selections have skipped. `None` once the head has dropped them.
+    /// A time range that includes the corrupt chunks that selections have skipped. `None` once the head has dropped
+    /// them.
     pub fn skipped_range(&self) -> Option<TimeRange> {
         let range = *self.skipped_range.lock();
         range.filter(|range| self.overlaps(*range))
     }
 
-    /// Lets `has_room` refuse long lists of labels, and large selections for queries: each holds a list of its series
-    /// until it is read. It is asked for one selection at a time. Only the first call has an effect.
+    /// Lets `has_room` reject long lists of labels, and large selections for queries: each holds a list of its series
+    /// until it is read. `has_room` is called for one selection at a time. Only the first call has an effect.
     pub fn limit_selections(&self, has_room: impl Fn(usize) -> bool + Send + Sync + 'static) {
         self.has_room.get_or_init(|| Box::new(has_room));
     }
@@ -225,7 +227,7 @@ impl Head {
         let Some(matches) = self.find_matches(tenant, partitions, &bounds, request)? else { return Ok(None) };
         let count = matches.series_count();
         let mut found = Vec::with_capacity(count);
-        // One at a time, because `has_room` sees the memory of a list only once it is filled.
+        // Large selections run one at a time, because `has_room` sees the memory of a list only once it is filled.
         let reader = (count > LOCKED_SERIES_MAX).then(|| self.isolation.reader());
         let bytes = count * size_of::<(u32, SelectedSeries)>();
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
@@ -237,7 +239,7 @@ impl Head {
         }
         let mut parts =
             Vec::from_iter(partitions.iter().zip(matches.indexes()).filter(|(_, (_, refs))| !refs.is_empty()));
-        // Backwards, as `Tenant::walk`.
+        // Visit the partitions backwards, as `Tenant::walk` does.
         while let Some((p, (bounds, refs))) = parts.pop() {
             let index = tenant.lock(*p);
             let Some(visible) = index.visible(refs, bounds) else { return Ok(None) };
@@ -377,7 +379,7 @@ impl Head {
     }
 }
 
-/// Distinct label names or values. They grow only while the process has room.
+/// Distinct label names or values. The set grows only while the process has free memory.
 struct Texts<'a> {
     found: HashSet<String>,
     limit: usize,
@@ -403,7 +405,7 @@ impl ValueSet for Texts<'_> {
             self.found.extend(all.into_iter().take(self.limit));
             self.unchecked_bytes = 0;
         }
-        // The table may be half full.
+        // Count each entry twice, because the table may be half full.
         self.unchecked_bytes += 2 * size_of::<String>() + text.len();
         if self.unchecked_bytes > LIST_BYTES_FREE {
             self.unchecked_bytes = 0;
@@ -446,24 +448,24 @@ struct Part {
 }
 
 enum Place {
-    /// In `data`.
+    /// A range of `data`.
     Copied(Range<usize>),
-    /// In `sealed`. If the chunk was still open when the query started, only its first samples are visible.
+    /// An index into `sealed`. If the chunk was still open when the query started, only its first samples are visible.
     Sealed(usize, Option<u16>),
 }
 
 impl Selection {
-    /// Skips damaged chunks instead of returning an error.
+    /// Skips corrupt chunks instead of returning an error.
     pub fn without_damaged(self) -> Selection {
         Selection { skipped_chunks: Some(0), ..self }
     }
 
-    /// Number of damaged chunks that were skipped.
+    /// Number of corrupt chunks that were skipped.
     pub fn skipped_chunks(&self) -> usize {
         self.skipped_chunks.unwrap_or(0)
     }
 
-    /// A time range that includes those chunks.
+    /// A time range that includes the skipped chunks.
     pub fn skipped_range(&self) -> Option<TimeRange> {
         self.skipped_range
     }

@@ -193,7 +193,7 @@ impl MemSeries {
         let open_histograms = late.and_then(|rare| rare.open.as_ref()).map_or(0, OpenHistograms::sample_count);
         Visible {
             sealed: self.dropped + u32::try_from(self.sealed.len()).unwrap_or(u32::MAX),
-            // One of the two is zero.
+            // At least one of the two counts is zero.
             open_samples: self.open.sample_count() + open_histograms,
             late_chunks: late.map_or(0, |l| u32::try_from(l.chunks.len()).unwrap_or(u32::MAX)),
             late_samples: late.map_or(0, |l| u16::try_from(l.samples.len()).unwrap_or(u16::MAX)),

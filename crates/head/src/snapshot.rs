@@ -1,4 +1,4 @@
-//! Snapshots, from which a restart begins instead of reading the whole log.
+//! Snapshots, from which a restart begins instead of reading the whole WAL.
 //!
 //! ```text
 //! file      = ("NTXSNAP1" | "NTXSNAP2") · frame*       `chunks/snapshots/<position, 20 digits>`; two are kept
@@ -27,11 +27,11 @@
 //! Version 2 has frames of indexes instead of partitions, and only it compresses frames.
 //!
 //! With flag 1, open chunks of floats end with the state of their encoder, so that loading does not decode them. Older
-//! programs ignore the flags and all bytes after the last sample.
+//! binaries ignore the flags and all bytes after the last sample.
 //!
 //! Partitions are written one after the other, each with its own position. A replay skips what each contains. Sealed
 //! chunks are referred to, not copied. Files created while the snapshot is written are listed at its end. `extra` is
-//! the state of the snapshot's owner at `position`, and its peers had the log up to `covered`.
+//! the state of the snapshot's owner at `position`, and its peers had the WAL up to `covered`.
 
 mod frames;
 mod index;
@@ -56,7 +56,7 @@ mod kind {
     pub(super) const EXEMPLARS: u8 = 3;
     pub(super) const END: u8 = 4;
     pub(super) const INDEX: u8 = 5;
-    /// Added to any of the others.
+    /// Flag that is added to any other frame kind if the body is compressed.
     pub(super) const COMPRESSED: u8 = 128;
 }
 
@@ -65,7 +65,7 @@ mod kind {
 pub enum SnapshotFormat {
     /// Each series has the text of its labels. All versions can open it.
     Plain,
-    /// Smaller, and quicker to load. Versions without the feature `compact-formats` refuse it.
+    /// Smaller, and quicker to load. Versions without the feature `compact-formats` reject it.
     Compact,
 }
 
@@ -85,13 +85,13 @@ fn is_of_known_version(file: &[u8]) -> bool {
 /// The state from which a head was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredState {
-    /// The log is needed from the position after this one.
+    /// The position of the snapshot. The WAL is needed from the next position on.
     pub position: u64,
     /// The owner's state at `position`; empty without a snapshot.
     pub extra: Vec<u8>,
-    /// The owner's peers need no record of the log up to this position; 0 if that is not known.
+    /// The owner's peers need no WAL record up to this position; 0 if that is not known.
     pub covered: u64,
-    /// Damaged snapshots that were skipped, with the reason.
+    /// Corrupt snapshots that were skipped, with the reason.
     pub damaged: Vec<String>,
 }
 

@@ -16,7 +16,7 @@ use crate::Error;
 /// The folder of the snapshots, within the data directory.
 pub const SNAPSHOTS_FOLDER: &str = "chunks/snapshots";
 const EARLIER_FOLDER: &str = "snapshots";
-/// Says that the first snapshot needs a link, although the earlier version has left none.
+/// Name of a marker file: the first snapshot needs a link, even if the earlier version left no snapshot.
 const INHERITED: &str = "inherited";
 const KEPT: usize = 2;
 
@@ -48,7 +48,7 @@ impl SnapshotFiles {
         self.list_in(&self.folder)
     }
 
-    /// The same, where earlier versions have them.
+    /// Like [`SnapshotFiles::list`], in the folder that earlier versions use.
     pub(crate) fn list_earlier(&self) -> Result<Vec<(u64, PathBuf)>, Error> {
         self.list_in(&self.earlier)
     }
@@ -68,7 +68,7 @@ impl SnapshotFiles {
         let own = self.list()?;
         let earlier = self.list_earlier()?;
         let newest = |all: &[(u64, PathBuf)]| all.last().map(|(position, _)| *position);
-        // Older ones are left-overs, or come from a backup.
+        // If the snapshots in the earlier folder are older, they are leftovers or come from a backup.
         if newest(&earlier) >= newest(&own) {
             earlier.iter().try_for_each(|(_, path)| self.link(path, &self.folder))?;
         }

@@ -39,7 +39,8 @@ impl Head {
     /// Returns the size over all tenants.
     pub fn stats(&self) -> HeadStats {
         let mut stats = HeadStats { appended_samples: self.appended.load(Ordering::Relaxed), ..HeadStats::default() };
-        // Both are read at one moment, so that a tenant that is being forgotten counts once.
+        // Read the tenants and the forgotten counts under one lock, so that a tenant that is being forgotten counts
+        // once.
         let forgotten = self.forgotten.lock();
         let tenants: Vec<_> = self.tenants.read().values().cloned().collect();
         (stats.removed_series, stats.removed_chunks) = (forgotten.series, forgotten.chunks);

@@ -72,7 +72,7 @@ impl Symbols {
         symbol
     }
 
-    /// `label` is a buffer.
+    /// Finds the symbol of a label. `label` is a scratch buffer.
     pub(crate) fn find(&self, name: &str, value: &str, label: &mut LabelsWriter) -> Option<Symbol> {
         label.clear();
         label.push(name, value);
@@ -107,8 +107,8 @@ pub(crate) fn part<'a, T>(all: &'a [T], ends: &[usize], number: u32) -> &'a [T] 
     &all[start..ends[number]]
 }
 
-/// Makes room for `more` elements. Grows by an eighth, because doubling would leave a quarter of the memory unused on
-/// average.
+/// Reserves capacity for `more` elements. Grows by an eighth, because doubling would leave a quarter of the memory
+/// unused on average.
 pub(crate) fn reserve_eighth<T>(list: &mut Vec<T>, more: usize) {
     if list.capacity() - list.len() < more {
         list.reserve_exact((list.len() / 8).max(more).max(16));

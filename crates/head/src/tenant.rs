@@ -23,7 +23,8 @@ use crate::work;
 
 /// Beyond this many series, each partition gets its own index. No batch is applied during the split.
 pub(crate) const SHARED_SERIES_MAX: usize = 32_768;
-/// The same for [`Postings::unshared_bytes`]. It bounds the memory that the split adds, which no limit has admitted.
+/// The index is also split when [`Postings::unshared_bytes`] exceeds this. It bounds the memory that the split adds,
+/// which no limit has admitted.
 const UNSHARED_BYTES_MAX: usize = 32 << 20;
 
 pub(crate) struct Tenant {
@@ -61,7 +62,7 @@ impl Index<'_> {
         UnlockedIndex { postings: self.postings().clone(), bounds: self.bounds(), scope: self.scope }
     }
 
-    /// Whether this is a shared index that has no room for `more` series.
+    /// Whether this is a shared index that has no capacity for `more` series.
     pub(crate) fn needs_split(&self, more: usize) -> bool {
         self.scope.is_shared()
             && (self.ids().len() + more > SHARED_SERIES_MAX || self.postings().unshared_bytes() > UNSHARED_BYTES_MAX)
@@ -72,7 +73,7 @@ impl Drop for Index<'_> {
     fn drop(&mut self) {
         work::note(|work| work.is_locked = false);
         let bounds = self.bounds().to_bits();
-        // A store would take the cache line from all other cores.
+        // Compare first: an unconditional store would take the cache line from all other cores.
         if self.published_bounds.load(Ordering::Relaxed) != bounds {
             self.published_bounds.store(bounds, Ordering::Relaxed);
         }
@@ -189,8 +190,8 @@ impl Tenant {
         if self.is_split() { self.partition_count } else { 1 }
     }
 
-    /// Like [`Tenant::indexes`], against the order of writes. So a write meets a long walk once, and does not follow it
-    /// from lock to lock.
+    /// Like [`Tenant::indexes`], in the opposite order to writes. So a write waits for a long walk only once, and does
+    /// not follow it from lock to lock.
     pub(crate) fn walk(&self) -> impl Iterator<Item = Index<'_>> {
         self.indexes().rev()
     }

@@ -300,7 +300,7 @@ fn label_values_leave_out_series_that_ended_over_an_hour_before_the_range() {
 enum Step {
     Append(Vec<(u32, i64, u8)>),
     Snapshot(SnapshotFormat),
-    /// Simulates power loss. The log, here a list of batches, restores what the snapshot lacks.
+    /// Simulates power loss. The WAL, here a list of batches, restores what the snapshot lacks.
     Restart,
 }
 

@@ -31,7 +31,7 @@ pub struct Size {
 pub struct NewSeries<'a> {
     pub id: SeriesId,
     pub labels: PackedLabels<'a>,
-    /// What it adds to the head after the earlier series of its batch.
+    /// The size that the series adds to the head after the earlier series of its batch.
     pub size: Size,
 }
 
@@ -55,11 +55,11 @@ impl SubAssign for Size {
     }
 }
 
-/// What the head holds of one tenant.
+/// One tenant's usage of the head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TenantUsage {
     pub size: Size,
-    /// Series in the partitions that were asked for.
+    /// Number of series in the requested partitions.
     pub series_in_partitions: u64,
     pub exemplars: u64,
     pub metadata_families: u64,
@@ -87,12 +87,14 @@ impl UsageKey {
     }
 }
 
-/// Its lock is taken after that of an index, and the head's after a tenant's.
+/// Series counts and estimated memory of a tenant or of the head. Its lock is taken after that of an index, and the
+/// head's lock after a tenant's.
 #[derive(Debug, Default)]
 pub(crate) struct Usage {
     total: Size,
     series_by_partition: Vec<u64>,
-    /// A small tenant has nearly as many metrics as series. So they are counted only once it is near a limit, or large.
+    /// Sizes by job and metric. A small tenant has nearly as many metrics as series, so these are counted only once the
+    /// tenant is near a limit, or large.
     by_key: Option<HashMap<UsageKey, Size, FixedState>>,
 }
 

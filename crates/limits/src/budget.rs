@@ -4,7 +4,7 @@ use model::TenantId;
 
 use crate::{Memory, MemoryPlan, Purpose, Sharing, share};
 
-/// A reservation asks the kernel each time that it passes a multiple of this size.
+/// A reservation queries the kernel each time that it passes a multiple of this size.
 pub(crate) const STEP_BYTES: usize = 1 << 20;
 
 /// A handle to the memory of one purpose, or to a tenant's share of it. Clones share the budget.
@@ -26,13 +26,13 @@ pub struct Reservation {
 /// Why a reservation cannot grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Exceeded {
-    /// It would not fit even if it were alone.
+    /// The reservation would not fit even if it were the only one.
     #[error("more than the {} MiB that --memory.limit allows for {} is needed", limit_bytes >> 20, purpose.name())]
     TooLarge { purpose: Purpose, limit_bytes: usize },
     /// Other reservations hold the budget, or the tenant's share of it.
     #[error("the {} MiB that --memory.limit allows for {} are in use", limit_bytes >> 20, purpose.name())]
     InUse { purpose: Purpose, limit_bytes: usize },
-    /// Other purposes hold the memory, or the kernel counts too much.
+    /// Other purposes hold the memory, or the kernel reports too much memory in use.
     #[error("the process has too little of --memory.limit left for {}", purpose.name())]
     Process { purpose: Purpose },
 }
@@ -45,7 +45,7 @@ impl Exceeded {
 }
 
 impl Default for Budget {
-    /// Without a limit.
+    /// A budget without a limit.
     fn default() -> Budget {
         Budget::new(Purpose::Queries, usize::MAX)
     }
@@ -57,7 +57,7 @@ impl Budget {
         Memory::new(MemoryPlan::default().with_part(purpose, bytes_max)).budget(purpose)
     }
 
-    /// The share of a tenant: three quarters of what other tenants leave, or everything while tenants are off.
+    /// The share of a tenant: three quarters of what other tenants leave, or everything while multi-tenancy is off.
     pub fn of_tenant(&self, tenant: &TenantId) -> Budget {
         Budget { memory: self.memory.clone(), purpose: self.purpose, tenant: Some(tenant.clone()) }
     }
@@ -87,7 +87,7 @@ impl Budget {
         self.tenant.as_ref().map_or(account.used_bytes, |tenant| account.used_by(tenant))
     }
 
-    /// How often the purpose was refused since the start, for all tenants.
+    /// How many reservations of the purpose were rejected since startup, for all tenants.
     pub fn refusals(&self) -> u64 {
         self.memory.0.ledger.lock().accounts[self.purpose as usize].refusals
     }
@@ -148,7 +148,7 @@ impl Budget {
 }
 
 impl Default for Reservation {
-    /// Without a limit.
+    /// An empty reservation without a limit.
     fn default() -> Reservation {
         Budget::default().reservation()
     }
@@ -177,7 +177,8 @@ impl Reservation {
         self.resize_leaving(bytes, 0)
     }
 
-    /// The same, but only the budget's own limit and the tenant's share refuse it, whatever other purposes hold.
+    /// Like [`Reservation::resize`], but only the budget's own limit and the tenant's share can reject it, regardless
+    /// of what other purposes hold.
     pub fn resize_urgently(&mut self, bytes: usize) -> Result<(), Exceeded> {
         match self.resize(bytes) {
             Err(Exceeded::Process { .. }) => self.force(bytes),
@@ -191,7 +192,8 @@ impl Reservation {
         self.try_resize_leaving(bytes, spare_bytes).inspect_err(|_| self.budget.count_refusal())
     }
 
-    /// The same for a caller that can do with less, so a failure does not count as a refusal.
+    /// Like [`Reservation::resize_leaving`], for a caller that can work with less, so a failure does not count as a
+    /// rejection.
     pub fn try_resize_leaving(&mut self, bytes: usize, spare_bytes: usize) -> Result<(), Exceeded> {
         if bytes <= self.bytes {
             self.force(bytes);
@@ -202,8 +204,8 @@ impl Reservation {
         Ok(())
     }
 
-    /// Sets the size even beyond the budget, for what cannot be refused: what is stored already always loads. Others are
-    /// refused sooner for it.
+    /// Sets the size even beyond the budget, for memory that cannot be rejected: data that is already stored always
+    /// loads. Other reservations are then rejected sooner.
     pub fn force(&mut self, bytes: usize) {
         if bytes != self.bytes {
             let Budget { memory, purpose, tenant } = &self.budget;
@@ -219,7 +221,7 @@ impl Reservation {
         self.force(bytes);
     }
 
-    /// Grows without a look at the tenant's share, for a caller that has checked it.
+    /// Grows without checking the tenant's share, for a caller that has checked it.
     pub(crate) fn grow_in_turn(&mut self, more_bytes: usize) -> Result<(), Exceeded> {
         self.budget.grow(self.bytes, self.bytes + more_bytes, 0, None).inspect_err(|_| self.budget.count_refusal())?;
         self.bytes += more_bytes;

@@ -7,7 +7,7 @@ use tokio::sync::Notify;
 
 use crate::{Budget, Exceeded, FairSemaphore, Permit, Reservation, Sharing};
 
-/// Serves waiting tenants in turn. A purpose has at most one.
+/// A budget that serves waiting tenants in turn. A purpose has at most one.
 pub struct FairBudget {
     budget: Budget,
     bytes_max: usize,

@@ -1,4 +1,4 @@
-//! What a process has reserved.
+//! Tracks the memory that a process has reserved.
 
 use std::collections::HashMap;
 use std::sync::{Arc, OnceLock};
@@ -26,7 +26,7 @@ pub(crate) struct Inner {
     measure: fn() -> usize,
     purge: OnceLock<fn()>,
     sharing: OnceLock<Sharing>,
-    /// Held for one decision. No other lock is taken under it.
+    /// Locked for one decision. No other lock is taken under it.
     pub(crate) ledger: Mutex<Ledger>,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct Ledger {
 #[derive(Debug, Default)]
 pub(crate) struct Account {
     pub(crate) used_bytes: usize,
-    /// Only tenants that hold something.
+    /// Reserved bytes by tenant. Tenants without a reservation have no entry.
     by_tenant: HashMap<TenantId, usize>,
     pub(crate) refusals: u64,
 }
@@ -56,7 +56,7 @@ impl Memory {
         Memory::measured_by(plan, crate::anonymous_bytes)
     }
 
-    /// `measure` stands in for the kernel's count.
+    /// Uses `measure` in place of the memory usage that the kernel reports.
     pub fn measured_by(plan: MemoryPlan, measure: fn() -> usize) -> Memory {
         let ledger = Mutex::default();
         Memory(Arc::new(Inner { plan, measure, purge: OnceLock::new(), sharing: OnceLock::new(), ledger }))
@@ -77,7 +77,7 @@ impl Memory {
         }
     }
 
-    /// Holds tenants to their shares while they are on. Only the first call counts.
+    /// Limits tenants to their shares while multi-tenancy is on. Only the first call has an effect.
     pub fn share_among(&self, tenants: impl Into<Sharing>) {
         self.0.sharing.get_or_init(|| tenants.into());
     }
@@ -90,12 +90,12 @@ impl Memory {
         Budget { memory: self.clone(), purpose, tenant: None }
     }
 
-    /// What the kernel counts. It reads a file.
+    /// The memory usage that the kernel reports. This reads a file.
     pub fn measured_bytes(&self) -> usize {
         (self.0.measure)()
     }
 
-    /// Whether the kernel's count stays within the mark with `more_bytes`.
+    /// Whether the usage that the kernel reports, plus `more_bytes`, stays within the mark.
     pub fn has_room(&self, mark: Mark, more_bytes: usize) -> bool {
         self.0.plan.mark_bytes(mark).is_none_or(|max| self.measured_bytes().saturating_add(more_bytes) <= max)
     }
@@ -117,7 +117,7 @@ impl Memory {
         std::iter::once(process).chain(self.usage_within(None)).collect()
     }
 
-    /// What a tenant holds of each purpose, and the most that it can get. Neither shows what others hold.
+    /// A tenant's usage of each purpose, and the most that it can get. Neither reveals the usage of other tenants.
     pub fn usage_of(&self, tenant: &TenantId) -> Vec<Usage> {
         self.usage_within(Some(tenant)).collect()
     }
@@ -138,7 +138,7 @@ impl Memory {
 }
 
 impl Ledger {
-    /// What a purpose may hold in all while the others hold what they do.
+    /// The total that a purpose may hold, given the current usage of the other purposes.
     pub(crate) fn room(&self, plan: &MemoryPlan, purpose: Purpose) -> usize {
         let part = plan.part(purpose);
         let Some(limit_bytes) = plan.limit_bytes().filter(|_| !part.is_guaranteed) else { return usize::MAX };
@@ -170,7 +170,7 @@ impl Account {
         self.by_tenant.get(tenant).copied().unwrap_or(0)
     }
 
-    /// The most that a tenant may hold if all may hold `room`.
+    /// The most that a tenant may hold if all tenants together may hold `room`.
     pub(crate) fn share_for(&self, tenant: &TenantId, room: usize, factor: usize) -> usize {
         share(room.saturating_sub(self.used_bytes - self.used_by(tenant)), factor)
     }

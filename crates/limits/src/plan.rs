@@ -27,9 +27,9 @@ pub enum Purpose {
     Batches,
     /// Batches that an ingester keeps for its peers.
     NewestBatches,
-    /// The numbers by which the log names series.
+    /// The numbers by which the WAL refers to series.
     SeriesNumbers,
-    /// The log while a start reads it.
+    /// WAL data during replay at startup.
     Replay,
     Writes,
     /// Write requests of HA pairs that wait for a failover.
@@ -74,12 +74,12 @@ pub enum Purpose {
     Usage,
 }
 
-/// A part of the limit, to be compared with what the kernel counts.
+/// A threshold within the memory limit, which is compared with the usage that the kernel reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mark {
     /// 80 %: above it, nothing large starts beside series or scrapes.
     High,
-    /// 90 %: above it, the process takes no writes.
+    /// 90 %: above it, the process rejects writes.
     Full,
 }
 
@@ -97,17 +97,17 @@ pub struct MemoryPlan {
 pub(crate) struct Part {
     pub(crate) bytes_max: usize,
     pub(crate) reservation_bytes_max: usize,
-    /// No other purpose can take these.
+    /// Bytes that no other purpose can take.
     pub(crate) kept_bytes: usize,
-    /// Whether only `bytes_max` limits it, whatever the others hold.
+    /// Whether only `bytes_max` limits the purpose, regardless of what other purposes hold.
     pub(crate) is_guaranteed: bool,
-    /// Above it, large reservations do not grow.
+    /// Above this mark, large reservations do not grow.
     pub(crate) mark: Option<Mark>,
     pub(crate) share_factor: usize,
 }
 
 impl Default for MemoryPlan {
-    /// Without a limit.
+    /// A plan without a limit.
     fn default() -> MemoryPlan {
         MemoryPlan::new(None, Role::All)
     }
@@ -135,17 +135,17 @@ impl MemoryPlan {
         self.limit_bytes
     }
 
-    /// `usize::MAX` without a limit.
+    /// The limit of a purpose; `usize::MAX` if it has none.
     pub fn bytes_max(&self, purpose: Purpose) -> usize {
         self.part(purpose).bytes_max
     }
 
-    /// What no other purpose can take.
+    /// The bytes of a purpose that no other purpose can take.
     pub fn kept_bytes(&self, purpose: Purpose) -> usize {
         self.part(purpose).kept_bytes
     }
 
-    /// What one selector of a rule may collect from other systems.
+    /// Maximum size of the data that one selector of a rule may collect from other systems.
     pub fn rule_selector_bytes_max(&self) -> usize {
         self.bytes_max(Purpose::Queries) / 4
     }
@@ -241,7 +241,7 @@ impl Part {
                 | Purpose::Scrapes
                 | Purpose::Discovery
         );
-        // Queries are refused before rules and writes are.
+        // Queries are shed before rules and writes are.
         let mark = match purpose {
             Purpose::Queries | Purpose::ReadBodies | Purpose::Patterns | Purpose::BlockReads if has_series => {
                 Some(Mark::High)
@@ -262,7 +262,7 @@ impl Part {
 }
 
 impl Purpose {
-    /// In the order of their declaration.
+    /// All purposes, in the order of their declaration.
     pub const ALL: [Purpose; 30] = [
         Purpose::Series,
         Purpose::Metadata,

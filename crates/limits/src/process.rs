@@ -2,8 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-/// The least of the machine's memory and the limits of the process' control groups. `None` where the system does not
-/// say.
+/// The smallest of the host's memory and the limits of the process' control groups. `None` if the system reports
+/// neither.
 pub fn system_limit() -> Option<u64> {
     limit_below(Path::new("/"))
 }
@@ -14,7 +14,7 @@ pub fn usable_cores() -> f64 {
     cpu_quota_below(Path::new("/")).filter(|cores| *cores < whole_cores + 1.0).unwrap_or(whole_cores)
 }
 
-/// Resident memory that is not backed by a file; 0 where the system does not say.
+/// Resident memory that is not backed by a file; 0 if the system does not report it.
 pub fn anonymous_bytes() -> usize {
     kibibytes(Path::new("/proc/self/status"), "RssAnon:").and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(0)
 }
@@ -29,7 +29,7 @@ enum Version {
 struct ControlGroup {
     version: Version,
     mount: PathBuf,
-    /// Below `mount`.
+    /// The path of the control group below `mount`.
     path: PathBuf,
 }
 
@@ -86,7 +86,7 @@ impl ControlGroup {
         self.path.ancestors().map(move |path| read(&self.mount.join(path).join(name)))
     }
 
-    /// In cores.
+    /// The CPU quota in cores.
     fn cpu_quota(&self) -> Option<f64> {
         let number = |text: &str| text.trim().parse::<u32>().ok().map(f64::from);
         let cores = |(quota, period): (&str, &str)| Some(number(quota)? / number(period)?);
@@ -117,7 +117,7 @@ fn has_controller(list: &str, controller: &str) -> bool {
     list.split(',').any(|name| name == controller)
 }
 
-/// Empty if the file cannot be read.
+/// The content of a file. Empty if it cannot be read.
 fn read(file: &Path) -> String {
     String::from_utf8_lossy(&std::fs::read(file).unwrap_or_default()).into_owned()
 }

@@ -43,7 +43,7 @@ struct State {
 #[derive(Default)]
 struct Account {
     held: usize,
-    /// Sorted by request.
+    /// The tenant's waiting requests, in order.
     waiting: VecDeque<Waiter>,
 }
 

@@ -6,20 +6,20 @@ use std::sync::Arc;
 /// The usual factor of [`share`]: three quarters.
 pub const SHARE_FACTOR: usize = 3;
 
-/// The most that one may hold of `room`: `factor` times what then stays free.
+/// The most that one tenant may hold of `room`: `factor` times what then stays free.
 ///
-/// If requests do not queue, `room` is what other tenants leave. So the largest tenant is refused first, and a new one
-/// finds room. Raft applies this function, so its results must never change.
+/// If requests do not queue, `room` is the capacity that other tenants leave. So the largest tenant is rejected first,
+/// and a new one finds free capacity. Raft applies this function, so its results must never change.
 pub fn share(room: usize, factor: usize) -> usize {
     room - room.div_ceil(factor + 1)
 }
 
-/// Whether one may hold `own` if `free` is then left.
+/// Whether a tenant may hold `own` if `free` is then left.
 pub fn is_within_share(own: usize, free: usize, factor: usize) -> bool {
     own <= share(own.saturating_add(free), factor)
 }
 
-/// Says whether tenants are held to shares, which is the case while they are on. By default they are not.
+/// Reports whether tenants are limited to shares, which is the case while multi-tenancy is on. By default they are not.
 #[derive(Clone)]
 pub struct Sharing(Arc<dyn Fn() -> bool + Send + Sync>);
 
@@ -32,7 +32,7 @@ impl Sharing {
         (self.0)()
     }
 
-    /// The usual [`share`] of `room`, or all of it while tenants are off.
+    /// The usual [`share`] of `room`, or all of it while multi-tenancy is off.
     pub fn share_of(&self, room: usize) -> usize {
         if self.is_on() { share(room, SHARE_FACTOR) } else { room }
     }

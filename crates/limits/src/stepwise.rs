@@ -9,8 +9,8 @@ use crate::{Budget, Exceeded, Reservation};
 
 const STEP_BYTES: u64 = crate::budget::STEP_BYTES as u64;
 
-/// The most that a request has needed so far, in whole MiB. So it seldom takes a lock, and less than a MiB is never
-/// refused: small queries work beside any others.
+/// Reserves the peak memory that a request has needed so far, in whole MiB. So it seldom takes a lock, and less than a
+/// MiB is never rejected: small queries succeed regardless of other queries.
 ///
 /// It is released when its last clone is dropped, so a result keeps one until it is sent. The default has no limit.
 #[derive(Clone, Debug, Default)]
@@ -30,7 +30,7 @@ impl StepwiseReservation {
         StepwiseReservation(Arc::new(Steps { reservation, reserved_bytes: 0.into(), kept_bytes: 0.into() }))
     }
 
-    /// Makes room for `bytes` beside those that are kept.
+    /// Reserves `bytes` in addition to the bytes that are kept.
     #[inline]
     pub fn grow_to(&self, bytes: u64) -> Result<(), Exceeded> {
         let wanted = bytes.saturating_add(self.0.kept_bytes.load(Ordering::Relaxed)) / STEP_BYTES * STEP_BYTES;

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, ready};
 use super::*;
 use crate::{Commit, Reloader, Report};
 
-/// Refuses configurations with rule files.
+/// Rejects configurations with rule files.
 struct WithoutRules;
 
 impl Reloader for WithoutRules {

@@ -10,20 +10,20 @@ use model::PackedLabels;
 use super::{Postings, SeriesRef};
 use crate::Size;
 
-/// A series without its labels: its entries in the partition, a full open chunk, references to six hours of sealed
-/// chunks, and its id in a writer.
+/// Memory of a series without its labels: its entries in the partition, a full open chunk, references to six hours of
+/// sealed chunks, and its ID in a writer.
 const SERIES_BYTES: usize = 560;
-/// The entries of a distinct label, and those of a distinct label name, without their text.
+/// Memory of the entries of a distinct label, and of a distinct label name, without their text.
 const SYMBOL_BYTES: usize = 56;
 const NAME_BYTES: usize = 96;
 
-/// For each label of a series: two numbers with room to grow. Readers and plain snapshots copy the text for each series
-/// of a batch or an index, so a long text is never free.
+/// The charge for each label of a series: two numbers with spare capacity. Readers and plain snapshots copy the text
+/// for each series of a batch or an index, so a long text is never free.
 fn reference_bytes(label: &[u8]) -> usize {
     9 + label.len() / 32
 }
 
-/// The text counts twice, because closing a range copies it.
+/// The charge for a distinct label. Its text counts twice, because closing a range copies it.
 fn symbol_bytes(label: &[u8]) -> usize {
     SYMBOL_BYTES + 2 * label.len()
 }
@@ -55,7 +55,7 @@ impl Postings {
     /// The charge of a series if it is added after the `planned` ones. Adds it to them.
     pub(crate) fn plan_charge<'a>(&self, series: PackedLabels<'a>, planned: &mut PlannedLabels<'a>) -> Size {
         let mut bytes = SERIES_BYTES;
-        // The series before is mostly of the same target, and comparing is quicker than a lookup.
+        // The previous series is usually from the same target, and comparing with it is quicker than a lookup.
         let mut before = planned.last_series.replace(series).into_iter().flat_map(PackedLabels::split);
         for packed in series.split() {
             let label = packed.as_bytes();

@@ -14,7 +14,7 @@ use crate::work;
 /// A list up to this many times as long as the candidates is read whole. That is faster than reading their labels.
 const MERGED_RATIO_MAX: usize = 16;
 
-/// So few candidates are checked without looking for a more selective condition.
+/// With this few candidates, the search checks them without looking for a more selective condition.
 const FEW_CANDIDATES: usize = 4;
 
 /// [`Postings::at_most`] looks up at most this many values of a condition, because it runs on threads that serve sockets.
@@ -41,7 +41,7 @@ enum Check {
     Has(Option<Symbol>),
     /// `name!="value"`
     Lacks(Option<Symbol>),
-    /// By the value of the label with this name.
+    /// Checks the value of the label with this name.
     Value(Option<Symbol>),
 }
 
@@ -52,7 +52,7 @@ impl Postings {
         self.filter(candidates, conditions)
     }
 
-    /// The same among a few series, by their labels.
+    /// Like [`Postings::select`], among a few series, by checking their labels.
     pub(crate) fn select_among(&self, refs: Range<SeriesRef>, conditions: &mut [Condition<'_>]) -> Vec<SeriesRef> {
         let mut result: Vec<SeriesRef> = refs.collect();
         let mut buffer = LabelsWriter::default();
@@ -130,7 +130,7 @@ impl Postings {
         found: &mut impl ValueSet,
     ) -> Result<bool, SelectError> {
         let lists = self.lists_of(name);
-        // The first series of each value is paid in advance.
+        // Charge the budget in advance for the first series of each value.
         let Some(mut spare) = budget.checked_sub(lists.len()) else { return Ok(false) };
         let mut buffer = LabelsWriter::default();
         let checks: Vec<Check> = conditions.iter().map(|condition| self.check_of(condition, &mut buffer)).collect();
@@ -154,7 +154,8 @@ impl Postings {
         Ok(true)
     }
 
-    /// Looks at the values of a condition only if they are fewer than the candidates so far.
+    /// Finds the series of the most selective condition. Looks at the values of a condition only if they are fewer than
+    /// the candidates so far.
     fn candidates(&self, conditions: &mut [Condition<'_>]) -> Candidates<'_> {
         let mut best = Candidates { source: None, count: self.series_ends.len() };
         let mut buffer = LabelsWriter::default();

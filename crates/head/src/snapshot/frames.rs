@@ -13,7 +13,7 @@ use crate::Error;
 const FRAME_HEADER_BYTES: usize = 9;
 /// Twice as fast as level 1, for a tenth more bytes. A large head is written every few samples of a series.
 const ZSTD_LEVEL: i32 = -1;
-/// Limits the memory that a frame can ask for. A frame that would shrink more is not compressed.
+/// Limits the memory that a frame can require. A frame that would shrink more is not compressed.
 const COMPRESSION_RATIO_MAX: usize = 256;
 
 pub(super) type Damage = &'static str;
@@ -39,7 +39,7 @@ pub(super) struct Writer {
     pub(super) at: u64,
     pub(super) frames: u32,
     pub(super) format: SnapshotFormat,
-    /// A buffer.
+    /// Reusable buffer for a compressed body.
     pub(super) compressed: Vec<u8>,
 }
 
@@ -70,7 +70,7 @@ impl Writer {
     }
 }
 
-/// Replaces `out` by the compressed body. Returns whether the frame should have it.
+/// Replaces `out` by the compressed body. Returns whether the frame should use the compressed form.
 fn compress(body: &[u8], out: &mut Vec<u8>) -> bool {
     // zstd fails if the result exceeds the capacity.
     make_room(out, body.len());
@@ -89,7 +89,7 @@ fn decompress(compressed: &[u8], out: &mut Vec<u8>) -> Option<()> {
 }
 
 /// Gives a buffer this capacity, and may drop its content. The frames of partitions have nearly the same size, so with
-/// some more room the buffer is allocated once. New pages cost more than decompressing into them.
+/// some headroom the buffer is allocated once. New pages cost more than decompressing into them.
 fn make_room(buffer: &mut Vec<u8>, bytes: usize) {
     if buffer.capacity() < bytes {
         *buffer = Vec::with_capacity(bytes + bytes / 8);

@@ -1,4 +1,4 @@
-//! Opens a head from the newest snapshot that is not damaged.
+//! Opens a head from the newest snapshot that is not corrupt.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -81,7 +81,7 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
     }
 }
 
-/// Loads a snapshot. The inner error describes the damage.
+/// Loads a snapshot. The inner error describes the corruption.
 fn load(
     disk: &Arc<dyn Disk>,
     path: &Path,

@@ -12,7 +12,7 @@ use crate::tenant::{Index, Tenant};
 use crate::usage::Usage;
 use crate::{Error, Head};
 
-/// The id and the six lengths and counts of a series.
+/// Minimum size of a series in a frame: its ID and six lengths and counts.
 const SERIES_BYTES_MIN: usize = 16 + 6 * 4;
 
 impl Writer {
@@ -90,7 +90,7 @@ pub(super) fn read_partition(f: &mut Fields<'_>, head: &Head, tenant: &Tenant, r
 fn read_series(f: &mut Fields<'_>, count: usize, read_open: ReadOpen, partition: &mut Index<'_>) -> Option<()> {
     let first = u32::try_from(partition.series().len()).ok()?;
     if first == 0 {
-        // The frame contains them, so its length limits the allocation.
+        // The frame contains the series, so its length limits the allocation.
         partition.reserve(count.min(f.0.len() / SERIES_BYTES_MIN));
     }
     let mut buffer = Vec::new();

@@ -57,7 +57,7 @@ pub(super) fn read_samples<'a, 'f: 'a>(
 
 fn read_sealed(f: &mut Fields<'_>) -> Option<Vec<SealedChunk>> {
     let n = usize::try_from(f.u32()?).ok()?;
-    // The frame contains them, so its length limits the allocation.
+    // The frame contains the chunk references, so its length limits the allocation.
     let mut sealed = Vec::with_capacity(n.min(f.0.len() / 16));
     for _ in 0..n {
         sealed.push(SealedChunk::from_bytes(f.array()?));

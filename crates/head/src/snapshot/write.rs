@@ -11,9 +11,9 @@ use super::{HAS_ENCODER_STATES, SnapshotFormat, kind};
 use crate::{Error, Head};
 
 impl Head {
-    /// Writes a snapshot of everything applied so far, and deletes all but the newest two. Calls `extra` while no
-    /// batch is applied. Returns the position from which the log is needed, whichever of the kept snapshots a restart
-    /// can use. `covered` is returned in [`RecoveredState`].
+    /// Writes a snapshot of everything applied so far, and deletes all but the newest two. Calls `extra` while no batch
+    /// is applied. Returns the position from which the WAL is needed, whichever of the kept snapshots a restart can
+    /// use. `covered` is returned in [`RecoveredState`].
     pub fn write_snapshot(
         &self,
         format: SnapshotFormat,
@@ -42,8 +42,8 @@ impl Head {
             w.file.sync().map_err(Error::io("sync", &unfinished))?;
             self.disk.rename(&unfinished, &path).map_err(Error::io("rename", &unfinished))
         };
-        // The unfinished file must not occupy space that the log needs. If it cannot be deleted, the next start
-        // deletes it.
+        // The unfinished file must not occupy space that the WAL needs. If it cannot be deleted, the next start deletes
+        // it.
         finish().inspect_err(|_| drop(self.disk.remove(&unfinished)))?;
         self.snapshot_bytes.store(w.at, Ordering::Relaxed);
         self.snapshots.commit(&path)
@@ -85,7 +85,7 @@ impl Head {
         w.frame(kind::END, &body)
     }
 
-    /// Whether only the log has some of the samples, because syncing sealed chunks failed.
+    /// Whether only the WAL has some of the samples, because syncing sealed chunks failed.
     pub fn needs_log(&self) -> bool {
         self.files.has_failed()
     }

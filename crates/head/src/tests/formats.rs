@@ -1,4 +1,5 @@
-//! The two formats of snapshots: both restore the same head, and the compact one refuses what would be a wrong index.
+//! The two formats of snapshots: both restore the same head, and the compact one rejects data that would give a wrong
+//! index.
 
 use disk::Disk;
 use model::{Histogram, Metadata, MetricType, PartitionId, SampleValue};

@@ -1,4 +1,4 @@
-//! Counts the work of reads. It must follow the answer, and not the size of the head.
+//! Counts the work of reads. It must depend on the size of the result, and not on the size of the head.
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;
@@ -153,7 +153,7 @@ fn chunk_references_are_counted_by_range_without_visiting_series_again() {
 }
 
 proptest! {
-    /// Each step appends a sample, or collects garbage, or empties a series, and may then ask.
+    /// Each step appends a sample, or collects garbage, or empties a series, and may then request the ranges.
     #[test]
     fn held_ranges_are_those_of_the_samples(
         steps in proptest::collection::vec((0u8..8, 0u32..3, -4i64..12, proptest::option::of(0usize..4)), 1..40),
