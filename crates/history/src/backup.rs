@@ -24,12 +24,12 @@ pub use saving::{save, verify};
 pub use server::Server;
 pub use store::Backup;
 
-/// What a command has done for a tenant. A failure does not stop the work for other tenants.
+/// The result of a command for one tenant. A failure does not stop the work for other tenants.
 #[derive(Debug)]
 pub struct Report {
-    /// The name of its folder in the backup.
+    /// The name of the tenant's folder in the backup.
     pub tenant: TenantId,
-    /// Also after a failure.
+    /// A summary of the work done. It is also set after a failure.
     pub done: String,
     pub warnings: Vec<String>,
     pub errors: Vec<Error>,

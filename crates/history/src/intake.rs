@@ -1,8 +1,9 @@
-//! The one way into a server, for imports and restores.
+//! The common upload path into a server, for imports and restores.
 //!
 //! A command offers its samples as [`Batch`]es of local blocks, in two passes. The first pass compares them with the
-//! server and fills a [`Plan`], which may stop the command. The second compares again, uploads the times that the server
-//! lacks, and checks that the server returns them. No state outlasts a run: the next one finds what is done by comparing.
+//! server and fills a [`Plan`], which may stop the command. The second compares again, uploads the times that the
+//! server lacks, and checks that the server returns them. No state outlasts a run: the next one finds what is done by
+//! comparing.
 
 mod account;
 mod batch;
@@ -30,7 +31,7 @@ pub(crate) use stored::{EachSeries, Queries, Stored, nothing, probe};
 pub struct Options {
     /// How long queries may take to see an uploaded block.
     pub compare_timeout: Duration,
-    /// Goes on although the retention deletes samples. Blocks that have expired are left out.
+    /// Continues even if the retention deletes samples. Blocks that have expired are left out.
     pub accepts_retention: bool,
     /// Ends after the plan.
     pub is_dry_run: bool,

@@ -1,4 +1,4 @@
-//! The commands that move history into and out of a running server.
+//! The commands that move stored samples into and out of a running server.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 pub mod backup;

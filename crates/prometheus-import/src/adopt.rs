@@ -35,7 +35,7 @@ pub enum AdoptError {
 #[derive(Debug, PartialEq, Eq)]
 pub struct AdoptedCluster {
     pub blocks: usize,
-    /// The time of their samples.
+    /// The time range of the adopted blocks' samples.
     pub range: Option<TimeRange>,
     /// The numbers of deletions and of stored rule groups. `None` if the bucket has no state of the cluster.
     pub state: Option<(usize, usize)>,

@@ -20,7 +20,7 @@ const PARTIAL_HINTS: [&str; 3] = [LATE_HINT, "from-stale-series", "from-selected
 /// The blocks of a data directory.
 #[derive(Default)]
 pub(crate) struct SourceBlocks {
-    /// Blocks with the most sources first: those that were compacted from others before these others.
+    /// The blocks, those with the most sources first. So a compacted block comes before its inputs.
     pub(crate) blocks: Vec<(PathBuf, BlockMeta)>,
     pub(crate) unreadable: Vec<(Ulid, ReadError)>,
 }
@@ -104,7 +104,7 @@ pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(
     for entry in fs::read_dir(&chunks).map_err(Error::read(&chunks))? {
         let name = entry.map_err(Error::read(&chunks))?.file_name();
         let path = format!("chunks/{}", name.to_string_lossy());
-        // Other files are left-overs.
+        // Other files are leftovers.
         if bucket::is_block_file(&path) {
             names.push(path);
         }
@@ -155,7 +155,7 @@ pub(crate) fn named_tenant(meta: &BlockMeta) -> Option<&BTreeMap<String, String>
 /// Returns the size of the file.
 fn link_file(from: &Path, to: &Path, links: Links) -> Result<u64, Error> {
     let linked = match links {
-        // Fails if it is another file system, or one without links.
+        // Linking fails across file systems, and on those without hard links.
         Links::Hard => fs::hard_link(from, to).or_else(|_| {
             fs::copy(from, to)?;
             File::open(to)?.sync_all()

@@ -30,8 +30,8 @@ pub(crate) struct HeadChunk {
     pub(crate) chunk: Chunk,
 }
 
-/// Passes each chunk of a file to `f`. Returns false if the file is damaged: chunks after the damage are lost. They are
-/// in the write-ahead log as well.
+/// Passes each chunk of a file to `f`. Returns false if the file is corrupt: chunks after the corruption are lost. They
+/// are in the WAL as well.
 pub(crate) fn read(file: &Bytes, checksums: Checksums, mut f: impl FnMut(HeadChunk)) -> bool {
     if !file.starts_with(&MAGIC) {
         return false;
@@ -53,7 +53,7 @@ pub(crate) fn read(file: &Bytes, checksums: Checksums, mut f: impl FnMut(HeadChu
     }
 }
 
-/// Reads the chunk at `at`, and its length. `None` if it is damaged.
+/// Reads the chunk at `at`, and its length. `None` if it is corrupt.
 fn chunk(
     file: &Bytes,
     at: usize,

@@ -11,17 +11,18 @@ use crate::blocks::{self, SourceBlocks};
 use crate::into_bucket::lock_source;
 use crate::{Import, ImportError, Links, Progress, Salts};
 
-/// Keeps the directory locked.
+/// The blocks of a data directory. The directory stays locked while this value exists.
 pub struct BlocksForUpload {
     /// Merged blocks come before those that they were merged from.
     pub folders: Vec<PathBuf>,
-    /// What cannot be read, for the operator.
+    /// Messages for the operator about data that cannot be read.
     pub problems: Vec<String>,
     _lock: Option<File>,
 }
 
 impl BlocksForUpload {
-    /// `from` may also be a single block. The samples of its logs are written as blocks into `scratch`.
+    /// Finds the blocks in `from`, which may also be a single block. The samples of its WALs are written as blocks into
+    /// `scratch`.
     pub fn find(
         from: &Path,
         scratch: &Path,

@@ -1,4 +1,4 @@
-//! The import of a data directory: its blocks, then the samples in its logs.
+//! The import of a data directory: its blocks, then the samples in its write-ahead logs (WALs).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::error::Error as StdError;
@@ -16,10 +16,10 @@ use crate::segment::{self, Checksums};
 use crate::unwritten::{LostCounts, Unwritten};
 use crate::{Error, Log, chunk_files};
 
-/// Bytes of a log between two reports of the progress.
+/// Bytes of a WAL between two progress reports.
 const PROGRESS_BYTES: usize = 4 << 20;
 
-/// What a data directory has.
+/// The importable contents of a data directory.
 #[derive(Debug)]
 pub struct Contents {
     pub(crate) blocks: BTreeSet<Ulid>,
@@ -29,26 +29,26 @@ pub struct Contents {
 }
 
 impl Contents {
-    /// Looks into a folder. Another one than that of a Prometheus seems empty.
+    /// Lists the contents of a folder. A folder that is not a Prometheus data directory appears empty.
     pub fn find(folder: &Path) -> Result<Contents, Error> {
         let is_there = |name: &&str| folder.join(name).is_dir();
         let folders = FOLDERS.iter().copied().filter(is_there).collect();
         Ok(Contents { blocks: blocks::names(folder)?, log: Log::find(folder)?, folders })
     }
 
-    /// Names the blocks and the state of the logs.
+    /// Names the blocks and the state of the WALs.
     pub fn names(&self) -> BTreeSet<String> {
         self.blocks.iter().map(Ulid::to_string).chain(self.log.as_ref().map(Log::name)).collect()
     }
 
-    /// Whether a Prometheus has written to the logs since the imports that have `finished`.
+    /// Whether a Prometheus has written to the WALs since the imports that have `finished`.
     pub(crate) fn has_new_log(&self, finished: &BTreeSet<String>) -> bool {
         self.log.as_ref().is_some_and(|log| !finished.contains(&log.name()))
     }
 }
 
-/// The files and folders in `folder` that an import of its blocks and logs does not read. Files of Prometheus that have no
-/// samples are not among them, and neither are those of Narthex' own tools.
+/// The files and folders in `folder` that an import of its blocks and WALs does not read. Files of Prometheus that have
+/// no samples are not among them, and neither are those of Narthex' own tools.
 pub fn unread_entries(folder: &Path) -> Vec<PathBuf> {
     if folder.join("meta.json").exists() {
         return Vec::new();
@@ -72,9 +72,10 @@ pub struct Import {
     pub from: PathBuf,
     /// A folder for blocks until they are stored. Nothing else uses it.
     pub scratch: PathBuf,
-    /// What earlier imports have finished, from [`ImportSummary::names`]. It is left out, even if the store has it no more.
+    /// The names that earlier imports have finished, from [`ImportSummary::names`]. They are skipped, even if the store
+    /// no longer has their data.
     pub finished: BTreeSet<String>,
-    /// The sources of the blocks in the store (see [`crate::sources`]). Blocks with no others are left out.
+    /// The sources of the blocks in the store (see [`crate::sources`]). A block that has only these sources is skipped.
     pub held: BTreeSet<Ulid>,
     /// Labels, source and extensions for `meta.json` of the blocks.
     pub origin: Origin,
@@ -90,11 +91,11 @@ pub struct Import {
 /// difference between the names.
 #[derive(Clone, Debug, Default)]
 pub struct Salts {
-    /// By the name of a block.
+    /// Salts by block name.
     pub of_blocks: BTreeMap<Ulid, u64>,
-    /// By one of its sources. Not for blocks that name their own tenant.
+    /// Salts by one of a block's sources. They do not apply to blocks that name their own tenant.
     pub of_sources: BTreeMap<Ulid, u64>,
-    /// For all others. 0 keeps their names.
+    /// The salt of all other blocks. 0 keeps their names.
     pub rest: u64,
 }
 
@@ -129,23 +130,24 @@ pub enum Progress {
 pub struct ImportSummary {
     /// Number of stored blocks.
     pub blocks: usize,
-    /// Number of samples in those that were written from the logs.
+    /// Number of samples in the blocks that were written from the WALs.
     pub samples: u64,
-    /// The newest exemplars in the logs with their series. Blocks cannot have them.
+    /// The newest exemplars in the WALs with their series. Blocks cannot store them.
     pub exemplars: VecDeque<(Labels, Exemplar)>,
-    /// What the logs say about metrics, by their names. Blocks cannot have it either.
+    /// The metric metadata in the WALs, by metric name. Blocks cannot store it either.
     pub metadata: BTreeMap<String, Metadata>,
-    /// What is finished, see [`Contents::names`]. Lacks blocks that could not be read, so that they are tried again.
+    /// The names that are finished; see [`Contents::names`]. Blocks that could not be read are omitted, so that they
+    /// are retried.
     pub names: BTreeSet<String>,
     /// Number of blocks that were left out, because the store has their sources.
     pub held: usize,
     /// Number of stored blocks that have another name now.
     pub renamed: usize,
-    /// The blocks with the samples of the logs, if these were read.
+    /// The blocks with the samples of the WALs, if these were read.
     pub log_blocks: Option<BTreeSet<Ulid>>,
     /// The cluster that merges and expires the blocks, if [`crate::into_bucket`] has found one.
     pub cluster: Option<String>,
-    /// What is missing, for the operator.
+    /// Messages for the operator about missing data.
     pub problems: Vec<String>,
 }
 
@@ -156,7 +158,7 @@ impl Import {
     /// Blocks the thread. After an error, the import can be started again.
     pub fn run(&self, store: &mut Store<'_>, progress: &mut dyn FnMut(Progress)) -> Result<ImportSummary, Error> {
         let contents = Contents::find(&self.from)?;
-        // A block that is put back counts, even if one that was compacted from it is there too.
+        // A block that was put back is imported, even if a block that was compacted from it is also present.
         let (put_back, others) = contents.blocks.iter().partition(|name| self.salts.of_blocks.contains_key(name));
         let mut found = SourceBlocks::open(&self.from, &others);
         let put_back = SourceBlocks::open(&self.from, &put_back);
@@ -212,7 +214,7 @@ impl Import {
     fn store(&self, block: &Path, meta: BlockMeta, store: &mut Store<'_>) -> Result<(), Error> {
         let name = meta.ulid;
         store(block, meta).map_err(|source| Error::Store { block: name, source })?;
-        // The store has moved or copied it.
+        // The store has moved or copied the block.
         blocks::remove(block)
     }
 
@@ -263,7 +265,7 @@ impl Import {
     }
 }
 
-/// Reads everything that is in no block. Adds damage to `problems`.
+/// Reads everything that is in no block. Adds corruption to `problems`.
 fn read_log(
     log: &Log,
     since: Option<TimestampMs>,
@@ -272,7 +274,7 @@ fn read_log(
 ) -> Result<Unwritten, Error> {
     let mut unwritten = Unwritten::after(since);
     for path in &log.chunk_files {
-        // After a crash, the last chunks may be unfinished. The logs have their samples as well.
+        // After a crash, the last chunks may be unfinished. The WALs have their samples as well.
         chunk_files::read(&map(path)?, Checksums::Compared, |chunk| unwritten.add_chunk(chunk));
     }
     let mut done = 0;

@@ -130,7 +130,7 @@ pub(crate) async fn import_new(
         let import = arrivals.import(target, &record, &moved, deleted_since, format_max);
         let imported = import_into(target, import, report).await?;
         target.refresh().await?;
-        // A finished block stays so, even if it cannot be read at the moment.
+        // A finished block stays finished, even if it cannot be read at the moment.
         record.finished.retain(|name| name.parse::<Ulid>().is_ok());
         record.finished.extend(imported.names.iter().cloned());
         if let Some((log, blocks)) = contents.log.as_ref().zip(imported.log_blocks.clone()) {
@@ -160,8 +160,8 @@ impl Arrivals<'_> {
         format_max: Format,
     ) -> Import {
         let owner = Owner::Cluster(self.cluster.to_owned());
-        // A Prometheus that has run here knows of no deletion. Its logs and its new blocks may have deleted samples, and
-        // so may blocks that were moved out of the bucket. They do not count as imported later.
+        // A Prometheus that has run here knows of no deletion. Its WALs and its new blocks may have deleted samples,
+        // and so may blocks that were moved out of the bucket. They do not count as imported after the deletions.
         let before_deletions = deleted_since.map_or(self.now, |since| since.min(self.now));
         let imported_at = if self.has_prometheus_run { before_deletions } else { self.now };
         let renamed = record.blocks.iter().filter(|(_, seen)| seen.salt != 0);
@@ -180,7 +180,7 @@ impl Arrivals<'_> {
     }
 }
 
-/// What blocks cannot have. It goes into the head.
+/// Exemplars and metadata, which blocks cannot store. They are written to the head.
 struct Annotations<'a> {
     exemplars: &'a [(Labels, Exemplar)],
     metadata: &'a BTreeMap<String, Metadata>,
@@ -200,7 +200,7 @@ impl SampleSource for Annotations<'_> {
     }
 }
 
-/// Writes exemplars and metadata. An error only costs them: it is logged, and the import goes on.
+/// Writes exemplars and metadata. An error loses only these: it is logged, and the import continues.
 async fn write_annotations(exemplars: &[(Labels, Exemplar)], metadata: &BTreeMap<String, Metadata>, writer: &Writer) {
     let none = BTreeMap::new();
     let now = process::clock::now();
@@ -259,7 +259,7 @@ pub struct BucketTarget {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeldBlocks {
     Skip,
-    /// Stores them under new names, so that samples come back that were deleted or damaged since.
+    /// Stores the blocks under new names, which restores samples that were deleted or corrupted since.
     ImportAgain,
 }
 
@@ -280,7 +280,7 @@ pub async fn into_bucket(
     let salts = match held {
         HeldBlocks::ImportAgain => Salts { rest: xxh3_64(&now.0.to_le_bytes()), ..Salts::default() },
         HeldBlocks::Skip => {
-            // Names that another tenant has, or had when an earlier import chose others.
+            // Salt the names that another tenant has, or had when an earlier import chose salted names.
             let salt = xxh3_64(tenant.as_str().as_bytes());
             let taken = of_others.iter().flat_map(|meta| sources(meta));
             let taken = taken.chain(of_tenant.iter().map(|name| salted(*name, salt)));
@@ -301,7 +301,7 @@ pub async fn into_bucket(
     };
     let imported = import_into(&blocks, import, report).await;
     if imported.is_err() {
-        // Nothing else needs it, and it may be large.
+        // Nothing else needs the scratch folder, and it may be large.
         std::fs::remove_dir_all(scratch).ok();
     }
     let mut imported = imported?;
@@ -320,7 +320,7 @@ pub async fn into_bucket(
     Ok(imported)
 }
 
-/// A cluster is known to read only the formats that it has written.
+/// The newest format that the owner has written. A cluster is known to read only those formats.
 fn format_max_of(blocks: &Blocks, owner: Option<&Owner>) -> Format {
     let Some(Owner::Cluster(cluster)) = owner else { return Format::Prometheus };
     let written = blocks.metas().into_iter().filter(|meta| bucket::written_by(meta) == Some(cluster));
@@ -413,7 +413,7 @@ fn held(blocks: &Blocks) -> BTreeSet<Ulid> {
     blocks.metas().iter().flat_map(|meta| sources(meta)).collect()
 }
 
-/// What `meta.json` says about the origin of imported blocks: `owner` may merge and delete them like its own.
+/// The origin of imported blocks for `meta.json`: `owner` may merge and delete them like its own.
 fn origin(tenant: &TenantId, owner: &Owner, imported_at: TimestampMs) -> Origin {
     Origin {
         labels: [("tenant_id".to_owned(), tenant.to_string())].into(),

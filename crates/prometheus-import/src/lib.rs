@@ -60,7 +60,7 @@ pub enum Error {
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
     },
-    /// Prometheus was started without a lock file.
+    /// A Prometheus that was started without a lock file uses the directory.
     #[error("a Prometheus still writes to {path}; stop it first")]
     InUse { path: PathBuf },
 }

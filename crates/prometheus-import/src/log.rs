@@ -16,7 +16,7 @@ pub(crate) const FOLDERS: [&str; 3] = ["wal", "wbl", "chunks_head"];
 /// Bytes at the start of each segment that are hashed to identify it. Its first records have labels and timestamps.
 const FINGERPRINT_BYTES: u64 = 4 << 10;
 
-/// The files of the logs, each list in the order in which they were written.
+/// The files of the WALs, each list in the order in which they were written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Log {
     /// The last checkpoint, which replaces older segments, and the segments after it.
@@ -29,7 +29,7 @@ pub(crate) struct Log {
 }
 
 impl Log {
-    /// Finds the logs of a data directory. `None` if there is no segment.
+    /// Finds the WALs of a data directory. `None` if there is no segment.
     pub(crate) fn find(folder: &Path) -> Result<Option<Log>, Error> {
         let wal = folder.join(FOLDERS[0]);
         let entries = numbered(&wal, "")?;
@@ -63,7 +63,7 @@ impl Log {
         self.bytes
     }
 
-    /// Names this state of the logs.
+    /// A name that identifies the current state of the WALs.
     pub(crate) fn name(&self) -> String {
         format!("wal-{:032x}", self.fingerprint)
     }
@@ -86,7 +86,7 @@ fn files(folder: &Path) -> Result<Vec<PathBuf>, Error> {
     Ok(numbered(folder, "")?.into_iter().map(|(_, path)| path).collect())
 }
 
-/// The entries whose names are `prefix` and a number, in the order of numbers. None if the folder does not exist.
+/// The entries whose names are `prefix` and a number, in the order of numbers. Empty if the folder does not exist.
 fn numbered(folder: &Path, prefix: &str) -> Result<Vec<(u64, PathBuf)>, Error> {
     let entries = match fs::read_dir(folder) {
         Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),

@@ -1,5 +1,5 @@
 //! Imports blocks that are moved or copied into the data directory while the process runs, as Prometheus' guide to
-//! backfilling says. Logs which imported folders can be removed.
+//! backfilling describes. Logs which imported folders can be removed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -19,7 +19,7 @@ use crate::put_back::Arrivals;
 use crate::seen::ImportRecord;
 use crate::{Contents, ImportError, RetentionOfTenant, blocks, removable};
 
-/// Time between looks. A block is imported when two have found it the same, because a copy may be under way.
+/// Time between scans. A block is imported when two scans have found it unchanged, because a copy may be in progress.
 const INTERVAL: Duration = Duration::from_secs(10);
 
 /// Size and time of the last change of each file of a block.
@@ -30,13 +30,13 @@ pub struct MovedIn {
     storage: PathBuf,
     blocks: Arc<Blocks>,
     cluster: ClusterId,
-    /// Has the deletions.
+    /// The cluster map, which has the deletions.
     map: watch::Receiver<Arc<ClusterMap>>,
-    /// The blocks of the last look that are not imported.
+    /// The blocks of the last scan that are not imported.
     seen: BTreeMap<Ulid, Files>,
-    /// Those that could not be read. They are tried again when their files change.
+    /// The blocks that could not be read. They are retried when their files change.
     unreadable: BTreeMap<Ulid, Files>,
-    /// Whether the log has said since the last import which folders can be removed.
+    /// Whether the removable folders were logged since the last import.
     has_advised: bool,
 }
 
@@ -95,11 +95,11 @@ impl MovedIn {
         Ok(())
     }
 
-    /// Imports the new blocks that have not changed since the last look.
+    /// Imports the new blocks that have not changed since the last scan.
     pub(crate) async fn look(&mut self) -> Result<(), ImportError> {
         let storage = &self.storage;
         let mut record = ImportRecord::read(storage)?;
-        // First, so that nothing is forgotten if the whole directory is away.
+        // List the blocks first, so that nothing is forgotten if the whole directory is unavailable.
         let names = blocks::names(storage)?;
         record.forget_removed(storage);
         record.write(storage)?;

@@ -41,8 +41,8 @@ enum Provenance {
 }
 
 impl Arrivals<'_> {
-    /// Notes these blocks in `record`. Those that were put back are not finished any more. Returns the blocks that were
-    /// moved out of the bucket.
+    /// Records these blocks in `record`. Blocks that were put back no longer count as finished. Returns the blocks that
+    /// were moved out of the bucket.
     pub(crate) async fn note(
         &self,
         names: &BTreeSet<Ulid>,
@@ -84,7 +84,7 @@ impl Arrivals<'_> {
         had_imports: bool,
     ) -> Result<Provenance, bucket::Error> {
         let folder = self.storage.join(name.to_string());
-        // The import names the error.
+        // The import reports the error.
         let Ok(meta) = Block::read_meta(&LocalBlock::new(&folder)) else { return Ok(Provenance::New) };
         let was_in_bucket = written_by(&meta) == Some(self.cluster) || bucket::import_owner(&meta).is_some();
         if !self.is_listed {
@@ -101,7 +101,7 @@ impl Arrivals<'_> {
         })
     }
 
-    /// Whether the bucket has the block or what became of it, or a deletion has emptied it.
+    /// Whether the bucket has the block or a block that was made from it, or a deletion has emptied it.
     async fn is_accounted_for(
         &self,
         meta: &BlockMeta,
@@ -109,7 +109,7 @@ impl Arrivals<'_> {
         was_in_bucket: bool,
     ) -> Result<bool, bucket::Error> {
         for source in sources(meta) {
-            // What a block was made from stays in the bucket for some minutes.
+            // The inputs of a merged block stay in the bucket for some minutes.
             let is_held = levels.get(&source).is_some_and(|level| !was_in_bucket || *level >= meta.compaction.level);
             if !is_held && !self.blocks.bucket().is_emptied(self.cluster, source).await? {
                 return Ok(false);

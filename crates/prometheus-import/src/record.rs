@@ -57,7 +57,8 @@ enum Kind {
     Floats,
 }
 
-/// Passes the entries of a record to `f`. Returns false if the record is malformed; `f` has got the entries before.
+/// Passes the entries of a record to `f`. Returns false if the record is malformed; `f` has then received the entries
+/// before the error.
 pub(crate) fn decode(record: &[u8], f: &mut impl FnMut(Entry)) -> bool {
     let Some((kind, rest)) = record.split_first() else { return true };
     let mut rest = Reader(rest);

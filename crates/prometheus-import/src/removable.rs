@@ -1,4 +1,4 @@
-//! Says which folders of a Prometheus can be removed: those whose samples are in the bucket and stay there.
+//! Determines which folders of a Prometheus can be removed: those whose samples are in the bucket and stay there.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -14,16 +14,16 @@ use crate::blocks::{named_tenant, renamed};
 use crate::seen::ImportRecord;
 use crate::{Contents, ImportError, sources};
 
-/// What the compactor keeps. `None` is no limit.
+/// The retention that the compactor applies. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Retention {
-    /// After it, whole blocks are deleted.
+    /// Age at which whole blocks are deleted.
     pub time: Option<DurationMs>,
-    /// After it, some series are. Without `retention_by_series`, it is `time`.
+    /// Shortest retention of any series. Without `retention_by_series`, it equals `time`.
     pub time_min: Option<DurationMs>,
-    /// Of the series that no entry of `retention_by_series` matches.
+    /// Retention of the series that no entry of `retention_by_series` matches.
     pub time_unmatched: Option<DurationMs>,
-    /// Of the blocks of all tenants.
+    /// Size limit for the blocks of all tenants together.
     pub bytes: Option<u64>,
 }
 
@@ -34,7 +34,7 @@ pub type RetentionOfTenant = Arc<dyn Fn(&str) -> Retention + Send + Sync>;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Fate {
     Kept,
-    /// Not found in a block of this cluster that can be read.
+    /// The samples were not found in a readable block of this cluster.
     Unknown,
     Expired,
 }
@@ -42,7 +42,7 @@ pub(crate) enum Fate {
 /// The imported folders of a data directory by their fate.
 pub(crate) type Fates = BTreeMap<Fate, Vec<String>>;
 
-/// `blocks` must have listed the bucket. Blocks the thread.
+/// Determines the fate of each imported folder. `blocks` must have listed the bucket. Blocks the thread.
 pub(crate) fn fates(
     storage: &Path,
     blocks: &Blocks,
@@ -60,7 +60,7 @@ pub(crate) fn fates(
     if let Some(log) = contents.log.as_ref().filter(|log| record.finished.contains(&log.name())) {
         let written = record.log.as_ref().filter(|(name, _)| *name == log.name());
         let fate = written.map_or(Fate::Unknown, |(_, names)| {
-            // The name of such a block has its end.
+            // The ULID of a block that was written from the WALs holds the end of its range.
             let end = |name: &Ulid| i64::try_from(name.timestamp_ms()).unwrap_or(i64::MAX);
             names.iter().map(|name| holders.fate(TenantId::ANONYMOUS, *name, end(name))).max().unwrap_or(Fate::Kept)
         });
@@ -134,7 +134,8 @@ impl<'a> Holders<'a> {
         Holders { blocks, by_source, too_many, readable: BTreeMap::new(), retention, times: BTreeMap::new(), now }
     }
 
-    /// Of a source in a block that ends at `maxt`. Age counts from now, which is never earlier than for the compactor.
+    /// The fate of a source in a block that ends at `maxt`. Age counts from now, which is never earlier than for the
+    /// compactor.
     fn fate(&mut self, tenant: &str, source: Ulid, maxt: i64) -> Fate {
         let time = *self.times.entry(tenant.to_owned()).or_insert_with(|| (self.retention)(tenant).time_min);
         let is_old = |maxt| time.is_some_and(|time| TimestampMs(maxt) <= self.now - time);

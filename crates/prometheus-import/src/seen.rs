@@ -18,9 +18,10 @@ const ADVICE: &str = "It may be deleted. Data of Prometheus that is still in the
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ImportRecord {
     pub(crate) finished: BTreeSet<String>,
-    /// Written before a block is imported, so that an interrupted import continues with the same names.
+    /// The blocks seen so far. An entry is written before its block is imported, so that an interrupted import
+    /// continues with the same names.
     pub(crate) blocks: BTreeMap<Ulid, SeenBlock>,
-    /// The name of the imported logs, and the blocks that have their samples.
+    /// The name of the imported WALs, and the blocks that have their samples.
     pub(crate) log: Option<(String, BTreeSet<Ulid>)>,
     /// See [`crate::log::last_segment`].
     pub(crate) last_segment: Option<u64>,
@@ -94,8 +95,8 @@ impl ImportRecord {
     }
 }
 
-/// Of the content of `meta.json`. Times and owners of files change without a user's putting anything back, and the other
-/// files are hard links of those in the bucket.
+/// A hash of the content of `meta.json`. Times and owners of files can change although the user has put nothing back,
+/// and the other files are hard links of those in the bucket.
 pub(crate) fn fingerprint(storage: &Path, name: Ulid) -> Option<u64> {
     std::fs::read(storage.join(name.to_string()).join("meta.json")).ok().map(|bytes| xxh3_64(&bytes))
 }

@@ -33,13 +33,13 @@ pub(crate) enum Checksums {
     Ignored,
 }
 
-/// What could not be read of a segment.
+/// The parts of a segment that could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Damage {
     /// Number of places where records are lost.
     pub(crate) places: u64,
     /// Whether no record follows the last of these places. A killed process leaves an unfinished record at the end of
-    /// its log.
+    /// its WAL.
     pub(crate) is_at_end: bool,
 }
 
@@ -54,13 +54,13 @@ impl Damage {
 #[derive(Default)]
 struct Decompressor {
     snappy: snap::raw::Decoder,
-    /// Refuses windows of more than 128 MiB.
+    /// The zstd context. It rejects windows of more than 128 MiB.
     zstd: DCtx<'static>,
     record: Vec<u8>,
 }
 
 impl Decompressor {
-    /// `None` if the data is damaged or too long.
+    /// Decompresses a record. `None` if the data is corrupt or too long.
     fn decompress<'a>(&'a mut self, kind: u8, data: &'a [u8]) -> Option<&'a [u8]> {
         self.record.clear();
         if kind & SNAPPY != 0 {
@@ -84,8 +84,8 @@ impl Decompressor {
     }
 }
 
-/// Passes each record of a segment to `f`, and the position after it. Continues after damage with the next page. `f`
-/// returns whether it could read the record.
+/// Passes each record of a segment to `f`, and the position after it. After corruption, continues with the next page.
+/// `f` returns whether it could read the record.
 pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8], usize) -> bool) -> Damage {
     let mut damage = Damage::default();
     let mut decompressor = Decompressor::default();
@@ -143,7 +143,7 @@ pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8]
     damage
 }
 
-/// Reads the fragment at the beginning of `bytes`, which end with the page. `None` if it is damaged.
+/// Reads the fragment at the beginning of `bytes`, which end with the page. `None` if it is corrupt.
 fn fragment(bytes: &[u8], checksums: Checksums) -> Option<(u8, &[u8])> {
     let (header, rest) = bytes.split_first_chunk::<FRAGMENT_HEADER_BYTES>()?;
     let [kind, len @ .., c0, c1, c2, c3] = header;

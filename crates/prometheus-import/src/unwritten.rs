@@ -1,4 +1,4 @@
-//! Samples that Prometheus has not written into blocks yet, collected from its chunk files and logs in the order in
+//! Samples that Prometheus has not written into blocks yet, collected from its chunk files and WALs in the order in
 //! which Prometheus reads them.
 //!
 //! Samples are kept encoded. Full chunks stay in their mapped files, so a series takes a few hundred bytes.
@@ -20,9 +20,9 @@ use crate::record::{self, Entry};
 
 /// The time range of a block.
 pub(crate) const BLOCK_MS: i64 = 2 * 3600 * 1000;
-/// As Prometheus.
+/// Maximum number of samples per chunk, as in Prometheus.
 const CHUNK_SAMPLES_MAX: u16 = 120;
-/// As many as Narthex and Prometheus keep by default.
+/// Maximum number of exemplars: as many as Narthex and Prometheus keep by default.
 const EXEMPLARS_MAX: usize = 100_000;
 
 /// The samples by series.
@@ -34,20 +34,19 @@ pub(crate) struct Unwritten {
     /// Positions in `series`.
     by_labels: HashMap<Labels, usize>,
     by_id: HashMap<u64, usize>,
-    /// Chunks of series that no log has defined yet.
+    /// Chunks of series that no WAL record has defined yet.
     undefined: HashMap<u64, Vec<HeadChunk>>,
-    /// The newest exemplars with their series, in the order of the log.
+    /// The newest exemplars with their series, in WAL order.
     pub(crate) exemplars: VecDeque<(Labels, Exemplar)>,
-    /// By metric name.
+    /// Metric metadata by metric name.
     pub(crate) metadata: BTreeMap<String, Metadata>,
-    /// What could not be read.
     pub(crate) lost: LostCounts,
 }
 
 /// Counts what could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LostCounts {
-    /// Samples whose series is not defined: its definition was in a damaged part of the log.
+    /// Samples whose series is not defined: its definition was in a corrupt part of the WAL.
     pub(crate) unknown_series_samples: u64,
     pub(crate) chunks: u64,
 }
@@ -59,8 +58,8 @@ struct Series {
     floats: XorEncoder,
     /// Histograms and late samples, until there are enough for a chunk.
     others: Vec<(i64, SampleValue)>,
-    /// The newest in-order sample. As in Prometheus, older ones in the log for samples in order do not count: if they
-    /// were accepted, the log for late samples has them.
+    /// The newest in-order sample. As in Prometheus, older samples in the in-order WAL are ignored: if they were
+    /// accepted, the out-of-order WAL (`wbl/`) has them.
     newest: Option<i64>,
     /// Deleted intervals, with both ends.
     deleted: Vec<(i64, i64)>,
@@ -79,7 +78,7 @@ impl Unwritten {
         }
     }
 
-    /// Adds a record of the log for samples in order. Returns false if it is malformed.
+    /// Adds a record of the in-order WAL (`wal/`). Returns false if it is malformed.
     pub(crate) fn add_record(&mut self, record: &[u8]) -> bool {
         record::decode(record, &mut |entry| match entry {
             Entry::Series { id, labels } => self.define(id, labels),
@@ -116,7 +115,7 @@ impl Unwritten {
         })
     }
 
-    /// Adds a record of the log for late samples. Returns false if it is malformed.
+    /// Adds a record of the out-of-order WAL (`wbl/`). Returns false if it is malformed.
     pub(crate) fn add_late_record(&mut self, record: &[u8]) -> bool {
         record::decode(record, &mut |entry| {
             if let Entry::Sample { id, at, value } = entry

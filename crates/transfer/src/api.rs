@@ -6,7 +6,7 @@ use serde_json::Value;
 use crate::connection::shown;
 use crate::{Connection, Error};
 
-/// Of a configuration, or a list of label names or values.
+/// Maximum size of a response with a configuration, or a list of label names or values.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
 
 /// The field `data` of a response.
@@ -20,7 +20,8 @@ pub fn api_data(connection: &Connection, path: &str) -> Result<Value, Error> {
     Ok(answer.ok_or_else(|| Error::Answer { url, text: shown(&body) })?["data"].take())
 }
 
-/// Label names or values. Empty after any error, because servers also cut these lists unsaid: they are only hints.
+/// Requests label names or values. Empty after any error, because servers also truncate these lists silently: they are
+/// only hints.
 pub(crate) fn hints(connection: &Connection, path: &str) -> Vec<String> {
     api_data(connection, path).ok().and_then(|list| serde_json::from_value(list).ok()).unwrap_or_default()
 }

@@ -19,12 +19,13 @@ use ulid::Ulid;
 
 use crate::Error;
 
-/// Series of this size are written as a temporary block.
+/// Pending series are written as a temporary block when they reach this total size.
 const PENDING_BYTES_MAX: usize = 96 << 20;
-/// So many temporary blocks are merged into one. Each keeps files open and its symbols in memory.
+/// Number of temporary blocks that are merged into one. Each keeps files open and its symbols in memory.
 const FAN_IN: usize = 16;
 
-/// Works in `<folder>/<name>.tmp-for-creation`, which it removes when it is dropped. It needs disk for twice the block.
+/// Builds a block in `<folder>/<name>.tmp-for-creation`, which it removes when it is dropped. It needs disk space for
+/// twice the block.
 pub struct BlockBuilder {
     folder: PathBuf,
     name: Ulid,
@@ -155,7 +156,7 @@ impl BlockBuilder {
 
 impl Drop for BlockBuilder {
     fn drop(&mut self) {
-        // Nothing takes a folder with this suffix for a block.
+        // Ignore errors: no reader mistakes a folder with this suffix for a block.
         fs::remove_dir_all(&self.scratch).ok();
     }
 }

@@ -13,7 +13,7 @@ use crate::Error;
 
 /// How long a server may send nothing. It collects all series of a request before it sends the first.
 const SILENCE_MAX: Duration = Duration::from_secs(600);
-/// Characters of a server's text that an error shows.
+/// Maximum number of characters of a server's text that an error shows.
 const SHOWN_MAX: usize = 500;
 
 /// The URL of an endpoint. It is in two parts, because the path of the API is inserted before the query.
@@ -114,7 +114,7 @@ impl Connection {
         Err(Error::Refused { url: response.url, status: status.as_u16(), text })
     }
 
-    /// Until the server has answered, a failed connection means a wrong URL.
+    /// Whether the server has ever responded. Until it has, a failed connection means a wrong URL.
     pub(crate) fn has_answered(&self) -> bool {
         self.has_answered.load(Ordering::Relaxed)
     }
@@ -126,7 +126,7 @@ impl Connection {
 }
 
 impl Response<'_> {
-    /// Without password and query.
+    /// The URL of the request, without password and query.
     pub fn url(&self) -> &str {
         &self.url
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::TimeRange;
 
-/// URLs have no password.
+/// An error of a transfer. URLs in it have no password.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
@@ -70,7 +70,7 @@ impl Error {
 fn advice(status: u16, text: &str) -> &'static str {
     match status {
         401 | 403 => "; check the token and the tenant",
-        // An answer that names a flag comes from the right server.
+        // A response that names a flag comes from the right server.
         404 | 405 if !text.contains("--web.enable-") => "; check the URL",
         _ => "",
     }

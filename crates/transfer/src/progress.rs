@@ -1,4 +1,4 @@
-//! How far long work is, on standard error: a bar on a terminal, plain lines elsewhere.
+//! Shows the progress of long work on standard error: a bar on a terminal, plain lines elsewhere.
 
 use std::io::{IsTerminal, Write, stderr};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use indicatif::{HumanCount, HumanDuration, ProgressBar, ProgressStyle};
 const BAR_INTERVAL: Duration = Duration::from_millis(250);
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// The bar disappears when it is dropped.
+/// A progress display. The bar disappears when this value is dropped.
 pub struct Progress {
     what: String,
     unit: &'static str,
@@ -69,7 +69,7 @@ impl Progress {
 
     /// Prints a line, above the bar.
     pub fn say(&self, line: &str) {
-        // The work does not depend on who reads this.
+        // A failed write to standard error must not fail the work.
         let print = || writeln!(stderr(), "{line}").unwrap_or_default();
         match &self.output {
             Output::Hidden => {}

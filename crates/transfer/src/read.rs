@@ -29,7 +29,7 @@ const BODY_BYTES_MAX: usize = 128 << 20;
 /// The pauses before a request is sent again to a server that is busy, or that lacks a node.
 const RETRY_PAUSES: [Duration; 3] = [Duration::from_secs(1), Duration::from_secs(3), Duration::from_secs(9)];
 const GAPS_MAX: usize = 20;
-/// Invalid series that are named.
+/// Maximum number of invalid series that are reported by name.
 const INVALID_MAX: usize = 100;
 /// Limit of the parts into which selectors are divided. Each takes at least a request for a day.
 const PARTS_MAX: usize = 4096;
@@ -63,7 +63,7 @@ struct Part {
     done: TimestampMs,
 }
 
-/// What the caller does not get.
+/// The data that the caller does not receive.
 #[derive(Default)]
 struct Unread {
     gaps: BTreeSet<String>,
@@ -195,7 +195,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Sends one request, and passes on what no earlier one has. Returns the bytes of its series.
+    /// Sends one request, and passes on the samples that no earlier attempt has delivered. Returns the bytes of its
+    /// series.
     fn attempt<E>(
         &mut self,
         part: usize,
@@ -260,7 +261,7 @@ impl<'a> Reader<'a> {
         if !gap.is_empty() {
             unread.gaps.insert(gap.to_owned());
         }
-        // A Narthex stores no invalid series, so one in its response is damage.
+        // Narthex stores no invalid series, so one in its response indicates corruption.
         read_response(response, Some(unread).filter(|_| self.view == View::Served), each)
     }
 
@@ -309,7 +310,7 @@ impl Retries {
             Error::Refused { status: 429 | 502..=504, .. }
             | Error::Send(FetchError::Send { .. })
             | Error::Body { source: BodyError::Connection(_), .. } => RETRY_PAUSES.len(),
-            // Most of these failures last.
+            // Most of these failures are permanent.
             Error::Refused { status: 500, .. } | Error::EndsEarly { .. } | Error::Timeout { .. } => 1,
             _ => 0,
         };
@@ -396,7 +397,7 @@ fn only_series(frame: &[u8]) -> Option<&[u8]> {
     Some(series)
 }
 
-/// The labels and the fault, if the error concerns only this series.
+/// Describes the labels and the error, if the error concerns only this series.
 fn invalid_series(series: &[u8], error: &DecodeError) -> Option<String> {
     let reason = match error {
         DecodeError::Series { reason, .. } => reason.clone(),

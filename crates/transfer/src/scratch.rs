@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 const PREFIX: &str = "narthex-transfer-";
 
-/// Removed when it is dropped, or by the next run if this one is killed.
+/// A temporary folder. It is removed when this value is dropped, or by the next run if this one is killed.
 pub struct Scratch {
     folder: TempDir,
     _lock: File,
@@ -26,7 +26,7 @@ impl Scratch {
         }
         let private = Permissions::from_mode(0o700);
         let folder = tempfile::Builder::new().prefix(PREFIX).permissions(private).tempdir_in(parent)?;
-        // The file gets its name when it is locked, so that no other run takes this one for dead.
+        // The file gets its final name only once it is locked, so that no other run mistakes this one for dead.
         let lock = File::create(folder.path().join("new"))?;
         lock.lock()?;
         fs::rename(folder.path().join("new"), folder.path().join("lock"))?;

@@ -1,4 +1,4 @@
-//! How much one request of remote read asks for.
+//! Adapts how much data one remote read request covers.
 
 use model::{DurationMs, TimeRange, TimestampMs};
 
@@ -8,7 +8,8 @@ use crate::DAY;
 const LENGTHS: [DurationMs; 6] =
     [DAY, DurationMs::hours(6), DurationMs::hours(2), DurationMs::mins(30), DurationMs::mins(10), DurationMs::mins(2)];
 const FIRST_LEVEL: usize = 2;
-/// A shorter slice loads the same chunks, so a server that can is asked for a part of the series instead.
+/// Slices shorter than those of this level load the same chunks. So a server that supports shards gets requests for
+/// parts of the series instead.
 const SHARDED_LEVEL: usize = 3;
 const SHARDS_MAX: u32 = 256;
 /// The server holds a response in memory. The next slice is longer after a small one, and shorter after a large one.
@@ -18,7 +19,7 @@ const LARGE_BYTES: u64 = 256 << 20;
 pub(crate) struct Slices {
     /// An index of [`LENGTHS`].
     level: usize,
-    /// Longer slices were refused.
+    /// The lowest allowed level. The server rejected longer slices.
     level_min: usize,
     level_max: usize,
     /// Requests for one slice; a power of two.

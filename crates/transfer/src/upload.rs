@@ -17,7 +17,7 @@ use crate::{Connection, Error, Progress, Scratch};
 
 /// Seconds before an upload begins again, after the server was busy or has restarted.
 const RETRY_PAUSES: [u64; 6] = [1, 2, 4, 8, 15, 30];
-/// The pause between two questions about a block that is being checked doubles from the first to the second.
+/// The pause between two polls of a block that is being verified doubles from `POLL_MIN` to `POLL_MAX`.
 const POLL_MIN: Duration = Duration::from_millis(2);
 const POLL_MAX: Duration = Duration::from_secs(1);
 const ANSWER_BYTES_MAX: usize = 4 << 20;
@@ -29,29 +29,30 @@ pub enum Uploaded {
     Held,
 }
 
-/// What a server keeps of a tenant's blocks. `None` is no limit.
+/// A server's retention and format limits for a tenant's blocks. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct UploadLimits {
     pub retention: Option<DurationMs>,
-    /// After it, some series are removed. Without `retention_by_series`, it is `retention`.
+    /// Shortest retention of any series. Without `retention_by_series`, it equals `retention`.
     pub retention_min: Option<DurationMs>,
-    /// Of the blocks of all tenants.
+    /// Size limit for the blocks of all tenants together.
     pub retention_bytes: Option<u64>,
-    /// The newest format that it takes.
+    /// The newest format that the server accepts.
     pub format_max: Format,
 }
 
-/// The loss that uploads accept. Without it, a server refuses them.
+/// The data loss through retention that uploads accept. Without this consent, a server rejects uploads that would cause
+/// the loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AcceptedLoss {
     /// The uploaded block is older than the retention.
     Age,
-    /// That, or the retention's size removes blocks to make room for it.
+    /// Like `Age`, or the retention's size limit removes other blocks to free space for the upload.
     Any,
 }
 
 impl Connection {
-    /// Applies to all later uploads.
+    /// Sets the accepted loss for all later uploads.
     pub fn accept_loss(&mut self, loss: AcceptedLoss) {
         let value = match loss {
             AcceptedLoss::Age => "age",
@@ -61,10 +62,12 @@ impl Connection {
     }
 }
 
-/// Also shows whether the URL, the token and the tenant are good for uploads. It does not retry.
+/// Requests the server's limits, without retries. This also shows whether the URL, the token and the tenant are valid
+/// for uploads.
 pub fn upload_limits(connection: &Connection) -> Result<UploadLimits, Error> {
     let limits = get(connection, "/api/v1/upload/limits", "block_bytes_max")?;
-    // An earlier version only says whether it takes Parquet blocks. A later one takes all that this one knows.
+    // An earlier version only reports whether it accepts Parquet blocks. A later one accepts all formats that this one
+    // knows.
     let version_max = limits["block_version_max"].as_u64().unwrap_or(if limits["parquet"] == true { 2 } else { 1 });
     let format_max = Format::ALL.into_iter().rfind(|format| u64::from(format.version()) <= version_max);
     Ok(UploadLimits {
@@ -149,7 +152,7 @@ fn send(
             let body = disk::map_finished(&path).map_err(Error::file("read", &path))?;
             post(&format!("files?path={}", file.rel_path), body)?;
         }
-        // From here on, the server may store the block although its answer is lost.
+        // From here on, the server may store the block although its response is lost.
         if_held = Uploaded::Stored;
         post("finish", Bytes::new())?;
         until_stored(connection, name).map(|()| Uploaded::Stored)
@@ -163,7 +166,7 @@ fn files(folder: &Path) -> Result<Vec<ThanosFile>, Error> {
         let name = entry.map_err(Error::file("read", &chunks))?.file_name();
         let name = name.to_string_lossy();
         let path = format!("chunks/{name}");
-        // Other files are left-overs.
+        // Other files are leftovers.
         if name.parse::<u32>().is_ok() || BlockFile::pages(&path).is_some() {
             paths.push(path);
         }
@@ -179,7 +182,7 @@ fn files(folder: &Path) -> Result<Vec<ThanosFile>, Error> {
     paths.into_iter().map(with_size).collect()
 }
 
-/// The server limits the time of its check.
+/// Polls until the block is stored. There is no timeout here, because the server limits the time of its check.
 fn until_stored(connection: &Connection, name: Ulid) -> Result<(), Error> {
     let mut pause = POLL_MIN;
     loop {

@@ -17,7 +17,7 @@ use crate::backup::{Error, files};
 pub(crate) enum Coverage {
     /// The other blocks have a sample for each series and time.
     Held,
-    /// They lack only samples that the server has removed on purpose.
+    /// The other blocks lack only samples that the server has removed on purpose.
     Removed,
     /// The block may have the only copy of a sample.
     Lacking,
@@ -55,7 +55,7 @@ pub(crate) fn compare(
 ) -> Result<Coverage, CompareError> {
     let fetched = store.fetch(meta)?;
     let block = Block::open(files::source(&fetched.folder))?;
-    // By the hash of their labels, each with the time that is not covered yet.
+    // The series to check, by the hash of their labels, each with the time range that is not covered yet.
     let mut pending = HashMap::new();
     for series in block.postings(&[])? {
         pending.insert(xxh3_128(block.series(series)?.0.as_packed()), (series, meta.range()));

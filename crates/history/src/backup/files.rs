@@ -63,7 +63,7 @@ pub(crate) fn of_meta(meta: &BlockMeta) -> Files {
     sized.map(|file| (file.rel_path.clone(), file.size_bytes)).collect()
 }
 
-/// Refuses a block of a later version, which [`check`] would call damaged.
+/// Rejects a block of a later version, which [`check`] would report as corrupt.
 pub(crate) fn check_version(meta: &BlockMeta) -> Result<(), Error> {
     match block::Format::of_version(meta.version) {
         Some(_) => Ok(()),

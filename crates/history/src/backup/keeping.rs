@@ -11,7 +11,7 @@ use crate::backup::manifest::{Kind, Manifest, SavedBlock};
 use crate::backup::store::TenantBackup;
 use crate::backup::{Error, Server, Vanished};
 
-/// Blocks that one run compares with others. Each comparison downloads them; later runs do the rest.
+/// Maximum number of blocks that one run compares with others. Each comparison downloads them; later runs do the rest.
 const COMPARISONS_MAX: usize = 100;
 
 struct Review<'a> {
@@ -73,7 +73,7 @@ fn is_emptied(server: &Server, meta: &BlockMeta) -> Result<bool, Error> {
 }
 
 impl Review<'_> {
-    /// `None` if this run cannot tell.
+    /// Checks whether the current blocks cover `block`. `None` if this run cannot determine it.
     fn compare(&mut self, block: &mut SavedBlock) -> Option<Coverage> {
         let holders = Vec::from_iter(self.current.iter().filter(|meta| meta.range().overlaps(&block.meta.range())));
         let inputs: String =

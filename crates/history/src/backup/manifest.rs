@@ -12,7 +12,8 @@ use crate::backup::coverage::Coverage;
 use crate::backup::files::{self, Files};
 
 pub(crate) const VERSION: u32 = 1;
-/// Bounds the manifest where groups are renamed all the time. It is twice what a cluster can store.
+/// Maximum number of absent rule groups: twice what a cluster can store. It bounds the manifest if groups are renamed
+/// constantly.
 const ABSENT_GROUPS_MAX: usize = 12_000;
 /// Ordinary expiry is some hours late, because it counts back from the newest block.
 const EXPIRY_LAG_MAX: DurationMs = DurationMs::hours(24);
@@ -26,13 +27,14 @@ pub(crate) struct Manifest {
     /// When the last complete run began, in milliseconds since 1970. `None` until there is one.
     pub(crate) time: Option<i64>,
     pub(crate) blocks: Vec<SavedBlock>,
-    /// All that any run has seen. Each block names those that concern it.
+    /// All deletions that any run has seen. Each block lists those that concern it.
     pub(crate) deletions: Vec<StoredDeletion>,
     pub(crate) rule_groups: Vec<StoredRuleGroup>,
-    /// The latest first.
+    /// Rule groups that the server no longer has, the latest first.
     #[serde(default)]
     pub(crate) absent_rule_groups: Vec<AbsentGroup>,
-    /// That of the server at the last run. `None` if an earlier version took part, or if it may be a mistake.
+    /// The server's retention at the last run. `None` if an earlier version took part, or if the retention may be a
+    /// mistake.
     pub(crate) retention: Option<ServerRetention>,
     /// The names of the blocks that the last run has dropped, and may have failed to delete. `None` after a run of an
     /// earlier version, which has dropped all that it does not list.
@@ -45,18 +47,18 @@ pub(crate) struct SavedBlock {
     pub(crate) meta: BlockMeta,
     /// The ids of the deletions whose samples may be in the block.
     pub(crate) deletions: BTreeSet<String>,
-    /// Empty after a run of an earlier version.
+    /// The sizes of the block's files. Empty after a run of an earlier version.
     #[serde(default)]
     pub(crate) files: Files,
-    /// Of a kept block: a hash of the blocks and deletions that it was last compared with, and the result.
+    /// For a kept block: a hash of the blocks and deletions that it was last compared with, and the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) compared: Option<(u64, Coverage)>,
-    /// Of a kept block: whether the server's listing shows that it has expired or was rewritten.
+    /// For a kept block: whether the server's listing shows that it has expired or was rewritten.
     #[serde(skip)]
     pub(crate) is_removal_recorded: bool,
 }
 
-/// A saved rule group that the server has deleted or lost. No record tells which.
+/// A saved rule group that the server has deleted or lost. No record shows which of the two happened.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct AbsentGroup {
     pub(crate) group: StoredRuleGroup,
@@ -71,7 +73,7 @@ pub(crate) enum Kind {
     Copy,
     /// Samples of at most one day that were in no block.
     Recent,
-    /// It has samples that the server has deleted, expired or lost.
+    /// A block with samples that the server has deleted, expired or lost.
     Kept,
 }
 
@@ -86,9 +88,9 @@ pub enum Vanished {
 #[derive(Debug)]
 pub(crate) struct Restorable<'a> {
     pub(crate) meta: &'a BlockMeta,
-    /// What it is uploaded as. The same for each run, so that nothing is stored twice.
+    /// The name under which the block is uploaded. It is the same in each run, so that nothing is stored twice.
     pub(crate) name: Ulid,
-    /// Their samples are left out.
+    /// The deletions whose samples are left out.
     pub(crate) applied: Vec<&'a StoredDeletion>,
     /// If not empty, only the samples of these deletions are restored, which the user undoes.
     pub(crate) only_for: Vec<&'a StoredDeletion>,
@@ -101,7 +103,7 @@ impl SavedBlock {
 }
 
 impl AbsentGroup {
-    /// Says how to get it back.
+    /// A warning that explains how to restore the group.
     pub(crate) fn warning(&self) -> String {
         let StoredRuleGroup { namespace, name, .. } = &self.group;
         let since = date::format(TimestampMs(self.since));
@@ -224,7 +226,8 @@ impl Manifest {
             .collect()
     }
 
-    /// The deletions of a server that came after the last run. Clocks decide only if it is another cluster.
+    /// The deletions of a server that came after the last run. Their timestamps are compared only if the server is
+    /// another cluster.
     fn later_deletions<'a>(&self, server: &'a TenantContents) -> Vec<&'a StoredDeletion> {
         let known: BTreeSet<&str> = self.deletions.iter().map(|deletion| deletion.id.as_str()).collect();
         let of = |cluster: &str| server.deletions.get(cluster).into_iter().flatten();
@@ -234,7 +237,7 @@ impl Manifest {
 }
 
 impl Restorable<'_> {
-    /// Without the name of the tenant, which may be another one now.
+    /// The `meta.json` to upload. It omits the name of the tenant, which may be a different one now.
     pub(crate) fn uploaded_meta(&self) -> BlockMeta {
         let mut meta = self.meta.clone();
         meta.compaction.parents.clear();
@@ -249,7 +252,8 @@ impl Restorable<'_> {
     }
 }
 
-/// The recorded time alone is no proof: after the retention was raised, older blocks may have been imported or restored.
+/// Whether the server's retention has removed a block. The recorded expiry time alone is no proof: after the retention
+/// was raised, older blocks may have been imported or restored.
 fn has_expired(server: &TenantContents, meta: &BlockMeta) -> bool {
     let is_due = server.retention.is_none_or(|retention| {
         let is_old = retention.retention_ms.is_some_and(|ms| meta.max_time <= server.time.saturating_sub(ms));

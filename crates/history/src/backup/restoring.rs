@@ -27,7 +27,7 @@ use crate::intake::{
 pub struct RestoreOptions {
     /// The folder of the backup to restore into the one selected tenant. `None`: each tenant gets its own.
     pub from_tenant: Option<TenantId>,
-    /// Samples come back whose deletion was requested at this time or later.
+    /// Restores the samples whose deletion was requested at this time or later.
     pub undo_deletions_since: Option<TimestampMs>,
     pub existing_groups: ExistingGroups,
     pub intake: intake::Options,
@@ -92,8 +92,8 @@ pub fn restore(
 }
 
 impl<'a> Run<'a> {
-    /// Rule groups come first, because alerts should not wait for the history. What fails is reported, and does not keep
-    /// the rest out.
+    /// Restores the rule groups first, because alerts should not wait for the blocks. A failure is reported, and does
+    /// not stop the rest of the restore.
     fn run(&mut self, backup: &Backup) -> Result<(), Error> {
         let (store, manifest) = backup.complete(&self.report.tenant)?;
         let limits = transfer::upload_limits(&self.server.blocks)?;
@@ -169,7 +169,7 @@ impl<'a> Run<'a> {
         Ok(())
     }
 
-    /// The newest come first.
+    /// Restores the blocks, the newest first.
     fn restore_blocks(
         &mut self,
         store: &TenantBackup<'_>,
@@ -367,7 +367,7 @@ fn is_refused_group(error: &Error) -> bool {
 struct Filter {
     applied: Vec<DeletedRange>,
     deleted: DeletedSeries,
-    /// Only these samples, because the server has the others.
+    /// If set, only these samples are restored, because the server has the others.
     only: Option<DeletedSeries>,
 }
 

@@ -15,11 +15,12 @@ use crate::backup::manifest::{AbsentGroup, Kind, Manifest};
 use crate::backup::store::TenantBackup;
 use crate::backup::{Backup, Error, Report, Server, Vanished, files, keeping};
 
-/// How often a run lists the blocks, if the server merges or deletes one before it is copied.
+/// Maximum number of block listings per run. A run lists again if the server merges or deletes a block before it is
+/// copied.
 const LISTINGS_MAX: usize = 10;
 /// A server accepts samples that are this far ahead of its clock.
 const AHEAD_MAX: DurationMs = DurationMs::mins(10);
-/// After so many blocks that it cannot delete, a run tries no others.
+/// After failing to delete this many blocks, a run tries no others.
 const FAILED_REMOVALS_MAX: usize = 3;
 
 #[derive(Default)]
@@ -57,7 +58,7 @@ pub fn save(server: &mut Server, backup: &Backup, vanished: Vanished, on_tenant:
         let mut report = Report::new(tenant);
         report.warnings.append(&mut warnings);
         let mut saved = Saved::default();
-        // The server is asked first, so that a refusal leaves no folder.
+        // Request the contents first, so that a rejected request leaves no folder.
         let ended = server.contents().and_then(|contents| {
             backup.check_outside(&contents.cluster)?;
             report.warnings.extend(contents.foreign.iter().map(|warning| format!("not saved: {warning}")));
@@ -115,11 +116,11 @@ impl Run<'_> {
         let with_files = last.blocks.iter().filter(|block| !block.files.is_empty());
         self.expected = with_files.map(|block| (block.meta.ulid, block.files.clone())).collect();
         let contents = self.copy_blocks(contents, &last)?;
-        // Listed before the run is checked, so that no block of a later run is removed.
+        // List the blocks before the run is checked, so that no block of a later run is removed.
         let mut unneeded = self.store.names()?;
         self.adopt_leftovers(&mut last, &contents, &mut unneeded);
         let recent = self.copy_recent(&contents)?;
-        // Older blocks may have the samples of a damaged one.
+        // Older blocks may have the samples of a corrupt one.
         let vanished = if self.report.errors.is_empty() { vanished } else { Vanished::Keep };
 
         let mut next = last.clone().next(contents, recent, vanished);
@@ -196,7 +197,8 @@ impl Run<'_> {
         Ok(())
     }
 
-    /// A failure is only a warning: the backup is complete, and its credentials may not allow deletions.
+    /// Deletes blocks from the backup. A failure is only a warning: the backup is complete, and its credentials may not
+    /// allow deletions.
     fn remove(&mut self, blocks: &BTreeSet<Ulid>) {
         let mut errors = Vec::new();
         for block in blocks {
@@ -217,7 +219,8 @@ impl Run<'_> {
         }
     }
 
-    /// A manifest exists before the first block, because a run may remove any block of its folder.
+    /// Returns the last manifest, or writes an empty one. A manifest must exist before the first block, because a run
+    /// may remove any block of its folder.
     fn last_manifest(&self, contents: &TenantContents) -> Result<Manifest, Error> {
         match self.store.manifest()? {
             Some(last) if contents.continues(&last.cluster) => Ok(last),
@@ -230,7 +233,8 @@ impl Run<'_> {
         }
     }
 
-    /// Returns contents of which the backup has all blocks. Damaged ones are reported and left out.
+    /// Copies the server's blocks. Returns contents whose blocks are all in the backup. Corrupt blocks are reported and
+    /// left out.
     fn copy_blocks(&mut self, mut contents: TenantContents, last: &Manifest) -> Result<TenantContents, Error> {
         for _ in 0..LISTINGS_MAX {
             match self.copy_missing(&mut contents, last) {
@@ -260,7 +264,7 @@ impl Run<'_> {
             let listed = listing.get(&block);
             let expected = match self.expected.remove(&block) {
                 Some(files) => files,
-                // It is of an interrupted run, or of an earlier version.
+                // The block comes from an interrupted run, or from an earlier version.
                 None if listed.is_some() => self.server.files(block)?,
                 None => Files::new(),
             };
@@ -302,7 +306,7 @@ impl Run<'_> {
             })?;
         }
         if let Err(source) = files::check(&folder, meta, &files) {
-            // A block that was being deleted has lacked files. Now it is not found.
+            // A block that was being deleted may have lacked files. In that case, this request does not find it.
             self.server.files(block)?;
             return Err(Error::DamagedOnServer { block, source: Box::new(source) });
         }
@@ -331,7 +335,7 @@ impl Run<'_> {
             let Some(meta) = builder.finish()? else { continue };
             let folder = scratch.path().join(meta.ulid.to_string());
             self.store.add(&folder, meta.ulid)?;
-            // Nothing is left after a move.
+            // The folder is already gone if the block was moved into the backup.
             std::fs::remove_dir_all(folder).ok();
             self.saved.recent_samples += meta.stats.num_samples;
             metas.push(meta);

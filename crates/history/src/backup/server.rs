@@ -14,20 +14,20 @@ use ulid::Ulid;
 use crate::backup::Error;
 use crate::backup::files::{FileWriter, Files};
 
-/// Enough for the `meta.json` of 100,000 blocks.
+/// Maximum size of a response: enough for the `meta.json` of 100,000 blocks.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// `narthex all` or a cluster.
 pub struct Server {
-    /// For remote read and rule groups.
+    /// The connection for remote read and rule groups.
     pub(crate) queries: Connection,
-    /// For blocks.
+    /// The connection for blocks.
     pub(crate) blocks: Connection,
     has_tenants: bool,
-    /// What requests call the tenant that is stored as `anonymous`.
+    /// The name that requests use for the tenant that is stored as `anonymous`.
     default: String,
     pub(crate) tenants: Vec<TenantId>,
-    /// Whether no flag and no token has selected them.
+    /// Whether `tenants` are all tenants: no flag and no token has restricted them.
     pub(crate) is_whole: bool,
 }
 
@@ -50,7 +50,7 @@ struct ListedTenant {
 }
 
 impl Server {
-    /// Asks for the tenants that the credentials may use. `only` selects one of them. In a cluster, `queries` leads to
+    /// Requests the tenants that the credentials may use. `only` selects one of them. In a cluster, `queries` leads to
     /// a querier and `blocks` to a compactor.
     pub fn connect(queries: Connection, blocks: Connection, only: Option<&TenantId>) -> Result<Server, Error> {
         let list: TenantList = parse(queries.get("/api/v1/status/tenants")?)?;
@@ -61,7 +61,7 @@ impl Server {
         if tenants.is_empty() {
             return Err(only.cloned().map_or(Error::NoTenants, Error::UnknownTenant));
         }
-        // Only operators may ask.
+        // Only operators may request the cluster ID.
         if queries.name() != blocks.name()
             && let (Ok(first), Ok(second)) = (cluster_id(&queries), cluster_id(&blocks))
             && first != second
@@ -72,12 +72,12 @@ impl Server {
         Ok(Server { queries, blocks, has_tenants: list.enabled, default: list.default, tenants, is_whole })
     }
 
-    /// The stored names of those that the credentials and flags select.
+    /// The stored names of the tenants that the credentials and flags select.
     pub fn tenants(&self) -> &[TenantId] {
         &self.tenants
     }
 
-    /// Makes all later requests those of one of [`Server::tenants`].
+    /// Sends all later requests as `tenant`, which is one of [`Server::tenants`].
     pub(crate) fn select(&mut self, tenant: &TenantId) {
         assert!(self.tenants.contains(tenant), "a server without tenants would ignore the name {tenant}");
         let name = if tenant.is_anonymous() { self.default.as_str() } else { tenant.as_str() };
@@ -101,8 +101,8 @@ impl Server {
         Ok(files)
     }
 
-    /// The tenants with blocks that a backup of the whole server lacks. Only before [`Server::select`], because a
-    /// request that names a tenant is not that of an operator.
+    /// The tenants with blocks that a backup of the whole server lacks. Call it only before [`Server::select`], because
+    /// a request that names a tenant is not an operator's request.
     pub(crate) fn unlisted_tenants(&self) -> Result<Vec<String>, Error> {
         match self.is_whole.then(|| self.blocks.get("/api/v1/status/tenants/unlisted")) {
             // An earlier version has no such route.
@@ -114,7 +114,7 @@ impl Server {
     /// Whether the server has recorded that all samples of a block were deleted.
     pub(crate) fn is_emptied(&self, block: Ulid) -> Result<bool, Error> {
         match self.get(&format!("/api/v1/backup/emptied/{block}")) {
-            // An earlier version.
+            // An earlier version has no such route.
             Err(transfer::Error::Refused { status: 404, .. }) => Ok(false),
             answered => parse(answered?),
         }
@@ -156,7 +156,7 @@ impl Server {
 
     fn get(&self, path: &str) -> Result<Response<'_>, transfer::Error> {
         transfer::with_retries(&Progress::new("", 0, ""), || match self.blocks.get(path) {
-            // Unlike in an upload, this does not pass.
+            // Unlike in an upload, a 404 is not transient here.
             Err(error @ transfer::Error::Refused { status: 404, .. }) => Ok(Err(error)),
             answered => answered.map(Ok),
         })?

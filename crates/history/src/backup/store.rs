@@ -16,9 +16,9 @@ use crate::backup::Error;
 use crate::backup::files::{self, FileWriter, Files};
 use crate::backup::manifest::{Manifest, VERSION};
 
-/// In the folder of a tenant: blocks that are being copied.
+/// Name of the subfolder of a tenant for blocks that are being copied.
 const SCRATCH: &str = "scratch";
-/// Folders at the top of a destination that are tested for being blocks.
+/// Maximum number of top-level folders of a destination that are checked for being blocks.
 const PROBES_MAX: usize = 10;
 
 pub struct Backup {
@@ -29,7 +29,7 @@ pub struct Backup {
     runtime: Runtime,
 }
 
-/// The part of one tenant.
+/// One tenant's part of a backup.
 pub(crate) struct TenantBackup<'a> {
     bucket: Bucket,
     runtime: &'a Runtime,
@@ -56,14 +56,15 @@ impl Backup {
                 (Bucket::local(place)?, Vec::new())
             }
         };
-        // It may be the bucket of a server. A tenant may have a name like a block.
+        // The destination may be the bucket of a server. A tenant's name may look like that of a block.
         for name in runtime.block_on(bucket.names())?.into_iter().take(PROBES_MAX) {
             if runtime.block_on(bucket.has(name))? {
                 return Err(Error::ForeignBlocks);
             }
         }
         let backup = Backup { place: place.to_owned(), bucket, enclosing, runtime };
-        // A server has this folder before its first block. That of a tenant with this name has a manifest.
+        // A server has the folder `closed` before its first block. The folder of a tenant with this name has a
+        // manifest.
         let tenants = backup.runtime.block_on(backup.bucket.backup_tenants())?;
         if let Some(closed) = tenants.iter().find(|name| name.as_str() == "closed")
             && matches!(backup.of(closed)?.manifest(), Ok(None))
@@ -115,7 +116,7 @@ impl Backup {
     }
 }
 
-/// `s3://bucket` would be a local folder.
+/// Rejects a URL. `s3://bucket` would otherwise be used as a local folder.
 fn refuse_url(place: &Path) -> Result<(), Error> {
     if place.to_string_lossy().contains("://") { Err(Error::Url) } else { Ok(()) }
 }
@@ -151,7 +152,7 @@ impl TenantBackup<'_> {
         if last.as_deref() == Some(run) { Ok(()) } else { Err(Error::OtherRun) }
     }
 
-    /// Of all blocks, also incomplete ones.
+    /// Lists all blocks, including incomplete ones.
     pub(crate) fn names(&self) -> Result<BTreeSet<Ulid>, Error> {
         Ok(self.runtime.block_on(self.bucket.names())?)
     }
@@ -161,17 +162,18 @@ impl TenantBackup<'_> {
         Ok(self.runtime.block_on(self.bucket.files_by_block())?)
     }
 
-    /// `None` if the block is incomplete.
+    /// The `meta.json` of a block. `None` if the block is incomplete.
     pub(crate) fn meta(&self, block: Ulid) -> Result<Option<BlockMeta>, block::ReadError> {
         self.runtime.block_on(self.bucket.meta(block))
     }
 
-    /// A folder for blocks on their way into the backup. On its disk if possible, so that they are only moved.
+    /// A folder for blocks before they are added to the backup. It is on the backup's disk if possible, so that they
+    /// are only moved.
     pub(crate) fn scratch(&self) -> Result<Scratch, Error> {
         files::scratch_in(&self.bucket.folder().map_or_else(std::env::temp_dir, |folder| folder.join(SCRATCH)))
     }
 
-    /// The block counts as complete only when all of its files are durable.
+    /// Adds the block in `folder`. It counts as complete only when all of its files are durable.
     pub(crate) fn add(&self, folder: &Path, block: Ulid) -> Result<(), Error> {
         Ok(self.runtime.block_on(self.bucket.adopt(folder, block))?)
     }

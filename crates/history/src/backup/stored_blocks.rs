@@ -1,4 +1,4 @@
-//! What a server has stored, for a restore whose token lacks the right `read`.
+//! Reads a server's stored samples for a restore whose token lacks the permission `read`.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -17,7 +17,7 @@ use ulid::Ulid;
 
 use super::*;
 
-/// Answers the routes of backups from a folder of blocks. It has no recent samples.
+/// Serves the routes of backups from a folder of blocks. It has no recent samples.
 #[derive(Default)]
 struct Mock {
     blocks: PathBuf,
@@ -182,7 +182,7 @@ fn check((count, errors): (usize, String), expected_count: usize, words: &str) {
 
 #[test]
 fn a_run_that_fails_leaves_the_last_backup_and_the_next_one_continues() {
-    // A damaged block does not keep the others out of the backup.
+    // A corrupt block does not keep the others out of the backup.
     for (fault, words, blocks) in [(Fault::EndsEarly, "read the response", 1), (Fault::FlipsBit, "is damaged", 2)] {
         let place = Place::new();
         place.serve(&[2, 3], Some((3, fault)));

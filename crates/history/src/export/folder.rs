@@ -10,13 +10,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::export::{Counts, Error};
 
-/// Both are hidden, so that programs that read the whole folder pass over them.
+/// The record and the scratch folder are hidden, so that tools that read the whole folder skip them.
 const RECORD: &str = ".narthex-export.json";
 const SCRATCH: &str = ".narthex-unfinished";
 
 pub(crate) struct Folder {
     path: PathBuf,
-    /// It is locked.
+    /// Holds the lock on the folder.
     handle: File,
     record: Record,
 }
@@ -24,7 +24,7 @@ pub(crate) struct Folder {
 #[derive(Default, Serialize, Deserialize)]
 struct Record {
     request: String,
-    /// By date. Days without samples are missing.
+    /// The exported days by date. Days without samples are omitted.
     days: BTreeMap<String, Day>,
 }
 
@@ -45,7 +45,8 @@ impl Day {
 }
 
 impl Folder {
-    /// Refuses a folder with days of another `request`, or with unknown files that have `extension`.
+    /// Opens and locks the folder. Rejects a folder with days of another `request`, or with unknown files that have
+    /// `extension`.
     pub(crate) fn open(path: &Path, request: String, extension: Option<&str>) -> Result<Folder, Error> {
         let handle = fs::create_dir_all(path).and_then(|()| File::open(path)).map_err(failed("open", path))?;
         // Some file systems have no locks.
@@ -74,7 +75,7 @@ impl Folder {
         self.path.join(SCRATCH)
     }
 
-    /// The day, if its file is there.
+    /// The record of a day, if its file exists.
     pub(crate) fn day(&self, date: &str) -> Option<&Day> {
         self.record.days.get(date).filter(|day| self.path.join(&day.file).exists())
     }
@@ -84,7 +85,8 @@ impl Folder {
         self.replace(date, day).and_then(|()| self.clear_scratch()).map_err(failed("write to", &self.path))
     }
 
-    /// At each step, a visible file is the one that the record describes. The next run writes a missing one again.
+    /// Replaces the file of a day. At each step, a visible file is the one that the record describes. The next run
+    /// writes a missing file again.
     fn replace(&mut self, date: String, day: Day) -> io::Result<()> {
         let scratch = self.scratch();
         let before = self.day(&date).map(|day| self.path.join(&day.file));
@@ -111,7 +113,7 @@ impl Folder {
 
 impl Drop for Folder {
     fn drop(&mut self) {
-        // The next run removes what stays.
+        // The next run removes any leftovers.
         fs::remove_dir_all(self.scratch()).ok();
     }
 }
@@ -121,7 +123,7 @@ fn read_record(path: &Path) -> io::Result<Record> {
         Err(e) if e.kind() == ErrorKind::NotFound => return Ok(Record::default()),
         read => serde_json::from_slice(&read?)?,
     };
-    // These files get removed when their days are replaced.
+    // Validate the file names, because these files are removed when their days are replaced.
     if record.days.values().any(|day| Path::new(&day.file).file_name() != Some(day.file.as_ref())) {
         return Err(io::Error::new(ErrorKind::InvalidData, "it names a file outside of the folder"));
     }

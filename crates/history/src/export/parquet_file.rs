@@ -31,7 +31,8 @@ const SCHEMA: &str = "message samples {
     required double value;
 }";
 
-/// A row group is in memory until it has so many rows, so many labels in all rows, or so many bytes in its series.
+/// A row group stays in memory until it reaches one of these limits: its rows, the labels in all its rows, or the bytes
+/// of its series.
 const GROUP_ROWS_MAX: usize = 512 << 10;
 const GROUP_LABELS_MAX: usize = 4 << 20;
 const GROUP_SERIES_BYTES_MAX: usize = 16 << 20;
@@ -122,8 +123,8 @@ impl FloatFile for ParquetFile {
     }
 }
 
-/// Gives `value` the column order `TYPE_ORDER`. The library always writes `IEEE_754_TOTAL_ORDER` for doubles, for which
-/// Polars 1.35 refuses the file. An order only says how to read statistics, and the column has none.
+/// Gives `value` the column order `TYPE_ORDER`. The library always writes `IEEE_754_TOTAL_ORDER` for doubles, which
+/// makes Polars 1.35 reject the file. An order only defines how to read statistics, and the column has none.
 fn use_type_order(file: &File) -> io::Result<()> {
     // In Thrift, the footer ends with the order of the last column: the field of a union, and the ends of three structs.
     const TOTAL_ORDER: [u8; 4] = [0x2c, 0, 0, 0];

@@ -27,7 +27,7 @@ pub enum Format {
 
 #[derive(Clone, Debug)]
 pub struct Export {
-    /// Selectors; none for all series.
+    /// Series selectors. An empty list selects all series.
     pub matches: Vec<String>,
     pub range: TimeRange,
     pub format: Format,
@@ -36,7 +36,7 @@ pub struct Export {
     pub folder: PathBuf,
     /// The flags that select the tenant. A folder takes the samples of one.
     pub caller: String,
-    /// Whether to go on where the server has lost data.
+    /// Whether to continue where the server has lost data.
     pub allows_gaps: bool,
     pub now: TimestampMs,
 }
@@ -146,7 +146,7 @@ impl Export {
         if done.counts == Counts::default() { Err(Error::NoSamples(self.range)) } else { Ok(()) }
     }
 
-    /// All that decides about the content of a day.
+    /// Describes all settings that determine the content of a day.
     fn request(&self, connection: &Connection) -> String {
         let format = self.format.extension().unwrap_or("blocks");
         let mut parts = vec![format!("{format} from {}", connection.name()), self.caller.clone()];

@@ -21,7 +21,7 @@ pub(crate) struct TextFile {
 }
 
 enum Syntax {
-    /// With the labels that have columns.
+    /// CSV, with the names of the labels that have their own columns.
     Csv(Vec<String>),
     OpenMetrics,
 }
@@ -91,10 +91,10 @@ fn csv_series(labels: &Labels, columns: &[String]) -> io::Result<Vec<u8>> {
     let cell = |name: &str| without_formula(labels.get(name).unwrap_or_default());
     let mut object = Vec::new();
     json::put_labels(&mut object, &labels.without_metric_name());
-    // The object stays exact. Tabs and line breaks are escaped already.
+    // Escaping semicolons does not change the JSON object. Tabs and line breaks are escaped already.
     let object = String::from_utf8_lossy(&object).replace(';', "\\u003b");
     let mut line = csv_cells([cell(METRIC_NAME), object].into_iter())?;
-    // Always in quotes, so that a spreadsheet can be told to keep `1.10` and `007` as text.
+    // Always quote the values, so that a spreadsheet can be set to keep `1.10` and `007` as text.
     for name in columns {
         write!(line, "\"{}\",", cell(name).replace('"', "\"\""))?;
     }
@@ -138,7 +138,7 @@ fn openmetrics_series(labels: &Labels) -> String {
     if inner.is_empty() { format!("{name} ") } else { format!("{name}{{{}}} ", inner.join(",")) }
 }
 
-/// The fewest digits that give the same number.
+/// Writes a float with the fewest digits that parse to the same number.
 fn put_float(out: &mut Vec<u8>, value: f64) {
     let quote = out.len();
     json::put_value(out, value);
@@ -146,7 +146,7 @@ fn put_float(out: &mut Vec<u8>, value: f64) {
     out.remove(quote);
 }
 
-/// Always with three decimals: pandas takes the format of a column from its first row.
+/// Writes a time, always with three decimals: pandas takes the format of a column from its first row.
 fn put_date(out: &mut Vec<u8>, at: i64) {
     let ms = at.rem_euclid(1000);
     out.extend_from_slice(date::format(TimestampMs(at - ms)).as_bytes());

@@ -11,10 +11,10 @@ use transfer::{Connection, RawSeries, api_data};
 use crate::import::Error;
 use crate::import::run::say;
 
-/// Lists of `write_relabel_configs` that are tried. Each takes memory for every series of a day.
+/// Maximum number of `write_relabel_configs` lists that are tried. Each takes memory for every series of a day.
 const RULE_LISTS_MAX: usize = 8;
 
-/// A server without this API, such as Mimir, has none.
+/// Reads the server's external labels from its configuration. A server without this API, such as Mimir, has none.
 pub(crate) fn of(connection: &Connection) -> Result<Labels, Error> {
     match api_data(connection, "/api/v1/status/config") {
         Err(transfer::Error::Refused { status: 404, .. }) => Ok(Labels::empty()),
@@ -61,12 +61,13 @@ impl Collisions {
     }
 }
 
-/// A label with another value is the series' own.
+/// Removes the external labels from a series. A label with another value is the series' own, and stays.
 pub(crate) fn remove(labels: &Labels, external: &Labels) -> Labels {
     labels.retain(|name| external.get(name).is_none_or(|value| labels.get(name) != Some(value)))
 }
 
-/// Parses only these labels, because the rest may be unknown to this program. A server always indents alike.
+/// Parses only the external labels, because this binary may not know the rest of the configuration. Servers always use
+/// the same indentation.
 fn in_configuration(yaml: &str) -> Result<Labels, Error> {
     let global = yaml.lines().skip_while(|line| *line != "global:").skip(1);
     let global = global.take_while(|line| line.is_empty() || line.starts_with(' '));

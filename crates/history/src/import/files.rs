@@ -13,7 +13,7 @@ use crate::import::run::{Loaded, Origin, Samples, length};
 use crate::import::{Error, TextFault, parquet, text};
 use crate::intake::{self, Batch, Part, PartBuilder, Reason, block_bytes};
 
-/// What the server accepts.
+/// How far in the future the server accepts samples.
 const AHEAD_MAX: DurationMs = DurationMs::mins(10);
 
 /// Sorts samples into one block.
@@ -31,8 +31,8 @@ struct Sorted<'a> {
     scratch: &'a Path,
 }
 
-/// The files of a source: itself, or those that `narthex tool export` has written into it. None if it has blocks.
-/// `warn` gets a line for each entry of a folder that is left out.
+/// The files of a source: the source itself, or those that `narthex tool export` has written into it. Empty if it has
+/// blocks. `warn` gets a line for each entry of a folder that is left out.
 pub(crate) fn of(from: &Path, mut warn: impl FnMut(&str)) -> Vec<PathBuf> {
     let Ok(entries) = from.read_dir() else { return vec![from.to_owned()] };
     let has_blocks =
@@ -53,7 +53,7 @@ pub(crate) fn of(from: &Path, mut warn: impl FnMut(&str)) -> Vec<PathBuf> {
     files
 }
 
-/// Reads all files first, so a fault in one ends the import before anything is stored.
+/// Reads all files first, so an error in one ends the import before anything is stored.
 pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -> Result<Origin<'a>, Error> {
     let mut sorter = Sorter::new(scratch, now)?;
     let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());

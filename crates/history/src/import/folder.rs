@@ -20,7 +20,7 @@ struct Blocks {
     failures: BTreeSet<String>,
 }
 
-/// An origin for each set of external labels. What is damaged is counted in `account`, and does not hold up the rest.
+/// Returns an origin for each set of external labels. Corrupt data is counted in `account`, and does not stop the rest.
 pub(crate) fn open(
     from: &Path,
     scratch: &Path,
@@ -43,7 +43,7 @@ pub(crate) fn open(
         }
         let mut external = LabelsBuilder::default();
         if let Some(thanos) = &mut meta.thanos {
-            // The server judges the labels that name a tenant or a shard.
+            // The server validates the labels that name a tenant or a shard.
             let is_external = |name: &str| name == "__replica__" || name != "tenant_id" && !name.starts_with("__");
             for (name, value) in thanos.labels.extract_if(.., |name, _| is_external(name)) {
                 external.set(&name, &value);

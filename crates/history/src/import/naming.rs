@@ -15,7 +15,7 @@ use crate::intake::{Batch, Indexed, PartBuilder, hash, named};
 /// The external labels by which Narthex, Mimir, Thanos and the Prometheus Operator usually tell replicas apart.
 const REPLICA_LABELS: [&str; 6] =
     ["__replica__", "replica", "prometheus_replica", "receive_replica", "rule_replica", "thanos_ruler_replica"];
-/// Series that are looked for in the whole history of the server, with a request for each.
+/// Maximum number of series that are searched for in all of the server's data, with one request each.
 const PROBES_MAX: usize = 16;
 
 /// `--label=NAME=VALUE`. An empty value removes the label.
@@ -25,31 +25,32 @@ pub struct LabelFlag {
     value: String,
 }
 
-/// What becomes of external labels if the server has none of the series. Both keep the series as the queries of their
-/// source show them.
+/// What happens to external labels if the server has none of the series. Both variants keep the series as queries of
+/// their source show them.
 #[derive(Clone, Copy)]
 pub(crate) enum Unmatched {
     Remove,
-    /// All but the replica labels.
+    /// Keeps all external labels except the replica labels.
     Keep,
 }
 
 pub(crate) struct Naming {
     pub(crate) external: Labels,
-    /// As with external labels, a series' own value wins.
+    /// Labels to add. As with external labels, a series' own value wins.
     added: Labels,
-    /// Labels of the series themselves.
+    /// Names of labels to remove from the series themselves.
     removed: Vec<String>,
     /// The external labels that no flag names.
     undecided: Labels,
-    /// Applied last.
+    /// Relabeling rules, which are applied last.
     rules: Vec<Rule>,
 }
 
 /// Finds the naming under which the server has most series. Remote write adds the external labels and relabels, and the
 /// server removes the replica label of a pair. A server that scrapes the targets itself has none of them.
 pub(crate) struct Votes {
-    /// A tie goes to the later one. The last three have no rules, and none, most and all of the external labels.
+    /// The namings to compare. A tie goes to the later one. The last three have no rules, and add none, most and all of
+    /// the external labels.
     candidates: Vec<Candidate>,
     /// The metric names that any candidate gives.
     pub(crate) names: BTreeSet<String>,
@@ -60,7 +61,7 @@ pub(crate) struct Votes {
 
 struct Candidate {
     naming: Naming,
-    /// The hashes of the labels that it gives the series.
+    /// The hashes of the label sets that this naming gives the series.
     keys: HashSet<u128>,
     votes: u64,
     example: Option<Labels>,
@@ -232,7 +233,7 @@ impl Votes {
         self.probes.values().map(selector).collect()
     }
 
-    /// With a stored series that it continues.
+    /// Returns the winning naming, with an example of a stored series that it continues.
     pub(crate) fn winner(self) -> (Naming, Option<Labels>) {
         let is_empty = self.is_empty();
         let mut candidates = self.candidates.into_iter();

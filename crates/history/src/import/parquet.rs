@@ -14,7 +14,7 @@ use transfer::Progress;
 use crate::import::Error;
 use crate::import::files::Sorter;
 
-/// Rows that are decoded at a time.
+/// Maximum number of rows that are decoded at a time.
 const ROWS_MAX: usize = 8192;
 /// The path, the type, and the highest level of definition and of repetition.
 const COLUMNS: [(&str, Type, i16); 5] = [

@@ -1,4 +1,4 @@
-//! The course of an import: the checks, the preview of the retention, the plan, then batch after batch.
+//! The steps of an import: the checks, the preview of the retention, the plan, then batch after batch.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -17,7 +17,7 @@ use crate::intake::{
     span,
 };
 
-/// The series of this last time show which labels the server gets now.
+/// The series of this most recent period show which labels the server currently receives.
 const RECENT: DurationMs = DurationMs::mins(30);
 
 pub enum Source {
@@ -28,9 +28,9 @@ pub enum Source {
 }
 
 pub struct Import<'a> {
-    /// To `narthex all` or a compactor.
+    /// The connection to `narthex all` or a compactor.
     pub uploads: &'a Connection,
-    /// To `narthex all` or a querier.
+    /// The connection to `narthex all` or a querier.
     pub queries: &'a Connection,
     /// Where a folder for blocks is made.
     pub temporary: &'a Path,
@@ -51,12 +51,12 @@ pub struct Summary {
 
 /// The samples that have one set of external labels.
 pub(crate) struct Origin<'a> {
-    /// The series of `samples` lack them.
+    /// The external labels. The series of `samples` do not have them.
     pub(crate) external: Labels,
     /// The `write_relabel_configs` of each of its destinations.
     pub(crate) write_rules: Vec<Vec<relabel::Rule>>,
     pub(crate) unmatched: Unmatched,
-    /// Those of the batches, oldest first.
+    /// The time ranges of the batches, oldest first.
     pub(crate) ranges: Vec<TimeRange>,
     /// The size of the blocks, or 0 if it is not known yet.
     pub(crate) bytes: u64,
@@ -150,7 +150,7 @@ impl Run<'_> {
         if has_expired || account.has_begun() { Ok(()) } else { Err(Error::NoSamples) }
     }
 
-    /// Says what the retention would delete, and leaves out the ranges that have expired.
+    /// Reports what the retention would delete, and leaves out the ranges that have expired.
     fn admit(&mut self, origins: &mut [Origin<'_>]) -> Result<(), Error> {
         let ranges = Vec::from_iter(origins.iter().flat_map(|origin| &origin.ranges).copied());
         let whole = span(ranges.iter().copied()).ok_or(Error::NoSamples)?;
@@ -194,7 +194,7 @@ impl Run<'_> {
             }
         }
         progress.say(&plan.to_string());
-        // A stored series without the external labels does not say where it comes from.
+        // A stored series without the external labels does not identify its origin.
         let lost = naming.lost();
         let has_same_samples = plan.counts.held > 0 && plan.counts.other_value == 0;
         if let Some(example) = plan.continued.clone().or(continued)
@@ -244,7 +244,8 @@ impl Run<'_> {
         Options { fills_gaps: self.import.options.fills_gaps || naming.joins_replicas(), ..self.import.options }
     }
 
-    /// Ends when the server returns the samples, because the next origin may be a replica of this one.
+    /// Uploads the samples of an origin. Waits until the server returns them, because the next origin may be a replica
+    /// of this one.
     fn store(&mut self, origin: &mut Origin<'_>, naming: &Naming) -> Result<(), Error> {
         self.destination.options = self.options_for(naming);
         let mut progress = progress_of("import", &origin.ranges);
@@ -279,7 +280,7 @@ impl fmt::Display for Summary {
 
 /// Prints a line while there is no progress bar.
 pub(crate) fn say(line: &str) {
-    // The import does not depend on who reads this.
+    // A failed write to standard error must not fail the import.
     writeln!(stderr(), "{line}").ok();
 }
 

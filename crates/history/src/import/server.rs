@@ -13,9 +13,9 @@ use crate::intake::{Batch, PartBuilder, Reason, nothing, probe};
 /// A Prometheus, Mimir, Narthex or VictoriaMetrics.
 pub struct ServerSource {
     pub connection: Connection,
-    /// None selects all series.
+    /// Series selectors. An empty list selects all series.
     pub selectors: Vec<String>,
-    /// `None` is the day of the oldest sample.
+    /// Start of the import. `None` means the day of the oldest sample.
     pub start: Option<TimestampMs>,
     pub end: TimestampMs,
     pub keeps_external_labels: bool,
@@ -25,7 +25,7 @@ pub(crate) struct Server<'a> {
     reader: Reader<'a>,
     /// The external labels that the server adds to its responses.
     removed: Labels,
-    /// Whether some series have one of them themselves.
+    /// Whether some series have one of the removed labels as their own label.
     may_collide: bool,
     scratch: &'a Path,
 }
@@ -39,7 +39,7 @@ impl<'a> Server<'a> {
             View::Served if !source.keeps_external_labels => {
                 external_labels::of(connection).map_err(|e| Error::NoExternalLabels(Box::new(e)))?
             }
-            // A tenant may not ask.
+            // A tenant may lack permission to request the configuration.
             View::Stored => external_labels::of(connection).unwrap_or_default(),
             View::Served | View::Victoria => Labels::empty(),
         };

@@ -14,7 +14,7 @@ use transfer::Progress;
 use crate::import::files::Sorter;
 use crate::import::{Error, TextFault};
 
-/// Text that is parsed at once, and the longest line. Its samples take a few times as much memory.
+/// Maximum size of the text that is parsed at once, and of a line. Its samples take a few times as much memory.
 const PIECE_BYTES: usize = 8 << 20;
 const END: &[u8] = b"# EOF";
 /// The first byte of gzip. No text begins with it.
@@ -95,7 +95,7 @@ impl Piece {
     }
 }
 
-/// An error has its line in the piece.
+/// Parses a piece. The line number in an error is relative to the piece.
 fn parse(piece: &[u8], sorter: &mut Sorter) -> Result<HashMap<Labels, Vec<Sample>>, (usize, TextFault)> {
     let mut parsed: HashMap<Labels, Vec<Sample>> = HashMap::new();
     let mut parser = Parser::new(Format::OpenMetrics, piece);

@@ -1,17 +1,17 @@
-//! What has become of the samples that were read.
+//! Counts what happened to the samples that were read.
 
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// In samples: `read` = `stored` + `held` + all that are left out.
+/// Sample counts of a command: `read` = `stored` + `held` + all that are left out.
 #[derive(Debug, Default)]
 pub struct Account {
     pub(crate) read: u64,
     pub(crate) stored: u64,
-    /// The server had them before.
+    /// Samples that the server already had.
     pub(crate) held: u64,
     pub(crate) left_out: BTreeMap<Reason, u64>,
-    /// Those of `stored` and `held` that the server has returned.
+    /// How many of `stored` and `held` the server has returned.
     pub(crate) confirmed: u64,
     pub(crate) blocks_stored: u64,
     /// Blocks, days and series that are not complete in the server.
@@ -29,19 +29,19 @@ pub(crate) enum Reason {
 }
 
 impl Account {
-    /// Whether the command has got as far as to read a sample.
+    /// Whether the command has read any sample.
     pub fn has_begun(&self) -> bool {
         self.read > 0
     }
 
-    /// For samples that are counted as read.
+    /// Counts samples as left out that are already counted as read.
     pub(crate) fn leave_out(&mut self, reason: Reason, samples: u64) {
         if samples > 0 {
             *self.left_out.entry(reason).or_default() += samples;
         }
     }
 
-    /// For samples that are never compared with the server.
+    /// Counts samples as read and left out. It is for samples that are never compared with the server.
     pub(crate) fn skip(&mut self, reason: Reason, samples: u64) {
         self.read += samples;
         self.leave_out(reason, samples);

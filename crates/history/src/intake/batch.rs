@@ -16,7 +16,7 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use super::Error;
 
-/// A block.
+/// A block on the local disk.
 #[derive(Clone)]
 pub(crate) struct Part {
     pub(crate) folder: PathBuf,
@@ -38,11 +38,11 @@ pub(crate) struct PartBuilder {
 pub(crate) struct Indexed {
     pub(crate) block: Block,
     pub(crate) part: Part,
-    /// By [`hash`].
+    /// The series by the [`hash`] of their labels.
     series: HashMap<u128, SeriesRef>,
     pub(crate) names: BTreeSet<String>,
     pub(crate) samples: u64,
-    /// Of the labels, and of the number and the range of the samples. It does not depend on where chunks end.
+    /// A hash of the labels, and of the number and the range of the samples. It does not depend on where chunks end.
     pub(crate) fingerprint: u128,
 }
 
@@ -78,7 +78,7 @@ impl Part {
 }
 
 impl Indexed {
-    /// Reads the whole block, and so finds damage.
+    /// Opens a block. Reads all of it, and so detects corruption.
     pub(crate) fn open(part: Part) -> Result<Indexed, ReadError> {
         let block = part.open()?;
         let mut series = HashMap::new();
@@ -110,7 +110,7 @@ impl Batch {
         self.blocks.iter().any(|block| block.series.contains_key(&hash))
     }
 
-    /// Those of several blocks may overlap.
+    /// The chunks of a series in all blocks. Chunks of different blocks may overlap.
     pub(crate) fn chunks(&self, labels: &Labels) -> Result<Vec<Chunk>, ReadError> {
         let hash = hash(labels);
         let mut chunks = Vec::new();
@@ -122,7 +122,7 @@ impl Batch {
         Ok(chunks)
     }
 
-    /// A series comes once for each of its blocks.
+    /// Calls `each` for every series, once for each block that has it.
     pub(crate) fn each_series(&self, each: &mut dyn FnMut(Labels) -> Result<(), Error>) -> Result<(), Error> {
         for Indexed { block, .. } in &self.blocks {
             for reference in block.postings(&[])? {

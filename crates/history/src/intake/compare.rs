@@ -9,7 +9,7 @@ use transfer::sample_count;
 /// Where too few samples show the interval of a series, a gap is longer than PromQL's lookback.
 const LOOKBACK: DurationMs = DurationMs::mins(5);
 
-/// Numbers of samples.
+/// Numbers of samples, by the result of their comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Counts {
     pub(crate) missing: u64,
@@ -73,11 +73,12 @@ pub(super) fn compare(
 
 struct StoredSeries {
     samples: Vec<Sample>,
-    /// The times of those that the source lacks. An upload adds none, so a second run decides as the first.
+    /// The times of the stored samples that the source lacks. An upload adds none, so a second run makes the same
+    /// decisions as the first.
     foreign: Vec<i64>,
     /// The usual distance of these times, in milliseconds.
     interval: Option<i64>,
-    /// The same two for the source.
+    /// The times of the source's samples, and their usual distance.
     own: Vec<i64>,
     own_interval: Option<i64>,
     range: TimeRange,
@@ -101,7 +102,7 @@ impl StoredSeries {
         Ok(StoredSeries { samples, foreign, interval, own_interval: median_distance(&own), own, range })
     }
 
-    /// Counts the sample unless it is missing.
+    /// Whether the server lacks the sample. Otherwise the sample is counted in `compared`.
     fn lacks(&self, (at, value): &Sample, compared: &mut Compared) -> bool {
         match self.samples.binary_search_by_key(at, |(at, _)| *at) {
             Ok(index) if is_same(&self.samples[index].1, value) => compared.counts.held += 1,
@@ -132,7 +133,7 @@ impl StoredSeries {
         is_foreign && !value.is_stale() && until - from <= distance_max && !self.has_room(*from, *until)
     }
 
-    /// Whether the source's samples between two times keep their usual distance from both, but for jitter.
+    /// Whether the source's samples between two times keep their usual distance from both, apart from jitter.
     fn has_room(&self, from: i64, until: i64) -> bool {
         let between = &self.own[self.own.partition_point(|at| *at <= from)..self.own.partition_point(|at| *at < until)];
         let room = between.first().zip(between.last()).map(|(first, last)| (first - from).min(until - last));

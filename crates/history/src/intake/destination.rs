@@ -16,22 +16,22 @@ use super::{
     Stored, block_bytes,
 };
 
-/// Between two comparisons of a block that queries do not see yet.
+/// Pause between two comparisons of a block that queries do not see yet.
 const COMPARE_INTERVAL: Duration = Duration::from_secs(2);
 /// Stored samples this close to a batch show whether its first and last samples fall into a gap.
 const MARGIN: DurationMs = DurationMs::mins(30);
-/// Each block that waits for its comparison may keep a file open.
+/// Maximum number of uploads that wait for their comparison. Each block may keep a file open.
 const UNCONFIRMED_MAX: usize = 800;
 
 /// Sends the files of a folder as a block.
 pub(crate) type Upload<'a> = dyn Fn(&Path, &BlockMeta, &Progress) -> Result<Uploaded, transfer::Error> + 'a;
 
-/// What it means that the server lacks samples of a block, but refuses its name as one that it has had.
+/// What to assume if the server lacks samples of a block, but rejects its name as already known.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum KnownName {
-    /// They may have been deleted, and stay out.
+    /// The samples may have been deleted, and are not uploaded.
     Deleted,
-    /// They are uploaded under a new name.
+    /// The samples were lost, and are uploaded under a new name.
     Lost,
 }
 
@@ -46,7 +46,8 @@ pub(crate) struct Destination<'a> {
     known_name: KnownName,
     retention: Retention,
     scratch: &'a Path,
-    /// Oldest first. Their disk is bounded by what is uploaded within the timeout of the comparison.
+    /// Uploads that wait for their comparison, oldest first. Their disk usage is bounded by what is uploaded within the
+    /// timeout of the comparison.
     unconfirmed: VecDeque<Sent>,
     bytes_stored: u64,
 }
@@ -58,13 +59,13 @@ struct Sent {
     at: Instant,
 }
 
-/// What the server does not return of an uploaded block.
+/// The samples of an uploaded block that the server does not return.
 #[derive(Default)]
 struct Shortfall {
     samples: u64,
-    /// Those of series that `retention_by_series` has removed.
+    /// Samples of series that `retention_by_series` has removed.
     expired: u64,
-    /// Not among `samples`: the server has got another value for their time since the plan.
+    /// Samples for whose time the server has received another value since the plan. They are not included in `samples`.
     other_value: u64,
     example: String,
 }
@@ -106,7 +107,7 @@ impl<'a> Destination<'a> {
         plan.add(batch, &stored, &self.chosen).map(drop)
     }
 
-    /// A block that the server refuses does not hold up the others.
+    /// Uploads what the server lacks of a batch. A block that the server rejects does not stop the others.
     pub(crate) fn add(&mut self, batch: Batch, progress: &Progress) -> Result<(), Error> {
         let stored = self.download(&batch, with_margin(batch.range))?;
         self.add_beside(batch, stored, progress)
@@ -165,7 +166,7 @@ impl<'a> Destination<'a> {
         progress.say(&format!("FAILED: {what}"));
     }
 
-    /// Passes on what the server has of these metrics.
+    /// Passes on the server's samples of these metrics.
     pub(crate) fn read(
         &mut self,
         names: &BTreeSet<&str>,

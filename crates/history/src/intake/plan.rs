@@ -21,7 +21,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    /// Fails if the user has to decide.
+    /// Fails if there are twins or interleaved samples that the options do not allow.
     pub(crate) fn check(&self, options: &Options) -> Result<(), Error> {
         if let Some(first) = self.twins.first().filter(|_| !options.allows_twins) {
             let examples = self.twins.iter().map(|twin| format!("{} is stored as {}", twin.offered, twin.stored));

@@ -12,13 +12,14 @@ pub(crate) struct Retention {
     pub(crate) now: TimestampMs,
 }
 
-/// The first entry that matches a series decides. Empty if the server is too old to list them.
+/// The server's `retention_by_series`. The first entry that matches a series applies. Empty if the server is too old to
+/// list the entries.
 #[derive(Clone, Default)]
 pub(crate) struct SeriesRetentions(pub(super) Vec<(Vec<Matcher>, Option<DurationMs>)>);
 
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Preview {
-    /// For the user.
+    /// The message for the user.
     pub(crate) text: String,
     pub(crate) deletes: bool,
 }

@@ -7,25 +7,25 @@ use transfer::{Connection, Progress, RawSeries, Reader, View};
 
 use super::Error;
 
-/// With more metric names than this, the server is asked for all series.
+/// With more metric names than this, all series are requested from the server.
 const NAMES_MAX: usize = 1000;
 
 pub(crate) type EachSeries<'a> = dyn FnMut(RawSeries) -> Result<(), transfer::Error> + 'a;
 
 pub(crate) trait Stored {
-    /// `false` is certain.
+    /// Whether the server may have samples in `range`. Only `false` is certain.
     fn may_have_samples(&mut self, range: TimeRange) -> Result<bool, Error>;
 
     /// Passes on at least the samples of these metrics in `range`, in any order.
     fn read(&mut self, names: &BTreeSet<&str>, range: TimeRange, each: &mut EachSeries<'_>) -> Result<(), Error>;
 }
 
-/// By remote read.
+/// Reads stored samples through remote read.
 pub(crate) struct Queries<'a> {
     connection: &'a Connection,
-    /// Kept while batches have the same names, because it learns how much to ask for.
+    /// The reader is kept while batches have the same names, because it learns how much to request at once.
     reader: Reader<'a>,
-    /// For the metric names, or empty.
+    /// A regular expression for the metric names, or empty.
     pattern: String,
 }
 

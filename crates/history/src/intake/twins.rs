@@ -9,7 +9,7 @@ use storage::Chunk;
 use super::compare::compare;
 use super::{Batch, Error, span};
 
-/// Sets of label names that are tried for a metric. Most metrics have one.
+/// Maximum number of sets of label names that are tried for a metric. Most metrics have one.
 const SHAPES_MAX: usize = 64;
 
 pub(super) struct Twin {

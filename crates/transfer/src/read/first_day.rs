@@ -32,7 +32,7 @@ impl Reader<'_> {
         Ok(walk_back((end.0 + DAY.0 - 1) / DAY.0, &mut probe)?.map(start_of))
     }
 
-    /// `false` is certain.
+    /// Whether the server may have samples in `range`. Only `false` is certain.
     pub fn may_have_samples(&self, range: TimeRange) -> Result<bool, Error> {
         Ok(self.probe(range)? != Found::Nothing)
     }
@@ -87,7 +87,8 @@ impl Reader<'_> {
     }
 }
 
-/// Days count from 1970. Walks all the way, because a history can have pauses of any length.
+/// Finds the oldest day with samples. Days count from 1970. Walks all the way back, because the data can have gaps of
+/// any length.
 fn walk_back(mut until: i64, probe: &mut dyn FnMut(i64, i64) -> Result<Found, Error>) -> Result<Option<i64>, Error> {
     let mut oldest = None;
     let mut step = 1;

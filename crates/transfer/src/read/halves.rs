@@ -8,7 +8,7 @@ use crate::api::{hints, match_query, range_query};
 
 /// Bounds the length of a request, and how often a selector is divided.
 const MATCHERS_MAX: usize = 64;
-/// Labels whose values are requested for one division.
+/// Maximum number of labels whose values are requested for one division.
 const LABELS_MAX: usize = 200;
 
 /// Two selectors that add a pattern and its negation. So each series matches one, whatever the server has listed.
@@ -21,7 +21,7 @@ pub(super) fn of(connection: &Connection, matchers: &[Matcher], range: TimeRange
     let list = |path: &str| {
         let all = format!("/api/v1/{path}?{}", range_query(range));
         let matching = hints(connection, &format!("{all}&{}", match_query(matchers)));
-        // A limit on series may refuse the list too.
+        // A series limit may reject the list request too.
         if matching.is_empty() { hints(connection, &all) } else { matching }
     };
     let mut names = list("labels");

@@ -1,4 +1,4 @@
-//! Reads VictoriaMetrics by `/api/v1/export`, which answers with a line of JSON for each part of a series.
+//! Reads VictoriaMetrics by `/api/v1/export`, which returns a line of JSON for each part of a series.
 
 use std::collections::BTreeMap;
 
@@ -11,11 +11,11 @@ use crate::connection::shown;
 use crate::{Connection, Error, RawSeries, Response};
 
 const SAMPLES_PER_LINE_MAX: usize = 10_000;
-/// Room for that many samples, and for their labels.
+/// Maximum size of a line: enough for `SAMPLES_PER_LINE_MAX` samples and their labels.
 const LINE_BYTES_MAX: usize = 16 << 20;
 /// Only a selector that excludes a name also selects the series without one.
 pub(super) const UNUSED_NAME: &str = "narthex_import_probe";
-/// The server rounds times.
+/// Margin around the range of a request, because the server rounds times.
 pub(super) const MARGIN: DurationMs = DurationMs::secs(1);
 
 /// Whether the server has this API. `nothing` selects no series.

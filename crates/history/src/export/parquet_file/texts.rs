@@ -16,7 +16,7 @@ use parquet::file::statistics::Statistics;
 use parquet::file::writer::{SerializedPageWriter, TrackedWrite};
 use parquet::schema::types::ColumnDescPtr;
 
-/// Numbers are packed in groups of so many.
+/// Numbers are bit-packed in groups of this size.
 const GROUP_LEN: usize = 8;
 
 #[derive(Default)]
