@@ -1,7 +1,7 @@
-//! The retention of a cluster that has nodes with all roles: the longest that any compactor was given.
+//! The retention of a cluster that has all-in-one nodes: the longest that any compactor is configured with.
 //!
-//! Each compactor records its own retention in the bucket, so it counts while the node is away. Clusters of separate
-//! roles record nothing, and each of their compactors goes by its own flags.
+//! Each compactor records its own retention in the bucket, so it counts while the node is down. Clusters of separate
+//! roles record nothing, and each of their compactors uses its own flags.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,24 +18,25 @@ use tracing::{info, warn};
 
 use crate::Policy;
 
-/// The least time between two reads. A node writes its record within about that time of joining.
+/// Minimum time between two reads of the records. A node writes its record within about that time of joining.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 
 type Records = BTreeMap<NodeId, NodeRetention>;
 
-/// What the flags and the configuration of this node say.
+/// The retention in the flags and the configuration of this node.
 #[derive(Clone, Copy, Debug)]
 pub struct OwnRetention {
-    /// Zero is no limit.
+    /// Retention by age. Zero means no limit.
     pub time: DurationMs,
-    /// Zero is no limit.
+    /// Retention by size. Zero means no limit.
     pub size: ByteSize,
-    /// Whether it is the default of a single process.
+    /// Whether `time` is the default of a single process.
     pub is_default: bool,
 }
 
 impl OwnRetention {
-    /// The default would delete the history of a cluster of separate roles, which keeps it for ever.
+    /// The retention of this node in a cluster. The default applies only if all-in-one nodes founded the cluster: a
+    /// cluster of separate roles keeps its blocks forever, and the default would delete them.
     fn in_cluster(self, cluster: Option<ClusterId>) -> NodeRetention {
         let holds = !self.is_default || cluster.is_some_and(ClusterId::is_of_equal_nodes);
         NodeRetention { time_ms: Some(self.time.0).filter(|ms| holds && *ms > 0), bytes: self.size.as_limit() }
@@ -47,7 +48,7 @@ pub struct RetentionAgreement {
     wanted: Box<dyn Fn() -> OwnRetention + Send + Sync>,
     map: watch::Receiver<Arc<ClusterMap>>,
     bucket: Bucket,
-    /// As last read. No other lock is taken while it is held.
+    /// The records from the last read. No other lock is taken while this one is held.
     records: Mutex<Records>,
 }
 
@@ -69,7 +70,7 @@ impl RetentionAgreement {
         agreement
     }
 
-    /// `policy` with the retention that holds now.
+    /// Returns `policy` with the retention that is in force now.
     pub fn apply_to(&self, policy: Policy) -> Policy {
         let (map, records) = self.current();
         let NodeRetention { time_ms, bytes } = in_force(&map, &records);
@@ -77,8 +78,8 @@ impl RetentionAgreement {
         Policy { retention: time_ms.map(DurationMs), recorded_retention, retention_bytes: bytes, ..policy }
     }
 
-    /// Logs the retention of this node, and reads those of the others. To be called when the node has joined, before
-    /// the first round: a round without a retention ends the wait of announced removals.
+    /// Logs the retention of this node, and reads those of the others. Call it when the node has joined, before the
+    /// first round: a round without a retention drops the announced removals.
     pub async fn start(&self) {
         let wanted = (self.wanted)();
         let own = wanted.in_cluster(self.map.borrow().cluster());
@@ -149,7 +150,8 @@ impl RetentionAgreement {
     }
 }
 
-/// Also true while the only such node is stopped, and has given up some of its roles.
+/// Whether the cluster has all-in-one nodes. Also true while the only such node is stopped, and has given up some of
+/// its roles.
 fn has_equal_nodes(map: &ClusterMap) -> bool {
     map.nodes().any(|(_, node)| node.roles.contains(Role::Ruler) && node.roles != Roles::one(Role::Ruler))
 }
@@ -163,7 +165,7 @@ fn unrecorded(map: &ClusterMap, records: &Records) -> Vec<NodeId> {
     if !has_equal_nodes(map) {
         return Vec::new();
     }
-    // A node with all roles that is stopped keeps those of ruler and ingester.
+    // A stopped all-in-one node keeps the ruler and ingester roles.
     let merges =
         |roles: Roles| roles.contains(Role::Compactor) || roles.contains(Role::Ruler) && roles.contains(Role::Ingester);
     let compactors = map.nodes().filter(|(_, node)| merges(node.roles) && node.state != NodeState::Left);

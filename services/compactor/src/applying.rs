@@ -1,4 +1,4 @@
-//! Writing blocks anew without the samples that were deleted from them.
+//! Rewrites blocks without the samples that were deleted from them.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
@@ -16,21 +16,22 @@ use crate::compactor::View;
 use crate::sparing::applies;
 use crate::{Compactor, Error};
 
-/// A deletion stays in force at least this long after its end, for samples that are still on their way. Whether
-/// ingesters hold older ones is checked by [`crate::Config::forget_deletions`].
+/// A deletion stays in force at least this long after the end of its range, for samples that are still in flight.
+/// [`crate::Config::forget_deletions`] checks whether ingesters hold older ones.
 const IN_FORCE_AFTER: DurationMs = DurationMs::hours(48);
 
-/// How far the samples of a deletion have left the bucket.
+/// The progress of removing a deletion's samples from the bucket.
 pub(crate) struct Erasure {
     pub(crate) deleted: DeletedRange,
-    /// Those that may have its series, also replaced ones that are not deleted yet.
+    /// Number of blocks that may have the deletion's series, including superseded blocks that are not deleted yet.
     pub(crate) blocks: usize,
-    /// Whether ingesters may still write blocks with its samples.
+    /// Whether ingesters may still write blocks with the deletion's samples.
     pub(crate) is_recent: bool,
 }
 
 impl Compactor {
-    /// Counts the blocks of each deletion, and announces the end of those that have none. The unfinished come first.
+    /// Counts the blocks of each deletion, and announces the end of the deletions that have none. Returns the
+    /// unfinished deletions first.
     pub(crate) async fn follow_deletions(&mut self, view: &View) -> Vec<Erasure> {
         let deletions = self.config.deletions.current();
         let mut blocks: BTreeMap<u64, usize> = deletions.iter().map(|deleted| (deleted.id, 0)).collect();
@@ -60,9 +61,9 @@ impl Compactor {
         erasures
     }
 
-    /// Writes the next block of each tenant anew that has deleted samples, and begins no further one after `until`.
-    /// Returns false if there is none. Then deletions that no block has needed for the removal delay are
-    /// removed from the cluster map.
+    /// Rewrites the next block of each tenant that has deleted samples, and starts no further rewrite after `until`.
+    /// Returns false if there is no such block. In that case, deletions that no block has needed for the removal delay
+    /// are removed from the cluster map.
     pub(crate) async fn apply_next_deletions(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         let deletions = self.config.deletions.current();
         if deletions.is_empty() {
@@ -98,7 +99,8 @@ impl Compactor {
         Ok(false)
     }
 
-    /// Whether a block is replaced. Blocks of others stay, and so do the deletions that hide their samples.
+    /// Whether this compactor may rewrite a block. Blocks of other owners stay, and so do the deletions that hide their
+    /// samples.
     pub(crate) fn can_rewrite(&self, view: &View, meta: &BlockMeta) -> bool {
         let is_excluded =
             view.listed.get(&meta.ulid).is_none_or(|listed| listed.has_deletion_mark || listed.has_no_compact_mark);
@@ -144,7 +146,7 @@ impl Compactor {
         open.into_iter().zip(found).filter(|(_, found)| *found).map(|(deleted, _)| deleted).collect()
     }
 
-    /// `deletions` are those that no block of `view` needs.
+    /// Removes deletions from the cluster map. `deletions` are those that no block of `view` needs.
     async fn forget_deletions(&self, view: &View, mut deletions: Vec<&DeletedRange>) -> Result<(), Error> {
         if deletions.is_empty() {
             return Ok(());
@@ -164,7 +166,7 @@ impl Compactor {
             by_tenant.entry(&deleted.tenant).or_default().push(StoredDeletion::new(&deletion));
         }
         for (tenant, past) in by_tenant {
-            // Otherwise a restore would bring the samples back.
+            // Record the deletions first. Otherwise a restore would bring the samples back.
             if let Err(e) = self.bucket().add_past_deletions(&self.config.cluster, tenant, past).await {
                 warn!(%tenant, error = chain(&e), "record deletions for backups failed, so they stay in force");
                 return Ok(());

@@ -29,12 +29,12 @@ const FILES: &str = "/api/v1/backup/blocks/{block}";
 const FILE: &str = "/api/v1/backup/blocks/{block}/{*path}";
 const EMPTIED: &str = "/api/v1/backup/emptied/{block}";
 const COMPLETE: &str = "/api/v1/backup/complete";
-/// Outside `/api/v1/backup`, because it is for operators only.
+/// This route is outside `/api/v1/backup`, because it is for operators only.
 const UNLISTED: &str = "/api/v1/status/tenants/unlisted";
 
-/// Requests at a time. Each holds a piece of a file, or a list of blocks.
+/// Maximum number of concurrent requests. Each holds a piece of a file, or a list of blocks.
 const REQUESTS_MAX: usize = 8;
-/// Time between two listings of the backups that other compactors, or earlier starts, have noted.
+/// Time between two listings of the backups that other compactors, or earlier runs of this one, have recorded.
 const TIMES_INTERVAL: Duration = Duration::from_secs(300);
 
 struct Api {
@@ -45,7 +45,7 @@ struct Api {
     metrics: BackupMetrics,
 }
 
-/// The text is for the client. Its sources name paths and buckets, and go only to the log.
+/// The message is sent to the client. Its error sources contain paths and bucket names, so they are only logged.
 #[derive(Debug, thiserror::Error)]
 enum ApiError {
     #[error(transparent)]
@@ -179,7 +179,7 @@ impl Api {
         self.requests.try_acquire(tenant, 1).ok_or(ApiError::Busy)
     }
 
-    /// A block of another tenant is answered like one that does not exist.
+    /// Finds a block of the tenant. A block of another tenant gets the same response as one that does not exist.
     async fn find(&self, tenant: &TenantId, name: &str) -> Result<Ulid, ApiError> {
         let ulid = name.parse().map_err(|_| ApiError::NotFound)?;
         let meta = self.source.blocks.bucket().meta(ulid).await?;

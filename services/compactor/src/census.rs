@@ -13,11 +13,11 @@ use ulid::Ulid;
 
 use crate::schedule::{Schedule, age};
 
-/// The retention of a tenant's series now, and after the day of grace.
+/// The retention of a tenant's series now, and after the one-day grace period.
 #[derive(Debug)]
 pub(crate) struct Change {
     pub(crate) in_force: Schedule,
-    /// It has one list.
+    /// The schedule after the grace period. It has exactly one list.
     pub(crate) wanted: Schedule,
 }
 
@@ -28,21 +28,21 @@ pub(crate) struct SizedBlock {
     pub(crate) bytes: u64,
 }
 
-/// The series of one block.
+/// The series of one block, counted by retention.
 #[derive(Default)]
 pub(crate) struct Census {
-    /// Their numbers, by the retention in force and the wanted one.
+    /// Numbers of series, by the retention in force and the wanted retention.
     series: BTreeMap<(DurationMs, DurationMs), u64>,
-    /// The indexes of the wanted entries that decide for some of them.
+    /// The indexes of the wanted entries that apply to at least one series.
     entries: BTreeSet<usize>,
 }
 
-/// What a change removes that would stay without it.
+/// The data that a change removes and that would stay without it.
 #[derive(Debug, Default)]
 pub(crate) struct Loss {
-    /// The most in one block. A series is usually in many.
+    /// The largest number of removed series in one block. A series is usually in many blocks.
     pub(crate) series: u64,
-    /// Estimated from the share of the series in each block.
+    /// Removed bytes, estimated from the share of the series in each block.
     pub(crate) bytes: u64,
     pub(crate) blocks: usize,
     /// Blocks that could not be read, or not in time.
@@ -52,9 +52,9 @@ pub(crate) struct Loss {
 /// Takes the census of a block once for each change.
 #[derive(Default)]
 pub(crate) struct Censuses {
-    /// With the ids of the schedules. No census if the block is damaged.
+    /// The census of each block, with the IDs of the schedules. The census is `None` if the block is corrupt.
     known: BTreeMap<Ulid, ([u64; 2], Option<Arc<Census>>)>,
-    /// No further block is opened afterwards.
+    /// No further block is opened after this time.
     deadline: Option<Instant>,
 }
 
@@ -72,7 +72,7 @@ impl Census {
         retentions
     }
 
-    /// Needs about 40 bytes for each series.
+    /// Counts the series of a block. Needs about 40 bytes for each series.
     fn take(block: &Block, change: &Change) -> Result<Census, ReadError> {
         let mut series = block.postings(&[])?;
         series.sort_unstable();
@@ -96,7 +96,7 @@ impl Censuses {
         self.known.retain(|ulid, _| is_listed(ulid));
     }
 
-    /// `None` if the block cannot be read, or the time is over.
+    /// Returns the census of a block. `None` if the block cannot be read, or the deadline has passed.
     pub(crate) async fn get(
         &mut self,
         bucket: &Bucket,
@@ -154,7 +154,7 @@ impl Censuses {
         loss
     }
 
-    /// The indexes of those of the wanted `entries` that decide for no series. `None` if that is not known.
+    /// The indexes of the wanted `entries` that apply to no series. `None` if that is not known.
     pub(crate) async fn unused_entries(
         &mut self,
         bucket: &Bucket,
@@ -175,10 +175,10 @@ impl Censuses {
 }
 
 impl Loss {
-    /// A sentence for people.
+    /// Describes the loss in a sentence for users.
     pub(crate) fn text(&self) -> String {
         let Loss { series, blocks, uncounted_blocks, .. } = self;
-        // Four digits at most.
+        // Choose a unit that gives at most four digits.
         let unit = 1 << (self.bytes.max(1).ilog2().saturating_sub(3) / 10 * 10);
         let size = config::ByteSize(i64::try_from(self.bytes / unit * unit).unwrap_or(i64::MAX));
         let counted = match blocks {

@@ -22,7 +22,8 @@ use crate::{Config, Policy};
 /// A round begins no further merge after this time, because its list of blocks gets old.
 const MERGING_TIME: DurationMs = DurationMs::mins(5);
 
-/// The hash of marking and deleting. One compactor does both for the whole bucket, because they are little work.
+/// The task hash of the *chores*: marking and deleting blocks. One compactor does both for the whole bucket, because
+/// they are little work.
 pub(crate) const CHORES: u64 = 0;
 
 /// Why a round, or a part of it, failed.
@@ -50,7 +51,7 @@ pub enum Error {
         /// Size of the blocks and a reserve.
         needed_bytes: u64,
     },
-    /// The retention's size would delete history for a block that leaves the Parquet format.
+    /// Converting a block from Parquet would make the retention's size limit delete other blocks.
     #[error("in Prometheus' format the block has {growth_bytes} more bytes, too many for the retention's size")]
     NoRoom { growth_bytes: u64 },
     /// A task panicked.
@@ -59,6 +60,14 @@ pub enum Error {
 }
 
 /// Merges, marks and deletes the blocks of a bucket.
+///
+/// The compactor role creates it once the cluster ID is known, and [`Compactor::run`] then runs rounds until the
+/// process stops. Each round lists the bucket. The compactor that owns the chores then updates the retention, announces
+/// removals, and marks and deletes blocks. Next, each compactor does its share of merges, rewrites and skeletons. A
+/// round that wrote a block, or has more skeletons to add, is followed by the next at once. Otherwise the compactor
+/// waits for the interval, a wake-up or a change of the tenants file. Shutdown cancels the round at any step, like a
+/// crash. Marks, announced removals and expiry times are in the bucket and survive a restart; skipped blocks and retry
+/// times do not.
 pub struct Compactor {
     pub(crate) config: Config,
     /// Marks in the bucket that were read or written.
@@ -67,23 +76,23 @@ pub struct Compactor {
     pub(crate) adopted: BTreeMap<Ulid, Owner>,
     /// The clusters of the bucket. Empty if no block needs them, or they are not known.
     pub(crate) clusters: Clusters,
-    /// Whether blocks for any cluster are this one's.
+    /// Whether this is the only cluster of the bucket, so that it owns the blocks imported for any cluster.
     pub(crate) is_only_cluster: bool,
     /// Blocks that cannot be merged, with the reason.
     pub(crate) skipped: BTreeMap<Ulid, String>,
     /// Merged blocks that were opened and found complete.
     pub(crate) checked: BTreeSet<Ulid>,
-    /// Whether a block has series of a deletion.
+    /// Whether a block has series of a deletion, by block and deletion ID.
     pub(crate) is_affected: BTreeMap<(Ulid, u64), bool>,
     /// Merges that failed, by the first of their blocks, and when to try them again.
     pub(crate) postponed: BTreeMap<Ulid, TimestampMs>,
     /// Blocks to which skeletons could not be added, and when to try them again.
     pub(crate) postponed_skeletons: BTreeMap<Ulid, TimestampMs>,
-    /// Old blocks of others that the log has named.
+    /// Old blocks of other owners that were already logged.
     pub(crate) kept: BTreeSet<Ulid>,
-    /// How far history has expired, also before this process started.
+    /// How far blocks have expired, including before this process started.
     pub(crate) expired: ExpiryTimes,
-    /// What the bucket says of it; `None` before it was read.
+    /// The expiry times in the bucket; `None` before they were read.
     pub(crate) expired_written: Option<ExpiryTimes>,
     pub(crate) conversions: Conversions,
     pub(crate) tenancy: TenancyState,
@@ -100,15 +109,14 @@ pub(crate) struct View {
     pub(crate) metas: BTreeMap<Ulid, Arc<BlockMeta>>,
     /// Blocks that are not read any more, each with the merged block that has their samples.
     pub(crate) superseded: BTreeMap<Ulid, Ulid>,
-    /// Those of `metas` that this round has deleted.
+    /// The blocks of `metas` that this round has deleted.
     pub(crate) deleted: BTreeSet<Ulid>,
     pub(crate) series: SeriesAges,
-    /// Whether the operator has ended the wait of what earlier rounds announced.
+    /// Whether the operator has ended the wait of the removals that earlier rounds announced.
     pub(crate) ends_wait: bool,
 }
 
 impl Compactor {
-    /// A compactor that has done nothing yet.
     pub fn new(config: Config) -> Compactor {
         Compactor {
             config,
@@ -209,7 +217,7 @@ impl Compactor {
     }
 
     async fn look(&mut self) -> Result<View, Error> {
-        // In this order, so that each block that is known is also listed.
+        // Refresh first and list second, so that each known block is also listed.
         self.config.blocks.refresh().await?;
         let listed = self.bucket().inventory().await?;
         let metas = self.metas();

@@ -19,13 +19,13 @@ pub type ForgetDeletions = Arc<dyn Fn(Vec<u64>) -> BoxFuture<'static, Result<(),
 /// Which blocks of a bucket expire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExpiryScope {
-    /// All, unless another cluster writes its state there: the bucket is a folder of this process.
+    /// All blocks, unless another cluster writes its state there: the bucket is a folder of this process.
     All,
-    /// Those that this cluster wrote: others may keep theirs in the same bucket.
+    /// The blocks that this cluster wrote: other clusters may keep theirs in the same bucket.
     OwnCluster,
 }
 
-/// What to do. It may change from round to round.
+/// What the compactor merges and deletes. The policy may change from round to round.
 #[derive(Clone, Copy, Debug)]
 pub struct Policy {
     /// Whether blocks are merged. Another compactor may look after the bucket.
@@ -42,19 +42,20 @@ pub struct Policy {
     pub recorded_retention: Option<DurationMs>,
     /// Whether the cluster has the feature `retention-by-series`.
     pub expires_series: bool,
-    /// Most bytes of blocks, and of what [`Policy::other_bytes`] counts; `None`: no limit.
+    /// Size limit for the blocks plus [`Policy::other_bytes`]; `None`: no limit.
     pub retention_bytes: Option<u64>,
     /// Bytes that count for the limit beside blocks.
     pub other_bytes: u64,
-    /// Younger blocks are kept, whatever their size and the retention of their tenant.
+    /// Blocks younger than this are kept, whatever their size and the retention of their tenant.
     pub kept_at_least: DurationMs,
-    /// Age from which blocks are written anew without deleted samples. Ingesters of a cluster name younger ones.
+    /// Age from which blocks are rewritten without deleted samples. Ingesters of a cluster still refer to younger
+    /// blocks.
     pub rewrites_after: DurationMs,
     /// Which blocks expire.
     pub expiring: ExpiryScope,
     /// Time from marking a block that was merged to deleting it. Readers may still use it.
     pub merged_delay: DurationMs,
-    /// The same for a block that has expired.
+    /// Time from marking an expired block to deleting it.
     pub expired_delay: DurationMs,
     /// How long a removal is announced before it happens.
     pub removal_delay: DurationMs,
@@ -62,13 +63,14 @@ pub struct Policy {
     pub listing_age_max: DurationMs,
     /// Whether deletions stay in force after their samples have left the blocks.
     pub keeps_deletions: bool,
-    /// Whether the log of this process finds no space on the file system of the bucket, whatever earlier removals have deleted.
+    /// Whether the WAL of this process has no space on the file system of the bucket, regardless of what earlier
+    /// removals have deleted.
     pub is_log_out_of_space: bool,
 }
 
-/// What a compactor needs.
+/// The settings and dependencies of a compactor.
 pub struct Config {
-    /// The blocks of the bucket. In a process that also answers queries, these are the blocks that it reads.
+    /// The blocks of the bucket. In a process that also serves queries, these are the blocks that it reads.
     pub blocks: Arc<Blocks>,
     /// A folder of its own for the block that is being written.
     pub scratch: PathBuf,
@@ -76,15 +78,15 @@ pub struct Config {
     pub noted_deletions: Option<PathBuf>,
     /// The id of the cluster in 32 hexadecimal digits. Only its blocks are merged.
     pub cluster: String,
-    /// Names the data directory. An upload that the last process here has not finished is removed at once.
+    /// Identifies the data directory. An upload that the previous process in it has not finished is removed at once.
     pub holder: String,
-    /// The time.
+    /// The clock by which rounds measure ages and delays.
     pub clock: Clock,
     /// The time by the wall clock, which may be ahead of [`Config::clock`].
     pub wall_clock: Clock,
-    /// Has the retention of each tenant.
+    /// The tenants, with the retention of each.
     pub tenants: Tenants,
-    /// Asked at each round.
+    /// Returns the policy. It is called in each round.
     pub policy: Arc<dyn Fn() -> Policy + Send + Sync>,
     /// Whether a task is this compactor's, by a hash. Several compactors share the work by it.
     pub is_own_task: Arc<dyn Fn(u64) -> bool + Send + Sync>,
@@ -94,7 +96,7 @@ pub struct Config {
     pub forget_deletions: ForgetDeletions,
     /// The pause after a round that found nothing to do.
     pub interval: std::time::Duration,
-    /// Begins the next round at once.
+    /// Notifying it starts the next round at once.
     pub wake: Arc<Notify>,
     pub metrics: Metrics,
     pub progress: Progress,

@@ -15,7 +15,7 @@ use ulid::Ulid;
 use crate::sparing::applies;
 use crate::{ControlPlane, ControlPlaneError};
 
-/// Listings of the bucket for one request.
+/// Maximum number of bucket listings for one request.
 const LISTINGS_MAX: usize = 5;
 
 /// What the routes for backups need from their process.
@@ -63,7 +63,7 @@ impl BackupSource {
             metas.iter().map(|meta| TenantBlock { meta: BlockMeta::clone(meta), deletions: BTreeSet::new() }).collect();
         for (cluster, deletions) in &in_force {
             let is_lost = clusters.get(cluster).and_then(|of| of.state.as_ref()).is_some_and(|s| !s.is_fresh(time));
-            // As queries do: see `bucket::OtherDeletions`.
+            // Apply the same deletions as queries do: see `bucket::OtherDeletions`.
             let governs =
                 |meta: &BlockMeta| *cluster == own || bucket::written_by(meta).map_or(is_lost, |by| by == cluster);
             for stored in deletions {
@@ -109,7 +109,7 @@ impl BackupSource {
             let mut listed = self.list_once(tenant).await?;
             let held: BTreeSet<_> = listed.iter().flat_map(|meta| bucket::sources(meta)).copied().collect();
             if before.iter().flat_map(|meta| bucket::sources(meta)).all(|source| held.contains(source)) {
-                // Stores do not read marked blocks. Only the sources of a damaged block are still worth a copy.
+                // Stores do not read marked blocks. Only the sources of a corrupt block are still worth a copy.
                 let all = listed.iter().map(|meta| &**meta);
                 let of_damaged = bucket::superseded(all.clone(), all);
                 listed.retain(|meta| !marked.contains(&meta.ulid) || of_damaged.contains_key(&meta.ulid));
@@ -126,7 +126,7 @@ impl BackupSource {
         let names: Vec<Ulid> = metas.iter().map(|meta| meta.ulid).collect();
         let reads = futures::stream::iter(names).map(|block| async move {
             match bucket.deletion_mark(block).await {
-                // Stores go by the name of the mark.
+                // Stores look only at the name of the mark, so a malformed mark counts too.
                 Err(bucket::Error::Json { .. }) => Ok(Some(block)),
                 read => read.map(|mark| mark.map(|_| block)),
             }
@@ -135,7 +135,7 @@ impl BackupSource {
         Ok(marked.into_iter().flatten().collect())
     }
 
-    /// Includes damaged blocks, so that a backup fails on them instead of leaving them out.
+    /// Lists the tenant's blocks. Includes corrupt blocks, so that a backup fails on them instead of leaving them out.
     async fn list_once(&self, tenant: &TenantId) -> Result<Vec<Arc<BlockMeta>>, ContentsError> {
         self.blocks.refresh().await?;
         let mut metas = self.blocks.all_metas();
@@ -151,7 +151,8 @@ impl BackupSource {
     }
 }
 
-/// Other errors than those of the binding may name hosts and keys, which a tenant must not see.
+/// The message for a bucket error. Errors other than those of the binding may name hosts and keys, which a tenant must
+/// not see.
 pub(crate) fn bucket_message(error: &bucket::Error) -> String {
     match error {
         bucket::Error::WrongBucket { .. } | bucket::Error::Moving => error.to_string(),
@@ -159,7 +160,7 @@ pub(crate) fn bucket_message(error: &bucket::Error) -> String {
     }
 }
 
-/// By cluster, with an entry for each one that uses the bucket.
+/// The tenant's active deletions by cluster, with an entry for each cluster that uses the bucket.
 fn deletions_in_force(
     tenant: &TenantId,
     own: &str,

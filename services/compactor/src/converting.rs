@@ -22,9 +22,10 @@ use crate::merging::SETTLED_AFTER;
 use crate::progress::FormatReport;
 use crate::{Compactor, Error};
 
-/// The way back leaves this part of the retention's size to new samples, so that the operator has time to raise it.
+/// Conversions back to Prometheus' format leave the retention's size divided by this number for new samples, so that
+/// the operator has time to raise the size.
 const RESERVE_PARTS: u64 = 10;
-/// Blocks that problems name.
+/// Maximum number of blocks that problems name.
 const NAMED_MAX: usize = 8;
 const STOPPED: ProblemName = ProblemName::ConversionStopped;
 
@@ -39,7 +40,7 @@ pub(crate) struct Conversions {
 }
 
 impl Compactor {
-    /// Finds the room for this round, and updates the status.
+    /// Computes the space that conversions may use in this round, and updates the status.
     pub(crate) fn follow_formats(&mut self, view: &View, does_chores: bool) {
         self.conversions.measured.retain(|ulid, _| view.listed.contains_key(ulid));
         self.conversions.failed.retain(|ulid, _| view.listed.contains_key(ulid));
@@ -65,7 +66,7 @@ impl Compactor {
         }
         self.conversions.room_bytes = match view.policy.retention_bytes {
             None => u64::MAX,
-            // Several compactors would each fill the same room.
+            // Several compactors would each fill the same free space.
             Some(_) if !does_chores => 0,
             Some(limit) => (limit - limit / RESERVE_PARTS).saturating_sub(used),
         };
@@ -133,11 +134,12 @@ impl Compactor {
         Ok(Some(meta))
     }
 
-    /// The newest first. A Parquet block of the earlier version stays as it is until it is merged.
+    /// The blocks to convert, the newest first. A Parquet block of the earlier version stays as it is until it is
+    /// merged.
     fn due_conversions(&self, view: &View) -> Vec<Arc<BlockMeta>> {
         let Some(format) = view.policy.usable_format().filter(|_| view.policy.merges) else { return Vec::new() };
         let settled = match format {
-            // Younger blocks are about to be merged, or ingesters name them.
+            // Younger blocks are about to be merged, or ingesters still refer to them.
             Format::Parquet | Format::CompactParquet => {
                 (view.now - SETTLED_AFTER - LENGTHS[0]).min(view.now - view.policy.rewrites_after)
             }
@@ -197,7 +199,7 @@ impl View {
     }
 }
 
-/// Includes the files whose size `meta.json` does not list.
+/// The total size of the files in a folder, including those whose size `meta.json` does not list.
 fn folder_bytes(folder: &Path) -> std::io::Result<u64> {
     let mut bytes = 0;
     for entry in std::fs::read_dir(folder)? {
@@ -223,7 +225,7 @@ fn failed_check((ulid, reason): (&Ulid, &String)) -> Problem {
     Problem::warning(ProblemName::ParquetCheckFailed, ulid.to_string(), description, advice)
 }
 
-/// `bytes` is the size after all conversions.
+/// The problem that conversions exceed the retention's size. `bytes` is the size after all conversions.
 fn no_room(bytes: u64) -> Problem {
     let size_mb = bytes.saturating_add(bytes.div_ceil(RESERVE_PARTS - 1)).div_ceil(1 << 20);
     let description =

@@ -12,8 +12,8 @@ use ulid::Ulid;
 use crate::Error;
 use crate::sparing::{AppliedDeletions, applies};
 
-/// Writes those blocks in `folder` anew that have deleted samples. Changes no file, so the blocks may be hard links.
-/// Blocks the thread.
+/// Rewrites the blocks in `folder` that have deleted samples. Modifies no existing file, so the blocks may be hard
+/// links. Blocks the thread.
 pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[DeletedRange]) -> Result<(), Error> {
     if deletions.is_empty() {
         return Ok(());

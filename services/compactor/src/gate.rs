@@ -33,13 +33,14 @@ use crate::retention::Ages;
 use crate::schedule::age;
 use crate::{Compactor, Error, ExpiryScope};
 
-/// The time for which a note in which only times of waiting have changed stays unwritten. A restart adds it to the wait.
+/// Maximum time for which the note stays unwritten if only its waiting times have changed. A restart adds the unsaved
+/// time to the wait.
 const UNSAVED_MAX: DurationMs = DurationMs::mins(10);
 
 /// Allows marking and deleting one block.
 struct Permit {
     block: Ulid,
-    /// For the mark.
+    /// The reason, for the deletion mark.
     reason: String,
 }
 
@@ -54,13 +55,13 @@ pub(crate) struct RewritePermit {
 #[derive(Clone)]
 pub(crate) struct ExpiredSeries {
     change: Arc<Change>,
-    /// The longest retention whose series may go in all of the blocks.
+    /// The longest retention whose series may be removed from all of the blocks.
     age: DurationMs,
     /// See [`crate::schedule::Schedule::expired_id`].
     pub(crate) id: u64,
 }
 
-/// What the owner of the chores remembers between rounds.
+/// The state that the compactor with the chores keeps between rounds.
 pub(crate) struct Gate {
     /// The monotonic clock.
     pub(crate) uptime: Box<dyn Fn() -> Duration + Send + Sync>,
@@ -68,16 +69,16 @@ pub(crate) struct Gate {
     /// `None` unless this process did the chores in the last round.
     last_round: Option<Clocks>,
     note: Note,
-    /// What the bucket has. It differs from `note` while writing fails, and by `unsaved_ms`.
+    /// The note as it is in the bucket. It differs from `note` while writing fails, and by `unsaved_ms`.
     stored: Note,
-    /// The time of waiting that only `note` has.
+    /// The waiting time that only `note` has.
     unsaved_ms: i64,
-    /// The time of waiting that this process has written.
+    /// The waiting time that this process has written.
     saved_ms: i64,
     is_write_failing: bool,
     /// The removals of this round that have not happened.
     announced: Vec<Announced>,
-    /// For each block, the longest retention whose series may go.
+    /// For each block, the longest retention whose series may be removed.
     series_ages: BTreeMap<Ulid, DurationMs>,
     /// Replaced blocks whose deletion failed, and when to try it again.
     postponed: BTreeMap<Ulid, TimestampMs>,
@@ -162,7 +163,7 @@ impl Compactor {
         };
         self.gate.announced = self.gate.note.follow(round);
         self.gate.series_ages = series_ages(&blocks, &self.gate.announced, view);
-        // Before the steps that may take long, so that a restart finds no announcement that was dropped.
+        // Write the note before the steps that may take long, so that a restart finds no announcement that was dropped.
         self.write_note(view).await;
 
         self.name_kept(view);
@@ -174,7 +175,7 @@ impl Compactor {
         Ok(())
     }
 
-    /// Another compactor does the chores, and counts the time.
+    /// Clears the gate's state, because another compactor does the chores and counts the time.
     pub(crate) fn leave_gate(&mut self) {
         self.gate.last_round = None;
         self.gate.announced.clear();
@@ -217,7 +218,8 @@ impl Compactor {
         }
     }
 
-    /// `unneeded` are the deletions of which no block has samples. The wait of all others starts again.
+    /// Announces the end of the `unneeded` deletions, of which no block has samples. The wait of all other deletions
+    /// starts again.
     pub(crate) async fn announce_forgetting(&mut self, view: &View, unneeded: &[u64]) {
         let before = std::mem::take(&mut self.gate.note.deletions);
         if view.policy.forgetting_delay() > DurationMs::ZERO {
@@ -235,7 +237,7 @@ impl Compactor {
         bucket::written_by(meta) == Some(&*self.config.cluster) && bucket::import_owner(meta).is_none()
     }
 
-    /// `None` if there can be none.
+    /// The expired series that a merge of these blocks may leave out. `None` if there can be none.
     fn expired_series(&self, view: &View, metas: &[Arc<BlockMeta>]) -> Option<ExpiredSeries> {
         let change = view.series.changes.get(tenant_of(metas.first()?))?.clone();
         // `None` sorts first.
@@ -244,8 +246,8 @@ impl Compactor {
         metas.iter().all(|meta| self.loses_series(view, meta)).then_some(ExpiredSeries { change, age, id })
     }
 
-    /// The time since the last round counts only if no other compactor has written the note meanwhile. So no time
-    /// counts twice.
+    /// Reads the note from the bucket. The time since the last round counts only if no other compactor has written the
+    /// note meanwhile, so no time counts twice.
     async fn read_note(&mut self, view: &View) -> Result<Step, Error> {
         let stored: Note = match self.bucket().removals(&self.config.cluster).await {
             Err(e @ bucket::Error::Json { .. }) => {
@@ -277,9 +279,10 @@ impl Compactor {
         })
     }
 
-    /// After a failure the note lives on in memory. A full disk must not stop the removals that make room.
+    /// Writes the note to the bucket. After a failure the note stays in memory: a full disk must not stop the removals
+    /// that free space.
     async fn write_note(&mut self, view: &View) {
-        // A bucket of others, or a wrong one, gets no note.
+        // A bucket with only other owners' blocks, or a wrong bucket, gets no note.
         let is_unused = !view.metas.values().any(|meta| self.expires(view, meta));
         if self.gate.note == self.gate.stored || is_unused && self.gate.stored == Note::default() {
             return;
@@ -313,7 +316,8 @@ fn age_limits(blocks: &[StoredBlock], view: &View, ages: &Ages) -> BTreeMap<Stri
     tenants.into_iter().map(|tenant| (tenant.to_owned(), removals::age_limit(view, ages, tenant))).collect()
 }
 
-/// A block counts as younger than each retention whose removal still waits.
+/// The age of each block for the expiry of series. A block counts as younger than each retention whose removal still
+/// waits.
 fn series_ages(blocks: &[StoredBlock], announced: &[Announced], view: &View) -> BTreeMap<Ulid, DurationMs> {
     let counted = blocks.iter().filter(|block| block.series.is_some());
     let mut ages: BTreeMap<_, _> =

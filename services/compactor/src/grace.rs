@@ -1,9 +1,12 @@
-//! Which lists of `retention_by_series` hold. Pure: [`crate::series_expiry`] keeps them in the bucket.
+//! Which lists of `retention_by_series` are in force. This module does no I/O: [`crate::series_expiry`] keeps the lists
+//! in the bucket.
 //!
-//! A list holds from the moment it is seen until a day after it was replaced, and a series is kept as long as any list
-//! says. So a longer retention takes effect at once and a shorter one after a day, whatever change has caused it.
+//! A list is in force from the moment it is seen until a day after it was replaced, and a series is kept as long as any
+//! list requires. So a longer retention takes effect at once and a shorter one after a day, whatever change has caused
+//! it.
 //!
-//! A stored list ends with the retention of the other series. So lowering that of the process is a change of the list.
+//! A stored list ends with the retention of the other series. So lowering the retention of the process is a change of
+//! the list.
 
 use std::collections::BTreeSet;
 
@@ -15,10 +18,12 @@ use tenants::TenantsFile;
 use crate::Policy;
 use crate::retention::{Ages, SHORTENING_DELAY, Times};
 
-/// Earlier lists of one tenant. Beyond it, all series are kept for ever until the last of them ends.
+/// Maximum number of earlier lists per tenant. Beyond it, all series are kept forever until the last of these lists
+/// ends.
 const EARLIER_MAX: usize = 16;
 
-/// What follows `before` if `file` is in force. `with_blocks` are the tenants that have blocks that can expire.
+/// Computes the lists that follow `before` if `file` is in force. `with_blocks` are the tenants that have blocks that
+/// can expire.
 pub(crate) fn follow(
     before: &SeriesRetentions,
     file: &TenantsFile,
@@ -40,7 +45,7 @@ pub(crate) fn follow(
                     policy.retention_of_tenant(file, name).map_or(0, |retention| retention.0.unsigned_abs());
                 [stored_entries(list), for_all(of_others)].concat()
             }
-            // So the day of grace begins when the feature is enabled.
+            // This way, the one-day grace period begins when the feature is enabled.
             Some(list) => {
                 let of_tenant = ages.retention(name, policy).map_or(0, |retention| retention.0.unsigned_abs());
                 let all = stored_entries(list).into_iter().map(|entry| entry.retention_ms).chain([of_tenant]);
@@ -60,7 +65,7 @@ pub(crate) fn follow(
     after
 }
 
-/// What stands for a damaged note: each tenant may have kept anything for ever.
+/// The lists to assume if the stored ones are corrupt: each tenant may have kept all series forever.
 pub(crate) fn unknown(file: &TenantsFile) -> SeriesRetentions {
     let lists = RetentionLists { current: for_all(0), earlier: Vec::new() };
     let names = file.tenants.keys().map(TenantId::as_str).chain([TenantId::ANONYMOUS]);

@@ -19,14 +19,14 @@ use crate::gate::RewritePermit;
 use crate::sparing::AppliedDeletions;
 use crate::{Compactor, Error};
 
-/// Ranges are closed three hours after they have ended, and ingesters name their blocks for another day. Later blocks
-/// are merged as well, but cost more work.
+/// Age from which windows are merged. Ranges are closed three hours after they have ended, and ingesters refer to their
+/// blocks for another day. Blocks that arrive later are merged as well, but cost more work.
 pub(crate) const SETTLED_AFTER: DurationMs = DurationMs::hours(30);
-/// Size of the blocks that are merged at once, and so of a merged block.
+/// Maximum total size of the blocks that are merged at once, and so of a merged block.
 const BYTES_MAX: u64 = 64 << 30;
-/// Blocks that are merged at once. Each has its symbols in memory.
+/// Maximum number of blocks that are merged at once. Each has its symbols in memory.
 const BLOCKS_MAX: usize = 512;
-/// Free space that a merge leaves to the log, or a twentieth of a small disk.
+/// Free disk space that a merge leaves for the WAL. On a small disk, it leaves a twentieth of the disk.
 const RESERVE_BYTES: u64 = 1 << 30;
 /// Time until a merge that failed is tried again.
 const RETRY_AFTER: DurationMs = DurationMs::mins(30);
@@ -96,7 +96,7 @@ impl Compactor {
         Ok(true)
     }
 
-    /// A block, if it may be merged.
+    /// Returns the block as a merge candidate, if it may be merged.
     pub(crate) fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<Candidate> {
         let ulid = meta.ulid;
         let listed = view.listed.get(&ulid)?;
@@ -149,7 +149,7 @@ impl Compactor {
         Ok(())
     }
 
-    /// Removes what an earlier merge left, and makes sure that the disk has room.
+    /// Removes what an earlier merge left, and checks that the disk has enough space.
     pub(crate) fn prepare_scratch(&self, bytes: u64) -> Result<(), Error> {
         let path = &self.config.scratch;
         let failed = |source| Error::Scratch { path: path.clone(), source };
@@ -240,7 +240,7 @@ fn damaged_block(e: &MergeError) -> Option<Ulid> {
     }
 }
 
-/// The same for all compactors that plan the same job.
+/// The task hash of a job. It is the same for all compactors that plan the same job.
 fn hash(job: &Job) -> u64 {
     let labels = job.blocks[0].thanos.as_ref().map(|thanos| &thanos.labels);
     // Without partitions it is the hash of earlier versions, so that they share the work.

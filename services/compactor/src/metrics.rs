@@ -1,4 +1,4 @@
-//! Metrics of the compactor, with Prometheus' names where it has the same.
+//! Metrics of the compactor. They have Prometheus' names where Prometheus has the same metric.
 
 use model::TimestampMs;
 use prometheus_client::metrics::counter::Counter;
@@ -6,7 +6,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
-/// Metrics of a compactor. Clones are the same.
+/// Metrics of a compactor. Clones share them.
 #[derive(Clone, Debug, Default)]
 pub struct Metrics {
     /// Merged blocks that were written.
@@ -17,20 +17,20 @@ pub struct Metrics {
     pub merged_series: Counter,
     /// Merges that are due.
     pub pending_merges: Gauge,
-    /// Blocks that are left out because they are damaged.
+    /// Blocks that are skipped because they are corrupt.
     pub skipped_blocks: Gauge,
     /// Blocks that were deleted.
     pub deleted_blocks: Counter,
     /// Blocks that were marked for deletion because of their age.
     pub expired_by_time: Counter,
-    /// The same because of the size of all blocks.
+    /// Blocks that were marked for deletion because of the total size of all blocks.
     pub expired_by_size: Counter,
     /// When the last round ended without an error.
     pub last_round_seconds: Gauge,
 }
 
 impl Metrics {
-    /// Adds them to a registry.
+    /// Adds the metrics to a registry.
     pub fn register(&self, registry: &mut Registry) {
         let counters = [
             ("narthex_compactor_merges", "Merged blocks that were written", &self.merges),
@@ -58,7 +58,7 @@ impl Metrics {
     }
 }
 
-/// When each tenant's last backup was complete. Clones are the same.
+/// When each tenant's last backup was complete. Clones share the metric.
 #[derive(Clone, Debug, Default)]
 pub struct BackupMetrics(Family<[(&'static str, String); 1], Gauge>);
 

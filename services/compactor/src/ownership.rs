@@ -25,7 +25,7 @@ impl Compactor {
         view.policy.expiring == ExpiryScope::All || self.is_own(meta)
     }
 
-    /// `None` if another program wrote the block.
+    /// The owner of a block. `None` if other software wrote it.
     fn owner(&self, meta: &BlockMeta) -> Option<Owner> {
         match bucket::written_by(meta) {
             Some(cluster) => Some(Owner::Cluster(cluster.to_owned())),
@@ -33,7 +33,7 @@ impl Compactor {
         }
     }
 
-    /// Looks which clusters use the bucket, if a block's owner depends on that. After an error such blocks are kept.
+    /// Finds the clusters that use the bucket, if a block's owner depends on that. After an error such blocks are kept.
     pub(crate) async fn find_owners(&mut self, view: &mut View) {
         let own = Owner::Cluster(self.config.cluster.clone());
         let metas: Vec<Arc<BlockMeta>> = view.metas.values().cloned().collect();
@@ -66,7 +66,7 @@ impl Compactor {
         let advice = Advice::from("If they are this cluster's, run ")
             .command(format!("narthex tool adopt --cluster={cluster} --objstore.config-file=FILE"))
             .then(". Its retention then deletes the old ones.");
-        // The only cluster of a bucket takes them by itself when it has closed its first range.
+        // The only cluster of a bucket takes these blocks over automatically once it has closed its first range.
         let problem = if is_shared { Problem::warning } else { Problem::info };
         let problem = (kept > 0).then(|| problem(ProblemName::BlocksWithoutOwner, "", description, advice));
         self.config.progress.set_owner_problem(problem);

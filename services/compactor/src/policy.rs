@@ -11,18 +11,19 @@ use model::DurationMs;
 
 use crate::{ExpiryScope, Policy};
 
-/// Ingesters name the blocks of a closed range for a day, so younger blocks of a cluster must not expire.
+/// Ingesters refer to the blocks of a closed range for a day, so younger blocks of a cluster must not expire.
 const CLUSTER_RETENTION_MIN: DurationMs = DurationMs::hours(48);
-/// Queries of this process may still read a block that was merged. They end earlier.
+/// Delay before a merged block is deleted, because queries of this process may still read it. They end sooner than
+/// this.
 const LOCAL_DELETE_DELAY: DurationMs = DurationMs::mins(10);
-/// Queriers warn if the listing of a store is older.
+/// Queriers warn if the listing of a store is older than this.
 const LISTING_AGE_MAX: DurationMs = DurationMs::mins(5);
 /// Other processes list an object store, and may use a listing for [`LISTING_AGE_MAX`].
 const DELETE_DELAY: DurationMs = DurationMs::hours(2);
 /// Time for an operator to see an announced removal, and to correct its setting.
 const REMOVAL_DELAY: DurationMs = DurationMs::hours(24);
 
-/// The retention of a cluster is shorter than ingesters name their blocks.
+/// The retention of a cluster is shorter than the time for which ingesters refer to their blocks.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "--storage.tsdb.retention.time={0} is less than 2d: ingesters still name younger blocks. Give 0s to keep all blocks{hint}",
@@ -61,8 +62,8 @@ impl Policy {
         Policy { expires_series, format_max: bucket::format_max(map.features()), ..self }
     }
 
-    /// The policy while the log in the data directory `storage` finds no space. Removing blocks helps it only if `bucket` is a
-    /// folder on the same file system.
+    /// The policy while the WAL in the data directory `storage` has no space. Removing blocks helps only if `bucket` is
+    /// a folder on the same file system.
     #[must_use]
     pub fn with_log_out_of_space(self, storage: &Path, bucket: Option<&Path>) -> Policy {
         let device = |folder: &Path| Some(std::fs::metadata(folder).ok()?.dev());
@@ -92,7 +93,7 @@ impl Policy {
         }
     }
 
-    /// For a compactor of a cluster. A `time` or `size` of zero is no limit.
+    /// The policy for a compactor of a cluster. A `time` or `size` of zero means no limit.
     pub fn of_cluster(
         time: DurationMs,
         size: ByteSize,
@@ -122,7 +123,7 @@ impl Policy {
         })
     }
 
-    /// For a single process with the data directory `storage`, whose sizes this reads.
+    /// The policy for a single process with the data directory `storage`. It reads the sizes of that directory.
     pub fn of_single_process(config: &StorageConfig, location: BlockLocation, storage: &Path) -> Policy {
         let is_shared = location != BlockLocation::Disk;
         let retention_bytes = config.retention_bytes(if is_shared { None } else { disk_bytes(storage) });
@@ -159,8 +160,8 @@ fn disk_bytes(folder: &Path) -> Option<u64> {
     Some(disk.f_blocks.saturating_mul(disk.f_frsize)).filter(|bytes| *bytes > 0)
 }
 
-/// Space that the log and the head's files take, which counts for the size of the retention as in Prometheus. Chunk
-/// files are sparse, so their length says little.
+/// Disk space of the WAL and the head's files, which counts for the retention's size as in Prometheus. Chunk files are
+/// sparse, so their length is misleading.
 fn head_bytes(storage: &Path) -> u64 {
     const BLOCK_BYTES: u64 = 512;
     let folders = ["log", "chunks", head::SNAPSHOTS_FOLDER].into_iter();

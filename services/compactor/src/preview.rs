@@ -26,9 +26,9 @@ use crate::retention::Ages;
 use crate::schedule::Schedule;
 use crate::{Compactor, Policy, Progress};
 
-/// Room for the longest list, with escapes.
+/// Maximum size of a request body: enough for the longest list, with escapes.
 const BODY_BYTES_MAX: usize = 256 << 10;
-/// A slow client must not keep others from the only place.
+/// A slow client must not hold the only request slot for long.
 const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time for which a request opens blocks. The tool waits twice as long.
 const COUNTING_TIME: Duration = Duration::from_secs(300);
@@ -43,20 +43,20 @@ pub(crate) struct Holdings {
     blocks: BTreeMap<String, Vec<SizedBlock>>,
 }
 
-/// What a tenants file says of one tenant.
+/// One tenant's retention settings from a tenants file.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Proposal {
     /// The name under which its data is stored.
     tenant: String,
-    /// As in [`bucket::TenantRetention`].
+    /// The retention, as in [`bucket::TenantRetention`].
     retention_ms: Option<u64>,
     retention_by_series: Vec<RetentionEntry>,
 }
 
 struct Api {
     progress: Progress,
-    /// One request at a time: each opens a block.
+    /// Allows one request at a time, because each opens a block.
     place: Semaphore,
 }
 

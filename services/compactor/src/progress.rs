@@ -1,4 +1,4 @@
-//! What a compactor is doing, for the web page.
+//! What a compactor is doing, for the web UI.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use ulid::Ulid;
 use crate::gate::Removals;
 use crate::preview::Holdings;
 
-/// Limits of the damaged blocks in a report, and of characters for each. The control plane sends the report to all
+/// Maximum number of corrupt blocks in a report, and of characters for each. The control plane sends the report to all
 /// nodes.
 const DAMAGED_MAX: usize = 8;
 const PROBLEM_CHARS_MAX: usize = 300;
@@ -38,10 +38,10 @@ pub struct DamagedBlock {
 pub struct FormatReport {
     /// The value of `--compactor.format`.
     pub wanted: Option<Format>,
-    /// Includes those that wait for their deletion, because other programs fail on them too.
+    /// Number of Parquet blocks. It includes those that wait for their deletion, because other tools fail on them too.
     pub parquet_blocks: usize,
     pub pending_conversions: usize,
-    /// An estimate, against the same samples in Prometheus' format.
+    /// Estimated savings, compared with the same samples in Prometheus' format.
     pub saved_bytes: u64,
 }
 
@@ -52,13 +52,13 @@ pub struct ProgressReport {
     /// Merges that are due, with the current one.
     pub pending_merges: usize,
     pub formats: FormatReport,
-    /// The first of them.
+    /// The first corrupt blocks, up to a limit.
     pub damaged: Vec<DamagedBlock>,
-    /// When the bucket was last looked through without an error.
+    /// When the last round ended without an error.
     pub last_round: Option<TimestampMs>,
 }
 
-/// Clones share the state.
+/// The current activity and problems of a compactor. Clones share the state.
 #[derive(Clone, Debug, Default)]
 pub struct Progress {
     report: Arc<Mutex<ProgressReport>>,
@@ -66,7 +66,7 @@ pub struct Progress {
     format_problems: Arc<Mutex<Vec<Problem>>>,
     /// Retentions that are about to get shorter, or are not applied.
     retention_problems: Arc<Mutex<Vec<Problem>>>,
-    /// The same for `retention_by_series`.
+    /// Lists of `retention_by_series` that are about to get shorter, or are not applied.
     series_problems: Arc<Mutex<Vec<Problem>>>,
     holdings: Arc<Mutex<Option<Arc<Holdings>>>>,
     /// Imported blocks that are kept because they have no owner.

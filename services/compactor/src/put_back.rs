@@ -1,4 +1,5 @@
-//! Gives a control plane whose data directory was put back what the bucket's state has and it lacks.
+//! Updates a control plane whose data directory was restored from an old copy. It gets what it lacks from the state in
+//! the bucket.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,7 +16,8 @@ impl StateKeeper {
     /// Returns the versions of the control plane once it has all of `stored`, which must have been read before.
     pub(crate) async fn catch_up(&mut self, stored: &ClusterState) -> Result<StateVersions, StateError> {
         let current = self.control_plane.versions().await.map_err(StateError::ControlPlane)?;
-        // Later rounds go by this process' own last write, so that a clone that runs ahead replaces no rule group.
+        // Later rounds compare with this process' own last write, so that a clone that runs ahead replaces no rule
+        // group.
         let reached = self.written.unwrap_or(stored.versions);
         // The commands of an attempt that failed halfway have raised the versions.
         let found = self.behind.unwrap_or(current);
@@ -36,12 +38,12 @@ impl StateKeeper {
         Ok(current)
     }
 
-    /// Records the gap, and lists the problem.
+    /// Records the lost time range, and reports the problem.
     pub(crate) async fn report_put_back(&mut self, stored: &ClusterState) -> Result<(), StateError> {
         let confirmed = self.blocks.bucket().state(&self.cluster).await?;
         let stored =
             &ClusterState { written: confirmed.map_or(stored.written, |state| state.written), ..stored.clone() };
-        // If this process has run through it, only rulers were put back, and they hold no samples.
+        // If this process kept running meanwhile, only rulers were restored, and they hold no samples.
         if self.written.is_none() {
             let objects = ClusterObjects { state: Some(stored.clone()), ..ClusterObjects::default() };
             self.record_lost_hours(&stored.cluster, &objects, i64::MIN).await?;

@@ -1,4 +1,5 @@
-//! What the retention removes, now and within the removal delay. Pure: [`crate::gate`] decides when it happens.
+//! What the retention removes, now and within the removal delay. This module does no I/O: [`crate::gate`] decides when
+//! a removal happens.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -14,9 +15,9 @@ use crate::compactor::View;
 use crate::retention::Ages;
 use crate::schedule::age;
 
-/// No age in milliseconds and no size in bytes reaches it.
+/// A limit that no age in milliseconds and no size in bytes reaches.
 const NO_LIMIT: i64 = i64::MAX;
-/// Ordinary expiry is not later than this.
+/// Ordinary expiry is late by at most this time.
 pub(crate) const OVERDUE_AFTER: DurationMs = DurationMs::hours(24);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -24,7 +25,7 @@ pub(crate) const OVERDUE_AFTER: DurationMs = DurationMs::hours(24);
 pub(crate) enum Reason {
     /// The block is older than the retention.
     Age,
-    /// Some of its series are.
+    /// Some series of the block are older than their retention.
     Series,
     /// The block does not fit into the retention's size.
     Size,
@@ -39,7 +40,7 @@ pub(crate) struct StoredBlock {
     pub(crate) series: Option<BTreeMap<DurationMs, DurationMs>>,
 }
 
-/// The three numbers are milliseconds of age, or bytes.
+/// A proposed removal. `limit`, `in_force` and `reached` are milliseconds of age, or bytes.
 #[derive(Clone, Debug)]
 pub(crate) struct Removal {
     pub(crate) meta: Arc<BlockMeta>,
@@ -47,9 +48,9 @@ pub(crate) struct Removal {
     pub(crate) reason: Reason,
     /// The name of the setting.
     key: &'static str,
-    /// Its value.
+    /// The value of the setting.
     pub(crate) limit: i64,
-    /// Above `limit` during the grace of a tenant's retention or list.
+    /// The limit in force. It is above `limit` during the grace period of a tenant's retention or list.
     pub(crate) in_force: i64,
     /// The age of the block, or the bytes before its last one, counted from the newest block.
     pub(crate) reached: i64,
@@ -62,7 +63,7 @@ impl Removal {
         self.reached >= self.limit.max(self.in_force)
     }
 
-    /// The setting and its value, for people.
+    /// The setting and its value, as shown to users.
     pub(crate) fn setting(&self) -> String {
         match self.reason {
             Reason::Age | Reason::Series => format!("{} of {}", self.key, DurationMs(self.limit)),
@@ -128,8 +129,8 @@ pub(crate) fn size_limit(view: &View) -> i64 {
     view.policy.retention_bytes.map_or(NO_LIMIT, signed)
 }
 
-/// The age at which whole blocks of a tenant go once the grace is over. A missing tenants file, an unlisted tenant, and
-/// the tenants or lists of an earlier cluster make it [`NO_LIMIT`].
+/// The age at which whole blocks of a tenant are removed once the grace period is over. A missing tenants file, an
+/// unlisted tenant, and the tenants or lists of an earlier cluster make it [`NO_LIMIT`].
 pub(crate) fn age_limit(view: &View, ages: &Ages, tenant: &str) -> i64 {
     let wanted = match view.series.changes.get(tenant) {
         Some(change) => change.wanted.longest(),
@@ -138,7 +139,8 @@ pub(crate) fn age_limit(view: &View, ages: &Ages, tenant: &str) -> i64 {
     wanted.map_or(NO_LIMIT, |retention| retention.0)
 }
 
-/// The wanted retention is announced, not that in force. So the grace and the delay pass side by side.
+/// The removals of a block by age. They use the wanted retention, not the one in force, so the grace period and the
+/// removal delay run concurrently.
 fn by_age(block: &StoredBlock, age: DurationMs, view: &View, ages: &Ages) -> Vec<Removal> {
     let tenant = tenant_of(&block.meta);
     let whole = age_limit(view, ages, tenant);

@@ -1,4 +1,4 @@
-//! The retention by age of each tenant. Pure: [`crate::tenancy`] keeps it in the bucket.
+//! The retention by age of each tenant. This module does no I/O: [`crate::tenancy`] keeps the retentions in the bucket.
 //!
 //! A longer retention takes effect at once and a shorter one after a day, so that a mistake in `--tenants.file` can be
 //! corrected. A tenant that the file does not list keeps its blocks.
@@ -18,7 +18,7 @@ const FOR_EVER: Option<u64> = Some(0);
 /// How blocks expire by age in a round.
 #[derive(Debug)]
 pub(crate) enum Ages {
-    /// Tenants are off, so all blocks have the retention of the cluster.
+    /// Multi-tenancy is off, so all blocks have the retention of the cluster.
     OfCluster,
     ByTenant(Retentions),
     /// The bucket has tenants, and this process does not know their retention. Nothing expires.
@@ -30,7 +30,8 @@ pub(crate) enum Ages {
 pub(crate) struct Times {
     /// A shorter retention takes effect by this clock.
     pub(crate) settled: TimestampMs,
-    /// Its delay starts by this one. After a long stop, the settled clock is behind for a while and then jumps.
+    /// The grace period of a shorter retention starts by this clock. After a long downtime, the settled clock is behind
+    /// for a while and then jumps.
     pub(crate) latest: TimestampMs,
     /// See [`Policy::grace`].
     pub(crate) grace: DurationMs,
@@ -46,7 +47,7 @@ impl Ages {
         }
     }
 
-    /// The same once a pending retention has taken effect.
+    /// Like [`Ages::retention`], once a pending retention has taken effect.
     pub(crate) fn wanted(&self, tenant: &str, policy: &Policy) -> Option<DurationMs> {
         match self.pending(tenant) {
             Some(pending) => policy.retention_of(pending.retention_ms),
@@ -87,7 +88,8 @@ pub(crate) fn stored_value(retention: Option<DurationMs>) -> Option<u64> {
     retention.map(|retention| u64::try_from(retention.0).unwrap_or(0))
 }
 
-/// What follows `before` if `file` is in force. `before` is `None` when tenants are switched on.
+/// Computes the retentions that follow `before` if `file` is in force. `before` is `None` when multi-tenancy is
+/// switched on.
 pub(crate) fn follow(before: Option<&Retentions>, file: &TenantsFile, policy: &Policy, times: Times) -> Retentions {
     let tenants = file.tenants.keys().map(|tenant| {
         let stored = before.and_then(|before| before.tenants.get(tenant.as_str())).copied();

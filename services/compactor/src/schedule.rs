@@ -11,17 +11,17 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
 use crate::Policy;
 
-/// No age reaches it.
+/// A retention that no age reaches.
 const FOR_EVER: DurationMs = DurationMs(i64::MAX);
 
 /// Time from the end of a retention until blocks are merged beyond it. Their expired series are removed first, because
 /// that is cheaper in short blocks.
 const MERGED_AFTER_EXPIRY: DurationMs = DurationMs::hours(12);
 
-/// A series is kept as long as any of the lists says.
+/// The retention of each series of a tenant. A series is kept as long as any of the lists requires.
 #[derive(Clone, Debug)]
 pub(crate) struct Schedule {
-    /// At least one. The first rule that matches decides, and the last rule of each list matches all series.
+    /// At least one list. The first rule that matches applies, and the last rule of each list matches all series.
     lists: Vec<Vec<Rule>>,
     /// Equal for schedules with equal lists.
     pub(crate) id: u64,
@@ -33,7 +33,7 @@ struct Rule {
     retention: DurationMs,
 }
 
-/// What a schedule says of one series of a block.
+/// The result of a schedule for one series of a block.
 #[derive(Clone, Copy)]
 pub(crate) struct Decision {
     pub(crate) retention: DurationMs,
@@ -72,7 +72,7 @@ impl Schedule {
         self.lists.iter().map(of_list).max().unwrap_or(FOR_EVER)
     }
 
-    /// The same as [`Schedule::retention`] for each of `series`, which are sorted. It reads only postings.
+    /// Like [`Schedule::retention`], for each of `series`, which are sorted. It reads only postings.
     pub(crate) fn decisions(&self, block: &Block, series: &[SeriesRef]) -> Result<Vec<Decision>, ReadError> {
         let mut decisions = vec![Decision { retention: DurationMs::ZERO, entry: 0 }; series.len()];
         for (number, list) in self.lists.iter().enumerate() {
@@ -108,7 +108,7 @@ fn rules(entries: &[RetentionEntry], of_tenant: Option<DurationMs>, policy: &Pol
             rules.push(for_all(retention));
             return rules;
         }
-        // A later version may have written it.
+        // A later version may have written a selector that this one cannot parse.
         let Ok(matchers) = promql::parse_stored_selector(selector) else { return vec![for_all(FOR_EVER)] };
         rules.push(Rule { matchers, retention });
     }

@@ -1,4 +1,4 @@
-//! Follows `retention_by_series`: keeps its lists in the bucket, and writes blocks anew without their expired series.
+//! Applies `retention_by_series`: keeps its lists in the bucket, and rewrites blocks without their expired series.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,7 +28,7 @@ pub(crate) const COUNTING_TIME: Duration = Duration::from_secs(60);
 pub(crate) struct SeriesState {
     /// The bucket had no lists in the last round.
     is_unused: bool,
-    /// What could not be written. A full disk must not stop the deletions that make room.
+    /// The lists that could not be written. A full disk must not stop the deletions that free space.
     unwritten: Option<SeriesRetentions>,
     pub(crate) censuses: Censuses,
 }
@@ -37,16 +37,16 @@ pub(crate) struct SeriesState {
 #[derive(Default)]
 pub(crate) struct SeriesAges {
     pub(crate) lists: SeriesRetentions,
-    /// For each tenant of `lists`.
+    /// The change of retention for each tenant of `lists`.
     pub(crate) changes: BTreeMap<String, Arc<Change>>,
-    /// Ages count back from it.
+    /// The time from which ages count back.
     pub(crate) newest: TimestampMs,
     /// The cluster uses lists, and this process has no tenants file.
     pub(crate) lacks_file: bool,
 }
 
 impl View {
-    /// When the earlier lists and the earlier retention of a tenant stop holding.
+    /// When the earlier lists and the earlier retention of a tenant stop applying.
     pub(crate) fn grace_ends(&self, ages: &Ages, tenant: &str) -> Vec<i64> {
         let lists = self.series.lists.tenants.get(tenant).into_iter().flat_map(|lists| &lists.earlier);
         lists.map(|list| list.until).chain(ages.pending(tenant).map(|pending| pending.from)).collect()
@@ -71,7 +71,7 @@ impl Compactor {
         let mut before = self.read_lists(&view.tenants).await?;
         let predecessors = self.inherit_lists(view, &mut before).await?;
         self.series.is_unused = before.tenants.is_empty() && !is_wanted;
-        // After a start, tenants are unknown for a moment. That must not start the day of grace anew.
+        // After startup, tenants are unknown for a moment. That must not restart the one-day grace period.
         let is_unknown = matches!(ages, Ages::Unknown);
         if self.series.is_unused || (is_unknown && !self.tenancy.is_unknown_for_long(view.now)) {
             return Ok(ages);
@@ -109,7 +109,7 @@ impl Compactor {
         Ok(ages)
     }
 
-    /// Another compactor deletes blocks, and may change the lists.
+    /// Clears the state of the lists, because another compactor deletes blocks and may change them.
     pub(crate) fn leave_series(&mut self) {
         self.series = SeriesState::default();
         self.config.progress.set_series_problems(Vec::new());
@@ -135,7 +135,7 @@ impl Compactor {
     /// The other clusters whose blocks this one deletes.
     pub(crate) fn predecessors(&self, view: &View) -> BTreeSet<String> {
         let own = self.config.cluster.as_str();
-        // `clusters` is empty after an error, so the blocks are asked, too.
+        // `clusters` is empty after an error, so the writers of the blocks are checked, too.
         let writers = view.metas.values().filter_map(|meta| bucket::written_by(meta));
         let all = self.clusters.iter().map(|(cluster, _)| cluster).chain(writers).filter(|cluster| *cluster != own);
         let is_taken_over =
@@ -143,8 +143,8 @@ impl Compactor {
         all.filter(is_taken_over).map(str::to_owned).collect()
     }
 
-    /// A tenant that had a list in an earlier cluster counts as having kept all series for ever, so the day of grace
-    /// applies. Returns the clusters that had lists.
+    /// Inherits the lists of earlier clusters. A tenant that had a list there counts as having kept all series forever,
+    /// so the one-day grace period applies. Returns the clusters that had lists.
     async fn inherit_lists(&mut self, view: &View, own: &mut SeriesRetentions) -> Result<Vec<String>, Error> {
         let mut with_lists = Vec::new();
         for cluster in self.predecessors(view) {
@@ -217,13 +217,13 @@ impl Compactor {
         blocks
     }
 
-    /// Whether the file has been reloaded during this round. A longer retention in it must hold at once.
+    /// Whether the tenants file was reloaded during this round. A longer retention in it must apply at once.
     pub(crate) fn has_new_file(&self, view: &View) -> bool {
         !Arc::ptr_eq(&view.tenants, &self.config.tenants.current())
     }
 
-    /// Writes blocks anew that have expired series, and begins no further one after `until`. Returns false if there is
-    /// none.
+    /// Rewrites blocks that have expired series, and starts no further rewrite after `until`. Returns false if there is
+    /// no such block.
     pub(crate) async fn remove_expired_series(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         // If such a block were emptied and deleted, its sources would be read again.
         let has_sources_left: BTreeSet<&Ulid> = (view.superseded.iter())

@@ -15,7 +15,7 @@ const SUSPENDED: ProblemName = ProblemName::RetentionSuspended;
 const KEY: &str = "retention_by_series";
 
 impl Compactor {
-    /// Only the compactor that deletes blocks calls it.
+    /// Reports the problems of `retention_by_series`. Only the compactor that deletes blocks calls it.
     pub(crate) async fn announce_series(&mut self, view: &View, ages: &Ages, holdings: &Holdings) {
         let mut problems = Vec::from_iter(suspension(view));
         // Without the feature, only the list of an earlier cluster can be ending.
@@ -52,7 +52,7 @@ impl Compactor {
         problems
     }
 
-    /// An entry of `defaults` is in use if any tenant uses it.
+    /// Reports the entries that apply to no series. An entry of `defaults` is in use if any tenant uses it.
     async fn unused(&mut self, view: &View, holdings: &Holdings) -> Vec<Problem> {
         let mut is_unused = BTreeMap::new();
         for (id, tenant) in &view.tenants.tenants {

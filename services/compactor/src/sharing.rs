@@ -9,14 +9,14 @@ use tokio::sync::{Notify, watch};
 const POINTS: u32 = 256;
 
 /// Waits until this node has joined, because it has no tasks before, and until all nodes run a version that knows
-/// merged blocks: an older ingester that was away would look for its old blocks in vain.
+/// merged blocks: an older ingester that was down would look for its old blocks in vain.
 pub async fn wait_for_cluster(mut map: watch::Receiver<Arc<ClusterMap>>, own: &NodeId) -> Option<ClusterId> {
     let is_ready = |map: &Arc<ClusterMap>| map.features().contains(Feature::Compaction) && map.is_node_up(own);
     map.wait_for(is_ready).await.ok()?.cluster()
 }
 
-/// Begins a round when the cluster allows Parquet blocks, or another compactor gets the chores. That one can list no removals
-/// before its first round.
+/// Starts a round when the cluster allows Parquet blocks, or another compactor gets the chores. The new owner can list
+/// no removals before its first round.
 pub async fn wake_on_changes(mut map: watch::Receiver<Arc<ClusterMap>>, wake: Arc<Notify>) {
     let duties = |map: &ClusterMap| (map.features().contains(Feature::ParquetBlocks), chores_owner(map));
     let mut known = duties(&ClusterMap::default());
@@ -31,8 +31,8 @@ pub fn chores_owner(map: &ClusterMap) -> Option<NodeId> {
     task_owner(map, crate::compactor::CHORES)
 }
 
-/// The compactor that does a task. Its lease is that of its node: the control plane says which nodes are up. If two
-/// compactors see different maps, they may do the same work twice, which does no harm.
+/// The compactor that does a task. Its lease is that of its node: the control plane determines which nodes are up. If
+/// two compactors see different maps, they may do the same work twice, which does no harm.
 pub fn task_owner(map: &ClusterMap, hash: u64) -> Option<NodeId> {
     let live = map.nodes().filter(|(_, node)| node.state == NodeState::Up && node.roles.contains(Role::Compactor));
     Ring::new(live.map(|(id, _)| id.clone()), POINTS).owner(hash).cloned()

@@ -17,11 +17,12 @@ use crate::{Compactor, Error};
 
 /// Time until a block is tried again. An attempt may read all of it, and queries only lose time meanwhile.
 const RETRY_AFTER: DurationMs = DurationMs::hours(6);
-/// Skeletons keep at most one of so many samples.
+/// Skeletons keep at most one in this many samples.
 const BLOCK_BYTES_PER_SKELETON_BYTE: u64 = 3;
 
 impl Compactor {
-    /// The newest blocks come first. Begins no further one after `until`. Returns whether some are left for that reason.
+    /// Adds missing skeletons, to the newest blocks first. Starts no further block after `until`. Returns whether some
+    /// are left for that reason.
     pub(crate) async fn add_skeletons(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         self.postponed_skeletons.retain(|_, until| view.now < *until);
         let mut due: Vec<_> = view.metas.values().filter(|meta| self.lacks_skeletons(view, meta)).collect();

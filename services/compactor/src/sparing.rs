@@ -22,7 +22,7 @@ fn concerns(deleted: &DeletedRange, meta: &BlockMeta) -> bool {
 
 /// The deletions of a merge.
 pub(crate) struct AppliedDeletions {
-    /// For each block.
+    /// The deleted series of each input block.
     series: Vec<DeletedSeries>,
     expired: Option<ExpiredSeries>,
     /// `thanos.extensions` of the merged block.

@@ -16,20 +16,21 @@ use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 use tracing::warn;
 
-/// Until the first write, a data directory that was put back shows deleted samples.
+/// Retry interval until the first write succeeds. Until then, a data directory that was restored from an old copy shows
+/// deleted samples.
 const FIRST_RETRY_INTERVAL: DurationMs = DurationMs::secs(5);
-/// How long a data directory that was put back is listed as a problem.
+/// How long a data directory that was restored from an old copy is reported as a problem.
 const PUT_BACK_LISTED: DurationMs = DurationMs::hours(24);
 
-/// Why the control plane has not answered, or has refused a command.
+/// Why the control plane has not responded, or has rejected a command.
 pub type ControlPlaneError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What a [`StateKeeper`] needs from the control plane.
 pub trait ControlPlane: Send + Sync + 'static {
-    /// All stored rule groups; `None` if it never had one. Fails unless they and the cluster map of this process are
-    /// current.
+    /// All stored rule groups; `None` if the control plane never had one. Fails unless they and the cluster map of this
+    /// process are current.
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>>;
-    /// What it has committed by now.
+    /// The versions that the control plane has committed so far.
     fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>>;
     fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>>;
 }
@@ -50,20 +51,20 @@ pub struct StateKeeper {
     is_restoring: bool,
     /// The versions of the last complete write of this process.
     pub(crate) written: Option<StateVersions>,
-    /// The versions of a control plane that was put back, until it has caught up.
+    /// The versions of a control plane that was restored from an old copy, until it has caught up.
     pub(crate) behind: Option<StateVersions>,
     first_write: Arc<Notify>,
     pub(crate) status: Arc<Mutex<StateStatus>>,
 }
 
 pub(crate) struct StateStatus {
-    /// The last complete write, or the start.
+    /// Time of the last complete write, or of startup.
     current_at: TimestampMs,
-    /// The same on the monotonic clock, which leaves out a sleep of the machine.
+    /// `current_at` on the monotonic clock, which excludes the time in which the host was suspended.
     current_instant: Instant,
     error: Option<String>,
     pub(crate) of_others: Vec<Problem>,
-    /// With the time at which it was found.
+    /// The problem of a restored data directory, with the time at which it was found.
     pub(crate) put_back: Option<(TimestampMs, Problem)>,
 }
 
@@ -110,8 +111,8 @@ impl StateKeeper {
         }
     }
 
-    /// In the default bucket of `narthex all`, the blocks of earlier data directories expire without an adoption. So the
-    /// keeper asks for none.
+    /// In the default bucket of `narthex all`, the blocks of earlier data directories expire without an adoption. So
+    /// the keeper does not request one.
     #[must_use]
     pub fn in_default_bucket(self) -> StateKeeper {
         StateKeeper { needs_adoption: false, ..self }
@@ -123,7 +124,7 @@ impl StateKeeper {
         StateKeeper { first_write, ..self }
     }
 
-    /// Lists a state that is out of date, and clusters that seem lost.
+    /// Reports an outdated state, and clusters that seem lost, as problems.
     pub fn report_to(&self, health: &health::Registry) {
         let status = self.status.clone();
         let clock = self.clock.clone();
@@ -155,14 +156,14 @@ impl StateKeeper {
         }
     }
 
-    /// Returns whether the cluster has got the blocks of another one.
+    /// Runs one round. Returns whether the cluster has taken over the blocks of another one.
     pub(crate) async fn run_round(&mut self) -> bool {
         let now = (self.clock)();
         // If the bucket fails, the write reports it.
         let is_alone =
             matches!(self.blocks.bucket().has_other_clusters(&self.cluster, &self.blocks.metas()).await, Ok(false));
         let error = match self.write_state(now, is_alone).await {
-            // The move has a problem of its own, and the default bucket needs no state.
+            // The move is reported as a separate problem, and the default bucket needs no state.
             Err(StateError::Bucket(bucket::Error::Moving)) => {
                 self.status.lock().set_current(now);
                 return false;
@@ -195,10 +196,11 @@ impl StateKeeper {
         }
     }
 
-    /// Without the control plane the state is written too, because the cluster runs. It then loses nothing that another
-    /// compactor has written.
+    /// Writes the state, even if the control plane is unavailable, because the cluster is still running. In that case
+    /// the write keeps everything that another compactor has written.
     ///
-    /// An unchanged state is only confirmed if the cluster `is_alone` in the bucket: one of version 0.5 would take it for lost.
+    /// An unchanged state is confirmed instead of written only if the cluster `is_alone` in the bucket: a cluster of
+    /// version 0.5 would consider it lost.
     async fn write_state(&mut self, now: TimestampMs, is_alone: bool) -> Result<(), StateError> {
         let bucket = self.blocks.bucket().clone();
         bucket.check_binding().await?;
@@ -250,7 +252,8 @@ impl StateKeeper {
         Ok(())
     }
 
-    /// Rulers that have all lost their disks get the map from other nodes, but rule groups only from `stored`.
+    /// Returns the current rule groups. Rulers that have all lost their disks get the map from other nodes, but rule
+    /// groups only from `stored`.
     async fn current_rule_groups(&mut self, stored: &[StoredRuleGroup]) -> Result<Vec<NewRuleGroup>, StateError> {
         let mut groups = self.control_plane.rule_groups().await.map_err(StateError::ControlPlane)?;
         self.is_restoring |= groups.is_none() && !stored.is_empty();
@@ -262,7 +265,7 @@ impl StateKeeper {
         Ok(groups.unwrap_or_default())
     }
 
-    /// Replaces no group that exists.
+    /// Adds rule groups to the control plane. Replaces no group that exists.
     pub(crate) async fn add_rule_groups(&self, groups: &[StoredRuleGroup]) -> Result<(), StateError> {
         let existing = self.control_plane.rule_groups().await.map_err(StateError::ControlPlane)?;
         let mut added = Ok(());
@@ -270,7 +273,7 @@ impl StateKeeper {
             let group = stored.group().ok_or(StateError::Invalid("rule group"))?;
             let key = (&group.tenant, &group.namespace, &group.name);
             if !existing.iter().flatten().any(|own| (&own.tenant, &own.namespace, &own.name) == key) {
-                // One that is refused does not keep the others out.
+                // A rejected group does not keep the others out.
                 added = added.and(self.restore_rule_group(group).await);
             }
         }

@@ -7,14 +7,14 @@ use proto::v1;
 use crate::{FormatReport, Policy, Progress, ProgressReport};
 
 impl Policy {
-    /// For the status of queriers.
+    /// The retention that heartbeats report, for the status of queriers.
     pub fn reported_retention(&self) -> v1::Retention {
         v1::Retention { time_ms: self.retention.map(|time| time.0), bytes: self.retention_bytes }
     }
 }
 
 impl Progress {
-    /// Lists blocks that are not merged because they are damaged, and retentions that get shorter or are not applied.
+    /// Reports blocks that are not merged because they are corrupt, and retentions that get shorter or are not applied.
     pub fn report_to(&self, health: &health::Registry) {
         let progress = self.clone();
         health.add_source(move || progress.retention_problems());
@@ -39,14 +39,14 @@ impl Progress {
         });
     }
 
-    /// The features to ask the cluster for. It may have adopted Parquet blocks without the flag.
+    /// The features to request from the cluster. The cluster may have adopted Parquet blocks even without the flag.
     pub fn wanted_features(&self) -> Features {
         let formats = self.report().formats;
         let has_parquet = formats.wanted == Some(Format::Parquet) || formats.parquet_blocks > 0;
         if has_parquet { Features::default().with(Feature::ParquetBlocks) } else { Features::default() }
     }
 
-    /// What a compactor is doing, for the web page.
+    /// What a compactor is doing, for the web UI.
     pub fn status(&self) -> v1::CompactorStatus {
         let ProgressReport { merge, pending_merges, formats, damaged, last_round } = self.report();
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);

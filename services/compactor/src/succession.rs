@@ -17,7 +17,7 @@ const ACCEPTED_AGE: DurationMs = DurationMs::hours(3);
 const NOT_ADOPTED: ProblemName = ProblemName::ClusterNotAdopted;
 
 impl StateKeeper {
-    /// Returns whether the cluster has got the blocks of another one.
+    /// Handles the other clusters of the bucket. Returns whether this cluster has taken over the blocks of one.
     pub(crate) async fn follow_others(&mut self, now: TimestampMs) -> Result<bool, StateError> {
         let own = self.cluster.clone();
         let clusters = self.blocks.bucket().clusters(&self.blocks.metas()).await?;
@@ -60,7 +60,7 @@ impl StateKeeper {
         Ok(has_adopted)
     }
 
-    /// Notes each finished step in `adoption` and in the bucket.
+    /// Takes over a lost cluster. Records each finished step in `adoption` and in the bucket.
     async fn take_over(
         &self,
         lost: &str,
@@ -85,8 +85,8 @@ impl StateKeeper {
         Ok(())
     }
 
-    /// Makes answers warn about the time that a lost cluster had not written to the bucket, and about its own losses.
-    /// `since` is the start of this cluster.
+    /// Makes query results warn about the time that a lost cluster had not written to the bucket, and about its own
+    /// losses. `since` is the start of this cluster.
     pub(crate) async fn record_lost_hours(
         &mut self,
         lost: &str,

@@ -13,7 +13,7 @@ use crate::compactor::View;
 use crate::retention::{Ages, SHORTENING_DELAY, Times, end_grace, follow};
 use crate::{Compactor, Error};
 
-/// Pending retentions are cancelled if tenants stay off for this long. After a start they are off for a moment.
+/// Pending retentions are cancelled if multi-tenancy stays off for this long. After startup it is off for a moment.
 const CANCEL_AFTER: DurationMs = DurationMs::mins(10);
 
 /// What a compactor remembers of tenants between rounds.
@@ -21,11 +21,11 @@ const CANCEL_AFTER: DurationMs = DurationMs::mins(10);
 pub(crate) struct TenancyState {
     /// Whether the bucket has retentions of tenants; `None` before it was read.
     is_stored: Option<bool>,
-    /// What could not be written. A full disk must not stop the deletions that make room.
+    /// The retentions that could not be written. A full disk must not stop the deletions that free space.
     unwritten: Option<Retentions>,
     /// Since when the bucket has tenants and the file does not enable them.
     unknown_since: Option<TimestampMs>,
-    /// The pending retentions that the log has named.
+    /// The pending retentions that were already logged.
     announced: BTreeMap<String, PendingRetention>,
 }
 
@@ -44,7 +44,7 @@ impl TenancyState {
 /// By tenant, the ends of the blocks that can expire.
 type BlockEnds<'a> = BTreeMap<&'a str, Vec<i64>>;
 
-/// A shorter retention that is not in force yet, for the log and the list of problems.
+/// A shorter retention that is not in force yet, for the logs and the list of problems.
 struct ShorterRetention {
     pending: PendingRetention,
     old: Option<DurationMs>,
@@ -88,13 +88,15 @@ impl Compactor {
         Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()), grace: view.policy.grace() }
     }
 
-    /// Tenants are off, or another compactor deletes blocks and announces it.
+    /// Clears the state of tenants, because multi-tenancy is off, or another compactor deletes blocks and announces
+    /// that.
     pub(crate) fn leave_tenants(&mut self) {
         self.tenancy = TenancyState { is_stored: self.tenancy.is_stored, ..TenancyState::default() };
         self.config.progress.set_retention_problems(Vec::new());
     }
 
-    /// The tenants of an earlier cluster count as having kept their blocks for ever, so the day of grace applies.
+    /// Reads the stored retentions. The tenants of an earlier cluster count as having kept their blocks forever, so the
+    /// one-day grace period applies.
     async fn read_retentions(&self, view: &View) -> Result<Option<Retentions>, Error> {
         if self.tenancy.unwritten.is_some() {
             return Ok(self.tenancy.unwritten.clone());
@@ -232,7 +234,7 @@ fn problems(
     problems
 }
 
-/// What the file calls a tenant.
+/// The name of a tenant in the tenants file.
 pub(crate) fn shown_name<'a>(view: &'a View, tenant: &'a str) -> &'a str {
     view.tenants.default_tenant.as_ref().filter(|_| tenant == TenantId::ANONYMOUS).map_or(tenant, TenantId::as_str)
 }

@@ -476,7 +476,7 @@ async fn the_progress_shows_the_current_merge_and_damaged_blocks() {
     let seen = Arc::new(Mutex::new(Vec::new()));
     let shown = progress.clone();
     let noted = seen.clone();
-    // The compactor asks for the time when it uploads a merged block.
+    // The compactor reads the clock when it uploads a merged block.
     compactor.config.clock = Arc::new(move || {
         noted.lock().extend(shown.report().merge);
         TimestampMs(100 * HOUR)

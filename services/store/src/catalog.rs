@@ -24,10 +24,10 @@ use crate::headers::Headers;
 use crate::listing::{Listing, Open, Unreadable};
 use crate::reads::CountedBlock;
 
-/// Names of deleted blocks that are remembered. Ingesters name a block for a day.
+/// Maximum number of deleted blocks whose names are remembered. Ingesters refer to a block for a day.
 const DELETED_MAX: usize = 1 << 16;
 
-/// Blocks that are opened at the same time.
+/// Maximum number of blocks that are opened concurrently.
 const OPENING_MAX: usize = 64;
 
 /// Locks that prevent two tasks from opening the same block. Far more than blocks are opened at the same time.
@@ -62,7 +62,7 @@ pub(crate) struct ServedBlock {
 /// The requested blocks that are not missing.
 pub(crate) struct OpenBlocks {
     pub(crate) serving: Vec<ServedBlock>,
-    /// They have no samples any more.
+    /// The requested blocks that were deleted on purpose, and have no samples any more.
     pub(crate) deleted: Vec<Ulid>,
 }
 
@@ -149,7 +149,8 @@ impl Catalog {
         Ok(())
     }
 
-    /// A listing counts only after this, so that the store never serves what a lost cluster has deleted.
+    /// Reads the deletions of other clusters. A listing takes effect only afterwards, so that the store never serves
+    /// what a lost cluster has deleted.
     async fn read_other_deletions(&self) -> Result<(), bucket::Error> {
         let own = (self.cluster)();
         let owners: BTreeSet<_> =
@@ -162,7 +163,7 @@ impl Catalog {
         Ok(())
     }
 
-    /// Requests get the lock between two tenants.
+    /// Updates the index of each changed tenant. Releases the lock between two tenants, so that requests can take it.
     async fn update_tenants(&self) {
         while self.known.lock().update_next_tenant() {
             tokio::task::yield_now().await;
@@ -190,7 +191,8 @@ impl Catalog {
         self.follower.list_whole_next();
     }
 
-    /// A listed block that is not found shows that the listing is out of date. A damaged block counts once.
+    /// Requests a whole listing, because a listed block that is not found shows that the listing is out of date. A
+    /// corrupt block triggers this only once.
     fn on_absent(&self, ulid: Ulid) {
         let mut known = self.known.lock();
         if known.listed().contains_key(&ulid) && known.absent.insert(ulid) {
@@ -255,8 +257,8 @@ impl Catalog {
         known.listed().contains_key(&ulid) || known.substitute(ulid).is_some() || known.unreadable().contains_key(&ulid)
     }
 
-    /// Whether a block that ends at `maxt` is gone because it has expired, or its samples were deleted. If the bucket
-    /// cannot say, the block counts as missing.
+    /// Whether a block that ends at `maxt` is gone because it has expired, or its samples were deleted. If that cannot
+    /// be read from the bucket, the block counts as missing.
     pub(crate) async fn is_deleted(&self, tenant: &TenantId, ulid: Ulid, maxt: i64) -> bool {
         if self.known.lock().deleted.contains(&ulid) {
             return true;
@@ -318,7 +320,7 @@ impl Catalog {
         None
     }
 
-    /// `None` if the block does not exist or cannot be read.
+    /// Opens a block, or returns it if it is open. `None` if the block does not exist or cannot be read.
     async fn open(&self, ulid: Ulid) -> Option<Arc<Block>> {
         // The end of a ULID is random, so it spreads blocks evenly over the locks.
         let lock = self.opening[ulid.0 as usize % OPENING_LOCKS].clone().lock_owned().await;
@@ -336,7 +338,7 @@ impl Catalog {
         }
         let source = self.source(ulid);
         let headers = self.headers.clone();
-        // The thread has the lock, because it goes on if the query gives up.
+        // The thread holds the lock, because it continues if the query is cancelled.
         let deletions = self.other_deletions.current();
         let hidden = deletions.clone();
         let open = move || (headers.open_block(ulid, source).and_then(|block| hidden.hide(block)), lock);
@@ -403,8 +405,8 @@ impl Catalog {
             let before = || known.unreadable().get(&ulid)?.meta.clone();
             (known.listed().get(&ulid).cloned().or_else(open).or_else(before), is_first)
         };
-        // The header may be at fault, and not the block. So the header is removed, and the next refresh gives the block
-        // a second chance.
+        // The header may be corrupt, and not the block. So the header is removed, and the next refresh retries the
+        // block.
         self.mark_unreadable(ulid, Unreadable { meta, reason: storage::chain(e), retry: is_first });
         self.headers.remove(ulid);
     }

@@ -37,7 +37,7 @@ impl Headers {
         let path = self.path(ulid);
         match self.open_with_header(source.clone(), &path) {
             Ok(block) => return Ok(block),
-            // The cache may have got damaged bytes, and passed them on to the header.
+            // The cache may have received corrupt bytes, and passed them on to the header.
             Err(HeaderError::Block(e)) if source.has_cache() && e.class() == storage::ErrorClass::Corrupt => {
                 source.discard_cached();
                 drop(std::fs::remove_file(path));
@@ -72,7 +72,7 @@ impl Headers {
         }
     }
 
-    /// Creates the header if it is missing or damaged.
+    /// Opens a block with its header. Creates the header if it is missing or corrupt.
     fn open_with_header(&self, source: Arc<dyn BlockSource>, path: &Path) -> Result<Block, HeaderError> {
         if let Ok(header) = IndexHeader::open(path, source.clone()) {
             return Ok(header.into_block()?);

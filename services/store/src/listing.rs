@@ -15,7 +15,7 @@ pub(crate) struct Listing {
     /// Blocks that are not marked for deletion.
     listed: BTreeMap<Ulid, Arc<BlockMeta>>,
     unreadable: BTreeMap<Ulid, Unreadable>,
-    /// `listed` and `unreadable`. [`Listing::index`] follows each change of these.
+    /// An index of `listed` and `unreadable`. [`Listing::index`] must be called after each change of these.
     by_tenant: BlocksByTenant,
     /// For each block that was merged, also if it is deleted: a block that contains it.
     substitutes: HashMap<Ulid, Ulid>,
@@ -35,7 +35,7 @@ pub(crate) struct Listing {
     pub(crate) uses: u64,
     /// Start time of the last successful listing.
     pub(crate) listed_at: Option<Instant>,
-    /// Start time of the first attempt after it.
+    /// Start time of the first attempt since the last successful listing.
     pub(crate) pending_since: Option<Instant>,
 }
 
@@ -47,7 +47,7 @@ pub(crate) struct Open {
 pub(crate) struct Unreadable {
     pub(crate) meta: Option<Arc<BlockMeta>>,
     pub(crate) reason: String,
-    /// The next refresh tries again.
+    /// Whether the next refresh retries the block.
     pub(crate) retry: bool,
 }
 
@@ -67,8 +67,8 @@ impl Listing {
         self.index(ulid);
     }
 
-    /// Forgets the blocks that are marked or gone. Not before the new ones are read, which may have their samples.
-    /// Returns those that are gone.
+    /// Forgets the blocks that are marked or gone, and returns those that are gone. Call it only after the new blocks
+    /// are read, because they may have the samples of the forgotten ones.
     pub(crate) fn finish(&mut self, there: BTreeSet<Ulid>, listed: &BTreeSet<Ulid>) -> Vec<Ulid> {
         let gone = self.there.iter().chain(self.open.keys()).filter(|ulid| !there.contains(ulid)).copied().collect();
         self.absent.retain(|ulid| there.contains(ulid));
@@ -83,7 +83,7 @@ impl Listing {
         gone
     }
 
-    /// The blocks that were merged into it are read again, if they still exist.
+    /// Marks a block as unreadable. The blocks that were merged into it are read again, if they still exist.
     pub(crate) fn mark_unreadable(&mut self, ulid: Ulid, unreadable: Unreadable) {
         self.open.remove(&ulid);
         self.unreadable.insert(ulid, unreadable);

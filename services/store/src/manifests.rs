@@ -6,11 +6,12 @@ use std::sync::Arc;
 use bucket::{Manifest, ManifestBlock};
 use model::TenantId;
 
-/// Limits the memory to some 40 MiB. Ingesters name 13 manifests of each group, and each has a block for each tenant.
+/// Maximum number of blocks in all cached manifests, which limits the memory to some 40 MiB. Ingesters refer to 13
+/// manifests of each group, and each has a block for each tenant.
 const BLOCKS_MAX: usize = 1 << 18;
 const MANIFESTS_MAX: usize = 4096;
 
-/// The oldest entries are evicted.
+/// A cache of manifests. It evicts the oldest entries.
 #[derive(Default)]
 pub(crate) struct ManifestCache {
     by_name: HashMap<String, Arc<Manifest>>,

@@ -57,7 +57,7 @@ impl CountedFile {
     fn count(&self, bytes: u64) {
         self.metrics.reads.inc();
         self.metrics.read_bytes.inc_by(bytes);
-        // A file in an object store counts for the query by itself.
+        // A file in an object store already counts its reads for the query.
         if self.inner.is_mapped() {
             BytesRead::add_from_bucket(bytes);
         }

@@ -1,4 +1,4 @@
-//! Answers the requests of queriers.
+//! Serves the requests of queriers.
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -23,7 +23,7 @@ use crate::Metrics;
 use crate::catalog::{Catalog, ClusterName, OpenBlocks};
 use crate::manifests::{ManifestCache, blocks_of};
 
-/// Blocks that are read at the same time: enough to keep the bucket busy.
+/// Number of blocks that are read concurrently: enough to keep the bucket busy.
 const THREADS_MAX: usize = 64;
 
 /// While a deletion is in force, the whole bucket is listed after this many refreshes. The deletion ends when its blocks are
@@ -72,6 +72,13 @@ pub enum StartError {
 }
 
 /// Serves the blocks of a bucket. Clones share their state.
+///
+/// The store role creates it at startup, and drives [`BlockStore::run`] in a task until the process stops. That task
+/// refreshes the listing at intervals and after a takeover. Before the first listing, the store lists no blocks, but
+/// serves those that a request names. A request opens a block on first use and stores its index header on disk. The
+/// least recently used blocks are closed beyond [`Limits::open_max`]. A block that fails to read is reported as
+/// unreadable; refreshes retry it after transient errors, and once after any other read error. Only the index headers
+/// survive a restart, and the first refresh removes those of deleted blocks.
 #[derive(Clone)]
 pub struct BlockStore(Arc<Inner>, Arc<Readers>);
 
@@ -79,12 +86,13 @@ struct Inner {
     catalog: Catalog,
     limits: Limits,
     requests: Arc<Semaphore>,
-    /// Never held across I/O.
+    /// The lock is never held across I/O.
     manifests: Mutex<ManifestCache>,
 }
 
 impl BlockStore {
-    /// Before the first [`BlockStore::refresh`] it lists no blocks, but serves those that a request names.
+    /// Creates the store. Before the first [`BlockStore::refresh`] it lists no blocks, but serves those that a request
+    /// names.
     pub fn new(config: Config) -> Result<BlockStore, StartError> {
         let Config { bucket, folder, cluster, limits, metrics } = config;
         let unusable = |source| StartError::Folder { path: folder.clone(), source };
@@ -187,8 +195,9 @@ impl BlockStore {
         e.into_select_error(&ulid.to_string())
     }
 
-    /// Manifests do not change. But if blocks of a manifest were deleted, the manifest may have been deleted as well,
-    /// and the range closed again under the same name. So it is read again.
+    /// Returns a manifest, usually from the cache, because manifests do not change. But if blocks of a manifest were
+    /// deleted, the manifest may have been deleted as well, and the range closed again under the same name. So it is
+    /// then read again.
     async fn manifest_of(&self, tenant: &TenantId, name: String) -> Result<Arc<Manifest>, Unanswered> {
         let cached = self.0.manifests.lock().get(&name);
         if let Some(cached) = cached.filter(|cached| self.0.catalog.has_all(blocks_of(cached, tenant))) {
@@ -253,7 +262,7 @@ impl Store for BlockStore {
             let mut blocks = Vec::new();
             for block in blocks_of(&manifest, &tenant) {
                 let ulid: Ulid = block.ulid.parse().map_err(|_| Unanswered(format!("block {:?}", block.ulid)))?;
-                // Ingesters name a range for a day after they closed it, whatever has become of its blocks.
+                // Ingesters refer to a range for a day after they closed it, even if its blocks are gone.
                 if this.0.catalog.has(ulid) || !this.0.catalog.is_deleted(&tenant, ulid, manifest.end).await {
                     blocks.push(ulid.0);
                 }

@@ -1,4 +1,4 @@
-//! Compares the answers of a store with its blocks, read directly.
+//! Compares the responses of a store with its blocks, read directly.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -239,7 +239,7 @@ async fn a_query_takes_few_range_requests() {
         let found = ask(&store, &[ulid], question.clone()).await.1.unwrap();
         assert_eq!((found.len(), metrics.reads.get() - before), (series, reads), "{question:?}");
     }
-    // Another process uses the stored header; a damaged one is created again.
+    // Another process uses the stored header; a corrupt one is created again.
     let (store, metrics) = place.store(Limits::default());
     assert_eq!(ask(&store, &[ulid], all()).await.1.unwrap().len(), 2000);
     assert_eq!((metrics.headers.get(), metrics.reads.get()), (0, 4));
@@ -267,7 +267,7 @@ async fn a_damaged_block_is_reported_and_the_others_are_served() {
     let (served, found) = ask(&store, &blocks, all()).await;
     assert_eq!((served, found.unwrap().len()), (vec![good], 10));
     assert_eq!(unreadable(&store).await, sorted(vec![bad_chunks, bad_index]));
-    // The header may have been damaged instead. After the second failure it is certainly the block.
+    // The header may have been corrupt instead. After the second failure it is certainly the block.
     for _ in 0..3 {
         store.refresh().await.unwrap();
         drop(ask(&store, &blocks, all()).await);
@@ -327,7 +327,7 @@ async fn unread_answers_do_not_block_others() {
     }
     let (store, _) = place.store(Limits { requests_max: 1, open_max: 1, ..Limits::default() });
     let names: Vec<u128> = blocks.iter().map(|ulid| ulid.0).collect();
-    // A querier that merges the answers of several stores reads none of them before all have started.
+    // A querier that merges the responses of several stores reads none of them before all have started.
     let mut begun = Vec::new();
     for _ in 0..50 {
         let selected = tokio::time::timeout(TIMEOUT, store.select(names.clone(), all())).await;

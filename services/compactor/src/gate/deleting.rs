@@ -24,7 +24,7 @@ use crate::removals::{Reason, Removal};
 use crate::retention::Ages;
 use crate::{Compactor, Error};
 
-/// Time after which an upload of another compactor counts as given up.
+/// Time after which an upload of another compactor counts as abandoned.
 const UPLOAD_TIMEOUT: DurationMs = DurationMs::hours(24);
 
 /// Longest time between two attempts to delete a replaced block.
@@ -33,24 +33,24 @@ const RETRY_AFTER_MAX: DurationMs = DurationMs::hours(7 * 24);
 /// A mark that is further in the future was written by a clock that was ahead.
 const MARK_AHEAD_MAX: DurationMs = DurationMs::hours(1);
 
-/// Blocks that one line of the log names.
+/// Maximum number of blocks that one log line names.
 const KEPT_NAMED_MAX: usize = 20;
 
-/// Begins the details of a mark on a block whose samples are in a merged one.
+/// Prefix of the details of a mark on a block whose samples are in a merged block.
 const MERGED: &str = "merged into ";
 
 /// The details of the marks on expired blocks.
 const TOO_OLD: &str = "older than the retention";
 const TOO_LARGE: &str = "more than the retention's size";
 
-/// How a merged block is read.
+/// A function that reads and verifies a merged block.
 type Check = fn(&Block, &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckError>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Sound,
     Damaged,
-    /// The bucket did not answer. The block is looked at again in the next round.
+    /// The bucket did not respond. The block is checked again in the next round.
     Unknown,
 }
 
@@ -163,7 +163,7 @@ impl Compactor {
         self.show_skipped();
     }
 
-    /// Begins the details of the marks of this cluster.
+    /// The prefix of the details in this cluster's marks.
     fn signature(&self) -> String {
         format!("narthex {}: ", self.config.cluster)
     }
@@ -174,7 +174,7 @@ impl Compactor {
         self.clusters.is_owner(&self.config.cluster, cluster).then_some(reason)
     }
 
-    /// Returns whether the mark was written. Otherwise the next round tries again.
+    /// Marks a block for deletion. Returns whether the mark was written. Otherwise the next round tries again.
     pub(super) async fn mark(&mut self, permit: &Permit, now: TimestampMs) -> bool {
         let ulid = permit.block;
         let reason = permit.reason.as_str();
@@ -210,7 +210,7 @@ impl Compactor {
         let mut removed = BTreeSet::new();
         for removal in &expired {
             let permit = Permit::of_expiry(removal);
-            // If the mark fails, the disk may be full. Deleting makes room.
+            // If the mark fails, the disk may be full. Deleting frees space.
             if self.mark(&permit, view.now).await
                 || view.policy.expired_delay == DurationMs::ZERO && self.delete(&permit).await
             {
@@ -231,8 +231,8 @@ impl Compactor {
         self.gate.note.add_removed(Line::new(removal, view, view.now));
     }
 
-    /// Says in the bucket that history has expired up to these blocks. An ingester that was away looks for the blocks of
-    /// its old ranges, and must know that they are gone on purpose.
+    /// Records in the bucket that the data has expired up to these blocks. An ingester that was down looks for the
+    /// blocks of its old ranges, and must know that they are gone on purpose.
     pub(super) async fn share_expired(&mut self, metas: &[&Arc<BlockMeta>], ages: &Ages) {
         for meta in metas {
             if self.is_own(meta) {
@@ -258,7 +258,7 @@ impl Compactor {
         Ok(())
     }
 
-    /// Logs each old block of others once.
+    /// Logs each old block of another owner once.
     pub(super) fn name_kept(&mut self, view: &View) {
         let Some(retention) = view.policy.retention else { return };
         let newest = view.metas.values().map(|meta| meta.max_time).max().unwrap_or(i64::MIN);
@@ -303,7 +303,7 @@ impl Compactor {
                 }
                 continue;
             }
-            // Others mark blocks for their own compactor.
+            // Other owners mark blocks for their own compactor.
             let Some(meta) = view.metas.get(ulid).filter(|meta| self.expires(view, meta)) else { continue };
             if !is_signed && !view.policy.merges {
                 continue;
@@ -345,11 +345,11 @@ impl Compactor {
             if is_of_expiry(mark) {
                 self.share_expired(&[meta], ages).await;
             }
-            // Signed, so that the deletion can be finished if it is interrupted.
+            // Sign the mark, so that the deletion can be finished if it is interrupted.
             if is_signed || self.mark(&permit, marked_at).await {
                 info!(block_ulid = %ulid, max_time = meta.max_time, details = mark.details, "delete block");
                 if !self.delete(&permit).await && is_merged {
-                    // Each attempt reads the merged block, and some buckets refuse all deletions. So the pause doubles.
+                    // Each attempt reads the merged block, and some buckets reject all deletions. So the pause doubles.
                     let pause = DurationMs(view.now.0.saturating_sub(marked_at.0)).min(RETRY_AFTER_MAX);
                     self.gate.postponed.insert(*ulid, view.now + pause);
                 }
@@ -357,7 +357,8 @@ impl Compactor {
         }
     }
 
-    /// Reads all of `successor`, unless it is among those `read` in this round. If it is damaged, `source` loses its mark.
+    /// Whether `successor` is intact and can replace `source`. Reads all of it, unless it is among the blocks `read` in
+    /// this round. If it is corrupt, `source` loses its mark.
     async fn is_replaced(
         &mut self,
         view: &View,
@@ -404,7 +405,7 @@ impl Compactor {
         }
     }
 
-    /// Returns whether the block is gone.
+    /// Deletes a block. Returns whether it is gone.
     pub(super) async fn delete(&mut self, permit: &Permit) -> bool {
         let ulid = permit.block;
         if let Err(e) = self.config.blocks.delete(bucket::Reason::Gate(permit.reason.clone()).permit(ulid)).await {
@@ -421,7 +422,8 @@ fn is_of_expiry(mark: &DeletionMark) -> bool {
     signer_and_reason(mark).is_some_and(|(_, reason)| reason == TOO_OLD || reason == TOO_LARGE)
 }
 
-/// The tenant under which `expired.json` notes a block. While tenants are off, it has one time for all blocks.
+/// The tenant under which `expired.json` records a block. While multi-tenancy is off, the file has one time for all
+/// blocks.
 fn noted_tenant<'a>(meta: &'a BlockMeta, ages: &Ages) -> &'a str {
     match ages {
         Ages::OfCluster => TenantId::ANONYMOUS,
@@ -435,7 +437,7 @@ impl View {
     }
 }
 
-/// The cluster that wrote a mark, and its reason. `None` for the mark of another program.
+/// The cluster that wrote a mark, and its reason. `None` for a mark from other software.
 fn signer_and_reason(mark: &DeletionMark) -> Option<(&str, &str)> {
     mark.details.strip_prefix("narthex ")?.split_once(": ")
 }

@@ -1,6 +1,7 @@
-//! The file `removals.json`: for how long each removal has been announced, and each setting has held. Pure.
+//! The file `removals.json`: for how long each removal has been announced, and each setting has been in force. This
+//! module does no I/O.
 //!
-//! All times of waiting are milliseconds in which the owner of the chores ran. They stop at the delay, so a note in
+//! All waiting times are milliseconds in which the compactor with the chores ran. They stop at the delay, so a note in
 //! which nothing waits is written only each hour and for a new block.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,18 +15,19 @@ use super::report::Line;
 use super::stops::Stops;
 use crate::removals::{Reason, Removal};
 
-/// Higher values of a setting that still hold. Beyond it, the last of them holds for longer.
+/// Maximum number of earlier, higher values of a setting that still apply. Beyond it, the last of them applies for
+/// longer.
 const EARLIER_MAX: usize = 16;
-/// Removals that are remembered.
+/// Maximum number of past removals that are remembered.
 const REMOVED_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Note {
     announced: Vec<Announcement>,
-    /// By tenant, in milliseconds.
+    /// The retention by age of each tenant, in milliseconds.
     retentions: BTreeMap<String, Setting>,
-    /// In bytes.
+    /// The retention by size, in bytes.
     size: Option<Setting>,
     /// The blocks that a new cluster has cut under its first settings. `None` once those have held for the delay.
     first_blocks: Option<BTreeSet<String>>,
@@ -35,18 +37,19 @@ pub(super) struct Note {
     /// While the disk is short of space: the free bytes before the first early removal, plus all bytes deleted since,
     /// less their decay.
     pub(super) expected_free_bytes: Option<u64>,
-    /// The latest is the last.
+    /// Past removals, the latest last.
     pub(super) removed: Vec<Line>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Announcement {
     block: String,
-    /// The retention of the series that go; `None` if the whole block does.
+    /// The retention of the series to remove; `None` if the whole block is removed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     series_ms: Option<i64>,
     waited_ms: i64,
-    /// Whether the block was overdue when it came, as by an import or an adoption. No stop explains that.
+    /// Whether the block was already overdue when it appeared, as after an import or an adoption. No downtime explains
+    /// that.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     came_overdue: bool,
 }
@@ -55,16 +58,16 @@ struct Announcement {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Setting {
     value: i64,
-    /// For how long it has been recorded. Before that, it may have had any value.
+    /// For how long the setting has been recorded. Before that, it may have had any value.
     known_ms: i64,
-    /// Those above `value`, the highest first.
+    /// Earlier values above `value`, the highest first.
     earlier: Vec<EarlierValue>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct EarlierValue {
     value: i64,
-    /// Since it was replaced.
+    /// Time since this value was replaced.
     waited_ms: i64,
 }
 
@@ -79,14 +82,14 @@ pub(super) struct Step {
     pub(super) forgetting_delay_ms: i64,
 }
 
-/// What a round has found.
+/// The findings of a round.
 pub(super) struct Round {
     pub(super) step: Step,
-    /// Of blocks without a mark, the oldest first.
+    /// The proposed removals of blocks without a mark, the oldest first.
     pub(super) removals: Vec<Removal>,
     /// The end of the newest block.
     pub(super) newest: TimestampMs,
-    /// By tenant; `None` in the moment after a start in which tenants are not known.
+    /// The retention by tenant; `None` right after startup, while tenants are not known.
     pub(super) retentions: Option<BTreeMap<String, i64>>,
     pub(super) size: i64,
     /// The blocks that ingesters of this cluster have cut.
@@ -99,11 +102,11 @@ pub(super) struct Round {
 
 pub(super) struct Announced {
     pub(super) removal: Removal,
-    /// What is left of its wait.
+    /// The remaining wait of the removal.
     pub(super) left_ms: i64,
     /// Whether an earlier value of the setting would keep the samples.
     pub(super) is_lowered: bool,
-    /// Whether only a stop or a suspend has made it late.
+    /// Whether the removal is late only because of a downtime or a suspend.
     pub(super) is_after_stop: bool,
 }
 
@@ -120,7 +123,7 @@ impl Step {
 }
 
 impl Note {
-    /// Drops what is no longer proposed, and returns how long the rest still waits.
+    /// Drops the removals that are no longer proposed, and returns how long the others still wait.
     pub(super) fn follow(&mut self, round: Round) -> Vec<Announced> {
         let step = round.step;
         self.follow_settings(&round);
@@ -131,7 +134,7 @@ impl Note {
             self.announced.iter().map(|one| ((one.block.clone(), one.series_ms), step.after(one.waited_ms))).collect();
         let came_overdue: BTreeMap<_, _> =
             self.announced.iter().map(|one| ((one.block.clone(), one.series_ms), one.came_overdue)).collect();
-        // What this round cannot judge keeps its time, and gains none.
+        // Announcements that this round cannot check keep their waiting time, and gain none.
         let is_uncounted = |one: &Announcement| {
             one.series_ms.is_some() && one.block.parse().is_ok_and(|block: Ulid| round.uncounted.contains(&block))
         };
@@ -174,8 +177,8 @@ impl Note {
         all
     }
 
-    /// Counts all that is noted as having waited. What a later round adds waits as usual. Deletions still wait for the
-    /// listings of stores.
+    /// Ends the wait of everything in the note. Removals that a later round adds wait as usual. Deletions still wait
+    /// for the listings of stores.
     pub(super) fn end_wait(&mut self, step: Step, listing_age_ms_max: i64) {
         for announcement in &mut self.announced {
             announcement.waited_ms = step.delay_ms;
@@ -190,7 +193,7 @@ impl Note {
     }
 
     /// Records that a block whose mark was removed has waited already. The next round drops the entry unless the wanted
-    /// retention still removes the block, as it does during a grace.
+    /// retention still removes the block, as it does during a grace period.
     pub(super) fn add_waited(&mut self, block: Ulid, waited_ms: i64) {
         self.announced.push(Announcement { block: block.to_string(), series_ms: None, waited_ms, came_overdue: false });
     }
@@ -200,7 +203,7 @@ impl Note {
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
     }
 
-    /// The note with all times of waiting at zero.
+    /// The note with all waiting times at zero.
     pub(super) fn without_times(&self) -> Note {
         let mut note = self.clone();
         for announcement in &mut note.announced {

@@ -26,12 +26,12 @@ use crate::retention::Ages;
 use crate::tenancy::shown_name;
 use crate::{Compactor, Progress};
 
-/// Announced removals, and deletions, in a response. The problems count all.
+/// Maximum number of announced removals, and of deletions, in a response. The problems count all of them.
 const LISTED_MAX: usize = 1000;
-/// Characters of a deletion's selector in a response.
+/// Maximum number of characters of a deletion's selector in a response.
 const SELECTOR_CHARS_MAX: usize = 256;
 
-/// One removal, for people. Times are in milliseconds since 1970.
+/// One removal, as shown to users. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Line {
     block: String,
@@ -41,7 +41,7 @@ pub(super) struct Line {
     mint: i64,
     maxt: i64,
     bytes: u64,
-    /// When it happened, or happens at the earliest.
+    /// When the removal happened, or happens at the earliest.
     at: i64,
 }
 
@@ -56,7 +56,7 @@ pub(crate) struct Removals {
 
 #[derive(Debug)]
 struct Report {
-    /// Responses share it.
+    /// The body that all responses share.
     body: axum::body::Bytes,
     problems: Vec<Problem>,
 }
@@ -188,7 +188,7 @@ impl Removals {
         ([(header::CONTENT_TYPE, "application/json")], body).into_response()
     }
 
-    /// Answers with the list whose wait ends.
+    /// Requests the end of the wait. Responds with the list of the affected removals.
     fn end_wait(&self) -> Response {
         let list = self.list();
         if list.status().is_success() {

@@ -19,11 +19,11 @@ use crate::retention::Ages;
 pub(crate) type DiskSpace = Arc<dyn Fn(&Path) -> io::Result<(u64, u64)> + Send + Sync>;
 
 impl Compactor {
-    /// Deletes blocks that are due and wait, the oldest first, until the disk has its reserve again.
+    /// Deletes blocks that are due but still wait, the oldest first, until the disk has its reserve again.
     ///
-    /// Deleted bytes count as free. A file system may show them late, or never, as when a snapshot holds the files. So one
-    /// shortage costs one reserve of blocks, and one more in each removal delay, and one more in each round in which the log finds
-    /// no space.
+    /// Deleted bytes count as free. A file system may show them late, or never, as when a snapshot holds the files. So
+    /// one shortage costs one reserve of blocks, and one more in each removal delay, and one more in each round in
+    /// which the WAL has no space.
     pub(super) async fn make_room(&mut self, view: &View, ages: &Ages, step: Step) {
         let Ok((mut free_bytes, disk_bytes)) = self.bucket_space().await else { return };
         let needed_bytes = reserve_bytes(disk_bytes);
@@ -48,7 +48,7 @@ impl Compactor {
             warn!(block_ulid = %block, free_bytes, "block is removed before the end of its delay: the disk is nearly full");
             let permit = Permit::of_expiry(&removal);
             self.share_expired(&[&removal.meta], ages).await;
-            // Without a mark, the rest of an interrupted deletion would stay.
+            // Without a mark, the remains of an interrupted deletion would stay.
             self.mark(&permit, view.now).await;
             if !self.delete(&permit).await {
                 return;
@@ -62,14 +62,15 @@ impl Compactor {
         }
     }
 
-    /// Fails unless the bucket is a folder.
+    /// The free bytes and the size of the bucket's file system. Fails unless the bucket is a folder.
     async fn bucket_space(&self) -> Result<(u64, u64), bucket::Error> {
         let disk_space = self.gate.disk_space.clone();
         self.bucket().in_folder(move |folder| disk_space(folder)).await
     }
 }
 
-/// New writes use up deleted bytes, also while the file system shows neither. So a reserve of them counts for one delay.
+/// How many deleted bytes stop counting as free in this step. New writes use up deleted bytes, even while the file
+/// system shows neither. So one reserve of deleted bytes counts for one delay.
 fn decay_bytes(reserve_bytes: u64, step: Step) -> u64 {
     let elapsed_ms = step.elapsed_ms.min(step.delay_ms).unsigned_abs();
     reserve_bytes.saturating_mul(elapsed_ms).checked_div(step.delay_ms.unsigned_abs()).unwrap_or(u64::MAX)

@@ -8,27 +8,27 @@ use crate::removals::{OVERDUE_AFTER, Reason, Removal};
 
 /// The time of the last round is rounded down to this, so that it does not change the note in each round.
 const PRECISION: DurationMs = DurationMs::hours(1);
-/// A shorter stop makes no block overdue.
+/// A shorter downtime makes no block overdue.
 const STOP_MIN: DurationMs = DurationMs::hours(2);
-/// A longer stop may as well be a clock that is ahead.
+/// A longer downtime may as well be a clock that is ahead.
 const STOP_MAX: DurationMs = DurationMs::hours(7 * 24);
-/// Stops that are remembered.
+/// Maximum number of downtimes that are remembered.
 const STOPS_MAX: usize = 32;
 
-/// Times are in milliseconds since 1970.
+/// The recent downtimes of the compactor. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(super) struct Stops {
     last_round: Option<i64>,
-    /// The end of the newest block in the last round that judged all blocks.
+    /// The end of the newest block in the last round that checked all blocks.
     pub(super) newest: Option<i64>,
-    /// The start and end of each. The latest is the last.
+    /// The start and end of each downtime, the latest last.
     stops: Vec<(i64, i64)>,
 }
 
 impl Stops {
-    /// `slept` is the time for which the machine was suspended since the last round; `None` if this process did not run that
-    /// round.
+    /// Records a round, and any downtime before it. `slept` is the time for which the host was suspended since the last
+    /// round; `None` if this process did not run that round.
     pub(super) fn follow(&mut self, now: TimestampMs, slept: Option<DurationMs>) {
         // The clock may have been ahead.
         for (_, end) in &mut self.stops {
@@ -43,12 +43,13 @@ impl Stops {
         self.last_round = Some(now.0 - now.0.rem_euclid(PRECISION.0));
     }
 
-    /// Whether the block would have been overdue in the last round. If that round did not announce it, it has come since.
+    /// Whether the block would have been overdue in the last round. If that round did not announce it, the block has
+    /// appeared since.
     pub(super) fn was_overdue(&self, removal: &Removal) -> bool {
         self.newest.is_some_and(|newest| newest.saturating_sub(due_at(removal)) > OVERDUE_AFTER.0)
     }
 
-    /// Whether a removal is overdue only because of stops, and of the `waited_ms` since its announcement.
+    /// Whether a removal is overdue only because of downtimes, and of the `waited_ms` since its announcement.
     pub(super) fn explain(&self, removal: &Removal, waited_ms: i64) -> bool {
         if removal.reason == Reason::Size {
             return false;

@@ -67,7 +67,7 @@ impl Place {
         (compactor.config.progress.retention_problems(), metrics)
     }
 
-    /// The ages in days of the samples of `both` and of `of group 0`. An answer has no warning.
+    /// The ages in days of the samples of `both` and of `of group 0`. The results must have no warning.
     async fn ages(&self) -> [Vec<i64>; 2] {
         let blocks = self.blocks().await;
         assert!(blocks.missing(&TenantId::anonymous(), TimeRange::new(TimestampMs(0), TimestampMs::MAX)).is_empty());
@@ -255,7 +255,7 @@ async fn a_reload_during_a_rewrite_discards_it() {
     place.now.fetch_add(DAY, Ordering::SeqCst);
     let (mut compactor, _) = place.compactor(place.bucket(), "a", keep_all());
     let tenants = place.tenants.clone();
-    // The compactor asks for the wall clock after it has taken the file for the round.
+    // The compactor reads the wall clock after it has taken the file for the round.
     compactor.config.wall_clock = Arc::new(move || {
         tenants.set(Arc::new(file(&[])));
         TimestampMs::MIN

@@ -1,4 +1,4 @@
-//! Conversions between the formats, with crashes, damage, deletions and late imports.
+//! Conversions between the formats, with crashes, corruption, deletions and late imports.
 
 use block::Format::{self, CompactParquet, Parquet, Prometheus};
 use bucket::{Owner, imported_for};

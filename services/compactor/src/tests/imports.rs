@@ -52,7 +52,7 @@ impl Place {
         self.put_with(&self.bucket(), hour, group, imported_for(&owner, TimestampMs(at_hour * HOUR))).await
     }
 
-    /// The series of an answer, each with the hours in which it has samples.
+    /// The series of a query result, each with the hours in which it has samples.
     async fn answer(&self) -> String {
         let blocks = Arc::new(self.blocks().await);
         let filtered = WithoutDeleted::new(blocks.clone(), vec![blocks], Deletions::new(self.map.subscribe()));
