@@ -12,12 +12,12 @@
 //! # let (health, now, failed) = (Registry::default(), TimestampMs(0), Arc::new(AtomicBool::new(true)));
 //! // A state: the registry polls the source every few seconds, and for each request.
 //! health.add_source(move || {
-//!     let problem = || Problem::critical(ProblemName::LogFailing, "", "The log takes no samples.", "Free space.");
+//!     let problem = || Problem::critical(ProblemName::LogFailing, "", "The WAL accepts no samples.", "Free space.");
 //!     failed.load(Ordering::Relaxed).then(problem)
 //! });
 //! // An event: the problem lasts for a while after its last report, or until `resolve`.
-//! let refused = Problem::warning(ProblemName::SeriesNearLimit, "job node", "Job node has too many series.", "Drop some.");
-//! health.report(refused, now, DurationMs::mins(5));
+//! let near_limit = Problem::warning(ProblemName::SeriesNearLimit, "job node", "Job node has too many series.", "Drop some.");
+//! health.report(near_limit, now, DurationMs::mins(5));
 //! assert_eq!(health.all(now).len(), 2);
 //! ```
 //!

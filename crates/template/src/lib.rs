@@ -25,7 +25,7 @@
 //! A template is parsed once and expanded often. It costs nothing but a copy where it has no actions. Templates come from users,
 //! so nesting, work and the length of texts are bounded (`limits.rs`).
 //!
-//! No I/O and no clock: time, URL and answers to queries are arguments.
+//! No I/O and no clock: time, URL and query results are arguments.
 
 mod call;
 mod environment;
