@@ -40,7 +40,7 @@ const BLOCKS_TIME_MAX: Duration = Duration::from_secs(1_800);
 const MEMORY_PAUSE: Duration = Duration::from_millis(1);
 
 /// A system's results for all queries. `None` if it cannot evaluate the query.
-type Answers = Vec<Option<Vec<u8>>>;
+type Responses = Vec<Option<Vec<u8>>>;
 
 /// A running system with its measurements.
 struct Subject<'a> {
@@ -48,7 +48,7 @@ struct Subject<'a> {
     /// Anonymous memory before the first query, and its maximum.
     first_bytes: u64,
     peak_bytes: u64,
-    answers: Answers,
+    answers: Responses,
     /// The measurement of the current query. `None` if the system cannot evaluate it.
     current: Option<Measurement>,
 }
@@ -94,7 +94,7 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
         }
     }
     with_each(&mut |subject, report| subject.finish(run, phase, bounds, report));
-    let answers: Vec<(&System, Answers)> =
+    let answers: Vec<(&System, Responses)> =
         subjects.into_iter().map(|subject| (subject.running.system, subject.answers)).collect();
     compare_answers(run, phase, &fleet, &answers, report)
 }
@@ -302,7 +302,7 @@ fn compare_answers(
     run: usize,
     phase: Phase,
     fleet: &Fleet,
-    answers: &[(&System, Answers)],
+    answers: &[(&System, Responses)],
     report: &mut Report,
 ) -> Result<()> {
     let Some((_, expected)) = answers.iter().find(|(system, _)| system.kind == Kind::Prometheus) else {

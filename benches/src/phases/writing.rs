@@ -17,13 +17,13 @@ use crate::system::{Kind, Purpose, System};
 const OFF_GRID_MS: i64 = 7_000;
 
 /// A system's results for all queries. `None` if the query failed.
-type Answers = Vec<Option<Vec<u8>>>;
+type Responses = Vec<Option<Vec<u8>>>;
 
 /// Writes one sample per series and request, and measures queries and a restart with this history.
 pub(super) fn measure(bench: &Bench, run: usize, phases: &[Phase], report: &mut Report) -> Result<()> {
     let history = History::recent(bench.scale.minutes);
     let fleet = bench.fleet(bench.scale.targets);
-    let mut answers: Vec<(Kind, Answers)> = Vec::new();
+    let mut answers: Vec<(Kind, Responses)> = Vec::new();
     bench.each(report, Phase::Write1, |system, report| {
         let mut running = Running::start(bench, system, &fleet, &Purpose::default())?;
         write(bench, run, &running, history, Phase::Write1, report)?;
@@ -84,7 +84,7 @@ fn query(
     fleet: &Fleet,
     history: History,
     report: &mut Report,
-) -> Result<Answers> {
+) -> Result<Responses> {
     let mut client = running.client();
     let end_ms = history.end_ms() + OFF_GRID_MS;
     let start_ms = (end_ms - 3_600_000).max(history.start_ms + OFF_GRID_MS);
@@ -125,7 +125,7 @@ fn compare_answers(
     bench: &Bench,
     run: usize,
     fleet: &Fleet,
-    answers: &[(Kind, Answers)],
+    answers: &[(Kind, Responses)],
     report: &mut Report,
 ) -> Result<()> {
     let Some((_, expected)) = answers.iter().find(|(kind, _)| *kind == Kind::Prometheus) else { return Ok(()) };

@@ -25,7 +25,7 @@ const QUERY: &str = "sum(count_over_time(node_boot_time_seconds[2h]))";
 
 /// The worst that the clients have seen. Each duration is the longest of its kind.
 #[derive(Default)]
-pub(super) struct Outages {
+pub(super) struct ClientOutages {
     /// From the first attempt of a request until its acknowledgement.
     pub(super) write: Duration,
     /// From the time at which a request was due until its acknowledgement.
@@ -53,7 +53,7 @@ struct Progress {
     next_due: [Instant; SHARDS],
     last_result: Instant,
     last_complete_result: Instant,
-    outages: Outages,
+    outages: ClientOutages,
     /// The first error that ended a client.
     error: Option<anyhow::Error>,
 }
@@ -72,7 +72,7 @@ impl LiveTraffic {
                 next_due: [now; SHARDS],
                 last_result: now,
                 last_complete_result: now,
-                outages: Outages::default(),
+                outages: ClientOutages::default(),
                 error: None,
             }),
         }
@@ -110,7 +110,7 @@ impl LiveTraffic {
     }
 
     /// Returns the outages that have ended since the last call.
-    pub(super) fn take_outages(&self) -> Outages {
+    pub(super) fn take_outages(&self) -> ClientOutages {
         std::mem::take(&mut self.progress().outages)
     }
 
