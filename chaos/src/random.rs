@@ -37,7 +37,7 @@ use workload::Workload;
 
 /// The binaries that a run uses.
 #[derive(Clone, Debug)]
-pub struct Programs {
+pub struct Binaries {
     pub narthex: PathBuf,
     /// An earlier version with the same flags, which every second node runs for the first half of the rounds.
     pub earlier: Option<PathBuf>,
@@ -52,16 +52,16 @@ pub struct Programs {
     pub libfaketime: PathBuf,
 }
 
-impl Programs {
+impl Binaries {
     /// Finds the third-party binaries in the same way as the end-to-end tests.
-    pub fn find(narthex: &Path, earlier: Option<&Path>) -> Result<Programs> {
+    pub fn find(narthex: &Path, earlier: Option<&Path>) -> Result<Binaries> {
         let peer = |name| harness::peer::find(name)?.with_context(|| format!("{name} is missing: run tools/peers.sh"));
         let absolute = |path: &Path| path.canonicalize().with_context(|| format!("find {}", path.display()));
         let narthex = absolute(narthex)?;
         let help = bucket::output(rig::process::command(&narthex).args(["compactor", "--help"]))?;
         let oldest = earlier.unwrap_or(&narthex);
         let querier_help = bucket::output(rig::process::command(oldest).args(["querier", "--help"]))?;
-        Ok(Programs {
+        Ok(Binaries {
             narthex,
             earlier: earlier.map(absolute).transpose()?,
             is_recent: help.contains("--compactor.format"),
@@ -83,7 +83,7 @@ pub struct Run {
     pub equal_nodes: Option<usize>,
     /// Whether the named tenants have homes, which change.
     pub has_homes: bool,
-    pub programs: Programs,
+    pub programs: Binaries,
     /// An empty folder for data and logs, as an absolute path.
     pub folder: PathBuf,
     /// How long the cluster may take for anything that the run waits for.

@@ -18,8 +18,10 @@ use crate::load::STOP_FILE;
 use crate::owner::Owners;
 use crate::proxy::{Mode, TcpProxy};
 use crate::record;
-use crate::scenario::{Admin, Between, EndLoad, Exchange, Expect, Load, ProcessFile, Program, Scenario, Step, Version};
-use crate::system::{self, FoundProgram};
+use crate::scenario::{
+    Admin, Between, BinaryKind, EndLoad, Exchange, Expect, Load, ProcessFile, Scenario, Step, Version,
+};
+use crate::system::{self, FoundBinary};
 use crate::table::Row;
 use crate::topology::Topology;
 
@@ -70,12 +72,12 @@ pub fn run(scenario: &Scenario, folder: &Path, ledger: &Path, print: &mut dyn Fn
 }
 
 /// The released binary for each node, if the cluster starts with it.
-fn released_programs(scenario: &Scenario) -> Result<BTreeMap<String, FoundProgram>> {
+fn released_programs(scenario: &Scenario) -> Result<BTreeMap<String, FoundBinary>> {
     let Some(cluster) = scenario.cluster.as_ref().filter(|cluster| cluster.released) else {
         return Ok(BTreeMap::new());
     };
     let path = scenario.released.clone().context("no released program was given to begin with")?;
-    let found = FoundProgram { path, title: "a released version".to_string(), is_released: true };
+    let found = FoundBinary { path, title: "a released version".to_string(), is_released: true };
     Ok(cluster.processes().into_iter().map(|(name, _)| (name, found.clone())).collect())
 }
 
@@ -85,7 +87,7 @@ struct Runner<'a> {
     /// The `chaos-ledger` binary.
     ledger: PathBuf,
     /// By process.
-    programs: BTreeMap<String, FoundProgram>,
+    programs: BTreeMap<String, FoundBinary>,
     released_features: ReleasedFeatures,
     configs: BTreeMap<String, String>,
     running: BTreeMap<String, Process>,
@@ -262,7 +264,7 @@ impl Runner<'_> {
     }
 
     fn admin(&mut self, admin: &Admin) -> Result<()> {
-        let mut command = process::command(&system::find(Program::Narthex)?.path);
+        let mut command = process::command(&system::find(BinaryKind::Narthex)?.path);
         let rulers = self.fill("--cluster.control-plane={via ruler-1.grpc},{via ruler-2.grpc}", "")?;
         command.arg("admin").args(&admin.args).args(["--cluster.name=chaos", &rulers]);
         self.log(&format!("narthex admin {}", admin.args.join(" ")));
@@ -281,10 +283,10 @@ impl Runner<'_> {
     fn exchange(&mut self, exchange: &Exchange) -> Result<()> {
         let nodes = self.scenario.cluster.as_ref().context("there is no cluster")?.processes();
         let mut names: Vec<String> = nodes.into_iter().map(|(name, _)| name).collect();
-        let programs: BTreeMap<String, FoundProgram> = match exchange.to {
+        let programs: BTreeMap<String, FoundBinary> = match exchange.to {
             Version::Released => released_programs(self.scenario)?,
             Version::Today => {
-                let today = system::find(Program::Narthex)?;
+                let today = system::find(BinaryKind::Narthex)?;
                 names.iter().map(|name| (name.clone(), today.clone())).collect()
             }
         };
@@ -352,7 +354,7 @@ impl Runner<'_> {
     fn run_admin(&mut self, words: &str) -> Result<(bool, String)> {
         let rulers = self.scenario.cluster.as_ref().context("there is no cluster")?.rulers;
         let rulers: Vec<String> = (1..=rulers).map(|n| format!("{{via ruler-{n}.grpc}}")).collect();
-        let mut command = process::command(&system::find(Program::Narthex)?.path);
+        let mut command = process::command(&system::find(BinaryKind::Narthex)?.path);
         command.arg("admin").args(words.split_whitespace()).arg("--cluster.name=chaos");
         command.arg(format!("--cluster.control-plane={}", self.fill(&rulers.join(","), "")?));
         let log = self.folder.join("admin.log");

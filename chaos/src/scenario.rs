@@ -54,7 +54,7 @@ pub enum Expect {
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ProcessFile {
-    pub program: Program,
+    pub program: BinaryKind,
     pub args: Vec<String>,
     /// The content of `config.yml` in its folder.
     #[serde(default)]
@@ -71,7 +71,7 @@ pub struct ProcessFile {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub enum Program {
+pub enum BinaryKind {
     Narthex,
     /// The binary that `NARTHEX_PROMETHEUS` names, or Debian's.
     Prometheus,
@@ -97,7 +97,7 @@ pub enum Step {
     /// Runs `narthex admin` with these words until it ends. It must succeed.
     AdminEnds(String),
     /// The same, but it must fail and print the text.
-    AdminRefuses(Refused),
+    AdminRefuses(RejectedCommand),
     /// SIGSTOP.
     Pause(String),
     /// SIGCONT.
@@ -244,7 +244,7 @@ pub struct Admin {
 
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Refused {
+pub struct RejectedCommand {
     pub words: String,
     pub text: String,
 }

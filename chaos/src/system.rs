@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use anyhow::Result;
 use benches::system::{Kind, System};
 
-use crate::scenario::Program;
+use crate::scenario::BinaryKind;
 
 #[derive(Clone, Debug)]
-pub struct FoundProgram {
+pub struct FoundBinary {
     pub path: PathBuf,
     /// Name, version and year.
     pub title: String,
@@ -17,13 +17,13 @@ pub struct FoundProgram {
 }
 
 /// Finds Narthex by `NARTHEX_BIN` or beside this binary, and other binaries by their variables or `tools/peers.sh`.
-pub fn find(program: Program) -> Result<FoundProgram> {
+pub fn find(program: BinaryKind) -> Result<FoundBinary> {
     let (kind, narthex) = match program {
-        Program::Narthex => (Kind::Narthex, rig::process::binary()?),
-        Program::Prometheus => (Kind::Prometheus, PathBuf::new()),
-        Program::VictoriaMetrics => (Kind::VictoriaMetrics, PathBuf::new()),
+        BinaryKind::Narthex => (Kind::Narthex, rig::process::binary()?),
+        BinaryKind::Prometheus => (Kind::Prometheus, PathBuf::new()),
+        BinaryKind::VictoriaMetrics => (Kind::VictoriaMetrics, PathBuf::new()),
     };
     let system = System::find(kind, &narthex)?;
     let title = system.title();
-    Ok(FoundProgram { path: system.binary, title, is_released: false })
+    Ok(FoundBinary { path: system.binary, title, is_released: false })
 }

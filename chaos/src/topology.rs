@@ -6,7 +6,7 @@
 use rig::node::{Node, zone_in_turn};
 use serde::Deserialize;
 
-use crate::scenario::{ProcessFile, Program};
+use crate::scenario::{BinaryKind, ProcessFile};
 
 /// Numbers of nodes by role. Nodes are named `ROLE-1`, `ROLE-2`, … and placed in the zones `z1`, `z2` and `z3` in turn.
 #[derive(Clone, Debug, Deserialize)]
@@ -137,6 +137,6 @@ impl Topology {
         };
         let upgraded_args = if role == "ruler" { self.upgraded_ruler_args.clone() } else { Vec::new() };
         let files = [("bucket.yml".to_owned(), OBJECT_STORE.to_owned())].into();
-        ProcessFile { program: Program::Narthex, args, config, files, upgraded_args, ready: "/-/ready".to_owned() }
+        ProcessFile { program: BinaryKind::Narthex, args, config, files, upgraded_args, ready: "/-/ready".to_owned() }
     }
 }

@@ -13,7 +13,7 @@ use anyhow::{Context, Result, ensure};
 use benches::machine;
 use chaos::random::history::History;
 use chaos::random::schedule::{self, Kind};
-use chaos::random::{Programs, Run, check};
+use chaos::random::{Binaries, Run, check};
 use chaos::seeds;
 use clap::Parser;
 use rig::process::built_binary;
@@ -78,7 +78,7 @@ fn main() -> Result<ExitCode> {
         return Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
     let program = arguments.program.clone().map_or_else(|| built_binary("narthex"), Ok)?;
-    let programs = Programs::find(&program, arguments.earlier.as_deref())?;
+    let programs = Binaries::find(&program, arguments.earlier.as_deref())?;
     let work = match &arguments.work {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join("narthex-chaos"),
@@ -87,7 +87,7 @@ fn main() -> Result<ExitCode> {
 }
 
 /// Prints the verdict, and returns whether the run has passed.
-fn run_seed(arguments: &Arguments, programs: &Programs, work: &Path, seed: u64) -> Result<bool> {
+fn run_seed(arguments: &Arguments, programs: &Binaries, work: &Path, seed: u64) -> Result<bool> {
     let folder = seeds::empty_folder(work, seed)?;
     let of_slowness: &[Kind] = if arguments.slow { &schedule::OF_SLOWNESS } else { &[] };
     let of_links: &[Kind] = if arguments.links { &schedule::OF_LINKS } else { &[] };

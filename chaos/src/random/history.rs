@@ -311,7 +311,7 @@ pub struct Bucket {
 
 /// A write of a named tenant that got 4xx.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Refusal {
+pub struct RejectedWrite {
     pub tenant: String,
     pub status: u16,
     pub message: String,
@@ -378,7 +378,7 @@ pub struct History {
     pub counters: BTreeMap<String, f64>,
     /// The writes, reads and last reads of each named tenant. A value is recorded without the tenant's offset.
     pub tenants: BTreeMap<String, History>,
-    pub refusals: Vec<Refusal>,
+    pub refusals: Vec<RejectedWrite>,
     /// How often the nodes got a broken file of tenants, and how many lines of their logs name its mistake.
     pub broken_reloads: usize,
     pub refused_reloads: usize,

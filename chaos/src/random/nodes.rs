@@ -23,7 +23,7 @@ use super::history::{ALL_ROLES, Exit, Fault, Readiness, Recorder};
 use super::schedule::{Kind, Role};
 use super::surroundings::Surroundings;
 use super::workload::Fronts;
-use super::{Programs, Run, config, homes, tenants};
+use super::{Binaries, Run, config, homes, tenants};
 use crate::owner::Owners;
 use crate::proxy::{Mode, TcpProxy};
 
@@ -426,7 +426,7 @@ impl Nodes<'_> {
     }
 
     /// Replaces the file of tenants of the nodes that are ready, and sends them SIGHUP.
-    pub(super) fn reload_tenants(&self, file: fn(&Programs, Option<usize>) -> String) -> Result<()> {
+    pub(super) fn reload_tenants(&self, file: fn(&Binaries, Option<usize>) -> String) -> Result<()> {
         let text = &file(&self.run.programs, self.home_changes);
         for name in self.nodes.keys().filter(|name| self.readiness(name).is_ok_and(|(status, _)| status == 200)) {
             self.write_tenants(name, text)?;

@@ -8,7 +8,7 @@ use sha2::{Digest, Sha256};
 
 use super::check::tenants::LIMITED;
 use super::history::KEPT_SERIES;
-use super::{Programs, homes};
+use super::{Binaries, homes};
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Tenant {
@@ -32,12 +32,12 @@ impl Tenant {
     }
 }
 
-pub(super) fn file(programs: &Programs, home_changes: Option<usize>) -> String {
+pub(super) fn file(programs: &Binaries, home_changes: Option<usize>) -> String {
     format!("{:#}", settings(programs, home_changes))
 }
 
 /// If a node used any part of it, two tenants would get each other's samples, and old samples would expire.
-pub(super) fn broken_file(programs: &Programs, home_changes: Option<usize>) -> String {
+pub(super) fn broken_file(programs: &Binaries, home_changes: Option<usize>) -> String {
     let mut file = settings(programs, home_changes);
     (file["tenants"]["red"], file["tenants"]["green"]) = (entry("green"), entry("red"));
     file["defaults"] = json!({ "retention": "1d" });
@@ -45,7 +45,7 @@ pub(super) fn broken_file(programs: &Programs, home_changes: Option<usize>) -> S
     format!("{file:#}")
 }
 
-fn settings(programs: &Programs, home_changes: Option<usize>) -> Value {
+fn settings(programs: &Binaries, home_changes: Option<usize>) -> Value {
     let mut file = json!({ "enabled": true, "tenants": {} });
     for tenant in WITH_LEDGER.into_iter().chain([WITH_PAIR]) {
         file["tenants"][tenant.name] = entry(tenant.name);

@@ -1,7 +1,7 @@
 //! Tenants are separate.
 
 use super::{Violation, answers, samples};
-use crate::random::history::{History, Refusal};
+use crate::random::history::{History, RejectedWrite};
 
 /// The tenant that sends more series than it may have.
 pub const LIMITED: &str = "full";
@@ -19,8 +19,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
             violations.push(Violation::broken(format!("{name}: no answer was compared with a plain one")));
         }
     }
-    let is_at_limit = |refusal: &Refusal| refusal.status == 400 && refusal.message.contains("max_series");
-    for refusal @ Refusal { tenant, status, message } in &history.refusals {
+    let is_at_limit = |refusal: &RejectedWrite| refusal.status == 400 && refusal.message.contains("max_series");
+    for refusal @ RejectedWrite { tenant, status, message } in &history.refusals {
         // A node with a shifted clock may reject samples with 400.
         if *status != 400 || is_at_limit(refusal) && tenant != LIMITED {
             violations.push(Violation::broken(format!("{tenant} got {status}: {message}")));

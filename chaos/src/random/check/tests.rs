@@ -133,7 +133,11 @@ fn correct() -> History {
             .map(|(name, count)| (name.to_owned(), count))
             .into(),
         tenants: [("red".to_owned(), correct_tenant())].into(),
-        refusals: vec![Refusal { tenant: LIMITED.to_owned(), status: 400, message: "max_series is 100".to_owned() }],
+        refusals: vec![RejectedWrite {
+            tenant: LIMITED.to_owned(),
+            status: 400,
+            message: "max_series is 100".to_owned(),
+        }],
         broken_reloads: 1,
         refused_reloads: 14,
         home_changes: 0,
@@ -420,7 +424,8 @@ fn samples_of_other_tenants_and_their_deletions_limits_and_mistakes_are_found() 
     check("tenants", "red: querier-1", |h| h.tenant("red").reads[0].samples[0].1 += 1e6);
     check("tenants", "never sent", |h| h.tenant("red").reads[0].samples.extend(samples(Stream::Old, &[at(1)])));
     check("tenants", "1 samples are lost", |h| end(h.tenant("red")).reads[0] = old_read("querier-1", at(510)));
-    let refusal = |status, message: &str| Refusal { tenant: "red".to_owned(), status, message: message.to_owned() };
+    let refusal =
+        |status, message: &str| RejectedWrite { tenant: "red".to_owned(), status, message: message.to_owned() };
     check("tenants", "red got 400", |h| h.refusals.push(refusal(400, "max_series is 100")));
     check("tenants", "red got 401", |h| h.refusals.push(refusal(401, "unknown token")));
     check("", "", |h| h.refusals.push(refusal(400, "too far in the future")));

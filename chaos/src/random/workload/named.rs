@@ -10,7 +10,7 @@ use rig::write::{self, Series};
 
 use super::{EVERYTHING_MS, Fronts, RETRY_PAUSE, Shared, TIMEOUT, encode, old_times, read_with};
 use crate::random::check::tenants::LIMITED;
-use crate::random::history::{End, Read, Recorder, Refusal, Stream, Write};
+use crate::random::history::{End, Read, Recorder, RejectedWrite, Stream, Write};
 use crate::random::refresh::{PANELS, refresh_with};
 use crate::random::tenants::{SERIES_MAX, Tenant, WITH_LEDGER};
 
@@ -65,7 +65,7 @@ impl Shared {
                     let tenant = tenant.name.to_owned();
                     let status = response.status;
                     let message = response.excerpt();
-                    self.recorder.lock().refusals.push(Refusal { tenant, status, message });
+                    self.recorder.lock().refusals.push(RejectedWrite { tenant, status, message });
                     return Some(status);
                 }
                 _ => std::thread::sleep(RETRY_PAUSE),
