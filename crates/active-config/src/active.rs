@@ -17,13 +17,13 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{debug, error, info, warn};
 
-use crate::digests::{Digests, Scope};
-use crate::metrics::{Block, ReloadMetrics};
-use crate::objects::Refusals;
+use crate::digests::{DigestScope, Digests};
+use crate::metrics::{ConfigBlockLabels, ReloadMetrics};
+use crate::objects::RejectedObjects;
 use crate::problems::{RELOAD_FAILED, long_window, problems};
 use crate::support::unsupported;
 use crate::triggers::Fingerprint;
-use crate::{Cause, Peers, Reloaders, Source, SupportedParts};
+use crate::{ConfigPeers, ConfigSource, ReloadCause, Reloaders, SupportedParts};
 
 /// Why a configuration was not applied.
 #[derive(Debug, thiserror::Error)]
@@ -32,7 +32,7 @@ pub enum ReloadError {
     Load(#[from] LoadError),
     /// A reloader rejected the configuration. The message of `cause` names the block or file.
     #[error("{cause}")]
-    Refused { reloader: &'static str, cause: Cause },
+    Refused { reloader: &'static str, cause: ReloadCause },
     #[error("internal error: loading the configuration panicked, see the log")]
     Panicked,
     #[error("listen for SIGHUP")]
@@ -59,8 +59,8 @@ pub struct LastReload {
 }
 
 /// Callbacks for the tenants file, which also reloads on its own.
-pub(crate) struct TenantsFile {
-    reload: Box<dyn Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync>,
+pub(crate) struct ActiveTenantsFile {
+    reload: Box<dyn Fn() -> BoxFuture<'static, Result<(), ReloadCause>> + Send + Sync>,
     pub(crate) is_refused: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
@@ -73,13 +73,13 @@ pub(crate) struct TenantsFile {
 /// configuration stays active and [`ActiveConfig::last_reload`] has the error. At shutdown, the task ends after the
 /// current reload. Nothing is persisted: a restart reads the files again.
 pub struct ActiveConfig {
-    pub(crate) source: Source,
+    pub(crate) source: ConfigSource,
     supported: SupportedParts,
     config: ArcSwap<Config>,
     /// Digests of the active files. No other lock is taken while this one is held.
     pub(crate) digests: Mutex<Digests>,
     /// Set in a cluster, when the node begins to join.
-    pub(crate) peers: OnceLock<Peers>,
+    pub(crate) peers: OnceLock<ConfigPeers>,
     /// Locked during a reload, so that only one runs at a time.
     pub(crate) reloaders: tokio::sync::Mutex<Reloaders>,
     /// `max_exemplars` at startup. An ingester applies a change only after a restart.
@@ -90,8 +90,8 @@ pub struct ActiveConfig {
     /// Fingerprint of the files before the first load, if they are watched.
     pub(crate) first_seen: Option<Fingerprint>,
     pub(crate) monitors: OnceLock<Monitors>,
-    pub(crate) refusals: Refusals,
-    pub(crate) tenants_file: OnceLock<TenantsFile>,
+    pub(crate) refusals: RejectedObjects,
+    pub(crate) tenants_file: OnceLock<ActiveTenantsFile>,
     /// Whether the last reload failed because of the tenants file.
     pub(crate) waits_for_tenants: watch::Sender<bool>,
     metrics: ReloadMetrics,
@@ -100,7 +100,7 @@ pub struct ActiveConfig {
 impl ActiveConfig {
     /// Loads the file. [`ActiveConfig::start`] applies it.
     pub fn load(
-        source: Source,
+        source: ConfigSource,
         supported: SupportedParts,
         process: &Process,
     ) -> Result<Arc<ActiveConfig>, ReloadError> {
@@ -122,7 +122,7 @@ impl ActiveConfig {
             first_seen,
             tenants_file: OnceLock::new(),
             waits_for_tenants: watch::Sender::new(false),
-            refusals: Refusals::default(),
+            refusals: RejectedObjects::default(),
             metrics: ReloadMetrics::new(&process.metrics),
         });
         let weak = Arc::downgrade(&active);
@@ -143,13 +143,13 @@ impl ActiveConfig {
         let digests = self.digests.lock();
         work.summary.get_or_insert_default().files_digest = digests.total(self.scope());
         work.files = digests.files(self.scope()).cloned().collect();
-        if work.files.len() > digests.files(Scope::WithoutRules).count() {
+        if work.files.len() > digests.files(DigestScope::WithoutRules).count() {
             work.rule_paths_digest = crate::digests::of_rule_paths(&self.config());
         }
     }
 
-    pub(crate) fn scope(&self) -> Scope {
-        if self.supported.rules { Scope::WithRules } else { Scope::WithoutRules }
+    pub(crate) fn scope(&self) -> DigestScope {
+        if self.supported.rules { DigestScope::WithRules } else { DigestScope::WithoutRules }
     }
 
     pub fn reloads_on_change(&self) -> bool {
@@ -205,10 +205,11 @@ impl ActiveConfig {
     /// its tenant exists. Such a failed reload is retried when `is_refused` becomes false.
     pub fn reload_tenants_first(
         &self,
-        reload: impl Fn() -> BoxFuture<'static, Result<(), Cause>> + Send + Sync + 'static,
+        reload: impl Fn() -> BoxFuture<'static, Result<(), ReloadCause>> + Send + Sync + 'static,
         is_refused: impl Fn() -> bool + Send + Sync + 'static,
     ) {
-        self.tenants_file.get_or_init(|| TenantsFile { reload: Box::new(reload), is_refused: Box::new(is_refused) });
+        self.tenants_file
+            .get_or_init(|| ActiveTenantsFile { reload: Box::new(reload), is_refused: Box::new(is_refused) });
     }
 
     /// Reloads this node and its peers in a separate task, so that the reload finishes even if the client disconnects.
@@ -225,7 +226,7 @@ impl ActiveConfig {
     pub async fn reload(&self) -> Result<(), ReloadError> {
         let reloaders = self.reloaders.lock().await;
         let apply = async {
-            if let Some(TenantsFile { reload, .. }) = self.tenants_file.get() {
+            if let Some(ActiveTenantsFile { reload, .. }) = self.tenants_file.get() {
                 let result = reload().await;
                 self.waits_for_tenants.send_replace(result.is_err());
                 result.map_err(|cause| ReloadError::Refused { reloader: "tenants", cause })?;
@@ -259,7 +260,7 @@ impl ActiveConfig {
         let mut commits = Vec::new();
         for (name, reloader) in &reloaders.0 {
             let commit = reloader.prepare(&config, &objects).await;
-            let masked = |cause: Cause| config.mask.apply(&cause.to_string()).into();
+            let masked = |cause: ReloadCause| config.mask.apply(&cause.to_string()).into();
             commits
                 .push((*name, commit.map_err(|cause| ReloadError::Refused { reloader: name, cause: masked(cause) })?));
         }
@@ -297,18 +298,18 @@ impl ActiveConfig {
     fn report_without_effect(
         &self,
         config: &Config,
-        refused_entries: Vec<(&'static str, Cause)>,
+        refused_entries: Vec<(&'static str, ReloadCause)>,
     ) -> Vec<(Severity, String)> {
         let mut texts = Vec::new();
         self.metrics.unsupported.clear();
         for (block, error) in refused_entries {
-            self.metrics.unsupported.get_or_create(&Block { block: block.to_owned() }).set(1);
+            self.metrics.unsupported.get_or_create(&ConfigBlockLabels { block: block.to_owned() }).set(1);
             warn!(%error, "this entry of the configuration does nothing");
             texts.push((Severity::Warning, format!("{error}. This entry does nothing.")));
         }
         // Skip `remote_write`: in a cluster, the ingesters do the sending.
         for block in unsupported(config, self.supported).into_iter().filter(|block| block.block != "remote_write") {
-            self.metrics.unsupported.get_or_create(&Block { block: block.block.clone() }).set(1);
+            self.metrics.unsupported.get_or_create(&ConfigBlockLabels { block: block.block.clone() }).set(1);
             let jobs = (!block.jobs.is_empty()).then(|| block.jobs.join(", "));
             warn!(block = block.block, jobs, "this part of the configuration is not supported yet and does nothing");
             let of_jobs = jobs.map(|jobs| format!(" (jobs: {jobs})")).unwrap_or_default();

@@ -10,7 +10,7 @@ use crate::files;
 
 /// Which files a digest includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Scope {
+pub(crate) enum DigestScope {
     WithoutRules,
     WithRules,
 }
@@ -35,12 +35,12 @@ impl Digests {
         self.of_rules = read_matches(main, &config.rule_files);
     }
 
-    pub(crate) fn files(&self, scope: Scope) -> impl Iterator<Item = &FileDigest> {
-        self.of_config.iter().chain(self.of_rules.iter().filter(move |_| scope == Scope::WithRules))
+    pub(crate) fn files(&self, scope: DigestScope) -> impl Iterator<Item = &FileDigest> {
+        self.of_config.iter().chain(self.of_rules.iter().filter(move |_| scope == DigestScope::WithRules))
     }
 
     /// One digest for all files. It excludes the name of the configuration file.
-    pub(crate) fn total(&self, scope: Scope) -> u64 {
+    pub(crate) fn total(&self, scope: DigestScope) -> u64 {
         let mut hash = Xxh3::new();
         self.files(scope).skip(1).for_each(|file| hash.update(file.name.as_bytes()));
         self.files(scope).for_each(|file| hash.update(&file.digest.to_le_bytes()));

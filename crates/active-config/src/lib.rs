@@ -17,7 +17,7 @@ mod support;
 mod triggers;
 
 pub use active::{ActiveConfig, LastReload, Notice, ReloadError};
-pub use peers::{Peers, ReloadService};
-pub use reloader::{Cause, Commit, Reloader, Reloaders, Report};
-pub use source::{Source, files};
+pub use peers::{ConfigPeers, ReloadService};
+pub use reloader::{ReloadCause, ReloadCommit, ReloadReport, Reloader, Reloaders};
+pub use source::{ConfigSource, files};
 pub use support::{SupportedParts, UnusableBlock, check_clients, check_remote_write, unsupported};

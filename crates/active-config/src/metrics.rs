@@ -6,13 +6,13 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(crate) struct Block {
+pub(crate) struct ConfigBlockLabels {
     pub(crate) block: String,
 }
 
 #[derive(Default)]
 pub(crate) struct ReloadMetrics {
-    pub(crate) unsupported: Family<Block, Gauge>,
+    pub(crate) unsupported: Family<ConfigBlockLabels, Gauge>,
     pub(crate) successful: Gauge,
     pub(crate) succeeded_at: Gauge,
 }

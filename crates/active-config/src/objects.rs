@@ -19,14 +19,14 @@ const EVENT_INTERVAL: Duration = Duration::from_secs(600);
 
 /// The rejected monitoring objects, with the reasons.
 #[derive(Default)]
-pub(crate) struct Refusals {
+pub(crate) struct RejectedObjects {
     /// The reasons as messages for API users.
     notices: Mutex<Vec<Notice>>,
     /// The rejections for which Kubernetes events are created.
     current: watch::Sender<Vec<Refusal>>,
 }
 
-impl Refusals {
+impl RejectedObjects {
     pub(crate) fn notices(&self) -> Vec<Notice> {
         self.notices.lock().clone()
     }

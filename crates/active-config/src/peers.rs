@@ -18,13 +18,13 @@ use tonic::{Code, Request, Response, Status};
 use tracing::info;
 
 use crate::ActiveConfig;
-use crate::digests::{Digests, Scope};
+use crate::digests::{DigestScope, Digests};
 
 /// How long a reload request waits for another node.
 const PEER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// What a node needs to call the other nodes.
-pub struct Peers {
+pub struct ConfigPeers {
     /// `--cluster.name`.
     pub cluster: String,
     pub own: NodeId,
@@ -43,7 +43,7 @@ pub struct ReloadService {
 impl ActiveConfig {
     /// Starts forwarding reloads to `peers`. Returns the service for their reload requests, which runs the reloads on
     /// the current runtime.
-    pub fn share_reloads(self: &Arc<Self>, peers: Peers) -> ReloadsServer<ReloadService> {
+    pub fn share_reloads(self: &Arc<Self>, peers: ConfigPeers) -> ReloadsServer<ReloadService> {
         let cluster = self.peers.get_or_init(|| peers).cluster.clone();
         ReloadsServer::new(ReloadService { cluster, active: self.clone(), runtime: Handle::current() })
             .max_decoding_message_size(SMALL_BYTES_MAX)
@@ -55,8 +55,8 @@ impl ActiveConfig {
         let digests = self.digests.lock().clone();
         let request = ReloadRequest {
             cluster: peers.cluster.clone(),
-            digest_without_rules: digests.total(Scope::WithoutRules),
-            digest_with_rules: digests.total(Scope::WithRules),
+            digest_without_rules: digests.total(DigestScope::WithoutRules),
+            digest_with_rules: digests.total(DigestScope::WithRules),
         };
         let map = peers.map.borrow().clone();
         // A node that is down or shutting down reads its files at its next start.
@@ -81,8 +81,8 @@ impl ActiveConfig {
     async fn reload_if_same(&self, request: &ReloadRequest) -> Result<(), String> {
         let scope = self.scope();
         let expected = match scope {
-            Scope::WithoutRules => request.digest_without_rules,
-            Scope::WithRules => request.digest_with_rules,
+            DigestScope::WithoutRules => request.digest_without_rules,
+            DigestScope::WithRules => request.digest_with_rules,
         };
         let on_disk = self.source.load().map(|config| Digests::read(&self.source.file, &config).total(scope));
         if on_disk.ok() != Some(expected) {
@@ -92,7 +92,7 @@ impl ActiveConfig {
     }
 }
 
-impl Peers {
+impl ConfigPeers {
     async fn call(&self, address: &Address, request: ReloadRequest) -> Result<(), Status> {
         let channel =
             self.dialer.dial(address.as_str(), PEER_TIMEOUT).map_err(|e| Status::unavailable(e.to_string()))?;

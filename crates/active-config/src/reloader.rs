@@ -9,18 +9,18 @@ use futures::future::{BoxFuture, ready};
 use tokio::sync::watch;
 
 /// Why a reloader rejects a configuration, or a part of it.
-pub type Cause = Box<dyn std::error::Error + Send + Sync>;
+pub type ReloadCause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Applies a checked configuration when it is awaited. Dropping it changes nothing.
-pub type Commit<'a> = BoxFuture<'a, Report>;
+pub type ReloadCommit<'a> = BoxFuture<'a, ReloadReport>;
 
 /// The parts of a configuration that a reloader skipped.
 #[derive(Debug, Default)]
-pub struct Report {
+pub struct ReloadReport {
     /// Monitoring objects without effect.
     pub objects: Vec<Refusal>,
     /// Entries of the reloader's block that do nothing.
-    pub entries: Vec<Cause>,
+    pub entries: Vec<ReloadCause>,
 }
 
 /// A component that gets its settings from the configuration.
@@ -30,7 +30,7 @@ pub trait Reloader: Send + Sync {
         &'a self,
         config: &'a Arc<Config>,
         objects: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>>;
+    ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>>;
 
     /// Applies changed monitoring objects in addition to the current configuration. Returns the rejected objects with
     /// the reasons.
@@ -70,14 +70,14 @@ impl Reloaders {
     pub fn with_entries(
         self,
         block: &'static str,
-        apply: impl Fn(&Arc<Config>) -> Vec<Cause> + Send + Sync + 'static,
+        apply: impl Fn(&Arc<Config>) -> Vec<ReloadCause> + Send + Sync + 'static,
     ) -> Reloaders {
         self.with(block, Arc::new(Function(apply)))
     }
 
     /// Appends a reloader that only validates configurations.
     #[must_use]
-    pub fn with_check(self, name: &'static str, check: fn(&Config) -> Result<(), Cause>) -> Reloaders {
+    pub fn with_check(self, name: &'static str, check: fn(&Config) -> Result<(), ReloadCause>) -> Reloaders {
         self.with(name, Arc::new(Check(check)))
     }
 
@@ -90,25 +90,25 @@ impl Reloaders {
 
 struct Function<F>(F);
 
-impl<F: Fn(&Arc<Config>) -> Vec<Cause> + Send + Sync> Reloader for Function<F> {
+impl<F: Fn(&Arc<Config>) -> Vec<ReloadCause> + Send + Sync> Reloader for Function<F> {
     fn prepare<'a>(
         &'a self,
         config: &'a Arc<Config>,
         _: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
-        let commit = async move { Report { entries: (self.0)(config), ..Report::default() } };
+    ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>> {
+        let commit = async move { ReloadReport { entries: (self.0)(config), ..ReloadReport::default() } };
         ready(Ok(commit.boxed())).boxed()
     }
 }
 
-struct Check(fn(&Config) -> Result<(), Cause>);
+struct Check(fn(&Config) -> Result<(), ReloadCause>);
 
 impl Reloader for Check {
     fn prepare<'a>(
         &'a self,
         config: &'a Arc<Config>,
         _: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
-        ready((self.0)(config).map(|()| ready(Report::default()).boxed())).boxed()
+    ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>> {
+        ready((self.0)(config).map(|()| ready(ReloadReport::default()).boxed())).boxed()
     }
 }

@@ -9,7 +9,7 @@ use model::DurationMs;
 
 /// The configuration file, and the values of flags that the file can override.
 #[derive(Clone, Debug)]
-pub struct Source {
+pub struct ConfigSource {
     pub file: PathBuf,
     /// `--storage.tsdb.retention.time`. Zero keeps blocks forever.
     pub retention: DurationMs,
@@ -24,12 +24,12 @@ pub struct Source {
     pub expanded_variable: Option<fn(&str) -> Option<String>>,
 }
 
-impl Source {
+impl ConfigSource {
     /// A file without defaults for the retention, without automatic reloads and without environment variables.
-    pub fn new(file: &Path) -> Source {
+    pub fn new(file: &Path) -> ConfigSource {
         let retention = DurationMs::ZERO;
         let retention_size = ByteSize(0);
-        Source {
+        ConfigSource {
             file: file.to_owned(),
             retention,
             retention_size,
@@ -119,7 +119,7 @@ mod tests {
         let file = folder.path().join("a.yml");
         let job = "scrape_configs: [{job_name: a, static_configs: [{targets: ['http://a:1/metrics']}]}]";
         std::fs::write(&file, job).unwrap();
-        let text = storage::chain(&Source::new(&file).load().unwrap_err());
+        let text = storage::chain(&ConfigSource::new(&file).load().unwrap_err());
         assert!(text.contains("leave out the scheme and the path"), "{text}");
         assert_eq!(text.matches("is not a valid hostname").count(), 1, "{text}");
     }

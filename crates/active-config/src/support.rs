@@ -3,7 +3,7 @@
 use config::{Config, HttpClientConfig, UnsupportedBlock};
 use httpclient::{Client, EnvironmentProxy};
 
-use crate::Cause;
+use crate::ReloadCause;
 
 /// The remote write authentication method that Narthex does not support.
 const UNSUPPORTED_CREDENTIALS: &str = "azuread.certificate";
@@ -16,7 +16,7 @@ pub enum UnusableBlock {
     )]
     Credentials(&'static str),
     #[error("{block}: {cause}")]
-    Client { block: String, cause: Cause },
+    Client { block: String, cause: ReloadCause },
 }
 
 /// Returns an error if a `remote_write` entry is unusable. The server starts despite such entries.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::signal::unix::Signal;
 
-use crate::{ActiveConfig, Source, files};
+use crate::{ActiveConfig, ConfigSource, files};
 
 /// Minimum interval between checks for a changed configuration, as in Prometheus.
 const RELOAD_INTERVAL_MIN: Duration = Duration::from_secs(1);
@@ -58,13 +58,13 @@ pub(crate) struct Fingerprint {
 }
 
 impl Fingerprint {
-    pub(crate) fn take(source: &Source) -> Fingerprint {
+    pub(crate) fn take(source: &ConfigSource) -> Fingerprint {
         let of_main_file = checksum([&source.file]);
         let patterns = source.patterns().unwrap_or_default();
         Fingerprint { of_main_file, of_named_files: checksum_of_matches(&patterns), patterns }
     }
 
-    fn is_outdated(&self, source: &Source) -> bool {
+    fn is_outdated(&self, source: &ConfigSource) -> bool {
         checksum([&source.file]) != self.of_main_file || checksum_of_matches(&self.patterns) != self.of_named_files
     }
 }

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use active_config::{Cause, Commit, Reloader, Report};
+use active_config::{ReloadCause, ReloadCommit, ReloadReport, Reloader};
 use config::{Config, EndpointConfig};
 use discovery::MonitoringObject;
 use futures::FutureExt;
@@ -164,7 +164,7 @@ impl Endpoints {
     }
 
     /// Starts new sources and `remote_read` entries, and keeps unchanged ones with their state.
-    fn configure(&self, config: &Config) -> Result<(ConfiguredSources, Report), Cause> {
+    fn configure(&self, config: &Config) -> Result<(ConfiguredSources, ReloadReport), ReloadCause> {
         let before = self.configured();
         let (entries, is_file_blank) = self.entries()?;
         if is_file_blank && before.is_loaded && !before.is_file_blank {
@@ -188,7 +188,7 @@ impl Endpoints {
                 });
             }
         }
-        let mut report = Report::default();
+        let mut report = ReloadReport::default();
         for entry in &config.remote_read {
             let labels =
                 if entry.filter_external_labels { config.global.external_labels.clone() } else { Labels::empty() };
@@ -254,8 +254,8 @@ impl Reloader for Endpoints {
         &'a self,
         config: &'a Arc<Config>,
         _: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
-        let commit = move |(next, report): (ConfiguredSources, Report)| {
+    ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>> {
+        let commit = move |(next, report): (ConfiguredSources, ReloadReport)| {
             async move {
                 *self.configured.lock() = Arc::new(next);
                 report

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use active_config::{ActiveConfig, Cause, Commit, Reloader, Report};
+use active_config::{ActiveConfig, ReloadCause, ReloadCommit, ReloadReport, Reloader};
 use cluster::{RuleGroups, StoredRules};
 use config::Config;
 use config::rule_files::UnknownKeys;
@@ -206,7 +206,7 @@ impl Manager {
     }
 
     /// Checks what a configuration says about rules and alerts, and reads its rule files, without changing anything.
-    async fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::PreparedConfig), Cause> {
+    async fn check(&self, config: &Config) -> Result<(ConfiguredRules, notifier::PreparedConfig), ReloadCause> {
         let patterns = config.rule_files.clone();
         let options = self.load_options(config);
         let before =
@@ -416,7 +416,7 @@ impl Reloader for Manager {
         &'a self,
         config: &'a Arc<Config>,
         objects: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
+    ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>> {
         let commit = move |(mut rules, alerting): (ConfiguredRules, notifier::PreparedConfig)| {
             async move {
                 Arc::make_mut(&mut rules.sources).set_objects(objects);
@@ -425,7 +425,7 @@ impl Reloader for Manager {
                     let _entered = self.alert_thread.runtime.enter();
                     self.notifier.commit(alerting);
                 }
-                Report { objects: self.load_groups(configured.insert(rules)).await, ..Report::default() }
+                ReloadReport { objects: self.load_groups(configured.insert(rules)).await, ..ReloadReport::default() }
             }
             .boxed()
         };

@@ -14,7 +14,7 @@ mod status_routes;
 
 use std::sync::Arc;
 
-use active_config::{ActiveConfig, Reloaders, Source, SupportedParts};
+use active_config::{ActiveConfig, ConfigSource, Reloaders, SupportedParts};
 use axum::Router;
 use cluster::{ClusterMap, Incarnation, Role, Roles};
 use data_dir::DataDir;
@@ -57,7 +57,7 @@ pub(crate) struct Setup {
 }
 
 pub(crate) struct ConfigSetup {
-    pub(crate) source: Source,
+    pub(crate) source: ConfigSource,
     pub(crate) supported: SupportedParts,
     pub(crate) enable_lifecycle: bool,
 }
@@ -68,7 +68,7 @@ impl Setup {
         Setup { roles: Roles::one(role), flags: flags.clone(), values, memory, config: None, voter: None }
     }
 
-    pub(crate) fn with_config(self, flags: &ConfigFlags, source: Source, supported: SupportedParts) -> Setup {
+    pub(crate) fn with_config(self, flags: &ConfigFlags, source: ConfigSource, supported: SupportedParts) -> Setup {
         Setup { config: Some(ConfigSetup { source, supported, enable_lifecycle: flags.enable_lifecycle }), ..self }
     }
 

@@ -423,7 +423,7 @@ impl CheckConfig {
                 .filter(|block| block.block != "remote_write")
                 .collect()
             },
-            first_variable: &|file| active_config::Source::new(file.as_ref()).unexpanded_variable(),
+            first_variable: &|file| active_config::ConfigSource::new(file.as_ref()).unexpanded_variable(),
             variable: &environment::variable,
         };
         check_config::run(&self.files, &checks, targets, console)

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::fmt::Display;
 use std::sync::Arc;
 
-use active_config::{Cause, Commit, Reloader, Report};
+use active_config::{ReloadCause, ReloadCommit, ReloadReport, Reloader};
 use config::{Config, ScrapeConfig};
 use discovery::{Contribution, MonitoringObject, Refusal};
 use futures::FutureExt;
@@ -17,13 +17,13 @@ impl Reloader for Scraper {
         &'a self,
         config: &'a Arc<Config>,
         objects: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
+    ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>> {
         async move {
             let monitored = MonitoredJobs::read(objects.iter(), config);
             let prepared = self.prepare_jobs(config, &monitored.jobs).await?;
             let commit = async move {
                 let errors = self.commit_jobs(prepared).await;
-                Report { objects: monitored.refusals(&errors), ..Report::default() }
+                ReloadReport { objects: monitored.refusals(&errors), ..ReloadReport::default() }
             };
             Ok(commit.boxed())
         }

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 
 use super::*;
-use crate::{Commit, Reloader, Report};
+use crate::{ReloadCommit, ReloadReport, Reloader};
 
 /// Rejects configurations with rule files.
 struct WithoutRules;
@@ -17,8 +17,8 @@ impl Reloader for WithoutRules {
         &'a self,
         config: &'a Arc<Config>,
         _: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Result<Commit<'a>, Cause>> {
-        let commit = ready(Report::default()).boxed();
+    ) -> BoxFuture<'a, Result<ReloadCommit<'a>, ReloadCause>> {
+        let commit = ready(ReloadReport::default()).boxed();
         ready(if config.rule_files.is_empty() { Ok(commit) } else { Err("no rules".into()) }).boxed()
     }
 }
@@ -29,7 +29,7 @@ fn counting() -> (Reloaders, watch::Receiver<u32>) {
     (Reloaders::default().with_fn("count", move |_| count.send_modify(|count| *count += 1)), counted)
 }
 
-async fn start(source: Source, text: &str, reloaders: Reloaders) -> (Arc<ActiveConfig>, watch::Sender<bool>) {
+async fn start(source: ConfigSource, text: &str, reloaders: Reloaders) -> (Arc<ActiveConfig>, watch::Sender<bool>) {
     std::fs::write(&source.file, text).unwrap();
     let active = ActiveConfig::load(source, SupportedParts::default(), &Process::default()).unwrap();
     let (stop, stopped) = watch::channel(false);
@@ -37,8 +37,8 @@ async fn start(source: Source, text: &str, reloaders: Reloaders) -> (Arc<ActiveC
     (active, stop)
 }
 
-fn source(folder: &Path) -> Source {
-    Source::new(&folder.join("prometheus.yml"))
+fn source(folder: &Path) -> ConfigSource {
+    ConfigSource::new(&folder.join("prometheus.yml"))
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn a_variable_without_its_flag_is_reported() {
     let text = "# %{COMMENT}\nglobal: {external_labels: {site: '%{SITE}'}}";
     let (active, _stop) = start(source(folder.path()), text, Reloaders::default()).await;
     assert_eq!(active.last_reload().notices[0].text, "%{SITE} is not replaced without --config.expand-env.");
-    let expanding = Source { expanded_variable: Some(|_| Some("eu".to_owned())), ..source(folder.path()) };
+    let expanding = ConfigSource { expanded_variable: Some(|_| Some("eu".to_owned())), ..source(folder.path()) };
     let (active, _stop) = start(expanding, text, Reloaders::default()).await;
     assert!(active.last_reload().notices.is_empty());
 }
@@ -101,7 +101,7 @@ async fn a_missing_mechanism_of_discovery_is_a_warning() {
 #[tokio::test(start_paused = true)]
 async fn a_changed_file_is_reloaded() {
     let folder = tempfile::tempdir().unwrap();
-    let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
+    let source = ConfigSource { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
     let file = source.file.clone();
     let rules = folder.path().join("a.rules");
     let (reloaders, mut applied) = counting();
@@ -119,7 +119,7 @@ async fn a_changed_file_is_reloaded() {
 #[tokio::test(start_paused = true)]
 async fn a_newly_named_file_that_is_broken_is_loaded_once_it_is_mended() {
     let folder = tempfile::tempdir().unwrap();
-    let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
+    let source = ConfigSource { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
     let (active, _stop) = start(source, "", Reloaders::default()).await;
     std::fs::write(&active.source.file, "scrape_config_files: [jobs.yml]").unwrap();
     for (text, jobs) in [("scrape_configs: [{job: a}]", 0), ("scrape_configs: [{job_name: a}]", 1)] {
@@ -132,7 +132,7 @@ async fn a_newly_named_file_that_is_broken_is_loaded_once_it_is_mended() {
 #[tokio::test(start_paused = true)]
 async fn a_change_while_the_process_starts_is_reloaded() {
     let folder = tempfile::tempdir().unwrap();
-    let source = Source { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
+    let source = ConfigSource { auto_reload: Some(Duration::from_secs(30)), ..source(folder.path()) };
     std::fs::write(&source.file, "").unwrap();
     let active = ActiveConfig::load(source, SupportedParts::default(), &Process::default()).unwrap();
     std::fs::write(&active.source.file, "scrape_configs: [{job_name: a}]").unwrap();

@@ -147,7 +147,7 @@ impl Source {
         settings: Settings,
         dependencies: &discovery::Dependencies,
         shared: Shared,
-    ) -> Result<Source, active_config::Cause> {
+    ) -> Result<Source, active_config::ReloadCause> {
         let Settings { mechanism, entry, ring } = settings.clone();
         let client = Client::new(&entry.http_client, &dependencies.environment, &dependencies.user_agent)?.for_grpc();
         let rules = relabel::compile(&entry.relabel_configs)?;

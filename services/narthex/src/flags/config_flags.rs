@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_config::{ActiveConfig, ReloadError, Source, SupportedParts};
+use active_config::{ActiveConfig, ConfigSource, ReloadError, SupportedParts};
 use clap::Args;
 use config::LoadError;
 use process::Process;
@@ -39,14 +39,19 @@ impl ConfigFlags {
     }
 
     /// For a node of a cluster. Only flags of the compactor say how long its blocks are kept.
-    pub(crate) fn source(&self) -> Source {
+    pub(crate) fn source(&self) -> ConfigSource {
         let auto_reload = self.auto_reload.then_some(self.auto_reload_interval);
         let expanded_variable = self.expand_env.then_some(environment::expanded_variable as fn(&str) -> _);
-        Source { auto_reload, expanded_variable, variable: environment::variable, ..Source::new(self.file()) }
+        ConfigSource {
+            auto_reload,
+            expanded_variable,
+            variable: environment::variable,
+            ..ConfigSource::new(self.file())
+        }
     }
 
     pub(crate) fn load_source(
-        source: Source,
+        source: ConfigSource,
         supported: SupportedParts,
         process: &Process,
     ) -> anyhow::Result<Arc<ActiveConfig>> {

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use active_config::Cause;
+use active_config::ReloadCause;
 use anyhow::Context;
 use bucket::{Binding, Blocks, Bucket, Move};
 use cluster::{ClusterId, Feature, Features, Incarnation};
@@ -225,7 +225,9 @@ impl StorageParts {
         node.reload(|reloaders| {
             writer_reloader(reloaders, &writer)
                 .with_channel("storage", reloaded)
-                .with_entries("remote_write", move |config| sender.apply(config).into_iter().map(Cause::from).collect())
+                .with_entries("remote_write", move |config| {
+                    sender.apply(config).into_iter().map(ReloadCause::from).collect()
+                })
         });
         node.shared.writer = Some(writer);
         node.set_settled_time(local.time.clone());

@@ -8,7 +8,7 @@ mod tests;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use active_config::Peers;
+use active_config::ConfigPeers;
 use anyhow::anyhow;
 use axum::Router;
 use axum::extract::Request;
@@ -326,7 +326,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
     }
     if let Some(config) = node.config.clone() {
         let Own { cluster, replica } = member.own.clone();
-        let peers = Peers { cluster, own: replica.node, map: node.map.clone(), dialer: member.dialer.clone() };
+        let peers = ConfigPeers { cluster, own: replica.node, map: node.map.clone(), dialer: member.dialer.clone() };
         services.add_service(config.share_reloads(peers));
         node.parts.status.push(Box::new(move |status| config.report_files(&mut status.work)));
     }

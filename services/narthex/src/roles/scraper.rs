@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use active_config::{Source, SupportedParts};
+use active_config::{ConfigSource, SupportedParts};
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
@@ -44,7 +44,8 @@ pub(crate) struct ScraperFlags {
 
 pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()> {
     let setup = Setup::of(Role::Scraper, &flags.node, values, flags.memory.open(limits::Role::Scraper));
-    let source = Source { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
+    let source =
+        ConfigSource { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
     node::run(setup.with_config(&flags.config, source, SupportedParts::default()), async |node| add(node, flags).await)
 }
 

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use active_config::Source;
+use active_config::ConfigSource;
 use anyhow::ensure;
 use clap::{Arg, ArgMatches, Args};
 use compactor::BlockLocation;
@@ -159,13 +159,19 @@ impl AllFlags {
     }
 
     /// Prometheus' feature `auto-reload-config` means the same as `--config.auto-reload`.
-    pub(crate) fn config_source(&self) -> Source {
+    pub(crate) fn config_source(&self) -> ConfigSource {
         let source = self.config.source();
         let by_feature = self.query.enables("auto-reload-config").then_some(self.config.auto_reload_interval);
         let retention = self.retention.time();
         let retention_size = self.retention.size;
         let scrape_features = scrape_features(&self.query.enable_feature);
-        Source { retention, retention_size, scrape_features, auto_reload: source.auto_reload.or(by_feature), ..source }
+        ConfigSource {
+            retention,
+            retention_size,
+            scrape_features,
+            auto_reload: source.auto_reload.or(by_feature),
+            ..source
+        }
     }
 
     pub(crate) fn block_location(&self) -> BlockLocation {
