@@ -10,8 +10,8 @@ use overview::{Observation, restart_obstacles};
 use proto::v1::Voter;
 
 use crate::drain::missing_copies;
-use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, reported_status, samples};
-use crate::{ControlPlane, Error, print};
+use crate::ingesters::{ClusterSnapshot, PROGRESS_INTERVAL, reported_status, samples};
+use crate::{AdminClient, Error, print};
 
 /// The result of the restart check for a cluster that has no redundancy to protect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub enum Unreplicated {
     Pass,
 }
 
-impl ControlPlane {
+impl AdminClient {
     /// Succeeds as soon as every group and the Raft quorum can lose a member. Fails with the reasons after `wait`.
     pub async fn check_restart(&self, wait: Duration, unreplicated: Unreplicated) -> Result<(), Error> {
         let started = Instant::now();
@@ -82,7 +82,7 @@ impl ControlPlane {
     }
 
     /// Which nodes respond. Empty behind a port forward, where no node is reachable at its advertised address.
-    async fn probe(&self, snapshot: &Snapshot, voters: &[Voter]) -> BTreeMap<NodeId, bool> {
+    async fn probe(&self, snapshot: &ClusterSnapshot, voters: &[Voter]) -> BTreeMap<NodeId, bool> {
         let mut probes = probe_nodes(&snapshot.map, &self.cluster, &self.dialer).await;
         if !probes.values().any(|responds| *responds) {
             return BTreeMap::new();
@@ -99,8 +99,8 @@ impl ControlPlane {
 
 /// Describes the members that lack samples of their peers. Under load, each member lags briefly, so `caught_up`
 /// remembers the members that were complete in an earlier round.
-fn lagging_members(snapshot: &Snapshot, caught_up: &mut BTreeSet<NodeId>) -> Vec<String> {
-    let Snapshot { map, replication, .. } = snapshot;
+fn lagging_members(snapshot: &ClusterSnapshot, caught_up: &mut BTreeSet<NodeId>) -> Vec<String> {
+    let ClusterSnapshot { map, replication, .. } = snapshot;
     let mut lines = Vec::new();
     for group in map.groups_in_use() {
         for replica in group.newest().members.iter().map(|member| &member.replica) {
@@ -116,7 +116,7 @@ fn lagging_members(snapshot: &Snapshot, caught_up: &mut BTreeSet<NodeId>) -> Vec
     lines
 }
 
-fn removal_obstacle(snapshot: &Snapshot, voters: &[Voter], node: &NodeId) -> Option<String> {
+fn removal_obstacle(snapshot: &ClusterSnapshot, voters: &[Voter], node: &NodeId) -> Option<String> {
     let map = &snapshot.map;
     if let Some(group) = map.group_of(node) {
         let id = group.id();

@@ -16,7 +16,7 @@ use crate::Error;
 const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A client for the rulers of a cluster.
-pub struct ControlPlane {
+pub struct AdminClient {
     pub(crate) cluster: String,
     pub(crate) dialer: Dialer,
     pub(crate) caller: Caller,
@@ -30,13 +30,13 @@ pub(crate) struct RulerReply {
     pub(crate) status: StatusReply,
 }
 
-impl ControlPlane {
+impl AdminClient {
     /// One running ruler among `addresses` is enough. `timeout` is how long the control plane may take for a request.
-    pub fn new(cluster: &str, addresses: &[String], dialer: Dialer, timeout: Duration) -> ControlPlane {
+    pub fn new(cluster: &str, addresses: &[String], dialer: Dialer, timeout: Duration) -> AdminClient {
         // Without a cluster map, the caller uses these addresses and the leader that they name.
         let (_, map) = watch::channel(Arc::default());
         let caller = Caller::new(dialer.clone(), addresses, map);
-        ControlPlane { cluster: cluster.to_owned(), dialer, caller, timeout, addresses: addresses.to_vec() }
+        AdminClient { cluster: cluster.to_owned(), dialer, caller, timeout, addresses: addresses.to_vec() }
     }
 
     /// Fails with the cause for each address, unless a ruler responds within `timeout`. Later calls wait much longer,

@@ -5,13 +5,13 @@ use std::time::Instant;
 use cluster::{ClusterMap, Feature, Group, GroupId, NodeId, NodeState, Replica};
 use proto::v1::{DrainReply, DrainRequest};
 
-use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress, reported_status, samples};
-use crate::{CallError, ControlPlane, Error, Safety, print};
+use crate::ingesters::{ClusterSnapshot, PROGRESS_INTERVAL, copy_progress, reported_status, samples};
+use crate::{AdminClient, CallError, Error, Safety, print};
 
 const WITHOUT_LEARNERS: &str = "the feature `learners` is not enabled yet: writes need all other members until the new \
     one is filled, and the drained ingester is a spare if it is started again";
 
-impl ControlPlane {
+impl AdminClient {
     /// Replaces an ingester with the spare `to`, or with any spare in its zone, and prints the progress.
     pub async fn drain_node(&self, node: &NodeId, to: Option<&NodeId>, safety: Safety) -> Result<(), Error> {
         let id = self.begin_drain(node, to, safety).await?;
@@ -115,7 +115,7 @@ fn is_member(group: &Group, node: &NodeId) -> bool {
 }
 
 /// What the drain of a node in this group does, or waits for.
-fn progress(snapshot: &Snapshot, group: &Group, node: &NodeId) -> Result<String, Error> {
+fn progress(snapshot: &ClusterSnapshot, group: &Group, node: &NodeId) -> Result<String, Error> {
     if is_member(group, node) && !snapshot.map.is_node_drained(node) {
         return Err(Error::StaysMember { group: group.id(), node: node.clone() });
     }
@@ -124,8 +124,8 @@ fn progress(snapshot: &Snapshot, group: &Group, node: &NodeId) -> Result<String,
 
 /// Explains why a group's samples are not known to be safe without the node that has left it. `None` if a majority of
 /// the members is running with all samples, and no member is still copying. The map alone does not show that.
-pub(crate) fn missing_copies(snapshot: &Snapshot, id: GroupId) -> Option<String> {
-    let Snapshot { map, replication, .. } = snapshot;
+pub(crate) fn missing_copies(snapshot: &ClusterSnapshot, id: GroupId) -> Option<String> {
+    let ClusterSnapshot { map, replication, .. } = snapshot;
     let Some(group) = map.group(id) else { return Some(format!("waiting: the rulers do not know group {id}")) };
     let mut complete = 0;
     let mut lines = Vec::new();

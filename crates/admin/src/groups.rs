@@ -8,9 +8,9 @@ use process::clock;
 use proto::v1::{DrainRequest, Replication};
 
 use crate::ingesters::PROGRESS_INTERVAL;
-use crate::{ControlPlane, Error, Safety, print};
+use crate::{AdminClient, Error, Safety, print};
 
-impl ControlPlane {
+impl AdminClient {
     /// Drains a group, and shows the progress until its nodes can be shut down.
     pub async fn drain_group(&self, group: GroupId, safety: Safety) -> Result<(), Error> {
         let force = safety == Safety::Force;

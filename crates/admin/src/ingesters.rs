@@ -13,7 +13,7 @@ use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
 use serde_json::json;
 
 use crate::control_plane::RulerReply;
-use crate::{ControlPlane, Error, groups, homes};
+use crate::{AdminClient, Error, groups, homes};
 
 /// How often the progress of a replacement is read.
 pub(crate) const PROGRESS_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const NOT_ENABLED: &str = "no ingester is replaced until the feature member-repl
     have run a version that has it for --cluster.downgrade-window\n";
 
 /// The cluster as the leader of the control plane knows it.
-pub(crate) struct Snapshot {
+pub(crate) struct ClusterSnapshot {
     pub(crate) map: std::sync::Arc<ClusterMap>,
     pub(crate) age: Option<Duration>,
     pub(crate) replication: Replication,
@@ -33,7 +33,7 @@ pub(crate) struct Snapshot {
     pub(crate) probes: Option<BTreeMap<NodeId, bool>>,
 }
 
-impl Snapshot {
+impl ClusterSnapshot {
     /// The state to print for a node whose state in the map is `recorded`.
     fn state(&self, id: &NodeId, recorded: &'static str) -> &'static str {
         match &self.probes {
@@ -44,13 +44,13 @@ impl Snapshot {
     }
 }
 
-impl ControlPlane {
-    pub(crate) async fn snapshot(&self) -> Result<Snapshot, Error> {
+impl AdminClient {
+    pub(crate) async fn snapshot(&self) -> Result<ClusterSnapshot, Error> {
         self.snapshot_of(self.status_within(self.timeout).await?, self.timeout).await
     }
 
     /// Adds the cluster map to the status of a ruler.
-    pub(crate) async fn snapshot_of(&self, reply: RulerReply, timeout: Duration) -> Result<Snapshot, Error> {
+    pub(crate) async fn snapshot_of(&self, reply: RulerReply, timeout: Duration) -> Result<ClusterSnapshot, Error> {
         let RulerReply { address, status } = reply;
         // The ruler that has just responded comes first, because a hung ruler can use up the timeout.
         let addresses = [vec![address], self.addresses.clone()].concat();
@@ -64,7 +64,7 @@ impl ControlPlane {
         let map = map.map_err(|_| Error::NoMap)?.clone();
         let problems = decode_problems(status.problems, clock::now());
         let replication = status.replication.unwrap_or_default();
-        Ok(Snapshot {
+        Ok(ClusterSnapshot {
             map,
             age: held.age(),
             problems,
@@ -76,8 +76,8 @@ impl ControlPlane {
     }
 }
 
-pub(crate) fn as_json(snapshot: &Snapshot) -> serde_json::Value {
-    let Snapshot { map, age, replication, compactors, problems, summaries, .. } = snapshot;
+pub(crate) fn as_json(snapshot: &ClusterSnapshot) -> serde_json::Value {
+    let ClusterSnapshot { map, age, replication, compactors, problems, summaries, .. } = snapshot;
     let mut data = map_as_json(map, *age, None);
     add_replication(&mut data, map, Some(replication));
     add_compactors(&mut data, compactors);
@@ -99,8 +99,8 @@ pub(crate) fn as_json(snapshot: &Snapshot) -> serde_json::Value {
     data
 }
 
-pub(crate) fn as_table(snapshot: &Snapshot) -> String {
-    let Snapshot { map, replication, .. } = snapshot;
+pub(crate) fn as_table(snapshot: &ClusterSnapshot) -> String {
+    let ClusterSnapshot { map, replication, .. } = snapshot;
     let noun = if map.has_only_equal_nodes() { "NODE" } else { "INGESTER" };
     let mut rows = vec![["GROUP", noun, "ZONE", "STATE", "SAMPLES"].map(str::to_owned)];
     let row = |group: String, id: &NodeId, node: &Node, samples: String| {
@@ -162,7 +162,7 @@ fn load(replication: &Replication) -> String {
 }
 
 /// A paragraph with a row for each all-in-one node. Empty if there is none.
-fn equal_nodes(snapshot: &Snapshot) -> String {
+fn equal_nodes(snapshot: &ClusterSnapshot) -> String {
     let row = |machine: Machine<'_>| {
         let disk = machine.summary.filter(|summary| summary.disk_bytes > 0);
         let gibibytes = |bytes: u64| bytes as f64 / f64::from(1 << 30);
@@ -212,7 +212,7 @@ fn versions(map: &ClusterMap) -> String {
 }
 
 /// A paragraph with the single-role nodes other than ingesters, by role. Empty if there is none.
-fn other_nodes(snapshot: &Snapshot) -> String {
+fn other_nodes(snapshot: &ClusterSnapshot) -> String {
     let map = &snapshot.map;
     let mut rows = vec![["ROLE", "NODE", "ZONE", "STATE", "ADDRESS"].map(str::to_owned)];
     for role in Role::ALL.into_iter().filter(|role| *role != Role::Ingester) {
@@ -242,8 +242,8 @@ pub(crate) fn aligned<const N: usize>(rows: &[[String; N]]) -> String {
 }
 
 /// Describes the progress of a group's new member, and what replacements wait for.
-pub(crate) fn copy_progress(snapshot: &Snapshot, group: &Group) -> String {
-    let Snapshot { map, replication, .. } = snapshot;
+pub(crate) fn copy_progress(snapshot: &ClusterSnapshot, group: &Group) -> String {
+    let ClusterSnapshot { map, replication, .. } = snapshot;
     let joining = group.joining().and_then(|joining| {
         Some(format!("{}: {}", joining.node, samples(map, group, joining, map.node(&joining.node)?, replication)))
     });
@@ -353,7 +353,8 @@ mod tests {
             FormatStatus { wanted: "parquet".into(), parquet_blocks: 2, pending_conversions: 3, saved_bytes: 4 << 20 };
         let status = Some(CompactorStatus { formats: Some(formats), ..CompactorStatus::default() });
         let compactors = vec![CompactorReport { node: "c".into(), status }, CompactorReport::default()];
-        let table = as_table(&Snapshot { compactors, ..crate::test_cluster::TestCluster::new("a@z1", 1).snapshot() });
+        let table =
+            as_table(&ClusterSnapshot { compactors, ..crate::test_cluster::TestCluster::new("a@z1", 1).snapshot() });
         assert!(
             table.contains("\nc: 2 Parquet blocks save about 4 MiB; 3 blocks wait for the format parquet\n"),
             "{table}"
@@ -394,7 +395,7 @@ mod tests {
             report("ingester-3", copying),
         ];
         let replication = Replication { members, waiting: vec!["a reason".into()], ..Default::default() };
-        let snapshot = Snapshot {
+        let snapshot = ClusterSnapshot {
             map: std::sync::Arc::new(state.map().clone()),
             age: None,
             replication,
@@ -422,7 +423,7 @@ version unknown: all nodes
 
         let Replica { node, incarnation } = replica("ingester-2");
         state.apply(state.applied() + 1, &Command::SetNodeState { node, incarnation, state: NodeState::Down });
-        let table = as_table(&Snapshot { map: std::sync::Arc::new(state.map().clone()), ..snapshot });
+        let table = as_table(&ClusterSnapshot { map: std::sync::Arc::new(state.map().clone()), ..snapshot });
         assert!(table.contains("ingester-2  z2    down   unknown"), "{table}");
     }
 
@@ -430,7 +431,8 @@ version unknown: all nodes
     fn without_a_leader_only_nodes_that_respond_are_up() {
         let mut cluster = crate::test_cluster::TestCluster::new("a@z1 b@z2", 2);
         cluster.join("s", "z1", Role::Store, 1);
-        let table = as_table(&Snapshot { probes: Some([(replica("a").node, true)].into()), ..cluster.snapshot() });
+        let table =
+            as_table(&ClusterSnapshot { probes: Some([(replica("a").node, true)].into()), ..cluster.snapshot() });
         for row in ["z1    up       unknown", "z2    unknown  unknown", "z1    unknown  s:1"] {
             assert!(table.contains(row), "{table}");
         }

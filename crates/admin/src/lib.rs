@@ -24,7 +24,7 @@ use cluster::{GroupId, NodeId};
 use membership::CallError;
 
 pub use checks::Unreplicated;
-pub use control_plane::ControlPlane;
+pub use control_plane::AdminClient;
 
 /// Whether a command may put samples or the control plane at risk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,9 +8,9 @@ use membership::CallError;
 use proto::v1::{LeaveRequest, ResetVoterRequest, StatusReply, Voter};
 
 use crate::recovery::progress;
-use crate::{ControlPlane, Error, Safety, print};
+use crate::{AdminClient, Error, Safety, print};
 
-impl ControlPlane {
+impl AdminClient {
     /// Continues from the one node of a group that has kept its disk, after the others have come back empty.
     pub async fn recover(&self, survivor: &NodeId, safety: Safety) -> Result<(), Error> {
         // If the survivor has no vote and the voters have a leader, only its group needs recovery.

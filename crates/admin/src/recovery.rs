@@ -5,10 +5,10 @@ use cluster::{Group, GroupId, Member, NodeId};
 use model::{TimeRange, TimestampMs};
 use proto::v1::{RecoverGroupRequest, RestoreMapRequest};
 
-use crate::ingesters::{PROGRESS_INTERVAL, Snapshot, copy_progress};
-use crate::{ControlPlane, Error, Safety, print};
+use crate::ingesters::{ClusterSnapshot, PROGRESS_INTERVAL, copy_progress};
+use crate::{AdminClient, Error, Safety, print};
 
-impl ControlPlane {
+impl AdminClient {
     /// Lets new rulers restore the newest cluster map that they have read.
     pub async fn restore_map(&self, safety: Safety) -> Result<(), Error> {
         let request = RestoreMapRequest { cluster: self.cluster.clone(), force: safety == Safety::Force };
@@ -78,8 +78,8 @@ impl ControlPlane {
 }
 
 /// Describes what a group waits for. `None` if it accepts writes.
-pub(crate) fn progress(snapshot: &Snapshot, id: GroupId) -> Option<String> {
-    let Snapshot { map, .. } = snapshot;
+pub(crate) fn progress(snapshot: &ClusterSnapshot, id: GroupId) -> Option<String> {
+    let ClusterSnapshot { map, .. } = snapshot;
     let group = map.group(id)?;
     let acknowledges = |member: &&Member| member.filled && cluster::is_up(map, &member.replica);
     let takes_writes = group.newest().members.iter().filter(acknowledges).count() >= replication::acks_needed(group);

@@ -13,13 +13,13 @@ use process::clock;
 use proto::v1::Replication;
 
 use crate::control_plane::RulerReply;
-use crate::ingesters::{Snapshot, as_json, as_table};
-use crate::{ControlPlane, Error, print};
+use crate::ingesters::{ClusterSnapshot, as_json, as_table};
+use crate::{AdminClient, Error, print};
 
 /// After this long without a leader, the command prints what any ruler knows.
 const LEADER_PATIENCE: Duration = Duration::from_secs(3);
 
-impl ControlPlane {
+impl AdminClient {
     /// `grpc_config_file` completes the recommended commands. Fails if no leader is elected within the timeout.
     pub async fn print_status(&self, grpc_config_file: Option<PathBuf>) -> Result<(), Error> {
         let status = match self.status_within(LEADER_PATIENCE.min(self.timeout)).await {
@@ -71,7 +71,7 @@ impl ControlPlane {
         &self,
         reply: RulerReply,
         grpc_config_file: Option<PathBuf>,
-    ) -> Result<(Overview, Snapshot), Error> {
+    ) -> Result<(Overview, ClusterSnapshot), Error> {
         let status = &reply.status;
         let ruler = status.voter.clone().unwrap_or_default();
         let has_leader = status.leader.as_ref().is_some_and(|leader| leader.id == ruler.id);
@@ -105,7 +105,7 @@ impl ControlPlane {
     }
 }
 
-fn details(snapshot: &Snapshot) -> String {
+fn details(snapshot: &ClusterSnapshot) -> String {
     problem_lines(&snapshot.problems) + as_table(snapshot).trim_end_matches('\n')
 }
 

@@ -7,7 +7,7 @@ use cluster::{
 };
 use proto::v1::{MemberReport, MemberStatus, Replication};
 
-use crate::ingesters::Snapshot;
+use crate::ingesters::ClusterSnapshot;
 
 #[derive(Default)]
 pub(crate) struct TestCluster {
@@ -62,9 +62,9 @@ impl TestCluster {
         self.replication.members.push(MemberReport { node: name.to_owned(), incarnation: 1, status: Some(status) });
     }
 
-    pub(crate) fn snapshot(&self) -> Snapshot {
+    pub(crate) fn snapshot(&self) -> ClusterSnapshot {
         let map = Arc::new(self.state.map().clone());
-        Snapshot {
+        ClusterSnapshot {
             map,
             age: None,
             replication: self.replication.clone(),

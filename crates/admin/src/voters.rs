@@ -6,9 +6,9 @@ use membership::CallError;
 use proto::v1::{AdmitVoterRequest, RemoveVoterRequest, StatusReply, Voter};
 use raft::VoterId;
 
-use crate::{ControlPlane, Error, Safety};
+use crate::{AdminClient, Error, Safety};
 
-impl ControlPlane {
+impl AdminClient {
     pub async fn print_voters(&self) -> Result<(), Error> {
         print(&self.status().await?)
     }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use admin::{ControlPlane, Safety, Unreplicated};
+use admin::{AdminClient, Safety, Unreplicated};
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use cluster::{GroupId, NodeId};
@@ -251,12 +251,12 @@ pub(crate) fn run(admin: Admin) -> anyhow::Result<()> {
 }
 
 impl ControlPlaneFlags {
-    async fn connect(&self) -> anyhow::Result<ControlPlane> {
+    async fn connect(&self) -> anyhow::Result<AdminClient> {
         let tls = self.tls_file().as_deref().map(grpc::tls::NodeTls::load).transpose()?;
         let dialer = tls.map_or_else(Dialer::default, |tls| tls.dialer());
         let name = self.cluster_name.clone().or_else(|| variable(CLUSTER_NAME_VARIABLE));
         let name = name.as_deref().unwrap_or("narthex");
-        let control_plane = ControlPlane::new(name, &self.addresses(), dialer, self.timeout.unwrap_or(TIMEOUT));
+        let control_plane = AdminClient::new(name, &self.addresses(), dialer, self.timeout.unwrap_or(TIMEOUT));
         control_plane.check_addresses(self.timeout.unwrap_or(CONNECT_TIMEOUT)).await?;
         Ok(control_plane)
     }
