@@ -3,7 +3,7 @@
 
 use std::hint::black_box;
 
-use batch::{Batch, BatchBuilder, BatchHeader, Column};
+use batch::{Batch, BatchBuilder, BatchHeader, SectionColumn};
 use bytes::Bytes;
 use chunkenc::{CounterReset, HistogramBuilder, XorEncoder, decode_xor};
 use exposition::{Format, Line, Outcome, Parser, ScrapeCache, Staleness};
@@ -290,7 +290,7 @@ fn parse_batch(rounds: u64) {
         let batch = Batch::parse(black_box(bytes.clone())).expect("the batch is good");
         let mut sum = 0.0;
         for column in batch.sections().flat_map(|section| section.columns()) {
-            if let Column::Floats(floats) = column {
+            if let SectionColumn::Floats(floats) = column {
                 floats.for_each_run(|_, samples| sum += samples.map(|(_, value)| value).sum::<f64>());
             }
         }

@@ -24,8 +24,8 @@ use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 use model::{PartitionId, SeriesId, TenantId};
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::parse::Cursor;
-use crate::{BATCH_BYTES_MAX, Batch, Column, ParseError};
+use crate::parse::BatchCursor;
+use crate::{BATCH_BYTES_MAX, Batch, ParseError, SectionColumn};
 use streams::{StreamReader, StreamWriter};
 
 const VERSION: u8 = 3;
@@ -75,7 +75,7 @@ impl Batch {
     pub fn float_ids(&self) -> Vec<SeriesId> {
         let mut ids = Vec::new();
         for column in self.sections().flat_map(|section| section.columns()) {
-            if let Column::Floats(floats) = column {
+            if let SectionColumn::Floats(floats) = column {
                 ids.extend(floats.ids());
             }
         }
@@ -86,7 +86,7 @@ impl Batch {
     /// know the series that this batch or one in `defined` defines, so they keep their full ids.
     pub fn to_message(&self, bytes: ShortIdBytes, defined: &mut DefinedSeries) -> Bytes {
         for section in self.sections().filter(|section| section.has_definitions()) {
-            if let Some(Column::Definitions(definitions)) = section.columns().next() {
+            if let Some(SectionColumn::Definitions(definitions)) = section.columns().next() {
                 defined.0.extend(definitions.map(|definition| definition.id));
             }
         }
@@ -238,7 +238,7 @@ impl<'a> CompactBatch<'a> {
     }
 
     fn expand(bytes: &'a [u8]) -> Option<CompactBatch<'a>> {
-        let mut c = Cursor(bytes.get(1..)?);
+        let mut c = BatchCursor(bytes.get(1..)?);
         let plain_len = take_len(&mut c).filter(|len| *len <= BATCH_BYTES_MAX)?;
         let checksum = u128::from_le_bytes(c.array()?);
         // A timestamp can take a few bytes more than in the plain form.
@@ -247,7 +247,7 @@ impl<'a> CompactBatch<'a> {
         let front = &bytes[..bytes.len() - c.0.len()];
         let key_bytes = Some(usize::from(c.u8()?)).filter(|bytes| *bytes <= ID_BYTES)?;
         let streams = [streams.take(&mut c)?, streams.take(&mut c)?, streams.take(&mut c)?];
-        let [mut gaps, mut full_ids, mut key_stream] = streams.each_ref().map(|stream| Cursor(stream));
+        let [mut gaps, mut full_ids, mut key_stream] = streams.each_ref().map(|stream| BatchCursor(stream));
 
         let count = id_columns.iter().map(|(_, column)| column.len() / ID_BYTES).sum();
         let mut keys = Vec::with_capacity(count);
@@ -278,7 +278,7 @@ impl<'a> CompactBatch<'a> {
     }
 }
 
-fn take_len(c: &mut Cursor<'_>) -> Option<usize> {
+fn take_len(c: &mut BatchCursor<'_>) -> Option<usize> {
     usize::try_from(take_uvarint(&mut c.0)?).ok()
 }
 

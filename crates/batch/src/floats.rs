@@ -3,7 +3,7 @@
 use model::SeriesId;
 use model::varint::{put_uvarint, put_varint, take_uvarint, take_varint};
 
-use crate::parse::Cursor;
+use crate::parse::BatchCursor;
 
 /// The float samples of a section: runs of samples, each of one series.
 #[derive(Clone, Copy, Debug)]
@@ -67,7 +67,7 @@ impl<'a> FloatColumn<'a> {
     /// Locates the parts of a column. Returns `None` if their lengths do not match. Only checks the counts, not the
     /// content.
     pub(crate) fn read(bytes: &'a [u8], base: i64) -> Option<FloatColumn<'a>> {
-        let mut c = Cursor(bytes);
+        let mut c = BatchCursor(bytes);
         let run_count = usize::try_from(take_uvarint(&mut c.0)?).ok()?;
         let beyond = usize::try_from(take_uvarint(&mut c.0)?).ok()?;
         let ids = c.take(run_count.checked_mul(16)?)?;

@@ -2,7 +2,7 @@
 
 use model::{Metadata, PartitionId, SeriesId, TenantId};
 
-use crate::{Batch, BatchBuilder, BatchHeader, Column, CompactBatch, DefinedSeries, ShortIdBytes};
+use crate::{Batch, BatchBuilder, BatchHeader, CompactBatch, DefinedSeries, SectionColumn, ShortIdBytes};
 
 /// Fuzzes the compact form. Its checksum is verified after all of it is decoded, and `fuzz_batch` covers the rest.
 pub fn fuzz_compact(bytes: &[u8]) {
@@ -51,20 +51,20 @@ pub fn fuzz_batch(bytes: &[u8]) {
     for section in batch.sections() {
         for column in section.columns() {
             match column {
-                Column::Definitions(all) => {
+                SectionColumn::Definitions(all) => {
                     all.for_each(|d| builder.define(section.partition, d.id, d.labels.as_bytes()));
                 }
-                Column::Floats(floats) => floats.for_each_run(|id, samples| {
+                SectionColumn::Floats(floats) => floats.for_each_run(|id, samples| {
                     samples.for_each(|(t, v)| builder.push(section.partition, id, t, v));
                 }),
-                Column::Histograms(all) => all.for_each(|h| {
+                SectionColumn::Histograms(all) => all.for_each(|h| {
                     builder.value(section.partition, h.id, h.timestamp, &h.value);
                 }),
-                Column::Exemplars(all) => all.for_each(|e| {
+                SectionColumn::Exemplars(all) => all.for_each(|e| {
                     let labels = e.labels.to_labels();
                     builder.exemplar(section.partition, e.id, e.timestamp, e.value, &labels);
                 }),
-                Column::Metadata(all) => {
+                SectionColumn::Metadata(all) => {
                     all.for_each(|m| builder.metadata(section.partition, &m.name, &m.metadata));
                 }
             }
@@ -106,8 +106,10 @@ fn walk(batch: &Batch) -> Vec<(String, u32, u128, i64, u64)> {
     for section in batch.sections() {
         for column in section.columns() {
             match column {
-                Column::Definitions(all) => all.for_each(|d| assert!(d.labels.to_labels().iter().count() < 1 << 20)),
-                Column::Floats(floats) => {
+                SectionColumn::Definitions(all) => {
+                    all.for_each(|d| assert!(d.labels.to_labels().iter().count() < 1 << 20))
+                }
+                SectionColumn::Floats(floats) => {
                     assert_eq!(floats.ids().count(), floats.run_count());
                     floats.for_each_run(|id, run| {
                         let of = |(t, v): (i64, f64)| {
@@ -116,12 +118,12 @@ fn walk(batch: &Batch) -> Vec<(String, u32, u128, i64, u64)> {
                         samples.extend(run.map(of));
                     });
                 }
-                Column::Histograms(all) => samples.extend(all.map(|h| {
+                SectionColumn::Histograms(all) => samples.extend(all.map(|h| {
                     let hash = xxhash_rust::xxh3::xxh3_64(format!("{:?}", h.value).as_bytes());
                     (section.tenant.to_string(), section.partition.0, h.id.0, h.timestamp, hash)
                 })),
-                Column::Exemplars(all) => drop(all.map(|e| e.labels.to_labels()).collect::<Vec<_>>()),
-                Column::Metadata(all) => drop(all.collect::<Vec<_>>()),
+                SectionColumn::Exemplars(all) => drop(all.map(|e| e.labels.to_labels()).collect::<Vec<_>>()),
+                SectionColumn::Metadata(all) => drop(all.collect::<Vec<_>>()),
             }
         }
     }

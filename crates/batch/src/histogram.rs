@@ -6,7 +6,7 @@ use model::{
     check_layout,
 };
 
-use crate::parse::Cursor;
+use crate::parse::BatchCursor;
 
 /// Maximum length of an encoded histogram, as estimated by [`histogram_bytes_max`].
 pub const HISTOGRAM_BYTES_MAX: usize = 256 << 10;
@@ -106,7 +106,7 @@ pub struct HistogramIter<'a> {
 impl HistogramIter<'_> {
     /// Reads an entry. Returns `None` if the bytes or the buckets are invalid.
     pub(crate) fn take_entry(&mut self) -> Option<HistogramEntry> {
-        let mut c = Cursor(self.bytes);
+        let mut c = BatchCursor(self.bytes);
         let id = c.id()?;
         let timestamp = i64::from_le_bytes(c.array()?);
         let hint = *HINTS.get(usize::from(c.u8()?))?;
@@ -139,7 +139,7 @@ impl HistogramIter<'_> {
             let sum = float(&mut c)?;
             let positive_spans = spans(&mut c)?;
             let negative_spans = spans(&mut c)?;
-            let delta = |c: &mut Cursor<'_>| take_varint(&mut c.0);
+            let delta = |c: &mut BatchCursor<'_>| take_varint(&mut c.0);
             let positive_buckets = list(&mut c, bucket_count(&positive_spans)?, 1, delta)?;
             let negative_buckets = list(&mut c, bucket_count(&negative_spans)?, 1, delta)?;
             SampleValue::Histogram(Box::new(Histogram {
@@ -180,16 +180,16 @@ impl Iterator for HistogramIter<'_> {
     }
 }
 
-fn float(c: &mut Cursor<'_>) -> Option<f64> {
+fn float(c: &mut BatchCursor<'_>) -> Option<f64> {
     c.u64().map(f64::from_bits)
 }
 
 /// Reads `count` items of at least `bytes_each` bytes. A corrupt count must not cause a large allocation.
 fn list<T>(
-    c: &mut Cursor<'_>,
+    c: &mut BatchCursor<'_>,
     count: usize,
     bytes_each: usize,
-    one: impl Fn(&mut Cursor<'_>) -> Option<T>,
+    one: impl Fn(&mut BatchCursor<'_>) -> Option<T>,
 ) -> Option<Vec<T>> {
     if count.checked_mul(bytes_each)? > c.0.len() {
         return None;
@@ -197,7 +197,7 @@ fn list<T>(
     (0..count).map(|_| one(c)).collect()
 }
 
-fn spans(c: &mut Cursor<'_>) -> Option<Vec<Span>> {
+fn spans(c: &mut BatchCursor<'_>) -> Option<Vec<Span>> {
     let count = usize::try_from(take_uvarint(&mut c.0)?).ok()?;
     list(c, count, 2, |c| {
         let offset = i32::try_from(take_varint(&mut c.0)?).ok()?;
@@ -206,7 +206,7 @@ fn spans(c: &mut Cursor<'_>) -> Option<Vec<Span>> {
     })
 }
 
-fn bounds(c: &mut Cursor<'_>) -> Option<Vec<f64>> {
+fn bounds(c: &mut BatchCursor<'_>) -> Option<Vec<f64>> {
     let count = usize::try_from(take_uvarint(&mut c.0)?).ok()?;
     list(c, count, 8, float)
 }

@@ -44,7 +44,7 @@ pub use compact::{CompactBatch, DefinedSeries, SeriesIndex, ShortIdBytes};
 pub use floats::FloatColumn;
 pub use histogram::{HISTOGRAM_BYTES_MAX, HistogramEntry, HistogramIter, histogram_bytes_max};
 pub use parse::{Batch, ParseError};
-pub use section::{Column, Definition, ExemplarEntry, MetadataEntry, Section, Sections};
+pub use section::{Definition, ExemplarEntry, MetadataEntry, Section, SectionColumn, Sections};
 
 use model::TenantId;
 

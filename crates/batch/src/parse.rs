@@ -36,7 +36,7 @@ pub struct Batch {
     base: i64,
     bytes: Bytes,
     /// The positions of the sections. Shared, because a batch is cloned for each replica that receives it.
-    places: Arc<[Place]>,
+    places: Arc<[SectionPosition]>,
     mint: i64,
     maxt: i64,
     sample_count: usize,
@@ -47,7 +47,7 @@ pub struct Batch {
 
 /// Position of a section in the bytes of a batch.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct SectionPosition {
     pub(crate) partition: PartitionId,
     /// The kinds of its columns.
     pub(crate) columns: u8,
@@ -56,9 +56,9 @@ pub(crate) struct Place {
     pub(crate) end: u32,
 }
 
-pub(crate) struct Cursor<'a>(pub(crate) &'a [u8]);
+pub(crate) struct BatchCursor<'a>(pub(crate) &'a [u8]);
 
-impl<'a> Cursor<'a> {
+impl<'a> BatchCursor<'a> {
     pub(crate) fn take(&mut self, n: usize) -> Option<&'a [u8]> {
         let (head, rest) = self.0.split_at_checked(n)?;
         self.0 = rest;
@@ -104,7 +104,7 @@ impl Batch {
         if bytes.len() > BATCH_BYTES_MAX {
             return Err(ParseError::TooLong { bytes: bytes.len() });
         }
-        let mut c = Cursor(&bytes);
+        let mut c = BatchCursor(&bytes);
         let version = c.u8().ok_or(ParseError::Malformed("empty"))?;
         if version != VERSION {
             return Err(ParseError::Version(version));
@@ -123,7 +123,7 @@ impl Batch {
             bytes: bytes.clone(),
             compact_front: Arc::default(),
         };
-        let mut places: Vec<Place> =
+        let mut places: Vec<SectionPosition> =
             Vec::with_capacity(usize::try_from(section_count.min(64)).expect("it is at most 64"));
         let mut scratch = Vec::new();
         for _ in 0..section_count {
@@ -143,21 +143,21 @@ impl Batch {
     fn check_section(
         &mut self,
         bytes_len: usize,
-        c: &mut Cursor<'_>,
+        c: &mut BatchCursor<'_>,
         scratch: &mut Vec<u8>,
-    ) -> Result<Place, ParseError> {
+    ) -> Result<SectionPosition, ParseError> {
         let partition = take_uvarint(&mut c.0).and_then(|partition| u32::try_from(partition).ok());
         let (partition, columns) = partition.zip(c.u8()).ok_or(ParseError::Malformed("section"))?;
         if let Some(unknown) = (kind::COUNT..8).find(|k| columns >> k & 1 == 1) {
             return Err(ParseError::Kind(unknown));
         }
-        let at = |c: &Cursor<'_>| u32::try_from(bytes_len - c.0.len()).expect("a batch is at most 1 MiB");
+        let at = |c: &BatchCursor<'_>| u32::try_from(bytes_len - c.0.len()).expect("a batch is at most 1 MiB");
         let begin = at(c);
         for k in kind::of(columns) {
             let column = c.sized_by_uvarint().ok_or(ParseError::Malformed("section"))?;
             self.check_column(k, column, scratch)?;
         }
-        Ok(Place { partition: PartitionId(partition), columns, begin, end: at(c) })
+        Ok(SectionPosition { partition: PartitionId(partition), columns, begin, end: at(c) })
     }
 
     fn check_column(&mut self, k: u8, bytes: &[u8], scratch: &mut Vec<u8>) -> Result<(), ParseError> {
@@ -220,18 +220,18 @@ impl Batch {
     }
 }
 
-pub(crate) fn read_header(c: &mut Cursor<'_>) -> Option<(BatchHeader, i64)> {
+pub(crate) fn read_header(c: &mut BatchCursor<'_>) -> Option<(BatchHeader, i64)> {
     let header = BatchHeader { group: c.u32()?, generation: c.u64()?, writer: c.u64()?, seq: c.u64()? };
     Some((header, i64::from_le_bytes(c.array()?)))
 }
 
-pub(crate) fn read_tenant(c: &mut Cursor<'_>) -> Option<TenantId> {
+pub(crate) fn read_tenant(c: &mut BatchCursor<'_>) -> Option<TenantId> {
     let len = c.u8()?;
     TenantId::new(std::str::from_utf8(c.take(usize::from(len))?).ok()?)
 }
 
 fn check_definitions(bytes: &[u8], tenant: &TenantId, scratch: &mut Vec<u8>) -> Result<(), ParseError> {
-    let mut c = Cursor(bytes);
+    let mut c = BatchCursor(bytes);
     while !c.0.is_empty() {
         let (id, packed) = c.id().zip(c.sized()).ok_or(ParseError::Malformed("definition"))?;
         PackedLabels::check(packed).ok_or(ParseError::Malformed("labels of a definition"))?;
@@ -246,7 +246,7 @@ fn check_definitions(bytes: &[u8], tenant: &TenantId, scratch: &mut Vec<u8>) -> 
 }
 
 fn check_exemplars(bytes: &[u8]) -> Result<(), ParseError> {
-    let mut c = Cursor(bytes);
+    let mut c = BatchCursor(bytes);
     while !c.0.is_empty() {
         let ok = c.id().is_some() && c.u64().is_some() && c.u64().is_some();
         let labels = c.sized().and_then(PackedLabels::check);
@@ -258,7 +258,7 @@ fn check_exemplars(bytes: &[u8]) -> Result<(), ParseError> {
 }
 
 fn check_metadata(bytes: &[u8]) -> Result<(), ParseError> {
-    let mut c = Cursor(bytes);
+    let mut c = BatchCursor(bytes);
     while !c.0.is_empty() {
         let ok = c.u8().is_some_and(|t| t <= 7);
         let texts = [c.sized(), c.sized(), c.sized()];

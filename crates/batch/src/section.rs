@@ -5,7 +5,7 @@ use model::{Metadata, MetricType, PackedLabels, PartitionId, SeriesId, TenantId}
 use crate::floats::FloatColumn;
 use crate::histogram::HistogramIter;
 use crate::kind;
-use crate::parse::{Cursor, Place};
+use crate::parse::{BatchCursor, SectionPosition};
 
 /// The sections of a batch, ordered by partition.
 #[derive(Clone, Debug)]
@@ -13,7 +13,7 @@ pub struct Sections<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) base: i64,
     pub(crate) bytes: &'a [u8],
-    pub(crate) places: std::slice::Iter<'a, Place>,
+    pub(crate) places: std::slice::Iter<'a, SectionPosition>,
 }
 
 impl<'a> Iterator for Sections<'a> {
@@ -50,7 +50,7 @@ pub struct Section<'a> {
 }
 
 #[derive(Clone, Debug)]
-pub enum Column<'a> {
+pub enum SectionColumn<'a> {
     Definitions(DefinitionIter<'a>),
     Floats(FloatColumn<'a>),
     /// Native histograms of one kind.
@@ -62,7 +62,7 @@ pub enum Column<'a> {
 impl<'a> Section<'a> {
     /// Kind and bytes of each column.
     pub(crate) fn raw_columns(&self) -> impl Iterator<Item = (u8, &'a [u8])> + use<'a> {
-        let mut c = Cursor(self.bytes);
+        let mut c = BatchCursor(self.bytes);
         kind::of(self.columns).map(move |k| (k, c.sized_by_uvarint().expect("checked by Batch::parse")))
     }
 
@@ -71,14 +71,14 @@ impl<'a> Section<'a> {
     }
 
     /// The columns in the order in which they can be applied: definitions come before the samples that need them.
-    pub fn columns(&self) -> impl Iterator<Item = Column<'a>> + use<'a> {
+    pub fn columns(&self) -> impl Iterator<Item = SectionColumn<'a>> + use<'a> {
         let base = self.base;
         self.raw_columns().map(move |(k, bytes)| match k {
-            kind::DEFINITIONS => Column::Definitions(DefinitionIter(bytes)),
-            kind::FLOATS => Column::Floats(FloatColumn::read(bytes, base).expect("checked by Batch::parse")),
-            kind::HISTOGRAMS | kind::FLOAT_HISTOGRAMS => Column::Histograms(histograms(k, bytes)),
-            kind::EXEMPLARS => Column::Exemplars(ExemplarIter(bytes)),
-            kind::METADATA => Column::Metadata(MetadataIter(bytes)),
+            kind::DEFINITIONS => SectionColumn::Definitions(DefinitionIter(bytes)),
+            kind::FLOATS => SectionColumn::Floats(FloatColumn::read(bytes, base).expect("checked by Batch::parse")),
+            kind::HISTOGRAMS | kind::FLOAT_HISTOGRAMS => SectionColumn::Histograms(histograms(k, bytes)),
+            kind::EXEMPLARS => SectionColumn::Exemplars(ExemplarIter(bytes)),
+            kind::METADATA => SectionColumn::Metadata(MetadataIter(bytes)),
             _ => unreachable!("Batch::parse refuses other kinds"),
         })
     }
@@ -101,7 +101,7 @@ pub struct DefinitionIter<'a>(&'a [u8]);
 impl<'a> Iterator for DefinitionIter<'a> {
     type Item = Definition<'a>;
     fn next(&mut self) -> Option<Definition<'a>> {
-        let mut c = Cursor(self.0);
+        let mut c = BatchCursor(self.0);
         let id = c.id()?;
         let packed = c.sized()?;
         self.0 = c.0;
@@ -127,7 +127,7 @@ pub struct ExemplarIter<'a>(&'a [u8]);
 impl<'a> Iterator for ExemplarIter<'a> {
     type Item = ExemplarEntry<'a>;
     fn next(&mut self) -> Option<ExemplarEntry<'a>> {
-        let mut c = Cursor(self.0);
+        let mut c = BatchCursor(self.0);
         let id = c.id()?;
         let timestamp = i64::from_le_bytes(c.array()?);
         let value = f64::from_bits(c.u64()?);
@@ -151,7 +151,7 @@ pub struct MetadataIter<'a>(&'a [u8]);
 impl Iterator for MetadataIter<'_> {
     type Item = MetadataEntry;
     fn next(&mut self) -> Option<MetadataEntry> {
-        let mut c = Cursor(self.0);
+        let mut c = BatchCursor(self.0);
         let metric_type = MetricType::of_code(u64::from(c.u8()?));
         let mut text = || std::str::from_utf8(c.sized()?).ok().map(str::to_owned);
         let name = text()?;

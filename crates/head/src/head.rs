@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use batch::{Batch, Column, Section};
+use batch::{Batch, Section, SectionColumn};
 use disk::Disk;
 use limits::Budget;
 use model::{Exemplar, ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -181,8 +181,8 @@ impl Head {
             let mut partition = tenant.as_ref().and_then(|tenant| tenant.get(section.partition));
             for column in section.columns() {
                 match column {
-                    Column::Definitions(definitions) => defined.extend(definitions.map(|d| d.id)),
-                    Column::Floats(floats) => {
+                    SectionColumn::Definitions(definitions) => defined.extend(definitions.map(|d| d.id)),
+                    SectionColumn::Floats(floats) => {
                         let mut on_missing = |id| {
                             if !defined.contains(&id) {
                                 unknown.push(id);
@@ -196,7 +196,7 @@ impl Head {
                             }),
                         }
                     }
-                    Column::Histograms(histograms) => {
+                    SectionColumn::Histograms(histograms) => {
                         for entry in histograms {
                             let found = partition.as_ref().and_then(|p| p.find_live(entry.id));
                             if found.is_none() && !defined.contains(&entry.id) {
@@ -205,7 +205,7 @@ impl Head {
                             refs.push(found.unwrap_or(u32::MAX));
                         }
                     }
-                    Column::Exemplars(exemplars) => {
+                    SectionColumn::Exemplars(exemplars) => {
                         for e in exemplars {
                             let found = partition.as_ref().is_some_and(|p| p.find_live(e.id).is_some());
                             if !found && !defined.contains(&e.id) {
@@ -213,7 +213,7 @@ impl Head {
                             }
                         }
                     }
-                    Column::Metadata(_) => {}
+                    SectionColumn::Metadata(_) => {}
                 }
             }
         }
@@ -235,16 +235,16 @@ impl Head {
             };
             for column in section.columns() {
                 match column {
-                    Column::Definitions(definitions) => defined.extend(definitions.map(|d| d.id)),
-                    Column::Floats(floats) => floats.for_each_run(|id, mut samples| {
+                    SectionColumn::Definitions(definitions) => defined.extend(definitions.map(|d| d.id)),
+                    SectionColumn::Floats(floats) => floats.for_each_run(|id, mut samples| {
                         if Iterator::any(&mut samples, |(t, _)| keep(TimestampMs(t))) {
                             want(id);
                         }
                     }),
-                    Column::Histograms(histograms) => {
+                    SectionColumn::Histograms(histograms) => {
                         histograms.filter(|h| keep(TimestampMs(h.timestamp))).for_each(|h| want(h.id));
                     }
-                    Column::Exemplars(_) | Column::Metadata(_) => {}
+                    SectionColumn::Exemplars(_) | SectionColumn::Metadata(_) => {}
                 }
             }
         }
@@ -259,7 +259,7 @@ impl Head {
         for section in batch.sections().filter(Section::has_definitions) {
             let Some(partition) = tenant.get(section.partition) else { continue };
             for column in section.columns() {
-                if let Column::Definitions(definitions) = column {
+                if let SectionColumn::Definitions(definitions) = column {
                     for d in definitions {
                         if partition.find(d.id).is_some_and(|r| !partition.postings().has_labels(r, d.labels)) {
                             return Some(d.id);
@@ -344,7 +344,7 @@ impl Head {
         }
         for column in section.columns() {
             match column {
-                Column::Definitions(definitions) => {
+                SectionColumn::Definitions(definitions) => {
                     let mut new = Vec::new();
                     for d in definitions {
                         let next = partition.bounds().series_count;
@@ -360,7 +360,7 @@ impl Head {
                         }
                     }
                 }
-                Column::Floats(floats) => {
+                SectionColumn::Floats(floats) => {
                     // Batches from the WAL or from a peer come without the positions of their series.
                     let mut found = Vec::new();
                     let hints = refs.split_off(..floats.run_count()).unwrap_or_else(|| {
@@ -392,7 +392,7 @@ impl Head {
                         return Err(e);
                     }
                 }
-                Column::Histograms(histograms) => {
+                SectionColumn::Histograms(histograms) => {
                     for entry in histograms {
                         let hint = refs.split_off_first().copied().unwrap_or(u32::MAX);
                         if keep.is_some_and(|keep| !keep(TimestampMs(entry.timestamp))) {
@@ -404,7 +404,7 @@ impl Head {
                         }
                     }
                 }
-                Column::Exemplars(exemplars) => {
+                SectionColumn::Exemplars(exemplars) => {
                     let max = self.limits_of(section.tenant).exemplars_max;
                     let mut ring = tenant.exemplars.lock();
                     for e in exemplars {
@@ -419,7 +419,7 @@ impl Head {
                         }
                     }
                 }
-                Column::Metadata(entries) => {
+                SectionColumn::Metadata(entries) => {
                     let max = self.limits_of(section.tenant).metadata_families_max;
                     let mut metadata = tenant.metadata.lock();
                     for e in entries {

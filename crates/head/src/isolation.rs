@@ -1,7 +1,7 @@
 //! Lets batches be applied while a large selection records the visible part of its series. Each batch first reports the
 //! state of its series, and the selection takes the earliest state of each.
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use foldhash::HashMap;
 use model::{SeriesId, TenantId};
 use parking_lot::{Mutex, MutexGuard};
@@ -82,9 +82,9 @@ fn states_of(tenant: &Tenant, batch: &Batch) -> Vec<(SeriesId, Visible)> {
         let state = |id: SeriesId| Some((id, index.get(index.find(id)?).visible()));
         for column in section.columns() {
             match column {
-                Column::Floats(floats) => states.extend(floats.ids().filter_map(state)),
-                Column::Histograms(histograms) => states.extend(histograms.filter_map(|entry| state(entry.id))),
-                Column::Definitions(_) | Column::Exemplars(_) | Column::Metadata(_) => {}
+                SectionColumn::Floats(floats) => states.extend(floats.ids().filter_map(state)),
+                SectionColumn::Histograms(histograms) => states.extend(histograms.filter_map(|entry| state(entry.id))),
+                SectionColumn::Definitions(_) | SectionColumn::Exemplars(_) | SectionColumn::Metadata(_) => {}
             }
         }
     }

@@ -468,7 +468,7 @@ impl Partition {
 
 #[cfg(test)]
 mod tests {
-    use batch::{Batch, BatchBuilder, BatchHeader, Column};
+    use batch::{Batch, BatchBuilder, BatchHeader, SectionColumn};
     use model::{Labels, PartitionId, TenantId};
 
     use super::*;
@@ -487,7 +487,7 @@ mod tests {
         let mut refs = Vec::new();
         let mut missing = Vec::new();
         for column in batch.sections().flat_map(|section| section.columns()) {
-            let Column::Floats(floats) = column else { panic!("floats alone") };
+            let SectionColumn::Floats(floats) = column else { panic!("floats alone") };
             partition.find_all(&floats, &mut refs, |id| missing.push(id));
         }
         let not_there = numbers.iter().zip(&refs).filter(|(_, r)| **r == SeriesRef::MAX).map(|(n, _)| id(*n));

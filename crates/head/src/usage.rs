@@ -9,7 +9,7 @@ use std::ops::{Add, AddAssign, SubAssign};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use batch::{Batch, Column, Section};
+use batch::{Batch, Section, SectionColumn};
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use model::{Labels, METRIC_NAME, Matcher, PackedLabels, PartitionId, SeriesId, TenantId};
@@ -244,7 +244,7 @@ impl Head {
                 planned = PlannedLabels::default();
             }
             for column in section.columns() {
-                let Column::Definitions(definitions) = column else { continue };
+                let SectionColumn::Definitions(definitions) = column else { continue };
                 for d in definitions.filter(|d| index.find(d.id).is_none() && seen.insert(d.id)) {
                     let size = index.postings().plan_charge(d.labels, &mut planned);
                     new.push(NewSeries { id: d.id, labels: d.labels, size });

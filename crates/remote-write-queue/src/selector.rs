@@ -3,7 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher, Hash, Hasher};
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use config::{RemoteWriteConfig, RemoteWriteMessage};
 use foldhash::fast::FixedState;
 use model::{Labels, LabelsBuilder, SampleValue, SeriesId, TenantId};
@@ -122,25 +122,25 @@ impl Selector {
         let mut ranked = Vec::with_capacity(batch.sample_count());
         for column in batch.sections().flat_map(|section| section.columns()) {
             match column {
-                Column::Floats(floats) => floats.for_each_run(|id, samples| {
+                SectionColumn::Floats(floats) => floats.for_each_run(|id, samples| {
                     for (timestamp, value) in samples {
                         let value = SentValue::Sample(SampleValue::Float(value));
                         self.take(id, timestamp, value, &mut selected, &mut ranked);
                     }
                 }),
-                Column::Histograms(histograms) => {
+                SectionColumn::Histograms(histograms) => {
                     for entry in histograms {
                         let value = SentValue::Sample(entry.value);
                         self.take(entry.id, entry.timestamp, value, &mut selected, &mut ranked);
                     }
                 }
-                Column::Exemplars(exemplars) => {
+                SectionColumn::Exemplars(exemplars) => {
                     for entry in exemplars {
                         let value = SentValue::Exemplar { labels: entry.labels.to_labels(), value: entry.value };
                         self.take(entry.id, entry.timestamp, value, &mut selected, &mut ranked);
                     }
                 }
-                Column::Definitions(_) | Column::Metadata(_) => {}
+                SectionColumn::Definitions(_) | SectionColumn::Metadata(_) => {}
             }
         }
         // The sort is stable, so that samples of a series stay in order and exemplars follow them. It moves only the
@@ -209,15 +209,19 @@ impl Selector {
         let mut unknown = HashSet::new();
         for column in batch.sections().flat_map(|section| section.columns()) {
             match column {
-                Column::Definitions(defined) => {
+                SectionColumn::Definitions(defined) => {
                     for definition in defined.filter(|definition| !self.knows(definition.id)) {
                         found.insert(definition.id, definition.labels.to_labels());
                     }
                 }
-                Column::Floats(floats) => unknown.extend(floats.ids().filter(|id| !self.knows(*id))),
-                Column::Histograms(all) => unknown.extend(all.map(|entry| entry.id).filter(|id| !self.knows(*id))),
-                Column::Exemplars(all) => unknown.extend(all.map(|entry| entry.id).filter(|id| !self.knows(*id))),
-                Column::Metadata(_) => {}
+                SectionColumn::Floats(floats) => unknown.extend(floats.ids().filter(|id| !self.knows(*id))),
+                SectionColumn::Histograms(all) => {
+                    unknown.extend(all.map(|entry| entry.id).filter(|id| !self.knows(*id)))
+                }
+                SectionColumn::Exemplars(all) => {
+                    unknown.extend(all.map(|entry| entry.id).filter(|id| !self.knows(*id)))
+                }
+                SectionColumn::Metadata(_) => {}
             }
         }
         let unknown: Vec<SeriesId> = unknown.into_iter().filter(|id| !found.contains_key(id)).collect();

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock, Mutex};
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use futures::FutureExt;
 use model::{SampleValue, TenantId, TimestampMs};
 use storage::{AppendError, AppendOutcome, SampleSource};
@@ -39,11 +39,11 @@ impl Stored {
         let Stored { lines, histograms } = self;
         for column in batch.sections().flat_map(|s| s.columns()) {
             match column {
-                Column::Definitions(d) => d.for_each(|d| drop(labels.insert(d.id, d.labels.to_labels()))),
-                Column::Floats(f) => {
+                SectionColumn::Definitions(d) => d.for_each(|d| drop(labels.insert(d.id, d.labels.to_labels()))),
+                SectionColumn::Floats(f) => {
                     f.for_each_run(|id, s| lines.extend(s.map(|(t, v)| format!("{} {v} @{t}", labels[&id]))));
                 }
-                Column::Histograms(h) => lines.extend(h.map(|h| {
+                SectionColumn::Histograms(h) => lines.extend(h.map(|h| {
                     let (kind, f) = match &h.value {
                         SampleValue::Histogram(i) => ("integers", i.to_float()),
                         SampleValue::FloatHistogram(f) => ("floats", (**f).clone()),
@@ -55,10 +55,10 @@ impl Stored {
                     histograms.push(h.value);
                     line
                 })),
-                Column::Exemplars(e) => {
+                SectionColumn::Exemplars(e) => {
                     lines.extend(e.map(|e| format!("exemplar {} {} @{}", e.labels.to_labels(), e.value, e.timestamp)));
                 }
-                Column::Metadata(m) => lines.extend(m.map(|m| {
+                SectionColumn::Metadata(m) => lines.extend(m.map(|m| {
                     let model::Metadata { metric_type, help, unit } = m.metadata;
                     format!("family {} {metric_type} {help:?} {unit:?}", m.name)
                 })),

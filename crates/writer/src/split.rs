@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use batch::{Batch, BatchBuilder, BatchHeader, Column};
+use batch::{Batch, BatchBuilder, BatchHeader, SectionColumn};
 use model::{SeriesId, TimestampMs};
 
 /// The result of a split.
@@ -70,8 +70,8 @@ impl Splitter {
             let partition = section.partition;
             for column in section.columns() {
                 match column {
-                    Column::Definitions(_) => {}
-                    Column::Floats(floats) => floats.for_each_run(|id, samples| {
+                    SectionColumn::Definitions(_) => {}
+                    SectionColumn::Floats(floats) => floats.for_each_run(|id, samples| {
                         for (at, value) in samples {
                             if at < sealed_before || limited.contains(&id) {
                                 removed.samples += 1;
@@ -81,7 +81,7 @@ impl Splitter {
                             }
                         }
                     }),
-                    Column::Histograms(histograms) => {
+                    SectionColumn::Histograms(histograms) => {
                         for h in histograms {
                             if h.timestamp < sealed_before || limited.contains(&h.id) {
                                 removed.samples += 1;
@@ -92,13 +92,13 @@ impl Splitter {
                             }
                         }
                     }
-                    Column::Exemplars(exemplars) => {
+                    SectionColumn::Exemplars(exemplars) => {
                         for e in exemplars.filter(|e| e.timestamp >= sealed_before && !limited.contains(&e.id)) {
                             used.insert(e.id);
                             builder.exemplar(partition, e.id, e.timestamp, e.value, &e.labels.to_labels());
                         }
                     }
-                    Column::Metadata(entries) => {
+                    SectionColumn::Metadata(entries) => {
                         entries.for_each(|m| builder.metadata(partition, &m.name, &m.metadata));
                     }
                 }
@@ -110,7 +110,7 @@ impl Splitter {
         let mut defined = Vec::new();
         for section in batch.sections() {
             for column in section.columns() {
-                let Column::Definitions(definitions) = column else { continue };
+                let SectionColumn::Definitions(definitions) = column else { continue };
                 for d in definitions.filter(|d| self.used.contains(&d.id)) {
                     self.builder.define(section.partition, d.id, d.labels.as_bytes());
                     defined.push(d.id);
@@ -141,13 +141,17 @@ mod tests {
         let mut words = Vec::new();
         for column in batch.sections().flat_map(|s| s.columns()) {
             match column {
-                Column::Definitions(d) => words.extend(d.map(|d| format!("define {}", name(d.id)))),
-                Column::Floats(f) => {
+                SectionColumn::Definitions(d) => words.extend(d.map(|d| format!("define {}", name(d.id)))),
+                SectionColumn::Floats(f) => {
                     f.for_each_run(|id, s| words.extend(s.map(|(t, v)| format!("{} {v}@{t}", name(id)))));
                 }
-                Column::Histograms(h) => words.extend(h.map(|h| format!("{} histogram@{}", name(h.id), h.timestamp))),
-                Column::Exemplars(e) => words.extend(e.map(|e| format!("{} exemplar@{}", name(e.id), e.timestamp))),
-                Column::Metadata(m) => words.extend(m.map(|m| format!("metadata {}", m.name))),
+                SectionColumn::Histograms(h) => {
+                    words.extend(h.map(|h| format!("{} histogram@{}", name(h.id), h.timestamp)))
+                }
+                SectionColumn::Exemplars(e) => {
+                    words.extend(e.map(|e| format!("{} exemplar@{}", name(e.id), e.timestamp)))
+                }
+                SectionColumn::Metadata(m) => words.extend(m.map(|m| format!("metadata {}", m.name))),
             }
         }
         words

@@ -11,7 +11,7 @@ mod support;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use model::{DurationMs, Labels, SeriesId, TenantId, TimestampMs};
 use replication::replica::{NotNow, PushReply};
 use storage::{AppendError, Appender, RejectReason, SampleSource};
@@ -41,18 +41,20 @@ impl FakeReplica {
         let mut unknown = Vec::new();
         for column in batch.sections().flat_map(|s| s.columns()) {
             match column {
-                Column::Definitions(d) => {
+                SectionColumn::Definitions(d) => {
                     for d in d {
                         self.definitions += 1;
                         self.labels.insert(d.id, d.labels.to_labels());
                     }
                 }
-                Column::Floats(f) => f.for_each_run(|id, samples| match self.labels.get(&id) {
+                SectionColumn::Floats(f) => f.for_each_run(|id, samples| match self.labels.get(&id) {
                     Some(l) => self.samples.extend(samples.map(|(t, v)| (l.to_string(), t, v))),
                     None => unknown.push(id),
                 }),
-                Column::Exemplars(e) => unknown.extend(e.map(|e| e.id).filter(|id| !self.labels.contains_key(id))),
-                Column::Histograms(_) | Column::Metadata(_) => {}
+                SectionColumn::Exemplars(e) => {
+                    unknown.extend(e.map(|e| e.id).filter(|id| !self.labels.contains_key(id)))
+                }
+                SectionColumn::Histograms(_) | SectionColumn::Metadata(_) => {}
             }
         }
         if unknown.is_empty() { ACCEPTED } else { PushReply::Need(unknown) }

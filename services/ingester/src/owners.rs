@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use batch::{Batch, Column, Section};
+use batch::{Batch, Section, SectionColumn};
 use cluster::{ClusterMap, Feature, GroupId, Ownership};
 use model::{DurationMs, SeriesId, TenantId, TimestampMs};
 use replication::range::{SLACK, end_of, range_of};
@@ -123,9 +123,9 @@ fn timestamps(section: &Section<'_>) -> Vec<i64> {
     let mut all = Vec::new();
     for column in section.columns() {
         match column {
-            Column::Floats(floats) => floats.for_each_run(|_, samples| all.extend(samples.map(|(at, _)| at))),
-            Column::Histograms(histograms) => all.extend(histograms.map(|histogram| histogram.timestamp)),
-            Column::Definitions(_) | Column::Exemplars(_) | Column::Metadata(_) => {}
+            SectionColumn::Floats(floats) => floats.for_each_run(|_, samples| all.extend(samples.map(|(at, _)| at))),
+            SectionColumn::Histograms(histograms) => all.extend(histograms.map(|histogram| histogram.timestamp)),
+            SectionColumn::Definitions(_) | SectionColumn::Exemplars(_) | SectionColumn::Metadata(_) => {}
         }
     }
     all

@@ -20,7 +20,7 @@ use super::streams::{self, StreamReader, StreamWriter};
 use super::values::RecentValues;
 use super::{ID_BYTES, take_len};
 use crate::floats::{FloatColumn, Timestamps, put_timestamp_repeats};
-use crate::parse::{Cursor, read_header, read_tenant};
+use crate::parse::{BatchCursor, read_header, read_tenant};
 use crate::{Batch, kind};
 
 const SAME_TIME: u64 = 0;
@@ -30,7 +30,7 @@ const EARLIER_TIME: u64 = 2;
 /// Appends the body. Returns `None` if the batch has a varint with needless bytes, which expanding would not restore.
 /// No writer of ours makes one.
 pub(super) fn put(batch: &Batch, streams: &mut StreamWriter, out: &mut Vec<u8>) -> Option<()> {
-    let header = Header::take(&mut Cursor(batch.bytes()))?;
+    let header = Header::take(&mut BatchCursor(batch.bytes()))?;
     let mut encoder = Encoder { layout: header.bytes.to_vec(), newest_time: header.base, ..Encoder::default() };
     encoder.tags.reserve(batch.sample_count());
     encoder.value_bytes.reserve(2 * batch.sample_count());
@@ -69,9 +69,9 @@ pub(super) struct Expanded {
 }
 
 /// Returns `None` if the body is malformed, or does not expand to `plain_len` bytes.
-pub(super) fn take(c: &mut Cursor<'_>, streams: &mut StreamReader, plain_len: usize) -> Option<Expanded> {
+pub(super) fn take(c: &mut BatchCursor<'_>, streams: &mut StreamReader, plain_len: usize) -> Option<Expanded> {
     let streams = [streams.take(c)?, streams.take(c)?, streams.take(c)?, streams.take(c)?, streams.take(c)?];
-    let [mut layout, mut others, times, tags, value_bytes] = streams.each_ref().map(|stream| Cursor(stream));
+    let [mut layout, mut others, times, tags, value_bytes] = streams.each_ref().map(|stream| BatchCursor(stream));
     let header = Header::take(&mut layout)?;
     let mut decoder = Decoder {
         layout,
@@ -114,7 +114,7 @@ struct Header<'a> {
 }
 
 impl<'a> Header<'a> {
-    fn take(c: &mut Cursor<'a>) -> Option<Header<'a>> {
+    fn take(c: &mut BatchCursor<'a>) -> Option<Header<'a>> {
         let all = c.0;
         c.u8()?;
         let (_, base) = read_header(c)?;
@@ -181,10 +181,10 @@ impl Encoder {
 }
 
 struct Decoder<'a> {
-    layout: Cursor<'a>,
-    times: Cursor<'a>,
-    tags: Cursor<'a>,
-    value_bytes: Cursor<'a>,
+    layout: BatchCursor<'a>,
+    times: BatchCursor<'a>,
+    tags: BatchCursor<'a>,
+    value_bytes: BatchCursor<'a>,
     base: i64,
     new_times: Vec<i64>,
     recent: RecentValues,

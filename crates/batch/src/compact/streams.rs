@@ -6,7 +6,7 @@ use model::varint::put_uvarint;
 use zstd::bulk::{Compressor, Decompressor};
 
 use super::take_len;
-use crate::parse::Cursor;
+use crate::parse::BatchCursor;
 
 /// The zstd compression level. Higher levels save little here.
 const LEVEL: i32 = 1;
@@ -54,7 +54,7 @@ impl StreamReader {
         StreamReader { decompressor: None, bytes_max }
     }
 
-    pub(super) fn take<'a>(&mut self, c: &mut Cursor<'a>) -> Option<Cow<'a, [u8]>> {
+    pub(super) fn take<'a>(&mut self, c: &mut BatchCursor<'a>) -> Option<Cow<'a, [u8]>> {
         let len = take_len(c).filter(|len| *len <= self.bytes_max)?;
         let frame = c.sized_by_uvarint()?;
         if frame.is_empty() {

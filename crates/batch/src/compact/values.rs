@@ -7,7 +7,7 @@
 //! | 127 | the eight bytes of the float |
 //! | 128 + slot | the last value of the batch that had further bytes and this slot |
 
-use crate::parse::Cursor;
+use crate::parse::BatchCursor;
 
 const DECIMAL: u8 = 64;
 const FLOAT: u8 = 127;
@@ -61,7 +61,7 @@ impl RecentValues {
     }
 
     #[inline]
-    pub(super) fn take(&mut self, tag: u8, bytes: &mut Cursor<'_>) -> Option<u64> {
+    pub(super) fn take(&mut self, tag: u8, bytes: &mut BatchCursor<'_>) -> Option<u64> {
         let bits = match tag {
             ..DECIMAL => return Some(f64::from(tag).to_bits()),
             RECENT.. => return Some(self.0[usize::from(tag - RECENT)]),

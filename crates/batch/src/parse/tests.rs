@@ -2,7 +2,7 @@ use model::{CounterResetHint, Histogram, Labels, Metadata, MetricType, SampleVal
 use proptest::prelude::*;
 
 use super::*;
-use crate::{BatchBuilder, Column};
+use crate::{BatchBuilder, SectionColumn};
 
 const HEADER: BatchHeader = BatchHeader { group: 3, generation: 7, writer: 0xdead_beef, seq: 42 };
 
@@ -16,7 +16,7 @@ fn floats(batch: &Batch) -> Vec<(String, u32, SeriesId, i64, u64)> {
     let mut out = Vec::new();
     for s in batch.sections() {
         for column in s.columns() {
-            if let Column::Floats(f) = column {
+            if let SectionColumn::Floats(f) = column {
                 f.for_each_run(|id, samples| {
                     out.extend(samples.map(|(t, v)| (s.tenant.to_string(), s.partition.0, id, t, v.to_bits())));
                 });
@@ -72,11 +72,11 @@ fn all_kinds_of_columns_survive_encoding() {
     let names: Vec<_> = section
         .columns()
         .map(|c| match c {
-            Column::Definitions(d) => {
+            SectionColumn::Definitions(d) => {
                 format!("definitions {}", d.map(|d| d.labels.to_labels().to_string()).collect::<String>())
             }
-            Column::Floats(f) => format!("floats in {} runs", f.run_count()),
-            Column::Histograms(h) => {
+            SectionColumn::Floats(f) => format!("floats in {} runs", f.run_count()),
+            SectionColumn::Histograms(h) => {
                 let all: Vec<_> = h.map(|e| (e.timestamp, e.value)).collect();
                 let float = SampleValue::FloatHistogram(Box::new(integer().to_float()));
                 match &all[..] {
@@ -85,8 +85,10 @@ fn all_kinds_of_columns_survive_encoding() {
                     other => format!("{other:?}"),
                 }
             }
-            Column::Exemplars(e) => format!("exemplars {:?}", e.map(|e| (e.timestamp, e.value)).collect::<Vec<_>>()),
-            Column::Metadata(m) => format!("metadata {:?}", m.map(|m| m.metadata.help).collect::<Vec<_>>()),
+            SectionColumn::Exemplars(e) => {
+                format!("exemplars {:?}", e.map(|e| (e.timestamp, e.value)).collect::<Vec<_>>())
+            }
+            SectionColumn::Metadata(m) => format!("metadata {:?}", m.map(|m| m.metadata.help).collect::<Vec<_>>()),
         })
         .collect();
     assert_eq!(
@@ -228,11 +230,11 @@ fn joined_batches_keep_every_kind_of_column() {
     let mut found = Vec::new();
     for section in batch.sections() {
         found.extend(section.columns().map(|column| match column {
-            Column::Definitions(d) => format!("{}: {} definitions", section.partition.0, d.count()),
-            Column::Floats(f) => format!("{}: {} samples", section.partition.0, f.sample_count()),
-            Column::Histograms(h) => format!("{}: {} histograms", section.partition.0, h.count()),
-            Column::Exemplars(e) => format!("{}: {} exemplars", section.partition.0, e.count()),
-            Column::Metadata(m) => format!("{}: {} metadata", section.partition.0, m.count()),
+            SectionColumn::Definitions(d) => format!("{}: {} definitions", section.partition.0, d.count()),
+            SectionColumn::Floats(f) => format!("{}: {} samples", section.partition.0, f.sample_count()),
+            SectionColumn::Histograms(h) => format!("{}: {} histograms", section.partition.0, h.count()),
+            SectionColumn::Exemplars(e) => format!("{}: {} exemplars", section.partition.0, e.count()),
+            SectionColumn::Metadata(m) => format!("{}: {} metadata", section.partition.0, m.count()),
         }));
     }
     let expected =

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, Mutex};
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use futures::FutureExt;
 use model::{Labels, MetricType, SampleValue, TenantId, TimestampMs, is_stale};
 use promql::numbers::format_g;
@@ -144,7 +144,7 @@ fn read_histogram(histogram: &[u8]) -> (i64, String) {
     let taken = found.clone();
     let take = move |batch: &Batch| {
         for column in batch.sections().flat_map(|section| section.columns()) {
-            let Column::Histograms(mut histograms) = column else { continue };
+            let SectionColumn::Histograms(mut histograms) = column else { continue };
             let entry = histograms.next().unwrap();
             let text = match &entry.value {
                 SampleValue::Histogram(h) => test_expression(&h.to_float()),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use cluster::Replica;
 use futures::FutureExt;
 use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, TimestampMs};
@@ -64,7 +64,7 @@ impl FakeLog {
         let take = move |batch: &Batch| {
             let mut content = logged.lock().unwrap();
             for column in batch.sections().flat_map(|section| section.columns()) {
-                if let Column::Definitions(definitions) = column {
+                if let SectionColumn::Definitions(definitions) = column {
                     content.labels.extend(definitions.map(|d| (d.id, d.labels.to_labels())));
                 }
             }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use cluster::{GenerationNumber, GroupId, NodeId, Replica as ReplicaId};
 use futures::FutureExt;
 use model::{Labels, SeriesId, TenantId, TimestampMs};
@@ -83,9 +83,9 @@ impl Node {
             let mut unknown = Vec::new();
             for column in batch.sections().flat_map(|s| s.columns()) {
                 match column {
-                    Column::Definitions(d) => defined.extend(d.map(|d| d.id)),
-                    Column::Floats(f) => unknown.extend(f.ids().filter(|id| !self.labels.contains(id))),
-                    Column::Histograms(_) | Column::Exemplars(_) | Column::Metadata(_) => {}
+                    SectionColumn::Definitions(d) => defined.extend(d.map(|d| d.id)),
+                    SectionColumn::Floats(f) => unknown.extend(f.ids().filter(|id| !self.labels.contains(id))),
+                    SectionColumn::Histograms(_) | SectionColumn::Exemplars(_) | SectionColumn::Metadata(_) => {}
                 }
             }
             unknown.retain(|id| !defined.contains(id));
@@ -175,7 +175,7 @@ impl Nodes {
 pub(super) fn samples_of(batch: &Batch) -> Vec<(SeriesId, i64)> {
     let mut samples = Vec::new();
     for column in batch.sections().flat_map(|s| s.columns()) {
-        if let Column::Floats(f) = column {
+        if let SectionColumn::Floats(f) = column {
             f.for_each_run(|id, run| samples.extend(run.map(|(at, _)| (id, at))));
         }
     }

@@ -8,7 +8,7 @@ use std::io::Write;
 
 use axum::body::{Body, to_bytes};
 use axum::http::header;
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use limits::{Memory, MemoryPlan, Purpose};
@@ -36,15 +36,15 @@ impl Stored {
     fn take(&mut self, batch: &Batch) {
         for column in batch.sections().flat_map(|section| section.columns()) {
             match column {
-                Column::Definitions(all) => self.labels.extend(all.map(|d| (d.id, d.labels.to_labels()))),
-                Column::Floats(all) => all.for_each_run(|id, samples| {
+                SectionColumn::Definitions(all) => self.labels.extend(all.map(|d| (d.id, d.labels.to_labels()))),
+                SectionColumn::Floats(all) => all.for_each_run(|id, samples| {
                     samples.for_each(|(at, value)| self.add(id, at, SampleValue::Float(value)));
                 }),
-                Column::Histograms(all) => all.for_each(|h| self.add(h.id, h.timestamp, h.value)),
-                Column::Exemplars(all) => {
+                SectionColumn::Histograms(all) => all.for_each(|h| self.add(h.id, h.timestamp, h.value)),
+                SectionColumn::Exemplars(all) => {
                     self.exemplars.extend(all.map(|e| (e.id, e.timestamp, e.value, e.labels.to_labels())));
                 }
-                Column::Metadata(all) => self.families.extend(all.map(|family| {
+                SectionColumn::Metadata(all) => self.families.extend(all.map(|family| {
                     let model::Metadata { metric_type, help, unit } = family.metadata;
                     format!("{} {metric_type} {help:?} {unit:?}", family.name)
                 })),

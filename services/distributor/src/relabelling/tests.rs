@@ -2,7 +2,7 @@ use std::collections::BTreeMap;
 
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use limits::{Memory, MemoryPlan};
 use model::{Metadata, MetricType, SampleValue, SeriesId};
 use process::clock;
@@ -36,13 +36,13 @@ impl Server {
             let mut labels = defined.lock();
             for column in batch.sections().flat_map(|section| section.columns()) {
                 match column {
-                    Column::Definitions(all) => labels.extend(all.map(|d| (d.id, d.labels.to_labels()))),
-                    Column::Floats(all) => {
+                    SectionColumn::Definitions(all) => labels.extend(all.map(|d| (d.id, d.labels.to_labels()))),
+                    SectionColumn::Floats(all) => {
                         all.for_each_run(|id, run| lines.extend(run.map(|_| labels[&id].to_string())))
                     }
-                    Column::Histograms(all) => lines.extend(all.map(|h| format!("histogram {}", labels[&h.id]))),
-                    Column::Exemplars(all) => lines.extend(all.map(|e| format!("exemplar {}", labels[&e.id]))),
-                    Column::Metadata(all) => lines.extend(all.map(|family| format!("family {}", family.name))),
+                    SectionColumn::Histograms(all) => lines.extend(all.map(|h| format!("histogram {}", labels[&h.id]))),
+                    SectionColumn::Exemplars(all) => lines.extend(all.map(|e| format!("exemplar {}", labels[&e.id]))),
+                    SectionColumn::Metadata(all) => lines.extend(all.map(|family| format!("family {}", family.name))),
                 }
             }
             ACCEPTED

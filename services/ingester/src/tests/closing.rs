@@ -396,7 +396,7 @@ async fn a_reader_that_holds_the_log_gets_the_labels_of_series_that_have_left_th
     let columns = batches.iter().flat_map(|(_, batch)| batch.sections().flat_map(|section| section.columns()));
     let mut defined = BTreeMap::new();
     for column in columns {
-        if let batch::Column::Definitions(definitions) = column {
+        if let batch::SectionColumn::Definitions(definitions) = column {
             defined.extend(definitions.map(|definition| (definition.id, definition.labels.to_labels())));
         }
     }

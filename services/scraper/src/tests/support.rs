@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use batch::{Batch, Column};
+use batch::{Batch, SectionColumn};
 use config::{Config, Defaults, ScrapeFeatures};
 use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, is_stale};
 use parking_lot::Mutex;
@@ -202,7 +202,7 @@ impl ReplicaState {
         self.batches += 1;
         let columns = || batch.sections().flat_map(|s| s.columns());
         for column in columns() {
-            if let Column::Definitions(definitions) = column {
+            if let SectionColumn::Definitions(definitions) = column {
                 for d in definitions {
                     self.definitions += 1;
                     self.labels.insert(d.id, d.labels.to_labels());
@@ -214,12 +214,12 @@ impl ReplicaState {
         let mut histograms = Vec::new();
         for column in columns() {
             match column {
-                Column::Definitions(_) => {}
-                Column::Floats(f) => f.for_each_run(|id, run| match self.labels.get(&id) {
+                SectionColumn::Definitions(_) => {}
+                SectionColumn::Floats(f) => f.for_each_run(|id, run| match self.labels.get(&id) {
                     Some(labels) => samples.extend(run.map(|(t, v)| (labels.clone(), t, v))),
                     None => unknown.push(id),
                 }),
-                Column::Histograms(all) => {
+                SectionColumn::Histograms(all) => {
                     for h in all {
                         match self.labels.get(&h.id) {
                             Some(labels) => histograms.push((labels.clone(), h.timestamp, h.value)),
@@ -227,13 +227,13 @@ impl ReplicaState {
                         }
                     }
                 }
-                Column::Exemplars(all) => {
+                SectionColumn::Exemplars(all) => {
                     for e in all {
                         let labels = self.labels.get(&e.id).cloned().unwrap_or_default();
                         self.exemplars.push((labels, e.timestamp, e.value, e.labels.to_labels()));
                     }
                 }
-                Column::Metadata(all) => self.metadata.extend(all.map(|m| (m.name, m.metadata))),
+                SectionColumn::Metadata(all) => self.metadata.extend(all.map(|m| (m.name, m.metadata))),
             }
         }
         if !unknown.is_empty() {
