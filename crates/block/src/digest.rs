@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error};
 use storage::Chunk;
 use xxhash_rust::xxh3::Xxh3Default;
 
-use crate::ChunkFault;
+use crate::ChunkDefect;
 use crate::rows::Floats;
 
 /// XXH3 with 128 bits. It detects bugs and corruption, not forgery.
@@ -32,7 +32,7 @@ impl Digester {
     }
 
     /// Hashes floats by their timestamps and bits. Other chunks are never converted, so their bytes are hashed.
-    pub fn add_chunk(&mut self, chunk: &Chunk) -> Result<(), ChunkFault> {
+    pub fn add_chunk(&mut self, chunk: &Chunk) -> Result<(), ChunkDefect> {
         self.floats.clear();
         self.bytes.clear();
         if !self.floats.append(chunk)? {
@@ -46,7 +46,7 @@ impl Digester {
         // Queries select chunks by these times.
         let has_ends = times.first() == Some(&chunk.mint.0) && times.last() == Some(&chunk.maxt.0);
         if !has_ends || !times.is_sorted_by(|a, b| a < b) {
-            return Err(ChunkFault::Times);
+            return Err(ChunkDefect::Times);
         }
         for (t, value) in times.iter().zip(values) {
             self.bytes.extend_from_slice(&t.to_le_bytes());
@@ -116,7 +116,7 @@ mod tests {
     fn a_chunk_must_have_the_times_that_the_index_says() {
         let longer = Chunk { maxt: TimestampMs(3), ..xor_chunk(&[(1, 0), (2, 0)]) };
         for chunk in [longer, xor_chunk(&[(1, 0), (5, 0), (4, 0)])] {
-            assert_eq!(Digester::default().add_chunk(&chunk), Err(ChunkFault::Times));
+            assert_eq!(Digester::default().add_chunk(&chunk), Err(ChunkDefect::Times));
         }
     }
 }

@@ -37,7 +37,7 @@ impl fmt::Display for BlockFile {
 
 /// The kind of corruption.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum BlockCorruption {
     #[error("checksum is {computed:08x}, {stored:08x} is stored")]
     Checksum { stored: u32, computed: u32 },
     /// The file or section ends in the middle of an entry.
@@ -90,7 +90,7 @@ pub enum ReadError {
         source: io::Error,
     },
     #[error("{file} is damaged at {offset}: {damage}")]
-    Corrupt { file: BlockFile, offset: u64, damage: Damage },
+    Corrupt { file: BlockFile, offset: u64, damage: BlockCorruption },
     #[error("meta.json is damaged")]
     Meta(#[source] serde_json::Error),
     /// Newer or much older software wrote the file.
@@ -168,7 +168,7 @@ pub enum WriteError {
     OutsideRange { labels: Labels, mint: TimestampMs, maxt: TimestampMs, range: TimeRange },
     /// The data is not a valid chunk, or its first sample has another timestamp.
     #[error("series {labels} has a bad chunk at {mint}: {damage}")]
-    Chunk { labels: Labels, mint: TimestampMs, damage: Damage },
+    Chunk { labels: Labels, mint: TimestampMs, damage: BlockCorruption },
     /// Symbols must be ascending and unique.
     #[error("symbols are not in order")]
     SymbolOrder,

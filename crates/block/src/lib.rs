@@ -30,12 +30,12 @@ pub mod fuzzing;
 
 pub use crate::parquet_pages::PageKind;
 pub use digest::{Digest, Digester};
-pub use error::{BlockFile, Damage, ReadError, WriteError};
+pub use error::{BlockCorruption, BlockFile, ReadError, WriteError};
 pub use format::{Format, UnknownFormat};
 pub use header::{HeaderError, IndexHeader};
 pub use meta::{BlockMeta, BlockParent, BlockStats, Compaction, Downsample, IndexStats, ThanosFile, ThanosMeta};
 pub use read::{
-    Block, CACHE_PAGE_BYTES, ChunkFault, ChunkMeta, DownsampledSeries, GAP_BYTES_MAX, MatchedSeries, OrderedBatch,
+    Block, CACHE_PAGE_BYTES, ChunkDefect, ChunkMeta, DownsampledSeries, GAP_BYTES_MAX, MatchedSeries, OrderedBatch,
     ReadCache, ReadMemory, SeriesRef, Verified, VerifyError,
 };
 pub use rows::RowBuilder;

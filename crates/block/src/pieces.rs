@@ -14,7 +14,7 @@ use std::ops::Range;
 use zstd::bulk::Compressor;
 
 use crate::cursor::{Cursor, put_crc};
-use crate::{CRC_BYTES, Damage};
+use crate::{BlockCorruption, CRC_BYTES};
 
 pub(crate) const PIECE_BYTES: u64 = 64 << 10;
 pub(crate) const FOOTER_BYTES: u64 = 8 + MAGIC.len() as u64 + CRC_BYTES;
@@ -46,13 +46,14 @@ pub(crate) struct PieceEncoder {
 
 impl PieceTable {
     /// Computes the total size of table and footer from the footer.
-    pub(crate) fn size(footer: &[u8]) -> Result<u64, Damage> {
+    pub(crate) fn size(footer: &[u8]) -> Result<u64, BlockCorruption> {
         Ok(content_bytes(footer)?.div_ceil(PIECE_BYTES) * ENTRY_BYTES + FOOTER_BYTES)
     }
 
     /// `bytes` are the table, which is at `offset`, and the footer without its checksum.
-    pub(crate) fn parse(bytes: &[u8], offset: u64) -> Result<PieceTable, Damage> {
-        let footer_at = bytes.len().checked_sub((FOOTER_BYTES - CRC_BYTES) as usize).ok_or(Damage::Truncated)?;
+    pub(crate) fn parse(bytes: &[u8], offset: u64) -> Result<PieceTable, BlockCorruption> {
+        let footer_at =
+            bytes.len().checked_sub((FOOTER_BYTES - CRC_BYTES) as usize).ok_or(BlockCorruption::Truncated)?;
         let (table, footer) = bytes.split_at(footer_at);
         let content_bytes = content_bytes(footer)?;
         let mut offsets = Vec::with_capacity(table.len() / ENTRY_BYTES as usize + 1);
@@ -61,13 +62,13 @@ impl PieceTable {
         for entry in table.as_chunks().0 {
             let stored_bytes = u64::from(u32::from_be_bytes(*entry));
             if stored_bytes > STORED_BYTES_MAX {
-                return Err(Damage::TooLarge(stored_bytes));
+                return Err(BlockCorruption::TooLarge(stored_bytes));
             }
             end += stored_bytes;
             offsets.push(end);
         }
         let is_complete = end == offset && offsets.len() as u64 == content_bytes.div_ceil(PIECE_BYTES) + 1;
-        if is_complete { Ok(PieceTable { offsets, content_bytes }) } else { Err(Damage::Count) }
+        if is_complete { Ok(PieceTable { offsets, content_bytes }) } else { Err(BlockCorruption::Count) }
     }
 
     /// The place of these pieces in the file.
@@ -76,9 +77,12 @@ impl PieceTable {
     }
 
     /// Decompresses the frame of a piece. zstd's output is limited to the size of the piece.
-    pub(crate) fn decompress(&self, piece: u64, frame: &[u8]) -> Result<Vec<u8>, Damage> {
+    pub(crate) fn decompress(&self, piece: u64, frame: &[u8]) -> Result<Vec<u8>, BlockCorruption> {
         let expected = (self.content_bytes - piece * PIECE_BYTES).min(PIECE_BYTES) as usize;
-        zstd::bulk::decompress(frame, expected).ok().filter(|content| content.len() == expected).ok_or(Damage::Piece)
+        zstd::bulk::decompress(frame, expected)
+            .ok()
+            .filter(|content| content.len() == expected)
+            .ok_or(BlockCorruption::Piece)
     }
 
     pub(crate) fn memory_bytes(&self) -> usize {
@@ -139,11 +143,11 @@ impl PieceEncoder {
     }
 }
 
-fn content_bytes(footer: &[u8]) -> Result<u64, Damage> {
+fn content_bytes(footer: &[u8]) -> Result<u64, BlockCorruption> {
     let mut cursor = Cursor::new(footer);
-    let bytes = cursor.be64().ok_or(Damage::Truncated)?;
+    let bytes = cursor.be64().ok_or(BlockCorruption::Truncated)?;
     if cursor.take(MAGIC.len()) != Some(MAGIC) {
-        return Err(Damage::OtherFile);
+        return Err(BlockCorruption::OtherFile);
     }
-    if bytes <= CONTENT_BYTES_MAX { Ok(bytes) } else { Err(Damage::TooLarge(bytes)) }
+    if bytes <= CONTENT_BYTES_MAX { Ok(bytes) } else { Err(BlockCorruption::TooLarge(bytes)) }
 }

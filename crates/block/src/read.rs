@@ -32,7 +32,8 @@ use crate::stream::Stream;
 use crate::symbols::Texts;
 use crate::tombstones::{Interval, Tombstones};
 use crate::{
-    BlockFile, BlockMeta, CRC_BYTES, Damage, INDEX_HEADER_BYTES, INDEX_MAGIC, INDEX_VERSION, ReadError, TOC_BYTES,
+    BlockCorruption, BlockFile, BlockMeta, CRC_BYTES, INDEX_HEADER_BYTES, INDEX_MAGIC, INDEX_VERSION, ReadError,
+    TOC_BYTES,
 };
 
 pub(crate) use self::cache::PieceKey;
@@ -43,7 +44,7 @@ pub use self::ordered::OrderedBatch;
 pub use self::select::MatchedSeries;
 pub(crate) use self::skeletons::read_skeleton_file;
 use self::table::PostingsTable;
-pub use self::verify::{ChunkFault, Verified, VerifyError};
+pub use self::verify::{ChunkDefect, Verified, VerifyError};
 pub use self::windows::{CACHE_PAGE_BYTES, GAP_BYTES_MAX};
 
 /// Refers to a series of one block: its offset in the index, divided by 16. References are in the order of labels.
@@ -326,7 +327,7 @@ fn check_version(index: &OpenFile) -> Result<(), ReadError> {
     let header = index.read(0, INDEX_HEADER_BYTES)?;
     let magic = Cursor::new(&header).be32().expect("as long as the header");
     if magic != INDEX_MAGIC {
-        return Err(index.corrupt(0, Damage::Magic(magic)));
+        return Err(index.corrupt(0, BlockCorruption::Magic(magic)));
     }
     let version = header[4];
     if version != INDEX_VERSION && version != INDEX_VERSION + 1 {
@@ -336,7 +337,7 @@ fn check_version(index: &OpenFile) -> Result<(), ReadError> {
 }
 
 fn read_sections(index: &OpenFile) -> Result<Toc, ReadError> {
-    let end = index.len.checked_sub(TOC_BYTES).ok_or_else(|| index.corrupt(0, Damage::Truncated))?;
+    let end = index.len.checked_sub(TOC_BYTES).ok_or_else(|| index.corrupt(0, BlockCorruption::Truncated))?;
     let bytes = index.read(end, TOC_BYTES)?;
     let (body, crc) = split_crc(&bytes).expect("as long as the table of contents");
     index.check(end, crc, crc32c::crc32c(body))?;
@@ -352,7 +353,7 @@ fn read_sections(index: &OpenFile) -> Result<Toc, ReadError> {
     let series_end = label_indices.max(series).min(postings);
     let toc = Toc { symbols, series, series_end, postings, table, end };
     let ordered = INDEX_HEADER_BYTES <= symbols && symbols <= series && series <= series_end && postings <= table;
-    if ordered && table <= end { Ok(toc) } else { Err(index.corrupt(end, Damage::Sections)) }
+    if ordered && table <= end { Ok(toc) } else { Err(index.corrupt(end, BlockCorruption::Sections)) }
 }
 
 /// Reads the length of a section, whose content and checksum follow. Returns the start and end of the content.
@@ -360,7 +361,7 @@ fn section(index: &OpenFile, start: u64, limit: u64) -> Result<(u64, u64), ReadE
     let len = u64::from(Cursor::new(&index.read(start, 4)?).be32().expect("four bytes"));
     let end = start + 4 + len;
     if end + CRC_BYTES > limit {
-        return Err(index.corrupt(start, Damage::Truncated));
+        return Err(index.corrupt(start, BlockCorruption::Truncated));
     }
     Ok((start + 4, end))
 }
@@ -375,17 +376,17 @@ fn read_symbols(index: &OpenFile, toc: &Toc) -> Result<Texts, ReadError> {
         let offset = stream.offset();
         let entry = stream.entry(|cursor| cursor.text().map(drop))?;
         let text = Cursor::new(entry).text().expect("parsed above");
-        let text = std::str::from_utf8(text).map_err(|_| index.corrupt(offset, Damage::Utf8))?;
+        let text = std::str::from_utf8(text).map_err(|_| index.corrupt(offset, BlockCorruption::Utf8))?;
         if texts.last().is_some_and(|last| text <= last) {
-            return Err(index.corrupt(offset, Damage::Order));
+            return Err(index.corrupt(offset, BlockCorruption::Order));
         }
         if !texts.push(text) {
-            return Err(index.corrupt(offset, Damage::Count));
+            return Err(index.corrupt(offset, BlockCorruption::Count));
         }
     }
     check_section(index, start, end, stream.into_crc())?;
     if texts.len() != count as usize {
-        return Err(index.corrupt(start, Damage::Count));
+        return Err(index.corrupt(start, BlockCorruption::Count));
     }
     texts.shrink();
     Ok(texts)

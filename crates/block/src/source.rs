@@ -14,7 +14,7 @@ use bytes::Bytes;
 use storage::ErrorClass;
 
 use self::compressed::Pieces;
-use crate::{BlockFile, BlockMeta, Damage, Format, ReadError, ReadMemory};
+use crate::{BlockCorruption, BlockFile, BlockMeta, Format, ReadError, ReadMemory};
 
 /// A file from which ranges can be read. It must not change while it is open.
 #[expect(clippy::len_without_is_empty, reason = "files of blocks are never empty")]
@@ -224,7 +224,7 @@ impl OpenFile {
 
     pub(crate) fn read(&self, offset: u64, len: u64) -> Result<Bytes, ReadError> {
         if offset.checked_add(len).is_none_or(|end| end > self.len) {
-            return Err(self.corrupt(offset, Damage::Truncated));
+            return Err(self.corrupt(offset, BlockCorruption::Truncated));
         }
         if let Some(pieces) = &self.pieces {
             let range = offset..offset + len;
@@ -243,7 +243,7 @@ impl OpenFile {
         mut visit: impl FnMut(usize, Bytes) -> Result<(), ReadError>,
     ) -> Result<(), ReadError> {
         if let Some(beyond) = ranges.iter().find(|range| range.end > self.len) {
-            return Err(self.corrupt(beyond.start, Damage::Truncated));
+            return Err(self.corrupt(beyond.start, BlockCorruption::Truncated));
         }
         let Some(pieces) = &self.pieces else {
             return self.read_stored(ranges)?.into_iter().enumerate().try_for_each(|(at, bytes)| visit(at, bytes));
@@ -267,7 +267,7 @@ impl OpenFile {
         Ok(OpenFile { reader, ..self.clone() })
     }
 
-    pub(crate) fn corrupt(&self, offset: u64, damage: Damage) -> ReadError {
+    pub(crate) fn corrupt(&self, offset: u64, damage: BlockCorruption) -> ReadError {
         ReadError::Corrupt { file: self.name, offset, damage }
     }
 
@@ -276,7 +276,7 @@ impl OpenFile {
         if stored == computed || self.checksums == Checksums::Ignored {
             return Ok(());
         }
-        Err(self.corrupt(offset, Damage::Checksum { stored, computed }))
+        Err(self.corrupt(offset, BlockCorruption::Checksum { stored, computed }))
     }
 }
 

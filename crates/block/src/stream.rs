@@ -4,7 +4,7 @@ use bytes::Bytes;
 
 use crate::cursor::Cursor;
 use crate::source::OpenFile;
-use crate::{Damage, ReadError};
+use crate::{BlockCorruption, ReadError};
 
 /// Size of a read: large enough to need few requests, small compared to what is kept of a section.
 const WINDOW_BYTES: u64 = 1 << 18;
@@ -42,7 +42,7 @@ impl<'a> Stream<'a> {
                 return Ok(&self.window[start..end]);
             }
             if self.next == self.end {
-                return Err(self.file.corrupt(self.offset(), Damage::Truncated));
+                return Err(self.file.corrupt(self.offset(), BlockCorruption::Truncated));
             }
             self.enlarge()?;
         }

@@ -141,15 +141,15 @@ pub(crate) fn select(block: &Block, request: &SelectRequest) -> Result<Vec<Serie
 }
 
 /// Id, labels and the samples of each chunk.
-pub(crate) type Answer = Vec<(SeriesId, Labels, Vec<Samples>)>;
+pub(crate) type SelectResult = Vec<(SeriesId, Labels, Vec<Samples>)>;
 
-pub(crate) fn answer(series: &[Series]) -> Answer {
+pub(crate) fn answer(series: &[Series]) -> SelectResult {
     let one = |s: &Series| (s.id, s.labels.clone(), s.chunks.iter().map(samples_of).collect());
     series.iter().map(one).collect()
 }
 
 /// The expected result, from checking every series.
-pub(crate) fn naive(series: &[Written], request: &SelectRequest) -> Answer {
+pub(crate) fn naive(series: &[Written], request: &SelectRequest) -> SelectResult {
     let mut found = Vec::new();
     for one in series {
         let id = SeriesId::compute(&request.tenant, &one.labels, &mut Vec::new());

@@ -6,7 +6,7 @@ use std::io;
 use crate::cursor::{Cursor, put_crc, split_crc};
 use crate::read::SeriesRef;
 use crate::source::{BlockSource, Checksums, OpenFile};
-use crate::{BlockFile, Damage, ReadError};
+use crate::{BlockCorruption, BlockFile, ReadError};
 
 const MAGIC: u32 = 0x0130_BA30;
 const VERSION: u8 = 1;
@@ -65,21 +65,21 @@ impl Tombstones {
             Err(error) => return Err(error),
         };
         if file.len > FILE_BYTES_MAX {
-            return Err(file.corrupt(0, Damage::TooLarge(file.len)));
+            return Err(file.corrupt(0, BlockCorruption::TooLarge(file.len)));
         }
         let bytes = file.read(0, file.len)?;
-        let truncated = || file.corrupt(0, Damage::Truncated);
+        let truncated = || file.corrupt(0, BlockCorruption::Truncated);
         let (body, crc) = split_crc(&bytes).ok_or_else(truncated)?;
         let magic = Cursor::new(body).be32().ok_or_else(truncated)?;
         if magic != MAGIC {
-            return Err(file.corrupt(0, Damage::Magic(magic)));
+            return Err(file.corrupt(0, BlockCorruption::Magic(magic)));
         }
         let (header, stones) = body.split_at_checked(HEADER_BYTES).ok_or_else(truncated)?;
         if header[4] != VERSION {
             return Err(ReadError::UnknownVersion { file: BlockFile::Tombstones, version: u32::from(header[4]) });
         }
         file.check(0, crc, crc32c::crc32c(stones))?;
-        Tombstones::decode(stones).map_err(|rest| file.corrupt((body.len() - rest) as u64, Damage::Truncated))
+        Tombstones::decode(stones).map_err(|rest| file.corrupt((body.len() - rest) as u64, BlockCorruption::Truncated))
     }
 
     /// The error is the number of remaining bytes.

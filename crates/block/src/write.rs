@@ -23,8 +23,8 @@ use ulid::Ulid;
 use crate::meta::META_VERSION;
 use crate::rows::unpack_row;
 use crate::{
-    BlockFile, BlockMeta, BlockParent, BlockStats, CREATION_SUFFIX, Compaction, Damage, Digest, Downsample, Format,
-    IndexStats, Symbols, ThanosFile, ThanosMeta, WriteError, tombstones,
+    BlockCorruption, BlockFile, BlockMeta, BlockParent, BlockStats, CREATION_SUFFIX, Compaction, Digest, Downsample,
+    Format, IndexStats, Symbols, ThanosFile, ThanosMeta, WriteError, tombstones,
 };
 
 use self::chunks::ChunkWriter;
@@ -212,8 +212,11 @@ fn without_rows(labels: &Labels, chunks: &[Chunk]) -> Result<Vec<Chunk>, WriteEr
     let mut all = Vec::new();
     for chunk in chunks {
         if chunk.encoding == ChunkEncoding::Packed {
-            let bad =
-                |error| WriteError::Chunk { labels: labels.clone(), mint: chunk.mint, damage: Damage::Chunk(error) };
+            let bad = |error| WriteError::Chunk {
+                labels: labels.clone(),
+                mint: chunk.mint,
+                damage: BlockCorruption::Chunk(error),
+            };
             all.extend(unpack_row(chunk).map_err(bad)?);
         } else {
             all.push(chunk.clone());
@@ -250,17 +253,17 @@ fn check_chunk(
     }
     let bad = |damage| WriteError::Chunk { labels: labels(), mint, damage };
     if chunk.encoding == ChunkEncoding::Skeleton {
-        return Err(bad(Damage::Chunk(chunkenc::DecodeError::NotAllSamples)));
+        return Err(bad(BlockCorruption::Chunk(chunkenc::DecodeError::NotAllSamples)));
     }
     if sample_count(chunk) == 0 {
-        return Err(bad(Damage::Count));
+        return Err(bad(BlockCorruption::Count));
     }
     if chunk.encoding == ChunkEncoding::Xor {
         // Decoding the first sample is cheap, and detects data that is not a chunk.
         let first = XorDecoder::new(&chunk.data).and_then(|mut decoder| decoder.next());
-        let first = first.map_err(|error| bad(Damage::Chunk(error)))?;
+        let first = first.map_err(|error| bad(BlockCorruption::Chunk(error)))?;
         if first.map(|(t, _)| t) != Some(mint.0) {
-            return Err(bad(Damage::ChunkTimes));
+            return Err(bad(BlockCorruption::ChunkTimes));
         }
     }
     Ok(())

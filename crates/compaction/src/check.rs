@@ -2,7 +2,7 @@
 
 use std::ops::ControlFlow;
 
-use block::{Block, ChunkFault, Digest, Digester, ReadError};
+use block::{Block, ChunkDefect, Digest, Digester, ReadError};
 use model::{Labels, MatchOp, Matcher, TimestampMs};
 use storage::{Chunk, ErrorClass};
 
@@ -13,7 +13,7 @@ pub enum CheckError {
     #[error(transparent)]
     Read(#[from] ReadError),
     #[error("series {labels} has a chunk at {mint} that {fault}")]
-    Chunk { labels: Labels, mint: TimestampMs, fault: ChunkFault },
+    Chunk { labels: Labels, mint: TimestampMs, fault: ChunkDefect },
     #[error("its samples have the digest {computed}, and those that were merged had {stored}")]
     Differs { stored: Digest, computed: Digest },
     #[error("the check was stopped")]

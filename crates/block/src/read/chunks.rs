@@ -14,7 +14,8 @@ use crate::cursor::{Cursor, split_crc};
 use crate::source::OpenFile;
 use crate::tombstones::Interval;
 use crate::{
-    BlockFile, BlockMeta, CRC_BYTES, Damage, Format, ReadError, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC, SEGMENT_VERSION,
+    BlockCorruption, BlockFile, BlockMeta, CRC_BYTES, Format, ReadError, SEGMENT_HEADER_BYTES, SEGMENT_MAGIC,
+    SEGMENT_VERSION,
 };
 
 /// Assumed size of a chunk if `meta.json` has no file sizes.
@@ -148,7 +149,7 @@ impl Block {
             let file = &*self.segment(number_of(&of_file[0]))?;
             let last = offset_of(&of_file[of_file.len() - 1]);
             if offset_of(&of_file[0]) < SEGMENT_HEADER_BYTES || last >= file.len {
-                return Err(file.corrupt(last, Damage::Truncated));
+                return Err(file.corrupt(last, BlockCorruption::Truncated));
             }
             let windows = Windows { file, sizes: &self.sizes, memory: &self.memory, end: file.len };
             let extent = |chunk: &WantedChunk| {
@@ -222,7 +223,7 @@ impl Block {
             | ChunkEncoding::FloatHistogramSt => histograms_left(&chunk, is_deleted),
             ChunkEncoding::Skeleton => Err(DecodeError::NotAllSamples),
         };
-        left.map_err(|error| file.corrupt(offset, Damage::Chunk(error)))?.into_iter().for_each(add);
+        left.map_err(|error| file.corrupt(offset, BlockCorruption::Chunk(error)))?.into_iter().for_each(add);
         Ok(())
     }
 }
@@ -304,7 +305,7 @@ fn check_header(file: OpenFile) -> Result<OpenFile, ReadError> {
     let header = file.read(0, SEGMENT_HEADER_BYTES)?;
     let magic = Cursor::new(&header).be32().expect("as long as the header");
     if magic != SEGMENT_MAGIC {
-        return Err(file.corrupt(0, Damage::Magic(magic)));
+        return Err(file.corrupt(0, BlockCorruption::Magic(magic)));
     }
     if header[4] != SEGMENT_VERSION {
         return Err(ReadError::UnknownVersion { file: file.name, version: u32::from(header[4]) });
@@ -314,7 +315,7 @@ fn check_header(file: OpenFile) -> Result<OpenFile, ReadError> {
 
 /// Reads encoding, data and checksum of the chunk at `offset`, which is at index `at` of the window.
 fn chunk_bytes(file: &OpenFile, offset: u64, window: &Bytes, at: usize) -> Result<Bytes, ReadError> {
-    let truncated = || file.corrupt(offset, Damage::Truncated);
+    let truncated = || file.corrupt(offset, BlockCorruption::Truncated);
     let mut cursor = Cursor::new(&window[at..]);
     let len = cursor.uvarint().ok_or_else(truncated)?;
     let start = window.len() - cursor.rest.len();

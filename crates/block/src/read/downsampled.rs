@@ -8,7 +8,7 @@ use super::chunks::WantedChunk;
 use super::{Block, SeriesRef};
 use crate::cursor::Cursor;
 use crate::source::with_refetch;
-use crate::{BlockFile, Damage, ReadError};
+use crate::{BlockCorruption, BlockFile, ReadError};
 
 /// The encoding of a chunk that holds one chunk for each aggregate.
 const AGGREGATES_ENCODING: u8 = 0xff;
@@ -53,7 +53,8 @@ impl Block {
             let offset = meta.reference & 0xffff_ffff;
             match encoding {
                 AGGREGATES_ENCODING => {
-                    let parsed = parse(&data).ok_or(ReadError::Corrupt { file, offset, damage: Damage::Truncated })?;
+                    let parsed =
+                        parse(&data).ok_or(ReadError::Corrupt { file, offset, damage: BlockCorruption::Truncated })?;
                     read[tag].chunks.push(parsed);
                 }
                 // Some versions of Thanos have left chunks without samples as they were.

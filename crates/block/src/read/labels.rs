@@ -8,7 +8,7 @@ use super::postings::Candidates;
 use super::table::{ListRange, Values};
 use super::{Block, SeriesRef, sets};
 use crate::source::with_refetch;
-use crate::{Damage, ReadError};
+use crate::{BlockCorruption, ReadError};
 
 /// Up to this many series per value, reading the labels of the series is cheaper than reading the postings list of each
 /// value.
@@ -38,7 +38,7 @@ impl Block {
         }
         let text = |number: u64| {
             let text = usize::try_from(number).ok().and_then(|n| self.symbols.get(n));
-            text.map(str::to_owned).ok_or_else(|| self.index.corrupt(self.toc.series, Damage::Symbol(number)))
+            text.map(str::to_owned).ok_or_else(|| self.index.corrupt(self.toc.series, BlockCorruption::Symbol(number)))
         };
         let names: BTreeSet<String> = numbers.into_iter().map(text).collect::<Result<_, _>>()?;
         Ok(names.into_iter().collect())

@@ -12,7 +12,7 @@ use super::windows::Windows;
 use super::{Block, ChunkMeta};
 use crate::format::page_reference;
 use crate::source::OpenFile;
-use crate::{BlockFile, Damage, ReadError};
+use crate::{BlockCorruption, BlockFile, ReadError};
 
 /// A page is several times as large as a Prometheus chunk.
 const LAST_PAGE_FACTOR: u64 = 4;
@@ -43,7 +43,7 @@ impl Block {
             |one| one.meta.reference,
             |one| one.bytes,
             |one, page| {
-                let Page::Values { values, times } = page else { return Ok(Err(Damage::Page)) };
+                let Page::Values { values, times } = page else { return Ok(Err(BlockCorruption::Page)) };
                 let start = copies.len();
                 values.put(&mut copies);
                 let times = page_reference(PageKind::Times, times);
@@ -58,9 +58,9 @@ impl Block {
             |rows| rows[0].times,
             |rows| u32::from(rows[0].count),
             |rows, page| {
-                let Page::Times { count, encoded } = page else { return Ok(Err(Damage::Page)) };
+                let Page::Times { count, encoded } = page else { return Ok(Err(BlockCorruption::Page)) };
                 if rows.iter().any(|row| row.count != count) {
-                    return Ok(Err(Damage::Count));
+                    return Ok(Err(BlockCorruption::Count));
                 }
                 let is_sparse = sparse.as_mut().is_some_and(|sparse| sparse.select(encoded, count));
                 for row in *rows {
@@ -89,7 +89,7 @@ impl Block {
         entries: &[T],
         reference: impl Fn(&T) -> u64,
         bytes: impl Fn(&T) -> u32,
-        mut visit: impl FnMut(&T, Page<'_>) -> Result<Result<(), Damage>, ReadError>,
+        mut visit: impl FnMut(&T, Page<'_>) -> Result<Result<(), BlockCorruption>, ReadError>,
     ) -> Result<(), ReadError> {
         let number_of = |entry: &T| position(reference(entry)).0;
         let offset_of = |entry: &T| position(reference(entry)).1;
@@ -97,7 +97,7 @@ impl Block {
             let file = &*self.segment(number_of(&of_file[0]))?;
             let last = offset_of(&of_file[of_file.len() - 1]);
             if last >= file.len {
-                return Err(file.corrupt(last, Damage::Truncated));
+                return Err(file.corrupt(last, BlockCorruption::Truncated));
             }
             let last_bytes = (LAST_PAGE_FACTOR * self.sizes.last_chunk_bytes).max(HEADER_BYTES_MAX as u64);
             let windows = Windows { file, sizes: &self.sizes, memory: &self.memory, end: file.len };
@@ -111,7 +111,7 @@ impl Block {
                     let page = Page::parse(beyond.as_deref().unwrap_or(rest));
                     let page = page.map_err(|error| damaged(file, offset, error))?;
                     let is_in_place = matches!(file.name, BlockFile::Pages(kind, _) if kind == page.kind());
-                    let visited = if is_in_place { visit(entry, page)? } else { Err(Damage::Page) };
+                    let visited = if is_in_place { visit(entry, page)? } else { Err(BlockCorruption::Page) };
                     visited.map_err(|damage| file.corrupt(offset, damage))?;
                 }
                 Ok(())
@@ -123,8 +123,10 @@ impl Block {
 
 fn damaged(file: &OpenFile, offset: u64, error: PageError) -> ReadError {
     match error {
-        PageError::Header => file.corrupt(offset, Damage::Page),
-        PageError::Checksum { stored, computed } => file.corrupt(offset, Damage::Checksum { stored, computed }),
+        PageError::Header => file.corrupt(offset, BlockCorruption::Page),
+        PageError::Checksum { stored, computed } => {
+            file.corrupt(offset, BlockCorruption::Checksum { stored, computed })
+        }
     }
 }
 
@@ -183,7 +185,7 @@ mod tests {
             one.chunks = vec![times.map(|t| (t, value(t).to_bits())).collect()];
         }
         let blocks = open_mapped_and_remote(&in_rows(&series, Format::CompactParquet, 1 << 20));
-        let floats = |found: Answer| -> Vec<(Labels, Samples)> {
+        let floats = |found: SelectResult| -> Vec<(Labels, Samples)> {
             found.into_iter().map(|(_, labels, chunks)| (labels, chunks.concat())).collect()
         };
         for _ in 0..100 {

@@ -7,7 +7,7 @@ use super::table::{ListRange, Values};
 use super::{Block, sets};
 use crate::cursor::{Cursor, split_crc};
 use crate::source::OpenFile;
-use crate::{CRC_BYTES, Damage, ReadError};
+use crate::{BlockCorruption, CRC_BYTES, ReadError};
 
 /// Postings lists are read together if at most this many bytes are between them.
 const GAP_BYTES: u64 = 1 << 12;
@@ -243,7 +243,7 @@ impl Block {
             };
             let list_len = 4 + len + CRC_BYTES;
             if list.start < self.toc.postings || list.start.saturating_add(list_len) > self.toc.table {
-                return Err(index.corrupt(list.start, Damage::Sections));
+                return Err(index.corrupt(list.start, BlockCorruption::Sections));
             }
             match usize::try_from(list_len).ok().and_then(|end| have.get(4..end)) {
                 Some(list_bytes) => decode_list(index, list.start, list_bytes, out)?,
@@ -268,18 +268,18 @@ fn bytes_of(lists: &[ListRange]) -> u64 {
 
 /// Appends the series of a list, which consists of a count, the references and a checksum.
 fn decode_list(index: &OpenFile, offset: u64, bytes: &[u8], out: &mut Vec<u32>) -> Result<(), ReadError> {
-    let truncated = || index.corrupt(offset, Damage::Truncated);
+    let truncated = || index.corrupt(offset, BlockCorruption::Truncated);
     let (body, crc) = split_crc(bytes).ok_or_else(truncated)?;
     index.check(offset, crc, crc32c::crc32c(body))?;
     let (count, refs) = body.split_first_chunk::<4>().ok_or_else(truncated)?;
     let (refs, odd) = refs.as_chunks::<4>();
     if refs.len() != u32::from_be_bytes(*count) as usize || !odd.is_empty() {
-        return Err(index.corrupt(offset, Damage::Count));
+        return Err(index.corrupt(offset, BlockCorruption::Count));
     }
     let from = out.len();
     out.extend(refs.iter().map(|r| u32::from_be_bytes(*r)));
     if !out[from..].is_sorted_by(|a, b| a < b) {
-        return Err(index.corrupt(offset, Damage::Order));
+        return Err(index.corrupt(offset, BlockCorruption::Order));
     }
     Ok(())
 }

@@ -8,7 +8,7 @@ use super::{Block, ChunkMeta, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::source::OpenFile;
 use crate::symbols::Texts;
-use crate::{CRC_BYTES, Damage, ReadError, SERIES_ALIGN};
+use crate::{BlockCorruption, CRC_BYTES, ReadError, SERIES_ALIGN};
 
 /// A longer entry may need separate reads.
 const ENTRY_READ_BYTES_MAX: u64 = 64 << 10;
@@ -29,7 +29,7 @@ impl Block {
     ) -> Result<(), ReadError> {
         let (Some(first), Some(last)) = (series.first(), series.last()) else { return Ok(()) };
         if offset_of(*first) < self.toc.series || offset_of(*last) >= self.toc.series_end {
-            return Err(self.index.corrupt(offset_of(*last), Damage::SeriesRef));
+            return Err(self.index.corrupt(offset_of(*last), BlockCorruption::SeriesRef));
         }
         let file = &self.index;
         let windows = Windows { file, sizes: &self.sizes, memory: &self.memory, end: self.toc.series_end };
@@ -44,7 +44,7 @@ impl Block {
                     None => {
                         let bytes = self.read_long_entry(offset)?;
                         let body = entry_body(file, offset, &bytes)?;
-                        let body = body.ok_or_else(|| file.corrupt(offset, Damage::Truncated))?;
+                        let body = body.ok_or_else(|| file.corrupt(offset, BlockCorruption::Truncated))?;
                         visit(SeriesEntry::new(self, SeriesRef(*series), body))?;
                     }
                 }
@@ -70,10 +70,10 @@ impl Block {
         let limit = self.toc.series_end - offset;
         let head = self.index.read(offset, limit.min(10))?;
         let mut cursor = Cursor::new(&head);
-        let len = cursor.uvarint().ok_or_else(|| self.index.corrupt(offset, Damage::Truncated))?;
+        let len = cursor.uvarint().ok_or_else(|| self.index.corrupt(offset, BlockCorruption::Truncated))?;
         let prefix = (head.len() - cursor.rest.len()) as u64;
         let entry_len = len.checked_add(prefix + CRC_BYTES).filter(|entry_len| *entry_len <= limit);
-        self.index.read(offset, entry_len.ok_or_else(|| self.index.corrupt(offset, Damage::Truncated))?)
+        self.index.read(offset, entry_len.ok_or_else(|| self.index.corrupt(offset, BlockCorruption::Truncated))?)
     }
 }
 
@@ -108,7 +108,7 @@ impl<'a> SeriesEntry<'a> {
 
     /// Calls `visit` with the symbols of each label's name and value.
     fn pairs(&self, mut visit: impl FnMut(u64, u64) -> Result<(), ReadError>) -> Result<(), ReadError> {
-        let truncated = || self.corrupt(Damage::Truncated);
+        let truncated = || self.corrupt(BlockCorruption::Truncated);
         let mut cursor = Cursor::new(self.body);
         let count = cursor.uvarint().ok_or_else(truncated)?;
         for _ in 0..count {
@@ -160,7 +160,7 @@ impl<'a> SeriesEntry<'a> {
         let write = |name, value| {
             let is_wanted = names.is_none_or(|names| names.contains(&name));
             let is_written = !is_wanted || into.push(self.symbol(name)?, self.symbol(value)?);
-            if is_written { Ok(()) } else { Err(self.corrupt(Damage::Labels)) }
+            if is_written { Ok(()) } else { Err(self.corrupt(BlockCorruption::Labels)) }
         };
         self.pairs(write)
     }
@@ -189,13 +189,13 @@ impl<'a> SeriesEntry<'a> {
     /// Replaces the content of `into` with the chunks, sorted by their start.
     pub(super) fn chunks(&self, into: &mut Vec<ChunkMeta>) -> Result<(), ReadError> {
         into.clear();
-        let truncated = || self.corrupt(Damage::Truncated);
+        let truncated = || self.corrupt(BlockCorruption::Truncated);
         let mut cursor = self.after_labels().ok_or_else(truncated)?;
         let count = cursor.uvarint().ok_or_else(truncated)?;
         for _ in 0..count {
             let chunk = next_chunk(&mut cursor, into.last()).ok_or_else(truncated)?;
             if chunk.maxt < chunk.mint {
-                return Err(self.corrupt(Damage::ChunkTimes));
+                return Err(self.corrupt(BlockCorruption::ChunkTimes));
             }
             into.push(chunk);
         }
@@ -206,10 +206,10 @@ impl<'a> SeriesEntry<'a> {
     }
 
     fn symbol(&self, number: u64) -> Result<&'a str, ReadError> {
-        symbol(&self.block.symbols, number).ok_or_else(|| self.corrupt(Damage::Symbol(number)))
+        symbol(&self.block.symbols, number).ok_or_else(|| self.corrupt(BlockCorruption::Symbol(number)))
     }
 
-    fn corrupt(&self, damage: Damage) -> ReadError {
+    fn corrupt(&self, damage: BlockCorruption) -> ReadError {
         self.block.index.corrupt(offset_of(self.series.0), damage)
     }
 }

@@ -14,7 +14,7 @@ use super::{Block, ChunkMeta, ReadMemory, ReadSizes, SeriesRef};
 use crate::cursor::{Cursor, split_crc};
 use crate::skeletons::{ENTRY_BYTES, FOOTER_BYTES, MAGIC, PAGE_ENTRIES};
 use crate::source::OpenFile;
-use crate::{BlockFile, CRC_BYTES, Damage, Format, ReadError};
+use crate::{BlockCorruption, BlockFile, CRC_BYTES, Format, ReadError};
 
 /// Time until a block retries a file that was missing or corrupt. The compactor may have added it.
 const RETRY_AFTER: Duration = Duration::from_secs(3600);
@@ -167,7 +167,7 @@ impl SkeletonFile {
         let footer = end.read(footer_offset, FOOTER_BYTES)?;
         let mut footer = Cursor::new(checked(&file, footer_offset, &footer)?);
         if footer.take(MAGIC.len()) != Some(MAGIC) || footer.take(16) != Some(&block.to_bytes()) {
-            return Err(file.corrupt(footer_offset, Damage::OtherFile));
+            return Err(file.corrupt(footer_offset, BlockCorruption::OtherFile));
         }
         let table_offset = footer.be64().expect("as long as the footer");
         let entries = u64::from(footer.be32().expect("as long as the footer"));
@@ -201,7 +201,8 @@ impl SkeletonFile {
                 let record = &window[(offset - start) as usize..][..*len as usize];
                 // A copy, because the window may have much more than the requested records.
                 let record = Bytes::copy_from_slice(checked(&self.file, *offset, record)?);
-                read[*tag] = parse(&record, windows).ok_or_else(|| self.file.corrupt(*offset, Damage::Truncated))?;
+                read[*tag] =
+                    parse(&record, windows).ok_or_else(|| self.file.corrupt(*offset, BlockCorruption::Truncated))?;
             }
             Ok(())
         };
@@ -238,7 +239,7 @@ impl SkeletonFile {
         pages.visit(&wanted, |(offset, ..)| *offset..offset + PAGE_BYTES, visit)?;
         places.sort_unstable_by_key(|place| place.offset);
         match places.iter().find(|place| place.len == 0 || place.offset.saturating_add(place.len) > self.table_offset) {
-            Some(beyond) => Err(self.file.corrupt(beyond.offset, Damage::Sections)),
+            Some(beyond) => Err(self.file.corrupt(beyond.offset, BlockCorruption::Sections)),
             None => Ok(places),
         }
     }
@@ -246,7 +247,7 @@ impl SkeletonFile {
 
 /// The content of a part that ends with its checksum.
 fn checked<'a>(file: &OpenFile, offset: u64, part: &'a [u8]) -> Result<&'a [u8], ReadError> {
-    let (body, crc) = split_crc(part).ok_or_else(|| file.corrupt(offset, Damage::Truncated))?;
+    let (body, crc) = split_crc(part).ok_or_else(|| file.corrupt(offset, BlockCorruption::Truncated))?;
     file.check(offset, crc, crc32c::crc32c(body)).map(|()| body)
 }
 

@@ -9,7 +9,7 @@ use super::{Toc, check_section, section};
 use crate::cursor::Cursor;
 use crate::source::OpenFile;
 use crate::stream::Stream;
-use crate::{Damage, ReadError};
+use crate::{BlockCorruption, ReadError};
 
 /// Maximum number of entries in a group.
 const GROUP_ENTRIES: usize = 32;
@@ -66,13 +66,13 @@ fn skip_entry(cursor: &mut Cursor<'_>) -> Option<()> {
     cursor.uvarint().map(drop)
 }
 
-fn parse_entry<'a>(cursor: &mut Cursor<'a>) -> Result<Entry<'a>, Damage> {
+fn parse_entry<'a>(cursor: &mut Cursor<'a>) -> Result<Entry<'a>, BlockCorruption> {
     let mut fields = || Some((cursor.uvarint()?, cursor.text()?, cursor.text()?, cursor.uvarint()?));
-    let (keys, name, value, postings) = fields().ok_or(Damage::Truncated)?;
+    let (keys, name, value, postings) = fields().ok_or(BlockCorruption::Truncated)?;
     if keys != 2 {
-        return Err(Damage::Count);
+        return Err(BlockCorruption::Count);
     }
-    let text = |bytes| std::str::from_utf8(bytes).map_err(|_| Damage::Utf8);
+    let text = |bytes| std::str::from_utf8(bytes).map_err(|_| BlockCorruption::Utf8);
     Ok(Entry { name: text(name)?, value: text(value)?, postings })
 }
 
@@ -90,7 +90,7 @@ impl PostingsTable {
             let offset = stream.offset();
             let bytes = stream.entry(skip_entry)?;
             let entry = parse_entry(&mut Cursor::new(bytes)).map_err(|damage| index.corrupt(offset, damage))?;
-            let order = || index.corrupt(offset, Damage::Order);
+            let order = || index.corrupt(offset, BlockCorruption::Order);
             let begins_name = match table.names.last() {
                 None => true,
                 Some((last, _)) if **last == *entry.name => {
@@ -119,7 +119,7 @@ impl PostingsTable {
             last_value.push_str(entry.value);
         }
         if !stream.is_at_end() {
-            return Err(index.corrupt(stream.offset(), Damage::Count));
+            return Err(index.corrupt(stream.offset(), BlockCorruption::Count));
         }
         check_section(index, start, end, stream.into_crc())?;
         table.names.shrink_to_fit();
@@ -258,7 +258,7 @@ impl PostingsTable {
         loop {
             let next = if cursor.rest.is_empty() { None } else { Some(parse_entry(&mut cursor).map_err(damaged)?) };
             if next.as_ref().is_some_and(|entry| entry.name != name) {
-                return Err(damaged(Damage::Order));
+                return Err(damaged(BlockCorruption::Order));
             }
             if let Some(entry) = current.take() {
                 let end = next.as_ref().map_or_else(|| self.postings_after(group), |next| next.postings);

@@ -456,7 +456,7 @@ fn missing_files_and_other_versions_are_told() {
 }
 
 /// The results of all queries, which read every postings list.
-fn everything(block: &Block) -> Result<(Answer, Vec<String>, Vec<Vec<SeriesRef>>), ReadError> {
+fn everything(block: &Block) -> Result<(SelectResult, Vec<String>, Vec<Vec<SeriesRef>>), ReadError> {
     let up = [vec![Matcher::equal("__name__", "up"), matcher("job", MatchOp::Regex, "a.*")]];
     let mut texts = block.label_names(&up)?;
     let mut lists = vec![block.postings(&up[0])?];

@@ -48,7 +48,7 @@ pub enum VerifyError {
     #[error("series {0} is repeated or out of order")]
     SeriesOrder(Labels),
     #[error("series {labels} has a chunk at {mint} that {fault}")]
-    Chunk { labels: Labels, mint: TimestampMs, fault: ChunkFault },
+    Chunk { labels: Labels, mint: TimestampMs, fault: ChunkDefect },
     #[error("its postings do not match the labels of its series")]
     Postings,
     #[error("the check was stopped")]
@@ -56,7 +56,7 @@ pub enum VerifyError {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ChunkFault {
+pub enum ChunkDefect {
     #[error("overlaps the one before")]
     Overlaps,
     #[error("lies outside of the block's time range")]
@@ -210,25 +210,25 @@ impl Verifier<'_> {
         previous: Option<TimestampMs>,
         encoding: ChunkEncoding,
         data: &[u8],
-    ) -> Result<(), ChunkFault> {
+    ) -> Result<(), ChunkDefect> {
         let range = self.block.meta.range();
         if previous.is_some_and(|previous| meta.mint <= previous) {
-            return Err(ChunkFault::Overlaps);
+            return Err(ChunkDefect::Overlaps);
         }
         if !range.contains(meta.mint) || !range.contains(meta.maxt) {
-            return Err(ChunkFault::Outside);
+            return Err(ChunkDefect::Outside);
         }
         // Rows share their timestamps.
         let own = if encoding == ChunkEncoding::Packed { PackedValues::split(data)?.0.compressed } else { data };
-        self.chunk_bytes_left = self.chunk_bytes_left.checked_sub(own.len() as u64).ok_or(ChunkFault::Shared)?;
+        self.chunk_bytes_left = self.chunk_bytes_left.checked_sub(own.len() as u64).ok_or(ChunkDefect::Shared)?;
         if data.len() > CHUNK_BYTES_MAX {
-            return Err(ChunkFault::TooLarge);
+            return Err(ChunkDefect::TooLarge);
         }
         let times: Vec<i64> =
             Decoder::new(encoding, data)?.map(|sample| sample.map(|(t, _)| t)).collect::<Result<_, _>>()?;
         let has_ends = times.first() == Some(&meta.mint.0) && times.last() == Some(&meta.maxt.0);
         if !has_ends || !times.is_sorted_by(|a, b| a < b) {
-            return Err(ChunkFault::Times);
+            return Err(ChunkDefect::Times);
         }
         let mut counted = previous.map(|previous| previous.0.div_euclid(WINDOW.0));
         for window in times.iter().map(|t| t.div_euclid(WINDOW.0)) {

@@ -11,7 +11,7 @@ use super::OpenFile;
 use crate::cursor::split_crc;
 use crate::pieces::{FOOTER_BYTES, PIECE_BYTES, PieceTable, pieces_of};
 use crate::read::PieceKey;
-use crate::{Damage, ReadCache, ReadError};
+use crate::{BlockCorruption, ReadCache, ReadError};
 
 /// Limit for the content of one read, because a few stored bytes can expand to much content. It equals the postings
 /// list of 67 million series.
@@ -112,7 +112,7 @@ impl Pieces {
     pub(super) fn fetch(&self, file: &OpenFile, ranges: &[Range<u64>]) -> Result<Fetched, ReadError> {
         let bytes_max = self.read_bytes_max.get().copied().unwrap_or(READ_BYTES_MAX);
         if let Some(large) = ranges.iter().find(|range| range.end - range.start > bytes_max) {
-            return Err(file.corrupt(large.start, Damage::Expansion(large.end - large.start)));
+            return Err(file.corrupt(large.start, BlockCorruption::Expansion(large.end - large.start)));
         }
         let mut fetched = Fetched::new();
         let mut missing = Vec::new();
@@ -162,7 +162,7 @@ impl Pieces {
             return Ok(content);
         }
         let offset = self.table.stored(piece..piece).start;
-        let (frame, crc) = split_crc(stored).ok_or_else(|| file.corrupt(offset, Damage::Truncated))?;
+        let (frame, crc) = split_crc(stored).ok_or_else(|| file.corrupt(offset, BlockCorruption::Truncated))?;
         file.check(offset, crc, crc32c::crc32c(frame))?;
         let content = Bytes::from(self.table.decompress(piece, frame).map_err(|damage| file.corrupt(offset, damage))?);
         self.keep(file, piece, content.clone());

@@ -12,8 +12,8 @@ use crate::cursor::{Cursor, put_crc, put_text, put_uvarint, put_varint};
 use crate::source::{Checksums, OpenFile};
 use crate::stream::Stream;
 use crate::{
-    BlockFile, CRC_BYTES, Damage, INDEX_HEADER_BYTES, INDEX_MAGIC, INDEX_VERSION, ReadError, SERIES_ALIGN, Symbols,
-    WriteError,
+    BlockCorruption, BlockFile, CRC_BYTES, INDEX_HEADER_BYTES, INDEX_MAGIC, INDEX_VERSION, ReadError, SERIES_ALIGN,
+    Symbols, WriteError,
 };
 
 /// Offset of a postings list, and the symbols of its label. `None` is the list of all series.
@@ -257,7 +257,7 @@ fn collect_postings(
             }
             Some(())
         })();
-        labels.ok_or_else(|| file.corrupt(offset, Damage::Truncated))?;
+        labels.ok_or_else(|| file.corrupt(offset, BlockCorruption::Truncated))?;
     }
     Ok(())
 }

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use super::disk::{Directory, Output};
 use crate::format::page_reference;
-use crate::{BlockFile, Damage, Format, ThanosFile, WriteError};
+use crate::{BlockCorruption, BlockFile, Format, ThanosFile, WriteError};
 
 /// Maximum number of timestamp lists that are remembered for sharing. They fill a table of 50 MiB. Later lists are not
 /// shared.
@@ -54,8 +54,11 @@ impl PageWriter {
 
     /// Writes a packed chunk, and returns its reference.
     pub(super) fn add(&mut self, labels: &Labels, chunk: &Chunk, format: Format) -> Result<u64, WriteError> {
-        let damaged =
-            |error| WriteError::Chunk { labels: labels.clone(), mint: chunk.mint, damage: Damage::Chunk(error) };
+        let damaged = |error| WriteError::Chunk {
+            labels: labels.clone(),
+            mint: chunk.mint,
+            damage: BlockCorruption::Chunk(error),
+        };
         let (values, encoded) = PackedValues::split(&chunk.data).map_err(damaged)?;
         let row = |page, times| Row { page, times, first: chunk.mint, last: chunk.maxt, labels };
         let bytes = (chunk.data.len() + labels.as_packed().len()) as u64;

@@ -85,7 +85,7 @@ fn any_range_of_any_content_is_read_back() {
         };
         file.visit_many(&ranges, visit).unwrap();
         assert!(visited.into_iter().eq(ranges.iter().map(expected)), "{len} bytes");
-        assert!(matches!(file.read(file.len, 1), Err(ReadError::Corrupt { damage: Damage::Truncated, .. })));
+        assert!(matches!(file.read(file.len, 1), Err(ReadError::Corrupt { damage: BlockCorruption::Truncated, .. })));
     }
 }
 
@@ -111,12 +111,18 @@ fn a_piece_and_a_read_expand_no_further_than_their_limits() {
     let table_at = stored.len();
     stored.extend([&(table_at as u32).to_be_bytes()[..], &PIECE_BYTES.to_be_bytes(), b"NXZP\x01"].concat());
     crate::cursor::put_crc(&mut stored, table_at);
-    assert!(matches!(open_file(&stored).unwrap().read(0, 1), Err(ReadError::Corrupt { damage: Damage::Piece, .. })));
+    assert!(matches!(
+        open_file(&stored).unwrap().read(0, 1),
+        Err(ReadError::Corrupt { damage: BlockCorruption::Piece, .. })
+    ));
 
     let file = open_file(&compress(&vec![0; 3 * PIECE], PIECE)).unwrap();
     file.limit_reads(PIECE_BYTES);
     assert!(file.read(1, PIECE_BYTES).is_ok());
-    assert!(matches!(file.read(0, PIECE_BYTES + 1), Err(ReadError::Corrupt { damage: Damage::Expansion(_), .. })));
+    assert!(matches!(
+        file.read(0, PIECE_BYTES + 1),
+        Err(ReadError::Corrupt { damage: BlockCorruption::Expansion(_), .. })
+    ));
 }
 
 #[test]
