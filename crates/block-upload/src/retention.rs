@@ -6,7 +6,7 @@ use model::{TenantId, TimestampMs};
 
 use crate::Uploads;
 use crate::error::Error;
-use crate::uploads::Upload;
+use crate::uploads::BlockUpload;
 
 /// The skeletons that the compactor adds take at most a block's size divided by this number.
 const SKELETON_PARTS: u64 = 3;
@@ -31,7 +31,7 @@ impl AcceptedLoss {
 
 impl Uploads {
     /// Checks an upload against the retention. Lists the bucket if the retention has a size limit.
-    pub(crate) async fn check_retention(&self, tenant: &TenantId, upload: &Upload) -> Result<(), Error> {
+    pub(crate) async fn check_retention(&self, tenant: &TenantId, upload: &BlockUpload) -> Result<(), Error> {
         let retention = (self.options.retention)(tenant.as_str());
         let end = TimestampMs(upload.meta.max_time);
         if upload.accepted == AcceptedLoss::None

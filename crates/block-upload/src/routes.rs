@@ -18,7 +18,7 @@ use ulid::Ulid;
 use crate::Uploads;
 use crate::error::Error;
 use crate::retention::AcceptedLoss;
-use crate::uploads::Phase;
+use crate::uploads::UploadPhase;
 
 /// Maximum size of `meta.json`: enough for 30,000 sources.
 const META_BYTES_MAX: usize = 1 << 20;
@@ -157,9 +157,9 @@ async fn check(State(uploads): Shared, caller: Caller, Path(block): Path<String>
     let checked = async {
         let (tenant, ulid) = target(&caller, &block)?;
         Ok::<_, Error>(match uploads.phase(tenant, ulid) {
-            Some(Phase::Uploading(_)) => json!({ "result": "uploading" }),
-            Some(Phase::Validating(_)) => json!({ "result": "validating" }),
-            Some(Phase::Failed(e)) => {
+            Some(UploadPhase::Uploading(_)) => json!({ "result": "uploading" }),
+            Some(UploadPhase::Validating(_)) => json!({ "result": "validating" }),
+            Some(UploadPhase::Failed(e)) => {
                 json!({ "result": "failed", "error": e.to_string(), "status": e.status().as_u16() })
             }
             None if uploads.held(tenant).await?.has_name(ulid) => json!({ "result": "complete" }),

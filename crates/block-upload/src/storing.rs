@@ -18,7 +18,7 @@ use crate::Uploads;
 use crate::error::Error;
 use crate::names::Held;
 use crate::splitting::{self, Split};
-use crate::uploads::Upload;
+use crate::uploads::BlockUpload;
 
 /// How far a sample may be ahead of the clock.
 const SAMPLE_AHEAD_MAX: DurationMs = DurationMs::mins(10);
@@ -31,7 +31,7 @@ const LEVEL_MAX: u32 = 100;
 const HOLDER: &str = "upload";
 
 impl Uploads {
-    pub(crate) async fn store(&self, tenant: &TenantId, upload: &Upload) -> Result<(), Error> {
+    pub(crate) async fn store(&self, tenant: &TenantId, upload: &BlockUpload) -> Result<(), Error> {
         let _permit = self.storing.acquire(tenant, 1).await;
         let cluster = (self.options.cluster)().ok_or(Error::NotReady)?;
         let verified = self.verify(upload).await?;
@@ -70,7 +70,7 @@ impl Uploads {
     async fn prepare_parts(
         &self,
         tenant: &TenantId,
-        upload: &Upload,
+        upload: &BlockUpload,
         meta: BlockMeta,
     ) -> Result<Vec<(PathBuf, BlockMeta)>, Error> {
         write_meta(&upload.folder(), &meta)?;
@@ -93,7 +93,7 @@ impl Uploads {
     async fn split(
         &self,
         tenant: &TenantId,
-        upload: &Upload,
+        upload: &BlockUpload,
         meta: &BlockMeta,
         shards: Vec<Partitions>,
     ) -> Result<Vec<(PathBuf, BlockMeta)>, Error> {
@@ -126,7 +126,7 @@ impl Uploads {
         }
     }
 
-    async fn verify(&self, upload: &Upload) -> Result<Verified, Error> {
+    async fn verify(&self, upload: &BlockUpload) -> Result<Verified, Error> {
         let source = Arc::new(LocalBlock::new(upload.folder()));
         let thanos = ThanosMeta { files: listed_files(upload), ..ThanosMeta::default() };
         let meta = Arc::new(BlockMeta { thanos: Some(thanos), ..upload.meta.clone() });
@@ -142,7 +142,7 @@ impl Uploads {
 
 /// Of the client's `meta.json`, only the range, the level and the hint about late samples are kept.
 fn stored_meta(
-    upload: &Upload,
+    upload: &BlockUpload,
     verified: &Verified,
     held: &Held,
     tenant: &TenantId,
@@ -179,7 +179,7 @@ fn stored_meta(
     }
 }
 
-fn listed_files(upload: &Upload) -> Vec<ThanosFile> {
+fn listed_files(upload: &BlockUpload) -> Vec<ThanosFile> {
     let mut files = upload.files.clone();
     files.insert("meta.json".to_owned(), 0);
     files.into_iter().map(|(rel_path, size_bytes)| ThanosFile { rel_path, size_bytes }).collect()

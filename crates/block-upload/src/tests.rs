@@ -26,7 +26,7 @@ const BYTES_MAX: u64 = 100_000;
 const TENANTS: &str = "enabled: true\ntenants:\n  a:\n  b:\n  small: {max_series: 2}\n";
 const TENANT_HEADER: &str = "x-scope-orgid";
 
-struct Rig {
+struct Harness {
     uploads: Arc<Uploads>,
     now: Arc<AtomicI64>,
     format_max: Arc<parking_lot::Mutex<Format>>,
@@ -35,12 +35,12 @@ struct Rig {
     folder: tempfile::TempDir,
 }
 
-impl Rig {
-    fn new() -> Rig {
-        Rig::with_size(None)
+impl Harness {
+    fn new() -> Harness {
+        Harness::with_size(None)
     }
 
-    fn with_size(bytes: Option<u64>) -> Rig {
+    fn with_size(bytes: Option<u64>) -> Harness {
         let folder = tempfile::tempdir().unwrap();
         let runtime = Runtime::new().unwrap();
         let now = Arc::new(AtomicI64::new(NOW));
@@ -77,7 +77,7 @@ impl Rig {
             tokio::spawn(axum::serve(listener, router).into_future());
             (uploads, url)
         });
-        Rig { uploads, now, format_max, url, runtime, folder }
+        Harness { uploads, now, format_max, url, runtime, folder }
     }
 
     fn connect(&self, tenant: &'static str) -> Connection {
@@ -147,7 +147,7 @@ fn with_thanos(meta: &BlockMeta, change: impl FnOnce(&mut ThanosMeta)) -> BlockM
 
 #[test]
 fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     let limits = transfer::upload_limits(&rig.connect("a")).unwrap();
     assert_eq!((limits.retention, limits.retention_min), (Some(DurationMs(100 * HOUR)), Some(DurationMs(1))));
     let meta = rig.block(1, 3, NOW - HOUR);
@@ -166,7 +166,7 @@ fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
 
 #[test]
 fn a_block_that_would_expire_or_push_out_others_is_refused_unless_the_loss_is_accepted() {
-    let rig = Rig::with_size(Some(40_000));
+    let rig = Harness::with_size(Some(40_000));
     let accepting = |loss, meta: &BlockMeta| {
         let mut connection = rig.connect("b");
         connection.accept_loss(loss);
@@ -186,7 +186,7 @@ fn a_block_that_would_expire_or_push_out_others_is_refused_unless_the_loss_is_ac
 
 #[test]
 fn an_upload_that_overlaps_a_stored_block_or_lists_its_sources_does_not_replace_it() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     rig.upload("a", &rig.block(1, 3, NOW - HOUR)).unwrap();
     let first = rig.stored()[0].ulid;
     let mut merged = rig.block(2, 1, NOW - HOUR);
@@ -202,7 +202,7 @@ fn an_upload_that_overlaps_a_stored_block_or_lists_its_sources_does_not_replace_
 
 #[test]
 fn a_block_that_is_uploaded_again_after_it_has_left_the_bucket_gets_a_new_name() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     let meta = rig.block(1, 3, NOW - HOUR);
     rig.upload("a", &meta).unwrap();
     let first = rig.stored()[0].clone();
@@ -218,7 +218,7 @@ fn a_block_that_is_uploaded_again_after_it_has_left_the_bucket_gets_a_new_name()
 
 #[test]
 fn the_shards_of_a_block_of_mimir_are_all_stored() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     for (name, shard) in [(1, "1_of_2"), (2, "2_of_2")] {
         let mut meta = with_thanos(&rig.block(name, 1, NOW - HOUR), |thanos| {
             thanos.labels.insert("__compactor_shard_id__".to_owned(), shard.to_owned());
@@ -231,13 +231,13 @@ fn the_shards_of_a_block_of_mimir_are_all_stored() {
 
 #[test]
 fn a_block_may_have_as_many_series_as_ingesters_admit() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     assert_eq!(rig.upload("small", &rig.block(1, 3, NOW - HOUR)).unwrap(), Uploaded::Stored);
 }
 
 #[test]
 fn a_bad_block_is_refused_with_the_reason_and_leaves_nothing() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     let good = rig.block(1, 3, NOW - HOUR);
     let labelled = |name: &str| with_thanos(&good, |thanos| drop(thanos.labels.insert(name.into(), "b".into())));
     rig.check_refused("a", &labelled("tenant_id"), "belongs to the tenant \"b\"");
@@ -266,14 +266,14 @@ fn a_bad_block_is_refused_with_the_reason_and_leaves_nothing() {
 
 #[test]
 fn a_range_that_has_not_ended_is_cut_to_the_last_sample() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     rig.upload("a", &BlockMeta { max_time: NOW + HOUR, ..rig.block(1, 1, NOW - 5) }).unwrap();
     assert_eq!(rig.stored()[0].max_time, NOW - 4);
 }
 
 #[test]
 fn files_must_be_those_that_the_tenant_has_announced() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     let meta = rig.block(1, 3, NOW - HOUR);
     let outside = ThanosFile { rel_path: "../index".to_owned(), size_bytes: 1 };
     assert_eq!(rig.start("a", &with_thanos(&meta, |thanos| thanos.files.push(outside))), 400);
@@ -290,7 +290,7 @@ fn files_must_be_those_that_the_tenant_has_announced() {
 
 #[test]
 fn an_abandoned_upload_is_removed_after_a_day_and_nothing_else_is() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     rig.upload("a", &rig.block(1, 1, NOW - HOUR)).unwrap();
     let abandoned = rig.block(2, 1, NOW - HOUR);
     let slow = rig.block(3, 1, NOW - HOUR);
@@ -310,7 +310,7 @@ fn an_abandoned_upload_is_removed_after_a_day_and_nothing_else_is() {
 
 #[test]
 fn unfinished_uploads_hold_up_only_their_tenant_and_only_for_a_while() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     let meta = rig.block(1, 1, NOW - HOUR);
     for name in 100..116 {
         assert_eq!(rig.start("a", &BlockMeta { ulid: Ulid(name), ..meta.clone() }), 200);
@@ -324,7 +324,7 @@ fn unfinished_uploads_hold_up_only_their_tenant_and_only_for_a_while() {
 fn a_parquet_block_is_stored_as_it_is_only_if_the_cluster_reads_that_format() {
     for format in [Format::Parquet, Format::CompactParquet] {
         for format_max in Format::ALL {
-            let rig = Rig::new();
+            let rig = Harness::new();
             *rig.format_max.lock() = format_max;
             let original = rig.block(1, 3, NOW - HOUR);
             let merge = compaction::Merge {
@@ -349,7 +349,7 @@ fn a_parquet_block_is_stored_as_it_is_only_if_the_cluster_reads_that_format() {
     }
 }
 
-impl Rig {
+impl Harness {
     /// Stores a block of the tenant `a` as an ingester does. `ids` are its partitions out of 4.
     fn put_sharded(&self, name: u128, last: i64, ids: &str) {
         let meta = with_thanos(&self.block(name, 1, last), |thanos| {
@@ -377,7 +377,7 @@ fn partition_ids(meta: &BlockMeta) -> Vec<u32> {
 fn a_block_is_split_like_the_nearest_blocks_of_its_tenant() {
     // Stored blocks are given by their age in hours and their partitions. The uploaded one is an hour old.
     let check = |stored: &[(i64, &str)], expected: &[&[u32]]| {
-        let rig = Rig::new();
+        let rig = Harness::new();
         for (name, (hours, ids)) in (10..).zip(stored) {
             rig.put_sharded(name, NOW - hours * HOUR, ids);
         }
@@ -395,7 +395,7 @@ fn a_block_is_split_like_the_nearest_blocks_of_its_tenant() {
 
 #[test]
 fn the_parts_of_a_block_have_each_series_once_and_are_recognised_as_its_upload() {
-    let rig = Rig::new();
+    let rig = Harness::new();
     rig.put_sharded(10, NOW - HOUR, "0-1");
     rig.put_sharded(11, NOW - HOUR, "2-3");
     let meta = rig.block(1, 40, NOW - HOUR);

@@ -76,18 +76,18 @@ pub struct Uploads {
 }
 
 struct Entry {
-    phase: Phase,
+    phase: UploadPhase,
     last_request: TimestampMs,
 }
 
 #[derive(Clone)]
-pub(crate) enum Phase {
-    Uploading(Arc<Upload>),
-    Validating(Arc<Upload>),
+pub(crate) enum UploadPhase {
+    Uploading(Arc<BlockUpload>),
+    Validating(Arc<BlockUpload>),
     Failed(Arc<Error>),
 }
 
-pub(crate) struct Upload {
+pub(crate) struct BlockUpload {
     /// `meta.json` as the client sent it.
     pub(crate) meta: BlockMeta,
     /// Sizes by path.
@@ -101,7 +101,7 @@ pub(crate) struct Upload {
     received: Arc<tokio::sync::Mutex<BTreeSet<String>>>,
 }
 
-impl Upload {
+impl BlockUpload {
     pub(crate) fn folder(&self) -> PathBuf {
         self.scratch.path().join("block")
     }
@@ -117,10 +117,10 @@ impl Upload {
 }
 
 impl Entry {
-    fn upload(&self) -> Option<&Upload> {
+    fn upload(&self) -> Option<&BlockUpload> {
         match &self.phase {
-            Phase::Uploading(upload) | Phase::Validating(upload) => Some(upload),
-            Phase::Failed(_) => None,
+            UploadPhase::Uploading(upload) | UploadPhase::Validating(upload) => Some(upload),
+            UploadPhase::Failed(_) => None,
         }
     }
 
@@ -203,7 +203,7 @@ impl Uploads {
         }
         let name = meta.ulid;
         let scratch = tempfile::tempdir_in(&self.options.folder)?;
-        let upload = Upload { meta, files, as_of, accepted, scratch, received: Arc::default() };
+        let upload = BlockUpload { meta, files, as_of, accepted, scratch, received: Arc::default() };
         self.check_retention(tenant, &upload).await?;
         std::fs::create_dir_all(upload.folder().join("chunks"))?;
         // Release the disk space of an earlier attempt first.
@@ -215,7 +215,7 @@ impl Uploads {
         let mut entries = self.entries.lock();
         let of_tenant = entries.entry(tenant.clone()).or_default();
         let has_room = |others: &HashMap<Ulid, Entry>| {
-            let bytes = others.values().filter_map(Entry::upload).map(Upload::bytes).fold(0, u64::saturating_add);
+            let bytes = others.values().filter_map(Entry::upload).map(BlockUpload::bytes).fold(0, u64::saturating_add);
             others.len() < UPLOADS_MAX && bytes <= bytes_max - upload.bytes()
         };
         if !has_room(of_tenant) {
@@ -228,7 +228,7 @@ impl Uploads {
         if !has_room(of_tenant) {
             return Err(Error::TooManyUploads);
         }
-        of_tenant.insert(name, Entry { phase: Phase::Uploading(Arc::new(upload)), last_request: now });
+        of_tenant.insert(name, Entry { phase: UploadPhase::Uploading(Arc::new(upload)), last_request: now });
         Ok(())
     }
 
@@ -249,18 +249,18 @@ impl Uploads {
     }
 
     /// Returns the phase of an upload. The call also resets the upload's idle time.
-    pub(crate) fn phase(&self, tenant: &TenantId, name: Ulid) -> Option<Phase> {
+    pub(crate) fn phase(&self, tenant: &TenantId, name: Ulid) -> Option<UploadPhase> {
         let mut entries = self.entries.lock();
         let entry = entries.get_mut(tenant)?.get_mut(&name)?;
         entry.last_request = (self.options.clock)();
         Some(entry.phase.clone())
     }
 
-    fn uploading(&self, tenant: &TenantId, name: Ulid) -> Result<Arc<Upload>, Error> {
+    fn uploading(&self, tenant: &TenantId, name: Ulid) -> Result<Arc<BlockUpload>, Error> {
         match self.phase(tenant, name) {
-            Some(Phase::Uploading(upload)) => Ok(upload),
-            Some(Phase::Validating(_)) => Err(Error::Busy),
-            Some(Phase::Failed(_)) | None => Err(Error::NotStarted),
+            Some(UploadPhase::Uploading(upload)) => Ok(upload),
+            Some(UploadPhase::Validating(_)) => Err(Error::Busy),
+            Some(UploadPhase::Failed(_)) | None => Err(Error::NotStarted),
         }
     }
 
@@ -309,12 +309,12 @@ impl Uploads {
     pub(crate) fn finish(self: &Arc<Self>, tenant: &TenantId, name: Ulid) -> Result<(), Error> {
         let mut entries = self.entries.lock();
         let entry = entries.get_mut(tenant).and_then(|of_tenant| of_tenant.get_mut(&name)).ok_or(Error::NotStarted)?;
-        let Phase::Uploading(upload) = entry.phase.clone() else { return Ok(()) };
+        let UploadPhase::Uploading(upload) = entry.phase.clone() else { return Ok(()) };
         let received = upload.received.clone().try_lock_owned().map_err(|_| Error::Busy)?;
         if let Some(path) = upload.files.keys().find(|path| !received.contains(*path)) {
             return Err(Error::Incomplete(path.clone()));
         }
-        entry.phase = Phase::Validating(upload.clone());
+        entry.phase = UploadPhase::Validating(upload.clone());
         let this = self.clone();
         let tenant = tenant.clone();
         task::spawn_short(async move {
@@ -330,7 +330,7 @@ impl Uploads {
             let of_tenant = entries.entry(tenant).or_default();
             match stored {
                 Ok(()) => of_tenant.remove(&name),
-                Err(e) => of_tenant.insert(name, Entry { phase: Phase::Failed(Arc::new(e)), last_request }),
+                Err(e) => of_tenant.insert(name, Entry { phase: UploadPhase::Failed(Arc::new(e)), last_request }),
             };
             drop(received);
         });
