@@ -8,14 +8,14 @@ use std::path::Path;
 use std::sync::Arc;
 
 use block::{Block, BlockMeta, LocalBlock, ReadMemory};
-use bucket::Partitions;
+use bucket::BlockPartitions;
 use compaction::{LENGTH_MAX, Merge, MergeError};
 use model::{Labels, PartitionId, SeriesId, TenantId, TimeRange, TimestampMs};
 use ulid::Ulid;
 
 /// The shards for a block of `range`: disjoint lists that together cover all partitions. `stored` are the tenant's
 /// blocks. Returns `None` unless the stored blocks nearest to `range` are sharded.
-pub(crate) fn shards(stored: &[Arc<BlockMeta>], range: TimeRange) -> Option<Vec<Partitions>> {
+pub(crate) fn shards(stored: &[Arc<BlockMeta>], range: TimeRange) -> Option<Vec<BlockPartitions>> {
     let distance = |meta: &BlockMeta| (range.mint.0 - meta.max_time + 1).max(meta.min_time - range.maxt.0 + 1).max(0);
     let near = stored.iter().filter(|meta| distance(meta) < LENGTH_MAX.0);
     let mut lists = Vec::from_iter(near.filter_map(|meta| Some((distance(meta), bucket::partitions(meta)?))));
@@ -32,7 +32,7 @@ pub(crate) fn shards(stored: &[Arc<BlockMeta>], range: TimeRange) -> Option<Vec<
     if shards.len() < 2 {
         return None;
     }
-    shards.extend(Partitions::new(count, left.into_iter().collect()));
+    shards.extend(BlockPartitions::new(count, left.into_iter().collect()));
     Some(shards)
 }
 
@@ -53,7 +53,7 @@ impl Split<'_> {
     ///
     /// Parts share no source, or one would supersede the others. The last part has the sources by which the upload is
     /// recognised, so that a client repeats an upload that was stored only in part.
-    pub(crate) fn run(self, shards: &[Partitions]) -> Result<Vec<BlockMeta>, MergeError> {
+    pub(crate) fn run(self, shards: &[BlockPartitions]) -> Result<Vec<BlockMeta>, MergeError> {
         let whole = self.meta.ulid;
         let block = Block::open(Arc::new(LocalBlock::new(self.from)));
         let block = block.map_err(|source| MergeError::Read { block: whole, source })?;
@@ -69,7 +69,7 @@ impl Split<'_> {
         Ok(parts)
     }
 
-    fn write_part(&self, block: &Arc<Block>, shard: &Partitions) -> Result<Option<BlockMeta>, MergeError> {
+    fn write_part(&self, block: &Arc<Block>, shard: &BlockPartitions) -> Result<Option<BlockMeta>, MergeError> {
         let name = Ulid::from_parts(self.meta.ulid.timestamp_ms(), Ulid::generate().random());
         let of_other_shards = |_, labels: &Labels| {
             let partition = SeriesId::compute(self.tenant, labels, &mut Vec::new()).partition(shard.count());

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use block::{Block, BlockMeta, Compaction, LocalBlock, ThanosFile, ThanosMeta, Verified, VerifyError};
-use bucket::{BegunUpload, Owner, Partitions};
+use bucket::{BegunUpload, BlockPartitions, ImportOwner};
 use model::{DurationMs, TenantId, TimestampMs};
 use storage::chain;
 use tracing::{info, warn};
@@ -95,7 +95,7 @@ impl Uploads {
         tenant: &TenantId,
         upload: &BlockUpload,
         meta: &BlockMeta,
-        shards: Vec<Partitions>,
+        shards: Vec<BlockPartitions>,
     ) -> Result<Vec<(PathBuf, BlockMeta)>, Error> {
         self.check_space(upload.bytes())?;
         let from = upload.folder();
@@ -157,7 +157,7 @@ fn stored_meta(
         labels: [("tenant_id".to_owned(), tenant.to_string())].into(),
         source: "narthex".to_owned(),
         files: listed_files(upload),
-        extensions: Some(bucket::imported_for(&Owner::Cluster(cluster.to_owned()), imported_at)),
+        extensions: Some(bucket::imported_for(&ImportOwner::Cluster(cluster.to_owned()), imported_at)),
         ..ThanosMeta::default()
     };
     let compaction = Compaction {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use axum::extract::Request;
 use block::{Block, BlockMeta, Format, LocalBlock, ThanosFile, ThanosMeta};
-use bucket::{Blocks, Bucket, Owner, Tenancy};
+use bucket::{Blocks, Bucket, BucketTenancy, ImportOwner};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method};
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use prometheus_import::Retention;
@@ -48,7 +48,7 @@ impl Harness {
         let format_max = Arc::new(parking_lot::Mutex::new(Format::Prometheus));
         let allowed = format_max.clone();
         let (uploads, url) = runtime.block_on(async {
-            let bucket = Bucket::local(&folder.path().join("bucket")).unwrap().with_tenancy(|| Tenancy::On);
+            let bucket = Bucket::local(&folder.path().join("bucket")).unwrap().with_tenancy(|| BucketTenancy::On);
             let options = Options {
                 folder: folder.path().join("uploads"),
                 blocks: Blocks::load(bucket).await.unwrap(),
@@ -161,7 +161,7 @@ fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
     tenants.sort_unstable();
     assert_eq!((tenants, rig.entries("uploads")), (vec!["a", "b"], 0));
     assert_eq!(stored[0].stats.num_samples, 6);
-    assert_eq!(bucket::import_owner(&stored[0]), Some(Owner::Cluster("ours".to_owned())));
+    assert_eq!(bucket::import_owner(&stored[0]), Some(ImportOwner::Cluster("ours".to_owned())));
 }
 
 #[test]
@@ -206,7 +206,9 @@ fn a_block_that_is_uploaded_again_after_it_has_left_the_bucket_gets_a_new_name()
     let meta = rig.block(1, 3, NOW - HOUR);
     rig.upload("a", &meta).unwrap();
     let first = rig.stored()[0].clone();
-    rig.runtime.block_on(rig.uploads.options.blocks.delete(bucket::Reason::Unlisted.permit(first.ulid))).unwrap();
+    rig.runtime
+        .block_on(rig.uploads.options.blocks.delete(bucket::DeletionReason::Unlisted.permit(first.ulid)))
+        .unwrap();
     assert_eq!([(); 2].map(|()| rig.upload("a", &meta).unwrap()), [Uploaded::Stored, Uploaded::Held]);
     let [second] = &rig.stored()[..] else { panic!("not one block") };
     assert_ne!(second.ulid, first.ulid);

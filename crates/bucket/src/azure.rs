@@ -8,7 +8,7 @@ use config::object_store::{AzureAccess, AzureConfig};
 use object_store::StaticCredentialProvider;
 use object_store::azure::{AzureAccessKey, AzureCredential, AzureCredentialProvider, MicrosoftAzureBuilder, split_sas};
 
-use crate::client::{ClientError, STALLED_AFTER, Settings, Stores, USUAL_PART_BYTES, check_url};
+use crate::client::{BucketClientSettings, BucketClients, ClientError, STALLED_AFTER, USUAL_PART_BYTES, check_url};
 
 /// The scope of tokens for storage accounts, in all clouds.
 const SCOPE: &str = "https://storage.azure.com/.default";
@@ -18,10 +18,10 @@ pub(crate) fn stores(
     azure: &AzureConfig,
     prefix: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Stores, ClientError> {
+) -> Result<BucketClients, ClientError> {
     check_url(&azure.url)?;
     let credentials = credentials(&azure.access, variable)?;
-    let settings = Settings {
+    let settings = BucketClientSettings {
         kind: "an Azure container",
         url: &azure.url,
         prefix,

@@ -53,7 +53,7 @@ pub struct ManifestId {
 
 /// The identity of the cluster's bucket, as the leader announces it to a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Announcement {
+pub struct BindingAnnouncement {
     pub cluster: String,
     /// The mark that the ingesters are bound to, if they are.
     pub mark: Option<BucketMark>,
@@ -75,7 +75,7 @@ pub struct Binding(Arc<Inner>);
 
 struct Inner {
     storage: PathBuf,
-    announcement: Box<dyn Fn() -> Option<Announcement> + Send + Sync>,
+    announcement: Box<dyn Fn() -> Option<BindingAnnouncement> + Send + Sync>,
     opened: Instant,
     /// The lock is never held across I/O.
     state: Mutex<State>,
@@ -93,7 +93,7 @@ struct State {
     /// Result of the last check that could read the bucket.
     verdict: Option<Verdict>,
     /// The announcement that the last check used.
-    announced: Option<Announcement>,
+    announced: Option<BindingAnnouncement>,
     /// Whether this node closes ranges. Only such a node creates a mark.
     is_ingester: bool,
     /// The mark whose `mark-ID` this process has written or found.
@@ -136,7 +136,7 @@ impl Binding {
     /// Loads the binding of the data directory `storage`. `announcement` returns `None` until the leader has responded.
     pub fn open(
         storage: &Path,
-        announcement: impl Fn() -> Option<Announcement> + Send + Sync + 'static,
+        announcement: impl Fn() -> Option<BindingAnnouncement> + Send + Sync + 'static,
     ) -> Result<Binding, Error> {
         let path = storage.join(FILE);
         let record: Record = match std::fs::read(&path) {
@@ -214,7 +214,7 @@ impl Binding {
         written.map_err(|source| Error::SaveBinding { path: self.0.storage.join(FILE), source })
     }
 
-    async fn announcement(&self) -> Option<Announcement> {
+    async fn announcement(&self) -> Option<BindingAnnouncement> {
         loop {
             let announced = (self.0.announcement)();
             if announced.is_some() || self.bound_to().is_some() || self.0.opened.elapsed() >= ANNOUNCEMENT_TIMEOUT {
@@ -349,8 +349,10 @@ impl State {
         let own = &self.record;
         let own_accepted = accepted(own.mark.as_ref());
         match self.announced.clone() {
-            Some(Announcement { mark: Some(mark), newest, .. }) if mark.accepted > own_accepted => (Some(mark), newest),
-            Some(Announcement { mark: Some(mark), newest, .. }) if mark.accepted == own_accepted => {
+            Some(BindingAnnouncement { mark: Some(mark), newest, .. }) if mark.accepted > own_accepted => {
+                (Some(mark), newest)
+            }
+            Some(BindingAnnouncement { mark: Some(mark), newest, .. }) if mark.accepted == own_accepted => {
                 // An ingester must be able to cut a range again whose manifest an operator has deleted.
                 (Some(mark), if self.is_ingester { own.newest.or(newest) } else { own.newest.max(newest) })
             }

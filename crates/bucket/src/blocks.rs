@@ -22,13 +22,13 @@ use tracing::warn;
 use ulid::Ulid;
 
 use crate::foreign::FOLDERS_MAX;
-use crate::known::{BlockList, MetaRead, Retry, Unreadable, foreign_labels, not_open_warning, unreadable_warning};
-use crate::permit::Permit;
+use crate::known::{BlockList, MetaRead, Retry, UnreadableMeta, foreign_labels, not_open_warning, unreadable_warning};
+use crate::permit::DeletionPermit;
 use crate::remote::{is_absent, may_pass};
 use crate::stream::merged;
 use crate::{
-    Bucket, DeletionsByCluster, Error, ForeignFolders, OnFailure, OtherDeletions, Owner, Readers, imported_block,
-    stream_block,
+    BlockReaders, Bucket, DeletionsByCluster, Error, ForeignFolders, ImportOwner, OnFailure, OtherDeletions,
+    imported_block, stream_block,
 };
 
 /// Number of blocks that are read concurrently: enough to keep a disk or an object store busy.
@@ -63,7 +63,7 @@ struct Inner {
     seen: SeenBlocks,
     other_deletions: OtherDeletions,
     cache: Arc<ReadCache>,
-    readers: Arc<Readers>,
+    readers: Arc<BlockReaders>,
     /// Held by a refresh, so that two at the same time do not both read each `meta.json`.
     refreshing: tokio::sync::Mutex<FolderSearch>,
     /// Whether a refresh has completed.
@@ -102,7 +102,7 @@ impl Blocks {
             seen: SeenBlocks::default(),
             other_deletions: OtherDeletions::default(),
             cache: Arc::default(),
-            readers: Arc::new(Readers::new(THREADS_MAX)),
+            readers: Arc::new(BlockReaders::new(THREADS_MAX)),
             refreshing: tokio::sync::Mutex::default(),
             is_refreshed: watch::Sender::new(false),
             head_clock: OnceLock::new(),
@@ -152,7 +152,7 @@ impl Blocks {
                     }
                     Ok(None) => MetaRead::Absent,
                     Err(e) => {
-                        let unreadable = Unreadable { meta: None, reason: chain(&e), retry: retry(&e) };
+                        let unreadable = UnreadableMeta { meta: None, reason: chain(&e), retry: retry(&e) };
                         self.log(ulid, &unreadable);
                         MetaRead::Failed(unreadable)
                     }
@@ -188,7 +188,7 @@ impl Blocks {
     async fn read_other_deletions(
         &self,
         metas: &[Arc<BlockMeta>],
-        followed: &mut BTreeSet<Owner>,
+        followed: &mut BTreeSet<ImportOwner>,
     ) -> Result<(), Error> {
         let Some(own) = self.0.bucket.reader.as_deref() else { return Ok(()) };
         for owner in metas.iter().filter_map(|meta| OtherDeletions::owner_to_follow(meta)) {
@@ -273,7 +273,7 @@ impl Blocks {
     }
 
     /// Deletes a block from the bucket. New queries stop using it first.
-    pub async fn delete(&self, permit: Permit) -> Result<(), Error> {
+    pub async fn delete(&self, permit: DeletionPermit) -> Result<(), Error> {
         self.0.known.write().remove(permit.block);
         self.0.open.lock().remove(&permit.block);
         self.0.bucket.delete(permit).await
@@ -362,7 +362,7 @@ impl Blocks {
         }
         let retry = retry(&e);
         let error = e.into_select_error(&ulid.to_string());
-        let unreadable = Unreadable { meta: Some(meta.clone()), reason: error.to_string(), retry };
+        let unreadable = UnreadableMeta { meta: Some(meta.clone()), reason: error.to_string(), retry };
         self.log(ulid, &unreadable);
         self.0.known.write().mark_unreadable(ulid, unreadable);
         self.0.open.lock().remove(&ulid);
@@ -370,9 +370,9 @@ impl Blocks {
     }
 
     /// Logs an unreadable block. While the store is out of reach, only the first block is logged.
-    fn log(&self, ulid: Ulid, unreadable: &Unreadable) {
+    fn log(&self, ulid: Ulid, unreadable: &UnreadableMeta) {
         let known = self.0.known.read();
-        let is_away = |block: &Unreadable| block.retry == Retry::Always;
+        let is_away = |block: &UnreadableMeta| block.retry == Retry::Always;
         if !is_away(unreadable) || !known.unreadable().any(|(_, other)| is_away(other)) {
             warn!(block_ulid = %ulid, error = %unreadable.reason, retry = is_away(unreadable), "block cannot be read");
         }

@@ -22,7 +22,7 @@ use tracing::warn;
 use ulid::Ulid;
 
 use self::metrics::CacheMetrics;
-use self::slots::Slots;
+use self::slots::CacheSlots;
 pub(crate) use self::source::BucketCache;
 
 /// The unit of fetching and eviction.
@@ -60,7 +60,7 @@ struct Inner {
 }
 
 struct State {
-    slots: Slots,
+    slots: CacheSlots,
     /// Pages that are being fetched, until they are stored.
     fetches: HashMap<PageKey, Fetch>,
 }
@@ -107,7 +107,7 @@ impl PageCache {
     }
 
     fn new(file: Option<File>, slots_max: usize) -> PageCache {
-        let state = Mutex::new(State { slots: Slots::new(slots_max), fetches: HashMap::new() });
+        let state = Mutex::new(State { slots: CacheSlots::new(slots_max), fetches: HashMap::new() });
         PageCache(Arc::new(Inner { file, state, buckets: AtomicU32::new(0), metrics: CacheMetrics::default() }))
     }
 

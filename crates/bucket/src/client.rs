@@ -7,7 +7,7 @@ use std::time::Duration;
 use config::object_store::StoreHttp;
 use object_store::{BackoffConfig, Certificate, ClientOptions, ObjectStore, RetryConfig};
 
-use crate::http::{Region, Requests};
+use crate::http::{BucketRequests, Region};
 use crate::prefix::{ChosenPrefix, below};
 
 /// Retries of a request if the file sets none.
@@ -55,7 +55,7 @@ pub enum ClientError {
 }
 
 /// Two clients of the same bucket, with different timeouts.
-pub(crate) struct Stores {
+pub(crate) struct BucketClients {
     /// For closing, listing and deleting.
     pub(crate) store: Arc<dyn ObjectStore>,
     /// For queries.
@@ -63,7 +63,7 @@ pub(crate) struct Stores {
     pub(crate) part_bytes: usize,
 }
 
-pub(crate) struct Settings<'a> {
+pub(crate) struct BucketClientSettings<'a> {
     /// Names the store in errors, such as `an S3 bucket`.
     pub(crate) kind: &'static str,
     /// The URL of the server.
@@ -76,13 +76,13 @@ pub(crate) struct Settings<'a> {
     pub(crate) stalled_after: Duration,
 }
 
-impl Settings<'_> {
+impl BucketClientSettings<'_> {
     /// Creates both clients with `client`.
     pub(crate) fn stores<S: ObjectStore>(
         &self,
-        client: impl Fn(Requests, RetryConfig) -> Result<S, ClientError>,
-    ) -> Result<Stores, ClientError> {
-        let Settings { url, prefix, retries_max, stalled_after, .. } = *self;
+        client: impl Fn(BucketRequests, RetryConfig) -> Result<S, ClientError>,
+    ) -> Result<BucketClients, ClientError> {
+        let BucketClientSettings { url, prefix, retries_max, stalled_after, .. } = *self;
         let authority = url.split('/').nth(2).unwrap_or_default();
         let region = Arc::<Region>::default();
         let chosen = ChosenPrefix::default();
@@ -90,7 +90,7 @@ impl Settings<'_> {
         let create = |retry_timeout, timeout_after| -> Result<Arc<dyn ObjectStore>, ClientError> {
             let authority = authority.to_owned();
             let region = region.clone();
-            let requests = Requests {
+            let requests = BucketRequests {
                 authority,
                 stalled_after,
                 timeout_after,
@@ -103,7 +103,7 @@ impl Settings<'_> {
             Ok(below(Arc::new(client), prefix, &chosen))
         };
         let part_bytes = self.part_bytes.clamp(*PART_BYTES.start(), *PART_BYTES.end());
-        Ok(Stores {
+        Ok(BucketClients {
             store: create(RETRY_TIMEOUT, self.request_timeout())?,
             reads: create(READ_RETRY_TIMEOUT, stalled_after * STALLED_TIMES_MAX)?,
             part_bytes: usize::try_from(part_bytes).expect("64 MiB fit"),

@@ -33,17 +33,17 @@ pub(crate) const LONG: Duration = Duration::from_mins(30);
 
 /// A bucket that is a folder.
 #[derive(Clone, Debug)]
-pub(crate) struct Folder {
+pub(crate) struct FolderBucket {
     pub(crate) path: PathBuf,
-    pub(crate) calls: Calls,
+    pub(crate) calls: FolderCalls,
     is_network: fn(&Path) -> bool,
     was_network: Arc<AtomicBool>,
 }
 
-impl Folder {
-    pub(crate) fn new(path: PathBuf, calls: Calls, is_network: fn(&Path) -> bool) -> Folder {
+impl FolderBucket {
+    pub(crate) fn new(path: PathBuf, calls: FolderCalls, is_network: fn(&Path) -> bool) -> FolderBucket {
         let was_network = Arc::new(AtomicBool::new(is_network(&path)));
-        Folder { path, calls, is_network, was_network }
+        FolderBucket { path, calls, is_network, was_network }
     }
 
     /// Whether the folder is on a network share. Called before each listing, because a share may be mounted after
@@ -71,11 +71,11 @@ impl Folder {
 
 /// Runs the calls on a folder. The default has no limit and no timeout, for the data directory.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Calls(Option<Arc<Semaphore>>);
+pub(crate) struct FolderCalls(Option<Arc<Semaphore>>);
 
-impl Calls {
-    pub(crate) fn bounded() -> Calls {
-        Calls(Some(Arc::new(Semaphore::new(CALLS_MAX))))
+impl FolderCalls {
+    pub(crate) fn bounded() -> FolderCalls {
+        FolderCalls(Some(Arc::new(Semaphore::new(CALLS_MAX))))
     }
 
     /// Runs `call` on a thread that may block. After the timeout it may still take effect, as a request to a store may.
@@ -138,7 +138,7 @@ pub(crate) fn is_network(_folder: &Path) -> bool {
 #[derive(Clone, Debug)]
 pub(crate) struct BoundedFolder {
     pub(crate) files: Arc<LocalFileSystem>,
-    pub(crate) folder: Folder,
+    pub(crate) folder: FolderBucket,
 }
 
 impl BoundedFolder {
@@ -235,7 +235,7 @@ impl ObjectStore for BoundedFolder {
 #[derive(Debug)]
 struct BoundedUpload {
     upload: Arc<Mutex<Box<dyn MultipartUpload>>>,
-    calls: Calls,
+    calls: FolderCalls,
 }
 
 impl BoundedUpload {

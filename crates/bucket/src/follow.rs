@@ -39,7 +39,7 @@ const NOTICE_AFTER_MS: u64 = RECENT_MS / 2;
 const AHEAD_MS_MAX: u64 = 24 * 3_600_000;
 
 /// The blocks of a bucket, as far as the listings have shown them.
-pub struct Follower {
+pub struct BucketFollower {
     bucket: Bucket,
     /// Locked during a refresh.
     state: tokio::sync::Mutex<State>,
@@ -97,9 +97,9 @@ impl BlockKeys {
     }
 }
 
-impl Follower {
-    pub fn new(bucket: Bucket) -> Follower {
-        Follower { bucket, state: tokio::sync::Mutex::default(), is_whole_wanted: AtomicBool::new(false) }
+impl BucketFollower {
+    pub fn new(bucket: Bucket) -> BucketFollower {
+        BucketFollower { bucket, state: tokio::sync::Mutex::default(), is_whole_wanted: AtomicBool::new(false) }
     }
 
     /// Makes the next refresh list the whole bucket.

@@ -7,7 +7,7 @@ use model::{TenantId, TimeRange, TimestampMs};
 use storage::{ForeignBlocks, ForeignCause};
 use ulid::Ulid;
 
-use crate::{Tenancy, foreign_labels, is_downsampled, sources, tenant_of};
+use crate::{BucketTenancy, foreign_labels, is_downsampled, sources, tenant_of};
 
 /// Folders that Narthex or Thanos keep beside blocks.
 const OWN_FOLDERS: [&str; 6] = ["closed", "cut", "debug", "merging", "snapshots", "uploads"];
@@ -51,21 +51,21 @@ pub(crate) fn created(ulid: Ulid) -> TimestampMs {
 
 /// The foreign blocks of a bucket.
 #[derive(Debug, Default)]
-pub struct Foreign {
+pub struct ForeignBlockIndex {
     by_tenant: HashMap<String, Vec<ForeignBlocks>>,
     folders: ForeignFolders,
     /// The blocks of tenants other than the default one, if multi-tenancy was off.
     of_named_tenants: Vec<ForeignBlocks>,
 }
 
-impl Foreign {
+impl ForeignBlockIndex {
     /// Finds the foreign blocks among all blocks of a bucket.
     pub fn find<'a>(
         metas: impl Iterator<Item = &'a BlockMeta> + Clone,
         folders: &ForeignFolders,
-        tenancy: Tenancy,
-    ) -> Foreign {
-        let mut found = Foreign { folders: folders.clone(), ..Foreign::default() };
+        tenancy: BucketTenancy,
+    ) -> ForeignBlockIndex {
+        let mut found = ForeignBlockIndex { folders: folders.clone(), ..ForeignBlockIndex::default() };
         let with_copies: HashSet<&str> = metas.clone().filter(|meta| is_downsampled(meta)).map(tenant_of).collect();
         let raw = metas.clone().filter(|meta| !is_downsampled(meta) && with_copies.contains(tenant_of(meta)));
         let raw: Vec<&BlockMeta> = raw.collect();
@@ -80,7 +80,7 @@ impl Foreign {
             let of =
                 |cause| ForeignBlocks { cause, range: meta.range(), block: meta.ulid.0, path: meta.ulid.to_string() };
             let tenant = tenant_of(meta);
-            if tenancy == Tenancy::Off && tenant != TenantId::ANONYMOUS {
+            if tenancy == BucketTenancy::Off && tenant != TenantId::ANONYMOUS {
                 found.of_named_tenants.push(of(ForeignCause::Tenant));
             }
             let cause = if foreign_labels(meta) {
@@ -96,8 +96,8 @@ impl Foreign {
     }
 
     /// The foreign blocks that a query result for this range lacks: one entry for each cause.
-    pub fn of(&self, tenant: &TenantId, range: TimeRange, tenancy: Tenancy) -> Vec<ForeignBlocks> {
-        let sees_all = tenancy == Tenancy::Off && tenant.is_anonymous();
+    pub fn of(&self, tenant: &TenantId, range: TimeRange, tenancy: BucketTenancy) -> Vec<ForeignBlocks> {
+        let sees_all = tenancy == BucketTenancy::Off && tenant.is_anonymous();
         // Mimir names a folder after its tenant.
         let folders = self.folders.0.iter().filter(|(name, _)| sees_all || *name == tenant.as_str());
         let named = self.of_named_tenants.iter().take_while(|_| sees_all);
@@ -147,7 +147,7 @@ mod tests {
         for key in [format!("team/{old}/meta.json"), format!("{new}/meta.json"), format!("merging/{new}/meta.json")] {
             folders.add(&key);
         }
-        let foreign = Foreign::find(metas.iter(), &folders, Tenancy::Off);
+        let foreign = ForeignBlockIndex::find(metas.iter(), &folders, BucketTenancy::Off);
         for (mint, expected) in [
             (40, vec![ForeignCause::Folder]),
             (100, vec![]),
@@ -158,14 +158,14 @@ mod tests {
             let found = foreign.of(
                 &TenantId::anonymous(),
                 TimeRange::new(TimestampMs(mint), TimestampMs(mint + 10)),
-                Tenancy::Off,
+                BucketTenancy::Off,
             );
             assert_eq!(found.iter().map(|blocks| blocks.cause).collect::<Vec<_>>(), expected, "{mint}");
         }
         let always = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-        assert_eq!(foreign.of(&TenantId::new("other").unwrap(), always, Tenancy::Off), []);
+        assert_eq!(foreign.of(&TenantId::new("other").unwrap(), always, BucketTenancy::Off), []);
         let with_tenants = |tenant| {
-            let found = foreign.of(&TenantId::new(tenant).unwrap(), always, Tenancy::On);
+            let found = foreign.of(&TenantId::new(tenant).unwrap(), always, BucketTenancy::On);
             found.iter().map(|blocks| blocks.cause).collect::<Vec<_>>()
         };
         assert_eq!(with_tenants("anonymous"), [ForeignCause::ExternalLabels, ForeignCause::Downsampled]);

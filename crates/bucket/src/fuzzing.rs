@@ -5,7 +5,7 @@ use std::fmt::Debug;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{ExpiryTimes, Manifest, Partitions, Retentions, SeriesRetentions};
+use crate::{BlockPartitions, ExpiryTimes, Manifest, Retentions, SeriesRetentions};
 
 /// Decodes a manifest, and checks that it is equal after encoding it again.
 pub fn fuzz_manifest(bytes: &[u8]) {
@@ -15,9 +15,9 @@ pub fn fuzz_manifest(bytes: &[u8]) {
 
 /// Decodes the list of a block's partitions, and checks that it is equal after encoding it again.
 pub fn fuzz_partitions(bytes: &[u8]) {
-    let Some(list) = serde_json::from_slice(bytes).ok().as_ref().and_then(Partitions::from_json) else { return };
+    let Some(list) = serde_json::from_slice(bytes).ok().as_ref().and_then(BlockPartitions::from_json) else { return };
     assert!(list.ids().iter().all(|id| id.0 < list.count()));
-    assert_eq!(Partitions::from_json(&list.to_json()), Some(list));
+    assert_eq!(BlockPartitions::from_json(&list.to_json()), Some(list));
 }
 
 /// Decodes `expired.json` and the notes of retentions, and checks that they are equal after encoding them again.

@@ -7,7 +7,7 @@ use config::object_store::GcsConfig;
 use object_store::StaticCredentialProvider;
 use object_store::gcp::{GcpCredential, GcpCredentialProvider, GoogleCloudStorageBuilder};
 
-use crate::client::{ClientError, STALLED_AFTER, Settings, Stores, USUAL_PART_BYTES, check_url};
+use crate::client::{BucketClientSettings, BucketClients, ClientError, STALLED_AFTER, USUAL_PART_BYTES, check_url};
 
 const URL: &str = "https://storage.googleapis.com";
 
@@ -16,7 +16,7 @@ pub(crate) fn stores(
     gcs: &GcsConfig,
     prefix: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Stores, ClientError> {
+) -> Result<BucketClients, ClientError> {
     // As in Google's libraries, an emulator needs no credentials.
     let emulator = variable("STORAGE_EMULATOR_HOST").filter(|host| !host.is_empty());
     let credentials: GcpCredentialProvider = match &gcs.service_account {
@@ -27,7 +27,7 @@ pub(crate) fn stores(
     let with_scheme = |host: String| if host.contains("://") { host } else { format!("http://{host}") };
     let url = emulator.map_or_else(|| URL.to_owned(), with_scheme);
     check_url(&url)?;
-    let settings = Settings {
+    let settings = BucketClientSettings {
         kind: "a GCS bucket",
         url: url.trim_end_matches('/'),
         prefix,

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use tracing::info;
 
 use crate::hedging::Hedging;
-use crate::listing::{self, Listing};
+use crate::listing::{self, ListingRequest};
 
 /// Maximum number of concurrent attempts of a read.
 const TRIES_MAX: u32 = 3;
@@ -33,7 +33,7 @@ const ANNOUNCED_BYTES_MAX: usize = 64 << 20;
 
 /// Settings of the requests to a bucket. Clones share the region that they learn.
 #[derive(Clone, Debug)]
-pub(crate) struct Requests {
+pub(crate) struct BucketRequests {
     /// Host and port of the bucket. Requests to other hosts are passed through.
     pub(crate) authority: String,
     /// If no byte of a response arrives for this long, another attempt starts in parallel.
@@ -65,22 +65,22 @@ struct StallError {
 
 #[derive(Debug, thiserror::Error)]
 #[error("the server has no conditional writes (If-None-Match)")]
-struct ConditionRefused;
+struct ConditionRejected;
 
 /// Whether a write has failed because the server does not implement its condition.
 pub(crate) fn is_condition_refused(e: &object_store::Error) -> bool {
-    std::iter::successors(std::error::Error::source(e), |e| e.source()).any(|e| e.is::<ConditionRefused>())
+    std::iter::successors(std::error::Error::source(e), |e| e.source()).any(|e| e.is::<ConditionRejected>())
 }
 
 #[derive(Debug)]
 struct Service {
     inner: HttpClient,
-    requests: Requests,
+    requests: BucketRequests,
     /// The hedging state for range reads. The lock is never held across a wait.
     hedging: Mutex<Hedging>,
 }
 
-impl HttpConnector for Requests {
+impl HttpConnector for BucketRequests {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
         let inner = ReqwestConnector::default().connect(options)?;
         Ok(HttpClient::new(Service { inner, requests: self.clone(), hedging: Mutex::default() }))
@@ -93,10 +93,10 @@ impl HttpService for Service {
         if request.uri().authority().is_none_or(|of| of.as_str() != self.requests.authority) {
             return self.inner.execute(request).await;
         }
-        let mut listing = request.uri().query().and_then(Listing::of);
-        if listing == Some(Listing::ByToken) && self.requests.lists_by_marker {
+        let mut listing = request.uri().query().and_then(ListingRequest::of);
+        if listing == Some(ListingRequest::ByToken) && self.requests.lists_by_marker {
             *request.uri_mut() = listing::by_marker(&request.uri().to_string()).parse().map_err(lasting)?;
-            listing = Some(Listing::ByMarker);
+            listing = Some(ListingRequest::ByMarker);
         }
         let url = request.uri().clone();
         let is_conditional = request.method() == Method::PUT && request.headers().contains_key("if-none-match");
@@ -112,15 +112,19 @@ impl HttpService for Service {
 
 impl Service {
     /// Signs the request again if it was changed, or if the bucket has another region.
-    async fn send_signed(&self, mut request: HttpRequest, listing: Option<Listing>) -> Result<HttpResponse, HttpError> {
-        let Requests { authority, region, .. } = &self.requests;
+    async fn send_signed(
+        &self,
+        mut request: HttpRequest,
+        listing: Option<ListingRequest>,
+    ) -> Result<HttpResponse, HttpError> {
+        let BucketRequests { authority, region, .. } = &self.requests;
         let has_checksum = self.requests.sends_checksums && request.method() == Method::PUT;
         if has_checksum {
             let md5 = md5_of(request.body().clone()).await?;
             request.headers_mut().insert("content-md5", md5);
         }
         let learned = region.learned.read().clone();
-        if learned.is_some() || has_checksum || listing == Some(Listing::ByMarker) {
+        if learned.is_some() || has_checksum || listing == Some(ListingRequest::ByMarker) {
             let region = learned.or_else(|| signed_for(&request).map(str::to_owned));
             self.sign(&mut request, &region.unwrap_or_default()).await?;
         }
@@ -145,7 +149,7 @@ impl Service {
 
     /// Reads a response with its body, which the callers need in memory anyway. The first attempt that succeeds wins.
     async fn read(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        let Requests { stalled_after, timeout_after, .. } = self.requests;
+        let BucketRequests { stalled_after, timeout_after, .. } = self.requests;
         let progress = Progress { began: Instant::now(), last_ms: AtomicU64::new(0) };
         let mut tries = 1;
         let mut running = FuturesUnordered::from_iter([self.read_once(request.clone(), &progress).boxed()]);
@@ -228,7 +232,7 @@ async fn check_condition(response: HttpResponse) -> Result<HttpResponse, HttpErr
     let (parts, body) = response.into_parts();
     let body = body.bytes().await?;
     if parts.status == StatusCode::NOT_IMPLEMENTED || String::from_utf8_lossy(&body).contains("NotImplemented") {
-        return Err(lasting(ConditionRefused));
+        return Err(lasting(ConditionRejected));
     }
     Ok(HttpResponse::from_parts(parts, body.into()))
 }

@@ -20,7 +20,7 @@ pub(crate) const SPARED_BY: &str = "spared_by";
 
 /// Who may merge and delete an imported block.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Owner {
+pub enum ImportOwner {
     /// The cluster with this id.
     Cluster(String),
     /// Whichever cluster uses the bucket.
@@ -29,26 +29,26 @@ pub enum Owner {
     Nobody,
 }
 
-impl Owner {
+impl ImportOwner {
     pub(crate) fn to_json(&self) -> Value {
         match self {
-            Owner::Cluster(cluster) => json!({ "cluster": cluster }),
-            Owner::AnyCluster => json!({ "cluster": null, ANY_CLUSTER: true }),
-            Owner::Nobody => json!({ "cluster": null }),
+            ImportOwner::Cluster(cluster) => json!({ "cluster": cluster }),
+            ImportOwner::AnyCluster => json!({ "cluster": null, ANY_CLUSTER: true }),
+            ImportOwner::Nobody => json!({ "cluster": null }),
         }
     }
 
-    pub(crate) fn from_json(json: &Value) -> Owner {
+    pub(crate) fn from_json(json: &Value) -> ImportOwner {
         match json["cluster"].as_str() {
-            Some(cluster) => Owner::Cluster(cluster.to_owned()),
-            None if json[ANY_CLUSTER] == true => Owner::AnyCluster,
-            None => Owner::Nobody,
+            Some(cluster) => ImportOwner::Cluster(cluster.to_owned()),
+            None if json[ANY_CLUSTER] == true => ImportOwner::AnyCluster,
+            None => ImportOwner::Nobody,
         }
     }
 }
 
 /// `thanos.extensions` of a block that is imported `now`.
-pub fn imported_for(owner: &Owner, now: TimestampMs) -> Value {
+pub fn imported_for(owner: &ImportOwner, now: TimestampMs) -> Value {
     let mut own = owner.to_json();
     own[IMPORTED] = true.into();
     own[IMPORTED_AT] = now.0.into();
@@ -69,8 +69,8 @@ pub fn imported_again(mut extensions: Value, meta: &BlockMeta) -> Value {
 }
 
 /// The owner that the import of a block has named. `None` if Narthex has not imported it.
-pub fn import_owner(meta: &BlockMeta) -> Option<Owner> {
-    own_extension(meta).filter(|own| own.get(IMPORTED).is_some()).map(Owner::from_json)
+pub fn import_owner(meta: &BlockMeta) -> Option<ImportOwner> {
+    own_extension(meta).filter(|own| own.get(IMPORTED).is_some()).map(ImportOwner::from_json)
 }
 
 /// The import data that exempts a block from deletions. `None` if all deletions apply to it, because ingesters may have
@@ -125,7 +125,7 @@ mod tests {
 
     #[test]
     fn a_block_that_is_imported_again_is_spared_as_before() {
-        let at = |ms| imported_for(&Owner::AnyCluster, TimestampMs(ms));
+        let at = |ms| imported_for(&ImportOwner::AnyCluster, TimestampMs(ms));
         for (before, expected) in [
             (None, (50, vec![])),
             (Some(("narthex", at(40))), (50, vec![])),
@@ -140,7 +140,7 @@ mod tests {
 
     #[test]
     fn only_blocks_that_no_ingester_has_held_have_a_time_of_import() {
-        let imported = imported_for(&Owner::AnyCluster, TimestampMs(90));
+        let imported = imported_for(&ImportOwner::AnyCluster, TimestampMs(90));
         for (meta, expected) in [
             (meta(1, None), Some(70)),
             (meta(3, Some(("narthex", imported.clone()))), Some(90)),

@@ -8,9 +8,9 @@ use model::{TenantId, TimeRange};
 use storage::Missing;
 use ulid::Ulid;
 
-use crate::foreign::{Foreign, ForeignFolders};
+use crate::foreign::{ForeignBlockIndex, ForeignFolders};
 use crate::imports::SPARED_BY;
-use crate::{BlockState, BlocksByTenant, Tenancy, sources};
+use crate::{BlockState, BlocksByTenant, BucketTenancy, sources};
 
 /// The label in which Thanos and Narthex store the tenant of a block.
 const TENANT_LABEL: &str = "tenant_id";
@@ -85,17 +85,17 @@ pub(crate) enum MetaRead {
     Meta(Arc<BlockMeta>),
     /// There is no `meta.json`: the block is being uploaded or deleted.
     Absent,
-    Failed(Unreadable),
+    Failed(UnreadableMeta),
 }
 
 /// A block that cannot be read.
-pub(crate) struct Unreadable {
+pub(crate) struct UnreadableMeta {
     pub(crate) meta: Option<Arc<BlockMeta>>,
     pub(crate) reason: String,
     pub(crate) retry: Retry,
 }
 
-impl Unreadable {
+impl UnreadableMeta {
     fn is_foreign(&self) -> bool {
         self.meta.as_deref().is_some_and(foreign_labels)
     }
@@ -126,11 +126,11 @@ pub(crate) struct BlockList {
     /// Names without a `meta.json` when it was last looked for: uploads in progress, and remains of deleted blocks.
     absent: BTreeSet<Ulid>,
     /// Blocks that are reported as missing in query results that need them.
-    unreadable: BTreeMap<Ulid, Unreadable>,
+    unreadable: BTreeMap<Ulid, UnreadableMeta>,
     /// Uploaded by this process; no listing has shown them yet.
     uploaded: BTreeMap<Ulid, Arc<BlockMeta>>,
     pub(crate) folders: ForeignFolders,
-    pub(crate) foreign: Foreign,
+    pub(crate) foreign: ForeignBlockIndex,
     /// Whether a listing has succeeded.
     is_listed: bool,
     /// Whether all `meta.json` of a listing were read.
@@ -150,7 +150,7 @@ impl BlockList {
             }
         }
         // The store was out of reach for a moment; nothing is wrong with these blocks.
-        let is_back = |_: &Ulid, block: &mut Unreadable| block.retry == Retry::Always && block.meta.is_some();
+        let is_back = |_: &Ulid, block: &mut UnreadableMeta| block.retry == Retry::Always && block.meta.is_some();
         let back: Vec<_> = self.unreadable.extract_if(.., is_back).collect();
         for (ulid, block) in back {
             self.add(ulid, block.meta.expect("filtered above"));
@@ -169,7 +169,7 @@ impl BlockList {
 
     /// The files that queries found missing since the last listing.
     pub(crate) fn missed_files(&self) -> Vec<(Ulid, BlockFile)> {
-        let missed = |(ulid, block): (&Ulid, &Unreadable)| match block.retry {
+        let missed = |(ulid, block): (&Ulid, &UnreadableMeta)| match block.retry {
             Retry::IfDeleted(file) => Some((*ulid, file)),
             Retry::Never | Retry::Always => None,
         };
@@ -200,12 +200,12 @@ impl BlockList {
             (MetaRead::Absent, _) => drop(self.absent.insert(ulid)),
             // `meta.json` exists, so the block is not being deleted: it is corrupt.
             (MetaRead::Meta(_), Some(before)) if matches!(before.retry, Retry::IfDeleted(_)) => {
-                self.unreadable.insert(ulid, Unreadable { retry: Retry::Never, ..before });
+                self.unreadable.insert(ulid, UnreadableMeta { retry: Retry::Never, ..before });
             }
             (MetaRead::Meta(meta), _) if is_downsampled(&meta) => drop(self.copies.insert(ulid, meta)),
             (MetaRead::Meta(meta), _) if foreign_labels(&meta) => {
                 let reason = "it has external labels, which this version does not add on reading".to_owned();
-                self.unreadable.insert(ulid, Unreadable { meta: Some(meta), reason, retry: Retry::Never });
+                self.unreadable.insert(ulid, UnreadableMeta { meta: Some(meta), reason, retry: Retry::Never });
             }
             (MetaRead::Meta(meta), _) => drop(self.blocks.insert(ulid, meta)),
             (MetaRead::Failed(unreadable), _) => drop(self.unreadable.insert(ulid, unreadable)),
@@ -239,10 +239,10 @@ impl BlockList {
     }
 
     /// Finds the blocks of other systems. To be called after `meta.json` files were read.
-    pub(crate) fn find_foreign(&mut self, tenancy: Tenancy) {
+    pub(crate) fn find_foreign(&mut self, tenancy: BucketTenancy) {
         let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_ref());
         let all = self.blocks.values().chain(self.copies.values()).chain(unreadable);
-        self.foreign = Foreign::find(all.map(|meta| &**meta), &self.folders, tenancy);
+        self.foreign = ForeignBlockIndex::find(all.map(|meta| &**meta), &self.folders, tenancy);
     }
 
     /// Whether some block may have any samples, because its `meta.json` is not known.
@@ -279,7 +279,7 @@ impl BlockList {
     }
 
     /// Stops reading a block and lists it as missing instead.
-    pub(crate) fn mark_unreadable(&mut self, ulid: Ulid, unreadable: Unreadable) {
+    pub(crate) fn mark_unreadable(&mut self, ulid: Ulid, unreadable: UnreadableMeta) {
         // If it was deleted in the meantime, nothing is missing.
         if self.contains(ulid) {
             self.unreadable.insert(ulid, unreadable);
@@ -301,7 +301,7 @@ impl BlockList {
         self.by_tenant.wanted(tenant.as_str(), range).cloned().collect()
     }
 
-    pub(crate) fn unreadable(&self) -> impl Iterator<Item = (&Ulid, &Unreadable)> {
+    pub(crate) fn unreadable(&self) -> impl Iterator<Item = (&Ulid, &UnreadableMeta)> {
         self.unreadable.iter()
     }
 
@@ -311,16 +311,16 @@ impl BlockList {
     }
 
     /// Warnings about samples of the tenant and range that may be missing. Those about corrupt blocks are permanent.
-    pub(crate) fn missing(&self, tenant: &TenantId, range: TimeRange, tenancy: Tenancy) -> Missing {
+    pub(crate) fn missing(&self, tenant: &TenantId, range: TimeRange, tenancy: BucketTenancy) -> Missing {
         let mut temporary = Warnings::default();
         let mut permanent = Warnings::default();
         let mut lacking: BTreeSet<Ulid> = self.by_tenant.lacking(tenant.as_str(), range).collect();
         match tenancy {
-            Tenancy::Off => {
+            BucketTenancy::Off => {
                 self.unread.iter().rev().for_each(|ulid| temporary.add(|| not_open_warning(*ulid)));
                 lacking.extend(self.by_tenant.unknown());
             }
-            Tenancy::On => {
+            BucketTenancy::On => {
                 if !self.unread.is_empty() {
                     temporary.add(|| NOT_READ_YET.to_owned());
                 }
@@ -343,7 +343,7 @@ impl BlockList {
     }
 
     /// The unreadable blocks that queries of any tenant would read.
-    pub(crate) fn lacking(&self) -> impl Iterator<Item = (&Ulid, &Unreadable)> {
+    pub(crate) fn lacking(&self) -> impl Iterator<Item = (&Ulid, &UnreadableMeta)> {
         self.unreadable
             .iter()
             .filter(|(ulid, block)| self.by_tenant.superseded_by(**ulid).is_none() && !block.is_foreign())

@@ -7,7 +7,8 @@ use deletions::{DeletedRange, DeletedSeries};
 use model::TimestampMs;
 
 use crate::{
-    Bucket, ClusterState, Clusters, Error, Owner, applied_deletions, belongs, import_owner, imported_block, written_by,
+    Bucket, ClusterState, Clusters, Error, ImportOwner, applied_deletions, belongs, import_owner, imported_block,
+    written_by,
 };
 
 #[derive(Default)]
@@ -79,7 +80,7 @@ impl ListedDeletions {
 fn owner(meta: &BlockMeta) -> Option<String> {
     match (written_by(meta), import_owner(meta)) {
         (Some(cluster), _) => Some(cluster.to_owned()),
-        (None, Some(Owner::Cluster(cluster))) => Some(cluster),
-        (None, Some(Owner::AnyCluster | Owner::Nobody) | None) => None,
+        (None, Some(ImportOwner::Cluster(cluster))) => Some(cluster),
+        (None, Some(ImportOwner::AnyCluster | ImportOwner::Nobody) | None) => None,
     }
 }

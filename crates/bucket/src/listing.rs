@@ -13,7 +13,7 @@ const TOKEN: &str = "NextContinuationToken";
 
 /// A request for a page of a listing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Listing {
+pub(crate) enum ListingRequest {
     /// `ListObjects` of S3.
     ByMarker,
     /// `ListObjectsV2`, which GCS has too.
@@ -22,41 +22,41 @@ pub(crate) enum Listing {
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum PageError {
+pub(crate) enum ListingPageError {
     #[error("the response is no listing; check `endpoint` in the file of the bucket")]
     NoListing,
     #[error("the listing is cut off, and the server names no next page; for S3, try `list_objects_version: v1`")]
     CutOff,
 }
 
-impl Listing {
+impl ListingRequest {
     /// The kind of listing that the library requests with this query string.
-    pub(crate) fn of(query: &str) -> Option<Listing> {
+    pub(crate) fn of(query: &str) -> Option<ListingRequest> {
         query.split('&').find_map(|pair| match pair {
-            "list-type=2" => Some(Listing::ByToken),
-            "comp=list" => Some(Listing::Azure),
+            "list-type=2" => Some(ListingRequest::ByToken),
+            "comp=list" => Some(ListingRequest::Azure),
             _ => None,
         })
     }
 
     /// The page as the library needs it. `url` is that of the request.
-    pub(crate) fn repair(self, url: &str, page: Bytes) -> Result<Bytes, PageError> {
-        if self == Listing::Azure {
+    pub(crate) fn repair(self, url: &str, page: Bytes) -> Result<Bytes, ListingPageError> {
+        if self == ListingRequest::Azure {
             return Ok(without_odd_keys(page));
         }
         // The library takes any XML for an empty listing.
         let text = String::from_utf8_lossy(&page);
         if !["ListBucket", "ListObjects", "IsTruncated"].iter().any(|name| text.contains(name)) {
-            return Err(PageError::NoListing);
+            return Err(ListingPageError::NoListing);
         }
         if !element(&text, "IsTruncated").is_some_and(|is| is.trim().eq_ignore_ascii_case("true")) {
             return Ok(without_odd_keys(page));
         }
         let token = element(&text, TOKEN);
         let marker = || element(&text, "NextMarker").or_else(|| entries(&text).map(|(_, key)| key).max());
-        let next = token.or_else(|| marker().filter(|_| self == Listing::ByMarker));
+        let next = token.or_else(|| marker().filter(|_| self == ListingRequest::ByMarker));
         // A server that ignores the marker would send the same page for ever.
-        let next = next.filter(|next| start_of(url).as_deref() != Some(*next)).ok_or(PageError::CutOff)?;
+        let next = next.filter(|next| start_of(url).as_deref() != Some(*next)).ok_or(ListingPageError::CutOff)?;
         if token.is_some() {
             return Ok(without_odd_keys(page));
         }
@@ -139,9 +139,9 @@ mod tests {
 
     #[test]
     fn a_page_that_is_cut_off_names_the_next_one_or_fails() {
-        use {Listing::*, PageError::*};
+        use {ListingPageError::*, ListingRequest::*};
         let keys = "<Contents><Key>a</Key></Contents><CommonPrefixes><Prefix>b/</Prefix></CommonPrefixes>";
-        let next = |listing: Listing, query: &str, more: &str| {
+        let next = |listing: ListingRequest, query: &str, more: &str| {
             let page = format!("<ListBucketResult><IsTruncated>true</IsTruncated>{more}</ListBucketResult>");
             let page = listing.repair(&format!("http://h/b?{query}"), page.into())?;
             Ok(element(std::str::from_utf8(&page).unwrap(), TOKEN).unwrap().to_owned())

@@ -13,7 +13,7 @@ use ulid::Ulid;
 
 use crate::folder::LONG;
 use crate::store::fail;
-use crate::{Bucket, Error, Owner};
+use crate::{Bucket, Error, ImportOwner};
 
 /// Name of the mark within a block.
 pub(crate) const DELETION_MARK: &str = "deletion-mark.json";
@@ -114,14 +114,14 @@ impl Bucket {
     }
 
     /// Gives an owner to a block that was imported without one.
-    pub async fn mark_adopted(&self, ulid: Ulid, owner: &Owner) -> Result<(), Error> {
+    pub async fn mark_adopted(&self, ulid: Ulid, owner: &ImportOwner) -> Result<(), Error> {
         self.write_json(&Key::from(format!("{ulid}/{ADOPTION_MARK}")), &owner.to_json()).await
     }
 
     /// The owner that has adopted a block.
-    pub async fn adopted_by(&self, ulid: Ulid) -> Result<Owner, Error> {
+    pub async fn adopted_by(&self, ulid: Ulid) -> Result<ImportOwner, Error> {
         let mark = self.read_json(&Key::from(format!("{ulid}/{ADOPTION_MARK}"))).await?;
-        Ok(mark.as_ref().map_or(Owner::Nobody, Owner::from_json))
+        Ok(mark.as_ref().map_or(ImportOwner::Nobody, ImportOwner::from_json))
     }
 
     /// Notes that an upload begins, so that its parts can be found if it is never finished.

@@ -14,7 +14,7 @@ use ulid::Ulid;
 
 use crate::foreign::created;
 use crate::{
-    Bucket, ClusterState, Error, Owner, StoredDeletion, applied_deletions, belongs, import_owner, imported_block,
+    Bucket, ClusterState, Error, ImportOwner, StoredDeletion, applied_deletions, belongs, import_owner, imported_block,
     written_by,
 };
 
@@ -46,10 +46,10 @@ impl OtherDeletions {
     }
 
     /// The clusters whose deletions concern a block: its owner, or all if it was imported without one.
-    pub fn owner_to_follow(meta: &BlockMeta) -> Option<Owner> {
+    pub fn owner_to_follow(meta: &BlockMeta) -> Option<ImportOwner> {
         match written_by(meta) {
-            Some(cluster) => Some(Owner::Cluster(cluster.to_owned())),
-            None => import_owner(meta).map(|_| Owner::AnyCluster),
+            Some(cluster) => Some(ImportOwner::Cluster(cluster.to_owned())),
+            None => import_owner(meta).map(|_| ImportOwner::AnyCluster),
         }
     }
 
@@ -59,13 +59,13 @@ impl OtherDeletions {
     pub fn follow<'a>(
         &'a self,
         bucket: &'a Bucket,
-        owner: &'a Owner,
+        owner: &'a ImportOwner,
         own: Option<&'a str>,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             let clusters = match owner {
-                Owner::Cluster(cluster) => BTreeSet::from([cluster.clone()]),
-                Owner::AnyCluster | Owner::Nobody => bucket.folders_in("closed").await?,
+                ImportOwner::Cluster(cluster) => BTreeSet::from([cluster.clone()]),
+                ImportOwner::AnyCluster | ImportOwner::Nobody => bucket.folders_in("closed").await?,
             };
             // All states are read before any applies, so that an error hides no change from the caller.
             let mut states = Vec::new();

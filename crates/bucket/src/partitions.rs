@@ -18,16 +18,16 @@ const COUNT_MAX: u32 = 1 << 16;
 
 /// A non-empty list of partitions.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Partitions {
+pub struct BlockPartitions {
     count: u32,
     ids: Vec<PartitionId>,
 }
 
 /// The partitions of a block. `None` if it may have series of all. The list counts only if Narthex has written the block:
 /// Thanos' compactor copies the extensions of one of the blocks that it merges.
-pub fn partitions(meta: &BlockMeta) -> Option<Partitions> {
+pub fn partitions(meta: &BlockMeta) -> Option<BlockPartitions> {
     written_by(meta).filter(|_| !foreign_labels(meta))?;
-    Partitions::from_json(own_extension(meta)?.get(PARTITIONS)?)
+    BlockPartitions::from_json(own_extension(meta)?.get(PARTITIONS)?)
 }
 
 /// `thanos.extensions` without the list.
@@ -38,25 +38,26 @@ pub fn without_partitions(mut extensions: Value) -> Value {
     extensions
 }
 
-impl Partitions {
+impl BlockPartitions {
     /// The partitions of these series, out of `count`, which is a power of two. `None` without series.
-    pub fn of_series(count: u32, series: impl IntoIterator<Item = SeriesId>) -> Option<Partitions> {
+    pub fn of_series(count: u32, series: impl IntoIterator<Item = SeriesId>) -> Option<BlockPartitions> {
         let mut has_series = vec![false; count as usize];
         series.into_iter().for_each(|id| has_series[id.partition(count).0 as usize] = true);
-        Partitions::new(count, (0..count).filter(|id| has_series[*id as usize]).map(PartitionId).collect())
+        BlockPartitions::new(count, (0..count).filter(|id| has_series[*id as usize]).map(PartitionId).collect())
     }
 
     /// The partitions of a block that is merged from these. `None` if one of them has no list, or one of another count.
-    pub fn of_merged<'a>(metas: impl IntoIterator<Item = &'a BlockMeta>) -> Option<Partitions> {
-        let lists: Vec<Partitions> = metas.into_iter().map(partitions).collect::<Option<_>>()?;
-        let count = lists.first().map(Partitions::count).filter(|count| lists.iter().all(|l| l.count == *count))?;
+    pub fn of_merged<'a>(metas: impl IntoIterator<Item = &'a BlockMeta>) -> Option<BlockPartitions> {
+        let lists: Vec<BlockPartitions> = metas.into_iter().map(partitions).collect::<Option<_>>()?;
+        let count =
+            lists.first().map(BlockPartitions::count).filter(|count| lists.iter().all(|l| l.count == *count))?;
         let ids: BTreeSet<PartitionId> = lists.into_iter().flat_map(|list| list.ids).collect();
-        Partitions::new(count, ids.into_iter().collect())
+        BlockPartitions::new(count, ids.into_iter().collect())
     }
 
     /// `ids` are sorted and below `count`. `None` if there are none.
-    pub fn new(count: u32, ids: Vec<PartitionId>) -> Option<Partitions> {
-        (!ids.is_empty()).then_some(Partitions { count, ids })
+    pub fn new(count: u32, ids: Vec<PartitionId>) -> Option<BlockPartitions> {
+        (!ids.is_empty()).then_some(BlockPartitions { count, ids })
     }
 
     /// The number of partitions into which the writer of the block has divided all series.
@@ -90,7 +91,7 @@ impl Partitions {
     }
 
     /// `None` if the list is malformed.
-    pub(crate) fn from_json(json: &Value) -> Option<Partitions> {
+    pub(crate) fn from_json(json: &Value) -> Option<BlockPartitions> {
         let count = u32::try_from(json["count"].as_u64()?).ok().filter(|n| n.is_power_of_two() && *n <= COUNT_MAX)?;
         let mut ids: Vec<PartitionId> = Vec::new();
         for run in json["ids"].as_str()?.split(',') {
@@ -102,7 +103,7 @@ impl Partitions {
             }
             ids.extend((first..=last).map(PartitionId));
         }
-        Partitions::new(count, ids)
+        BlockPartitions::new(count, ids)
     }
 }
 
@@ -127,7 +128,7 @@ mod tests {
         }
     }
 
-    fn text(list: Option<Partitions>) -> Option<String> {
+    fn text(list: Option<BlockPartitions>) -> Option<String> {
         list.map(|list| list.to_json()["ids"].as_str().unwrap().to_owned())
     }
 
@@ -135,11 +136,11 @@ mod tests {
     fn the_list_has_the_partitions_of_the_series() {
         let series = [0xf, 0x1, 0x2, 0x3, 0x2, 0x8].map(|top: u128| SeriesId(top << 124 | 77));
         let mut extensions = json!({ "narthex": { "group": 1 } });
-        Partitions::of_series(16, series).unwrap().write_to(&mut extensions);
+        BlockPartitions::of_series(16, series).unwrap().write_to(&mut extensions);
         let listed = json!({ "narthex": { "group": 1, "partitions": { "count": 16, "ids": "1-3,8,15" } } });
         assert_eq!(extensions, listed);
         assert_eq!(without_partitions(extensions), json!({ "narthex": { "group": 1 } }));
-        assert_eq!(Partitions::of_series(16, []), None);
+        assert_eq!(BlockPartitions::of_series(16, []), None);
     }
 
     #[test]
@@ -158,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_merged_block_has_a_list_if_all_of_its_blocks_have_one() {
-        let with = |other| text(Partitions::of_merged([&meta("narthex", 1, 64, "0-3"), &other]));
+        let with = |other| text(BlockPartitions::of_merged([&meta("narthex", 1, 64, "0-3"), &other]));
         assert_eq!(with(meta("narthex", 1, 64, "2,4,9")).as_deref(), Some("0-4,9"));
         assert_eq!((with(meta("narthex", 1, 16, "2")), with(meta("compactor", 1, 64, "2"))), (None, None));
     }

@@ -4,14 +4,14 @@ use ulid::Ulid;
 
 /// Allows deleting one block.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Permit {
+pub struct DeletionPermit {
     pub block: Ulid,
-    pub reason: Reason,
+    pub reason: DeletionReason,
 }
 
 /// Only [`Reason::Gate`] removes samples from the results of queries.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum DeletionReason {
     /// The compactor's gate has approved the removal. The string is the text of the deletion mark.
     Gate(String),
     /// The block lacks its `meta.json` or another file, so no reader has its samples.
@@ -26,8 +26,8 @@ pub enum Reason {
     PrunedBackup,
 }
 
-impl Reason {
-    pub fn permit(self, block: Ulid) -> Permit {
-        Permit { block, reason: self }
+impl DeletionReason {
+    pub fn permit(self, block: Ulid) -> DeletionPermit {
+        DeletionPermit { block, reason: self }
     }
 }

@@ -41,7 +41,7 @@ impl Bucket {
     }
 }
 
-struct LastAnswer {
+struct LastBucketResponse {
     at: Instant,
     /// The error of a request after the last response.
     error: Option<String>,
@@ -55,7 +55,7 @@ async fn probe<F: Future<Output = Result<(), String>>>(
     consequence: &'static str,
     health: &Registry,
 ) {
-    let (last, shown) = watch::channel(LastAnswer { at: Instant::now(), error: None, failed_at: None });
+    let (last, shown) = watch::channel(LastBucketResponse { at: Instant::now(), error: None, failed_at: None });
     health.add_source(move || {
         let last = shown.borrow();
         let error = last.error.as_deref().unwrap_or("no answer");
@@ -72,7 +72,7 @@ async fn probe<F: Future<Output = Result<(), String>>>(
         }
         match result {
             Ok(Ok(())) => {
-                last.send_modify(|last| *last = LastAnswer { at: Instant::now(), error: None, failed_at: None })
+                last.send_modify(|last| *last = LastBucketResponse { at: Instant::now(), error: None, failed_at: None })
             }
             Ok(Err(error)) => last.send_modify(|last| last.error = Some(error)),
             Err(_) => continue,

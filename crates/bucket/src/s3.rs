@@ -9,9 +9,9 @@ use config::object_store::{BucketLookup, S3Config, ServerSideEncryption};
 use object_store::RetryConfig;
 use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey};
 
-use crate::client::{ClientError, STALLED_AFTER, Settings, Stores, read};
+use crate::client::{BucketClientSettings, BucketClients, ClientError, STALLED_AFTER, read};
 use crate::credentials;
-use crate::http::Requests;
+use crate::http::BucketRequests;
 
 /// The default region. Most stores other than Amazon's accept any region.
 const REGION: &str = "us-east-1";
@@ -22,7 +22,7 @@ pub(crate) fn stores(
     s3: &S3Config,
     prefix: &str,
     variable: &dyn Fn(&str) -> Option<String>,
-) -> Result<Stores, ClientError> {
+) -> Result<BucketClients, ClientError> {
     stores_with(s3, prefix, variable, STALLED_AFTER)
 }
 
@@ -32,15 +32,17 @@ pub(crate) fn stores_with(
     prefix: &str,
     variable: &dyn Fn(&str) -> Option<String>,
     stalled_after: Duration,
-) -> Result<Stores, ClientError> {
+) -> Result<BucketClients, ClientError> {
     let host = if is_virtual_hosted(s3) { format!("{}.{}", s3.bucket, s3.endpoint) } else { s3.endpoint.clone() };
     let url = format!("{}://{host}", if s3.insecure { "http" } else { "https" });
     let S3Config { retries_max, part_bytes, .. } = *s3;
-    let settings = Settings { kind: KIND, url: &url, prefix, http: &s3.http, retries_max, part_bytes, stalled_after };
+    let settings =
+        BucketClientSettings { kind: KIND, url: &url, prefix, http: &s3.http, retries_max, part_bytes, stalled_after };
     settings.stores(|requests, retry| {
         let region = Arc::clone(&requests.region);
         let S3Config { sends_checksums, lists_by_marker, .. } = *s3;
-        let client = client(s3, &settings, variable, retry, Requests { sends_checksums, lists_by_marker, ..requests })?;
+        let client =
+            client(s3, &settings, variable, retry, BucketRequests { sends_checksums, lists_by_marker, ..requests })?;
         region.credentials.get_or_init(|| client.credentials().clone());
         Ok(client)
     })
@@ -48,10 +50,10 @@ pub(crate) fn stores_with(
 
 fn client(
     s3: &S3Config,
-    settings: &Settings<'_>,
+    settings: &BucketClientSettings<'_>,
     variable: &dyn Fn(&str) -> Option<String>,
     retry: RetryConfig,
-    requests: Requests,
+    requests: BucketRequests,
 ) -> Result<AmazonS3, ClientError> {
     let mut builder = AmazonS3Builder::new()
         .with_bucket_name(&s3.bucket)

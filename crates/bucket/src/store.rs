@@ -17,12 +17,12 @@ use tokio::runtime::Handle;
 use tracing::warn;
 use ulid::Ulid;
 
-use crate::client::{ClientError, Stores};
+use crate::client::{BucketClients, ClientError};
 use crate::create;
-use crate::folder::{BoundedFolder, Calls, Folder, LONG, SHORT};
+use crate::folder::{BoundedFolder, FolderBucket, FolderCalls, LONG, SHORT};
 use crate::http::is_condition_refused;
 use crate::marks::DELETION_MARK;
-use crate::permit::{Permit, Reason};
+use crate::permit::{DeletionPermit, DeletionReason};
 use crate::remote::{RemoteReads, is_absent};
 use crate::{CreateOutcome, Manifest, PageCache, s3};
 
@@ -102,12 +102,12 @@ pub enum Error {
 #[derive(Clone)]
 pub struct Bucket {
     store: Arc<dyn ObjectStore>,
-    folder: Option<Folder>,
+    folder: Option<FolderBucket>,
     /// How blocks are read, unless they are mapped from `folder`. A user waits for these reads, so their timeouts are short.
     reads: Option<RemoteReads>,
     memory: limits::Memory,
     part_bytes: usize,
-    tenancy: Arc<dyn Fn() -> Tenancy + Send + Sync>,
+    tenancy: Arc<dyn Fn() -> BucketTenancy + Send + Sync>,
     /// The cluster that serves queries from this bucket.
     pub(crate) reader: Option<Arc<str>>,
     pub(crate) binding: Option<crate::Binding>,
@@ -116,7 +116,7 @@ pub struct Bucket {
 
 /// Whether tenants share a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Tenancy {
+pub enum BucketTenancy {
     /// Only the default tenant is read. Its query results report the blocks of all other tenants as foreign.
     Off,
     /// No query result names a block that may belong to another tenant.
@@ -136,7 +136,7 @@ impl Bucket {
     /// The bucket in `folder` on a local disk, which is created if it does not exist.
     pub fn local(folder: &Path) -> Result<Bucket, Error> {
         let (path, files) = open_folder(folder)?;
-        let folder = Folder::new(path, Calls::default(), |_| false);
+        let folder = FolderBucket::new(path, FolderCalls::default(), |_| false);
         Ok(Bucket::new(files, Some(folder), None, PART_BYTES))
     }
 
@@ -144,7 +144,7 @@ impl Bucket {
     /// Must be called within a runtime.
     pub(crate) fn shared(folder: &Path, is_network: fn(&Path) -> bool) -> Result<Bucket, Error> {
         let (path, files) = open_folder(folder)?;
-        let folder = Folder::new(path, Calls::bounded(), is_network);
+        let folder = FolderBucket::new(path, FolderCalls::bounded(), is_network);
         let store = Arc::new(BoundedFolder { files, folder: folder.clone() });
         let reads = RemoteReads::new(store.clone(), Handle::current());
         Ok(Bucket::new(store, Some(folder), Some(reads), PART_BYTES))
@@ -157,8 +157,8 @@ impl Bucket {
         Ok(Bucket::of_stores(s3::stores(s3, prefix, variable)?))
     }
 
-    pub(crate) fn of_stores(stores: Stores) -> Bucket {
-        let Stores { store, reads, part_bytes } = stores;
+    pub(crate) fn of_stores(stores: BucketClients) -> Bucket {
+        let BucketClients { store, reads, part_bytes } = stores;
         Bucket::new(store, None, Some(RemoteReads::new(reads, Handle::current())), part_bytes)
     }
 
@@ -170,7 +170,7 @@ impl Bucket {
 
     fn new(
         store: Arc<dyn ObjectStore>,
-        folder: Option<Folder>,
+        folder: Option<FolderBucket>,
         reads: Option<RemoteReads>,
         part_bytes: usize,
     ) -> Bucket {
@@ -180,7 +180,7 @@ impl Bucket {
             reads,
             memory: limits::Memory::default(),
             part_bytes,
-            tenancy: Arc::new(|| Tenancy::Off),
+            tenancy: Arc::new(|| BucketTenancy::Off),
             reader: None,
             binding: None,
             read_retentions: Arc::default(),
@@ -189,7 +189,7 @@ impl Bucket {
 
     /// Sets the source of the tenancy. `tenancy` is called for each query, because multi-tenancy can be enabled while a
     /// process runs.
-    pub fn with_tenancy(self, tenancy: impl Fn() -> Tenancy + Send + Sync + 'static) -> Bucket {
+    pub fn with_tenancy(self, tenancy: impl Fn() -> BucketTenancy + Send + Sync + 'static) -> Bucket {
         Bucket { tenancy: Arc::new(tenancy), ..self }
     }
 
@@ -198,7 +198,7 @@ impl Bucket {
         Bucket { reader: Some(cluster.into()), ..self }
     }
 
-    pub fn tenancy(&self) -> Tenancy {
+    pub fn tenancy(&self) -> BucketTenancy {
         (self.tenancy)()
     }
 
@@ -357,7 +357,7 @@ impl Bucket {
     pub async fn add_skeletons(&self, file: &Path, ulid: Ulid) -> Result<(), Error> {
         self.upload_file(file, &Key::from(format!("{ulid}/{}", BlockFile::Skeletons))).await?;
         // Another compactor may have deleted the block meanwhile, and would not come back for this file.
-        if self.has(ulid).await? { Ok(()) } else { self.delete(Reason::Incomplete.permit(ulid)).await }
+        if self.has(ulid).await? { Ok(()) } else { self.delete(DeletionReason::Incomplete.permit(ulid)).await }
     }
 
     pub(crate) async fn upload_file(&self, file: &Path, key: &Key) -> Result<u64, Error> {
@@ -484,10 +484,10 @@ impl Bucket {
     /// Deletes a block, `meta.json` first, so that no reader opens an incomplete block, and the deletion mark last, so
     /// that an interrupted deletion can be finished.
     #[inline(never)]
-    pub fn delete(&self, permit: Permit) -> BoxFuture<'_, Result<(), Error>> {
+    pub fn delete(&self, permit: DeletionPermit) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             self.ensure_binding().await?;
-            let Permit { block: ulid, reason } = permit;
+            let DeletionPermit { block: ulid, reason } = permit;
             tracing::debug!(block_ulid = %ulid, ?reason, "deleting block");
             let prefix = Key::from(ulid.to_string());
             let listed = self.store.list(Some(&prefix)).try_collect::<Vec<_>>().await.map_err(fail("list", &prefix))?;
@@ -565,7 +565,7 @@ impl Bucket {
         if created.as_ref().is_err_and(is_condition_refused) {
             return self.store.put(key, PutPayload::from(content)).await.map(drop);
         }
-        let Some(Folder { path, calls, .. }) = &self.folder else { return created.map(drop) };
+        let Some(FolderBucket { path, calls, .. }) = &self.folder else { return created.map(drop) };
         if !created.as_ref().is_err_and(create::needs_link) {
             return created.map(drop);
         }

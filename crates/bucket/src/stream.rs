@@ -15,7 +15,7 @@ use storage::{Chunk, Merge, RecentReads, SelectError, SelectRequest, SeriesBatch
 use tokio::sync::oneshot;
 
 use crate::BytesRead;
-use crate::threads::Threads;
+use crate::threads::ReaderThreads;
 
 /// Handles a read error of a block and converts it for the query.
 pub type OnFailure = Arc<dyn Fn(ReadError) -> SelectError + Send + Sync>;
@@ -35,8 +35,8 @@ const SMALL_READ_SERIES_MAX: usize = 128;
 const SMALL_READ_BYTES_MAX: usize = 256 << 10;
 
 /// Limits that all streams of a process share.
-pub struct Readers {
-    threads: Arc<Threads>,
+pub struct BlockReaders {
+    threads: Arc<ReaderThreads>,
     /// Each stream holds a clone, so the reference count gives the number of streams.
     streams: Arc<()>,
     bytes: Option<BytesRead>,
@@ -44,16 +44,26 @@ pub struct Readers {
     recent: Arc<RecentReads>,
 }
 
-impl Readers {
+impl BlockReaders {
     /// Allows `threads_max` reads at the same time; there may be more streams.
-    pub fn new(threads_max: usize) -> Readers {
-        Readers { threads: Threads::new(threads_max), streams: Arc::default(), bytes: None, recent: Arc::default() }
+    pub fn new(threads_max: usize) -> BlockReaders {
+        BlockReaders {
+            threads: ReaderThreads::new(threads_max),
+            streams: Arc::default(),
+            bytes: None,
+            recent: Arc::default(),
+        }
     }
 
     /// Returns readers that share these threads and limits, and add the bytes that they read to `bytes`.
-    pub fn counting(&self, bytes: BytesRead) -> Arc<Readers> {
+    pub fn counting(&self, bytes: BytesRead) -> Arc<BlockReaders> {
         let recent = self.recent.clone();
-        Arc::new(Readers { threads: self.threads.clone(), streams: self.streams.clone(), bytes: Some(bytes), recent })
+        Arc::new(BlockReaders {
+            threads: self.threads.clone(),
+            streams: self.streams.clone(),
+            bytes: Some(bytes),
+            recent,
+        })
     }
 
     /// Runs `work` on one of the threads. It is not started if the receiver is dropped before.
@@ -78,7 +88,7 @@ impl Readers {
 
 struct BlockRead {
     block: Arc<Block>,
-    readers: Arc<Readers>,
+    readers: Arc<BlockReaders>,
     /// Counts this stream until its last batch was merged.
     _stream: Arc<()>,
     failed: OnFailure,
@@ -124,7 +134,7 @@ impl BlockRead {
 
 fn next_step(
     block: &Block,
-    readers: &Readers,
+    readers: &BlockReaders,
     mut matched: MatchedSeries,
 ) -> Result<Option<(SeriesBatch, MatchedSeries)>, ReadError> {
     matched.limit_batch(readers.batch_bytes(block.read_memory()));
@@ -132,7 +142,7 @@ fn next_step(
 }
 
 /// The series of a small read that was done a moment ago. They can be read on the calling thread.
-fn known_small(block: &Block, request: &SelectRequest, readers: &Readers, now: Instant) -> Option<MatchedSeries> {
+fn known_small(block: &Block, request: &SelectRequest, readers: &BlockReaders, now: Instant) -> Option<MatchedSeries> {
     let is_recent = block.is_mapped() && readers.recent.has(block.meta().ulid.0, request, now);
     let matched = is_recent.then(|| block.known_matching(request))??;
     (matched.series_count() <= SMALL_READ_SERIES_MAX).then_some(matched)
@@ -142,7 +152,7 @@ fn known_small(block: &Block, request: &SelectRequest, readers: &Readers, now: I
 pub fn stream_block(
     block: Arc<Block>,
     request: SelectRequest,
-    readers: Arc<Readers>,
+    readers: Arc<BlockReaders>,
     failed: OnFailure,
 ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
     let request = request.narrowed(|_| block.has_only_plain_floats());
@@ -202,7 +212,7 @@ mod tests {
     fn the_more_streams_the_smaller_their_batches() {
         let memory = ReadMemory::new(limits::Budget::new(limits::Purpose::BlockReads, 320 << 20));
         for (streams, expected) in [(1, 32 << 20), (32, 1 << 20), (4096, 64 << 10)] {
-            let readers = Readers::new(1);
+            let readers = BlockReaders::new(1);
             let _streams: Vec<Arc<()>> = (0..streams).map(|_| readers.expect_stream()).collect();
             assert_eq!(readers.batch_bytes(&memory), expected, "{streams}");
         }

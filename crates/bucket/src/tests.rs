@@ -236,7 +236,7 @@ async fn meta_json_is_put_last_and_deleted_first() {
     assert_eq!(files("put"), ["chunks/000001", "index", "tombstones", "meta.json"]);
     assert!(bucket.has(ulid).await.unwrap());
     assert_eq!(bucket.names().await.unwrap(), [ulid].into());
-    bucket.delete(crate::Reason::Unlisted.permit(ulid)).await.unwrap();
+    bucket.delete(crate::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
     assert_eq!(files("delete")[0], "meta.json");
     assert_eq!((files("delete").len(), store.inner.keys().await), (4, names(&[])));
     // Without its meta.json it is no block, but one that is being uploaded or deleted.
@@ -244,7 +244,7 @@ async fn meta_json_is_put_last_and_deleted_first() {
     store.inner.delete_one(&format!("{other}/meta.json")).await;
     assert!(!bucket.has(other).await.unwrap());
     assert_eq!(bucket.meta(other).await.unwrap(), None);
-    bucket.delete(crate::Reason::Unlisted.permit(other)).await.unwrap();
+    bucket.delete(crate::DeletionReason::Unlisted.permit(other)).await.unwrap();
     assert_eq!(store.inner.keys().await, names(&[]));
 }
 
@@ -291,7 +291,7 @@ async fn check_bucket(bucket: &Bucket) {
     };
     assert_eq!(blocks.label_values("n", query).await.unwrap().values, names(&["old"]));
     assert_eq!((blocks.metas().len(), missing(&blocks)), (3, Vec::new()));
-    blocks.delete(crate::Reason::Unlisted.permit(old)).await.unwrap();
+    blocks.delete(crate::DeletionReason::Unlisted.permit(old)).await.unwrap();
     assert_eq!(read(&blocks).await.unwrap().into_keys().collect::<Vec<_>>(), names(&["new"]));
     blocks.refresh().await.unwrap();
     assert_eq!(blocks.metas().len(), 2);
@@ -372,7 +372,7 @@ async fn a_folder_that_has_vanished_is_no_empty_bucket() {
     let folder = tempfile::tempdir().unwrap();
     let bucket = Bucket::local(folder.path()).unwrap();
     put(&bucket, 0, "a").await;
-    let follower = crate::Follower::new(bucket);
+    let follower = crate::BucketFollower::new(bucket);
     assert_eq!(follower.refresh().await.unwrap().0.len(), 1);
     folder.close().unwrap();
     assert!(matches!(follower.refresh().await, Err(crate::Error::Local { .. })));
@@ -544,7 +544,7 @@ async fn a_refresh_that_reads_a_new_block_changes_no_answer_meanwhile() {
     let blocks = Blocks::new(bucket.clone());
     blocks.refresh().await.unwrap();
     let new = put(&bucket, 0, "a").await;
-    bucket.delete(crate::Reason::Unlisted.permit(old)).await.unwrap();
+    bucket.delete(crate::DeletionReason::Unlisted.permit(old)).await.unwrap();
     let known = || blocks.metas().iter().map(|meta| meta.ulid).collect::<Vec<_>>();
     store.holds.send_replace(true);
     store.done.lock().clear();
@@ -764,7 +764,7 @@ async fn deleting_a_block_removes_files_of_killed_uploads() {
     let here = folder.path().join(ulid.to_string());
     std::fs::write(here.join("chunks/000002#1"), b"half").unwrap();
     std::fs::remove_file(here.join("meta.json")).unwrap();
-    bucket.delete(crate::Reason::Unlisted.permit(ulid)).await.unwrap();
+    bucket.delete(crate::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
     assert!(!here.exists());
-    bucket.delete(crate::Reason::Unlisted.permit(ulid)).await.unwrap();
+    bucket.delete(crate::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
 }

@@ -33,7 +33,7 @@ pub fn side_by_side(count: usize, read: &(dyn Fn(usize) + Sync)) {
     });
 }
 
-pub(crate) struct Threads {
+pub(crate) struct ReaderThreads {
     max: usize,
     /// The lock is not held while a job runs.
     queue: Mutex<Queue>,
@@ -49,14 +49,14 @@ struct Queue {
     idle: usize,
 }
 
-impl Threads {
-    pub(crate) fn new(max: usize) -> Arc<Threads> {
-        Arc::new(Threads { max, queue: Mutex::default(), wake: Condvar::new() })
+impl ReaderThreads {
+    pub(crate) fn new(max: usize) -> Arc<ReaderThreads> {
+        Arc::new(ReaderThreads { max, queue: Mutex::default(), wake: Condvar::new() })
     }
 
     /// Queues `work`. It is not started if the receiver is dropped before. The receiver fails if `work` panics.
     pub(crate) fn run<T: Send + 'static>(
-        self: &Arc<Threads>,
+        self: &Arc<ReaderThreads>,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> oneshot::Receiver<T> {
         let (sender, receiver) = oneshot::channel();
@@ -99,7 +99,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_thousand_reads_share_few_threads_and_survive_a_panic() {
-        let threads = Threads::new(4);
+        let threads = ReaderThreads::new(4);
         let gate = Arc::new(tokio::sync::RwLock::new(()));
         let closed = gate.write().await;
         let panicking = threads.run(|| panic!("on purpose"));

@@ -1,7 +1,7 @@
 //! Which cluster may merge and delete imported blocks, and those of a lost cluster.
 
 use block::Format;
-use bucket::{Adoption, Blocks, Bucket, ClusterState, Owner};
+use bucket::{Adoption, Blocks, Bucket, ClusterState, ImportOwner};
 use cluster::ClusterId;
 use model::{TimeRange, TimestampMs, date};
 
@@ -51,12 +51,14 @@ pub async fn adopt(bucket: Bucket, cluster: Option<ClusterId>) -> Result<usize, 
     let owner = owner(&blocks, cluster).await?;
     let mut adopted = 0;
     for meta in blocks.metas() {
-        let Some(named @ (Owner::Nobody | Owner::AnyCluster)) = bucket::import_owner(&meta) else { continue };
-        let before = match blocks.bucket().adopted_by(meta.ulid).await? {
-            Owner::Nobody => named,
-            marked @ (Owner::AnyCluster | Owner::Cluster(_)) => marked,
+        let Some(named @ (ImportOwner::Nobody | ImportOwner::AnyCluster)) = bucket::import_owner(&meta) else {
+            continue;
         };
-        if !matches!(before, Owner::Cluster(_)) && before != owner {
+        let before = match blocks.bucket().adopted_by(meta.ulid).await? {
+            ImportOwner::Nobody => named,
+            marked @ (ImportOwner::AnyCluster | ImportOwner::Cluster(_)) => marked,
+        };
+        if !matches!(before, ImportOwner::Cluster(_)) && before != owner {
             blocks.bucket().mark_adopted(meta.ulid, &owner).await?;
             adopted += 1;
         }
@@ -125,14 +127,14 @@ pub async fn adopt_cluster(
 }
 
 /// The cluster that is named, or that has manifests, blocks or state in the bucket. Any, if none has yet.
-pub(crate) async fn owner(blocks: &Blocks, named: Option<ClusterId>) -> Result<Owner, ImportError> {
+pub(crate) async fn owner(blocks: &Blocks, named: Option<ClusterId>) -> Result<ImportOwner, ImportError> {
     if let Some(cluster) = named {
-        return Ok(Owner::Cluster(cluster.to_string()));
+        return Ok(ImportOwner::Cluster(cluster.to_string()));
     }
     let clusters = blocks.bucket().clusters(&blocks.metas()).await?;
     let mut in_use: Vec<String> = clusters.in_use().into_iter().map(str::to_owned).collect();
     if in_use.len() > 1 {
         return Err(ImportError::SeveralClusters(in_use));
     }
-    Ok(in_use.pop().map_or(Owner::AnyCluster, Owner::Cluster))
+    Ok(in_use.pop().map_or(ImportOwner::AnyCluster, ImportOwner::Cluster))
 }

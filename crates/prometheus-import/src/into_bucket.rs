@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use block::{BlockMeta, Format, Origin};
-use bucket::{Blocks, Bucket, Owner, tenant_of};
+use bucket::{Blocks, Bucket, ImportOwner, tenant_of};
 use cluster::{ClusterId, ClusterMap};
 use data_dir::Error as DirError;
 use model::{Exemplar, Labels, Metadata, TenantId, TimestampMs};
@@ -159,7 +159,7 @@ impl Arrivals<'_> {
         deleted_since: Option<TimestampMs>,
         format_max: Format,
     ) -> Import {
-        let owner = Owner::Cluster(self.cluster.to_owned());
+        let owner = ImportOwner::Cluster(self.cluster.to_owned());
         // A Prometheus that has run here knows of no deletion. Its WALs and its new blocks may have deleted samples,
         // and so may blocks that were moved out of the bucket. They do not count as imported after the deletions.
         let before_deletions = deleted_since.map_or(self.now, |since| since.min(self.now));
@@ -243,7 +243,7 @@ async fn upload_one(folder: &Path, meta: &BlockMeta, waiting: &Blocks, blocks: &
     }
     // Queries find the block in the bucket from now on.
     blocks.refresh().await?;
-    waiting.delete(bucket::Reason::Uploaded.permit(meta.ulid)).await
+    waiting.delete(bucket::DeletionReason::Uploaded.permit(meta.ulid)).await
 }
 
 /// Where [`into_bucket`] puts blocks.
@@ -293,7 +293,7 @@ pub async fn into_bucket(
         scratch: scratch.clone(),
         finished: BTreeSet::new(),
         held: of_tenant,
-        origin: origin(&tenant, owner.as_ref().unwrap_or(&Owner::Nobody), now),
+        origin: origin(&tenant, owner.as_ref().unwrap_or(&ImportOwner::Nobody), now),
         links: Links::Symbolic,
         format_max: format_max_of(&blocks, owner.as_ref().ok()),
         salts,
@@ -310,8 +310,8 @@ pub async fn into_bucket(
         imported.problems.push(format!("{} {what}", imported.renamed));
     }
     match owner {
-        Ok(Owner::Cluster(cluster)) => imported.cluster = Some(cluster),
-        Ok(Owner::AnyCluster | Owner::Nobody) => {}
+        Ok(ImportOwner::Cluster(cluster)) => imported.cluster = Some(cluster),
+        Ok(ImportOwner::AnyCluster | ImportOwner::Nobody) => {}
         Err(e) => {
             let what = "the blocks neither expire nor merge until `narthex tool adopt` gives them to a cluster";
             imported.problems.push(format!("{what}: {}", chain(&e)));
@@ -321,8 +321,8 @@ pub async fn into_bucket(
 }
 
 /// The newest format that the owner has written. A cluster is known to read only those formats.
-fn format_max_of(blocks: &Blocks, owner: Option<&Owner>) -> Format {
-    let Some(Owner::Cluster(cluster)) = owner else { return Format::Prometheus };
+fn format_max_of(blocks: &Blocks, owner: Option<&ImportOwner>) -> Format {
+    let Some(ImportOwner::Cluster(cluster)) = owner else { return Format::Prometheus };
     let written = blocks.metas().into_iter().filter(|meta| bucket::written_by(meta) == Some(cluster));
     written.map(|meta| meta.format()).max().unwrap_or_default()
 }
@@ -414,7 +414,7 @@ fn held(blocks: &Blocks) -> BTreeSet<Ulid> {
 }
 
 /// The origin of imported blocks for `meta.json`: `owner` may merge and delete them like its own.
-fn origin(tenant: &TenantId, owner: &Owner, imported_at: TimestampMs) -> Origin {
+fn origin(tenant: &TenantId, owner: &ImportOwner, imported_at: TimestampMs) -> Origin {
     Origin {
         labels: [("tenant_id".to_owned(), tenant.to_string())].into(),
         source: "narthex".to_owned(),

@@ -331,7 +331,7 @@ async fn a_block_that_is_copied_in_is_imported_when_it_is_whole_and_only_once() 
             assert_eq!(blocks.metas().len(), expected, "{written}");
         }
     }
-    blocks.delete(bucket::Reason::Unlisted.permit(name)).await.unwrap();
+    blocks.delete(bucket::DeletionReason::Unlisted.permit(name)).await.unwrap();
     for _ in 0..2 {
         moved_in.look().await.unwrap();
     }

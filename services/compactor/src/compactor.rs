@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use block::BlockMeta;
-use bucket::{BlockObjects, Bucket, Clusters, DeletionMark, ExpiryTimes, Owner};
+use bucket::{BlockObjects, Bucket, Clusters, DeletionMark, ExpiryTimes, ImportOwner};
 use compaction::MergeError;
 use model::{DurationMs, TimestampMs};
 use tenants::TenantsFile;
@@ -73,7 +73,7 @@ pub struct Compactor {
     /// Marks in the bucket that were read or written.
     pub(crate) marks: BTreeMap<Ulid, DeletionMark>,
     /// Owners of imported blocks by their marks.
-    pub(crate) adopted: BTreeMap<Ulid, Owner>,
+    pub(crate) adopted: BTreeMap<Ulid, ImportOwner>,
     /// The clusters of the bucket. Empty if no block needs them, or they are not known.
     pub(crate) clusters: Clusters,
     /// Whether this is the only cluster of the bucket, so that it owns the blocks imported for any cluster.
@@ -226,7 +226,7 @@ impl Compactor {
         self.adopted.retain(|ulid, _| listed.get(ulid).is_some_and(|listed| listed.has_adoption_mark));
         for (ulid, _) in listed.iter().filter(|(_, listed)| listed.has_adoption_mark) {
             // A mark that names no cluster may be replaced.
-            if !matches!(self.adopted.get(ulid), Some(Owner::Cluster(_))) {
+            if !matches!(self.adopted.get(ulid), Some(ImportOwner::Cluster(_))) {
                 let owner = self.bucket().adopted_by(*ulid).await?;
                 self.adopted.insert(*ulid, owner);
             }

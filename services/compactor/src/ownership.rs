@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use block::BlockMeta;
-use bucket::{Clusters, Owner};
+use bucket::{Clusters, ImportOwner};
 use health::{Advice, Problem, ProblemName};
 use tracing::warn;
 
@@ -14,9 +14,9 @@ impl Compactor {
     /// Whether this cluster wrote a block, or the block was imported for it, or it has adopted the block or its cluster.
     pub(crate) fn is_own(&self, meta: &BlockMeta) -> bool {
         match self.owner(meta) {
-            Some(Owner::Cluster(cluster)) => self.clusters.is_owner(&self.config.cluster, &cluster),
-            Some(Owner::AnyCluster) => self.is_only_cluster,
-            Some(Owner::Nobody) | None => false,
+            Some(ImportOwner::Cluster(cluster)) => self.clusters.is_owner(&self.config.cluster, &cluster),
+            Some(ImportOwner::AnyCluster) => self.is_only_cluster,
+            Some(ImportOwner::Nobody) | None => false,
         }
     }
 
@@ -26,18 +26,19 @@ impl Compactor {
     }
 
     /// The owner of a block. `None` if other software wrote it.
-    fn owner(&self, meta: &BlockMeta) -> Option<Owner> {
+    fn owner(&self, meta: &BlockMeta) -> Option<ImportOwner> {
         match bucket::written_by(meta) {
-            Some(cluster) => Some(Owner::Cluster(cluster.to_owned())),
+            Some(cluster) => Some(ImportOwner::Cluster(cluster.to_owned())),
             None => bucket::import_owner(meta).map(|owner| self.adopted.get(&meta.ulid).cloned().unwrap_or(owner)),
         }
     }
 
     /// Finds the clusters that use the bucket, if a block's owner depends on that. After an error such blocks are kept.
     pub(crate) async fn find_owners(&mut self, view: &mut View) {
-        let own = Owner::Cluster(self.config.cluster.clone());
+        let own = ImportOwner::Cluster(self.config.cluster.clone());
         let metas: Vec<Arc<BlockMeta>> = view.metas.values().cloned().collect();
-        let owners: Vec<Owner> = metas.iter().filter_map(|meta| self.owner(meta)).filter(|by| *by != own).collect();
+        let owners: Vec<ImportOwner> =
+            metas.iter().filter_map(|meta| self.owner(meta)).filter(|by| *by != own).collect();
         self.clusters = Clusters::default();
         if !owners.is_empty() {
             match self.bucket().clusters(&metas).await {
@@ -55,12 +56,14 @@ impl Compactor {
             // The folder is the bucket of a running cluster.
             view.policy.expiring = ExpiryScope::OwnCluster;
         }
-        let is_other = |owner: &Owner| matches!(owner, Owner::Cluster(by) if !self.clusters.is_owner(cluster, by));
+        let is_other =
+            |owner: &ImportOwner| matches!(owner, ImportOwner::Cluster(by) if !self.clusters.is_owner(cluster, by));
         let is_shared = owners.iter().any(is_other) || self.clusters.in_use().iter().any(|by| by != cluster);
         let is_certain = self.clusters.is_only(cluster) && !is_shared && !self.config.blocks.has_unknown();
         self.is_only_cluster = view.policy.expiring == ExpiryScope::All || is_certain;
 
-        let is_unowned = |meta: &&Arc<BlockMeta>| matches!(self.owner(meta), Some(Owner::AnyCluster | Owner::Nobody));
+        let is_unowned =
+            |meta: &&Arc<BlockMeta>| matches!(self.owner(meta), Some(ImportOwner::AnyCluster | ImportOwner::Nobody));
         let kept = metas.iter().filter(is_unowned).filter(|meta| !self.expires(view, meta)).count();
         let description = format!("{kept} imported blocks have no owner, so retention and compaction skip them.");
         let advice = Advice::from("If they are this cluster's, run ")

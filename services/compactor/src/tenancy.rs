@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use bucket::{PendingRetention, Retentions, Tenancy, tenant_of};
+use bucket::{BucketTenancy, PendingRetention, Retentions, tenant_of};
 use health::{Problem, ProblemName};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use storage::chain;
@@ -56,7 +56,7 @@ struct ShorterRetention {
 impl Compactor {
     /// Determines the retention in force. Only the compactor that deletes blocks calls it.
     pub(crate) async fn follow_tenants(&mut self, view: &View) -> Result<Ages, Error> {
-        let is_off = !view.tenants.enabled && self.bucket().tenancy() == Tenancy::Off;
+        let is_off = !view.tenants.enabled && self.bucket().tenancy() == BucketTenancy::Off;
         let is_unused = is_off && self.tenancy.is_stored == Some(false) && self.predecessors(view).is_empty();
         let stored = if is_unused { None } else { self.read_retentions(view).await? };
         self.tenancy.is_stored = Some(stored.is_some());

@@ -582,7 +582,7 @@ async fn merged_blocks_keep_the_partitions_of_their_groups_until_the_window_is_s
     for (small_window_bytes, expected) in [(0, vec![vec![0, 1], vec![2]]), (1 << 30, vec![vec![0, 1, 2]])] {
         place.compact(Policy { small_window_bytes, ..policy() }).await;
         let blocks = place.blocks().await;
-        let ids = |list: bucket::Partitions| list.ids().iter().map(|id| id.0).collect();
+        let ids = |list: bucket::BlockPartitions| list.ids().iter().map(|id| id.0).collect();
         let mut lists: Vec<Vec<u32>> =
             blocks.metas().iter().map(|meta| ids(bucket::partitions(meta).unwrap())).collect();
         lists.sort();

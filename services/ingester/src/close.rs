@@ -484,7 +484,7 @@ impl Closer {
         for ulid in marked.into_iter().filter(|ulid| !listed.contains(&ulid.0)) {
             if !self.blocks.bucket().is_complete(ulid).await? {
                 warn!(block_ulid = %ulid, "block of an unfinished attempt removed");
-                self.blocks.delete(bucket::Reason::Incomplete.permit(ulid)).await?;
+                self.blocks.delete(bucket::DeletionReason::Incomplete.permit(ulid)).await?;
             }
         }
         Ok(())

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use block::{Block, BlockMeta, BlockSource, ReadCache, ReadError};
 use bucket::{
-    Bucket, Follower, ManifestBlock, OtherDeletions, Readers, Tenancy, belongs, foreign_labels, imported_block,
-    is_downsampled, may_pass,
+    BlockReaders, Bucket, BucketFollower, BucketTenancy, ManifestBlock, OtherDeletions, belongs, foreign_labels,
+    imported_block, is_downsampled, may_pass,
 };
 use cluster::GroupId;
 use futures::StreamExt;
@@ -39,7 +39,7 @@ pub(crate) type ClusterName = Arc<dyn Fn() -> Option<String> + Send + Sync>;
 /// The blocks of a bucket.
 pub(crate) struct Catalog {
     bucket: Bucket,
-    follower: Follower,
+    follower: BucketFollower,
     headers: Arc<Headers>,
     cluster: ClusterName,
     open_max: usize,
@@ -50,7 +50,7 @@ pub(crate) struct Catalog {
     known: Mutex<Listing>,
     /// Held until the thread that opens a block has ended, so that only one writes its header.
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
-    readers: Arc<Readers>,
+    readers: Arc<BlockReaders>,
 }
 
 /// An open block, and the requested blocks whose data it holds.
@@ -72,13 +72,13 @@ impl Catalog {
         headers: PathBuf,
         cluster: ClusterName,
         open_max: usize,
-        readers: Arc<Readers>,
+        readers: Arc<BlockReaders>,
         metrics: Metrics,
     ) -> Catalog {
         let opening = (0..OPENING_LOCKS).map(|_| Arc::default()).collect();
         let cache = Arc::default();
         let known = Mutex::default();
-        let follower = Follower::new(bucket.clone());
+        let follower = BucketFollower::new(bucket.clone());
         let headers = Arc::new(Headers::new(headers, metrics.headers.clone()));
         let other_deletions = OtherDeletions::default();
         Catalog {
@@ -222,14 +222,14 @@ impl Catalog {
         let blocks = known.by_tenant();
         let mut entries = Vec::new();
         let mut imported = Vec::new();
-        let unknown = blocks.unknown().iter().copied().take_while(|_| tenancy == Tenancy::Off);
+        let unknown = blocks.unknown().iter().copied().take_while(|_| tenancy == BucketTenancy::Off);
         for ulid in blocks.lacking(tenant.as_str(), range).chain(unknown) {
             let Unreadable { meta, reason, .. } = &known.unreadable()[&ulid];
             if meta.as_deref().is_none_or(is_read) {
                 entries.push(entry(ulid, meta.as_deref(), Some(reason.clone())));
             }
         }
-        if tenancy == Tenancy::On && !blocks.unknown().is_empty() {
+        if tenancy == BucketTenancy::On && !blocks.unknown().is_empty() {
             entries.push(entry(Ulid(IndexEntry::UNNAMED), None, Some("its tenant is not known".to_owned())));
         }
         for meta in blocks.wanted(tenant.as_str(), range).filter(|meta| is_read(meta)) {

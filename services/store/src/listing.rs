@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use block::{Block, BlockMeta};
-use bucket::{BlockState, BlocksByTenant, Foreign, ForeignFolders, Tenancy, substitutes};
+use bucket::{BlockState, BlocksByTenant, BucketTenancy, ForeignBlockIndex, ForeignFolders, substitutes};
 use tokio::time::Instant;
 use ulid::Ulid;
 
@@ -23,7 +23,7 @@ pub(crate) struct Listing {
     substituted: HashMap<String, Vec<Ulid>>,
     /// Downsampled copies that Thanos made. They do not replace the original blocks, and no query reads them.
     pub(crate) copies: BTreeMap<Ulid, Arc<BlockMeta>>,
-    pub(crate) foreign: Foreign,
+    pub(crate) foreign: ForeignBlockIndex,
     /// Blocks that are gone because they have expired, or their samples were deleted.
     pub(crate) deleted: BTreeSet<Ulid>,
     /// How often reading each block has failed because of its content.
@@ -104,10 +104,10 @@ impl Listing {
         true
     }
 
-    pub(crate) fn find_foreign(&mut self, folders: &ForeignFolders, tenancy: Tenancy) {
+    pub(crate) fn find_foreign(&mut self, folders: &ForeignFolders, tenancy: BucketTenancy) {
         let unreadable = self.unreadable.values().filter_map(|block| block.meta.as_ref());
         let all = self.listed.values().chain(self.copies.values()).chain(unreadable);
-        self.foreign = Foreign::find(all.map(|meta| &**meta), folders, tenancy);
+        self.foreign = ForeignBlockIndex::find(all.map(|meta| &**meta), folders, tenancy);
     }
 
     /// The merged block that is read for this name.

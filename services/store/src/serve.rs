@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use block::{Block, ReadError};
-use bucket::{Bucket, Manifest, OnFailure, Readers, merged, stream_block};
+use bucket::{BlockReaders, Bucket, Manifest, OnFailure, merged, stream_block};
 use cluster::ClusterMap;
 use futures::FutureExt;
 use futures::stream::BoxStream;
@@ -80,7 +80,7 @@ pub enum StartError {
 /// unreadable; refreshes retry it after transient errors, and once after any other read error. Only the index headers
 /// survive a restart, and the first refresh removes those of deleted blocks.
 #[derive(Clone)]
-pub struct BlockStore(Arc<Inner>, Arc<Readers>);
+pub struct BlockStore(Arc<Inner>, Arc<BlockReaders>);
 
 struct Inner {
     catalog: Catalog,
@@ -105,7 +105,7 @@ impl BlockStore {
             }
         }
         let requests = Arc::new(Semaphore::new(limits.requests_max));
-        let readers = Arc::new(Readers::new(THREADS_MAX));
+        let readers = Arc::new(BlockReaders::new(THREADS_MAX));
         let manifests = Mutex::default();
         let catalog = Catalog::new(bucket, folder, cluster, limits.open_max, readers.clone(), metrics);
         Ok(BlockStore(Arc::new(Inner { catalog, limits, requests, manifests }), readers))

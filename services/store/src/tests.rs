@@ -312,7 +312,7 @@ async fn the_index_has_the_origin_of_blocks() {
     assert_eq!(ask(&store, &[ours], stranger).await.0, [], "of another tenant");
 
     // A deleted block is forgotten, and its header removed.
-    place.bucket.delete(bucket::Reason::Unlisted.permit(new)).await.unwrap();
+    place.bucket.delete(bucket::DeletionReason::Unlisted.permit(new)).await.unwrap();
     store.refresh().await.unwrap();
     assert_eq!(ask(&store, &[new], all()).await.0, []);
     assert!(!place.folder.path().join("headers").join(new.to_string()).exists());
@@ -388,7 +388,7 @@ async fn a_manifest_is_read_again_after_its_block_was_deleted() {
         let manifest = Manifest { cluster, group: 3, generation: 1, start: 0, end: HOURS_2, sealed, blocks, holes };
         place.bucket.create_manifest(&manifest).await.unwrap();
         if let Some(ulid) = deleted {
-            place.bucket.delete(bucket::Reason::Unlisted.permit(ulid)).await.unwrap();
+            place.bucket.delete(bucket::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
         }
         store.refresh().await.unwrap();
         let answer = store.manifest(TenantId::anonymous(), name.clone()).await.unwrap();
@@ -418,7 +418,7 @@ async fn blocks_that_expired_or_were_emptied_are_not_missing_and_lost_ones_are()
     place.bucket.set_expired(CLUSTER, &expired).await.unwrap();
     place.bucket.note_emptied(CLUSTER, blocks[1]).await.unwrap();
     for ulid in &blocks {
-        place.bucket.delete(bucket::Reason::Unlisted.permit(*ulid)).await.unwrap();
+        place.bucket.delete(bucket::DeletionReason::Unlisted.permit(*ulid)).await.unwrap();
     }
     assert_eq!(ask(&store, &blocks, all()).await.0, sorted(blocks[..2].to_vec()), "before the next listing");
     let (store, _) = place.store(Limits::default());

@@ -19,8 +19,8 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 use ulid::Ulid;
 
-use super::{Announcement, Binding, BucketMark, ManifestId, Record, State, Verdict, accepted, mark_key};
-use crate::permit::Reason;
+use super::{Binding, BindingAnnouncement, BucketMark, ManifestId, Record, State, Verdict, accepted, mark_key};
+use crate::permit::DeletionReason;
 use crate::store::fail;
 use crate::{Blocks, Bucket, Error, sources, tenant_of, written_by};
 
@@ -128,7 +128,7 @@ impl Binding {
         bucket: &'a Bucket,
     ) -> BoxFuture<'a, Result<(Binding, Option<Move>), Error>> {
         Box::pin(async move {
-            let announcement = Announcement { cluster: cluster.to_owned(), ..Announcement::default() };
+            let announcement = BindingAnnouncement { cluster: cluster.to_owned(), ..BindingAnnouncement::default() };
             let binding = Binding::open(storage, move || Some(announcement.clone()))?;
             binding.set_ingester(cluster, newest);
             if !folder_exists(storage) {
@@ -322,7 +322,7 @@ async fn delete_outdated_copies(local: &Bucket, to: &Bucket, cluster: &str) -> R
         let is_own = written_by(&meta) == Some(cluster);
         let is_held = |source: Ulid| is_own && held.contains(&(tenant_of(&meta).to_owned(), source));
         if sources(&meta).iter().all(|source| emptied.contains(source) || is_held(*source)) {
-            to.delete(Reason::OutdatedCopy.permit(ulid)).await?;
+            to.delete(DeletionReason::OutdatedCopy.permit(ulid)).await?;
         }
     }
     Ok(())

@@ -133,7 +133,7 @@ async fn a_node_with_an_empty_directory_goes_by_the_announcement_of_the_leader()
     for (name, passes) in [("empty", false), ("stale", false), ("first", true)] {
         let storage = tempfile::tempdir().unwrap();
         let announced =
-            Announcement { cluster: CLUSTER.to_owned(), mark: Some(mark.clone()), newest, node: "a".to_owned() };
+            BindingAnnouncement { cluster: CLUSTER.to_owned(), mark: Some(mark.clone()), newest, node: "a".to_owned() };
         let binding = Binding::open(storage.path(), move || Some(announced.clone())).unwrap();
         binding.set_ingester(CLUSTER, None);
         assert_eq!(site.bucket(name).with_binding(&binding).check_binding().await.is_ok(), passes, "{name}");
@@ -148,8 +148,9 @@ async fn founders_whose_marks_have_overwritten_each_other_follow_the_one_that_th
     for name in ["a", "b"] {
         std::fs::create_dir(site.path(name)).unwrap();
         let mark = announced.clone();
-        let announce =
-            move || Some(Announcement { cluster: CLUSTER.to_owned(), mark: mark.lock().clone(), ..Default::default() });
+        let announce = move || {
+            Some(BindingAnnouncement { cluster: CLUSTER.to_owned(), mark: mark.lock().clone(), ..Default::default() })
+        };
         let binding = Binding::open(&site.path(name), announce).unwrap();
         binding.set_ingester(CLUSTER, None);
         drop(std::fs::remove_file(site.path("store/closed/c/mark.json")));
@@ -236,9 +237,9 @@ async fn a_second_move_brings_no_block_back_whose_samples_were_deleted_after_the
     site.move_to("store", 3).await;
     let (local, _) = site.start("data/bucket", Some(3)).await;
     local.note_emptied(CLUSTER, Ulid(1)).await.unwrap();
-    local.delete(crate::Reason::Unlisted.permit(Ulid(1))).await.unwrap();
+    local.delete(crate::DeletionReason::Unlisted.permit(Ulid(1))).await.unwrap();
     // A block that is gone for an unknown reason keeps its copy.
-    local.delete(crate::Reason::Unlisted.permit(Ulid(2))).await.unwrap();
+    local.delete(crate::DeletionReason::Unlisted.permit(Ulid(2))).await.unwrap();
     local.check_binding().await.unwrap();
     let (store, _) = site.move_to("store", 3).await;
     assert_eq!(store.names().await.unwrap(), [2, 3].map(Ulid).into());
@@ -270,7 +271,7 @@ async fn a_second_move_deletes_a_merged_block_that_only_the_object_store_has() {
     site.bucket("store").upload(merged(9, "other").path(), Ulid(9)).await.unwrap();
     let (local, _) = site.start("data/bucket", Some(2)).await;
     local.note_emptied(CLUSTER, Ulid(1)).await.unwrap();
-    local.delete(crate::Reason::Unlisted.permit(Ulid(1))).await.unwrap();
+    local.delete(crate::DeletionReason::Unlisted.permit(Ulid(1))).await.unwrap();
     local.check_binding().await.unwrap();
     let (store, _) = site.move_to("store", 2).await;
     assert_eq!(store.names().await.unwrap(), [2, 9].map(Ulid).into());
@@ -282,7 +283,7 @@ async fn a_node_with_a_wrong_bucket_does_not_name_itself_as_one_with_the_right_o
     let (first, _) = site.start("first", None).await;
     first.check_binding().await.unwrap();
     let mark = first.binding().unwrap().bound_to().map(|(mark, _)| mark);
-    let announced = Announcement { cluster: CLUSTER.to_owned(), mark, newest: None, node: "a".to_owned() };
+    let announced = BindingAnnouncement { cluster: CLUSTER.to_owned(), mark, newest: None, node: "a".to_owned() };
     for (storage, is_named) in [("data", false), ("new", true)] {
         let announced = announced.clone();
         let binding = Binding::open(&site.path(storage), move || Some(announced.clone())).unwrap();

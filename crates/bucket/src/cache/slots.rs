@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use super::{Checksums, PageKey};
 
-pub(super) struct Slots {
+pub(super) struct CacheSlots {
     slots: Vec<Slot>,
     slots_max: usize,
     /// The slots that are `Slot::Stored`.
@@ -19,9 +19,9 @@ enum Slot {
     Stored { key: PageKey, checksums: Checksums, was_read: bool },
 }
 
-impl Slots {
-    pub(super) fn new(slots_max: usize) -> Slots {
-        Slots { slots: Vec::new(), slots_max, stored: HashMap::new(), hand: 0 }
+impl CacheSlots {
+    pub(super) fn new(slots_max: usize) -> CacheSlots {
+        CacheSlots { slots: Vec::new(), slots_max, stored: HashMap::new(), hand: 0 }
     }
 
     pub(super) fn len(&self) -> usize {

@@ -3,7 +3,7 @@
 use s3mock::MockS3;
 
 use super::*;
-use crate::Follower;
+use crate::BucketFollower;
 
 fn bucket(mock: &MockS3) -> Bucket {
     // Another test of this process may have installed it already.
@@ -26,11 +26,11 @@ fn copy_in(mock: &MockS3, ulid: Ulid) {
 }
 
 /// A bucket with the blocks `old(2)`, `old(4)` and so on, after its first listing.
-async fn followed(blocks: u64) -> (MockS3, Bucket, Follower) {
+async fn followed(blocks: u64) -> (MockS3, Bucket, BucketFollower) {
     let mock = MockS3::start().unwrap();
     (1..=blocks).for_each(|n| copy_in(&mock, old(2 * n)));
     let bucket = bucket(&mock);
-    let follower = Follower::new(bucket.clone());
+    let follower = BucketFollower::new(bucket.clone());
     assert_eq!(refresh(&follower).await.len() as u64, blocks);
     mock.take_requests();
     (mock, bucket, follower)
@@ -43,7 +43,7 @@ fn requests(mock: &MockS3) -> usize {
 }
 
 /// The blocks without a deletion mark.
-async fn refresh(follower: &Follower) -> Vec<Ulid> {
+async fn refresh(follower: &BucketFollower) -> Vec<Ulid> {
     let blocks = follower.refresh().await.unwrap().0.into_iter();
     blocks.filter(|block| !block.marked_for_deletion).map(|block| block.ulid).collect()
 }
@@ -77,7 +77,7 @@ async fn imports_notices_and_changes_of_recent_blocks_show_at_the_next_refresh()
     let [marked, deleted] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await];
     assert_eq!(refresh(&follower).await.len(), 1001);
     bucket.mark_for_deletion(marked, String::new(), 0).await.unwrap();
-    bucket.delete(crate::Reason::Unlisted.permit(deleted)).await.unwrap();
+    bucket.delete(crate::DeletionReason::Unlisted.permit(deleted)).await.unwrap();
     mock.take_requests();
     assert_eq!((refresh(&follower).await.len(), requests(&mock)), (999, 3));
 }

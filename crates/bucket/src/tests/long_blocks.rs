@@ -7,7 +7,7 @@ use limits::{Budget, Purpose};
 
 use super::*;
 use crate::remote::REQUESTS_MAX;
-use crate::{PageCache, Readers, stream_block};
+use crate::{BlockReaders, PageCache, stream_block};
 
 const MIB: usize = 1 << 20;
 const HOUR_MS: i64 = 3_600_000;
@@ -116,7 +116,7 @@ impl LongBlock {
         }
         let block = Block::open_known(source, self.meta.clone()).unwrap().with_memory(ReadMemory::new(budget.clone()));
         let failed = Arc::new(|e: block::ReadError| e.into_select_error("b"));
-        let mut batches = stream_block(Arc::new(block), request, Arc::new(Readers::new(1)), failed);
+        let mut batches = stream_block(Arc::new(block), request, Arc::new(BlockReaders::new(1)), failed);
         let samples = async {
             let mut samples = 0;
             while let Some(batch) = batches.next().await {
@@ -197,7 +197,7 @@ async fn a_small_read_of_a_local_block_is_repeated_without_a_thread() {
         let source = Arc::new(LocalBlock::new(written.folder.path().join(Ulid(1).to_string())));
         let block = Arc::new(Block::open(source).unwrap().with_cache(Arc::default()));
         assert!(block.has_only_plain_floats());
-        let readers = Arc::new(Readers::new(1));
+        let readers = Arc::new(BlockReaders::new(1));
         let failed = Arc::new(|e: block::ReadError| e.into_select_error("b"));
         let read = || stream_block(block.clone(), everything(series), readers.clone(), failed.clone());
         read().count().await;
@@ -217,6 +217,7 @@ async fn a_block_of_floats_leaves_out_the_series_that_a_join_cannot_match() {
     let block = Arc::new(Block::open(source).unwrap());
     let request = SelectRequest { narrowed_by: vec![Matcher::equal("n", "00001")], ..everything(3) };
     let failed = Arc::new(|e: block::ReadError| e.into_select_error("b"));
-    let series = stream_block(block, request, Arc::new(Readers::new(1)), failed).map(Result::unwrap).concat().await;
+    let series =
+        stream_block(block, request, Arc::new(BlockReaders::new(1)), failed).map(Result::unwrap).concat().await;
     assert_eq!(Vec::from_iter(series.iter().map(|series| series.labels.get("n"))), [Some("00001")]);
 }

@@ -180,7 +180,7 @@ async fn stores_that_cannot_delete_in_bulk_or_want_checksums_are_used() {
     let ulid = put(&bucket, 0, "a").await;
     assert_eq!(bucket.create_manifest(&manifest(0, &[])).await.unwrap(), CreateOutcome::Ours);
     check_upload_in_parts(&bucket, 64 << 20).await;
-    bucket.delete(crate::Reason::Unlisted.permit(ulid)).await.unwrap();
+    bucket.delete(crate::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
     assert!(mock.keys().iter().all(|key| !key.starts_with(&ulid.to_string())));
 }
 

@@ -1,7 +1,7 @@
 //! What one tenant's query results reveal about the blocks of another.
 
 use super::*;
-use crate::Tenancy;
+use crate::BucketTenancy;
 
 async fn warnings(blocks: &Blocks, tenant: &str) -> Vec<String> {
     let tenant = TenantId::new(tenant).unwrap();
@@ -16,7 +16,7 @@ async fn with_tenants_no_warning_names_the_block_of_another() {
     let folder = tempfile::tempdir().unwrap();
     let is_on = Arc::new(AtomicBool::new(false));
     let switch = is_on.clone();
-    let tenancy = move || if switch.load(Ordering::SeqCst) { Tenancy::On } else { Tenancy::Off };
+    let tenancy = move || if switch.load(Ordering::SeqCst) { BucketTenancy::On } else { BucketTenancy::Off };
     let bucket = Bucket::local(folder.path()).unwrap().with_tenancy(tenancy);
     let put = async |tenant, damaged: &str| {
         let (_folder, path, ulid) = cut(0, "n", tenant);
@@ -46,7 +46,7 @@ async fn with_tenants_no_warning_names_the_block_of_another() {
 #[tokio::test(flavor = "multi_thread")]
 async fn with_tenants_blocks_that_are_not_read_yet_are_not_named() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone()).with_tenancy(|| Tenancy::On);
+    let bucket = Bucket::of_store(store.clone()).with_tenancy(|| BucketTenancy::On);
     put(&bucket, 0, "a").await;
     store.holds.send_replace(true);
     let blocks = Blocks::new(bucket);

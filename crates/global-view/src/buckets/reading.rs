@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use block::{Block, ReadError};
-use bucket::{Readers, may_pass};
+use bucket::{BlockReaders, may_pass};
 use futures::StreamExt;
 use limits::{Memory, Purpose, Reservation};
 use model::TimeRange;
@@ -47,7 +47,7 @@ impl From<ReadError> for Failure {
 }
 
 pub(crate) struct Reader {
-    threads: Readers,
+    threads: BlockReaders,
     /// The open blocks, by source and name; the least useful are evicted. The lock is never held across I/O.
     open: Mutex<quick_cache::unsync::Cache<(String, Ulid), Arc<Block>, HeldBytes>>,
     /// Reserves the weight of `open`. It is resized under the lock of `open`.
@@ -68,7 +68,7 @@ impl Reader {
         let open_bytes_max = memory.plan().bytes_max(Purpose::ForeignBlocks) as u64;
         let open = quick_cache::unsync::Cache::with_weighter(open_bytes_max, HeldBytes);
         let memory = Mutex::new(memory.budget(Purpose::ForeignBlocks).reservation());
-        Reader { threads: Readers::new(THREADS_MAX), open: Mutex::new(open), memory }
+        Reader { threads: BlockReaders::new(THREADS_MAX), open: Mutex::new(open), memory }
     }
 
     /// Runs `read` on each block. Returns one warning for each source with blocks that cannot be read.

@@ -179,7 +179,7 @@ impl TenantBackup<'_> {
     }
 
     pub(crate) fn remove(&self, block: Ulid) -> Result<(), Error> {
-        Ok(self.runtime.block_on(self.bucket.delete(bucket::Reason::PrunedBackup.permit(block)))?)
+        Ok(self.runtime.block_on(self.bucket.delete(bucket::DeletionReason::PrunedBackup.permit(block)))?)
     }
 
     /// Downloads a block unless the backup is a folder, and reads all of it.

@@ -1,6 +1,6 @@
 //! What is imported again and what is not, which folders can be removed, and who owns blocks.
 
-use bucket::{Blocks, Bucket, ClusterState, Owner};
+use bucket::{Blocks, Bucket, ClusterState, ImportOwner};
 use cluster::ClusterId;
 use model::DurationMs;
 
@@ -141,7 +141,7 @@ async fn an_import_into_a_bucket_finds_its_owner_and_is_new_for_another_tenant()
     assert_eq!((typo.blocks, typo.cluster), (2, None));
     let of_typo = folders.blocks().await.metas();
     assert_eq!(crate::adopt(folders.bucket(), Some(CLUSTER)).await.unwrap(), 2, "blocks for any cluster");
-    assert_eq!(folders.bucket().adopted_by(NAME).await.unwrap(), Owner::Cluster(CLUSTER.to_string()));
+    assert_eq!(folders.bucket().adopted_by(NAME).await.unwrap(), ImportOwner::Cluster(CLUSTER.to_string()));
     assert_eq!(crate::adopt(folders.bucket(), Some(ClusterId(8))).await.unwrap(), 0);
 
     folders
@@ -156,7 +156,7 @@ async fn an_import_into_a_bucket_finds_its_owner_and_is_new_for_another_tenant()
     for meta in of_typo {
         let repeated = folders.import_for("team", HeldBlocks::Skip).await;
         assert_eq!((repeated.blocks, repeated.held), (0, 2));
-        folders.bucket().delete(bucket::Reason::Unlisted.permit(meta.ulid)).await.unwrap();
+        folders.bucket().delete(bucket::DeletionReason::Unlisted.permit(meta.ulid)).await.unwrap();
     }
     assert_eq!(folders.import_for("team", HeldBlocks::Skip).await.blocks, 0);
     assert_eq!(folders.import_for("team", HeldBlocks::ImportAgain).await.blocks, 2);

@@ -71,7 +71,7 @@ impl Compactor {
         for ulid in names.collect::<Vec<_>>() {
             let deleted = match self.bucket().has(ulid).await {
                 Ok(true) => Ok(()),
-                Ok(false) => self.bucket().delete(bucket::Reason::Incomplete.permit(ulid)).await,
+                Ok(false) => self.bucket().delete(bucket::DeletionReason::Incomplete.permit(ulid)).await,
                 Err(e) => Err(e),
             };
             match deleted {
@@ -93,7 +93,7 @@ impl Compactor {
             }
             if !self.bucket().has(ulid).await? {
                 info!(block_ulid = %ulid, "remove what is left of an upload");
-                self.bucket().delete(bucket::Reason::Incomplete.permit(ulid)).await?;
+                self.bucket().delete(bucket::DeletionReason::Incomplete.permit(ulid)).await?;
             }
             self.bucket().end_upload(cluster, ulid).await?;
         }
@@ -408,7 +408,9 @@ impl Compactor {
     /// Deletes a block. Returns whether it is gone.
     pub(super) async fn delete(&mut self, permit: &Permit) -> bool {
         let ulid = permit.block;
-        if let Err(e) = self.config.blocks.delete(bucket::Reason::Gate(permit.reason.clone()).permit(ulid)).await {
+        if let Err(e) =
+            self.config.blocks.delete(bucket::DeletionReason::Gate(permit.reason.clone()).permit(ulid)).await
+        {
             warn!(block_ulid = %ulid, error = chain(&e), "delete block failed, and is tried again");
             return false;
         }

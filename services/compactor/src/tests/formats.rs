@@ -1,7 +1,7 @@
 //! Conversions between the formats, with crashes, corruption, deletions and late imports.
 
 use block::Format::{self, CompactParquet, Parquet, Prometheus};
-use bucket::{Owner, imported_for};
+use bucket::{ImportOwner, imported_for};
 
 use super::*;
 
@@ -97,7 +97,7 @@ async fn a_deletion_a_late_import_and_the_way_back_may_come_at_any_step() {
         let is_killed = place.run_until(step, to(Parquet)).await;
         place.map.send_replace(map_with(r#"{n="of group 0"}"#, 0, 8));
         place.written.remove("of group 0");
-        let imported = imported_for(&Owner::Cluster(CLUSTER.to_owned()), TimestampMs(HOUR));
+        let imported = imported_for(&ImportOwner::Cluster(CLUSTER.to_owned()), TimestampMs(HOUR));
         place.put_with(&place.bucket(), 2, 1, imported).await;
         // Two steps belong to each write, so a period of three has both formats before and after writes.
         let wanted = if step % 3 == 0 { Prometheus } else { Parquet };
@@ -147,7 +147,7 @@ async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written()
         assert_eq!(place.bucket().deletion_mark(old).await.unwrap(), None, "{file}");
 
         // As the runbook says.
-        place.bucket().delete(bucket::Reason::Unlisted.permit(new)).await.unwrap();
+        place.bucket().delete(bucket::DeletionReason::Unlisted.permit(new)).await.unwrap();
         place.compact(to(wanted)).await;
         assert_eq!(place.formats().await, [wanted], "{file}");
         place.check_each_sample_is_read_once(file).await;

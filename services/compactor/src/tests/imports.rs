@@ -1,6 +1,6 @@
 //! Imported blocks: who merges and expires them, and which deletions apply to them.
 
-use bucket::{Owner, imported_for};
+use bucket::{ImportOwner, imported_for};
 use deletions::WithoutDeleted;
 
 use super::*;
@@ -48,7 +48,7 @@ impl Place {
         self.bucket().create_manifest(&manifest).await.unwrap();
     }
 
-    async fn import(&mut self, hour: i64, group: u32, owner: Owner, at_hour: i64) -> Ulid {
+    async fn import(&mut self, hour: i64, group: u32, owner: ImportOwner, at_hour: i64) -> Ulid {
         self.put_with(&self.bucket(), hour, group, imported_for(&owner, TimestampMs(at_hour * HOUR))).await
     }
 
@@ -67,13 +67,13 @@ async fn a_deletion_spares_later_imports_in_answers_and_through_merges() {
     let mut place = Place::new();
     place.put(cut(0, 0)).await;
     place.close(CLUSTER, 0).await;
-    place.import(2, 1, Owner::AnyCluster, 50).await;
-    place.import(4, 2, Owner::AnyCluster, 70).await;
+    place.import(2, 1, ImportOwner::AnyCluster, 50).await;
+    place.import(4, 2, ImportOwner::AnyCluster, 70).await;
     place.map.send_replace(map_with_requests(&[60]));
     assert_eq!(place.answer().await, "both {4}; of group 2 {4}; ");
     place.compact(policy()).await;
     assert_eq!((place.answer().await.as_str(), place.names().await.len()), ("both {4}; of group 2 {4}; ", 1));
-    place.import(6, 3, Owner::AnyCluster, 90).await;
+    place.import(6, 3, ImportOwner::AnyCluster, 90).await;
     place.compact(policy()).await;
     assert_eq!(place.answer().await, "both {4, 6}; of group 2 {4}; of group 3 {6}; ");
     place.map.send_replace(map_with_requests(&[60, 95]));
@@ -85,8 +85,8 @@ async fn a_deletion_spares_later_imports_in_answers_and_through_merges() {
 #[tokio::test(flavor = "multi_thread")]
 async fn imports_expire_if_they_are_for_this_cluster_or_were_adopted() {
     let mut place = Place::new();
-    place.import(0, 0, Owner::Cluster(CLUSTER.to_owned()), 50).await;
-    let of_another = place.import(0, 0, Owner::Cluster("another".to_owned()), 50).await;
+    place.import(0, 0, ImportOwner::Cluster(CLUSTER.to_owned()), 50).await;
+    let of_another = place.import(0, 0, ImportOwner::Cluster("another".to_owned()), 50).await;
     let of_release = serde_json::json!({ "narthex": { "cluster": null, "imported": true } });
     let older = place.put_with(&place.bucket(), 0, 0, of_release).await;
     let newest = place.put(cut(90, 0)).await;
@@ -94,7 +94,7 @@ async fn imports_expire_if_they_are_for_this_cluster_or_were_adopted() {
     let (mut compactor, _) = place.compactor(place.bucket(), "a", expiring);
     place.finish(&mut compactor).await;
     assert_eq!(place.names().await, [of_another, older, newest]);
-    place.bucket().mark_adopted(older, &Owner::Cluster(CLUSTER.to_owned())).await.unwrap();
+    place.bucket().mark_adopted(older, &ImportOwner::Cluster(CLUSTER.to_owned())).await.unwrap();
     place.finish(&mut compactor).await;
     assert_eq!(place.names().await, [of_another, newest]);
 }
@@ -140,7 +140,7 @@ async fn copies_of_blocks_lose_their_deleted_samples_and_the_originals_do_not_ch
 async fn blocks_for_any_cluster_expire_only_if_the_bucket_has_own_manifests_and_nothing_of_another() {
     for (case, is_kept) in [("alone", false), ("young", true), ("manifest", true), ("block", true), ("state", true)] {
         let mut place = Place::new();
-        let imported = place.import(0, 0, Owner::AnyCluster, 50).await;
+        let imported = place.import(0, 0, ImportOwner::AnyCluster, 50).await;
         place.put(cut(90, 0)).await;
         if case != "young" {
             place.close(CLUSTER, 90).await;
@@ -158,7 +158,7 @@ async fn blocks_for_any_cluster_expire_only_if_the_bucket_has_own_manifests_and_
         assert_eq!(place.names().await.contains(&imported), is_kept, "{case}");
         let problem = compactor.config.progress.owner_problem();
         assert_eq!(problem.is_some_and(|problem| problem.advice.contains("tool adopt")), is_kept, "{case}");
-        place.bucket().mark_adopted(imported, &Owner::Cluster(CLUSTER.to_owned())).await.unwrap();
+        place.bucket().mark_adopted(imported, &ImportOwner::Cluster(CLUSTER.to_owned())).await.unwrap();
         place.finish(&mut compactor).await;
         assert!(!place.names().await.contains(&imported), "{case}");
     }

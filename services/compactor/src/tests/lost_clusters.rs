@@ -194,7 +194,7 @@ async fn the_deletions_of_another_cluster_hide_samples_of_its_blocks_only() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_deletions_of_a_lost_cluster_without_own_blocks_hide_samples_that_were_imported_for_any_cluster() {
     let mut place = Place::new();
-    let for_any = bucket::imported_for(&bucket::Owner::AnyCluster, TimestampMs(0));
+    let for_any = bucket::imported_for(&bucket::ImportOwner::AnyCluster, TimestampMs(0));
     place.put_with(&place.bucket(), 0, 1, for_any).await;
     place.put_lost_state().await;
     let blocks = Blocks::new(place.bucket().read_by(CLUSTER));

@@ -116,7 +116,7 @@ impl World {
             8 | 9 => {
                 let now = TimestampMs(self.now());
                 let hour = self.random.between(0, now.0 / HOUR / 2 - 1) * 2;
-                let extensions = bucket::imported_for(&bucket::Owner::Cluster(CLUSTER.to_owned()), now);
+                let extensions = bucket::imported_for(&bucket::ImportOwner::Cluster(CLUSTER.to_owned()), now);
                 self.place.put_with(&self.place.bucket(), hour, self.random.pick(&[0, 1, 2]), extensions).await;
             }
             10 if self.deleted.is_none() => {

@@ -63,7 +63,7 @@ async fn skeletons_count_in_the_size_of_a_block_and_go_with_it_but_not_into_back
     assert_eq!(listed.skeleton_bytes, place.objects.head(&key).await.unwrap().size);
     assert_eq!(listed.bytes - listed.skeleton_bytes, bucket.block_files(name).await.unwrap().values().sum::<u64>());
 
-    bucket.delete(bucket::Reason::Unlisted.permit(name)).await.unwrap();
+    bucket.delete(bucket::DeletionReason::Unlisted.permit(name)).await.unwrap();
     assert!(bucket.inventory().await.unwrap().is_empty());
     // An upload that ends after the deletion leaves nothing behind.
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -1,7 +1,7 @@
 //! The retention of tenants, mistakes in their file, and many tenants.
 
 use ::tenants::{Pause, Tenant, TenantLimits, TenantsFile};
-use bucket::{Tenancy, tenant_of};
+use bucket::{BucketTenancy, tenant_of};
 use health::Severity;
 
 use super::*;
@@ -39,10 +39,16 @@ impl Place {
 
     /// After some hours, a new compactor with this file runs a round. Returns its problems.
     async fn round(&self, hours: i64, file: TenantsFile) -> Vec<health::Problem> {
-        self.round_with(hours, file, five_days(), Tenancy::Off).await
+        self.round_with(hours, file, five_days(), BucketTenancy::Off).await
     }
 
-    async fn round_with(&self, hours: i64, file: TenantsFile, policy: Policy, map: Tenancy) -> Vec<health::Problem> {
+    async fn round_with(
+        &self,
+        hours: i64,
+        file: TenantsFile,
+        policy: Policy,
+        map: BucketTenancy,
+    ) -> Vec<health::Problem> {
         self.now.fetch_add(hours * HOUR, Ordering::SeqCst);
         self.tenants.set(Arc::new(file));
         let (mut compactor, _) = self.compactor(self.bucket().with_tenancy(move || map), "a", policy);
@@ -122,7 +128,7 @@ async fn a_compactor_that_does_not_know_the_tenants_expires_nothing_by_age() {
     for file in [TenantsFile::default(), waiting] {
         let place = Place::with_history(&["anonymous", "a"]).await;
         for hours in [0, 100] {
-            let problems = place.round_with(hours, file.clone(), five_days(), Tenancy::On).await;
+            let problems = place.round_with(hours, file.clone(), five_days(), BucketTenancy::On).await;
             assert_eq!(problems[0].name, "NarthexRetentionSuspended");
         }
         assert_eq!(place.kept(["anonymous", "a"]).await, [4, 4]);
@@ -143,11 +149,11 @@ async fn a_new_data_directory_gives_the_tenants_of_an_earlier_one_a_day_with_the
         place.now.store(21 * DAY, Ordering::SeqCst);
         place.bucket().set_retentions("lost", &bucket::Retentions::default()).await.unwrap();
         if let Some(hours) = hours_without_file {
-            let problems = place.round_with(hours, TenantsFile::default(), policy, Tenancy::Off).await;
+            let problems = place.round_with(hours, TenantsFile::default(), policy, BucketTenancy::Off).await;
             assert_eq!(problems[0].name, "NarthexRetentionSuspended");
         }
         for (hours, kept) in [(0, [4, 4]), (23, [4, 4]), (1, [2, 2])] {
-            place.round_with(hours, file(&[("a", None)]), policy, Tenancy::Off).await;
+            place.round_with(hours, file(&[("a", None)]), policy, BucketTenancy::Off).await;
             assert_eq!(place.kept(["anonymous", "a"]).await, kept, "{hours_without_file:?}");
         }
     }
@@ -191,7 +197,7 @@ async fn a_tenant_of_a_cluster_keeps_the_blocks_that_ingesters_still_name() {
     let place = Place::with_history(&["a"]).await;
     let policy = Policy { kept_at_least: DurationMs(4 * DAY), ..five_days() };
     for hours in [0, 24] {
-        place.round_with(hours, file(&[("a", Some(1))]), policy, Tenancy::On).await;
+        place.round_with(hours, file(&[("a", Some(1))]), policy, BucketTenancy::On).await;
     }
     assert_eq!(place.kept(["a"]).await, [2]);
 }
@@ -203,7 +209,9 @@ async fn the_size_limit_takes_the_oldest_blocks_of_any_tenant_after_those_that_h
     let listed = || file(&[("short", Some(2)), ("long", Some(30))]);
     place.round(0, listed()).await;
     let largest = place.bucket().inventory().await.unwrap().values().map(|listed| listed.bytes).max().unwrap();
-    place.round_with(24, listed(), Policy { retention_bytes: Some(7 * largest), ..five_days() }, Tenancy::On).await;
+    place
+        .round_with(24, listed(), Policy { retention_bytes: Some(7 * largest), ..five_days() }, BucketTenancy::On)
+        .await;
     assert_eq!(place.kept(names).await, [1, 3, 3]);
 }
 

@@ -84,7 +84,7 @@ impl Closer {
     /// left-overs.
     async fn delete_unlisted(&self, blocks: Vec<Ulid>) {
         let delete = |ulid| async move {
-            if let Err(e) = self.blocks.delete(bucket::Reason::Unlisted.permit(ulid)).await {
+            if let Err(e) = self.blocks.delete(bucket::DeletionReason::Unlisted.permit(ulid)).await {
                 warn!(block_ulid = %ulid, error = %chain(&e), "delete unused block failed");
             }
         };

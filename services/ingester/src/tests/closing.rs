@@ -625,7 +625,7 @@ async fn a_range_whose_blocks_were_merged_or_have_expired_is_dropped() {
                     expired.add(&block.tenant, start.0 + RANGE.0);
                     bucket.set_expired(&format!("{:032x}", 7), &expired).await.unwrap();
                 }
-                bucket.delete(bucket::Reason::Unlisted.permit(ulid)).await.unwrap();
+                bucket.delete(bucket::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
             }
         }
         // The others have been away until now.
@@ -773,7 +773,7 @@ async fn ranges_that_are_in_blocks_are_not_read_from_the_head() {
     assert_eq!(head_begins(&recent(&closers)).await, None);
     // If a block is deleted, its range and all later ones are read from the head again.
     let second = blocks.metas().into_iter().find(|meta| meta.min_time >= starts[1].0).unwrap();
-    blocks.delete(bucket::Reason::Unlisted.permit(second.ulid)).await.unwrap();
+    blocks.delete(bucket::DeletionReason::Unlisted.permit(second.ulid)).await.unwrap();
     assert_eq!(head_begins(&recent(&closers)).await.map(range_of), Some(starts[1]));
     // After a restart, the closer reads the names of the blocks from the manifests.
     closers.restart(0);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use anyhow::Context;
-use bucket::{Announcement, Binding, BucketMark, ManifestId, PageCache};
+use bucket::{Binding, BindingAnnouncement, BucketMark, ManifestId, PageCache};
 use cluster::Role;
 use data_dir::SettledTime;
 use fanout::{Cluster, Timing};
@@ -51,12 +51,14 @@ impl Node {
             let map = map.borrow();
             // New rulers have a map without groups until they have restored the cluster's.
             let cluster = map.cluster().filter(|_| !map.groups().is_empty())?.to_string();
-            let Some(bound) = bound else { return Some(Announcement { cluster, ..Announcement::default() }) };
+            let Some(bound) = bound else {
+                return Some(BindingAnnouncement { cluster, ..BindingAnnouncement::default() });
+            };
             let newest = bound.newest_start_ms.map(|start| ManifestId { start, group: bound.newest_group });
             let mark = Some(BucketMark { id: bound.mark, accepted: bound.accepted_ms });
             // A node that has got another bucket still reports the mark of its old one.
             let node = if bound.node == own.as_str() { String::new() } else { bound.node };
-            Some(Announcement { cluster, mark, newest, node })
+            Some(BindingAnnouncement { cluster, mark, newest, node })
         })?;
         binding.report_to(&self.process.health);
         Ok(self.shared.binding.insert(binding).clone())

@@ -19,11 +19,15 @@ use crate::environment;
 pub(crate) fn tenancy(
     tenants: tenants::Tenants,
     map: watch::Receiver<Arc<ClusterMap>>,
-) -> impl Fn() -> bucket::Tenancy + Send + Sync + 'static {
+) -> impl Fn() -> bucket::BucketTenancy + Send + Sync + 'static {
     move || {
         let file = tenants.current();
         let is_recorded = map.borrow().features().contains(cluster::Feature::Tenants);
-        if is_recorded || file.enabled || file.pause.is_some() { bucket::Tenancy::On } else { bucket::Tenancy::Off }
+        if is_recorded || file.enabled || file.pause.is_some() {
+            bucket::BucketTenancy::On
+        } else {
+            bucket::BucketTenancy::Off
+        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! A store over S3 with a page cache.
 
-use bucket::{BytesRead, PageCache, Readers, stream_block};
+use bucket::{BlockReaders, BytesRead, PageCache, stream_block};
 use cluster::{ClusterId, Command, Deletion, Feature, State};
 use s3mock::MockS3;
 
@@ -88,7 +88,7 @@ async fn a_query_learns_its_bytes_from_bucket_and_cache() {
     let remote = Remote::new();
     let ulid = remote.cut(100).await;
     let source = remote.bucket.cached(ulid, remote.bucket.source(ulid));
-    let readers = Readers::new(2);
+    let readers = BlockReaders::new(2);
     let block = Arc::new(readers.run(move || Block::open(source).unwrap()).await.unwrap());
     let chunk_bytes = remote.len(ulid, "chunks/000001");
     for from_bucket in [chunk_bytes, 0] {

@@ -1,6 +1,6 @@
 //! A store with the blocks of several tenants.
 
-use bucket::{ExpiryTimes, Tenancy};
+use bucket::{BucketTenancy, ExpiryTimes};
 use role_api::IndexEntry;
 
 use super::*;
@@ -20,7 +20,8 @@ async fn with_tenants_the_index_names_no_block_of_another() {
     let place = TestBucket::new();
     let [of_a, unknown] = [place.cut(3, of("a")).await, place.cut(3, of("a")).await];
     std::fs::write(place.path(unknown, "meta.json"), "damaged").unwrap();
-    for (tenancy, expected) in [(Tenancy::Off, (unknown.0, vec![of_a.0])), (Tenancy::On, (IndexEntry::UNNAMED, vec![]))]
+    for (tenancy, expected) in
+        [(BucketTenancy::Off, (unknown.0, vec![of_a.0])), (BucketTenancy::On, (IndexEntry::UNNAMED, vec![]))]
     {
         let (store, _) = place.store_of(place.bucket.clone().with_tenancy(move || tenancy), Limits::default());
         store.refresh().await.unwrap();
@@ -63,10 +64,10 @@ async fn headers_of_deleted_blocks_are_removed_although_the_blocks_are_not_open(
     for block in blocks {
         assert_eq!(ask(&store, &[block], all()).await.0, [block]);
     }
-    place.bucket.delete(bucket::Reason::Unlisted.permit(blocks[0])).await.unwrap();
+    place.bucket.delete(bucket::DeletionReason::Unlisted.permit(blocks[0])).await.unwrap();
     store.refresh().await.unwrap();
     assert_eq!(headers(), 2);
-    place.bucket.delete(bucket::Reason::Unlisted.permit(blocks[1])).await.unwrap();
+    place.bucket.delete(bucket::DeletionReason::Unlisted.permit(blocks[1])).await.unwrap();
     place.store(Limits::default()).0.refresh().await.unwrap();
     assert_eq!(headers(), 1, "after a restart");
 }

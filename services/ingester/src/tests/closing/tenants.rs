@@ -63,7 +63,7 @@ async fn a_lost_block_does_not_count_as_expired_by_the_retention_of_another_tena
     let first = *closers.written.keys().next().unwrap();
     let manifest = bucket.manifest(CLUSTER, 0, first.0).await.unwrap().unwrap();
     let block = manifest.blocks.iter().find(|block| block.tenant == "t1").unwrap();
-    bucket.delete(bucket::Reason::Unlisted.permit(block.ulid.parse().unwrap())).await.unwrap();
+    bucket.delete(bucket::DeletionReason::Unlisted.permit(block.ulid.parse().unwrap())).await.unwrap();
     let mut expired = ExpiryTimes::default();
     ["anonymous", "t0"].into_iter().for_each(|tenant| expired.add(tenant, manifest.end));
     bucket.set_expired(CLUSTER, &expired).await.unwrap();
