@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use anyhow::{Context, Result, ensure};
 use block::{Block, BlockMeta, LocalBlock};
-use canary::{Classifier, METRIC, Plan, Scope, Summary};
+use canary::{Classifier, METRIC, PassScope, PassSummary, WritePlan};
 use chunkenc::XorDecoder;
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use serde::Deserialize;
@@ -57,7 +57,7 @@ impl Closed {
 }
 
 /// Compares the samples of the ledger in `folder` with the blocks of closed ranges.
-pub fn by_blocks(folder: &Path, bucket: &Path) -> Result<Summary> {
+pub fn by_blocks(folder: &Path, bucket: &Path) -> Result<PassSummary> {
     let plan = record::load_plan(folder)?;
     let accounts = record::load_accounts(&plan, folder)?;
     let mut classifier = Classifier::new(&plan, &accounts, "blocks");
@@ -65,7 +65,7 @@ pub fn by_blocks(folder: &Path, bucket: &Path) -> Result<Summary> {
     for block in &closed.blocks {
         add_block(&plan, block, &mut classifier).with_context(|| format!("block {}", block.display()))?;
     }
-    Ok(classifier.finish(&|_, at_ms| if closed.contains(at_ms) { Scope::Complete } else { Scope::Outside }))
+    Ok(classifier.finish(&|_, at_ms| if closed.contains(at_ms) { PassScope::Complete } else { PassScope::Outside }))
 }
 
 pub fn closed(bucket: &Path) -> Result<Closed> {
@@ -138,7 +138,7 @@ fn blocks_of(bucket: &Path) -> Result<BTreeMap<PathBuf, BlockMeta>> {
     Ok(found)
 }
 
-fn add_block(plan: &Plan, path: &Path, classifier: &mut Classifier<'_>) -> Result<()> {
+fn add_block(plan: &WritePlan, path: &Path, classifier: &mut Classifier<'_>) -> Result<()> {
     let block = Block::open(Arc::new(LocalBlock::new(path)))?;
     let request = SelectRequest {
         tenant: TenantId::anonymous(),
@@ -165,7 +165,7 @@ fn add_block(plan: &Plan, path: &Path, classifier: &mut Classifier<'_>) -> Resul
     result
 }
 
-fn add_series(plan: &Plan, series: &storage::Series, classifier: &mut Classifier<'_>) -> Result<()> {
+fn add_series(plan: &WritePlan, series: &storage::Series, classifier: &mut Classifier<'_>) -> Result<()> {
     let key = plan.find(series.labels.iter().map(|label| (label.name, label.value)));
     for chunk in &series.chunks {
         ensure!(chunk.encoding == ChunkEncoding::Xor, "{:?} has {:?}", series.labels, chunk.encoding);

@@ -22,7 +22,7 @@ pub fn fuzz_account(bytes: &[u8]) {
 
 #[cfg(test)]
 mod tests {
-    use canary::{Outcome, Record};
+    use canary::{RequestOutcome, WriteRecord};
     use harness::Random;
 
     use super::*;
@@ -60,7 +60,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (mut recorder, _) = Recorder::open(folder.path(), 0).unwrap();
         for request in 0..20 {
-            recorder.append(&Record { outcome: Outcome::Acked, attempts: 1, request, at_ms: 7 }).unwrap();
+            recorder.append(&WriteRecord { outcome: RequestOutcome::Acked, attempts: 1, request, at_ms: 7 }).unwrap();
         }
         mutate(&std::fs::read(record::file_of(folder.path(), 0)).unwrap(), fuzz_account);
     }

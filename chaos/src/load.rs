@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
-use canary::{Outcome, Plan, Record};
+use canary::{RequestOutcome, WritePlan, WriteRecord};
 use harness::{Client, Random, now_ms};
 
 use crate::record::{self, PLAN_FILE, Recorder};
@@ -55,7 +55,7 @@ pub fn address_of(url: &str) -> Result<String> {
 }
 
 /// Creates the folder of a ledger and returns its plan. An existing ledger keeps its own plan.
-pub fn create(folder: &Path, plan: &Plan) -> Result<Plan> {
+pub fn create(folder: &Path, plan: &WritePlan) -> Result<WritePlan> {
     plan.check().map_err(anyhow::Error::msg)?;
     std::fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
     if folder.join(PLAN_FILE).exists() {
@@ -70,7 +70,7 @@ pub fn create(folder: &Path, plan: &Plan) -> Result<Plan> {
 }
 
 /// Writes until a limit of the options, or until [`STOP_FILE`] exists.
-pub fn write(plan: &Plan, options: &Options) -> Result<Written> {
+pub fn write(plan: &WritePlan, options: &Options) -> Result<Written> {
     ensure!(!options.addresses.is_empty(), "no address to write to");
     // A connection without a file has sent nothing, so all files must exist before the first request.
     let opened: Vec<_> =
@@ -100,7 +100,7 @@ pub fn write(plan: &Plan, options: &Options) -> Result<Written> {
 }
 
 struct Sender<'a> {
-    plan: &'a Plan,
+    plan: &'a WritePlan,
     options: &'a Options,
     connection: u64,
     recorder: Recorder,
@@ -115,7 +115,7 @@ struct Sender<'a> {
 
 impl<'a> Sender<'a> {
     fn new(
-        plan: &'a Plan,
+        plan: &'a WritePlan,
         options: &'a Options,
         connection: u64,
         recorder: Recorder,
@@ -144,12 +144,12 @@ impl<'a> Sender<'a> {
         while request < last && self.wait_for_clock(request, began) {
             let body = self.plan.request_body(self.connection, request);
             let (outcome, attempts) = self.send(&body);
-            self.recorder.append(&Record { outcome, attempts, request, at_ms: now_ms() })?;
+            self.recorder.append(&WriteRecord { outcome, attempts, request, at_ms: now_ms() })?;
             let samples = self.plan.request_samples();
             match outcome {
-                Outcome::Acked => written.acked += samples,
-                Outcome::Refused(_) => written.refused += samples,
-                Outcome::GivenUp | Outcome::Finished => written.given_up += samples,
+                RequestOutcome::Acked => written.acked += samples,
+                RequestOutcome::Refused(_) => written.refused += samples,
+                RequestOutcome::GivenUp | RequestOutcome::Finished => written.given_up += samples,
             }
             written.retried += u64::from(attempts > 1);
             request += 1;
@@ -157,11 +157,21 @@ impl<'a> Sender<'a> {
         }
         if request == first && self.recorder.in_flight() {
             // A previous run may have sent this request, and this one does not.
-            self.recorder.append(&Record { outcome: Outcome::GivenUp, attempts: 0, request, at_ms: now_ms() })?;
+            self.recorder.append(&WriteRecord {
+                outcome: RequestOutcome::GivenUp,
+                attempts: 0,
+                request,
+                at_ms: now_ms(),
+            })?;
             written.given_up += self.plan.request_samples();
             request += 1;
         }
-        self.recorder.append(&Record { outcome: Outcome::Finished, attempts: 0, request, at_ms: now_ms() })?;
+        self.recorder.append(&WriteRecord {
+            outcome: RequestOutcome::Finished,
+            attempts: 0,
+            request,
+            at_ms: now_ms(),
+        })?;
         Ok(written)
     }
 
@@ -184,7 +194,7 @@ impl<'a> Sender<'a> {
     }
 
     /// Sends a request until it is acknowledged or rejected, or the time for retries is over.
-    fn send(&mut self, body: &[u8]) -> (Outcome, u32) {
+    fn send(&mut self, body: &[u8]) -> (RequestOutcome, u32) {
         let began = Instant::now();
         let mut pause_ms = RETRY_PAUSE_MIN_MS;
         let mut attempts = 0;
@@ -192,12 +202,12 @@ impl<'a> Sender<'a> {
             attempts += 1;
             let answer = self.clients[self.at].request("POST", "/api/v1/write", &rig::write::HEADERS, body);
             match answer.map(|answer| answer.status) {
-                Ok(200..=299) => return (Outcome::Acked, attempts),
+                Ok(200..=299) => return (RequestOutcome::Acked, attempts),
                 Ok(429 | 500..) | Err(_) => {}
-                Ok(status) => return (Outcome::Refused(status), attempts),
+                Ok(status) => return (RequestOutcome::Refused(status), attempts),
             }
             if began.elapsed() >= self.options.retry_for || self.failed.load(Ordering::SeqCst) {
-                return (Outcome::GivenUp, attempts);
+                return (RequestOutcome::GivenUp, attempts);
             }
             self.at = (self.at + 1) % self.clients.len();
             std::thread::sleep(Duration::from_millis(pause_ms / 2 + self.random.below(pause_ms)));

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
-use canary::{Account, Answer, Classifier, Plan, Scope, SeriesKey, Summary};
+use canary::{Classifier, InstantResponse, PassScope, PassSummary, SeriesKey, WriteAccount, WritePlan};
 use harness::Client;
 
 use crate::record;
@@ -24,7 +24,7 @@ struct IncompleteWindow {
 }
 
 /// Queries `address` for all samples that the ledger in `folder` may have written.
-pub fn by_query(folder: &Path, address: &str) -> Result<Summary> {
+pub fn by_query(folder: &Path, address: &str) -> Result<PassSummary> {
     let plan = record::load_plan(folder)?;
     let accounts = record::load_accounts(&plan, folder)?;
     let mut classifier = Classifier::new(&plan, &accounts, "promql");
@@ -36,15 +36,15 @@ pub fn by_query(folder: &Path, address: &str) -> Result<Summary> {
     let scope = |key: SeriesKey, at_ms: i64| {
         let covers =
             |one: &&IncompleteWindow| one.connection == key.connection && one.start_ms < at_ms && at_ms <= one.end_ms;
-        incomplete.iter().find(covers).map_or(Scope::Complete, |one| Scope::Warned(one.warning.clone()))
+        incomplete.iter().find(covers).map_or(PassScope::Complete, |one| PassScope::Warned(one.warning.clone()))
     };
     Ok(classifier.finish(&scope))
 }
 
 fn query_connection(
-    plan: &Plan,
+    plan: &WritePlan,
     connection: u64,
-    account: &Account,
+    account: &WriteAccount,
     client: &mut Client,
     classifier: &mut Classifier<'_>,
     incomplete: &mut Vec<IncompleteWindow>,
@@ -58,7 +58,7 @@ fn query_connection(
     while start_ms < last_ms {
         let end_ms = start_ms + window_ms;
         let query = plan.selector(connection, window_ms);
-        let answer = query_body(client, &query, end_ms).and_then(|body| Ok(Answer::parse(&body)?));
+        let answer = query_body(client, &query, end_ms).and_then(|body| Ok(InstantResponse::parse(&body)?));
         let answer = answer.with_context(|| format!("{query} at {end_ms}"))?;
         answer.add_samples(plan, start_ms, end_ms, classifier);
         if let Some(warning) = answer.warning() {

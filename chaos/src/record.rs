@@ -10,18 +10,18 @@ use std::io::{Seek, SeekFrom, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, bail, ensure};
-use canary::{Account, Outcome, Plan, Record};
+use canary::{RequestOutcome, WriteAccount, WritePlan, WriteRecord};
 
 pub const PLAN_FILE: &str = "plan.json";
 pub const RECORD_BYTES: usize = BODY_BYTES + 4;
 const BODY_BYTES: usize = 24;
 
-fn encode(record: &Record) -> [u8; RECORD_BYTES] {
+fn encode(record: &WriteRecord) -> [u8; RECORD_BYTES] {
     let (kind, status) = match record.outcome {
-        Outcome::Acked => (1, 0),
-        Outcome::Refused(status) => (2, status),
-        Outcome::GivenUp => (3, 0),
-        Outcome::Finished => (4, 0),
+        RequestOutcome::Acked => (1, 0),
+        RequestOutcome::Refused(status) => (2, status),
+        RequestOutcome::GivenUp => (3, 0),
+        RequestOutcome::Finished => (4, 0),
     };
     let mut bytes = [0; RECORD_BYTES];
     bytes[0] = kind;
@@ -35,19 +35,19 @@ fn encode(record: &Record) -> [u8; RECORD_BYTES] {
 }
 
 /// `None` if the checksum is wrong or the kind unknown.
-fn decode(bytes: &[u8; RECORD_BYTES]) -> Option<Record> {
+fn decode(bytes: &[u8; RECORD_BYTES]) -> Option<WriteRecord> {
     let crc = u32::from_le_bytes(*bytes[BODY_BYTES..].first_chunk()?);
     if crc != crc32c::crc32c(&bytes[..BODY_BYTES]) {
         return None;
     }
     let outcome = match bytes[0] {
-        1 => Outcome::Acked,
-        2 => Outcome::Refused(u16::from_le_bytes(*bytes[2..].first_chunk()?)),
-        3 => Outcome::GivenUp,
-        4 => Outcome::Finished,
+        1 => RequestOutcome::Acked,
+        2 => RequestOutcome::Refused(u16::from_le_bytes(*bytes[2..].first_chunk()?)),
+        3 => RequestOutcome::GivenUp,
+        4 => RequestOutcome::Finished,
         _ => return None,
     };
-    Some(Record {
+    Some(WriteRecord {
         outcome,
         attempts: u32::from_le_bytes(*bytes[4..].first_chunk()?),
         request: u64::from_le_bytes(*bytes[8..].first_chunk()?),
@@ -56,8 +56,8 @@ fn decode(bytes: &[u8; RECORD_BYTES]) -> Option<Record> {
 }
 
 /// Parses records and ignores a torn last one.
-pub fn parse(bytes: &[u8]) -> Result<Account> {
-    let mut account = Account::default();
+pub fn parse(bytes: &[u8]) -> Result<WriteAccount> {
+    let mut account = WriteAccount::default();
     let count = bytes.len() / RECORD_BYTES;
     for (index, piece) in bytes.chunks_exact(RECORD_BYTES).enumerate() {
         let record = decode(piece.first_chunk().expect("chunks of this length"));
@@ -67,7 +67,7 @@ pub fn parse(bytes: &[u8]) -> Result<Account> {
         };
         let expected = account.requests.len() as u64;
         ensure!(record.request == expected, "record {index} is of request {}, not {expected}", record.request);
-        account.finished = record.outcome == Outcome::Finished;
+        account.finished = record.outcome == RequestOutcome::Finished;
         if !account.finished {
             account.requests.push(record);
         }
@@ -76,27 +76,27 @@ pub fn parse(bytes: &[u8]) -> Result<Account> {
 }
 
 /// Reads the file of a connection. Without a file, nothing was sent.
-pub fn load_account(folder: &Path, connection: u64) -> Result<Account> {
+pub fn load_account(folder: &Path, connection: u64) -> Result<WriteAccount> {
     let file = file_of(folder, connection);
     match std::fs::read(&file) {
         Ok(bytes) => parse(&bytes).with_context(|| format!("{}", file.display())),
         // Files are created before the first request.
         Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-            Ok(Account { finished: true, ..Account::default() })
+            Ok(WriteAccount { finished: true, ..WriteAccount::default() })
         }
         Err(error) => Err(error).with_context(|| format!("read {}", file.display())),
     }
 }
 
 /// The accounts of all connections.
-pub fn load_accounts(plan: &Plan, folder: &Path) -> Result<Vec<Account>> {
+pub fn load_accounts(plan: &WritePlan, folder: &Path) -> Result<Vec<WriteAccount>> {
     (0..plan.connections).map(|connection| load_account(folder, connection)).collect()
 }
 
-pub fn load_plan(folder: &Path) -> Result<Plan> {
+pub fn load_plan(folder: &Path) -> Result<WritePlan> {
     let file = folder.join(PLAN_FILE);
     let bytes = std::fs::read(&file).with_context(|| format!("read {}", file.display()))?;
-    let plan: Plan = serde_json::from_slice(&bytes).with_context(|| format!("{}", file.display()))?;
+    let plan: WritePlan = serde_json::from_slice(&bytes).with_context(|| format!("{}", file.display()))?;
     plan.check().map_err(anyhow::Error::msg)?;
     Ok(plan)
 }
@@ -121,7 +121,7 @@ pub struct Recorder {
 
 impl Recorder {
     /// Opens the file of a connection, cuts off a torn record, and returns the others.
-    pub fn open(folder: &Path, connection: u64) -> Result<(Recorder, Account)> {
+    pub fn open(folder: &Path, connection: u64) -> Result<(Recorder, WriteAccount)> {
         let path = file_of(folder, connection);
         let context = || format!("open {}", path.display());
         let existed = path.exists();
@@ -144,7 +144,7 @@ impl Recorder {
     }
 
     /// Appends a record and syncs it.
-    pub fn append(&mut self, record: &Record) -> Result<()> {
+    pub fn append(&mut self, record: &WriteRecord) -> Result<()> {
         self.file.write_all(&encode(record)).context("append to the ledger")?;
         self.file.sync_data().context("sync the ledger")
     }
@@ -162,21 +162,25 @@ pub fn sync_folder(folder: &Path) -> Result<()> {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn plan() -> Plan {
+    pub(crate) fn plan() -> WritePlan {
         let run = "test".to_string();
-        Plan { run, seed: 7, connections: 2, series: 3, samples: 2, base_ms: 1_700_000_000_000, step_ms: 100 }
+        WritePlan { run, seed: 7, connections: 2, series: 3, samples: 2, base_ms: 1_700_000_000_000, step_ms: 100 }
     }
 
-    fn record(request: u64, outcome: Outcome) -> Record {
-        Record { outcome, attempts: 3, request, at_ms: 1_700_000_000_123 }
+    fn record(request: u64, outcome: RequestOutcome) -> WriteRecord {
+        WriteRecord { outcome, attempts: 3, request, at_ms: 1_700_000_000_123 }
     }
 
-    fn bytes(records: &[Record]) -> Vec<u8> {
+    fn bytes(records: &[WriteRecord]) -> Vec<u8> {
         records.iter().flat_map(encode).collect()
     }
 
-    fn some() -> Vec<Record> {
-        vec![record(0, Outcome::Acked), record(1, Outcome::Refused(422)), record(2, Outcome::GivenUp)]
+    fn some() -> Vec<WriteRecord> {
+        vec![
+            record(0, RequestOutcome::Acked),
+            record(1, RequestOutcome::Refused(422)),
+            record(2, RequestOutcome::GivenUp),
+        ]
     }
 
     #[test]
@@ -185,7 +189,7 @@ pub(crate) mod tests {
         assert_eq!(account.requests, some());
         assert!(account.acked(0).is_some() && account.acked(1).is_none() && account.acked(9).is_none());
         assert!(account.may_be_sent(3) && !account.may_be_sent(4));
-        let finished = [some(), vec![record(3, Outcome::Finished)]].concat();
+        let finished = [some(), vec![record(3, RequestOutcome::Finished)]].concat();
         let account = parse(&bytes(&finished)).unwrap();
         assert!(account.may_be_sent(2) && !account.may_be_sent(3));
     }
@@ -212,7 +216,7 @@ pub(crate) mod tests {
             damaged[at] ^= 0x10;
             assert!(parse(&damaged).is_err(), "byte {at}");
         }
-        let error = parse(&bytes(&[record(0, Outcome::Acked), record(2, Outcome::Acked)])).unwrap_err();
+        let error = parse(&bytes(&[record(0, RequestOutcome::Acked), record(2, RequestOutcome::Acked)])).unwrap_err();
         assert_eq!(error.to_string(), "record 1 is of request 2, not 1");
     }
 
@@ -220,14 +224,14 @@ pub(crate) mod tests {
     fn a_ledger_continues_after_its_last_complete_record() {
         let folder = tempfile::tempdir().unwrap();
         let (mut recorder, account) = Recorder::open(folder.path(), 5).unwrap();
-        assert_eq!(account, Account::default());
+        assert_eq!(account, WriteAccount::default());
         some().iter().for_each(|record| recorder.append(record).unwrap());
-        recorder.append(&record(3, Outcome::Finished)).unwrap();
+        recorder.append(&record(3, RequestOutcome::Finished)).unwrap();
         assert!(load_account(folder.path(), 5).unwrap().finished);
 
         let (mut recorder, account) = Recorder::open(folder.path(), 5).unwrap();
         assert_eq!((account.requests.len(), account.finished), (3, false));
-        recorder.append(&record(3, Outcome::Acked)).unwrap();
+        recorder.append(&record(3, RequestOutcome::Acked)).unwrap();
         let mut torn = std::fs::read(file_of(folder.path(), 5)).unwrap();
         torn.extend([1, 2, 3]);
         std::fs::write(file_of(folder.path(), 5), &torn).unwrap();

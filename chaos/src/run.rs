@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
-use canary::{METRIC, Summary};
+use canary::{METRIC, PassSummary};
 use harness::{Client, Random, now_ms};
 use rig::process::{self, Process, Signal};
 use rig::wait;
@@ -59,7 +59,7 @@ pub fn run(scenario: &Scenario, folder: &Path, ledger: &Path, print: &mut dyn Fn
     for summary in &runner.passes {
         row.add(summary);
     }
-    let violated = runner.passes.iter().any(Summary::is_violated);
+    let violated = runner.passes.iter().any(PassSummary::is_violated);
     ensure!(row.counts.acked > 0, "nothing was acknowledged: nothing was tested");
     (row.failed, row.verdict) = match scenario.expect {
         Expect::Measured if violated => (false, "loses".to_string()),
@@ -97,7 +97,7 @@ struct Runner<'a> {
     /// Maps connections to the processes that opened them, for the proxies.
     owners: Arc<Owners>,
     load: Option<Process>,
-    passes: Vec<Summary>,
+    passes: Vec<PassSummary>,
     random: Random,
     began: Instant,
     print: &'a mut dyn FnMut(&str),
@@ -544,9 +544,10 @@ impl Runner<'_> {
         let status = child.exit(self.rest())?;
         let text = child.log();
         ensure!(matches!(status.code(), Some(0 | 1)), "{status}: {text}");
-        let summary: Summary = serde_json::from_str(text.lines().last().unwrap_or_default()).context(text.clone())?;
+        let summary: PassSummary =
+            serde_json::from_str(text.lines().last().unwrap_or_default()).context(text.clone())?;
         ensure!(summary.is_violated() == (status.code() == Some(1)), "{status}: {text}");
-        let Summary { acked, found, lost, duplicated, altered, phantom, warned, .. } = &summary;
+        let PassSummary { acked, found, lost, duplicated, altered, phantom, warned, .. } = &summary;
         self.log(&format!(
             "{command}: {acked} acked, {found} found, {lost} lost, {duplicated} duplicated, {altered} altered, {phantom} \
              phantom, {warned} missing with a warning"

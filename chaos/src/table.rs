@@ -1,6 +1,6 @@
 //! The table of results.
 
-use canary::Summary;
+use canary::PassSummary;
 
 /// The result of a scenario.
 #[derive(Clone, Debug, Default)]
@@ -9,7 +9,7 @@ pub struct Row {
     pub system: String,
     pub scenario: String,
     /// The maximum of each count over all passes.
-    pub counts: Summary,
+    pub counts: PassSummary,
     pub verdict: String,
     /// Whether it makes the whole run fail.
     pub failed: bool,
@@ -17,7 +17,7 @@ pub struct Row {
 
 impl Row {
     /// Adds the counts of a pass.
-    pub fn add(&mut self, summary: &Summary) {
+    pub fn add(&mut self, summary: &PassSummary) {
         let counts = &mut self.counts;
         for (ours, theirs) in [
             (&mut counts.acked, summary.acked),
@@ -71,8 +71,8 @@ mod tests {
     #[test]
     fn a_table_has_a_row_per_scenario_with_the_most_of_each_count() {
         let mut row = Row { system: "A 1".to_string(), scenario: "kill".to_string(), ..Row::default() };
-        row.add(&Summary { acked: 1234, lost: 5, ..Summary::default() });
-        row.add(&Summary { acked: 12, warned: 7, ..Summary::default() });
+        row.add(&PassSummary { acked: 1234, lost: 5, ..PassSummary::default() });
+        row.add(&PassSummary { acked: 12, warned: 7, ..PassSummary::default() });
         row.verdict = "VIOLATED".to_string();
         let expected = "\
 | system | scenario | acked | lost | duplicated | altered | phantom | warned | verdict  |

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use canary::{Plan, Summary};
+use canary::{PassSummary, WritePlan};
 use chaos::fake_prometheus::{FakePrometheus, WARNING};
 use chaos::fault::{Fault, FaultProxy};
 use chaos::load::{self, Options};
@@ -19,10 +19,10 @@ const SEEDS: u64 = 8;
 const CONNECTIONS: u64 = 2;
 const REQUESTS: u64 = 6;
 
-fn plan(seed: u64) -> Plan {
+fn plan(seed: u64) -> WritePlan {
     let run = format!("fault-{seed}");
     let base_ms = now_ms() - 600_000;
-    Plan { run, seed, connections: CONNECTIONS, series: 5, samples: 3, base_ms, step_ms: 100 }
+    WritePlan { run, seed, connections: CONNECTIONS, series: 5, samples: 3, base_ms, step_ms: 100 }
 }
 
 fn options(folder: &Path, address: String) -> Options {
@@ -38,7 +38,7 @@ fn options(folder: &Path, address: String) -> Options {
 }
 
 /// Writes and queries through a proxy with this fault. Returns the result, and how often the fault was applied.
-fn run(fault: Fault, seed: u64, prepare: impl FnOnce(&FakePrometheus, &Plan)) -> Result<(Summary, u64)> {
+fn run(fault: Fault, seed: u64, prepare: impl FnOnce(&FakePrometheus, &WritePlan)) -> Result<(PassSummary, u64)> {
     let folder = tempfile::tempdir()?;
     let server = FakePrometheus::start()?;
     let at_request = Random::new(seed).below(CONNECTIONS * REQUESTS);
@@ -53,7 +53,7 @@ fn run(fault: Fault, seed: u64, prepare: impl FnOnce(&FakePrometheus, &Plan)) ->
     Ok((summary, proxy.applied()))
 }
 
-fn counts(summary: &Summary) -> [u64; 5] {
+fn counts(summary: &PassSummary) -> [u64; 5] {
     [summary.lost, summary.duplicated, summary.altered, summary.phantom, summary.warned]
 }
 
@@ -108,7 +108,7 @@ fn an_invented_series_is_a_phantom() -> Result<()> {
 }
 
 /// Hides two samples of each series.
-fn hide(server: &FakePrometheus, plan: &Plan) {
+fn hide(server: &FakePrometheus, plan: &WritePlan) {
     server.hide(plan.base_ms + 4 * plan.step_ms, plan.base_ms + 6 * plan.step_ms);
 }
 

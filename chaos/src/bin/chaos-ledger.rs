@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use canary::{Plan, Summary};
+use canary::{PassSummary, WritePlan};
 use chaos::{block_pass, load, reconcile};
 use clap::{Args, Parser, Subcommand};
 use harness::now_ms;
@@ -115,7 +115,7 @@ fn main() -> ExitCode {
 
 fn write(arguments: Write) -> Result<ExitCode> {
     let age_ms = i64::try_from(arguments.age_s * 1000).context("age")?;
-    let plan = Plan {
+    let plan = WritePlan {
         run: arguments.run.unwrap_or_else(|| format!("seed-{}", arguments.seed)),
         seed: arguments.seed,
         connections: arguments.connections,
@@ -144,7 +144,7 @@ fn write(arguments: Write) -> Result<ExitCode> {
 }
 
 /// Prints examples, then the summary as one line of JSON.
-fn report(summary: &Summary) -> Result<ExitCode> {
+fn report(summary: &PassSummary) -> Result<ExitCode> {
     for (class, example) in &summary.examples {
         println!("{class}: {example}");
     }

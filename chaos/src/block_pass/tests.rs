@@ -2,7 +2,7 @@
 
 use block::{LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
 use bytes::Bytes;
-use canary::{Outcome, Record};
+use canary::{RequestOutcome, WriteRecord};
 use chunkenc::XorEncoder;
 use model::Labels;
 use storage::Chunk;
@@ -65,7 +65,9 @@ impl Fixture {
         for connection in 0..plan.connections {
             let (mut recorder, _) = Recorder::open(ledger.path(), connection).unwrap();
             for request in 0..NUMBERS / plan.samples {
-                recorder.append(&Record { outcome: Outcome::Acked, attempts: 1, request, at_ms: 5 }).unwrap();
+                recorder
+                    .append(&WriteRecord { outcome: RequestOutcome::Acked, attempts: 1, request, at_ms: 5 })
+                    .unwrap();
             }
         }
         let middle = plan.base_ms + plan.step_ms * NUMBERS as i64 / 2;
@@ -92,7 +94,7 @@ impl Fixture {
         Fixture { ledger, bucket, first, second }
     }
 
-    fn pass(&self) -> Summary {
+    fn pass(&self) -> PassSummary {
         by_blocks(self.ledger.path(), self.bucket.path()).unwrap()
     }
 }

@@ -1,7 +1,7 @@
 //! The outcomes of the write requests of a connection.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum RequestOutcome {
     /// Status 2xx. Its samples must be in the system.
     Acked,
     /// Status 4xx. Its samples may be in the system.
@@ -13,8 +13,8 @@ pub enum Outcome {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Record {
-    pub outcome: Outcome,
+pub struct WriteRecord {
+    pub outcome: RequestOutcome,
     pub attempts: u32,
     /// The number of the request on its connection.
     pub request: u64,
@@ -24,14 +24,14 @@ pub struct Record {
 
 /// The records of a connection.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Account {
+pub struct WriteAccount {
     /// Indexed by request number.
-    pub requests: Vec<Record>,
+    pub requests: Vec<WriteRecord>,
     /// Whether the ledger stopped normally. Otherwise, one more request may have been sent.
     pub finished: bool,
 }
 
-impl Account {
+impl WriteAccount {
     pub fn may_be_sent(&self, request: u64) -> bool {
         request < self.requests_sent()
     }
@@ -42,8 +42,8 @@ impl Account {
     }
 
     /// The record of a request if it was acknowledged.
-    pub fn acked(&self, request: u64) -> Option<&Record> {
+    pub fn acked(&self, request: u64) -> Option<&WriteRecord> {
         let record = self.requests.get(usize::try_from(request).ok()?)?;
-        (record.outcome == Outcome::Acked).then_some(record)
+        (record.outcome == RequestOutcome::Acked).then_some(record)
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-use crate::{Classifier, Plan, RequestError};
+use crate::{Classifier, RequestError, WritePlan};
 
 pub const QUERY_HEADERS: [(&str, &str); 1] = [("content-type", "application/x-www-form-urlencoded")];
 
@@ -24,7 +24,7 @@ pub fn reports_loss(warning: &str) -> bool {
 }
 
 #[derive(Deserialize)]
-pub struct Answer {
+pub struct InstantResponse {
     status: String,
     #[serde(default)]
     data: Results,
@@ -50,9 +50,9 @@ struct Series {
     value: Option<(f64, String)>,
 }
 
-impl Answer {
-    pub fn parse(body: &[u8]) -> Result<Answer, RequestError> {
-        let answer: Answer = serde_json::from_slice(body)?;
+impl InstantResponse {
+    pub fn parse(body: &[u8]) -> Result<InstantResponse, RequestError> {
+        let answer: InstantResponse = serde_json::from_slice(body)?;
         if answer.status == "success" { Ok(answer) } else { Err(RequestError::Query(answer.error)) }
     }
 
@@ -67,7 +67,7 @@ impl Answer {
     }
 
     /// Gives the samples of `(start, end]` to the classifier.
-    pub fn add_samples(&self, plan: &Plan, start_ms: i64, end_ms: i64, classifier: &mut Classifier<'_>) {
+    pub fn add_samples(&self, plan: &WritePlan, start_ms: i64, end_ms: i64, classifier: &mut Classifier<'_>) {
         for series in &self.data.result {
             let key = plan.find(series.metric.iter().map(|(name, value)| (name.as_str(), value.as_str())));
             for (seconds, text) in &series.values {

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, HashMap};
 
 use serde::{Deserialize, Serialize};
 
-use crate::account::{Account, Outcome};
-use crate::plan::{Plan, SeriesKey};
+use crate::account::{RequestOutcome, WriteAccount};
+use crate::plan::{SeriesKey, WritePlan};
 
 /// The most samples with an unexpected timestamp that are kept until all samples are known. Others count as phantoms.
 const UNEXPECTED_MAX: usize = 1_000_000;
@@ -14,7 +14,7 @@ const UNEXPECTED_MAX: usize = 1_000_000;
 /// The result of a pass: counts, and an example of each class.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Summary {
+pub struct PassSummary {
     /// The label `run` of the ledger.
     pub run: String,
     /// `promql` or `blocks`.
@@ -46,7 +46,7 @@ pub struct Summary {
     pub lost_acked_at: Option<(i64, i64)>,
 }
 
-impl Summary {
+impl PassSummary {
     /// Whether the system broke its promises. Samples may be missing if there is a warning.
     pub fn is_violated(&self) -> bool {
         self.lost + self.duplicated + self.altered + self.phantom > 0
@@ -62,7 +62,7 @@ impl Summary {
 
 /// What a pass knows about a point in time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum PassScope {
     /// Acknowledged samples must be there.
     Complete,
     /// The system returned this warning for the time.
@@ -80,22 +80,22 @@ enum State {
 
 /// Takes the samples of a system one by one, and counts them by class.
 pub struct Classifier<'a> {
-    plan: &'a Plan,
+    plan: &'a WritePlan,
     /// Indexed by connection.
-    accounts: &'a [Account],
+    accounts: &'a [WriteAccount],
     states: HashMap<SeriesKey, Vec<State>>,
     /// Samples whose timestamp is not in the plan.
     unexpected: Vec<(SeriesKey, i64, f64)>,
-    summary: Summary,
+    summary: PassSummary,
 }
 
 impl<'a> Classifier<'a> {
-    pub fn new(plan: &'a Plan, accounts: &'a [Account], pass: &str) -> Classifier<'a> {
-        let mut summary = Summary {
+    pub fn new(plan: &'a WritePlan, accounts: &'a [WriteAccount], pass: &str) -> Classifier<'a> {
+        let mut summary = PassSummary {
             run: plan.run.clone(),
             pass: pass.to_string(),
             series: plan.connections * plan.series,
-            ..Summary::default()
+            ..PassSummary::default()
         };
         let mut states = HashMap::new();
         for (connection, account) in accounts.iter().enumerate() {
@@ -103,9 +103,9 @@ impl<'a> Classifier<'a> {
             summary.sent += numbers * plan.series;
             for record in &account.requests {
                 match record.outcome {
-                    Outcome::Refused(_) => summary.refused += plan.request_samples(),
-                    Outcome::GivenUp => summary.given_up += plan.request_samples(),
-                    Outcome::Acked | Outcome::Finished => {}
+                    RequestOutcome::Refused(_) => summary.refused += plan.request_samples(),
+                    RequestOutcome::GivenUp => summary.given_up += plan.request_samples(),
+                    RequestOutcome::Acked | RequestOutcome::Finished => {}
                 }
             }
             let numbers = usize::try_from(numbers).expect("24 bits");
@@ -148,7 +148,7 @@ impl<'a> Classifier<'a> {
     }
 
     /// Counts missing samples, when all samples of the system were added. `scope` says what is known about a time.
-    pub fn finish(mut self, scope: &dyn Fn(SeriesKey, i64) -> Scope) -> Summary {
+    pub fn finish(mut self, scope: &dyn Fn(SeriesKey, i64) -> PassScope) -> PassSummary {
         for (key, at_ms, value) in std::mem::take(&mut self.unexpected) {
             self.count_unexpected(key, at_ms, value);
         }
@@ -180,7 +180,7 @@ impl<'a> Classifier<'a> {
         }
     }
 
-    fn count_expected(&mut self, key: SeriesKey, account: &Account, scope: &dyn Fn(SeriesKey, i64) -> Scope) {
+    fn count_expected(&mut self, key: SeriesKey, account: &WriteAccount, scope: &dyn Fn(SeriesKey, i64) -> PassScope) {
         let plan = self.plan;
         let states = self.states.get(&key).expect("made for all series");
         for (number, state) in states.iter().enumerate() {
@@ -190,7 +190,7 @@ impl<'a> Classifier<'a> {
                 continue;
             };
             let scope = scope(key, plan.time_of(key, number));
-            if scope == Scope::Outside {
+            if scope == PassScope::Outside {
                 continue;
             }
             self.summary.acked += 1;
@@ -205,11 +205,11 @@ impl<'a> Classifier<'a> {
                 (State::Present, _) => self.summary.found += 1,
                 // The sample is already counted.
                 (State::Altered, _) => {}
-                (State::Absent, Scope::Warned(warning)) => {
+                (State::Absent, PassScope::Warned(warning)) => {
                     self.summary.warned += 1;
                     self.summary.add_example("warned", || format!("{}; warning: {warning}", describe()));
                 }
-                (State::Absent, Scope::Complete | Scope::Outside) => {
+                (State::Absent, PassScope::Complete | PassScope::Outside) => {
                     self.summary.lost += 1;
                     self.summary.add_example("lost", describe);
                     let (first, last) = self.summary.lost_acked_at.unwrap_or((record.at_ms, record.at_ms));
@@ -230,12 +230,12 @@ impl<'a> Classifier<'a> {
     }
 }
 
-fn labels(plan: &Plan, key: SeriesKey) -> String {
+fn labels(plan: &WritePlan, key: SeriesKey) -> String {
     let SeriesKey { connection, index } = key;
     format!("{}{{connection=\"{connection}\",run=\"{}\",series=\"{index}\"}}", crate::plan::METRIC, plan.run)
 }
 
-fn name(plan: &Plan, key: SeriesKey, number: u64) -> String {
+fn name(plan: &WritePlan, key: SeriesKey, number: u64) -> String {
     let at_ms = plan.time_of(key, number);
     let value = plan.value_of(key, number);
     format!("{} number {number} ({value} at {at_ms})", labels(plan, key))
@@ -244,23 +244,24 @@ fn name(plan: &Plan, key: SeriesKey, number: u64) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::account::Record;
+    use crate::account::WriteRecord;
     use crate::plan::tests::plan;
 
     /// Requests 0 and 1 are acknowledged, 2 is rejected, 3 given up, and 4 may have been sent. The other connection
     /// sent nothing.
-    fn accounts() -> Vec<Account> {
-        let outcomes = [Outcome::Acked, Outcome::Acked, Outcome::Refused(400), Outcome::GivenUp];
-        let record = |(request, outcome)| Record { outcome, attempts: 1, request: request as u64, at_ms: 5 };
+    fn accounts() -> Vec<WriteAccount> {
+        let outcomes =
+            [RequestOutcome::Acked, RequestOutcome::Acked, RequestOutcome::Refused(400), RequestOutcome::GivenUp];
+        let record = |(request, outcome)| WriteRecord { outcome, attempts: 1, request: request as u64, at_ms: 5 };
         let requests = outcomes.into_iter().enumerate().map(record).collect();
-        let nothing = Account { finished: true, ..Account::default() };
-        vec![Account { requests, ..Account::default() }, nothing]
+        let nothing = WriteAccount { finished: true, ..WriteAccount::default() };
+        vec![WriteAccount { requests, ..WriteAccount::default() }, nothing]
     }
 
     const KEY: SeriesKey = SeriesKey { connection: 0, index: 1 };
 
     /// All acknowledged samples are there, except that `change` changes those of series 1.
-    fn check(change: impl FnOnce(&Plan, &mut Vec<(i64, f64)>), expected: [u64; 5], example: &str) {
+    fn check(change: impl FnOnce(&WritePlan, &mut Vec<(i64, f64)>), expected: [u64; 5], example: &str) {
         let plan = plan();
         let accounts = accounts();
         let mut classifier = Classifier::new(&plan, &accounts, "test");
@@ -273,7 +274,8 @@ mod tests {
         samples.iter().for_each(|(at, value)| classifier.add(KEY, *at, *value));
         // Sample 3 has a warning.
         let warned_at = plan.time_of(KEY, 3);
-        let scope = |_, at| if at == warned_at { Scope::Warned("half of it".to_string()) } else { Scope::Complete };
+        let scope =
+            |_, at| if at == warned_at { PassScope::Warned("half of it".to_string()) } else { PassScope::Complete };
         let summary = classifier.finish(&scope);
         let counts = [summary.lost, summary.duplicated, summary.altered, summary.phantom, summary.warned];
         assert_eq!(counts, expected, "{summary:?}");
@@ -302,7 +304,7 @@ mod tests {
     #[test]
     fn unacknowledged_samples_are_allowed_and_unsent_ones_are_phantoms() {
         let push = |numbers: std::ops::Range<u64>| {
-            move |plan: &Plan, all: &mut Vec<(i64, f64)>| {
+            move |plan: &WritePlan, all: &mut Vec<(i64, f64)>| {
                 all.extend(numbers.map(|number| (plan.time_of(KEY, number), plan.value_of(KEY, number))));
             }
         };
@@ -319,7 +321,7 @@ mod tests {
         // This connection sent nothing.
         let key = SeriesKey { connection: 1, index: 0 };
         classifier.add(key, plan.time_of(key, 0), plan.value_of(key, 0));
-        let summary = classifier.finish(&|_, _| Scope::Outside);
+        let summary = classifier.finish(&|_, _| PassScope::Outside);
         assert_eq!((summary.phantom, summary.lost, summary.acked), (2, 0, 0));
     }
 }

@@ -3,7 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::{Account, Answer, Classifier, Counts, Outcome, Plan, Record, Scope};
+use crate::{
+    CanaryCounts, Classifier, InstantResponse, PassScope, RequestOutcome, WriteAccount, WritePlan, WriteRecord,
+};
 
 pub(crate) const STEP_MS: i64 = 1000;
 /// Enough series to reach each of a dozen groups, almost always.
@@ -17,66 +19,71 @@ const UNVERIFIED_KEPT_MS: i64 = 24 * KEPT_MS;
 /// Bounds the queries of a round after an outage.
 const UNCHECKED_READS_MAX: usize = 6;
 
-pub(crate) struct Ledger {
+pub(crate) struct SampleLedger {
     run: String,
     grace_ms: i64,
     /// Keyed by the start of the window.
-    windows: BTreeMap<i64, Window>,
-    retired: Counts,
+    windows: BTreeMap<i64, LedgerWindow>,
+    retired: CanaryCounts,
     pub(crate) example: Option<String>,
 }
 
 #[derive(Clone)]
-pub(crate) struct Window {
-    plan: Plan,
-    account: Account,
-    counts: Counts,
+pub(crate) struct LedgerWindow {
+    plan: WritePlan,
+    account: WriteAccount,
+    counts: CanaryCounts,
     /// When its last read began.
     read_ms: i64,
     reads: usize,
 }
 
-pub(crate) struct Write {
-    pub(crate) plan: Plan,
+pub(crate) struct PlannedWrite {
+    pub(crate) plan: WritePlan,
     pub(crate) request: u64,
 }
 
-impl Ledger {
-    pub(crate) fn new(run: String, grace_ms: i64) -> Ledger {
-        Ledger { run, grace_ms, windows: BTreeMap::new(), retired: Counts::default(), example: None }
+impl SampleLedger {
+    pub(crate) fn new(run: String, grace_ms: i64) -> SampleLedger {
+        SampleLedger { run, grace_ms, windows: BTreeMap::new(), retired: CanaryCounts::default(), example: None }
     }
 
-    pub(crate) fn counts(&self) -> Counts {
-        self.windows.values().map(|window| window.counts).fold(self.retired, Counts::plus)
+    pub(crate) fn counts(&self) -> CanaryCounts {
+        self.windows.values().map(|window| window.counts).fold(self.retired, CanaryCounts::plus)
     }
 
     /// The request for the last whole second. `None` if that is written already, as after the clock was set back.
-    pub(crate) fn next_write(&self, now_ms: i64) -> Option<Write> {
+    pub(crate) fn next_write(&self, now_ms: i64) -> Option<PlannedWrite> {
         let at_ms = now_ms - STEP_MS;
         if self.windows.values().next_back().is_some_and(|newest| at_ms < newest.end_ms()) {
             return None;
         }
         let base_ms = at_ms - at_ms % WINDOW_MS;
         let run = self.run.clone();
-        let plan = Plan { run, seed: 0, connections: 1, series: SERIES, samples: 1, base_ms, step_ms: STEP_MS };
-        Some(Write { plan, request: ((at_ms - base_ms) / STEP_MS).unsigned_abs() })
+        let plan = WritePlan { run, seed: 0, connections: 1, series: SERIES, samples: 1, base_ms, step_ms: STEP_MS };
+        Some(PlannedWrite { plan, request: ((at_ms - base_ms) / STEP_MS).unsigned_abs() })
     }
 
-    pub(crate) fn record_write(&mut self, Write { plan, request }: Write, outcome: Outcome, at_ms: i64) {
-        let account = Account { requests: Vec::new(), finished: true };
-        let window = self.windows.entry(plan.base_ms).or_insert(Window {
+    pub(crate) fn record_write(
+        &mut self,
+        PlannedWrite { plan, request }: PlannedWrite,
+        outcome: RequestOutcome,
+        at_ms: i64,
+    ) {
+        let account = WriteAccount { requests: Vec::new(), finished: true };
+        let window = self.windows.entry(plan.base_ms).or_insert(LedgerWindow {
             plan,
             account,
-            counts: Counts::default(),
+            counts: CanaryCounts::default(),
             read_ms: 0,
             reads: 0,
         });
         let records = &mut window.account.requests;
         for skipped in records.len() as u64..request {
-            records.push(Record { outcome: Outcome::GivenUp, attempts: 0, request: skipped, at_ms });
+            records.push(WriteRecord { outcome: RequestOutcome::GivenUp, attempts: 0, request: skipped, at_ms });
         }
-        records.push(Record { outcome, attempts: 1, request, at_ms });
-        if outcome == Outcome::Acked {
+        records.push(WriteRecord { outcome, attempts: 1, request, at_ms });
+        if outcome == RequestOutcome::Acked {
             window.counts.acknowledged += SERIES;
             window.counts.unchecked += SERIES;
         }
@@ -85,7 +92,7 @@ impl Ledger {
         {
             let counts = oldest.remove().counts;
             self.retired =
-                self.retired.plus(Counts { found: 0, unchecked: counts.acknowledged - counts.lost, ..counts });
+                self.retired.plus(CanaryCounts { found: 0, unchecked: counts.acknowledged - counts.lost, ..counts });
         }
     }
 
@@ -115,7 +122,7 @@ impl Ledger {
 
     /// Returns a copy of a window, because a response need not contain samples that are acknowledged while the query
     /// runs.
-    pub(crate) fn begin_read(&mut self, start_ms: i64, now_ms: i64) -> Option<Window> {
+    pub(crate) fn begin_read(&mut self, start_ms: i64, now_ms: i64) -> Option<LedgerWindow> {
         let window = self.windows.get_mut(&start_ms)?;
         window.read_ms = now_ms;
         window.reads += 1;
@@ -123,19 +130,19 @@ impl Ledger {
     }
 
     /// Records the responses to [`Window::queries`].
-    pub(crate) fn record_read(&mut self, read: &Window, mut raw: Answer, sum: &Answer) {
+    pub(crate) fn record_read(&mut self, read: &LedgerWindow, mut raw: InstantResponse, sum: &InstantResponse) {
         let plan = &read.plan;
-        let Some(Window { counts, .. }) = self.windows.get_mut(&plan.base_ms) else { return };
-        let is_acked = |record: &Record| record.outcome == Outcome::Acked;
-        let is_due = |record: &Record| is_acked(record) && read.read_ms - record.at_ms >= self.grace_ms;
+        let Some(LedgerWindow { counts, .. }) = self.windows.get_mut(&plan.base_ms) else { return };
+        let is_acked = |record: &WriteRecord| record.outcome == RequestOutcome::Acked;
+        let is_due = |record: &WriteRecord| is_acked(record) && read.read_ms - record.at_ms >= self.grace_ms;
 
         let mut classifier = Classifier::new(plan, std::slice::from_ref(&read.account), "promql");
         raw.remove_added_labels();
         raw.add_samples(plan, plan.base_ms, read.end_ms(), &mut classifier);
         let mut summary =
             classifier.finish(&|key, at_ms| match plan.number_at(key, at_ms).and_then(|n| read.account.acked(n)) {
-                Some(record) if is_due(record) && raw.is_final() => Scope::Complete,
-                _ => Scope::Warned(String::new()),
+                Some(record) if is_due(record) && raw.is_final() => PassScope::Complete,
+                _ => PassScope::Warned(String::new()),
             });
         summary.examples.remove("warned");
 
@@ -167,7 +174,7 @@ impl Ledger {
     }
 }
 
-impl Window {
+impl LedgerWindow {
     /// Selects the server. It advances with each read of this window, and from one window to the next.
     pub(crate) fn turn(&self) -> usize {
         (self.plan.base_ms / WINDOW_MS) as usize + self.reads
@@ -186,7 +193,7 @@ impl Window {
     }
 
     /// The sum is exact in any order of addition, because the values are small integers.
-    fn sum(&self, includes: impl Fn(&Record) -> bool) -> f64 {
+    fn sum(&self, includes: impl Fn(&WriteRecord) -> bool) -> f64 {
         let records = self.account.requests.iter().filter(|record| includes(record));
         records.flat_map(|record| self.plan.series_of(0).map(|key| self.plan.value_of(key, record.request))).sum()
     }

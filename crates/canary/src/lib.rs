@@ -15,10 +15,10 @@ mod rotation;
 mod run;
 mod verdict;
 
-pub use account::{Account, Outcome, Record};
-pub use answer::{Answer, QUERY_HEADERS, query_form, reports_loss};
-pub use classes::{Classifier, Scope, Summary};
+pub use account::{RequestOutcome, WriteAccount, WriteRecord};
+pub use answer::{InstantResponse, QUERY_HEADERS, query_form, reports_loss};
+pub use classes::{Classifier, PassScope, PassSummary};
 pub use error::RequestError;
-pub use plan::{METRIC, Plan, SeriesKey};
-pub use run::{Canary, Options, Server};
-pub use verdict::{Counts, Outages, Verdict};
+pub use plan::{METRIC, SeriesKey, WritePlan};
+pub use run::{Canary, Options, ServerUrls};
+pub use verdict::{CanaryCounts, CanaryVerdict, DowntimeTracker};

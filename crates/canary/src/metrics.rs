@@ -3,9 +3,9 @@
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::Verdict;
+use crate::CanaryVerdict;
 
-impl Verdict {
+impl CanaryVerdict {
     pub fn metrics(&self) -> process::Metrics {
         let counters = [
             ("narthex_canary_acknowledged_samples", "Samples that the server acknowledged", self.counts.acknowledged),

@@ -17,7 +17,7 @@ const SERIES_MAX: u64 = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Plan {
+pub struct WritePlan {
     /// The label `run` of all series, which differs between ledgers.
     pub run: String,
     pub seed: u64,
@@ -40,7 +40,7 @@ pub struct SeriesKey {
     pub index: u64,
 }
 
-impl Plan {
+impl WritePlan {
     /// Fails if values would not be unique, or times out of range.
     pub fn check(&self) -> Result<(), &'static str> {
         let ensure = |holds: bool, rule| if holds { Ok(()) } else { Err(rule) };
@@ -129,7 +129,7 @@ impl Plan {
     pub fn number_at(&self, key: SeriesKey, at_ms: i64) -> Option<u64> {
         let distance = at_ms.checked_sub(self.base_ms + self.shift(key))?;
         let number = u64::try_from(distance).ok()? / self.step_ms.unsigned_abs();
-        (distance % self.step_ms == 0 && number < Plan::number_count()).then_some(number)
+        (distance % self.step_ms == 0 && number < WritePlan::number_count()).then_some(number)
     }
 
     /// The value of a sample.
@@ -141,7 +141,7 @@ impl Plan {
     pub fn number_of(&self, key: SeriesKey, value: f64) -> Option<u64> {
         let first = self.value_of(key, 0);
         let distance = value - first;
-        let whole = distance >= 0.0 && distance.fract() == 0.0 && distance < Plan::number_count() as f64;
+        let whole = distance >= 0.0 && distance.fract() == 0.0 && distance < WritePlan::number_count() as f64;
         whole.then_some(distance as u64)
     }
 
@@ -152,7 +152,7 @@ impl Plan {
 
     /// The number of requests that a connection can send.
     pub fn requests_max(&self) -> u64 {
-        Plan::number_count() / self.samples
+        WritePlan::number_count() / self.samples
     }
 
     pub fn request_samples(&self) -> u64 {
@@ -180,9 +180,9 @@ fn is_plain(number: u64, text: &str) -> bool {
 pub(crate) mod tests {
     use super::*;
 
-    pub(crate) fn plan() -> Plan {
+    pub(crate) fn plan() -> WritePlan {
         let run = "test".to_string();
-        Plan { run, seed: 7, connections: 2, series: 3, samples: 2, base_ms: 1_700_000_000_000, step_ms: 100 }
+        WritePlan { run, seed: 7, connections: 2, series: 3, samples: 2, base_ms: 1_700_000_000_000, step_ms: 100 }
     }
 
     #[test]
@@ -224,12 +224,12 @@ pub(crate) mod tests {
     fn invalid_plans_are_refused() {
         plan().check().unwrap();
         for bad in [
-            Plan { run: "a\"b".to_string(), ..plan() },
-            Plan { connections: 0, ..plan() },
-            Plan { series: 1 << 20, ..plan() },
-            Plan { samples: 1 << 25, ..plan() },
-            Plan { step_ms: 5, ..plan() },
-            Plan { base_ms: 0, ..plan() },
+            WritePlan { run: "a\"b".to_string(), ..plan() },
+            WritePlan { connections: 0, ..plan() },
+            WritePlan { series: 1 << 20, ..plan() },
+            WritePlan { samples: 1 << 25, ..plan() },
+            WritePlan { step_ms: 5, ..plan() },
+            WritePlan { base_ms: 0, ..plan() },
         ] {
             assert!(bad.check().is_err(), "{bad:?}");
         }

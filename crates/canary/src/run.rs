@@ -10,9 +10,11 @@ use process::clock;
 use tokio::sync::Notify;
 
 use crate::error::shown;
-use crate::ledger::{Ledger, STEP_MS, Window};
+use crate::ledger::{LedgerWindow, STEP_MS, SampleLedger};
 use crate::rotation::Rotation;
-use crate::{Answer, METRIC, Outages, Outcome, QUERY_HEADERS, RequestError, Verdict, query_form};
+use crate::{
+    CanaryVerdict, DowntimeTracker, InstantResponse, METRIC, QUERY_HEADERS, RequestError, RequestOutcome, query_form,
+};
 
 const WRITE_HEADERS: [(&str, &str); 3] = [
     ("content-type", "application/x-protobuf"),
@@ -39,7 +41,7 @@ pub struct Options {
 
 /// One address of the system under test.
 #[derive(Clone)]
-pub struct Server {
+pub struct ServerUrls {
     pub write_url: String,
     pub query_url: String,
 }
@@ -48,13 +50,13 @@ pub struct Server {
 pub struct Canary {
     options: Options,
     run: String,
-    servers: Mutex<Vec<Server>>,
+    servers: Mutex<Vec<ServerUrls>>,
     /// The index of the server that acknowledged the last write.
     preferred: AtomicUsize,
     rotation: Mutex<Rotation>,
-    ledger: Mutex<Ledger>,
-    writes: Mutex<Outages>,
-    answers: Mutex<Outages>,
+    ledger: Mutex<SampleLedger>,
+    writes: Mutex<DowntimeTracker>,
+    answers: Mutex<DowntimeTracker>,
     began: Instant,
 }
 
@@ -62,7 +64,7 @@ impl Canary {
     pub fn new(options: Options) -> Canary {
         let run = format!("{:08x}", rand::random::<u32>());
         Canary {
-            ledger: Mutex::new(Ledger::new(run.clone(), options.grace.0)),
+            ledger: Mutex::new(SampleLedger::new(run.clone(), options.grace.0)),
             options,
             run,
             servers: Mutex::default(),
@@ -75,7 +77,7 @@ impl Canary {
     }
 
     /// Reads rotate over the servers. A failed request is retried at the next one.
-    pub fn set_servers(&self, servers: Vec<Server>) {
+    pub fn set_servers(&self, servers: Vec<ServerUrls>) {
         self.rotation.lock().set_urls(servers.iter().map(|server| server.query_url.clone()).collect());
         *self.servers.lock() = servers;
     }
@@ -85,7 +87,7 @@ impl Canary {
         format!("{METRIC}{{run=\"{}\"}}", self.run)
     }
 
-    pub fn verdict(&self) -> Verdict {
+    pub fn verdict(&self) -> CanaryVerdict {
         let writes = self.writes.lock().clone();
         let answers = self.answers.lock().clone();
         let skipped = self.rotation.lock().skipped();
@@ -95,7 +97,14 @@ impl Canary {
         let unreachable = skipped.iter().map(describe).collect();
         let downtime_max = self.options.downtime_max;
         let ledger = self.ledger.lock();
-        Verdict { counts: ledger.counts(), example: ledger.example.clone(), writes, answers, downtime_max, unreachable }
+        CanaryVerdict {
+            counts: ledger.counts(),
+            example: ledger.example.clone(),
+            writes,
+            answers,
+            downtime_max,
+            unreachable,
+        }
     }
 
     /// Writes at least once, and goes on writing and reading while `work` runs.
@@ -123,7 +132,7 @@ impl Canary {
     }
 
     /// Reads all windows once more, and waits for samples that are late.
-    pub async fn finish(&self) -> Verdict {
+    pub async fn finish(&self) -> CanaryVerdict {
         let patience = self.options.grace.to_std() + self.options.timeout * LAST_CHECK_TIMEOUTS;
         let began = Instant::now();
         self.ledger.lock().mark_all_unchecked();
@@ -142,7 +151,7 @@ impl Canary {
         let Some(write) = self.ledger.lock().next_write(clock::now().0) else { return };
         let body = write.plan.request_body(0, write.request);
         let error = self.push(&body).await.err();
-        let outcome = if error.is_none() { Outcome::Acked } else { Outcome::GivenUp };
+        let outcome = if error.is_none() { RequestOutcome::Acked } else { RequestOutcome::GivenUp };
         self.ledger.lock().record_write(write, outcome, clock::now().0);
         self.writes.lock().record(self.began.elapsed(), error.map(|error| error.to_string()));
     }
@@ -177,7 +186,7 @@ impl Canary {
     }
 
     /// Tries each server once.
-    async fn query(&self, query: &str, window: &Window) -> Result<Answer, RequestError> {
+    async fn query(&self, query: &str, window: &LedgerWindow) -> Result<InstantResponse, RequestError> {
         let urls = self.rotation.lock().order(window.turn());
         let mut errors = Vec::new();
         for url in urls {
@@ -197,9 +206,9 @@ impl Canary {
         }
     }
 
-    async fn query_server(&self, url: &str, query: &str, at_ms: i64) -> Result<Answer, RequestError> {
+    async fn query_server(&self, url: &str, query: &str, at_ms: i64) -> Result<InstantResponse, RequestError> {
         let body = self.post(url, &QUERY_HEADERS, query_form(query, at_ms).as_bytes()).await;
-        let answer = body.and_then(|body| Answer::parse(&body));
+        let answer = body.and_then(|body| InstantResponse::parse(&body));
         self.rotation.lock().record(url, answer.as_ref().err().map(ToString::to_string));
         answer
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 /// Numbers of samples.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct CanaryCounts {
     pub acknowledged: u64,
     pub found: u64,
     pub lost: u64,
@@ -17,7 +17,7 @@ pub struct Counts {
 
 /// The times between successes, of writes or of reads.
 #[derive(Clone, Debug, Default)]
-pub struct Outages {
+pub struct DowntimeTracker {
     /// Time of the last success, measured from the start of the run.
     last_success: Duration,
     pub current: Duration,
@@ -27,21 +27,21 @@ pub struct Outages {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Verdict {
-    pub counts: Counts,
+pub struct CanaryVerdict {
+    pub counts: CanaryCounts,
     /// The first lost or wrong sample.
     pub example: Option<String>,
-    pub writes: Outages,
-    pub answers: Outages,
+    pub writes: DowntimeTracker,
+    pub answers: DowntimeTracker,
     /// The run fails after a longer time without writes or without complete responses.
     pub downtime_max: Option<Duration>,
     /// The last error of each server that reads skip. It does not affect the exit code.
     pub unreachable: Vec<String>,
 }
 
-impl Counts {
-    pub(crate) fn plus(self, other: Counts) -> Counts {
-        Counts {
+impl CanaryCounts {
+    pub(crate) fn plus(self, other: CanaryCounts) -> CanaryCounts {
+        CanaryCounts {
             acknowledged: self.acknowledged + other.acknowledged,
             found: self.found + other.found,
             lost: self.lost + other.lost,
@@ -51,7 +51,7 @@ impl Counts {
     }
 }
 
-impl Outages {
+impl DowntimeTracker {
     pub(crate) fn record(&mut self, since_start: Duration, error: Option<String>) {
         self.longest = self.longest.max(since_start - self.last_success);
         if error.is_none() {
@@ -69,13 +69,14 @@ impl Outages {
     }
 }
 
-impl Verdict {
+impl CanaryVerdict {
     pub fn exit_code(&self) -> u8 {
         self.conclusion().0
     }
 
     fn conclusion(&self) -> (u8, String) {
-        let cause = |outages: &Outages| outages.error.clone().unwrap_or("no complete answer came in time".to_owned());
+        let cause =
+            |outages: &DowntimeTracker| outages.error.clone().unwrap_or("no complete answer came in time".to_owned());
         if let Some(example) = &self.example {
             (3, format!("FAILED: {example}"))
         } else if self.counts.acknowledged == 0 {
@@ -99,9 +100,9 @@ impl Verdict {
     }
 }
 
-impl fmt::Display for Counts {
+impl fmt::Display for CanaryCounts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { acknowledged, found, lost, wrong, unchecked } = self;
+        let CanaryCounts { acknowledged, found, lost, wrong, unchecked } = self;
         write!(f, "canary: {acknowledged} acknowledged, {found} found, {lost} lost, {wrong} wrong")?;
         if *unchecked > 0 {
             write!(f, ", {unchecked} unverified")?;
@@ -110,7 +111,7 @@ impl fmt::Display for Counts {
     }
 }
 
-impl fmt::Display for Verdict {
+impl fmt::Display for CanaryVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let writes = self.writes.longest.as_secs_f64();
         let answers = self.answers.longest.as_secs_f64();
@@ -129,8 +130,8 @@ mod tests {
 
     #[test]
     fn a_run_passes_only_if_writes_have_recovered() {
-        let counts = Counts { acknowledged: 100, found: 100, ..Counts::default() };
-        let mut verdict = Verdict { counts, ..Verdict::default() };
+        let counts = CanaryCounts { acknowledged: 100, found: 100, ..CanaryCounts::default() };
+        let mut verdict = CanaryVerdict { counts, ..CanaryVerdict::default() };
         verdict.writes.record(Duration::from_secs(1), None);
         verdict.writes.record(Duration::from_secs(9), Some("401".to_owned()));
         assert_eq!(verdict.conclusion(), (1, "UNKNOWN: writes failed for the last 8.0s: 401".to_owned()));
@@ -145,14 +146,15 @@ mod tests {
     #[test]
     fn a_run_fails_after_more_downtime_than_allowed() {
         let check = |limit: Option<u64>, [writes, answers]: [u64; 2], example: Option<&str>, expected: (u8, &str)| {
-            let outages = |seconds| Outages { longest: Duration::from_secs(seconds), ..Outages::default() };
-            let verdict = Verdict {
-                counts: Counts { acknowledged: 100, found: 100, ..Counts::default() },
+            let outages =
+                |seconds| DowntimeTracker { longest: Duration::from_secs(seconds), ..DowntimeTracker::default() };
+            let verdict = CanaryVerdict {
+                counts: CanaryCounts { acknowledged: 100, found: 100, ..CanaryCounts::default() },
                 example: example.map(str::to_owned),
                 writes: outages(writes),
                 answers: outages(answers),
                 downtime_max: limit.map(Duration::from_secs),
-                ..Verdict::default()
+                ..CanaryVerdict::default()
             };
             assert_eq!(verdict.conclusion(), (expected.0, expected.1.to_owned()));
         };

@@ -123,7 +123,7 @@ impl Observer {
     }
 
     /// Returns a line when the canary's writes begin or cease to fail.
-    pub(crate) fn observe_writes(&mut self, writes: &canary::Outages) -> Option<String> {
+    pub(crate) fn observe_writes(&mut self, writes: &canary::DowntimeTracker) -> Option<String> {
         let have_failed = std::mem::replace(&mut self.do_writes_fail, writes.error.is_some());
         match &writes.error {
             Some(error) => (!have_failed).then(|| format!("writes fail: {error}")),
@@ -240,7 +240,7 @@ mod tests {
     #[tokio::test]
     async fn an_outage_of_writes_is_reported_once() {
         let mut observer = observer();
-        let mut writes = canary::Outages::default();
+        let mut writes = canary::DowntimeTracker::default();
         let lines = [None, Some("a"), Some("b"), None].map(|error| {
             writes.error = error.map(str::to_owned);
             observer.observe_writes(&writes).unwrap_or_default()

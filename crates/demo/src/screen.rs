@@ -55,7 +55,7 @@ impl Screen {
         }
     }
 
-    pub(crate) fn show_counts(&self, counts: canary::Counts) {
+    pub(crate) fn show_counts(&self, counts: canary::CanaryCounts) {
         if self.has_prompt.get() {
             print(&format!("{SAVE_CURSOR}{UP}{ERASE_ROW}{counts}{RESTORE_CURSOR}"));
         }

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use canary::{Canary, Server, Verdict};
+use canary::{Canary, CanaryVerdict, ServerUrls};
 use rand::seq::SliceRandom;
 use tokio::time::{sleep, timeout};
 
@@ -38,7 +38,7 @@ struct Session<'a> {
 }
 
 /// Runs the demo until it ends or `stop` resolves, and prints the verdict.
-pub async fn run(options: Options, stop: impl Future) -> Result<Verdict, Error> {
+pub async fn run(options: Options, stop: impl Future) -> Result<CanaryVerdict, Error> {
     let mut stop = std::pin::pin!(stop);
     let screen = Screen::new();
     let mut nodes = Nodes::start_cluster(options.program, options.address)?;
@@ -214,7 +214,7 @@ impl Session<'_> {
 
     /// Gives the canary all nodes, including broken ones, so that it has to fail over as any client does.
     fn update_servers(&self) {
-        let server = |node: &Node| Server {
+        let server = |node: &Node| ServerUrls {
             write_url: format!("http://{}/api/v1/write", node.http),
             query_url: format!("http://{}/api/v1/query", node.http),
         };

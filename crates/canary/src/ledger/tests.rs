@@ -4,38 +4,44 @@ use harness::Random;
 use serde_json::{Value, json};
 
 use super::*;
-use crate::Outages;
+use crate::DowntimeTracker;
 
 const START_MS: i64 = 130_000_000 * WINDOW_MS;
 const GRACE_MS: i64 = 60_000;
 const LOSS: &str = "group 0: samples may be missing: acknowledged samples were lost";
 const OUTAGE: &str = "group 1: samples may be missing: no quorum of its replicas answered";
 
-fn write(ledger: &mut Ledger, second: i64, outcome: Outcome) {
+fn write(ledger: &mut SampleLedger, second: i64, outcome: RequestOutcome) {
     let now_ms = START_MS + second * 1000;
     ledger.record_write(ledger.next_write(now_ms).unwrap(), outcome, now_ms);
 }
 
 /// Request 0 is acknowledged at second 1, request 1 is skipped, and request 2 fails.
-fn ledger() -> Ledger {
-    let mut ledger = Ledger::new("test".to_owned(), GRACE_MS);
-    write(&mut ledger, 1, Outcome::Acked);
-    write(&mut ledger, 3, Outcome::GivenUp);
+fn ledger() -> SampleLedger {
+    let mut ledger = SampleLedger::new("test".to_owned(), GRACE_MS);
+    write(&mut ledger, 1, RequestOutcome::Acked);
+    write(&mut ledger, 3, RequestOutcome::GivenUp);
     ledger
 }
 
 /// Responds with the samples of the requests `raw`, and the sum of those of `summed`. Returns found, lost, wrong and
 /// unchecked.
-fn read(ledger: &mut Ledger, second: i64, raw: &[u64], summed: &[u64], warnings: &[&str]) -> [u64; 4] {
+fn read(ledger: &mut SampleLedger, second: i64, raw: &[u64], summed: &[u64], warnings: &[&str]) -> [u64; 4] {
     let window = ledger.begin_read(START_MS, START_MS + second * 1000).unwrap();
     respond(ledger, &window, raw, summed, warnings)
 }
 
-fn respond(ledger: &mut Ledger, window: &Window, raw: &[u64], summed: &[u64], warnings: &[&str]) -> [u64; 4] {
+fn respond(
+    ledger: &mut SampleLedger,
+    window: &LedgerWindow,
+    raw: &[u64],
+    summed: &[u64],
+    warnings: &[&str],
+) -> [u64; 4] {
     let plan = &window.plan;
     let answer = |result: Value| {
         let answer = json!({"status": "success", "data": {"result": result}, "warnings": warnings});
-        Answer::parse(answer.to_string().as_bytes()).unwrap()
+        InstantResponse::parse(answer.to_string().as_bytes()).unwrap()
     };
     let series = plan.series_of(0).map(|key| {
         let mut labels = BTreeMap::from_iter(plan.labels(key));
@@ -49,7 +55,7 @@ fn respond(ledger: &mut Ledger, window: &Window, raw: &[u64], summed: &[u64], wa
         answer(series.collect()),
         &answer(json!([{"metric": {}, "value": [0, total.to_string()]}])),
     );
-    let Counts { found, lost, wrong, unchecked, .. } = ledger.counts();
+    let CanaryCounts { found, lost, wrong, unchecked, .. } = ledger.counts();
     assert_eq!(ledger.example.is_some(), lost + wrong > 0);
     [found, lost, wrong, unchecked]
 }
@@ -79,7 +85,7 @@ fn a_sum_may_include_failed_writes_and_nothing_else() {
 fn checked_windows_are_read_again() {
     let mut ledger = ledger();
     read(&mut ledger, 4, &[0], &[0], &[]);
-    write(&mut ledger, 14, Outcome::Acked);
+    write(&mut ledger, 14, RequestOutcome::Acked);
     ledger.begin_read(START_MS + WINDOW_MS, START_MS + 15_000);
     assert_eq!(ledger.next_reads(), [START_MS + WINDOW_MS, START_MS]);
     ledger.mark_all_unchecked();
@@ -90,17 +96,20 @@ fn checked_windows_are_read_again() {
 fn two_weeks_without_answers_take_bounded_memory_and_keep_their_counts() {
     let mut ledger = ledger();
     for second in 4..14 * 86_400 + 3 {
-        write(&mut ledger, second, Outcome::Acked);
+        write(&mut ledger, second, RequestOutcome::Acked);
         assert!(ledger.windows.len() <= 6652);
     }
-    assert_eq!(ledger.counts(), Counts { acknowledged: 120_960_000, unchecked: 120_960_000, ..Counts::default() });
+    assert_eq!(
+        ledger.counts(),
+        CanaryCounts { acknowledged: 120_960_000, unchecked: 120_960_000, ..CanaryCounts::default() }
+    );
     assert!(ledger.next_reads().len() <= 8);
     assert!(ledger.next_write(START_MS).is_none(), "a clock that is set back repeats no write");
 }
 
 #[test]
 fn an_outage_lasts_from_one_success_to_the_next() {
-    let mut outages = Outages::default();
+    let mut outages = DowntimeTracker::default();
     for (second, error) in [(1, None), (2, Some("down")), (6, None), (8, Some("down"))] {
         outages.record(Duration::from_secs(second), error.map(str::to_owned));
     }
@@ -118,7 +127,7 @@ fn a_gap_under_a_warning_of_permanent_loss_is_lost_unless_an_outage_explains_it(
 fn an_old_window_is_kept_until_it_is_verified() {
     let mut ledger = ledger();
     read(&mut ledger, 61, &[0], &[0], &[]);
-    write(&mut ledger, 5400, Outcome::GivenUp);
+    write(&mut ledger, 5400, RequestOutcome::GivenUp);
     assert_eq!(read(&mut ledger, 5401, &[], &[], &[OUTAGE]), [0, 0, 0, 100]);
     assert_eq!(read(&mut ledger, 5402, &[0], &[0], &[]), [100, 0, 0, 0]);
     assert!(!ledger.windows.contains_key(&START_MS));
@@ -136,7 +145,7 @@ struct ModelServer {
 }
 
 impl ModelServer {
-    fn serve(&mut self, ledger: &mut Ledger, starts: Vec<i64>, second: i64) {
+    fn serve(&mut self, ledger: &mut SampleLedger, starts: Vec<i64>, second: i64) {
         for start_ms in starts {
             let window = ledger.begin_read(start_ms, START_MS + second * 1000).unwrap();
             let (requests, warnings): (&[u64], &[&str]) = match self.stored[&start_ms] {
@@ -162,13 +171,13 @@ impl ModelServer {
 fn the_counts_match_a_model_server_that_loses_warns_and_recovers() {
     let mut random = Random::new(harness::seed("canary ledger"));
     for _ in 0..20 {
-        let mut ledger = Ledger::new("test".to_owned(), 0);
+        let mut ledger = SampleLedger::new("test".to_owned(), 0);
         let mut server = ModelServer { admits_loss: random.one_in(2), ..ModelServer::default() };
         let mut second = 1;
         for _ in 0..20 {
             second += random.between(1, 100) * WINDOW_MS / 1000;
             let start_ms = START_MS + (second - 1) * 1000;
-            write(&mut ledger, second, Outcome::Acked);
+            write(&mut ledger, second, RequestOutcome::Acked);
             server.stored.insert(start_ms, true);
             server.is_degraded ^= random.one_in(5);
             if random.one_in(25) {

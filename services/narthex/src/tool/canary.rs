@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use axum::Router;
 use axum::routing::get;
-use canary::{Canary, Options, Verdict};
+use canary::{Canary, CanaryVerdict, Options};
 use clap::Args;
 use httpclient::HeaderMap;
 use model::DurationMs;
@@ -92,7 +92,7 @@ impl CanaryFlags {
             Options { client, headers, grace: self.grace, timeout: self.timeout, downtime_max: self.downtime_max };
         let canary = Canary::new(options);
         let endpoint = |url: &str, path| Endpoint::new(url, path).with_query("");
-        let server = |url: &String| canary::Server {
+        let server = |url: &String| canary::ServerUrls {
             write_url: self
                 .write_url
                 .as_ref()
@@ -109,7 +109,7 @@ async fn print_progress(canary: &Canary) -> anyhow::Result<()> {
     let mut printed_at = Instant::now();
     let mut printed_problems = 0;
     loop {
-        let Verdict { counts, example, writes, answers, unreachable, .. } = canary.verdict();
+        let CanaryVerdict { counts, example, writes, answers, unreachable, .. } = canary.verdict();
         let problems = Vec::from_iter([example, writes.error, answers.error].into_iter().flatten().chain(unreachable));
         if problems.len() != printed_problems || printed_at.elapsed() >= PROGRESS_INTERVAL {
             printed_at = Instant::now();
