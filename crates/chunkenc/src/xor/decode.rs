@@ -8,19 +8,19 @@ use crate::bits::{BitReader, PEEK_BITS};
 
 /// An error in a sample. Unlike [`DecodeError`] it has no position, so that it fits into a register.
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+enum XorSampleError {
     Truncated,
     VarintOverflow,
     Window { leading: u8, significant: u8 },
 }
 
-impl Fault {
+impl XorSampleError {
     #[cold]
     fn at(self, sample: u16, sample_count: u16) -> DecodeError {
         match self {
-            Fault::Truncated => DecodeError::Truncated { sample, sample_count },
-            Fault::VarintOverflow => DecodeError::VarintOverflow { sample, sample_count },
-            Fault::Window { leading, significant } => {
+            XorSampleError::Truncated => DecodeError::Truncated { sample, sample_count },
+            XorSampleError::VarintOverflow => DecodeError::VarintOverflow { sample, sample_count },
+            XorSampleError::Window { leading, significant } => {
                 DecodeError::Window { sample, sample_count, leading, significant }
             }
         }
@@ -78,9 +78,9 @@ impl<'a> State<'a> {
 
     /// Decodes the first sample.
     #[inline(always)]
-    fn first(&mut self, bytes: &'a [u8]) -> Result<(), Fault> {
+    fn first(&mut self, bytes: &'a [u8]) -> Result<(), XorSampleError> {
         let (zigzag, at) = uvarint(bytes, HEADER_BYTES)?;
-        let value = bytes.get(at..).and_then(|rest| rest.first_chunk::<8>()).ok_or(Fault::Truncated)?;
+        let value = bytes.get(at..).and_then(|rest| rest.first_chunk::<8>()).ok_or(XorSampleError::Truncated)?;
         self.bits = BitReader::new(bytes, at + 8);
         self.timestamp_ms = unzigzag(zigzag);
         self.value_bits = u64::from_be_bytes(*value);
@@ -89,7 +89,7 @@ impl<'a> State<'a> {
 
     /// Decodes the second sample.
     #[inline(always)]
-    fn second(&mut self, bytes: &'a [u8]) -> Result<(), Fault> {
+    fn second(&mut self, bytes: &'a [u8]) -> Result<(), XorSampleError> {
         let (delta, at) = uvarint(bytes, self.bits.position_bits() / 8)?;
         self.bits = BitReader::new(bytes, at);
         self.delta = delta;
@@ -102,7 +102,7 @@ impl<'a> State<'a> {
     /// Most samples have the same distance as the previous one, or one that jitter has changed a little. Their value
     /// has the usual form, see [`State::usual_value`].
     #[inline(always)]
-    fn later(&mut self, next: u64) -> Result<(), Fault> {
+    fn later(&mut self, next: u64) -> Result<(), XorSampleError> {
         if next < self.window.usual_below {
             self.usual_value(next);
         } else if next >> 62 == 0b10 {
@@ -162,7 +162,7 @@ impl<'a> State<'a> {
 
     /// Decodes a value. `next` contains at least the next 56 bits, unless the chunk ends.
     #[inline(always)]
-    fn value(&mut self, next: u64) -> Result<(), Fault> {
+    fn value(&mut self, next: u64) -> Result<(), XorSampleError> {
         if next >> 63 == 0 {
             self.bits.consume(1);
             return Ok(());
@@ -177,7 +177,7 @@ impl<'a> State<'a> {
             let significant = ((header & 63).wrapping_sub(1) & 63) + 1;
             if leading + significant > 64 {
                 self.check_overrun()?;
-                return Err(Fault::Window { leading: leading as u8, significant: significant as u8 });
+                return Err(XorSampleError::Window { leading: leading as u8, significant: significant as u8 });
             }
             self.window = Window::new(leading, significant);
         }
@@ -187,8 +187,8 @@ impl<'a> State<'a> {
     }
 
     #[inline(always)]
-    fn check_overrun(&self) -> Result<(), Fault> {
-        if self.bits.overrun() { Err(Fault::Truncated) } else { Ok(()) }
+    fn check_overrun(&self) -> Result<(), XorSampleError> {
+        if self.bits.overrun() { Err(XorSampleError::Truncated) } else { Ok(()) }
     }
 
     fn sample(&self) -> (i64, f64) {
@@ -207,10 +207,10 @@ fn small_change(next: u64) -> u64 {
 fn unusual() {}
 
 /// Decodes an unsigned LEB128 varint at `at`. Returns it and the offset after it.
-fn uvarint(bytes: &[u8], at: usize) -> Result<(u64, usize), Fault> {
+fn uvarint(bytes: &[u8], at: usize) -> Result<(u64, usize), XorSampleError> {
     let mut rest = bytes.get(at..).unwrap_or_default().iter();
-    let n = read_uvarint(|| rest.next().copied().ok_or(Fault::Truncated))?;
-    Ok((n.ok_or(Fault::VarintOverflow)?, bytes.len() - rest.len()))
+    let n = read_uvarint(|| rest.next().copied().ok_or(XorSampleError::Truncated))?;
+    Ok((n.ok_or(XorSampleError::VarintOverflow)?, bytes.len() - rest.len()))
 }
 
 fn header(bytes: &[u8]) -> Result<u16, DecodeError> {
@@ -257,7 +257,7 @@ impl<'a> XorDecoder<'a> {
             return Ok(None);
         }
         let read = match self.read_count {
-            _ if self.failed.is_some() => Err(Fault::Truncated),
+            _ if self.failed.is_some() => Err(XorSampleError::Truncated),
             0 => self.state.first(self.bytes),
             1 => self.state.second(self.bytes),
             _ => self.state.later(self.state.bits.peek()),
@@ -310,7 +310,7 @@ fn append(
     count: usize,
     timestamps: &mut Vec<i64>,
     values: &mut Vec<f64>,
-    fill: impl FnOnce(Columns<'_>) -> Result<(), Fault>,
+    fill: impl FnOnce(Columns<'_>) -> Result<(), XorSampleError>,
 ) -> Option<usize> {
     let timestamps_before = timestamps.len();
     let values_before = values.len();
@@ -381,7 +381,7 @@ impl<'a> Columns<'a> {
     }
 
     /// Decodes as many samples of a chunk as fit.
-    fn fill(self, bytes: &[u8]) -> Result<(), Fault> {
+    fn fill(self, bytes: &[u8]) -> Result<(), XorSampleError> {
         let has_runs = has_runs(bytes, self.timestamps.len());
         let mut state = State::start(bytes);
         let rest = self.begin(bytes, &mut state)?;
@@ -389,7 +389,7 @@ impl<'a> Columns<'a> {
     }
 
     /// Decodes the first two samples. Returns the remaining space.
-    fn begin<'b>(self, bytes: &'b [u8], state: &mut State<'b>) -> Result<Columns<'a>, Fault> {
+    fn begin<'b>(self, bytes: &'b [u8], state: &mut State<'b>) -> Result<Columns<'a>, XorSampleError> {
         let beginning = self.timestamps.len().min(2);
         let (room, rest) = self.split_at(beginning);
         if beginning > 0 {
@@ -431,7 +431,7 @@ impl<'a> Columns<'a> {
     }
 
     /// Decodes later samples one by one.
-    fn decode_rest(self, state: &State<'_>) -> Result<(), Fault> {
+    fn decode_rest(self, state: &State<'_>) -> Result<(), XorSampleError> {
         let mut state = *state;
         for (timestamp, value) in self.timestamps.iter_mut().zip(self.values) {
             state.later(state.bits.peek())?;
@@ -441,7 +441,7 @@ impl<'a> Columns<'a> {
     }
 
     /// Like [`Columns::decode_rest`], but writes runs of equal samples at once.
-    fn decode_runs(self, state: &State<'_>) -> Result<(), Fault> {
+    fn decode_runs(self, state: &State<'_>) -> Result<(), XorSampleError> {
         let Columns { timestamps, values } = self;
         let mut state = *state;
         let count = timestamps.len();
@@ -476,9 +476,9 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
     fn next(
         chunks: &mut impl Iterator<Item = &'b [u8]>,
         room: &mut Columns<'a>,
-    ) -> Result<Option<StartedChunk<'b, 'a>>, Fault> {
+    ) -> Result<Option<StartedChunk<'b, 'a>>, XorSampleError> {
         for bytes in chunks {
-            let count = usize::from(header(bytes).map_err(|_| Fault::Truncated)?);
+            let count = usize::from(header(bytes).map_err(|_| XorSampleError::Truncated)?);
             let (columns, behind) = std::mem::take(room).split_at(count);
             *room = behind;
             if suits_alternate_decoding(bytes, count) {
@@ -492,7 +492,7 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
     }
 
     /// Decodes both chunks alternately until one of them ends.
-    fn decode_alternately(&mut self, other: &mut StartedChunk<'b, 'a>) -> Result<(), Fault> {
+    fn decode_alternately(&mut self, other: &mut StartedChunk<'b, 'a>) -> Result<(), XorSampleError> {
         let mut first = self.state;
         let mut second = other.state;
         let both = self.rest.timestamps.len().min(other.rest.timestamps.len());
@@ -519,7 +519,10 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
 }
 
 /// Decodes chunks, two at a time. When one ends, the next takes its place.
-fn fill_alternately<'b>(mut chunks: impl Iterator<Item = &'b [u8]>, mut room: Columns<'_>) -> Result<(), Fault> {
+fn fill_alternately<'b>(
+    mut chunks: impl Iterator<Item = &'b [u8]>,
+    mut room: Columns<'_>,
+) -> Result<(), XorSampleError> {
     let Some(mut longer) = StartedChunk::next(&mut chunks, &mut room)? else { return Ok(()) };
     while let Some(mut other) = StartedChunk::next(&mut chunks, &mut room)? {
         longer.decode_alternately(&mut other)?;

@@ -8,7 +8,7 @@ use crate::bits::BitReader;
 
 /// An error in a sample.
 #[derive(Clone, Copy, Debug)]
-enum Fault {
+enum Xor2SampleError {
     Truncated,
     VarintOverflow,
     Window { leading: u8, significant: u8 },
@@ -101,9 +101,9 @@ impl<'a> Xor2Decoder<'a> {
             let sample = self.read_count;
             let sample_count = self.sample_count;
             let failed = match fault {
-                Fault::Truncated => DecodeError::Truncated { sample, sample_count },
-                Fault::VarintOverflow => DecodeError::VarintOverflow { sample, sample_count },
-                Fault::Window { leading, significant } => {
+                Xor2SampleError::Truncated => DecodeError::Truncated { sample, sample_count },
+                Xor2SampleError::VarintOverflow => DecodeError::VarintOverflow { sample, sample_count },
+                Xor2SampleError::Window { leading, significant } => {
                     DecodeError::Window { sample, sample_count, leading, significant }
                 }
             };
@@ -115,7 +115,7 @@ impl<'a> Xor2Decoder<'a> {
     }
 
     #[inline]
-    fn read(&mut self) -> Result<(), Fault> {
+    fn read(&mut self) -> Result<(), Xor2SampleError> {
         let before = self.timestamp_ms;
         match self.read_count {
             0 => return self.first(),
@@ -132,10 +132,10 @@ impl<'a> Xor2Decoder<'a> {
             self.start_distance = if same { change } else { self.start_distance.wrapping_add(change) };
             self.start_ms = before.wrapping_sub(self.start_distance);
         }
-        if self.bits.overrun() { Err(Fault::Truncated) } else { Ok(()) }
+        if self.bits.overrun() { Err(Xor2SampleError::Truncated) } else { Ok(()) }
     }
 
-    fn first(&mut self) -> Result<(), Fault> {
+    fn first(&mut self) -> Result<(), Xor2SampleError> {
         self.timestamp_ms = unzigzag(self.uvarint()?);
         self.value_bits = self.bits.take(64);
         if self.value_bits != STALE_NAN {
@@ -144,7 +144,7 @@ impl<'a> Xor2Decoder<'a> {
         if self.first_start_known {
             self.start_ms = self.timestamp_ms.wrapping_sub(unzigzag(self.uvarint()?));
         }
-        if self.bits.overrun() { Err(Fault::Truncated) } else { Ok(()) }
+        if self.bits.overrun() { Err(Xor2SampleError::Truncated) } else { Ok(()) }
     }
 
     fn advance(&mut self) {
@@ -152,7 +152,7 @@ impl<'a> Xor2Decoder<'a> {
     }
 
     #[inline]
-    fn joint(&mut self) -> Result<(), Fault> {
+    fn joint(&mut self) -> Result<(), Xor2SampleError> {
         match (!self.bits.peek()).leading_zeros() {
             0 => {
                 self.bits.consume(1);
@@ -185,13 +185,13 @@ impl<'a> Xor2Decoder<'a> {
         }
     }
 
-    fn change(&mut self, change: u64) -> Result<(), Fault> {
+    fn change(&mut self, change: u64) -> Result<(), Xor2SampleError> {
         self.delta = self.delta.wrapping_add(change);
         self.advance();
         self.value()
     }
 
-    fn value(&mut self) -> Result<(), Fault> {
+    fn value(&mut self) -> Result<(), Xor2SampleError> {
         match (!self.bits.peek()).leading_zeros() {
             0 => {
                 self.bits.consume(1);
@@ -214,20 +214,20 @@ impl<'a> Xor2Decoder<'a> {
         }
     }
 
-    fn new_window(&mut self) -> Result<(), Fault> {
+    fn new_window(&mut self) -> Result<(), Xor2SampleError> {
         let header = self.bits.take(11) as u32;
         let leading = header >> 6;
         // 64 is stored as 0.
         let significant = ((header & 63).wrapping_sub(1) & 63) + 1;
         if leading + significant > 64 {
-            let fault = Fault::Window { leading: leading as u8, significant: significant as u8 };
-            return Err(if self.bits.overrun() { Fault::Truncated } else { fault });
+            let fault = Xor2SampleError::Window { leading: leading as u8, significant: significant as u8 };
+            return Err(if self.bits.overrun() { Xor2SampleError::Truncated } else { fault });
         }
         (self.leading, self.significant, self.window_known) = (leading, significant, true);
         self.same_window()
     }
 
-    fn same_window(&mut self) -> Result<(), Fault> {
+    fn same_window(&mut self) -> Result<(), Xor2SampleError> {
         let differing = self.bits.take(self.significant);
         self.base_bits ^= differing << (64 - self.leading - self.significant);
         self.value_bits = self.base_bits;
@@ -246,12 +246,12 @@ impl<'a> Xor2Decoder<'a> {
         if size < 64 && raw > 1 << (size - 1) { raw.wrapping_sub(1 << size).cast_signed() } else { raw.cast_signed() }
     }
 
-    fn uvarint(&mut self) -> Result<u64, Fault> {
+    fn uvarint(&mut self) -> Result<u64, Xor2SampleError> {
         let next_byte = || {
             let byte = self.bits.take(8) as u8;
-            if self.bits.overrun() { Err(Fault::Truncated) } else { Ok(byte) }
+            if self.bits.overrun() { Err(Xor2SampleError::Truncated) } else { Ok(byte) }
         };
-        read_uvarint(next_byte)?.ok_or(Fault::VarintOverflow)
+        read_uvarint(next_byte)?.ok_or(Xor2SampleError::VarintOverflow)
     }
 
     /// The end of the last sample read; `None` before the first.
