@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cloud_login::Environment;
+use cloud_login::LoginEnvironment;
 use config::cloud_login::AzureCloud;
 use config::object_store::{AzureAccess, AzureConfig};
 use object_store::StaticCredentialProvider;
@@ -53,7 +53,12 @@ fn credentials(
         }
         AzureAccess::Signature(signature) => AzureCredential::SASToken(split_sas(signature.reveal())?),
         AzureAccess::Token(identity) => {
-            return Ok(cloud_login::azure_tokens(identity, AzureCloud::Public, SCOPE, &Environment::read(variable))?);
+            return Ok(cloud_login::azure_tokens(
+                identity,
+                AzureCloud::Public,
+                SCOPE,
+                &LoginEnvironment::read(variable),
+            )?);
         }
     };
     Ok(Arc::new(StaticCredentialProvider::new(credential)))

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cloud_login::aws::{Credentials, Environment, Identity};
+use cloud_login::aws::{AwsEnvironment, AwsIdentity, Credentials};
 use object_store::CredentialProvider;
 use object_store::aws::{AwsCredential, AwsCredentialProvider};
 
@@ -17,9 +17,9 @@ pub(crate) fn provider(
     region: &str,
     variable: &dyn Fn(&str) -> Option<String>,
 ) -> object_store::Result<AwsCredentialProvider> {
-    let environment = Environment::read(variable);
+    let environment = AwsEnvironment::read(variable);
     let (http_client, proxies) = environment.http_client();
-    let credentials = Credentials::new(Identity::default(), &environment, &http_client, &proxies).map_err(failed)?;
+    let credentials = Credentials::new(AwsIdentity::default(), &environment, &http_client, &proxies).map_err(failed)?;
     Ok(Arc::new(Provider { credentials, region: region.to_owned() }))
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cloud_login::{Environment, GoogleKey};
+use cloud_login::{GoogleKey, LoginEnvironment};
 use config::object_store::GcsConfig;
 use object_store::StaticCredentialProvider;
 use object_store::gcp::{GcpCredential, GcpCredentialProvider, GoogleCloudStorageBuilder};
@@ -20,9 +20,9 @@ pub(crate) fn stores(
     // As in Google's libraries, an emulator needs no credentials.
     let emulator = variable("STORAGE_EMULATOR_HOST").filter(|host| !host.is_empty());
     let credentials: GcpCredentialProvider = match &gcs.service_account {
-        Some(key) => cloud_login::google_tokens(GoogleKey::Json(key.reveal()), &Environment::read(variable))?,
+        Some(key) => cloud_login::google_tokens(GoogleKey::Json(key.reveal()), &LoginEnvironment::read(variable))?,
         None if emulator.is_some() => Arc::new(StaticCredentialProvider::new(GcpCredential { bearer: String::new() })),
-        None => cloud_login::google_tokens(GoogleKey::Default, &Environment::read(variable))?,
+        None => cloud_login::google_tokens(GoogleKey::Default, &LoginEnvironment::read(variable))?,
     };
     let with_scheme = |host: String| if host.contains("://") { host } else { format!("http://{host}") };
     let url = emulator.map_or_else(|| URL.to_owned(), with_scheme);

@@ -12,7 +12,7 @@ mod tests;
 mod transport;
 
 pub use credentials::{Credentials, Error};
-pub use environment::Environment;
+pub use environment::AwsEnvironment;
 pub use reqsign::aws::Credential;
 pub use signer::Signer;
-pub use sources::{Identity, Role};
+pub use sources::{AssumedRole, AwsIdentity};

@@ -4,15 +4,15 @@ use config::Secret;
 use config::cloud_login::{AZURE_TOKEN_FILE, AzureCloud, AzureIdentity};
 use object_store::azure::{AzureCredentialProvider, MicrosoftAzureBuilder, authority_hosts};
 
-use crate::requests::{Change, Requests};
-use crate::{Environment, Error};
+use crate::requests::{LoginTransport, RequestOverride};
+use crate::{Error, LoginEnvironment};
 
 /// The tokens of an identity for `scope`. Sends no request yet.
 pub fn azure_tokens(
     identity: &AzureIdentity,
     cloud: AzureCloud,
     scope: &str,
-    environment: &Environment,
+    environment: &LoginEnvironment,
 ) -> Result<AzureCredentialProvider, Error> {
     let authority = environment.get("AZURE_AUTHORITY_HOST").unwrap_or_else(|| authority(cloud).to_owned());
     // `object_store` creates credential providers only as part of a store. The store itself is never used.
@@ -20,8 +20,8 @@ pub fn azure_tokens(
         .with_account("unused")
         .with_container_name("unused")
         .with_authority_host(authority.trim_end_matches('/'))
-        .with_http_connector(Requests::new(environment, Change::AzureScope(scope.to_owned()))?)
-        .with_retry(Requests::retry());
+        .with_http_connector(LoginTransport::new(environment, RequestOverride::AzureScope(scope.to_owned()))?)
+        .with_retry(LoginTransport::retry());
     let builder = match identity {
         AzureIdentity::Environment { tenant_id } => {
             return azure_tokens(&of_environment(tenant_id.clone(), environment)?, cloud, scope, environment);
@@ -84,7 +84,7 @@ fn authority(cloud: AzureCloud) -> &'static str {
 
 /// Selects the identity in the order of Azure's SDKs: an application's secret, a pod's service account, the managed
 /// identity.
-fn of_environment(tenant_id: Option<String>, environment: &Environment) -> Result<AzureIdentity, Error> {
+fn of_environment(tenant_id: Option<String>, environment: &LoginEnvironment) -> Result<AzureIdentity, Error> {
     let client_id = environment.get("AZURE_CLIENT_ID");
     let ids = client_id.clone().zip(tenant_id.or_else(|| environment.get("AZURE_TENANT_ID")));
     if let Some(secret) = environment.get("AZURE_CLIENT_SECRET") {

@@ -22,19 +22,19 @@ const VARIABLES: [&str; 12] = [
 /// The environment variables that concern cloud logins. Empty variables count as unset. The default has no variables
 /// and no metadata service.
 #[derive(Clone, Default)]
-pub struct Environment {
-    pub(crate) aws: crate::aws::Environment,
+pub struct LoginEnvironment {
+    pub(crate) aws: crate::aws::AwsEnvironment,
     variables: HashMap<&'static str, String>,
     /// Whether requests may be sent to the metadata service at its usual address.
     pub(crate) has_metadata_service: bool,
 }
 
-impl Environment {
+impl LoginEnvironment {
     /// `variable` reads an environment variable.
-    pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> Environment {
+    pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> LoginEnvironment {
         let pair = |name| Some((name, variable(name).filter(|value| !value.is_empty())?));
-        Environment {
-            aws: crate::aws::Environment::read(variable),
+        LoginEnvironment {
+            aws: crate::aws::AwsEnvironment::read(variable),
             variables: VARIABLES.into_iter().filter_map(pair).collect(),
             has_metadata_service: true,
         }

@@ -15,6 +15,6 @@ mod requests;
 mod tests;
 
 pub use azure::{azure_tokens, resource_manager_scope};
-pub use environment::Environment;
+pub use environment::LoginEnvironment;
 pub use google::{GoogleKey, google_tokens};
 pub use login::{Error, Login};

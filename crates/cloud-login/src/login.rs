@@ -10,7 +10,7 @@ use object_store::gcp::GcpCredentialProvider;
 use parking_lot::Mutex;
 
 use crate::azure::monitor_scope;
-use crate::{Environment, GoogleKey, azure_tokens, google_tokens};
+use crate::{GoogleKey, LoginEnvironment, azure_tokens, google_tokens};
 
 /// Why there is no signature or token.
 #[derive(Debug, thiserror::Error)]
@@ -54,13 +54,13 @@ pub struct Login {
 /// configuration.
 enum Kind {
     Aws(Box<Signer>),
-    Azure { config: AzureAd, environment: Environment, tokens: Mutex<Option<AzureCredentialProvider>> },
-    Google { file: Option<String>, environment: Environment, tokens: Mutex<Option<GcpCredentialProvider>> },
+    Azure { config: AzureAd, environment: LoginEnvironment, tokens: Mutex<Option<AzureCredentialProvider>> },
+    Google { file: Option<String>, environment: LoginEnvironment, tokens: Mutex<Option<GcpCredentialProvider>> },
 }
 
 impl Login {
     /// Does no I/O.
-    pub fn new(config: &CloudLogin, environment: &Environment) -> Result<Login, UnsupportedOption> {
+    pub fn new(config: &CloudLogin, environment: &LoginEnvironment) -> Result<Login, UnsupportedOption> {
         let environment = environment.clone();
         let kind = match config.clone() {
             CloudLogin::SigV4(sigv4) => Kind::Aws(Box::new(Signer::new(&sigv4, &environment.aws)?)),

@@ -12,7 +12,7 @@ use object_store::client::{
 };
 use object_store::{ClientOptions, RetryConfig};
 
-use crate::{Environment, Error};
+use crate::{Error, LoginEnvironment};
 
 /// Maximum size of a response, to protect memory. A token has a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -20,7 +20,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A change to each request of a provider, for options that the providers lack.
 #[derive(Clone, Debug)]
-pub(crate) enum Change {
+pub(crate) enum RequestOverride {
     None,
     /// Send the request to this host and port instead.
     Host(String),
@@ -29,16 +29,16 @@ pub(crate) enum Change {
 }
 
 #[derive(Clone)]
-pub(crate) struct Requests {
+pub(crate) struct LoginTransport {
     /// Uses the proxy of the environment for `https` only. Metadata services speak `http`, and no proxy reaches them.
     client: Arc<Client>,
-    change: Change,
+    change: RequestOverride,
 }
 
-impl Requests {
-    pub(crate) fn new(environment: &Environment, change: Change) -> Result<Requests, Error> {
+impl LoginTransport {
+    pub(crate) fn new(environment: &LoginEnvironment, change: RequestOverride) -> Result<LoginTransport, Error> {
         let (http_client, proxies) = environment.aws.http_client();
-        Ok(Requests { client: Arc::new(Client::new(&http_client, &proxies, "Narthex")?), change })
+        Ok(LoginTransport { client: Arc::new(Client::new(&http_client, &proxies, "Narthex")?), change })
     }
 
     /// Retries once. The caller retries its own request anyway.
@@ -51,17 +51,17 @@ impl Requests {
         let mut url = head.uri.to_string();
         let mut body = body.collect().await?.to_bytes();
         match (&self.change, head.uri.query()) {
-            (Change::None, _) => {}
-            (Change::Host(host), _) => {
+            (RequestOverride::None, _) => {}
+            (RequestOverride::Host(host), _) => {
                 url = format!("http://{host}{}", head.uri.path_and_query().map_or("/", |path| path.as_str()));
             }
             // A managed identity sends a `resource` in the query string. Other identities send a `scope` in the form
             // body.
-            (Change::AzureScope(scope), Some(query)) => {
+            (RequestOverride::AzureScope(scope), Some(query)) => {
                 let resource = scope.strip_suffix("/.default").unwrap_or(scope);
                 url = url.replace(query, &with_value(query.as_bytes(), "resource", resource));
             }
-            (Change::AzureScope(scope), None) => body = Bytes::from(with_value(&body, "scope", scope)),
+            (RequestOverride::AzureScope(scope), None) => body = Bytes::from(with_value(&body, "scope", scope)),
         }
         let sent = self.client.send(head.method, &url, &head.headers, body).await;
         let response = sent.map_err(|e| HttpError::new(HttpErrorKind::Connect, e))?;
@@ -79,21 +79,21 @@ fn with_value(form: &[u8], name: &str, value: &str) -> String {
     form_urlencoded::Serializer::new(String::new()).extend_pairs(others).append_pair(name, value).finish()
 }
 
-impl HttpConnector for Requests {
+impl HttpConnector for LoginTransport {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
         Ok(HttpClient::new(self.clone()))
     }
 }
 
 #[async_trait::async_trait]
-impl HttpService for Requests {
+impl HttpService for LoginTransport {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let exchanged = tokio::time::timeout(TIMEOUT, self.exchange(request)).await;
         exchanged.map_err(|e| HttpError::new(HttpErrorKind::Timeout, e))?
     }
 }
 
-impl fmt::Debug for Requests {
+impl fmt::Debug for LoginTransport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Requests").field("change", &self.change).finish_non_exhaustive()
     }

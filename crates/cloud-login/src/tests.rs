@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use crate::{Environment, Login};
+use crate::{Login, LoginEnvironment};
 
 const ID: &str = "00000000-0000-0000-0000-000000000001";
 const MONITOR: &str = "https://monitor.azure.com//.default";
@@ -60,7 +60,7 @@ impl Cloud {
         let variable = |name: &str| always.iter().chain(variables).find(|(of, _)| *of == name).map(|v| v.1.to_owned());
         let text = format!("remote_write: [{{url: '{url}', {block}}}]");
         let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
-        Login::new(config.remote_write[0].login.as_ref().unwrap(), &Environment::read(&variable)).unwrap()
+        Login::new(config.remote_write[0].login.as_ref().unwrap(), &LoginEnvironment::read(&variable)).unwrap()
     }
 }
 

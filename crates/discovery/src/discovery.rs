@@ -29,9 +29,9 @@ pub struct Dependencies {
     /// Where names are looked up.
     pub dns: DnsServers,
     /// If this is `None`, `ec2_sd_configs` finds nothing and calls no metadata service.
-    pub aws: Option<cloud_login::aws::Environment>,
+    pub aws: Option<cloud_login::aws::AwsEnvironment>,
     /// The login environment for Azure and Google. The default calls no metadata service.
-    pub logins: cloud_login::Environment,
+    pub logins: cloud_login::LoginEnvironment,
     pub openstack: config::discovery::KeystoneLogin,
     pub consul: ConsulEnvironment,
     pub delays: Delays,

@@ -6,7 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cloud_login::aws::{Credential, Credentials, Environment, Identity, Role};
+use cloud_login::aws::{AssumedRole, AwsEnvironment, AwsIdentity, Credential, Credentials};
 use config::Ec2Discovery;
 use httpclient::header::CONTENT_TYPE;
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderValue, Method, UnsupportedOption};
@@ -52,7 +52,7 @@ pub(crate) enum Ec2Error {
 pub(crate) struct Ec2 {
     discovery: Ec2Discovery,
     client: Client,
-    aws: Option<(Environment, Credentials)>,
+    aws: Option<(AwsEnvironment, Credentials)>,
     /// Ids of availability zones by name. Read once, as in Prometheus.
     zones: Option<HashMap<String, String>>,
 }
@@ -158,13 +158,13 @@ pub(crate) const EC2_VERSION: &str = "2016-11-15";
 pub(crate) fn credentials(
     discovery: &Ec2Discovery,
     dependencies: &Dependencies,
-) -> Result<Option<(Environment, Credentials)>, UnsupportedOption> {
+) -> Result<Option<(AwsEnvironment, Credentials)>, UnsupportedOption> {
     let Some(aws) = &dependencies.aws else { return Ok(None) };
     let credentials = Credentials::new(identity(discovery), aws, &discovery.http_client, &dependencies.environment)?;
     Ok(Some((aws.clone(), credentials)))
 }
 
-pub(crate) fn service_url(configured: &str, environment: &Environment, service: &str, region: &str) -> String {
+pub(crate) fn service_url(configured: &str, environment: &AwsEnvironment, service: &str, region: &str) -> String {
     let endpoint = match configured {
         "" => environment.endpoint(service, region),
         endpoint if endpoint.contains("://") => endpoint.to_owned(),
@@ -173,18 +173,18 @@ pub(crate) fn service_url(configured: &str, environment: &Environment, service: 
     format!("{}/", endpoint.trim_end_matches('/'))
 }
 
-fn identity(discovery: &Ec2Discovery) -> Identity {
+fn identity(discovery: &Ec2Discovery) -> AwsIdentity {
     let Ec2Discovery { access_key, secret_key, profile, role_arn, external_id, .. } = discovery;
     let given = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let keys = given(access_key).zip(given(secret_key.reveal()));
-    Identity {
+    AwsIdentity {
         keys: keys.map(|(access_key_id, secret_access_key)| Credential {
             access_key_id,
             secret_access_key,
             ..Credential::default()
         }),
         profile: given(profile),
-        role: given(role_arn).map(|arn| Role { arn, external_id: given(external_id) }),
+        role: given(role_arn).map(|arn| AssumedRole { arn, external_id: given(external_id) }),
     }
 }
 

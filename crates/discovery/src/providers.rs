@@ -16,7 +16,7 @@ mod refresh;
 mod scaleway;
 mod vultr;
 
-use cloud_login::aws::{Credentials, Environment};
+use cloud_login::aws::{AwsEnvironment, Credentials};
 use config::discovery::{Ecs, KeystoneLogin, Provider, ProviderDiscovery};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -51,7 +51,7 @@ struct ProviderClient {
     discovery: ProviderDiscovery,
     client: RestClient,
     budget: Budget,
-    aws: Option<(Environment, Credentials)>,
+    aws: Option<(AwsEnvironment, Credentials)>,
     /// The OpenStack login from environment variables.
     keystone: KeystoneLogin,
 }

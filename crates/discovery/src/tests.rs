@@ -201,7 +201,7 @@ async fn instances_of_ec2_become_targets() {
     .await;
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, "[p]\naws_access_key_id = of-p\naws_secret_access_key = s\naws_session_token = t").unwrap();
-    let aws = cloud_login::aws::Environment::read(&|name| match name {
+    let aws = cloud_login::aws::AwsEnvironment::read(&|name| match name {
         "AWS_EC2_METADATA_DISABLED" => Some("true".to_owned()),
         "AWS_REGION" => Some("eu-test-1".to_owned()),
         "AWS_SHARED_CREDENTIALS_FILE" => file.path().to_str().map(str::to_owned),

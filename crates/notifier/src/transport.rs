@@ -49,7 +49,7 @@ pub struct HttpTransport {
     /// The `User-Agent` of requests.
     pub user_agent: String,
     /// The AWS environment for `sigv4`.
-    pub aws: cloud_login::aws::Environment,
+    pub aws: cloud_login::aws::AwsEnvironment,
 }
 
 struct HttpPost {

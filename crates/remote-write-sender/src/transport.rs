@@ -59,7 +59,7 @@ pub struct HttpTransport {
     /// The `User-Agent` of requests.
     pub user_agent: String,
     /// The cloud login environment for `sigv4`, `azuread` and `google_iam`.
-    pub logins: cloud_login::Environment,
+    pub logins: cloud_login::LoginEnvironment,
 }
 
 struct HttpPost {
@@ -158,7 +158,7 @@ mod tests {
         let text = format!("remote_write: [{{url: '{url}write', azuread: {{oauth: {{{oauth}}}}}}}]");
         let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
         let logins =
-            cloud_login::Environment::read(&|name: &str| (name == "AZURE_AUTHORITY_HOST").then(|| url.clone()));
+            cloud_login::LoginEnvironment::read(&|name: &str| (name == "AZURE_AUTHORITY_HOST").then(|| url.clone()));
         let store = HttpTransport { logins, ..HttpTransport::default() }.open(&config.remote_write[0]).unwrap();
         let post = async || store.post(BTreeMap::new(), Bytes::new()).await.unwrap();
         tokio::select! {

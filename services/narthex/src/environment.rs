@@ -67,8 +67,8 @@ pub(crate) fn discovery() -> discovery::Dependencies {
             port: service("PORT"),
             folder: ServiceAccount::FOLDER.into(),
         },
-        aws: Some(cloud_login::aws::Environment::read(&variable)),
-        logins: cloud_login::Environment::read(&variable),
+        aws: Some(cloud_login::aws::AwsEnvironment::read(&variable)),
+        logins: cloud_login::LoginEnvironment::read(&variable),
         openstack: config::discovery::KeystoneLogin::read(&variable),
         consul: ConsulEnvironment::read(&variable),
         ..discovery::Dependencies::default()

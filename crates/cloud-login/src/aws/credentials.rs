@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::aws::transport::Transport;
-use crate::aws::{Environment, Identity};
+use crate::aws::{AwsEnvironment, AwsIdentity};
 
 /// Credentials are renewed this long before they expire. Instances offer new ones five minutes before.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(240);
@@ -49,8 +49,8 @@ impl From<reqsign::Error> for Error {
 
 /// Finds credentials when they are needed, and renews them.
 pub struct Credentials {
-    identity: Identity,
-    environment: Environment,
+    identity: AwsIdentity,
+    environment: AwsEnvironment,
     transport: Transport,
     /// The result of the last search, with its time. The lock is held only briefly.
     last: Mutex<Option<(Result<Credential, Error>, Instant)>>,
@@ -61,8 +61,8 @@ pub struct Credentials {
 impl Credentials {
     /// Does no I/O. Later requests to STS use the TLS settings and the proxy of `http_client`.
     pub fn new(
-        identity: Identity,
-        environment: &Environment,
+        identity: AwsIdentity,
+        environment: &AwsEnvironment,
         http_client: &HttpClientConfig,
         proxies: &EnvironmentProxy,
     ) -> Result<Credentials, UnsupportedOption> {

@@ -56,23 +56,23 @@ const PARTITIONS: [(&str, &str); 6] = [
 
 /// The environment variables that concern Amazon's services. Empty variables count as unset.
 #[derive(Clone)]
-pub struct Environment(HashMap<String, String>);
+pub struct AwsEnvironment(HashMap<String, String>);
 
 /// The default has no variables and no metadata service.
-impl Default for Environment {
-    fn default() -> Environment {
-        Environment::read(&|name| (name == "AWS_EC2_METADATA_DISABLED").then(|| "true".to_owned()))
+impl Default for AwsEnvironment {
+    fn default() -> AwsEnvironment {
+        AwsEnvironment::read(&|name| (name == "AWS_EC2_METADATA_DISABLED").then(|| "true".to_owned()))
     }
 }
 
-impl Environment {
+impl AwsEnvironment {
     /// `variable` reads an environment variable.
-    pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> Environment {
+    pub fn read(variable: &dyn Fn(&str) -> Option<String>) -> AwsEnvironment {
         let value = |name: &str| variable(name).filter(|value| !value.is_empty());
         let plain = VARIABLES.map(|name| (name, value(name)));
         let aliased = ALIASES.map(|(name, alias)| (name, value(name).or_else(|| value(alias))));
         let all = plain.into_iter().chain(aliased);
-        Environment(all.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect())
+        AwsEnvironment(all.filter_map(|(name, value)| Some((name.to_owned(), value?))).collect())
     }
 
     /// The URL of a service such as `ec2`.

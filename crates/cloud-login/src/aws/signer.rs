@@ -4,7 +4,7 @@ use config::cloud_login::SigV4;
 use httpclient::{HeaderMap, UnsupportedOption};
 use tokio::sync::OnceCell;
 
-use crate::aws::{Credential, Credentials, Environment, Error, Identity, Role};
+use crate::aws::{AssumedRole, AwsEnvironment, AwsIdentity, Credential, Credentials, Error};
 
 pub struct Signer {
     credentials: Credentials,
@@ -15,15 +15,15 @@ pub struct Signer {
 
 impl Signer {
     /// Does no I/O. As in Prometheus, the client settings of the signed requests do not apply to STS.
-    pub fn new(config: &SigV4, environment: &Environment) -> Result<Signer, UnsupportedOption> {
-        let identity = Identity {
+    pub fn new(config: &SigV4, environment: &AwsEnvironment) -> Result<Signer, UnsupportedOption> {
+        let identity = AwsIdentity {
             keys: config.keys.as_ref().map(|(id, secret)| Credential {
                 access_key_id: id.clone(),
                 secret_access_key: secret.reveal().to_owned(),
                 ..Credential::default()
             }),
             profile: config.profile.clone(),
-            role: config.role_arn.clone().map(|arn| Role { arn, external_id: config.external_id.clone() }),
+            role: config.role_arn.clone().map(|arn| AssumedRole { arn, external_id: config.external_id.clone() }),
         };
         let (http_client, proxies) = environment.http_client();
         Ok(Signer {

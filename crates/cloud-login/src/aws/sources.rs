@@ -11,21 +11,21 @@ use crate::aws::Error;
 
 /// The credential settings of a configuration. The default leaves everything to the environment.
 #[derive(Clone, Debug, Default)]
-pub struct Identity {
+pub struct AwsIdentity {
     pub keys: Option<Credential>,
     /// A profile of `~/.aws/config` or `~/.aws/credentials`.
     pub profile: Option<String>,
     /// A role to assume with the credentials that were found.
-    pub role: Option<Role>,
+    pub role: Option<AssumedRole>,
 }
 
 #[derive(Clone, Debug)]
-pub struct Role {
+pub struct AssumedRole {
     pub arn: String,
     pub external_id: Option<String>,
 }
 
-impl Identity {
+impl AwsIdentity {
     pub(crate) fn shared_config(&self) -> SharedConfig {
         self.profile.iter().fold(SharedConfig::new(), |shared, profile| shared.with_profile(profile))
     }
@@ -59,7 +59,7 @@ impl Identity {
     }
 }
 
-impl Role {
+impl AssumedRole {
     async fn assume(&self, context: &Context, region: &str, with: &Credential) -> reqsign::Result<Option<Credential>> {
         let keys = StaticCredentialProvider::new(&with.access_key_id, &with.secret_access_key);
         let keys = with.session_token.iter().fold(keys, |keys, token| keys.with_session_token(token));
@@ -88,7 +88,7 @@ async fn of_profile(context: &Context, region: &str, profile: &Profile) -> Resul
             _ => ProfileCredentialProvider::new().with_profile(name).provide_credential(context).await?,
         };
         let source = source.ok_or_else(|| Error::Profile(name.to_owned()))?;
-        let role = Role { arn: arn.to_owned(), external_id: profile.get("external_id").map(str::to_owned) };
+        let role = AssumedRole { arn: arn.to_owned(), external_id: profile.get("external_id").map(str::to_owned) };
         return Ok(role.assume(context, region, &source).await?);
     }
     let files = DefaultCredentialProvider::builder().no_env().no_web_identity().no_process().no_ecs().no_imds();

@@ -9,7 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 
-use crate::aws::{Credentials, Environment, Identity, Role};
+use crate::aws::{AssumedRole, AwsEnvironment, AwsIdentity, Credentials};
 
 const ROLE: &str = "arn:aws:iam::123456789012:role/other";
 
@@ -49,20 +49,20 @@ impl Machine {
         path.to_str().unwrap().to_owned()
     }
 
-    fn credentials(&self, identity: Identity, variables: &[(&str, &str)]) -> Credentials {
+    fn credentials(&self, identity: AwsIdentity, variables: &[(&str, &str)]) -> Credentials {
         let always = [
             ("HOME", self.home.path().to_str().unwrap()),
             ("AWS_EC2_METADATA_SERVICE_ENDPOINT", &self.url),
             ("AWS_ENDPOINT_URL_STS", &self.url),
         ];
         let variable = |name: &str| always.iter().chain(variables).find(|(of, _)| *of == name).map(|v| v.1.to_owned());
-        let environment = Environment::read(&variable);
+        let environment = AwsEnvironment::read(&variable);
         let (http_client, proxies) = environment.http_client();
         Credentials::new(identity, &environment, &http_client, &proxies).unwrap()
     }
 
     /// The id of the key, or the error.
-    async fn key(&self, identity: Identity, variables: &[(&str, &str)]) -> String {
+    async fn key(&self, identity: AwsIdentity, variables: &[(&str, &str)]) -> String {
         let found = self.credentials(identity, variables).current("eu-west-1").await;
         found.map_or_else(|error| error.to_string(), |credential| credential.access_key_id)
     }
@@ -72,8 +72,8 @@ fn keys(profile: &str, id: &str) -> String {
     format!("[{profile}]\naws_access_key_id = {id}\naws_secret_access_key=s=1 \n")
 }
 
-fn profile(name: &str) -> Identity {
-    Identity { profile: Some(name.to_owned()), ..Identity::default() }
+fn profile(name: &str) -> AwsIdentity {
+    AwsIdentity { profile: Some(name.to_owned()), ..AwsIdentity::default() }
 }
 
 async fn serve(mut stream: TcpStream, seen: &Mutex<Vec<String>>) {
@@ -132,7 +132,7 @@ async fn credentials_come_from_the_first_source_that_is_configured() {
         (&[("AWS_EC2_METADATA_DISABLED", "true")], "no AWS credentials"),
     ];
     for (variables, expected) in cases {
-        let found = machine.key(Identity::default(), variables).await;
+        let found = machine.key(AwsIdentity::default(), variables).await;
         assert!(found.starts_with(expected) || found.contains(&format!(": {expected}")), "{variables:?}: {found}");
     }
 }
@@ -154,8 +154,8 @@ async fn a_profile_never_silently_becomes_the_role_of_the_instance() {
 #[tokio::test]
 async fn a_role_is_assumed_once_in_its_partition() {
     let machine = Machine::start().await;
-    let role = Role { arn: ROLE.replace(":aws:", ":aws-cn:"), external_id: Some("outside".to_owned()) };
-    let credentials = machine.credentials(Identity { role: Some(role), ..profile("keys") }, &[]);
+    let role = AssumedRole { arn: ROLE.replace(":aws:", ":aws-cn:"), external_id: Some("outside".to_owned()) };
+    let credentials = machine.credentials(AwsIdentity { role: Some(role), ..profile("keys") }, &[]);
     assert_eq!(credentials.current("cn-north-1").await.unwrap().access_key_id, "ASIAROLE000000000000");
     skip(Duration::from_secs(61)).await;
     credentials.current("cn-north-1").await.unwrap();
@@ -190,16 +190,18 @@ async fn the_region_comes_from_variable_profile_or_instance() {
     };
     assert_eq!(region(profile("regional"), &[("AWS_DEFAULT_REGION", "us-east-2")]).await, "us-east-2");
     assert_eq!(region(profile("regional"), &[]).await, "cn-north-1");
-    assert!(region(Identity::default(), &[("AWS_EC2_METADATA_DISABLED", "true")]).await.starts_with("no AWS region"));
+    assert!(
+        region(AwsIdentity::default(), &[("AWS_EC2_METADATA_DISABLED", "true")]).await.starts_with("no AWS region")
+    );
     assert!(machine.requests.lock().is_empty());
-    assert_eq!(region(Identity::default(), &[]).await, "eu-instance-1");
+    assert_eq!(region(AwsIdentity::default(), &[]).await, "eu-instance-1");
 }
 
 #[test]
 fn endpoints_are_those_of_the_partition() {
-    let plain = Environment::read(&|_| None);
+    let plain = AwsEnvironment::read(&|_| None);
     assert_eq!(plain.endpoint("ec2", "eu-west-1"), "https://ec2.eu-west-1.amazonaws.com");
     assert_eq!(plain.endpoint("ec2", "cn-north-1"), "https://ec2.cn-north-1.amazonaws.com.cn");
-    let custom = Environment::read(&|name| (name == "AWS_ENDPOINT_URL_EC2").then(|| "http://ec2".to_owned()));
+    let custom = AwsEnvironment::read(&|name| (name == "AWS_ENDPOINT_URL_EC2").then(|| "http://ec2".to_owned()));
     assert_eq!(custom.endpoint("ec2", "cn-north-1"), "http://ec2");
 }

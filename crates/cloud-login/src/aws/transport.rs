@@ -11,7 +11,7 @@ use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
 use hyper::{Request, Response};
 use reqsign::{CommandExecute, CommandOutput, Context, Error, FileRead, HttpSend, Result, RustCryptoProvider};
 
-use crate::aws::Environment;
+use crate::aws::AwsEnvironment;
 
 /// Maximum size of a response, to protect memory. Credentials have a few kilobytes.
 const RESPONSE_BYTES_MAX: usize = 1 << 20;
@@ -32,7 +32,7 @@ pub(crate) struct Transport {
 impl Transport {
     /// Takes TLS settings and proxy from `http_client`.
     pub(crate) fn new(
-        environment: &Environment,
+        environment: &AwsEnvironment,
         http_client: &HttpClientConfig,
         proxies: &EnvironmentProxy,
     ) -> std::result::Result<Transport, UnsupportedOption> {

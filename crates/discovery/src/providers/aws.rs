@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use cloud_login::aws::{Credentials, Environment, Error};
+use cloud_login::aws::{AwsEnvironment, Credentials, Error};
 use config::Ec2Discovery;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -30,7 +30,7 @@ pub(super) struct Aws<'a> {
     pub(super) refresh: &'a Refresh<'a>,
     pub(super) region: String,
     endpoint: &'a str,
-    environment: &'a Environment,
+    environment: &'a AwsEnvironment,
     credentials: &'a Credentials,
 }
 
@@ -38,7 +38,7 @@ impl<'a> Aws<'a> {
     pub(super) async fn new(
         refresh: &'a Refresh<'a>,
         access: &'a Ec2Discovery,
-        login: Option<&'a (Environment, Credentials)>,
+        login: Option<&'a (AwsEnvironment, Credentials)>,
     ) -> Result<Aws<'a>> {
         let (environment, credentials) = login.ok_or(Error::NotFound)?;
         let region = if access.region.is_empty() { credentials.region().await? } else { access.region.clone() };

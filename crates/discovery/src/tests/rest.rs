@@ -23,7 +23,7 @@ impl Mock {
         let case = super::read_json(&harness::checkout().join(format!("crates/discovery/src/tests/rest/{name}.json")));
         let server = Http::start(case["exchanges"].as_array().unwrap().clone()).await;
         let address = &server.address;
-        let logins = cloud_login::Environment::read(&|name| match name {
+        let logins = cloud_login::LoginEnvironment::read(&|name| match name {
             "AZURE_AUTHORITY_HOST" | "AZURE_RESOURCE_MANAGER_ENDPOINT" => Some(format!("http://{address}/")),
             "CLOUDSDK_API_ENDPOINT_OVERRIDES_COMPUTE" => Some(format!("http://{address}/compute/v1/")),
             "GCE_METADATA_HOST" => Some(address.clone()),
@@ -34,7 +34,7 @@ impl Mock {
             mechanism,
             case,
             server,
-            dependencies: Dependencies { logins, aws: Some(cloud_login::aws::Environment::default()), ..quick() },
+            dependencies: Dependencies { logins, aws: Some(cloud_login::aws::AwsEnvironment::default()), ..quick() },
         }
     }
 

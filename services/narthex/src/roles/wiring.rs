@@ -43,7 +43,7 @@ pub(crate) fn writer_reloader(reloaders: Reloaders, writer: &Arc<Writer>) -> Rel
 }
 
 pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {
-    let logins = cloud_login::Environment::read(&environment::variable);
+    let logins = cloud_login::LoginEnvironment::read(&environment::variable);
     Arc::new(HttpTransport { environment: environment::proxies(), user_agent: environment::user_agent(), logins })
 }
 
