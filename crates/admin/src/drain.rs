@@ -151,7 +151,7 @@ fn has_left(map: &ClusterMap, replica: &Replica) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Command, GenerationNumber};
+    use cluster::{ClusterCommand, GenerationNumber};
     use proto::v1::MemberStatus;
 
     use super::*;
@@ -171,8 +171,8 @@ mod tests {
         let mut cluster = TestCluster::new("a@z1 b@z2 c@z3 d@z1", 3);
         let group = GroupId(0);
         let seen = GenerationNumber::FIRST;
-        cluster.apply(&Command::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("d") });
-        cluster.apply(&Command::ReportFilled { group, seen: GenerationNumber(2), replica: replica("d") });
+        cluster.apply(&ClusterCommand::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("d") });
+        cluster.apply(&ClusterCommand::ReportFilled { group, seen: GenerationNumber(2), replica: replica("d") });
         let check = |cluster: &TestCluster, expected: Option<&str>| {
             assert_eq!(missing_copies(&cluster.snapshot(), group).as_deref(), expected);
         };

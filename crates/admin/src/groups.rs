@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use cluster::{ClusterMap, Failover, GroupDrain, GroupId, moves};
+use cluster::{ClusterMap, FailoverRecord, GroupDrain, GroupId, moves};
 use model::{TimestampMs, date};
 use process::clock;
 use proto::v1::{DrainRequest, Replication};
@@ -105,7 +105,7 @@ pub(crate) fn lines(map: &ClusterMap, replication: &Replication, now: TimestampM
 
 /// The current failover, or which groups could fail over. Empty in a cluster with one group, and under an older leader.
 fn failover_lines(map: &ClusterMap, replication: &Replication) -> Vec<String> {
-    if let Some(Failover { group, survivor, substitutes, since, .. }) = map.failover() {
+    if let Some(FailoverRecord { group, survivor, substitutes, since, .. }) = map.failover() {
         let since = date::format(*since);
         let substitutes = group_names(substitutes.iter().map(|group| group.0));
         return vec![format!(
@@ -134,7 +134,8 @@ fn group_names(groups: impl ExactSizeIterator<Item = u32>) -> String {
 #[cfg(test)]
 mod tests {
     use cluster::{
-        Address, ClusterId, Command, Feature, HomeStep, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
+        Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Feature, HomeStep, Incarnation, NodeId, Replica,
+        ReplicatedState, Role, Roles, Zone,
     };
     use model::{PartitionId, TenantId};
     use proto::v1::{GroupLoad, Load, MemberReport, MemberStatus};
@@ -142,39 +143,44 @@ mod tests {
     use super::*;
 
     /// Two groups of one ingester each. The second one owns the two last of four partitions.
-    fn two_groups() -> State {
-        let mut state = State::default();
-        let mut apply = |command: Command| decide(&mut state, &command);
+    fn two_groups() -> ReplicatedState {
+        let mut state = ReplicatedState::default();
+        let mut apply = |command: ClusterCommand| decide(&mut state, &command);
         let cluster = ClusterId(1);
         let partition_count = 4;
-        apply(Command::CreateCluster { cluster, partition_count, replication_factor: 1, bootstrap_ingesters: 2 });
+        apply(ClusterCommand::CreateCluster {
+            cluster,
+            partition_count,
+            replication_factor: 1,
+            bootstrap_ingesters: 2,
+        });
         for (number, name) in (0..).zip(["a", "b"]) {
             let node = NodeId::new(name).unwrap();
             let incarnation = Incarnation(1);
             let zone = Zone::new("z").unwrap();
             let roles = Roles::one(Role::Ingester);
             let address = Address::new("h:1").unwrap();
-            apply(Command::Join { node: node.clone(), roles, zone, address, incarnation });
+            apply(ClusterCommand::Join { node: node.clone(), roles, zone, address, incarnation });
             let members = vec![Replica { node, incarnation }];
-            apply(Command::CreateGroup { group: GroupId(number), members });
+            apply(ClusterCommand::CreateGroup { group: GroupId(number), members });
         }
         let owners = (0..4).map(|p| (PartitionId(p), GroupId(p / 2))).collect();
-        apply(Command::PlacePartitions { owners });
+        apply(ClusterCommand::PlacePartitions { owners });
         let seen = state.map().version();
-        decide(&mut state, &Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+        decide(&mut state, &ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
         state
     }
 
-    fn decide(state: &mut State, command: &Command) {
+    fn decide(state: &mut ReplicatedState, command: &ClusterCommand) {
         let outcome = state.apply(state.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     #[test]
     fn the_status_shows_homes_and_a_drain_that_waits_for_them() {
         let mut state = two_groups();
         let seen = state.map().version();
-        decide(&mut state, &Command::EnableFeature { feature: Feature::Homes, seen });
+        decide(&mut state, &ClusterCommand::EnableFeature { feature: Feature::Homes, seen });
         let group = GroupId(1);
         let since = TimestampMs(1);
         let home = |name: char, group| (TenantId::new(&name.to_string()).unwrap(), vec![group]);
@@ -185,7 +191,7 @@ mod tests {
             HomeStep::Announce(vec![home('a', GroupId(0))]),
         ] {
             let seen = state.map().homes().version();
-            decide(&mut state, &Command::ChangeHomes { seen, step });
+            decide(&mut state, &ClusterCommand::ChangeHomes { seen, step });
         }
         let load = |group, share| GroupLoad { group, share: Some(share), ..GroupLoad::default() };
         let load = Load { roles: Vec::new(), groups: vec![load(0, 0.9), load(1, 0.25)] };
@@ -203,9 +209,9 @@ mod tests {
             serde_json::json!({"tenant": "a", "groups": [1], "nextGroups": [0], "formerGroups": [0], "share": 0.25});
         assert_eq!(data["homes"][0], expected);
 
-        decide(&mut state, &Command::DrainGroup { group, drains: true });
+        decide(&mut state, &ClusterCommand::DrainGroup { group, drains: true });
         let owners = vec![(PartitionId(2), GroupId(0)), (PartitionId(3), GroupId(0))];
-        decide(&mut state, &Command::MovePartitions { since, owners });
+        decide(&mut state, &ClusterCommand::MovePartitions { since, owners });
         assert_eq!(lines(state.map(), &replication, since), ["group 1: 13 homes of tenants have not moved yet"]);
     }
 
@@ -216,14 +222,14 @@ mod tests {
         let since = TimestampMs(7_200_000);
         let mut replication = Replication::default();
         let before = since - model::DurationMs(1);
-        let check = |state: &State, replication: &Replication, now, expected: &[&str]| {
+        let check = |state: &ReplicatedState, replication: &Replication, now, expected: &[&str]| {
             assert_eq!(lines(state.map(), replication, now), expected);
         };
         check(&state, &replication, before, &[]);
-        decide(&mut state, &Command::DrainGroup { group, drains: true });
+        decide(&mut state, &ClusterCommand::DrainGroup { group, drains: true });
         check(&state, &replication, before, &["group 1: 2 partitions have no other group yet"]);
         let owners = vec![(PartitionId(2), GroupId(0)), (PartitionId(3), GroupId(0))];
-        decide(&mut state, &Command::MovePartitions { since, owners });
+        decide(&mut state, &ClusterCommand::MovePartitions { since, owners });
         let moving = "2 partitions move from group 1 to group 0 until 1970-01-01T02:00:00Z";
         let moved = "group 1: all partitions have another group from 1970-01-01T02:00:00Z on";
         check(&state, &replication, before, &[moving, moved]);
@@ -233,7 +239,7 @@ mod tests {
         let waits = "group 1: owns nothing any more; waits until its samples are in blocks, which are complete until \
                      1970-01-01T01:00:00Z";
         check(&state, &replication, since, &[waits]);
-        decide(&mut state, &Command::ForgetOwners { group, before: since });
+        decide(&mut state, &ClusterCommand::ForgetOwners { group, before: since });
         check(&state, &replication, since, &[]);
         assert_eq!(switched_off(state.map(), group), "group 1 is empty: b can be switched off");
 
@@ -242,8 +248,11 @@ mod tests {
         let zone = Zone::new("z").unwrap();
         let roles = Roles::one(Role::Ingester);
         let address = Address::new("h:1").unwrap();
-        decide(&mut state, &Command::Join { node: node.clone(), roles, zone, address, incarnation });
-        decide(&mut state, &Command::CreateGroup { group: GroupId(2), members: vec![Replica { node, incarnation }] });
+        decide(&mut state, &ClusterCommand::Join { node: node.clone(), roles, zone, address, incarnation });
+        decide(
+            &mut state,
+            &ClusterCommand::CreateGroup { group: GroupId(2), members: vec![Replica { node, incarnation }] },
+        );
         assert_eq!(switched_off(state.map(), group), "group 1 is empty, and its machines are in other groups");
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Feature, Group, Node, NodeId, NodeState, ProgramVersion, Replica, Role, Roles};
+use cluster::{BinaryVersion, ClusterMap, Feature, Group, Node, NodeId, NodeState, Replica, Role, Roles};
 use membership::{
     Follower, Machine, MapSource as _, add_compactors, add_machines, add_replication, decode_problems, machines,
     map_as_json, problems_as_json,
@@ -204,7 +204,7 @@ fn formats(compactors: &[CompactorReport]) -> String {
 fn versions(map: &ClusterMap) -> String {
     let mut by_version = BTreeMap::<&str, Vec<&str>>::new();
     for (id, _) in map.nodes().filter(|(_, node)| node.state != NodeState::Left) {
-        by_version.entry(map.version_of(id).map_or("unknown", ProgramVersion::as_str)).or_default().push(id.as_str());
+        by_version.entry(map.version_of(id).map_or("unknown", BinaryVersion::as_str)).or_default().push(id.as_str());
     }
     let nodes = |names: &[&str]| if by_version.len() > 1 { names.join(", ") } else { "all nodes".to_owned() };
     let lines = by_version.iter().map(|(version, names)| format!("version {version}: {}\n", nodes(names)));
@@ -303,7 +303,10 @@ fn progress(status: &MemberStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, Command, GenerationNumber, Incarnation, Outcome, Roles, State, Zone};
+    use cluster::{
+        Address, ClusterCommand, ClusterCommandOutcome, ClusterId, GenerationNumber, Incarnation, ReplicatedState,
+        Roles, Zone,
+    };
     use proto::v1::{CompactorStatus, FormatStatus, MemberReport};
 
     use cluster::GroupId;
@@ -317,14 +320,14 @@ mod tests {
     #[test]
     fn the_table_has_a_wiped_ingester_once_and_the_nodes_of_all_roles() {
         let mut cluster = crate::test_cluster::TestCluster::new("a@z1 b@z2", 2);
-        cluster.apply(&Command::EnableFeature {
+        cluster.apply(&ClusterCommand::EnableFeature {
             feature: Feature::MemberReplacement,
             seen: cluster.snapshot().map.version(),
         });
         cluster.join("a", "z1", Role::Ingester, 2);
         let joining = Replica { incarnation: Incarnation(2), ..replica("a") };
         let seen = GenerationNumber::FIRST;
-        cluster.apply(&Command::ReplaceMember { group: GroupId(0), seen, leaving: replica("a"), joining });
+        cluster.apply(&ClusterCommand::ReplaceMember { group: GroupId(0), seen, leaving: replica("a"), joining });
         for (name, role) in [("store-1", Role::Store), ("store-2", Role::Store), ("ruler-1", Role::Ruler)] {
             cluster.join(name, "z1", role, 1);
         }
@@ -363,12 +366,12 @@ mod tests {
 
     #[test]
     fn the_table_shows_members_spares_and_what_waits() {
-        let mut state = State::default();
-        let mut apply = |command: Command| {
+        let mut state = ReplicatedState::default();
+        let mut apply = |command: ClusterCommand| {
             let outcome = state.apply(state.applied() + 1, &command);
-            assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+            assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
         };
-        apply(Command::CreateCluster {
+        apply(ClusterCommand::CreateCluster {
             cluster: ClusterId(1),
             partition_count: 4,
             replication_factor: 2,
@@ -379,15 +382,15 @@ mod tests {
             let zone = Zone::new(zone).unwrap();
             let roles = Roles::one(Role::Ingester);
             let address = Address::new("h:1").unwrap();
-            apply(Command::Join { node, roles, zone, address, incarnation });
+            apply(ClusterCommand::Join { node, roles, zone, address, incarnation });
         }
         let group = GroupId(0);
-        apply(Command::CreateGroup { group, members: vec![replica("ingester-1"), replica("ingester-2")] });
+        apply(ClusterCommand::CreateGroup { group, members: vec![replica("ingester-1"), replica("ingester-2")] });
         let leaving = replica("ingester-1");
         let joining = replica("ingester-3");
-        apply(Command::ReplaceMember { group, seen: GenerationNumber::FIRST, leaving, joining });
+        apply(ClusterCommand::ReplaceMember { group, seen: GenerationNumber::FIRST, leaving, joining });
         let Replica { node, incarnation } = replica("ingester-1");
-        apply(Command::SetNodeState { node, incarnation, state: NodeState::Lost });
+        apply(ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Lost });
         let report = |node: &str, status| MemberReport { node: node.into(), incarnation: 1, status: Some(status) };
         let copying = MemberStatus { copies_from: "ingester-2".into(), copied_percent: 35, ..Default::default() };
         let members = vec![
@@ -422,7 +425,7 @@ version unknown: all nodes
         assert_eq!(data["members"][0]["repaired"], true);
 
         let Replica { node, incarnation } = replica("ingester-2");
-        state.apply(state.applied() + 1, &Command::SetNodeState { node, incarnation, state: NodeState::Down });
+        state.apply(state.applied() + 1, &ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
         let table = as_table(&ClusterSnapshot { map: std::sync::Arc::new(state.map().clone()), ..snapshot });
         assert!(table.contains("ingester-2  z2    down   unknown"), "{table}");
     }

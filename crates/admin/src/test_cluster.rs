@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use cluster::{
-    Address, ClusterId, Command, GroupId, Incarnation, NodeId, NodeState, Outcome, Replica, Role, Roles, State, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, GroupId, Incarnation, NodeId, NodeState, Replica,
+    ReplicatedState, Role, Roles, Zone,
 };
 use proto::v1::{MemberReport, MemberStatus, Replication};
 
@@ -11,7 +12,7 @@ use crate::ingesters::ClusterSnapshot;
 
 #[derive(Default)]
 pub(crate) struct TestCluster {
-    state: State,
+    state: ReplicatedState,
     replication: Replication,
 }
 
@@ -26,24 +27,29 @@ impl TestCluster {
         let mut test = TestCluster::default();
         let cluster = ClusterId(1);
         let bootstrap_ingesters = replication_factor.into();
-        test.apply(&Command::CreateCluster { cluster, partition_count: 4, replication_factor, bootstrap_ingesters });
+        test.apply(&ClusterCommand::CreateCluster {
+            cluster,
+            partition_count: 4,
+            replication_factor,
+            bootstrap_ingesters,
+        });
         let mut members = Vec::new();
         for (name, zone) in ingesters.split(' ').map(|ingester| ingester.split_once('@').unwrap()) {
             test.join(name, zone, Role::Ingester, 1);
             members.push(replica(name));
         }
         members.truncate(replication_factor.into());
-        test.apply(&Command::CreateGroup { group: GroupId(0), members });
+        test.apply(&ClusterCommand::CreateGroup { group: GroupId(0), members });
         test
     }
 
-    pub(crate) fn apply(&mut self, command: &Command) {
+    pub(crate) fn apply(&mut self, command: &ClusterCommand) {
         let outcome = self.state.apply(self.state.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub(crate) fn join(&mut self, name: &str, zone: &str, role: Role, incarnation: u64) {
-        self.apply(&Command::Join {
+        self.apply(&ClusterCommand::Join {
             node: replica(name).node,
             roles: Roles::one(role),
             zone: Zone::new(zone).unwrap(),
@@ -54,7 +60,7 @@ impl TestCluster {
 
     pub(crate) fn set(&mut self, name: &str, state: NodeState) {
         let Replica { node, incarnation } = replica(name);
-        self.apply(&Command::SetNodeState { node, incarnation, state });
+        self.apply(&ClusterCommand::SetNodeState { node, incarnation, state });
     }
 
     pub(crate) fn report(&mut self, name: &str, status: MemberStatus) {

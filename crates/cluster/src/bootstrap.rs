@@ -7,7 +7,7 @@
 use model::PartitionId;
 
 use crate::{
-    Address, ClusterId, ClusterMap, Command, Features, GenerationNumber, Group, GroupId, Incarnation, NodeId,
+    Address, ClusterCommand, ClusterId, ClusterMap, Features, GenerationNumber, Group, GroupId, Incarnation, NodeId,
     NodeState, Replica, Roles, Zone,
 };
 
@@ -32,11 +32,11 @@ pub struct SingleNode {
 ///
 /// A new data directory starts a new generation. Its member is filled at once, because there is no other member to copy
 /// from. The caller records a hole for the lost directory.
-pub fn next_step(map: &ClusterMap, single: &SingleNode) -> Option<Command> {
+pub fn next_step(map: &ClusterMap, single: &SingleNode) -> Option<ClusterCommand> {
     if map.cluster().is_none() {
         let cluster = single.cluster;
         let partition_count = single.partition_count;
-        return Some(Command::CreateCluster {
+        return Some(ClusterCommand::CreateCluster {
             cluster,
             partition_count,
             replication_factor: 1,
@@ -52,35 +52,35 @@ pub fn next_step(map: &ClusterMap, single: &SingleNode) -> Option<Command> {
         same && n.roles == Roles::ALL && n.state == NodeState::Up
     });
     if !recorded {
-        return Some(Command::Join { node, roles: Roles::ALL, zone, address, incarnation });
+        return Some(ClusterCommand::Join { node, roles: Roles::ALL, zone, address, incarnation });
     }
     let Some(group) = map.group(GroupId(0)) else {
-        return Some(Command::CreateGroup { group: GroupId(0), members: vec![replica] });
+        return Some(ClusterCommand::CreateGroup { group: GroupId(0), members: vec![replica] });
     };
     follow_directory(group, &replica).or_else(|| place_partitions(map)).or_else(|| enable_feature(map, single.features))
 }
 
 /// Replaces the only member if the node has a new data directory.
-fn follow_directory(group: &Group, replica: &Replica) -> Option<Command> {
+fn follow_directory(group: &Group, replica: &Replica) -> Option<ClusterCommand> {
     let newest = group.newest();
     let seen: GenerationNumber = newest.number;
     let member = newest.members.first()?;
     if member.replica != *replica {
         let leaving = member.replica.clone();
         let joining = replica.clone();
-        return Some(Command::ReplaceMember { group: group.id(), seen, leaving, joining });
+        return Some(ClusterCommand::ReplaceMember { group: group.id(), seen, leaving, joining });
     }
-    (!member.filled).then(|| Command::ReportFilled { group: group.id(), seen, replica: replica.clone() })
+    (!member.filled).then(|| ClusterCommand::ReportFilled { group: group.id(), seen, replica: replica.clone() })
 }
 
-fn place_partitions(map: &ClusterMap) -> Option<Command> {
+fn place_partitions(map: &ClusterMap) -> Option<ClusterCommand> {
     let owners: Vec<(PartitionId, GroupId)> = map.unplaced().map(|partition| (partition, GroupId(0))).collect();
-    (!owners.is_empty()).then_some(Command::PlacePartitions { owners })
+    (!owners.is_empty()).then_some(ClusterCommand::PlacePartitions { owners })
 }
 
-fn enable_feature(map: &ClusterMap, wanted: Features) -> Option<Command> {
+fn enable_feature(map: &ClusterMap, wanted: Features) -> Option<ClusterCommand> {
     let missing = wanted.except(map.features()).iter().next();
-    missing.map(|feature| Command::EnableFeature { feature, seen: map.version() })
+    missing.map(|feature| ClusterCommand::EnableFeature { feature, seen: map.version() })
 }
 
 #[cfg(test)]
@@ -88,7 +88,7 @@ mod tests {
     use model::{SeriesId, TenantId, TimestampMs};
 
     use super::*;
-    use crate::{Feature, Outcome, State, owner};
+    use crate::{ClusterCommandOutcome, Feature, ReplicatedState, owner};
 
     fn single(incarnation: u64, address: &str) -> SingleNode {
         SingleNode {
@@ -103,11 +103,11 @@ mod tests {
     }
 
     /// Applies the steps until there are none. Each must change something.
-    fn settle(state: &mut State, single: &SingleNode) -> Vec<String> {
+    fn settle(state: &mut ReplicatedState, single: &SingleNode) -> Vec<String> {
         let mut steps = Vec::new();
         while let Some(command) = next_step(state.map(), single) {
             let outcome = state.apply(state.applied() + 1, &command);
-            assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+            assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
             steps.push(command.to_string());
         }
         steps
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn one_node_becomes_a_cluster_that_owns_everything() {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         let steps = settle(&mut state, &single(1, "a:1"));
         assert_eq!(steps.len(), 4, "{steps:?}");
         let map = state.map();
@@ -129,7 +129,7 @@ mod tests {
 
     #[test]
     fn features_are_enabled_when_they_are_needed() {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         settle(&mut state, &single(1, "a:1"));
         assert!(state.map().features().is_empty());
         let features = Features::default().with(Feature::Rules);
@@ -140,10 +140,10 @@ mod tests {
 
     #[test]
     fn a_crash_between_two_steps_does_no_harm() {
-        let mut whole = State::default();
+        let mut whole = ReplicatedState::default();
         settle(&mut whole, &single(1, "a:1"));
         for steps_before in 0..4 {
-            let mut state = State::default();
+            let mut state = ReplicatedState::default();
             for index in 1..=steps_before {
                 let command = next_step(state.map(), &single(1, "a:1")).unwrap();
                 state.apply(index, &command);
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_restart_changes_what_changed_and_nothing_else() {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         settle(&mut state, &single(1, "a:1"));
         assert_eq!(settle(&mut state, &single(1, "a:1")), Vec::<String>::new());
         assert_eq!(settle(&mut state, &single(1, "b:2")).len(), 1);

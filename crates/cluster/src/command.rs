@@ -14,14 +14,14 @@ use crate::pairs::{PairChange, get_changes, put_changes};
 use crate::rule_groups::{get_commit, get_report, put_commit, put_report};
 use crate::stored_rules::{get_definition, get_name};
 use crate::{
-    Address, ClusterId, ClusterMap, Deletion, Failover, Feature, GenerationNumber, Group, GroupId, Hole, HomeStep,
-    Incarnation, Learner, MapVersion, NewRuleGroup, NodeId, NodeState, ProgramVersion, Replica, Roles, RuleGroupCommit,
+    Address, BinaryVersion, ClusterId, ClusterMap, Deletion, FailoverRecord, Feature, GenerationNumber, Group, GroupId,
+    Hole, HomeStep, Incarnation, Learner, MapVersion, NewRuleGroup, NodeId, NodeState, Replica, Roles, RuleGroupCommit,
     RuleGroups, RulerReport, Zone,
 };
 
 /// A decision to replicate. It contains all random ids and times, so that applying it is deterministic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
+pub enum ClusterCommand {
     /// Creates the cluster. Once only.
     CreateCluster {
         /// Random.
@@ -100,7 +100,7 @@ pub enum Command {
         node: NodeId,
         /// The data directory that the command applies to. A node with another directory is not affected.
         incarnation: Incarnation,
-        version: ProgramVersion,
+        version: BinaryVersion,
     },
     /// A user creates or replaces a rule group. Belongs to [`Feature::Rules`]. With a named tenant or a limit it also needs
     /// [`Feature::Tenants`], as the other commands about rules do with a named tenant.
@@ -166,7 +166,7 @@ pub enum Command {
         step: HomeStep,
     },
     /// Reroutes the writes of a group. This command and the next belong to [`Feature::GroupFailover`].
-    FailOver(Failover),
+    FailOver(FailoverRecord),
     /// The group takes its writes again.
     EndFailover { group: GroupId, at: TimestampMs },
 }
@@ -184,55 +184,55 @@ const _: () = assert!(RuleGroups::GROUPS_MAX * 8 + 1024 < COMMAND_BYTES_MAX);
 
 const VERSION: u8 = 1;
 
-impl Command {
+impl ClusterCommand {
     /// The feature that must be enabled before this command may be in the Raft log. `None` if all binaries can read it.
     pub fn feature(&self) -> Option<Feature> {
         match self {
-            Command::CreateCluster { .. }
-            | Command::Join { .. }
-            | Command::SetNodeState { .. }
-            | Command::CreateGroup { .. }
-            | Command::ReplaceMember { .. }
-            | Command::ReportFilled { .. }
-            | Command::PlacePartitions { .. }
-            | Command::RecordHole(_) => None,
+            ClusterCommand::CreateCluster { .. }
+            | ClusterCommand::Join { .. }
+            | ClusterCommand::SetNodeState { .. }
+            | ClusterCommand::CreateGroup { .. }
+            | ClusterCommand::ReplaceMember { .. }
+            | ClusterCommand::ReportFilled { .. }
+            | ClusterCommand::PlacePartitions { .. }
+            | ClusterCommand::RecordHole(_) => None,
             // This command enables features. The leader has checked that all nodes can read it.
-            Command::EnableFeature { .. } => None,
-            Command::RecordVersion { .. } => Some(Feature::NodeVersions),
-            Command::RecoverGroup { .. } | Command::RestoreMap(_) => Some(Feature::MemberReplacement),
-            Command::SetRuleGroup(group) if group.needs_tenants() => Some(Feature::Tenants),
-            Command::DeleteRuleGroups { tenant, .. } | Command::CommitRuleGroups { tenant, .. }
+            ClusterCommand::EnableFeature { .. } => None,
+            ClusterCommand::RecordVersion { .. } => Some(Feature::NodeVersions),
+            ClusterCommand::RecoverGroup { .. } | ClusterCommand::RestoreMap(_) => Some(Feature::MemberReplacement),
+            ClusterCommand::SetRuleGroup(group) if group.needs_tenants() => Some(Feature::Tenants),
+            ClusterCommand::DeleteRuleGroups { tenant, .. } | ClusterCommand::CommitRuleGroups { tenant, .. }
                 if !tenant.is_anonymous() =>
             {
                 Some(Feature::Tenants)
             }
-            Command::SetRuleGroup(_)
-            | Command::DeleteRuleGroups { .. }
-            | Command::ReportRuleGroups { .. }
-            | Command::CommitRuleGroups { .. } => Some(Feature::Rules),
-            Command::DeleteSeries(deletion) => Some(deletion.feature()),
-            Command::ForgetDeletions { .. } => Some(Feature::Compaction),
-            Command::MovePartitions { .. } | Command::DrainGroup { .. } | Command::ForgetOwners { .. } => {
-                Some(Feature::PartitionMoves)
-            }
-            Command::SetLearner { .. } | Command::DrainNode { .. } => Some(Feature::Learners),
-            Command::ChangePairs(_) => Some(Feature::HaPairs),
-            Command::RecordTakeover(_) => Some(Feature::Takeover),
-            Command::ChangeHomes { .. } => Some(Feature::Homes),
-            Command::FailOver(_) | Command::EndFailover { .. } => Some(Feature::GroupFailover),
+            ClusterCommand::SetRuleGroup(_)
+            | ClusterCommand::DeleteRuleGroups { .. }
+            | ClusterCommand::ReportRuleGroups { .. }
+            | ClusterCommand::CommitRuleGroups { .. } => Some(Feature::Rules),
+            ClusterCommand::DeleteSeries(deletion) => Some(deletion.feature()),
+            ClusterCommand::ForgetDeletions { .. } => Some(Feature::Compaction),
+            ClusterCommand::MovePartitions { .. }
+            | ClusterCommand::DrainGroup { .. }
+            | ClusterCommand::ForgetOwners { .. } => Some(Feature::PartitionMoves),
+            ClusterCommand::SetLearner { .. } | ClusterCommand::DrainNode { .. } => Some(Feature::Learners),
+            ClusterCommand::ChangePairs(_) => Some(Feature::HaPairs),
+            ClusterCommand::RecordTakeover(_) => Some(Feature::Takeover),
+            ClusterCommand::ChangeHomes { .. } => Some(Feature::Homes),
+            ClusterCommand::FailOver(_) | ClusterCommand::EndFailover { .. } => Some(Feature::GroupFailover),
         }
     }
 
     /// Maximum size of the encoded command.
     pub fn bytes_max(&self) -> usize {
-        if matches!(self, Command::RestoreMap(_)) { MAP_COMMAND_BYTES_MAX } else { COMMAND_BYTES_MAX }
+        if matches!(self, ClusterCommand::RestoreMap(_)) { MAP_COMMAND_BYTES_MAX } else { COMMAND_BYTES_MAX }
     }
 
     /// Encodes the command for the Raft log.
     pub fn encode(&self) -> Vec<u8> {
         let mut e = Encoder::new(VERSION);
         match self {
-            Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters } => {
+            ClusterCommand::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters } => {
                 // Kind 0, the oldest, waits for the ingesters of one group.
                 let one_group = *bootstrap_ingesters == u32::from(*replication_factor);
                 e.u8(if one_group { 0 } else { 8 });
@@ -243,7 +243,7 @@ impl Command {
                     e.u32(*bootstrap_ingesters);
                 }
             }
-            Command::Join { node, roles, zone, address, incarnation } => {
+            ClusterCommand::Join { node, roles, zone, address, incarnation } => {
                 e.u8(1);
                 e.text(node.as_str());
                 e.u8(roles.bits());
@@ -251,32 +251,32 @@ impl Command {
                 e.text(address.as_str());
                 e.u64(incarnation.0);
             }
-            Command::SetNodeState { node, incarnation, state } => {
+            ClusterCommand::SetNodeState { node, incarnation, state } => {
                 e.u8(2);
                 e.text(node.as_str());
                 e.u64(incarnation.0);
                 e.u8(*state as u8);
             }
-            Command::CreateGroup { group, members } => {
+            ClusterCommand::CreateGroup { group, members } => {
                 e.u8(3);
                 e.u32(group.0);
                 e.count(members.len());
                 members.iter().for_each(|m| put_replica(&mut e, m));
             }
-            Command::ReplaceMember { group, seen, leaving, joining } => {
+            ClusterCommand::ReplaceMember { group, seen, leaving, joining } => {
                 e.u8(4);
                 e.u32(group.0);
                 e.u64(seen.0);
                 put_replica(&mut e, leaving);
                 put_replica(&mut e, joining);
             }
-            Command::ReportFilled { group, seen, replica } => {
+            ClusterCommand::ReportFilled { group, seen, replica } => {
                 e.u8(5);
                 e.u32(group.0);
                 e.u64(seen.0);
                 put_replica(&mut e, replica);
             }
-            Command::RecoverGroup { group, seen, survivor, leaving, joining, hole } => {
+            ClusterCommand::RecoverGroup { group, seen, survivor, leaving, joining, hole } => {
                 e.u8(20);
                 e.u32(group.0);
                 e.u64(seen.0);
@@ -284,33 +284,33 @@ impl Command {
                 e.i64(hole.mint.0);
                 e.i64(hole.maxt.0);
             }
-            Command::RestoreMap(map) => {
+            ClusterCommand::RestoreMap(map) => {
                 e.u8(21);
                 e.rest(&map.encode());
             }
-            Command::PlacePartitions { owners } => {
+            ClusterCommand::PlacePartitions { owners } => {
                 e.u8(6);
                 put_owners(&mut e, owners);
             }
-            Command::RecordHole(hole) => {
+            ClusterCommand::RecordHole(hole) => {
                 e.u8(7);
                 e.u32(hole.group.0);
                 e.i64(hole.range.mint.0);
                 e.i64(hole.range.maxt.0);
             }
             // Kind 8 creates a cluster, above.
-            Command::EnableFeature { feature, seen } => {
+            ClusterCommand::EnableFeature { feature, seen } => {
                 e.u8(9);
                 e.u8(*feature as u8);
                 e.u64(seen.0);
             }
-            Command::RecordVersion { node, incarnation, version } => {
+            ClusterCommand::RecordVersion { node, incarnation, version } => {
                 e.u8(10);
                 e.text(node.as_str());
                 e.u64(incarnation.0);
                 e.text(version.as_str());
             }
-            Command::SetRuleGroup(group) => {
+            ClusterCommand::SetRuleGroup(group) => {
                 e.u8(if group.needs_tenants() { 55 } else { 13 });
                 if group.needs_tenants() {
                     e.text(group.tenant.as_str());
@@ -323,7 +323,7 @@ impl Command {
                 e.text(&group.name);
                 e.text(&group.definition);
             }
-            Command::DeleteRuleGroups { tenant, namespace, name } => {
+            ClusterCommand::DeleteRuleGroups { tenant, namespace, name } => {
                 put_kind_of_tenant(&mut e, tenant, 14, 56);
                 e.text(namespace);
                 e.bool(name.is_some());
@@ -331,71 +331,71 @@ impl Command {
                     e.text(name);
                 }
             }
-            Command::ReportRuleGroups { ruler, report } => {
+            ClusterCommand::ReportRuleGroups { ruler, report } => {
                 e.u8(11);
                 put_replica(&mut e, ruler);
                 put_report(&mut e, report);
             }
-            Command::CommitRuleGroups { ruler, sequence, tenant, commits } => {
+            ClusterCommand::CommitRuleGroups { ruler, sequence, tenant, commits } => {
                 put_kind_of_tenant(&mut e, tenant, 12, 57);
                 put_replica(&mut e, ruler);
                 e.u64(*sequence);
                 e.count(commits.len());
                 commits.iter().for_each(|commit| put_commit(&mut e, commit));
             }
-            Command::DeleteSeries(deletion) => {
+            ClusterCommand::DeleteSeries(deletion) => {
                 e.u8(if deletion.requested.is_some() { 40 } else { 15 });
                 put_deletion(&mut e, deletion);
             }
-            Command::ForgetDeletions { ids } => {
+            ClusterCommand::ForgetDeletions { ids } => {
                 e.u8(16);
                 e.count(ids.len());
                 ids.iter().for_each(|id| e.u64(*id));
             }
-            Command::MovePartitions { since, owners } => {
+            ClusterCommand::MovePartitions { since, owners } => {
                 e.u8(17);
                 e.i64(since.0);
                 put_owners(&mut e, owners);
             }
-            Command::DrainGroup { group, drains } => {
+            ClusterCommand::DrainGroup { group, drains } => {
                 e.u8(18);
                 e.u32(group.0);
                 e.bool(*drains);
             }
-            Command::ForgetOwners { group, before } => {
+            ClusterCommand::ForgetOwners { group, before } => {
                 e.u8(19);
                 e.u32(group.0);
                 e.i64(before.0);
             }
-            Command::SetLearner { group, seen, learner } => {
+            ClusterCommand::SetLearner { group, seen, learner } => {
                 e.u8(45);
                 e.u32(group.0);
                 e.u64(seen.0);
                 put_learner(&mut e, learner.as_ref());
             }
-            Command::ChangePairs(changes) => {
+            ClusterCommand::ChangePairs(changes) => {
                 e.u8(65);
                 put_changes(&mut e, changes);
             }
-            Command::ChangeHomes { seen, step } => {
+            ClusterCommand::ChangeHomes { seen, step } => {
                 e.u8(75);
                 e.u64(seen.0);
                 step.encode(&mut e);
             }
-            Command::FailOver(failover) => {
+            ClusterCommand::FailOver(failover) => {
                 e.u8(80);
                 failover.encode(&mut e);
             }
-            Command::EndFailover { group, at } => {
+            ClusterCommand::EndFailover { group, at } => {
                 e.u8(81);
                 e.u32(group.0);
                 e.i64(at.0);
             }
-            Command::RecordTakeover(at) => {
+            ClusterCommand::RecordTakeover(at) => {
                 e.u8(70);
                 e.i64(at.0);
             }
-            Command::DrainNode { node, drains } => {
+            ClusterCommand::DrainNode { node, drains } => {
                 e.u8(46);
                 e.text(node.as_str());
                 e.bool(*drains);
@@ -406,7 +406,7 @@ impl Command {
 
     /// Decodes what [`Command::encode`] wrote. Invalid names and lists over their limit are rejected here. Whether the
     /// command is legal is decided when it is applied.
-    pub fn decode(bytes: &[u8]) -> Result<Command, DecodeError> {
+    pub fn decode(bytes: &[u8]) -> Result<ClusterCommand, DecodeError> {
         let mut d = Decoder::new(bytes, "command", VERSION)?;
         let command = match d.u8()? {
             kind @ (0 | 8) => {
@@ -416,53 +416,53 @@ impl Command {
                 let one_group = u32::from(replication_factor);
                 let bootstrap_ingesters =
                     if kind == 0 { one_group } else { more_than_one_group(d.u32()?, replication_factor)? };
-                Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters }
+                ClusterCommand::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters }
             }
-            1 => Command::Join {
+            1 => ClusterCommand::Join {
                 node: get_node_id(&mut d)?,
                 roles: get_roles(&mut d)?,
                 zone: get_zone(&mut d)?,
                 address: get_address(&mut d)?,
                 incarnation: get_incarnation(&mut d)?,
             },
-            2 => Command::SetNodeState {
+            2 => ClusterCommand::SetNodeState {
                 node: get_node_id(&mut d)?,
                 incarnation: get_incarnation(&mut d)?,
                 state: get_node_state(&mut d)?,
             },
-            3 => Command::CreateGroup { group: GroupId(d.u32()?), members: get_members(&mut d)? },
-            4 => Command::ReplaceMember {
+            3 => ClusterCommand::CreateGroup { group: GroupId(d.u32()?), members: get_members(&mut d)? },
+            4 => ClusterCommand::ReplaceMember {
                 group: GroupId(d.u32()?),
                 seen: GenerationNumber(d.u64()?),
                 leaving: get_replica(&mut d)?,
                 joining: get_replica(&mut d)?,
             },
-            5 => Command::ReportFilled {
+            5 => ClusterCommand::ReportFilled {
                 group: GroupId(d.u32()?),
                 seen: GenerationNumber(d.u64()?),
                 replica: get_replica(&mut d)?,
             },
-            6 => Command::PlacePartitions { owners: get_owners(&mut d)? },
-            7 => Command::RecordHole(Hole {
+            6 => ClusterCommand::PlacePartitions { owners: get_owners(&mut d)? },
+            7 => ClusterCommand::RecordHole(Hole {
                 group: GroupId(d.u32()?),
                 range: TimeRange::new(TimestampMs(d.i64()?), TimestampMs(d.i64()?)),
             }),
-            9 => Command::EnableFeature { feature: get_feature(&mut d)?, seen: MapVersion(d.u64()?) },
-            10 => Command::RecordVersion {
+            9 => ClusterCommand::EnableFeature { feature: get_feature(&mut d)?, seen: MapVersion(d.u64()?) },
+            10 => ClusterCommand::RecordVersion {
                 node: get_node_id(&mut d)?,
                 incarnation: get_incarnation(&mut d)?,
                 version: get_program_version(&mut d)?,
             },
-            11 => Command::ReportRuleGroups { ruler: get_replica(&mut d)?, report: get_report(&mut d)? },
+            11 => ClusterCommand::ReportRuleGroups { ruler: get_replica(&mut d)?, report: get_report(&mut d)? },
             kind @ (12 | 57) => {
                 let tenant = if kind == 12 { TenantId::anonymous() } else { get_named_tenant(&mut d)? };
                 let ruler = get_replica(&mut d)?;
                 let sequence = d.u64()?;
                 let count = d.count(28)?;
                 let commits = (0..count).map(|_| get_commit(&mut d)).collect::<Result<_, _>>()?;
-                Command::CommitRuleGroups { ruler, sequence, tenant, commits }
+                ClusterCommand::CommitRuleGroups { ruler, sequence, tenant, commits }
             }
-            13 => Command::SetRuleGroup(get_new_rule_group(&mut d, TenantId::anonymous(), None)?),
+            13 => ClusterCommand::SetRuleGroup(get_new_rule_group(&mut d, TenantId::anonymous(), None)?),
             55 => {
                 let tenant = get_tenant(&mut d)?;
                 let groups_max = if d.bool("limit")? { Some(d.u64()?) } else { None };
@@ -472,23 +472,23 @@ impl Command {
                         rule: "a group of the default tenant without a limit has kind 13",
                     });
                 }
-                Command::SetRuleGroup(group)
+                ClusterCommand::SetRuleGroup(group)
             }
-            kind @ (14 | 56) => Command::DeleteRuleGroups {
+            kind @ (14 | 56) => ClusterCommand::DeleteRuleGroups {
                 tenant: if kind == 14 { TenantId::anonymous() } else { get_named_tenant(&mut d)? },
                 namespace: get_name(&mut d)?,
                 name: if d.bool("name")? { Some(get_name(&mut d)?) } else { None },
             },
-            15 => Command::DeleteSeries(get_deletion(&mut d, Feature::Compaction)?),
-            40 => Command::DeleteSeries(get_deletion(&mut d, Feature::DatedDeletions)?),
+            15 => ClusterCommand::DeleteSeries(get_deletion(&mut d, Feature::Compaction)?),
+            40 => ClusterCommand::DeleteSeries(get_deletion(&mut d, Feature::DatedDeletions)?),
             16 => {
                 let count = d.count(8)?;
-                Command::ForgetDeletions { ids: (0..count).map(|_| d.u64()).collect::<Result<_, _>>()? }
+                ClusterCommand::ForgetDeletions { ids: (0..count).map(|_| d.u64()).collect::<Result<_, _>>()? }
             }
-            17 => Command::MovePartitions { since: TimestampMs(d.i64()?), owners: get_owners(&mut d)? },
-            18 => Command::DrainGroup { group: GroupId(d.u32()?), drains: d.bool("drains")? },
-            19 => Command::ForgetOwners { group: GroupId(d.u32()?), before: TimestampMs(d.i64()?) },
-            20 => Command::RecoverGroup {
+            17 => ClusterCommand::MovePartitions { since: TimestampMs(d.i64()?), owners: get_owners(&mut d)? },
+            18 => ClusterCommand::DrainGroup { group: GroupId(d.u32()?), drains: d.bool("drains")? },
+            19 => ClusterCommand::ForgetOwners { group: GroupId(d.u32()?), before: TimestampMs(d.i64()?) },
+            20 => ClusterCommand::RecoverGroup {
                 group: GroupId(d.u32()?),
                 seen: GenerationNumber(d.u64()?),
                 survivor: get_replica(&mut d)?,
@@ -496,18 +496,18 @@ impl Command {
                 joining: get_replica(&mut d)?,
                 hole: TimeRange::new(TimestampMs(d.i64()?), TimestampMs(d.i64()?)),
             },
-            21 => Command::RestoreMap(Box::new(ClusterMap::decode(d.rest())?)),
-            45 => Command::SetLearner {
+            21 => ClusterCommand::RestoreMap(Box::new(ClusterMap::decode(d.rest())?)),
+            45 => ClusterCommand::SetLearner {
                 group: GroupId(d.u32()?),
                 seen: GenerationNumber(d.u64()?),
                 learner: get_learner(&mut d)?,
             },
-            46 => Command::DrainNode { node: get_node_id(&mut d)?, drains: d.bool("drains")? },
-            65 => Command::ChangePairs(get_changes(&mut d)?),
-            70 => Command::RecordTakeover(TimestampMs(d.i64()?)),
-            75 => Command::ChangeHomes { seen: MapVersion(d.u64()?), step: HomeStep::decode(&mut d)? },
-            80 => Command::FailOver(Failover::decode(&mut d)?),
-            81 => Command::EndFailover { group: GroupId(d.u32()?), at: TimestampMs(d.i64()?) },
+            46 => ClusterCommand::DrainNode { node: get_node_id(&mut d)?, drains: d.bool("drains")? },
+            65 => ClusterCommand::ChangePairs(get_changes(&mut d)?),
+            70 => ClusterCommand::RecordTakeover(TimestampMs(d.i64()?)),
+            75 => ClusterCommand::ChangeHomes { seen: MapVersion(d.u64()?), step: HomeStep::decode(&mut d)? },
+            80 => ClusterCommand::FailOver(FailoverRecord::decode(&mut d)?),
+            81 => ClusterCommand::EndFailover { group: GroupId(d.u32()?), at: TimestampMs(d.i64()?) },
             found => return Err(DecodeError::Unknown { field: "command", found: u64::from(found) }),
         };
         d.finish()?;
@@ -569,85 +569,87 @@ fn get_owners(d: &mut Decoder<'_>) -> Result<Vec<(PartitionId, GroupId)>, Decode
 }
 
 /// One line for logs.
-impl fmt::Display for Command {
+impl fmt::Display for ClusterCommand {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters } => write!(
-                f,
-                "create cluster {cluster}: {partition_count} partitions, replication factor {replication_factor}, first \
+            ClusterCommand::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters } => {
+                write!(
+                    f,
+                    "create cluster {cluster}: {partition_count} partitions, replication factor {replication_factor}, first \
                  groups at {bootstrap_ingesters} ingesters"
-            ),
-            Command::Join { node, roles, zone, address, incarnation } => {
+                )
+            }
+            ClusterCommand::Join { node, roles, zone, address, incarnation } => {
                 write!(f, "join {node}/{incarnation} as {roles} in {zone} at {address}")
             }
-            Command::SetNodeState { node, incarnation, state } => {
+            ClusterCommand::SetNodeState { node, incarnation, state } => {
                 write!(f, "{node}/{incarnation} is {}", state.as_str())
             }
-            Command::CreateGroup { group, members } => write!(f, "group {group} of {members:?}"),
-            Command::ReplaceMember { group, seen, leaving, joining } => {
+            ClusterCommand::CreateGroup { group, members } => write!(f, "group {group} of {members:?}"),
+            ClusterCommand::ReplaceMember { group, seen, leaving, joining } => {
                 write!(f, "group {group} after generation {seen}: {joining} for {leaving}")
             }
-            Command::ReportFilled { group, seen, replica } => {
+            ClusterCommand::ReportFilled { group, seen, replica } => {
                 write!(f, "group {group} at generation {seen}: {replica} is filled")
             }
-            Command::RecoverGroup { group, seen, survivor, leaving, joining, hole } => write!(
+            ClusterCommand::RecoverGroup { group, seen, survivor, leaving, joining, hole } => write!(
                 f,
                 "group {group} after generation {seen} continues from {survivor}: {joining} for {leaving}, hole from {} to {}",
                 hole.mint, hole.maxt
             ),
-            Command::RestoreMap(map) => write!(f, "restore version {} of the cluster map", map.version()),
-            Command::PlacePartitions { owners } => write!(f, "place {} partitions", owners.len()),
-            Command::RecordHole(hole) => {
+            ClusterCommand::RestoreMap(map) => write!(f, "restore version {} of the cluster map", map.version()),
+            ClusterCommand::PlacePartitions { owners } => write!(f, "place {} partitions", owners.len()),
+            ClusterCommand::RecordHole(hole) => {
                 write!(f, "hole in group {} from {} to {}", hole.group, hole.range.mint, hole.range.maxt)
             }
-            Command::EnableFeature { feature, .. } => write!(f, "enable {feature}, which every node can read"),
-            Command::RecordVersion { node, incarnation, version } => {
+            ClusterCommand::EnableFeature { feature, .. } => write!(f, "enable {feature}, which every node can read"),
+            ClusterCommand::RecordVersion { node, incarnation, version } => {
                 write!(f, "{node}/{incarnation} runs version {version}")
             }
-            Command::SetRuleGroup(NewRuleGroup { tenant, namespace, name, .. }) => {
+            ClusterCommand::SetRuleGroup(NewRuleGroup { tenant, namespace, name, .. }) => {
                 write!(f, "set rule group {name:?} of {namespace:?}{}", in_tenant(tenant))
             }
-            Command::DeleteRuleGroups { tenant, namespace, name: Some(name) } => {
+            ClusterCommand::DeleteRuleGroups { tenant, namespace, name: Some(name) } => {
                 write!(f, "delete rule group {name:?} of {namespace:?}{}", in_tenant(tenant))
             }
-            Command::DeleteRuleGroups { tenant, namespace, name: None } => {
+            ClusterCommand::DeleteRuleGroups { tenant, namespace, name: None } => {
                 write!(f, "delete rule groups of {namespace:?}{}", in_tenant(tenant))
             }
-            Command::ReportRuleGroups { ruler, report } => {
+            ClusterCommand::ReportRuleGroups { ruler, report } => {
                 write!(f, "{ruler} can evaluate {} rule groups", report.groups.len())
             }
-            Command::CommitRuleGroups { ruler, commits, .. } => {
+            ClusterCommand::CommitRuleGroups { ruler, commits, .. } => {
                 write!(f, "{ruler} has evaluated {} rule groups", commits.len())
             }
-            Command::DeleteSeries(Deletion { id, selector, range, .. }) => {
+            ClusterCommand::DeleteSeries(Deletion { id, selector, range, .. }) => {
                 write!(f, "deletion {id:016x} of {selector} from {} to {}", range.mint, range.maxt)
             }
-            Command::ForgetDeletions { ids } => write!(f, "{} deletions are done", ids.len()),
-            Command::MovePartitions { since, owners } => {
+            ClusterCommand::ForgetDeletions { ids } => write!(f, "{} deletions are done", ids.len()),
+            ClusterCommand::MovePartitions { since, owners } => {
                 write!(f, "{} partitions have another owner from {since} on:", owners.len())?;
                 owners.iter().try_for_each(|(partition, group)| write!(f, " {}→{group}", partition.0))
             }
-            Command::DrainGroup { group, drains: true } => write!(f, "group {group} is emptied"),
-            Command::DrainGroup { group, drains: false } => write!(f, "group {group} is not emptied any more"),
-            Command::ForgetOwners { group, before } => {
+            ClusterCommand::DrainGroup { group, drains: true } => write!(f, "group {group} is emptied"),
+            ClusterCommand::DrainGroup { group, drains: false } => write!(f, "group {group} is not emptied any more"),
+            ClusterCommand::ForgetOwners { group, before } => {
                 write!(f, "what group {group} owned until {before} is in blocks")
             }
-            Command::SetLearner { group, seen, learner: Some(Learner { replica, leaving }) } => {
+            ClusterCommand::SetLearner { group, seen, learner: Some(Learner { replica, leaving }) } => {
                 write!(f, "group {group} after generation {seen}: {replica} is the learner for {leaving}")
             }
-            Command::SetLearner { group, seen, learner: None } => {
+            ClusterCommand::SetLearner { group, seen, learner: None } => {
                 write!(f, "group {group} after generation {seen}: no learner")
             }
-            Command::DrainNode { node, drains: true } => write!(f, "{node} is drained"),
-            Command::DrainNode { node, drains: false } => write!(f, "{node} is not drained any more"),
-            Command::RecordTakeover(at) => write!(f, "a single process was taken over at {at}"),
-            Command::ChangeHomes { step, .. } => write!(f, "{step}"),
-            Command::FailOver(Failover { group, survivor, substitutes, .. }) => {
+            ClusterCommand::DrainNode { node, drains: true } => write!(f, "{node} is drained"),
+            ClusterCommand::DrainNode { node, drains: false } => write!(f, "{node} is not drained any more"),
+            ClusterCommand::RecordTakeover(at) => write!(f, "a single process was taken over at {at}"),
+            ClusterCommand::ChangeHomes { step, .. } => write!(f, "{step}"),
+            ClusterCommand::FailOver(FailoverRecord { group, survivor, substitutes, .. }) => {
                 write!(f, "group {group}, with the survivor {survivor}, fails over to groups")?;
                 substitutes.iter().try_for_each(|substitute| write!(f, " {substitute}"))
             }
-            Command::EndFailover { group, .. } => write!(f, "group {group} takes its writes again"),
-            Command::ChangePairs(changes) => {
+            ClusterCommand::EndFailover { group, .. } => write!(f, "group {group} takes its writes again"),
+            ClusterCommand::ChangePairs(changes) => {
                 f.write_str(&changes.iter().map(PairChange::to_string).collect::<Vec<_>>().join("; "))
             }
         }

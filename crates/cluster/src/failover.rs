@@ -17,7 +17,7 @@ use crate::{ClusterMap, GroupId, Home, Ownership, Replica};
 
 /// The record of a failover in the cluster map. It is part of [`crate::Feature::GroupFailover`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failover {
+pub struct FailoverRecord {
     pub group: GroupId,
     /// A member that was in sync when the group lost its quorum. Rules accept its response in place of a quorum.
     pub survivor: Replica,
@@ -28,14 +28,14 @@ pub struct Failover {
     pub until: Option<TimestampMs>,
 }
 
-impl Failover {
+impl FailoverRecord {
     /// The group that takes a partition of a tenant with this home. `None` if the home has no substitute.
     pub fn substitute(&self, home: Option<&Home>, partition: PartitionId) -> Option<GroupId> {
         let Some(home) = home.filter(|home| !home.groups.is_empty()) else {
-            return Failover::pick(&self.substitutes, partition);
+            return FailoverRecord::pick(&self.substitutes, partition);
         };
         let is_substitute = |group: &GroupId| self.substitutes.binary_search(group).is_ok();
-        Failover::pick(&Vec::from_iter(home.groups.iter().copied().filter(is_substitute)), partition)
+        FailoverRecord::pick(&Vec::from_iter(home.groups.iter().copied().filter(is_substitute)), partition)
     }
 
     /// Picks the substitute that takes a partition.
@@ -72,8 +72,8 @@ impl Failover {
         }
     }
 
-    pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<Failover, DecodeError> {
-        Ok(Failover {
+    pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<FailoverRecord, DecodeError> {
+        Ok(FailoverRecord {
             group: GroupId(d.u32()?),
             survivor: get_replica(d)?,
             substitutes: (0..d.count(4)?).map(|_| d.u32().map(GroupId)).collect::<Result<_, _>>()?,
@@ -85,12 +85,12 @@ impl Failover {
 
 impl ClusterMap {
     /// The failover that reroutes writes now.
-    pub fn failover(&self) -> Option<&Failover> {
+    pub fn failover(&self) -> Option<&FailoverRecord> {
         self.last_failover().filter(|failover| failover.until.is_none())
     }
 
     /// The current failover, or the last one that has ended.
-    pub fn last_failover(&self) -> Option<&Failover> {
+    pub fn last_failover(&self) -> Option<&FailoverRecord> {
         self.failover.as_ref()
     }
 
@@ -124,7 +124,7 @@ impl ClusterMap {
     pub fn writes_to(&self, tenant: &TenantId, group: GroupId) -> bool {
         let home = self.homes().get(tenant);
         let reroutes =
-            |failover: &Failover| failover.group == group && failover.substitute(home, PartitionId(0)).is_some();
+            |failover: &FailoverRecord| failover.group == group && failover.substitute(home, PartitionId(0)).is_some();
         home.is_none_or(|home| home.writes_to(group)) && !self.failover().is_some_and(reroutes)
     }
 }

@@ -210,21 +210,21 @@ impl fmt::Display for Features {
 
 name!(
     /// The version of a binary: `a-zA-Z0-9.+-`, at most 64 bytes.
-    ProgramVersion, 64, |b| b.is_ascii_alphanumeric() || b".+-".contains(&b)
+    BinaryVersion, 64, |b| b.is_ascii_alphanumeric() || b".+-".contains(&b)
 );
 
 /// The binary of a node, as the node reports it. Binaries that predate features report nothing, which is the default
 /// value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Program {
-    pub version: Option<ProgramVersion>,
+pub struct NodeBinary {
+    pub version: Option<BinaryVersion>,
     /// The features that the binary can read.
     pub reads: Features,
 }
 
-impl Program {
-    pub fn this() -> Program {
-        Program { version: ProgramVersion::new(env!("CARGO_PKG_VERSION")), reads: Features::ALL }
+impl NodeBinary {
+    pub fn this() -> NodeBinary {
+        NodeBinary { version: BinaryVersion::new(env!("CARGO_PKG_VERSION")), reads: Features::ALL }
     }
 }
 
@@ -276,6 +276,6 @@ mod tests {
         let more = Features::from_bits(set.bits() | 1 << 63);
         assert_eq!(more.to_string(), "node-versions, feature 63");
         assert_eq!((more.except(set).to_string(), set.except(more).is_empty()), ("feature 63".to_owned(), true));
-        assert!(Program::this().version.is_some() && Program::default().reads.is_empty());
+        assert!(NodeBinary::this().version.is_some() && NodeBinary::default().reads.is_empty());
     }
 }

@@ -9,16 +9,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::PartitionId;
 
 use crate::ring::{group_ring, partition_hash};
-use crate::{ClusterMap, Command, Group, GroupId, Node, NodeId, NodeState, Replica, Role, Zone};
+use crate::{ClusterCommand, ClusterMap, Group, GroupId, Node, NodeId, NodeState, Replica, Role, Zone};
 
 /// Like [`next_growth_among`], with all ingesters allowed to form groups.
-pub fn next_growth(map: &ClusterMap) -> Option<Command> {
+pub fn next_growth(map: &ClusterMap) -> Option<ClusterCommand> {
     next_growth_among(map, &|_| true)
 }
 
 /// The next command, or `None` if there is nothing to do. The leader proposes it, and calls again when the map has
 /// changed. `may_form_groups` returns whether an ingester may be in a new group.
-pub fn next_growth_among(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Option<Command> {
+pub fn next_growth_among(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Option<ClusterCommand> {
     map.cluster()?;
     let placed = map.unplaced().next().is_none();
     if !placed && ingesters_up(map).filter(|(id, _)| may_form_groups(id)).count() < map.bootstrap_ingesters() {
@@ -90,7 +90,7 @@ pub(crate) fn spares_for(map: &ClusterMap, group: &Group, zone: &Zone) -> Vec<Re
 /// Forms a new group of spares, in as many zones as the replication factor. Takes the spares with the lowest numbers,
 /// so that a StatefulSet can shrink by its last group. If that would prevent a later group, takes spares from the zones
 /// that have the most.
-fn next_group(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Option<Command> {
+fn next_group(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Option<ClusterCommand> {
     let factor = usize::from(map.replication_factor());
     if map.groups().len() >= ClusterMap::GROUPS_MAX {
         return None;
@@ -117,7 +117,7 @@ fn next_group(map: &ClusterMap, may_form_groups: &dyn Fn(&NodeId) -> bool) -> Op
     // zones.
     members.rotate_left(map.groups().len() % factor);
     let group = GroupId(u32::try_from(map.groups().len()).expect("groups are at most 256"));
-    Some(Command::CreateGroup { group, members })
+    Some(ClusterCommand::CreateGroup { group, members })
 }
 
 /// How many groups can be formed in zones with these numbers of spares.
@@ -127,7 +127,7 @@ fn possible_groups(spares: &[usize], factor: usize) -> usize {
 }
 
 /// Gives each partition without an owner to a group. Each group gets equally many, or one more. Hashing decides which.
-fn place_partitions(map: &ClusterMap) -> Option<Command> {
+fn place_partitions(map: &ClusterMap) -> Option<ClusterCommand> {
     let unplaced: Vec<PartitionId> = map.unplaced().collect();
     let groups = map.groups().len() - map.drains.len();
     if unplaced.is_empty() || groups == 0 {
@@ -149,7 +149,7 @@ fn place_partitions(map: &ClusterMap) -> Option<Command> {
         *loaded += 1;
         owners.push((partition, group));
     }
-    Some(Command::PlacePartitions { owners })
+    Some(ClusterCommand::PlacePartitions { owners })
 }
 
 #[cfg(test)]

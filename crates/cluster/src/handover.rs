@@ -5,7 +5,7 @@
 //! because the group would accept no writes in that time without it.
 
 use crate::replacement::{is_gone, is_up};
-use crate::{ClusterMap, Command, Group, Learner, Obstacle, Replacements, Replica};
+use crate::{ClusterCommand, ClusterMap, Group, Learner, ReplacementObstacle, Replacements, Replica};
 
 /// The next learner that becomes a member, and why others wait. `has_caught_up` returns whether a learner has copied a
 /// member's WAL, and can pull from that member.
@@ -26,7 +26,7 @@ fn handover(
     group: &Group,
     learner: &Learner,
     has_caught_up: &dyn Fn(&Replica) -> bool,
-) -> Result<Option<Command>, Obstacle> {
+) -> Result<Option<ClusterCommand>, ReplacementObstacle> {
     let Learner { replica: joining, leaving } = learner.clone();
     let members = || group.newest().members.iter().map(|member| &member.replica);
     let is_source = |member: &Replica| is_up(map, member) && has_caught_up(member);
@@ -36,9 +36,13 @@ fn handover(
         return Ok(None);
     }
     match members().find(|member| **member != leaving && !is_source(member) && !is_gone(map, member)) {
-        None => Ok(Some(Command::ReplaceMember { group: group.id(), seen: group.newest().number, leaving, joining })),
+        None => {
+            Ok(Some(ClusterCommand::ReplaceMember { group: group.id(), seen: group.newest().number, leaving, joining }))
+        }
         Some(behind) if is_up(map, behind) => Ok(None),
-        Some(missing) => Err(Obstacle::MemberMissing { group: group.id(), leaving, missing: missing.clone() }),
+        Some(missing) => {
+            Err(ReplacementObstacle::MemberMissing { group: group.id(), leaving, missing: missing.clone() })
+        }
     }
 }
 

@@ -11,7 +11,7 @@ use std::fmt;
 
 use model::{PartitionId, TenantId, TimestampMs};
 
-use crate::{ClusterMap, Group, GroupId, MapVersion, Ownership, Refusal};
+use crate::{ClusterMap, CommandRejection, Group, GroupId, MapVersion, Ownership};
 pub use plan::{HomePlanner, HomesBlocked, HomesReport};
 
 /// The groups of a tenant. An empty list stands for all groups, as for a tenant without a home.
@@ -127,14 +127,14 @@ impl Homes {
     }
 
     /// The homes of `map` after a step that gives it this version.
-    pub(crate) fn after(map: &ClusterMap, step: &HomeStep, version: MapVersion) -> Result<Homes, Refusal> {
+    pub(crate) fn after(map: &ClusterMap, step: &HomeStep, version: MapVersion) -> Result<Homes, CommandRejection> {
         let mut homes = Homes { version, ..Homes::clone(map.homes()) };
         match step {
             HomeStep::Announce(changes) => {
                 for (tenant, groups) in changes {
                     let home = homes.by_tenant.entry(tenant.clone()).or_default();
                     if home.next.replace(groups.clone()).is_some() {
-                        return Err(Refusal::Homes("a home has one change at a time"));
+                        return Err(CommandRejection::Homes("a home has one change at a time"));
                     }
                     home.since = None;
                     if !home.groups.is_empty() {
@@ -168,7 +168,7 @@ impl Homes {
                 homes.version = map.homes().version;
             }
         }
-        homes.check(map).map_err(Refusal::Homes)?;
+        homes.check(map).map_err(CommandRejection::Homes)?;
         Ok(homes)
     }
 

@@ -7,7 +7,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::{Address, ClusterMap, Command, Incarnation, Node, NodeId, NodeState, Program, Role, Roles, Zone};
+use crate::{Address, ClusterCommand, ClusterMap, Incarnation, Node, NodeBinary, NodeId, NodeState, Role, Roles, Zone};
 
 /// How long a node must be silent to reach each state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,20 +42,20 @@ pub struct JoiningNode {
     pub zone: Zone,
     pub address: Address,
     pub incarnation: Incarnation,
-    pub program: Program,
+    pub program: NodeBinary,
 }
 
 impl JoiningNode {
     /// The command that records the node.
-    pub fn command(&self) -> Command {
+    pub fn command(&self) -> ClusterCommand {
         let JoiningNode { node, roles, zone, address, incarnation, .. } = self.clone();
-        Command::Join { node, roles, zone, address, incarnation }
+        ClusterCommand::Join { node, roles, zone, address, incarnation }
     }
 }
 
 /// Why a node may not join. The state machine checks everything that concerns groups.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum JoinRefusal {
+pub enum JoinRejection {
     /// Another process uses the name. That process is up, or was up so recently that it may still be running.
     #[error("node id {node} is in use by the node at {address} with directory {incarnation}")]
     InUse { node: NodeId, address: Address, incarnation: Incarnation },
@@ -121,7 +121,7 @@ impl Leases {
     }
 
     /// Checks whether a node may join, as far as heartbeats show.
-    pub fn check_join(&self, map: &ClusterMap, joining: &JoiningNode, now: Duration) -> Result<(), JoinRefusal> {
+    pub fn check_join(&self, map: &ClusterMap, joining: &JoiningNode, now: Duration) -> Result<(), JoinRejection> {
         let Some(known) = map.node(&joining.node).filter(|known| known.state != NodeState::Left) else {
             return Ok(());
         };
@@ -131,12 +131,12 @@ impl Leases {
         if elsewhere && known.state == NodeState::Up && self.silence(&joining.node, known, now) < self.times.lease {
             let address = known.address.clone();
             let incarnation = known.incarnation;
-            return Err(JoinRefusal::InUse { node, address, incarnation });
+            return Err(JoinRejection::InUse { node, address, incarnation });
         }
         if known.incarnation == joining.incarnation && known.zone != joining.zone && map.group_of(&node).is_some() {
             let recorded = known.zone.clone();
             let asked = joining.zone.clone();
-            return Err(JoinRefusal::OtherZone { node, incarnation: joining.incarnation, recorded, asked });
+            return Err(JoinRejection::OtherZone { node, incarnation: joining.incarnation, recorded, asked });
         }
         Ok(())
     }
@@ -149,12 +149,12 @@ impl Leases {
 
     /// The changes of state that are due, at most one for each node. The caller applies them and calls again until
     /// there are none.
-    pub fn due(&mut self, map: &ClusterMap, now: Duration) -> Vec<Command> {
+    pub fn due(&mut self, map: &ClusterMap, now: Duration) -> Vec<ClusterCommand> {
         self.last.retain(|id, _| map.node(id).is_some_and(|node| node.state != NodeState::Left));
         self.grant_unknown(map, now);
         let due = map.nodes().filter_map(|(id, node)| {
             let state = self.state_due(map, id, node, now)?;
-            Some(Command::SetNodeState { node: id.clone(), incarnation: node.incarnation, state })
+            Some(ClusterCommand::SetNodeState { node: id.clone(), incarnation: node.incarnation, state })
         });
         due.collect()
     }

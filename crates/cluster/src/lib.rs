@@ -44,10 +44,10 @@ mod test_cluster;
 
 pub use bootstrap::{SingleNode, next_step};
 pub use codec::DecodeError;
-pub use command::{COMMAND_BYTES_MAX, Command};
+pub use command::{COMMAND_BYTES_MAX, ClusterCommand};
 pub use deletion::Deletion;
-pub use failover::Failover;
-pub use feature::{Feature, Features, Program, ProgramVersion, TenantsNews, TenantsReport, TenantsReporter};
+pub use failover::FailoverRecord;
+pub use feature::{BinaryVersion, Feature, Features, NodeBinary, TenantsNews, TenantsReport, TenantsReporter};
 pub use group::{ChangeError, Generation, GenerationNumber, Group, GroupId, Learner, Member};
 pub use growth::{missing_number, next_growth, next_growth_among};
 pub use handover::next_handover;
@@ -56,18 +56,18 @@ pub use homes::{Home, HomePlanner, HomeStep, Homes, HomesBlocked, HomesReport};
 pub use identity::{
     Address, ClusterId, Incarnation, NodeId, Replica, Role, Roles, Zone, is_loopback, names, split_port,
 };
-pub use leases::{HeartbeatOutcome, JoinRefusal, JoiningNode, LeaseTimes, Leases};
+pub use leases::{HeartbeatOutcome, JoinRejection, JoiningNode, LeaseTimes, Leases};
 pub use map::{ClusterMap, GroupDrain, MapVersion, Node, NodeState, Ownership, owner};
 pub use moves::{ClosedRanges, MovedPartitions, MovesBlocked, moves, next_forgotten, next_move, planned_gains};
-pub use pairs::{Pair, PairChange, PairKey, PairName, PairStep, Pairs};
-pub use programs::{PendingFeature, Programs};
+pub use pairs::{HaPair, HaPairs, PairChange, PairKey, PairName, PairStep};
+pub use programs::{BinaryTracker, PendingFeature};
 pub use promise::{Promise, Shortcoming, shortcomings};
-pub use recovery::{NotRecovered, Recovery, continue_from, recover_group};
+pub use recovery::{NotRecovered, RecoveryMode, continue_from, recover_group};
 pub use replacement::{
-    Drain, Obstacle, RecentJoins, Replacements, drain, drain_to, is_up, members_to_replace, next_replacement,
+    Drain, RecentJoins, ReplacementObstacle, Replacements, drain, drain_to, is_up, members_to_replace, next_replacement,
 };
 pub use restart::{RestartStep, has_lost_all_disks, lost_time, restart_group};
 pub use ring::{PointOwner, Ring, SCRAPER_POINTS, live_scrapers, scraper_ring};
-pub use rule_groups::{RuleGroup, RuleGroupCommit, RuleGroupId, RuleGroups, RulerReport};
-pub use state::{Event, Outcome, Refusal, State};
+pub use rule_groups::{RuleGroupCommit, RuleGroupId, RuleGroupRecord, RuleGroups, RulerReport};
+pub use state::{ClusterCommandOutcome, CommandRejection, MapEvent, ReplicatedState};
 pub use stored_rules::{NewRuleGroup, StoredRules};

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use model::{PartitionId, SeriesId, TenantId, TimestampMs};
 
 use crate::{
-    Address, ClusterId, Deletion, Failover, Feature, Features, Group, GroupId, Holes, Homes, Incarnation, NodeId,
-    Pairs, ProgramVersion, Replica, Role, Roles, Zone,
+    Address, BinaryVersion, ClusterId, Deletion, FailoverRecord, Feature, Features, Group, GroupId, HaPairs, Holes,
+    Homes, Incarnation, NodeId, Replica, Role, Roles, Zone,
 };
 
 /// The index of the command that last changed the map. Of two maps of one cluster, the one with the greater version is
@@ -113,7 +113,7 @@ pub struct ClusterMap {
     /// Features that all nodes can read. Their parts may be in the Raft log and in the fields below.
     pub(crate) features: Features,
     /// Part of [`Feature::NodeVersions`].
-    pub(crate) versions: BTreeMap<NodeId, ProgramVersion>,
+    pub(crate) versions: BTreeMap<NodeId, BinaryVersion>,
     /// Part of [`Feature::Compaction`] and [`Feature::DatedDeletions`]. Keyed by deletion id.
     pub(crate) deletions: BTreeMap<u64, Deletion>,
     /// Part of [`Feature::PartitionMoves`].
@@ -122,13 +122,13 @@ pub struct ClusterMap {
     /// directory.
     pub(crate) drained_nodes: BTreeSet<NodeId>,
     /// Part of [`Feature::HaPairs`]. Shared between copies of the map.
-    pub(crate) pairs: Arc<Pairs>,
+    pub(crate) pairs: Arc<HaPairs>,
     /// Part of [`Feature::Takeover`].
     pub(crate) taken_over_at: Option<TimestampMs>,
     /// Part of [`Feature::Homes`]. Shared between copies of the map.
     pub(crate) homes: Arc<Homes>,
     /// Part of [`Feature::GroupFailover`].
-    pub(crate) failover: Option<Failover>,
+    pub(crate) failover: Option<FailoverRecord>,
 }
 
 /// The group to which a sample of a series is written. `None` until the partition has an owner.
@@ -290,7 +290,7 @@ impl ClusterMap {
 
     /// The binary version that a node was last known to run. `None` until [`Feature::NodeVersions`] is enabled and the
     /// node has sent a heartbeat.
-    pub fn version_of(&self, node: &NodeId) -> Option<&ProgramVersion> {
+    pub fn version_of(&self, node: &NodeId) -> Option<&BinaryVersion> {
         self.versions.get(node)
     }
 
@@ -298,7 +298,7 @@ impl ClusterMap {
         &self.homes
     }
 
-    pub fn pairs(&self) -> &Arc<Pairs> {
+    pub fn pairs(&self) -> &Arc<HaPairs> {
         &self.pairs
     }
 

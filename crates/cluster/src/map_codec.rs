@@ -9,9 +9,9 @@ use model::{TenantId, TimeRange, TimestampMs};
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map::FixedSettings;
 use crate::{
-    Address, ClusterId, ClusterMap, Deletion, Failover, Feature, Features, Generation, GenerationNumber, Group,
-    GroupDrain, GroupId, Holes, Incarnation, Learner, MapVersion, Member, Node, NodeId, NodeState, Ownership,
-    ProgramVersion, Replica, Roles, Zone,
+    Address, BinaryVersion, ClusterId, ClusterMap, Deletion, FailoverRecord, Feature, Features, Generation,
+    GenerationNumber, Group, GroupDrain, GroupId, Holes, Incarnation, Learner, MapVersion, Member, Node, NodeId,
+    NodeState, Ownership, Replica, Roles, Zone,
 };
 
 /// Layout of a map without features. Released binaries read it.
@@ -123,9 +123,11 @@ impl ClusterMap {
             }
             Feature::MemberReplacement | Feature::SeriesLimits | Feature::CompactFormats => {}
             Feature::Tenants | Feature::ParquetBlocks | Feature::RetentionBySeries => {}
-            Feature::HaPairs => self.pairs = crate::Pairs::decode(d)?.into(),
+            Feature::HaPairs => self.pairs = crate::HaPairs::decode(d)?.into(),
             Feature::Homes => self.homes = crate::Homes::decode(d)?.into(),
-            Feature::GroupFailover => self.failover = d.bool("failover")?.then(|| Failover::decode(d)).transpose()?,
+            Feature::GroupFailover => {
+                self.failover = d.bool("failover")?.then(|| FailoverRecord::decode(d)).transpose()?
+            }
             Feature::Takeover => {
                 self.taken_over_at = d.bool("takeover")?.then(|| d.i64().map(TimestampMs)).transpose()?
             }
@@ -379,7 +381,7 @@ fn get_features(d: &mut Decoder<'_>) -> Result<Features, DecodeError> {
     Ok(features)
 }
 
-fn get_versions(d: &mut Decoder<'_>) -> Result<BTreeMap<NodeId, ProgramVersion>, DecodeError> {
+fn get_versions(d: &mut Decoder<'_>) -> Result<BTreeMap<NodeId, BinaryVersion>, DecodeError> {
     let count = d.count(6)?;
     let mut versions = BTreeMap::new();
     for _ in 0..count {
@@ -435,8 +437,8 @@ pub(crate) fn get_incarnation(d: &mut Decoder<'_>) -> Result<Incarnation, Decode
     Ok(Incarnation(d.u64()?))
 }
 
-pub(crate) fn get_program_version(d: &mut Decoder<'_>) -> Result<ProgramVersion, DecodeError> {
-    ProgramVersion::new(d.text("program version")?).ok_or(DecodeError::Text { field: "program version" })
+pub(crate) fn get_program_version(d: &mut Decoder<'_>) -> Result<BinaryVersion, DecodeError> {
+    BinaryVersion::new(d.text("program version")?).ok_or(DecodeError::Text { field: "program version" })
 }
 
 pub(crate) fn get_roles(d: &mut Decoder<'_>) -> Result<Roles, DecodeError> {

@@ -13,7 +13,7 @@ use model::{DurationMs, PartitionId, TimestampMs};
 
 use crate::replacement::{check_missing, is_up};
 use crate::ring::partition_hash;
-use crate::{ClusterMap, Command, Feature, Group, GroupDrain, GroupId, Obstacle, Replica};
+use crate::{ClusterCommand, ClusterMap, Feature, Group, GroupDrain, GroupId, ReplacementObstacle, Replica};
 
 /// One in this many partitions moves at once. Their new owners have to learn the labels of all their series.
 const PART_AT_ONCE: usize = 16;
@@ -26,7 +26,7 @@ const STEPS: i64 = 8;
 pub enum MovesBlocked {
     /// Too many ingesters are missing.
     #[error("partitions do not move: {0}")]
-    Missing(Obstacle),
+    Missing(ReplacementObstacle),
     /// The group that should get partitions is not complete.
     #[error("partitions do not move to group {group}: {member} is not ready")]
     Incomplete { group: GroupId, member: Replica },
@@ -51,7 +51,7 @@ pub fn next_move(
     now: TimestampMs,
     lead: DurationMs,
     is_ready: &dyn Fn(&Replica) -> bool,
-) -> Result<Option<Command>, MovesBlocked> {
+) -> Result<Option<ClusterCommand>, MovesBlocked> {
     if !map.features().contains(Feature::PartitionMoves) || map.unplaced().next().is_some() {
         return Ok(None);
     }
@@ -77,7 +77,7 @@ pub fn next_move(
         return Err(MovesBlocked::FailedOver(failover.group));
     }
     check_missing(map).map_err(MovesBlocked::Missing)?;
-    Ok(Some(Command::MovePartitions { since, owners: owners.into_iter().collect() }))
+    Ok(Some(ClusterCommand::MovePartitions { since, owners: owners.into_iter().collect() }))
 }
 
 /// How many partitions each group gains by the moves that are still to come, if `drained` is drained too. A loss is
@@ -165,7 +165,7 @@ pub fn next_forgotten(
     map: &ClusterMap,
     now: TimestampMs,
     closed: &dyn Fn(&Group) -> Option<ClosedRanges>,
-) -> Option<Command> {
+) -> Option<ClusterCommand> {
     if map.failover().is_some() {
         return None;
     }
@@ -190,7 +190,7 @@ pub fn next_forgotten(
                 closed(group).map(|closed| closed.before.min(now)).filter(|before| first <= before)?
             }
         };
-        Some(Command::ForgetOwners { group: id, before })
+        Some(ClusterCommand::ForgetOwners { group: id, before })
     })
 }
 

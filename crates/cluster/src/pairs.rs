@@ -28,15 +28,15 @@ pub struct PairKey {
 
 /// The pairs of all tenants.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Pairs {
-    pairs: BTreeMap<PairKey, Pair>,
+pub struct HaPairs {
+    pairs: BTreeMap<PairKey, HaPair>,
     /// Number of pairs of each tenant that has any.
     counts: BTreeMap<TenantId, usize>,
 }
 
 /// The owners of a pair. Their time ranges do not overlap.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pair {
+pub struct HaPair {
     pub owner: PairName,
     /// First timestamp of the owner. [`TimestampMs::MIN`] until the first failover.
     pub since: TimestampMs,
@@ -94,7 +94,7 @@ pub enum PairStep {
     OutOfSync,
 }
 
-impl Pairs {
+impl HaPairs {
     /// Maximum number of pairs. Bounds the size of the map, which every node holds and receives again after each
     /// change.
     pub const PAIRS_MAX: usize = 2000;
@@ -103,18 +103,18 @@ impl Pairs {
     /// Maximum number of earlier owners of a pair. Samples from before the oldest one are dropped.
     pub const PAST_OWNERS_MAX: usize = 8;
 
-    pub fn get(&self, key: &PairKey) -> Option<&Pair> {
+    pub fn get(&self, key: &PairKey) -> Option<&HaPair> {
         self.pairs.get(key)
     }
 
-    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&PairKey, &Pair)> {
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&PairKey, &HaPair)> {
         self.pairs.iter()
     }
 
     /// Whether a tenant may have another pair. It gets at most three quarters of the capacity that other tenants leave.
     pub fn has_room(&self, tenant: &TenantId) -> bool {
         let own = self.counts.get(tenant).copied().unwrap_or(0);
-        crate::tenant_share::is_within_share(own + 1, self.pairs.len(), Pairs::PAIRS_MAX)
+        crate::tenant_share::is_within_share(own + 1, self.pairs.len(), HaPairs::PAIRS_MAX)
     }
 
     /// Returns whether anything has changed.
@@ -126,7 +126,7 @@ impl Pairs {
                 }
                 let owner = owner.clone();
                 let since = TimestampMs::MIN;
-                let pair = Pair { owner, since, added: *at, paused: None, past: Vec::new(), in_sync: None };
+                let pair = HaPair { owner, since, added: *at, paused: None, past: Vec::new(), in_sync: None };
                 self.insert(key.clone(), pair);
             }
             (PairStep::Pause, Some(pair)) if pair.paused.is_none() => pair.paused = Some(version),
@@ -146,7 +146,7 @@ impl Pairs {
         true
     }
 
-    fn insert(&mut self, key: PairKey, pair: Pair) {
+    fn insert(&mut self, key: PairKey, pair: HaPair) {
         *self.counts.entry(key.tenant.clone()).or_default() += 1;
         self.pairs.insert(key, pair);
     }
@@ -160,11 +160,11 @@ impl Pairs {
     }
 
     pub(crate) fn check(&self, version: MapVersion) -> Result<(), &'static str> {
-        if self.pairs.len() > Pairs::PAIRS_MAX {
+        if self.pairs.len() > HaPairs::PAIRS_MAX {
             return Err("there are at most 2000 pairs");
         }
         for pair in self.pairs.values() {
-            if pair.past.len() > Pairs::PAST_OWNERS_MAX || pair.paused > Some(version) {
+            if pair.past.len() > HaPairs::PAST_OWNERS_MAX || pair.paused > Some(version) {
                 return Err("a pair has at most 8 earlier owners, and is not newer than the map");
             }
             let bounds = pair.past.iter().flat_map(|past| [past.range.mint, past.range.maxt]);
@@ -176,7 +176,7 @@ impl Pairs {
     }
 }
 
-impl Pair {
+impl HaPair {
     /// The time ranges that a replica owns, oldest first.
     pub fn ranges_of(&self, replica: &PairName) -> impl Iterator<Item = TimeRange> {
         let name_hash = hash(replica);
@@ -196,7 +196,7 @@ impl Pair {
         if self.since < until {
             self.past.push(PastOwner { name_hash: hash(&self.owner), range: TimeRange::new(self.since, until) });
         }
-        if self.past.len() > Pairs::PAST_OWNERS_MAX {
+        if self.past.len() > HaPairs::PAST_OWNERS_MAX {
             self.past.remove(0);
         }
         (self.owner, self.since, self.paused, self.in_sync) = (owner.clone(), since, None, None);

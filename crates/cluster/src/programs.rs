@@ -9,7 +9,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::identity::names;
-use crate::{ClusterMap, Command, Feature, Features, Incarnation, NodeId, NodeState, Program, Replica};
+use crate::{ClusterCommand, ClusterMap, Feature, Features, Incarnation, NodeBinary, NodeId, NodeState, Replica};
 
 /// A feature that is not enabled yet, and why.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,17 +23,17 @@ pub struct PendingFeature {
 
 /// The binaries of all nodes, as reported to this leader.
 #[derive(Clone, Debug, Default)]
-pub struct Programs {
-    reported: BTreeMap<NodeId, (Incarnation, Program)>,
+pub struct BinaryTracker {
+    reported: BTreeMap<NodeId, (Incarnation, NodeBinary)>,
     /// When all nodes became able to read a feature.
     read_since: BTreeMap<Feature, Duration>,
     /// The features that nodes have requested with their last heartbeats.
     wanted: BTreeMap<NodeId, Features>,
 }
 
-impl Programs {
+impl BinaryTracker {
     /// Records the binary that a node reports.
-    pub fn on_report(&mut self, node: &Replica, program: &Program) {
+    pub fn on_report(&mut self, node: &Replica, program: &NodeBinary) {
         let known = self.reported.get(&node.node);
         if known.is_none_or(|(incarnation, known)| *incarnation != node.incarnation || known != program) {
             self.reported.insert(node.node.clone(), (node.incarnation, program.clone()));
@@ -97,7 +97,7 @@ impl Programs {
     }
 
     /// Commands that record the binary versions which the map does not have yet. Empty until the feature is enabled.
-    pub fn versions_due(&self, map: &ClusterMap) -> Vec<Command> {
+    pub fn versions_due(&self, map: &ClusterMap) -> Vec<ClusterCommand> {
         if !map.features().contains(Feature::NodeVersions) {
             return Vec::new();
         }
@@ -105,7 +105,7 @@ impl Programs {
             let (incarnation, program) = self.reported.get(id)?;
             let version = program.version.clone()?;
             let is_new = *incarnation == node.incarnation && map.version_of(id) != Some(&version);
-            is_new.then(|| Command::RecordVersion { node: id.clone(), incarnation: *incarnation, version })
+            is_new.then(|| ClusterCommand::RecordVersion { node: id.clone(), incarnation: *incarnation, version })
         });
         due.collect()
     }
@@ -113,9 +113,9 @@ impl Programs {
 
 impl PendingFeature {
     /// The command that enables the feature, if it is due.
-    pub fn command(&self, map: &ClusterMap) -> Option<Command> {
+    pub fn command(&self, map: &ClusterMap) -> Option<ClusterCommand> {
         let is_due = self.missing.is_empty() && self.downgrade_left.is_zero() && map.cluster().is_some();
-        is_due.then(|| Command::EnableFeature { feature: self.feature, seen: map.version() })
+        is_due.then(|| ClusterCommand::EnableFeature { feature: self.feature, seen: map.version() })
     }
 }
 

@@ -8,7 +8,7 @@ use model::TimeRange;
 
 use crate::growth::spares_for;
 use crate::replacement::is_up;
-use crate::{ClusterMap, Command, Generation, Group, GroupId, NodeId, NodeState, Replica, Zone};
+use crate::{ClusterCommand, ClusterMap, Generation, Group, GroupId, NodeId, NodeState, Replica, Zone};
 
 /// Why a group does not continue from a member.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,7 +59,7 @@ fn one_of(zones: &[Zone]) -> String {
 
 /// What an operator accepts when a group continues from a survivor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Recovery {
+pub enum RecoveryMode {
     /// Requires that all other members are lost.
     Safe,
     /// Members that have been silent for only a short time also count as lost.
@@ -72,8 +72,8 @@ pub fn recover_group(
     map: &ClusterMap,
     survivor: &NodeId,
     unclosed: TimeRange,
-    how: Recovery,
-) -> Result<Command, NotRecovered> {
+    how: RecoveryMode,
+) -> Result<ClusterCommand, NotRecovered> {
     let group = map.group_of(survivor).ok_or_else(|| NotRecovered::NoMember(survivor.clone()))?;
     let id = group.id();
     let missing = || NotRecovered::SurvivorMissing(survivor.clone(), id);
@@ -89,7 +89,7 @@ pub fn recover_group(
     let may_come_back = |member: &&Replica| {
         map.node(&member.node).is_some_and(|n| n.state == NodeState::Down && n.incarnation == member.incarnation)
     };
-    if let Some(member) = members().find(may_come_back).filter(|_| how == Recovery::Safe) {
+    if let Some(member) = members().find(may_come_back).filter(|_| how == RecoveryMode::Safe) {
         return Err(NotRecovered::MayComeBack { node: member.node.clone(), survivor: survivor.clone() });
     }
     continue_from(map, group, &replica, unclosed)
@@ -101,12 +101,14 @@ pub fn continue_from(
     group: &Group,
     survivor: &Replica,
     hole: TimeRange,
-) -> Result<Command, NotRecovered> {
+) -> Result<ClusterCommand, NotRecovered> {
     let (leaving, joining) = next_member(map, group, survivor)?;
     let id = group.id();
     let seen = group.newest().number;
     match group.recovered(seen, survivor, &leaving, &joining) {
-        Ok(_) => Ok(Command::RecoverGroup { group: id, seen, survivor: survivor.clone(), leaving, joining, hole }),
+        Ok(_) => {
+            Ok(ClusterCommand::RecoverGroup { group: id, seen, survivor: survivor.clone(), leaving, joining, hole })
+        }
         Err(reason) => Err(NotRecovered::Group { group: id, reason }),
     }
 }
@@ -163,7 +165,7 @@ mod tests {
         let mut cluster = TestCluster::new(16, 3, 3).grow(ingesters);
         let feature = Feature::MemberReplacement;
         let seen = cluster.map().version();
-        cluster.apply(&Command::EnableFeature { feature, seen });
+        cluster.apply(&ClusterCommand::EnableFeature { feature, seen });
         cluster
     }
 
@@ -171,7 +173,7 @@ mod tests {
         nodes.iter().for_each(|name| cluster.set(name, NodeState::Lost));
     }
 
-    fn recover(cluster: &TestCluster, survivor: &str, how: Recovery) -> Result<Command, String> {
+    fn recover(cluster: &TestCluster, survivor: &str, how: RecoveryMode) -> Result<ClusterCommand, String> {
         let unclosed = TimeRange::new(TimestampMs(5), TimestampMs(9));
         recover_group(cluster.map(), &node(survivor), unclosed, how).map_err(|e| e.to_string())
     }
@@ -187,7 +189,7 @@ mod tests {
     fn fill(cluster: &mut TestCluster) {
         let newest = cluster.map().groups()[0].newest();
         let replica = newest.members.iter().find(|member| !member.filled).unwrap().replica.clone();
-        cluster.apply(&Command::ReportFilled { group: GroupId(0), seen: newest.number, replica });
+        cluster.apply(&ClusterCommand::ReportFilled { group: GroupId(0), seen: newest.number, replica });
     }
 
     #[test]
@@ -195,7 +197,7 @@ mod tests {
         let mut cluster = cluster("a@z1 b@z2 c@z3 d@z2 e@z1");
         lose(&mut cluster, &["a", "b"]);
         assert!(next_replacement(cluster.map(), &|_| true).next.is_none(), "only an operator can decide this");
-        cluster.apply(&recover(&cluster, "c", Recovery::Safe).unwrap());
+        cluster.apply(&recover(&cluster, "c", RecoveryMode::Safe).unwrap());
         assert_eq!(members(&cluster), "3: (e/1) b/1 c/1");
         assert_eq!(cluster.map().groups()[0].survivor().map(|replica| &replica.node), Some(&node("c")));
         let hole = Hole { group: GroupId(0), range: TimeRange::new(TimestampMs(5), TimestampMs(9)) };
@@ -215,7 +217,7 @@ mod tests {
         for (name, zone) in [("a", "z1"), ("b", "z2")] {
             cluster.apply(&join(name, zone, Roles::one(Role::Ingester), 2));
         }
-        cluster.apply(&recover(&cluster, "c", Recovery::Safe).unwrap());
+        cluster.apply(&recover(&cluster, "c", RecoveryMode::Safe).unwrap());
         assert_eq!(members(&cluster), "3: (a/2) b/1 c/1");
         fill(&mut cluster);
         cluster.apply(&next_replacement(cluster.map(), &|_| true).next.unwrap());
@@ -229,8 +231,8 @@ mod tests {
         cluster.apply(&next_replacement(cluster.map(), &|_| true).next.unwrap());
         lose(&mut cluster, &["a"]);
         let never = "group 0: d/0000000000000001 has never held all samples of the group";
-        assert_eq!(recover(&cluster, "d", Recovery::Safe).unwrap_err(), never);
-        cluster.apply(&recover(&cluster, "c", Recovery::Safe).unwrap());
+        assert_eq!(recover(&cluster, "d", RecoveryMode::Safe).unwrap_err(), never);
+        cluster.apply(&recover(&cluster, "c", RecoveryMode::Safe).unwrap());
         assert_eq!(members(&cluster), "4: a/1 (d/1) c/1");
         // It is lost too, and replaced as always.
         lose(&mut cluster, &["d"]);
@@ -246,7 +248,7 @@ mod tests {
         let mut cluster = cluster("a@z1 b@z2 c@z3 d@z3 e@z1");
         cluster.apply(&crate::drain(cluster.map(), &node("c"), crate::Drain::Safe).unwrap());
         lose(&mut cluster, &["a", "b"]);
-        cluster.apply(&recover(&cluster, "c", Recovery::Safe).unwrap());
+        cluster.apply(&recover(&cluster, "c", RecoveryMode::Safe).unwrap());
         assert_eq!(members(&cluster), "4: (e/1) b/1 c/1");
     }
 
@@ -255,17 +257,17 @@ mod tests {
         let mut cluster = cluster("a@z1 b@z2 c@z3");
         let has_majority =
             "group 0 has a majority of its members, and loses no samples: a missing member is replaced by a spare";
-        assert_eq!(recover(&cluster, "c", Recovery::Forced).unwrap_err(), has_majority);
+        assert_eq!(recover(&cluster, "c", RecoveryMode::Forced).unwrap_err(), has_majority);
         lose(&mut cluster, &["a"]);
-        assert_eq!(recover(&cluster, "c", Recovery::Forced).unwrap_err(), has_majority);
+        assert_eq!(recover(&cluster, "c", RecoveryMode::Forced).unwrap_err(), has_majority);
         cluster.set("b", NodeState::Down);
-        let refused = recover(&cluster, "c", Recovery::Safe).unwrap_err();
+        let refused = recover(&cluster, "c", RecoveryMode::Safe).unwrap_err();
         assert!(refused.starts_with("b was up a short time ago"), "{refused}");
         let no_spare =
             "group 0 needs a second member before it takes writes: start an ingester in zone z1 or z2".to_owned();
-        assert_eq!(recover(&cluster, "c", Recovery::Forced), Err(no_spare));
+        assert_eq!(recover(&cluster, "c", RecoveryMode::Forced), Err(no_spare));
         let gone = "a does not run with the disk that has the samples of group 0";
-        assert_eq!(recover(&cluster, "a", Recovery::Forced).unwrap_err(), gone);
-        assert_eq!(recover(&cluster, "x", Recovery::Forced).unwrap_err(), "x is a member of no group");
+        assert_eq!(recover(&cluster, "a", RecoveryMode::Forced).unwrap_err(), gone);
+        assert_eq!(recover(&cluster, "x", RecoveryMode::Forced).unwrap_err(), "x is a member of no group");
     }
 }

@@ -12,12 +12,13 @@ use std::time::Duration;
 use crate::growth::spares_for;
 use crate::identity::names;
 use crate::{
-    ClusterMap, Command, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, PendingFeature, Replica, Role, Zone,
+    ClusterCommand, ClusterMap, Feature, Group, GroupId, Learner, Node, NodeId, NodeState, PendingFeature, Replica,
+    Role, Zone,
 };
 
 /// Why a necessary replacement of a member is blocked.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Obstacle {
+pub enum ReplacementObstacle {
     /// The feature that replacements need is not enabled.
     #[error("no ingester is replaced: {0}")]
     NotEnabled(PendingFeature),
@@ -105,8 +106,8 @@ pub enum Drain {
 /// The next replacement, and why others wait.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replacements {
-    pub next: Option<Command>,
-    pub blocked: Vec<Obstacle>,
+    pub next: Option<ClusterCommand>,
+    pub blocked: Vec<ReplacementObstacle>,
 }
 
 /// The next replacement. `may_join` returns whether a node may become a member now. If the member of one group cannot
@@ -117,7 +118,8 @@ pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) ->
         // The members retain their WALs for a learner, so a learner that is gone is removed even if there is no other
         // spare.
         if group.learner().is_some_and(|learner| has_to_leave(map, &learner.replica)) {
-            found.next = Some(Command::SetLearner { group: group.id(), seen: group.newest().number, learner: None });
+            found.next =
+                Some(ClusterCommand::SetLearner { group: group.id(), seen: group.newest().number, learner: None });
             break;
         }
         let Some(leaving) = member_to_replace(map, group) else { continue };
@@ -135,16 +137,21 @@ pub fn next_replacement(map: &ClusterMap, may_join: &dyn Fn(&NodeId) -> bool) ->
 }
 
 /// The replacement of a member that an operator names. If it has begun already, the command changes nothing.
-pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<Command, Obstacle> {
+pub fn drain(map: &ClusterMap, node: &NodeId, how: Drain) -> Result<ClusterCommand, ReplacementObstacle> {
     drain_to(map, node, None, how)
 }
 
 /// Like [`drain`], with `to` as the spare that replaces the member. With `None`, any spare will do.
-pub fn drain_to(map: &ClusterMap, node: &NodeId, to: Option<&NodeId>, how: Drain) -> Result<Command, Obstacle> {
+pub fn drain_to(
+    map: &ClusterMap,
+    node: &NodeId,
+    to: Option<&NodeId>,
+    how: Drain,
+) -> Result<ClusterCommand, ReplacementObstacle> {
     if !map.node(node).is_some_and(|known| known.roles.contains(Role::Ingester)) {
         let ingesters = map.nodes().filter(|(_, n)| n.roles.contains(Role::Ingester) && n.state != NodeState::Left);
         let ingesters = ingesters.map(|(id, _)| id.clone()).collect();
-        return Err(Obstacle::UnknownIngester { node: node.clone(), ingesters });
+        return Err(ReplacementObstacle::UnknownIngester { node: node.clone(), ingesters });
     }
     if let Some((group, learner)) = map.group_of(node).and_then(|group| Some((group, group.learner()?))) {
         let id = group.id();
@@ -153,10 +160,10 @@ pub fn drain_to(map: &ClusterMap, node: &NodeId, to: Option<&NodeId>, how: Drain
         if let Some(member) = other {
             let leaving = member.replica.clone();
             let learner = Box::new(learner.clone());
-            return Err(Obstacle::OtherLearner { group: id, leaving, learner });
+            return Err(ReplacementObstacle::OtherLearner { group: id, leaving, learner });
         }
         let learner = (learner.replica.node != *node).then(|| learner.clone());
-        return Ok(Command::SetLearner { group: id, seen: newest.number, learner });
+        return Ok(ClusterCommand::SetLearner { group: id, seen: newest.number, learner });
     }
     let member = |group: &'_ Group| {
         let member = group.newest().members.iter().find(|member| member.replica.node == *node);
@@ -164,8 +171,8 @@ pub fn drain_to(map: &ClusterMap, node: &NodeId, to: Option<&NodeId>, how: Drain
     };
     let found = map.groups_in_use().find_map(|group| Some((group, member(group)?)));
     let (group, leaving) = found.ok_or_else(|| match map.group_of(node) {
-        Some(group) => Obstacle::Leaving { group: group.id(), node: node.clone() },
-        None => Obstacle::NoMember(node.clone()),
+        Some(group) => ReplacementObstacle::Leaving { group: group.id(), node: node.clone() },
+        None => ReplacementObstacle::NoMember(node.clone()),
     })?;
     replace(map, group, &leaving, &|id| id != node && to.is_none_or(|to| id == to), how)
 }
@@ -202,7 +209,7 @@ pub fn is_up(map: &ClusterMap, replica: &Replica) -> bool {
     node.is_some_and(|node| node.state == NodeState::Up && node.incarnation == replica.incarnation)
 }
 
-pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Obstacle> {
+pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), ReplacementObstacle> {
     let is_member = |id: &NodeId| {
         map.group_of(id).is_some_and(|group| group.newest().members.iter().any(|m| m.replica.node == *id))
     };
@@ -219,10 +226,10 @@ pub(crate) fn check_missing(map: &ClusterMap) -> Result<(), Obstacle> {
     let up = ingesters.iter().filter(|node| node.state == NodeState::Up).count();
     let is_missing = |zone: &Zone| ingesters.iter().all(|node| node.zone != *zone || node.state != NodeState::Up);
     if let Some(node) = ingesters.iter().find(|node| !node.zone.is_host() && is_missing(&node.zone)) {
-        return Err(Obstacle::ZoneMissing(node.zone.clone()));
+        return Err(ReplacementObstacle::ZoneMissing(node.zone.clone()));
     }
     let missing = all - up;
-    if missing * 3 > all { Err(Obstacle::TooMany { missing, all }) } else { Ok(()) }
+    if missing * 3 > all { Err(ReplacementObstacle::TooMany { missing, all }) } else { Ok(()) }
 }
 
 fn replace(
@@ -231,7 +238,7 @@ fn replace(
     leaving: &Replica,
     may_join: &dyn Fn(&NodeId) -> bool,
     how: Drain,
-) -> Result<Command, Obstacle> {
+) -> Result<ClusterCommand, ReplacementObstacle> {
     let id = group.id();
     check_sources(map, group, leaving, how)?;
     let node = map.node(&leaving.node).expect("a member is a recorded node");
@@ -243,8 +250,8 @@ fn replace(
     let spare = || spares_for(map, group, &node.zone).into_iter().find(|spare| may_join(&spare.node));
     let joining = if follows { Some(itself) } else { spare() };
     let no_spare = || match node.state != NodeState::Up && map.holes().iter().any(|hole| hole.group == id) {
-        true => Obstacle::DiskAwaited { group: id, leaving: leaving.clone() },
-        false => Obstacle::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() },
+        true => ReplacementObstacle::DiskAwaited { group: id, leaving: leaving.clone() },
+        false => ReplacementObstacle::NoSpare { group: id, zone: node.zone.clone(), leaving: leaving.clone() },
     };
     let joining = joining.ok_or_else(no_spare)?;
     let seen = group.newest().number;
@@ -253,21 +260,21 @@ fn replace(
     match group.successor(seen, leaving, &joining) {
         Ok(_) if may_acknowledge && map.features().contains(Feature::Learners) => {
             let learner = Some(Learner { replica: joining, leaving: leaving.clone() });
-            Ok(Command::SetLearner { group: id, seen, learner })
+            Ok(ClusterCommand::SetLearner { group: id, seen, learner })
         }
-        Ok(_) => Ok(Command::ReplaceMember { group: id, seen, leaving: leaving.clone(), joining }),
-        Err(reason) => Err(Obstacle::Group { group: id, leaving: leaving.clone(), reason }),
+        Ok(_) => Ok(ClusterCommand::ReplaceMember { group: id, seen, leaving: leaving.clone(), joining }),
+        Err(reason) => Err(ReplacementObstacle::Group { group: id, leaving: leaving.clone(), reason }),
     }
 }
 
 /// Checks that the new member can copy the samples. All other members must be up: only they acknowledge writes until
 /// the new one is filled.
-fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain) -> Result<(), Obstacle> {
+fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain) -> Result<(), ReplacementObstacle> {
     let members = &group.newest().members;
     let group = group.id();
     let leaving_is_up = is_up(map, leaving);
     if members.len() == 1 && !leaving_is_up {
-        return Err(Obstacle::OnlyCopy { group, leaving: leaving.clone() });
+        return Err(ReplacementObstacle::OnlyCopy { group, leaving: leaving.clone() });
     }
     let others = members.iter().map(|member| &member.replica).filter(|replica| *replica != leaving);
     let missing: Vec<&Replica> = others.filter(|replica| !is_up(map, replica)).collect();
@@ -275,7 +282,7 @@ fn check_sources(map: &ClusterMap, group: &Group, leaving: &Replica, how: Drain)
     let is_accepted = how == Drain::Forced && leaving_is_up && missing.len() * 2 <= members.len();
     match missing.first() {
         Some(missing) if !is_accepted => {
-            Err(Obstacle::MemberMissing { group, leaving: leaving.clone(), missing: (*missing).clone() })
+            Err(ReplacementObstacle::MemberMissing { group, leaving: leaving.clone(), missing: (*missing).clone() })
         }
         _ => Ok(()),
     }

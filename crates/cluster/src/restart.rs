@@ -10,13 +10,14 @@ use crate::growth::spares;
 use crate::recovery::{next_member, substitute};
 use crate::replacement::{is_gone, is_up};
 use crate::{
-    ClusterMap, Command, GenerationNumber, Group, GroupId, Member, NodeId, NodeState, NotRecovered, Recovery, Replica,
+    ClusterCommand, ClusterMap, GenerationNumber, Group, GroupId, Member, NodeId, NodeState, NotRecovered,
+    RecoveryMode, Replica,
 };
 
 /// What the leader does next for a group without a survivor.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RestartStep {
-    Propose(Command),
+    Propose(ClusterCommand),
     /// Declare this member filled, once it has taken over the closed ranges.
     Fill {
         group: GroupId,
@@ -26,7 +27,7 @@ pub enum RestartStep {
 }
 
 /// The next step for the group of `named`. `None` if the group has a survivor, and `named` runs with its directory.
-pub fn restart_group(map: &ClusterMap, named: &NodeId, how: Recovery) -> Result<Option<RestartStep>, NotRecovered> {
+pub fn restart_group(map: &ClusterMap, named: &NodeId, how: RecoveryMode) -> Result<Option<RestartStep>, NotRecovered> {
     let group = map.group_of(named).or_else(|| group_for_spare(map, named));
     let group = group.ok_or_else(|| NotRecovered::NoMember(named.clone()))?;
     let id = group.id();
@@ -36,7 +37,7 @@ pub fn restart_group(map: &ClusterMap, named: &NodeId, how: Recovery) -> Result<
         }
         return Err(NotRecovered::OtherSurvivor { group: id, named: named.clone(), survivor: survivor.node.clone() });
     }
-    if how == Recovery::Safe {
+    if how == RecoveryMode::Safe {
         return Err(NotRecovered::NoSurvivor(id));
     }
     let (leaving, joining) = first_member(map, group, named)?;
@@ -47,9 +48,9 @@ pub fn restart_group(map: &ClusterMap, named: &NodeId, how: Recovery) -> Result<
     let seen = group.newest().number;
     let step = if let Some(silent) = members(group).map(|m| &m.replica).find(|r| !is_up(map, r) && !is_gone(map, r)) {
         let Replica { node, incarnation } = silent.clone();
-        RestartStep::Propose(Command::SetNodeState { node, incarnation, state: NodeState::Lost })
+        RestartStep::Propose(ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Lost })
     } else if leaving != joining {
-        RestartStep::Propose(Command::ReplaceMember { group: id, seen, leaving, joining })
+        RestartStep::Propose(ClusterCommand::ReplaceMember { group: id, seen, leaving, joining })
     } else {
         RestartStep::Fill { group: id, seen, replica: joining }
     };

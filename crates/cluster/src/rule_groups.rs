@@ -14,8 +14,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map_codec::{get_named_tenant, get_node_id};
-use crate::tenant_share::{Shares, is_within_share};
-use crate::{ClusterMap, NodeId, NodeState, Refusal, Role};
+use crate::tenant_share::{TenantShareMode, is_within_share};
+use crate::{ClusterMap, CommandRejection, NodeId, NodeState, Role};
 
 /// Identifies a rule group on all rulers: a hash of its tenant, file and name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -54,7 +54,7 @@ pub struct RuleGroupCommit {
 
 /// The owner of a rule group and what it has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct RuleGroup {
+pub struct RuleGroupRecord {
     pub owner: NodeId,
     /// The process of the owner, as in its [`RulerReport`].
     pub process: u64,
@@ -68,7 +68,7 @@ pub struct RuleGroup {
     pub alerts: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
-impl RuleGroup {
+impl RuleGroupRecord {
     pub const NEVER: i64 = i64::MIN;
 }
 
@@ -78,7 +78,7 @@ pub struct RuleGroups {
     /// The index of the command that last changed a report or an owner.
     version: u64,
     reports: BTreeMap<NodeId, Arc<RulerReport>>,
-    groups: BTreeMap<RuleGroupId, Arc<RuleGroup>>,
+    groups: BTreeMap<RuleGroupId, Arc<RuleGroupRecord>>,
     /// Total length of keys and alerts.
     alert_bytes: usize,
     /// The groups that have alerts of a named tenant, each with the length of its keys and alerts.
@@ -105,11 +105,11 @@ impl RuleGroups {
         self.reports.get(ruler).map(|report| &**report)
     }
 
-    pub fn groups(&self) -> impl ExactSizeIterator<Item = (RuleGroupId, &Arc<RuleGroup>)> {
+    pub fn groups(&self) -> impl ExactSizeIterator<Item = (RuleGroupId, &Arc<RuleGroupRecord>)> {
         self.groups.iter().map(|(id, group)| (*id, group))
     }
 
-    pub fn group(&self, id: RuleGroupId) -> Option<&Arc<RuleGroup>> {
+    pub fn group(&self, id: RuleGroupId) -> Option<&Arc<RuleGroupRecord>> {
         self.groups.get(&id)
     }
 
@@ -158,9 +158,9 @@ impl RuleGroups {
                 continue;
             }
             let (evaluated_at, alerts) =
-                group.map_or_else(|| (RuleGroup::NEVER, BTreeMap::new()), |g| (g.evaluated_at, g.alerts.clone()));
+                group.map_or_else(|| (RuleGroupRecord::NEVER, BTreeMap::new()), |g| (g.evaluated_at, g.alerts.clone()));
             let owner = owner.clone();
-            let group = RuleGroup { owner, process, term: index, sequence: 0, evaluated_at, alerts };
+            let group = RuleGroupRecord { owner, process, term: index, sequence: 0, evaluated_at, alerts };
             self.groups.insert(id, Arc::new(group));
             has_changed = true;
         }
@@ -186,21 +186,21 @@ impl RuleGroups {
         sequence: u64,
         tenant: &TenantId,
         commits: &[RuleGroupCommit],
-        shares: Shares,
-    ) -> Result<Vec<RuleGroupId>, Refusal> {
+        shares: TenantShareMode,
+    ) -> Result<Vec<RuleGroupId>, CommandRejection> {
         let new = commits.iter().flat_map(|commit| &commit.changes);
         let new_bytes: usize = new.filter_map(|(key, alert)| Some(key.len() + alert.as_ref()?.len())).sum();
         let what = "bytes of alerts";
         let total = self.alert_bytes + new_bytes;
         let max = RuleGroups::ALERT_BYTES_MAX;
         if new_bytes > 0 && total > max {
-            return Err(Refusal::Limit { what, max });
+            return Err(CommandRejection::Limit { what, max });
         }
         if new_bytes > 0
-            && shares == Shares::On
+            && shares == TenantShareMode::On
             && !is_within_share(self.alert_bytes_of(tenant) + new_bytes, total, max)
         {
-            return Err(Refusal::TenantShare { what });
+            return Err(CommandRejection::TenantShare { what });
         }
         let mut refused = Vec::new();
         for RuleGroupCommit { group: id, term, evaluated_at, changes } in commits {
@@ -308,7 +308,7 @@ impl RuleGroups {
                 insert_last(&mut alerts, key, d.bytes()?.to_vec())?;
             }
             all.alert_bytes += bytes_of(&alerts);
-            let group = RuleGroup { owner, process, term, sequence, evaluated_at, alerts };
+            let group = RuleGroupRecord { owner, process, term, sequence, evaluated_at, alerts };
             insert_last(&mut all.groups, id, Arc::new(group))?;
         }
         Ok(all)

@@ -11,10 +11,10 @@ use model::{PartitionId, TimeRange, TimestampMs};
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map::FixedSettings;
-use crate::tenant_share::Shares;
+use crate::tenant_share::TenantShareMode;
 use crate::{
-    ChangeError, ClusterId, ClusterMap, Command, Deletion, Feature, GenerationNumber, Group, GroupId, Hole, Homes,
-    Incarnation, MapVersion, Node, NodeId, NodeState, Ownership, ProgramVersion, Replica, Role, RuleGroupId,
+    BinaryVersion, ChangeError, ClusterCommand, ClusterId, ClusterMap, Deletion, Feature, GenerationNumber, Group,
+    GroupId, Hole, Homes, Incarnation, MapVersion, Node, NodeId, NodeState, Ownership, Replica, Role, RuleGroupId,
     RuleGroups, StoredRules,
 };
 
@@ -25,7 +25,7 @@ use crate::{
 /// applied. From then on a command changes the map, changes the rules, has no effect, or is rejected. The state does no
 /// I/O. It survives a restart as a snapshot from [`State::encode`] plus the later entries of the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct State {
+pub struct ReplicatedState {
     /// Raft log index of the last applied command.
     applied: u64,
     /// How far versions of the map are ahead of Raft log indices. Zero unless the map was restored from an earlier
@@ -39,20 +39,20 @@ pub struct State {
 
 /// The outcome of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ClusterCommandOutcome {
     /// The map has changed. Its version is now the index of the command.
-    Changed(Event),
+    Changed(MapEvent),
     /// The map has not changed: it is already as the command wants it, or the command is about rules.
     Unchanged,
     /// The commits of a ruler are applied, except for these groups, which the ruler no longer owns.
     Committed { refused: Vec<RuleGroupId> },
     /// The command is illegal. Nothing has changed.
-    Refused(Refusal),
+    Refused(CommandRejection),
 }
 
 /// A change of the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum MapEvent {
     ClusterCreated(ClusterId),
     /// A node joined, or joined again.
     Joined(NodeId),
@@ -91,7 +91,7 @@ pub enum Event {
 
 /// Why a command is illegal.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Refusal {
+pub enum CommandRejection {
     #[error("cluster {0} exists already")]
     AlreadyCreated(ClusterId),
     #[error("the cluster does not exist yet")]
@@ -192,7 +192,7 @@ const SNAPSHOT_VERSION_RESTORED: u8 = 3;
 /// must follow the control plane again.
 const GENERATIONS_SKIPPED: u64 = 1000;
 
-impl State {
+impl ReplicatedState {
     pub fn map(&self) -> &ClusterMap {
         &self.map
     }
@@ -212,22 +212,22 @@ impl State {
 
     /// Applies the command at `index` of the Raft log. Indices increase. They have gaps, because Raft has entries of
     /// its own.
-    pub fn apply(&mut self, index: u64, command: &Command) -> Outcome {
+    pub fn apply(&mut self, index: u64, command: &ClusterCommand) -> ClusterCommandOutcome {
         assert!(index > self.applied, "command {index} applied after {}", self.applied);
         self.applied = index;
         let outcome = match self.change(self.version_at(index), command) {
             Ok(Some(event)) => {
                 self.map.version = self.version_at(index);
-                if matches!(event, Event::Joined(_) | Event::NodeState(..)) && !self.rule_groups.is_empty() {
+                if matches!(event, MapEvent::Joined(_) | MapEvent::NodeState(..)) && !self.rule_groups.is_empty() {
                     self.rule_groups.assign(index, &self.map);
                 }
-                if event == Event::TakenOver {
+                if event == MapEvent::TakenOver {
                     self.rule_groups.start_terms(index);
                 }
-                Outcome::Changed(event)
+                ClusterCommandOutcome::Changed(event)
             }
             Ok(None) => self.change_rules(index, command),
-            Err(refusal) => Outcome::Refused(refusal),
+            Err(refusal) => ClusterCommandOutcome::Refused(refusal),
         };
         debug_assert_eq!(self.map.check(), Ok(()), "after {command}");
         outcome
@@ -265,7 +265,7 @@ impl State {
     }
 
     /// Decodes what [`State::encode`] wrote, and checks all invariants of the state.
-    pub fn decode(bytes: &[u8]) -> Result<State, DecodeError> {
+    pub fn decode(bytes: &[u8]) -> Result<ReplicatedState, DecodeError> {
         let (layout, mut d) = Decoder::of_versions(bytes, "snapshot", SNAPSHOT_VERSION_RESTORED)?;
         let applied = d.u64()?;
         let version_offset = if layout == SNAPSHOT_VERSION_RESTORED { d.u64()? } else { 0 };
@@ -285,7 +285,7 @@ impl State {
             stored_rules.decode_tenants(&mut d)?;
         }
         d.finish()?;
-        let state = State { applied, version_offset, map, stored_rules, rule_groups };
+        let state = ReplicatedState { applied, version_offset, map, stored_rules, rule_groups };
         if state.map.version.0 > state.applied.saturating_add(version_offset) {
             return Err(DecodeError::Rule { rule: "the map changes only by commands applied" });
         }
@@ -294,8 +294,10 @@ impl State {
 
     /// Decides first, then changes the map: an `Err` leaves it as it was. `None` means that there was nothing to
     /// change.
-    fn change(&mut self, version: MapVersion, command: &Command) -> Result<Option<Event>, Refusal> {
-        if let Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters } = command {
+    fn change(&mut self, version: MapVersion, command: &ClusterCommand) -> Result<Option<MapEvent>, CommandRejection> {
+        if let ClusterCommand::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters } =
+            command
+        {
             return self.create_cluster(FixedSettings {
                 cluster: *cluster,
                 partition_count: *partition_count,
@@ -303,121 +305,127 @@ impl State {
                 bootstrap_ingesters: *bootstrap_ingesters,
             });
         }
-        let settings = self.map.fixed.ok_or(Refusal::NotCreated)?;
+        let settings = self.map.fixed.ok_or(CommandRejection::NotCreated)?;
         if let Some(feature) = command.feature().filter(|feature| !self.map.features.contains(*feature)) {
-            return Err(Refusal::NotEnabled(feature));
+            return Err(CommandRejection::NotEnabled(feature));
         }
         match command {
-            Command::CreateCluster { .. } => unreachable!("handled above"),
-            Command::Join { node, roles, zone, address, incarnation } => {
+            ClusterCommand::CreateCluster { .. } => unreachable!("handled above"),
+            ClusterCommand::Join { node, roles, zone, address, incarnation } => {
                 let zone = zone.clone();
                 let address = address.clone();
                 let state = NodeState::Up;
                 let record = Node { roles: *roles, zone, address, incarnation: *incarnation, state, changed: version };
                 self.join(node, record)
             }
-            Command::SetNodeState { node, incarnation, state } => {
+            ClusterCommand::SetNodeState { node, incarnation, state } => {
                 let meant = Replica { node: node.clone(), incarnation: *incarnation };
                 self.set_node_state(version, &meant, *state)
             }
-            Command::CreateGroup { group, members } => self.create_group(settings, *group, members),
-            Command::ReplaceMember { group, seen, leaving, joining } => self.replace(*group, *seen, leaving, joining),
-            Command::RecoverGroup { group, seen, survivor, leaving, joining, hole } => {
+            ClusterCommand::CreateGroup { group, members } => self.create_group(settings, *group, members),
+            ClusterCommand::ReplaceMember { group, seen, leaving, joining } => {
+                self.replace(*group, *seen, leaving, joining)
+            }
+            ClusterCommand::RecoverGroup { group, seen, survivor, leaving, joining, hole } => {
                 self.recover(*group, *seen, [survivor, leaving, joining], *hole)
             }
-            Command::RestoreMap(map) => self.restore(map),
-            Command::ReportFilled { group, seen, replica } => self.fill(*group, *seen, replica),
-            Command::PlacePartitions { owners } => self.place(owners),
-            Command::RecordHole(hole) => self.record_hole(*hole),
-            Command::EnableFeature { feature, seen } => self.enable(*feature, *seen),
-            Command::RecordVersion { node, incarnation, version } => {
+            ClusterCommand::RestoreMap(map) => self.restore(map),
+            ClusterCommand::ReportFilled { group, seen, replica } => self.fill(*group, *seen, replica),
+            ClusterCommand::PlacePartitions { owners } => self.place(owners),
+            ClusterCommand::RecordHole(hole) => self.record_hole(*hole),
+            ClusterCommand::EnableFeature { feature, seen } => self.enable(*feature, *seen),
+            ClusterCommand::RecordVersion { node, incarnation, version } => {
                 let meant = Replica { node: node.clone(), incarnation: *incarnation };
                 self.record_version(&meant, version)
             }
             // Commands of named tenants need both features.
-            Command::SetRuleGroup(_) | Command::DeleteRuleGroups { .. } | Command::CommitRuleGroups { .. }
+            ClusterCommand::SetRuleGroup(_)
+            | ClusterCommand::DeleteRuleGroups { .. }
+            | ClusterCommand::CommitRuleGroups { .. }
                 if !self.map.features.contains(Feature::Rules) =>
             {
-                Err(Refusal::NotEnabled(Feature::Rules))
+                Err(CommandRejection::NotEnabled(Feature::Rules))
             }
-            Command::SetRuleGroup(_) | Command::DeleteRuleGroups { .. } => Ok(None),
-            Command::ReportRuleGroups { ruler, .. } | Command::CommitRuleGroups { ruler, .. } => {
+            ClusterCommand::SetRuleGroup(_) | ClusterCommand::DeleteRuleGroups { .. } => Ok(None),
+            ClusterCommand::ReportRuleGroups { ruler, .. } | ClusterCommand::CommitRuleGroups { ruler, .. } => {
                 self.find_node(ruler).map(|_| None)
             }
-            Command::DeleteSeries(deletion) => self.delete_series(deletion),
-            Command::ForgetDeletions { ids } => {
+            ClusterCommand::DeleteSeries(deletion) => self.delete_series(deletion),
+            ClusterCommand::ForgetDeletions { ids } => {
                 let forgotten = ids.iter().filter(|id| self.map.deletions.remove(id).is_some()).count();
-                Ok((forgotten > 0).then_some(Event::DeletionsForgotten(forgotten)))
+                Ok((forgotten > 0).then_some(MapEvent::DeletionsForgotten(forgotten)))
             }
-            Command::MovePartitions { since, owners } => self.move_partitions(*since, owners),
-            Command::DrainGroup { group, drains } => self.drain_group(*group, *drains),
-            Command::ForgetOwners { group, before } => self.forget_owners(*group, *before),
-            Command::SetLearner { group, seen, learner } => self.set_learner(*group, *seen, learner.as_ref()),
-            Command::DrainNode { node, drains: true } => self.drain_node(node),
-            Command::DrainNode { node, drains: false } => self.cancel_node_drain(node),
-            Command::ChangePairs(changes) => {
+            ClusterCommand::MovePartitions { since, owners } => self.move_partitions(*since, owners),
+            ClusterCommand::DrainGroup { group, drains } => self.drain_group(*group, *drains),
+            ClusterCommand::ForgetOwners { group, before } => self.forget_owners(*group, *before),
+            ClusterCommand::SetLearner { group, seen, learner } => self.set_learner(*group, *seen, learner.as_ref()),
+            ClusterCommand::DrainNode { node, drains: true } => self.drain_node(node),
+            ClusterCommand::DrainNode { node, drains: false } => self.cancel_node_drain(node),
+            ClusterCommand::ChangePairs(changes) => {
                 let pairs = std::sync::Arc::make_mut(&mut self.map.pairs);
                 let applied = changes.iter().filter(|change| pairs.apply(version, change)).count();
-                Ok((applied > 0).then_some(Event::PairsChanged))
+                Ok((applied > 0).then_some(MapEvent::PairsChanged))
             }
-            Command::ChangeHomes { seen, step } => {
+            ClusterCommand::ChangeHomes { seen, step } => {
                 if *seen != self.map.homes.version() {
-                    return Err(Refusal::MapChanged { seen: *seen, current: self.map.version });
+                    return Err(CommandRejection::MapChanged { seen: *seen, current: self.map.version });
                 }
                 self.map.homes = Homes::after(&self.map, step, version)?.into();
-                Ok(Some(Event::HomesChanged))
+                Ok(Some(MapEvent::HomesChanged))
             }
-            Command::FailOver(failover) => self.fail_over(failover),
-            Command::EndFailover { group, at } => Ok(self.end_failover(*group, *at)),
-            Command::RecordTakeover(at) => {
+            ClusterCommand::FailOver(failover) => self.fail_over(failover),
+            ClusterCommand::EndFailover { group, at } => Ok(self.end_failover(*group, *at)),
+            ClusterCommand::RecordTakeover(at) => {
                 self.map.taken_over_at = self.map.taken_over_at.max(Some(*at));
-                Ok(Some(Event::TakenOver))
+                Ok(Some(MapEvent::TakenOver))
             }
         }
     }
 
     /// Applies a legal command that does not change the map, but may change the rules.
-    fn change_rules(&mut self, index: u64, command: &Command) -> Outcome {
-        let shares = if self.map.features.contains(Feature::Tenants) { Shares::On } else { Shares::Off };
+    fn change_rules(&mut self, index: u64, command: &ClusterCommand) -> ClusterCommandOutcome {
+        let shares =
+            if self.map.features.contains(Feature::Tenants) { TenantShareMode::On } else { TenantShareMode::Off };
         match command {
-            Command::SetRuleGroup(group) => {
+            ClusterCommand::SetRuleGroup(group) => {
                 let set = self.stored_rules.set(index, group, self.map.features);
-                set.map_or_else(Outcome::Refused, |()| Outcome::Unchanged)
+                set.map_or_else(ClusterCommandOutcome::Refused, |()| ClusterCommandOutcome::Unchanged)
             }
-            Command::DeleteRuleGroups { tenant, namespace, name } => {
+            ClusterCommand::DeleteRuleGroups { tenant, namespace, name } => {
                 self.stored_rules.delete(index, tenant, namespace, name.as_deref());
-                Outcome::Unchanged
+                ClusterCommandOutcome::Unchanged
             }
-            Command::ReportRuleGroups { ruler, report } => {
+            ClusterCommand::ReportRuleGroups { ruler, report } => {
                 self.rule_groups.report(index, &self.map, &ruler.node, report);
-                Outcome::Unchanged
+                ClusterCommandOutcome::Unchanged
             }
-            Command::CommitRuleGroups { sequence, tenant, commits, .. } => {
+            ClusterCommand::CommitRuleGroups { sequence, tenant, commits, .. } => {
                 let committed = self.rule_groups.commit(*sequence, tenant, commits, shares);
-                committed.map_or_else(Outcome::Refused, |refused| Outcome::Committed { refused })
+                committed
+                    .map_or_else(ClusterCommandOutcome::Refused, |refused| ClusterCommandOutcome::Committed { refused })
             }
-            _ => Outcome::Unchanged,
+            _ => ClusterCommandOutcome::Unchanged,
         }
     }
 
-    fn create_cluster(&mut self, settings: FixedSettings) -> Result<Option<Event>, Refusal> {
+    fn create_cluster(&mut self, settings: FixedSettings) -> Result<Option<MapEvent>, CommandRejection> {
         if let Some(known) = self.map.fixed {
-            return if known == settings { Ok(None) } else { Err(Refusal::AlreadyCreated(known.cluster)) };
+            return if known == settings { Ok(None) } else { Err(CommandRejection::AlreadyCreated(known.cluster)) };
         }
-        settings.check().map_err(Refusal::Settings)?;
+        settings.check().map_err(CommandRejection::Settings)?;
         self.map.placement = (0..settings.partition_count).map(|_| Vec::new()).collect();
         self.map.fixed = Some(settings);
-        Ok(Some(Event::ClusterCreated(settings.cluster)))
+        Ok(Some(MapEvent::ClusterCreated(settings.cluster)))
     }
 
-    fn restore(&mut self, map: &ClusterMap) -> Result<Option<Event>, Refusal> {
+    fn restore(&mut self, map: &ClusterMap) -> Result<Option<MapEvent>, CommandRejection> {
         if !self.map.groups.is_empty() {
-            return Err(Refusal::HasGroups);
+            return Err(CommandRejection::HasGroups);
         }
-        let cluster = map.cluster().ok_or(Refusal::Settings("the map to restore is empty"))?;
+        let cluster = map.cluster().ok_or(CommandRejection::Settings("the map to restore is empty"))?;
         let newest = map.groups.iter().map(|group| group.newest().number.0).chain([map.version.0]).max();
         if newest > Some(u64::MAX / 2) {
-            return Err(Refusal::Settings("the map to restore has an impossible version"));
+            return Err(CommandRejection::Settings("the map to restore has an impossible version"));
         }
         // Nodes take only newer versions.
         self.version_offset = map.version.0;
@@ -431,22 +439,22 @@ impl State {
         if !self.map.features.contains(Feature::Rules) {
             (self.stored_rules, self.rule_groups) = Default::default();
         }
-        Ok(Some(Event::Restored(cluster)))
+        Ok(Some(MapEvent::Restored(cluster)))
     }
 
-    fn join(&mut self, id: &NodeId, record: Node) -> Result<Option<Event>, Refusal> {
+    fn join(&mut self, id: &NodeId, record: Node) -> Result<Option<MapEvent>, CommandRejection> {
         if let Some(known) = self.map.nodes.get(id) {
             if *known == (Node { changed: known.changed, ..record.clone() }) {
                 return Ok(None);
             }
             let stays = known.zone == record.zone && record.roles.contains(Role::Ingester);
             if !stays && let Some(group) = self.map.group_of(id) {
-                return Err(Refusal::IsMember { node: id.clone(), group: group.id() });
+                return Err(CommandRejection::IsMember { node: id.clone(), group: group.id() });
             }
         } else if self.map.nodes.len() >= ClusterMap::NODES_MAX {
             let left = self.map.nodes.iter().filter(|(_, node)| node.state == NodeState::Left);
             let Some((longest, _)) = left.min_by_key(|(_, node)| node.changed) else {
-                return Err(Refusal::Limit { what: "nodes", max: ClusterMap::NODES_MAX });
+                return Err(CommandRejection::Limit { what: "nodes", max: ClusterMap::NODES_MAX });
             };
             let longest = longest.clone();
             self.map.nodes.remove(&longest);
@@ -454,7 +462,7 @@ impl State {
             self.map.drained_nodes.remove(&longest);
         }
         self.map.nodes.insert(id.clone(), record);
-        Ok(Some(Event::Joined(id.clone())))
+        Ok(Some(MapEvent::Joined(id.clone())))
     }
 
     fn set_node_state(
@@ -462,25 +470,25 @@ impl State {
         version: MapVersion,
         meant: &Replica,
         state: NodeState,
-    ) -> Result<Option<Event>, Refusal> {
+    ) -> Result<Option<MapEvent>, CommandRejection> {
         let group = self.map.group_of(&meant.node).map(Group::id);
         let id = &meant.node;
         self.find_node(meant)?;
-        let node = self.map.nodes.get_mut(id).ok_or_else(|| Refusal::UnknownNode(id.clone()))?;
+        let node = self.map.nodes.get_mut(id).ok_or_else(|| CommandRejection::UnknownNode(id.clone()))?;
         if node.state == state {
             return Ok(None);
         }
         if node.state == NodeState::Left {
-            return Err(Refusal::HasLeft(id.clone()));
+            return Err(CommandRejection::HasLeft(id.clone()));
         }
         if state == NodeState::Left
             && let Some(group) = group
         {
-            return Err(Refusal::IsMember { node: id.clone(), group });
+            return Err(CommandRejection::IsMember { node: id.clone(), group });
         }
         node.state = state;
         node.changed = version;
-        Ok(Some(Event::NodeState(id.clone(), state)))
+        Ok(Some(MapEvent::NodeState(id.clone(), state)))
     }
 
     fn create_group(
@@ -488,49 +496,53 @@ impl State {
         settings: FixedSettings,
         id: GroupId,
         members: &[Replica],
-    ) -> Result<Option<Event>, Refusal> {
+    ) -> Result<Option<MapEvent>, CommandRejection> {
         let next = GroupId(u32::try_from(self.map.groups.len()).expect("groups are at most 256"));
         if id != next {
-            return Err(Refusal::GroupNumber { asked: id, next });
+            return Err(CommandRejection::GroupNumber { asked: id, next });
         }
         if self.map.groups.len() >= ClusterMap::GROUPS_MAX {
-            return Err(Refusal::Limit { what: "groups", max: ClusterMap::GROUPS_MAX });
+            return Err(CommandRejection::Limit { what: "groups", max: ClusterMap::GROUPS_MAX });
         }
         let expected = usize::from(settings.replication_factor);
         if members.len() != expected {
-            return Err(Refusal::MemberCount { expected, found: members.len() });
+            return Err(CommandRejection::MemberCount { expected, found: members.len() });
         }
         for (i, member) in members.iter().enumerate() {
             self.check_eligible(member, members[..i].iter())?;
             if let Some(group) = self.map.group_of(&member.node) {
-                return Err(Refusal::IsMember { node: member.node.clone(), group: group.id() });
+                return Err(CommandRejection::IsMember { node: member.node.clone(), group: group.id() });
             }
         }
         let group = Group::new(id, members.iter().cloned());
         let number = group.newest().number;
         self.map.groups.push(group);
-        Ok(Some(Event::GenerationBegan(id, number)))
+        Ok(Some(MapEvent::GenerationBegan(id, number)))
     }
 
     /// The node, if it still has the data directory that the command is for.
-    fn find_node(&self, meant: &Replica) -> Result<&Node, Refusal> {
-        let node = self.map.nodes.get(&meant.node).ok_or_else(|| Refusal::UnknownNode(meant.node.clone()))?;
+    fn find_node(&self, meant: &Replica) -> Result<&Node, CommandRejection> {
+        let node = self.map.nodes.get(&meant.node).ok_or_else(|| CommandRejection::UnknownNode(meant.node.clone()))?;
         if node.incarnation != meant.incarnation {
-            return Err(Refusal::OtherIncarnation { meant: meant.clone(), current: node.incarnation });
+            return Err(CommandRejection::OtherIncarnation { meant: meant.clone(), current: node.incarnation });
         }
         Ok(node)
     }
 
     /// Whether a replica can become a member together with `others`. It must be an ingester that is up, still have its
     /// data directory, and be in another zone.
-    fn check_eligible<'a>(&self, replica: &Replica, others: impl Iterator<Item = &'a Replica>) -> Result<(), Refusal> {
+    fn check_eligible<'a>(
+        &self,
+        replica: &Replica,
+        others: impl Iterator<Item = &'a Replica>,
+    ) -> Result<(), CommandRejection> {
         let id = &replica.node;
         let node = self.find_node(replica)?;
         if node.state != NodeState::Up || !node.roles.contains(Role::Ingester) {
-            return Err(Refusal::NoIngester(id.clone()));
+            return Err(CommandRejection::NoIngester(id.clone()));
         }
         let mut zones = others.filter_map(|r| self.map.nodes.get(&r.node)).map(|n| &n.zone);
-        if zones.any(|zone| *zone == node.zone) { Err(Refusal::SameZone(id.clone())) } else { Ok(()) }
+        if zones.any(|zone| *zone == node.zone) { Err(CommandRejection::SameZone(id.clone())) } else { Ok(()) }
     }
 
     fn replace(
@@ -539,21 +551,21 @@ impl State {
         seen: GenerationNumber,
         leaving: &Replica,
         joining: &Replica,
-    ) -> Result<Option<Event>, Refusal> {
+    ) -> Result<Option<MapEvent>, CommandRejection> {
         if self.map.is_drained(id) {
-            return Err(Refusal::Drained(id));
+            return Err(CommandRejection::Drained(id));
         }
-        let group = self.map.group(id).ok_or(Refusal::UnknownGroup(id))?;
+        let group = self.map.group(id).ok_or(CommandRejection::UnknownGroup(id))?;
         let generation =
-            group.successor(seen, leaving, joining).map_err(|change| Refusal::Group { group: id, change })?;
+            group.successor(seen, leaving, joining).map_err(|change| CommandRejection::Group { group: id, change })?;
         if let Some(other) = self.map.group_of(&joining.node).filter(|other| other.id() != id) {
-            return Err(Refusal::IsMember { node: joining.node.clone(), group: other.id() });
+            return Err(CommandRejection::IsMember { node: joining.node.clone(), group: other.id() });
         }
         let staying = generation.members.iter().map(|m| &m.replica).filter(|r| *r != joining);
         self.check_eligible(joining, staying)?;
         let number = generation.number;
         self.group_mut(id).begin(generation);
-        Ok(Some(Event::GenerationBegan(id, number)))
+        Ok(Some(MapEvent::GenerationBegan(id, number)))
     }
 
     fn recover(
@@ -562,31 +574,37 @@ impl State {
         seen: GenerationNumber,
         [survivor, leaving, joining]: [&Replica; 3],
         hole: TimeRange,
-    ) -> Result<Option<Event>, Refusal> {
+    ) -> Result<Option<MapEvent>, CommandRejection> {
         if hole.mint >= hole.maxt {
-            return Err(Refusal::EmptyRange);
+            return Err(CommandRejection::EmptyRange);
         }
-        let group = self.map.group(id).ok_or(Refusal::UnknownGroup(id))?;
+        let group = self.map.group(id).ok_or(CommandRejection::UnknownGroup(id))?;
         let recovered = group.recovered(seen, survivor, leaving, joining);
-        let recovered = recovered.map_err(|change| Refusal::Group { group: id, change })?;
+        let recovered = recovered.map_err(|change| CommandRejection::Group { group: id, change })?;
         if let Some(other) = self.map.group_of(&joining.node).filter(|other| other.id() != id) {
-            return Err(Refusal::IsMember { node: joining.node.clone(), group: other.id() });
+            return Err(CommandRejection::IsMember { node: joining.node.clone(), group: other.id() });
         }
         let staying = recovered.newest().members.iter().map(|m| &m.replica).filter(|r| *r != joining);
         self.check_eligible(joining, staying)?;
         let number = recovered.newest().number;
         *self.group_mut(id) = recovered;
         self.map.holes.insert(Hole { group: id, range: hole });
-        Ok(Some(Event::GenerationBegan(id, number)))
+        Ok(Some(MapEvent::GenerationBegan(id, number)))
     }
 
-    fn fill(&mut self, id: GroupId, seen: GenerationNumber, replica: &Replica) -> Result<Option<Event>, Refusal> {
-        let group = self.map.group(id).ok_or(Refusal::UnknownGroup(id))?;
-        let place = group.unfilled_place(seen, replica).map_err(|change| Refusal::Group { group: id, change })?;
+    fn fill(
+        &mut self,
+        id: GroupId,
+        seen: GenerationNumber,
+        replica: &Replica,
+    ) -> Result<Option<MapEvent>, CommandRejection> {
+        let group = self.map.group(id).ok_or(CommandRejection::UnknownGroup(id))?;
+        let place =
+            group.unfilled_place(seen, replica).map_err(|change| CommandRejection::Group { group: id, change })?;
         let Some(place) = place else { return Ok(None) };
         // At most one member of a generation is unfilled, so this report fills the group.
         self.group_mut(id).fill(place);
-        Ok(Some(Event::GroupFilled(id, seen)))
+        Ok(Some(MapEvent::GroupFilled(id, seen)))
     }
 
     fn group_mut(&mut self, id: GroupId) -> &mut Group {
@@ -594,20 +612,20 @@ impl State {
         self.map.groups.get_mut(index).expect("the caller has checked that the group exists")
     }
 
-    fn place(&mut self, owners: &[(PartitionId, GroupId)]) -> Result<Option<Event>, Refusal> {
+    fn place(&mut self, owners: &[(PartitionId, GroupId)]) -> Result<Option<MapEvent>, CommandRejection> {
         let mut last = None;
         for (partition, group) in owners {
             if partition.0 >= self.map.partition_count() {
-                return Err(Refusal::UnknownPartition(partition.0));
+                return Err(CommandRejection::UnknownPartition(partition.0));
             }
             if self.map.group(*group).is_none() {
-                return Err(Refusal::UnknownGroup(*group));
+                return Err(CommandRejection::UnknownGroup(*group));
             }
             if self.map.drains.contains_key(group) {
-                return Err(Refusal::Drained(*group));
+                return Err(CommandRejection::Drained(*group));
             }
             if last >= Some(*partition) || !self.map.ownership(*partition).is_empty() {
-                return Err(Refusal::Placed(partition.0));
+                return Err(CommandRejection::Placed(partition.0));
             }
             last = Some(*partition);
         }
@@ -618,49 +636,53 @@ impl State {
             let index = usize::try_from(partition.0).expect("partition numbers are small");
             self.map.placement[index].push(Ownership { since: TimestampMs::MIN, group: *group });
         }
-        Ok(Some(Event::Placed))
+        Ok(Some(MapEvent::Placed))
     }
 
-    fn record_hole(&mut self, hole: Hole) -> Result<Option<Event>, Refusal> {
+    fn record_hole(&mut self, hole: Hole) -> Result<Option<MapEvent>, CommandRejection> {
         if self.map.group(hole.group).is_none() {
-            return Err(Refusal::UnknownGroup(hole.group));
+            return Err(CommandRejection::UnknownGroup(hole.group));
         }
         if hole.range.mint >= hole.range.maxt {
-            return Err(Refusal::EmptyRange);
+            return Err(CommandRejection::EmptyRange);
         }
-        Ok(self.map.holes.insert(hole).then_some(Event::HoleOpened(hole)))
+        Ok(self.map.holes.insert(hole).then_some(MapEvent::HoleOpened(hole)))
     }
 
-    fn enable(&mut self, feature: Feature, seen: MapVersion) -> Result<Option<Event>, Refusal> {
+    fn enable(&mut self, feature: Feature, seen: MapVersion) -> Result<Option<MapEvent>, CommandRejection> {
         if self.map.features.contains(feature) {
             return Ok(None);
         }
         if self.map.version != seen {
-            return Err(Refusal::MapChanged { seen, current: self.map.version });
+            return Err(CommandRejection::MapChanged { seen, current: self.map.version });
         }
         self.map.features = self.map.features.with(feature);
-        Ok(Some(Event::FeatureEnabled(feature)))
+        Ok(Some(MapEvent::FeatureEnabled(feature)))
     }
 
-    fn delete_series(&mut self, deletion: &Deletion) -> Result<Option<Event>, Refusal> {
-        deletion.check().map_err(Refusal::Deletion)?;
+    fn delete_series(&mut self, deletion: &Deletion) -> Result<Option<MapEvent>, CommandRejection> {
+        deletion.check().map_err(CommandRejection::Deletion)?;
         if self.map.deletions.contains_key(&deletion.id) {
             return Ok(None);
         }
         if let Some((what, max)) = Deletion::exceeded_limit(self.map.deletions().chain([deletion])) {
-            return Err(Refusal::Limit { what, max });
+            return Err(CommandRejection::Limit { what, max });
         }
         self.map.deletions.insert(deletion.id, deletion.clone());
-        Ok(Some(Event::SeriesDeleted(deletion.id)))
+        Ok(Some(MapEvent::SeriesDeleted(deletion.id)))
     }
 
-    fn record_version(&mut self, meant: &Replica, version: &ProgramVersion) -> Result<Option<Event>, Refusal> {
+    fn record_version(
+        &mut self,
+        meant: &Replica,
+        version: &BinaryVersion,
+    ) -> Result<Option<MapEvent>, CommandRejection> {
         self.find_node(meant)?;
         if self.map.versions.get(&meant.node) == Some(version) {
             return Ok(None);
         }
         self.map.versions.insert(meant.node.clone(), version.clone());
-        Ok(Some(Event::VersionRecorded(meant.node.clone())))
+        Ok(Some(MapEvent::VersionRecorded(meant.node.clone())))
     }
 }
 

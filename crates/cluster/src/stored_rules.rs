@@ -9,7 +9,7 @@ use model::TenantId;
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map_codec::get_named_tenant;
 use crate::tenant_share::is_within_share;
-use crate::{COMMAND_BYTES_MAX, Feature, Features, Refusal, RuleGroups};
+use crate::{COMMAND_BYTES_MAX, CommandRejection, Feature, Features, RuleGroups};
 
 /// A namespace, and the name of a group in it.
 type Key = (Arc<str>, Arc<str>);
@@ -107,7 +107,7 @@ impl StoredRules {
     }
 
     /// Creates or replaces a group. `index` is the command's index in the Raft log.
-    pub(crate) fn set(&mut self, index: u64, group: &NewRuleGroup, features: Features) -> Result<(), Refusal> {
+    pub(crate) fn set(&mut self, index: u64, group: &NewRuleGroup, features: Features) -> Result<(), CommandRejection> {
         let NewRuleGroup { tenant, namespace, name, definition, groups_max } = group;
         let old = self.group(tenant, namespace, name);
         let own = self.tenants.get(tenant);
@@ -120,17 +120,17 @@ impl StoredRules {
         let granted_groups = groups_max.filter(|_| has_more).unwrap_or(0);
         let check = |what, own: usize, total: usize, max: usize| {
             if total > max {
-                return Err(Refusal::Limit { what, max });
+                return Err(CommandRejection::Limit { what, max });
             }
             let is_granted = own as u64 <= granted_groups.saturating_mul(max as u64) / all_groups_max as u64;
             let is_allowed = !features.contains(Feature::Tenants) || is_granted || is_within_share(own, total, max);
-            if is_allowed { Ok(()) } else { Err(Refusal::TenantShare { what }) }
+            if is_allowed { Ok(()) } else { Err(CommandRejection::TenantShare { what }) }
         };
         if old.is_none() {
             let own = own.map_or(0, Groups::len);
             let total = self.tenants.values().map(Groups::len).sum::<usize>();
             if let Some(max) = groups_max.filter(|max| own as u64 >= *max) {
-                return Err(Refusal::TenantRuleGroups { max });
+                return Err(CommandRejection::TenantRuleGroups { max });
             }
             check("stored rule groups", own + 1, total + 1, all_groups_max)?;
         }
@@ -261,7 +261,7 @@ mod tests {
         rules.set(1, &group("b", "n", "x", "of b"), Features::ALL).unwrap();
         rules.set(2, &of_a("x", "first"), Features::ALL).unwrap();
         rules.set(3, &of_a("x", "of a"), Features::ALL).unwrap();
-        assert_eq!(rules.set(4, &of_a("y", "more"), Features::ALL), Err(Refusal::TenantRuleGroups { max: 1 }));
+        assert_eq!(rules.set(4, &of_a("y", "more"), Features::ALL), Err(CommandRejection::TenantRuleGroups { max: 1 }));
         assert_eq!((rules.group(&a, "n", "x"), rules.group(&b, "n", "x")), (Some("of a"), Some("of b")));
         rules.delete(5, &a, "n", None);
         assert_eq!(Vec::from_iter(rules.tenants()), [&b]);

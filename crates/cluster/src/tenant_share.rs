@@ -13,7 +13,7 @@ pub(crate) fn is_within_share(own: usize, total: usize, max: usize) -> bool {
 
 /// Whether tenant shares are enforced, which is the case once multi-tenancy is on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Shares {
+pub(crate) enum TenantShareMode {
     Off,
     On,
 }

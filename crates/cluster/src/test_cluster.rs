@@ -1,19 +1,19 @@
 //! A small cluster for tests, described in a line of text.
 
 use crate::{
-    Address, ClusterId, ClusterMap, Command, GroupId, Incarnation, NodeId, NodeState, Outcome, Role, Roles, State,
-    Zone, next_growth,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, GroupId, Incarnation, NodeId, NodeState,
+    ReplicatedState, Role, Roles, Zone, next_growth,
 };
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct TestCluster(pub(crate) State);
+pub(crate) struct TestCluster(pub(crate) ReplicatedState);
 
 pub(crate) fn node(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
 }
 
-pub(crate) fn join(name: &str, zone: &str, roles: Roles, incarnation: u64) -> Command {
-    Command::Join {
+pub(crate) fn join(name: &str, zone: &str, roles: Roles, incarnation: u64) -> ClusterCommand {
+    ClusterCommand::Join {
         node: node(name),
         roles,
         zone: Zone::new(zone).unwrap(),
@@ -26,7 +26,12 @@ impl TestCluster {
     pub(crate) fn new(partition_count: u32, replication_factor: u8, bootstrap_ingesters: u32) -> TestCluster {
         let mut test = TestCluster::default();
         let cluster = ClusterId(1);
-        test.apply(&Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters });
+        test.apply(&ClusterCommand::CreateCluster {
+            cluster,
+            partition_count,
+            replication_factor,
+            bootstrap_ingesters,
+        });
         test
     }
 
@@ -47,14 +52,14 @@ impl TestCluster {
         }
     }
 
-    pub(crate) fn apply(&mut self, command: &Command) {
+    pub(crate) fn apply(&mut self, command: &ClusterCommand) {
         let outcome = self.0.apply(self.0.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub(crate) fn set(&mut self, name: &str, state: NodeState) {
         let incarnation = self.map().node(&node(name)).unwrap().incarnation;
-        self.apply(&Command::SetNodeState { node: node(name), incarnation, state });
+        self.apply(&ClusterCommand::SetNodeState { node: node(name), incarnation, state });
     }
 
     pub(crate) fn map(&self) -> &ClusterMap {

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::Program;
+use cluster::NodeBinary;
 use membership::wire::program_message;
 use membership::{CallError, Caller};
 use model::DurationMs;
@@ -168,7 +168,7 @@ impl VoterAdmission {
 
     async fn admit(&self) -> Result<(), String> {
         let voter = Some(self.node.peer().into());
-        let program = Some(program_message(&Program::this()));
+        let program = Some(program_message(&NodeBinary::this()));
         let request = AdmitVoterRequest { cluster: self.cluster.clone(), voter, by_operator: false, program };
         let reply = self.caller.call(|mut client| {
             let request = request.clone();

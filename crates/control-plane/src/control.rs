@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster::{
-    Address, COMMAND_BYTES_MAX, Command, Drain, Features, GroupId, HeartbeatOutcome, MapVersion, NodeId, NodeState,
-    Program, Recovery, Replica, Role, TenantsReport,
+    Address, COMMAND_BYTES_MAX, ClusterCommand, Drain, Features, GroupId, HeartbeatOutcome, MapVersion, NodeBinary,
+    NodeId, NodeState, RecoveryMode, Replica, Role, TenantsReport,
 };
 use health::Registry;
 use membership::wire::{self, Sender};
@@ -258,7 +258,7 @@ impl ControlPlane for Control {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
         let Sender { replica, .. } = wire::sender(request.node)?;
-        let left = Command::SetNodeState {
+        let left = ClusterCommand::SetNodeState {
             node: replica.node.clone(),
             incarnation: replica.incarnation,
             state: NodeState::Left,
@@ -363,7 +363,7 @@ impl ControlPlane for Control {
         let command = self.leader.drain(&node, to.as_ref(), how).await.map_err(|why| status(&why))?;
         let joining = joining_replica(&command).map(|joining| joining.node.to_string()).unwrap_or_default();
         match command {
-            Command::ReplaceMember { group, .. } | Command::SetLearner { group, .. } => {
+            ClusterCommand::ReplaceMember { group, .. } | ClusterCommand::SetLearner { group, .. } => {
                 Ok(Response::new(DrainReply { group: group.0, joining }))
             }
             other => Err(Status::internal(format!("{other} drains nothing"))),
@@ -378,7 +378,7 @@ impl ControlPlane for Control {
         let _permit = self.start_request(&request.cluster)?;
         let survivor =
             NodeId::new(&request.survivor).ok_or_else(|| Status::invalid_argument("this is no name of a node"))?;
-        let how = if request.force { Recovery::Forced } else { Recovery::Safe };
+        let how = if request.force { RecoveryMode::Forced } else { RecoveryMode::Safe };
         let recovered = self.leader.recover_group(&survivor, how).await.map_err(|why| status(&why))?;
         let name = |node: Option<NodeId>| node.map(|node| node.to_string()).unwrap_or_default();
         Ok(Response::new(RecoverGroupReply {
@@ -419,7 +419,7 @@ impl ControlPlane for Control {
             last_applied: metrics.last_applied.unwrap_or(0),
             snapshot: metrics.snapshot.unwrap_or(0),
             map_version: self.map_version(),
-            program: Some(wire::program_message(&Program::this())),
+            program: Some(wire::program_message(&NodeBinary::this())),
             replication: self.leader.replication(),
             compactors: self.leader.compactors(),
             listed: self.listed.clone(),

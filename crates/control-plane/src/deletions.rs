@@ -1,6 +1,6 @@
 //! The leader's part in forgetting deletions. A compactor knows the blocks; only the leader knows what ingesters hold.
 
-use cluster::{ClosedRanges, Command, Replica};
+use cluster::{ClosedRanges, ClusterCommand, Replica};
 use model::TimestampMs;
 
 use crate::leader::Leader;
@@ -8,8 +8,8 @@ use crate::leader::Leader;
 impl Leader {
     /// Filters a command that a node reports: removes from `ForgetDeletions` the deletions whose samples an ingester
     /// may still hold. The compactor reports them again in each round.
-    pub(crate) fn without_held_deletions(&self, command: Command) -> Command {
-        let Command::ForgetDeletions { ids } = command else { return command };
+    pub(crate) fn without_held_deletions(&self, command: ClusterCommand) -> ClusterCommand {
+        let ClusterCommand::ForgetDeletions { ids } = command else { return command };
         let map = self.map();
         let not_held = self.with_settled_reports(|reports| {
             let closed = |member: &Replica| {
@@ -18,6 +18,6 @@ impl Leader {
             };
             map.deletions_not_held(&ids, &closed)
         });
-        Command::ForgetDeletions { ids: not_held.unwrap_or_default() }
+        ClusterCommand::ForgetDeletions { ids: not_held.unwrap_or_default() }
     }
 }

@@ -8,7 +8,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Command, Failover, Feature, Group, GroupId, Member, NodeId, Replica, is_up};
+use cluster::{ClusterCommand, ClusterMap, FailoverRecord, Feature, Group, GroupId, Member, NodeId, Replica, is_up};
 use model::TimestampMs;
 use replication::{acks_needed, has_quorum_up};
 use tracing::warn;
@@ -88,7 +88,7 @@ impl FailoverPlanner {
         inputs: &FailoverInputs<'_>,
         uptime: Duration,
         now: TimestampMs,
-    ) -> Option<Command> {
+    ) -> Option<ClusterCommand> {
         let map = inputs.map;
         self.observe_quorums(inputs, uptime);
         let capacity = FailoverCapacity::new(map, inputs.reports);
@@ -110,8 +110,8 @@ impl FailoverPlanner {
         match map.failover() {
             Some(failover) => self
                 .should_end(inputs, failover, uptime)
-                .then_some(Command::EndFailover { group: failover.group, at: now }),
-            None => due.map(Command::FailOver),
+                .then_some(ClusterCommand::EndFailover { group: failover.group, at: now }),
+            None => due.map(ClusterCommand::FailOver),
         }
     }
 
@@ -133,7 +133,7 @@ impl FailoverPlanner {
         group: &Group,
         uptime: Duration,
         now: TimestampMs,
-    ) -> Result<Option<Failover>, FailoverObstacle> {
+    ) -> Result<Option<FailoverRecord>, FailoverObstacle> {
         let failover_after = inputs.failover_after.ok_or(FailoverObstacle::Disabled)?;
         if !inputs.map.features().contains(Feature::GroupFailover) {
             return Err(FailoverObstacle::NotEnabled);
@@ -163,10 +163,10 @@ impl FailoverPlanner {
         if inputs.is_reached(group) {
             return Err(FailoverObstacle::QuorumReachable);
         }
-        Ok(Some(Failover { group: group.id(), survivor, substitutes, since: now, until: None }))
+        Ok(Some(FailoverRecord { group: group.id(), survivor, substitutes, since: now, until: None }))
     }
 
-    fn should_end(&self, inputs: &FailoverInputs<'_>, failover: &Failover, uptime: Duration) -> bool {
+    fn should_end(&self, inputs: &FailoverInputs<'_>, failover: &FailoverRecord, uptime: Duration) -> bool {
         let Some(state) = self.quorums.get(&failover.group).filter(|state| state.has_quorum) else { return false };
         let recovered_for = uptime - state.since;
         // The group would send newer samples first, and a destination that needs order would then reject the backlog.

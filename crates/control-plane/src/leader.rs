@@ -7,9 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Drain, Feature, Features, GroupId, HeartbeatOutcome, JoinRefusal,
-    JoiningNode, Learner, LeaseTimes, Leases, MapVersion, NodeId, NodeState, NotRecovered, Obstacle, Outcome,
-    PendingFeature, Program, Programs, Refusal, Replica, Roles, RuleGroupId,
+    Address, BinaryTracker, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, CommandRejection, Drain,
+    Feature, Features, GroupId, HeartbeatOutcome, JoinRejection, JoiningNode, Learner, LeaseTimes, Leases, MapVersion,
+    NodeBinary, NodeId, NodeState, NotRecovered, PendingFeature, ReplacementObstacle, Replica, Roles, RuleGroupId,
 };
 use membership::wire::Sender;
 use model::DurationMs;
@@ -65,10 +65,10 @@ pub(crate) enum DecisionError {
     Retry(String),
     /// The state machine rejected the command.
     #[error(transparent)]
-    Refused(#[from] Refusal),
+    Refused(#[from] CommandRejection),
     /// The node may not join, because of the heartbeats so far.
     #[error(transparent)]
-    Join(#[from] JoinRefusal),
+    Join(#[from] JoinRejection),
     /// Another node has the same name. All-in-one nodes take their address from a common list, so two nodes with one
     /// name also have the same address.
     #[error(
@@ -78,7 +78,7 @@ pub(crate) enum DecisionError {
     Namesake(NodeId, Address),
     /// A member cannot be replaced.
     #[error(transparent)]
-    Blocked(#[from] Obstacle),
+    Blocked(#[from] ReplacementObstacle),
     /// A group cannot continue from a member.
     #[error(transparent)]
     NotRecovered(#[from] NotRecovered),
@@ -151,7 +151,7 @@ struct LeaderState {
     confirmed: Duration,
     leases: Leases,
     reachability: Reachability,
-    programs: Programs,
+    programs: BinaryTracker,
     /// The features that are not enabled, as of the last check.
     pending: Vec<PendingFeature>,
     replication: ReplicationReports,
@@ -185,7 +185,7 @@ impl LeaderState {
             None => {
                 tracing::info!(term, "leading the control plane; all nodes get new leases");
                 let leases = Leases::new(map, times, now);
-                let programs = Programs::default();
+                let programs = BinaryTracker::default();
                 let pending = Vec::new();
                 let replication = ReplicationReports::default();
                 *state = Some(LeaderState {
@@ -291,8 +291,13 @@ impl Leader {
                 self.settings;
             let cluster =
                 if has_all_roles { ClusterId::of_equal_nodes(rand::random()) } else { ClusterId(rand::random()) };
-            self.propose(Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters })
-                .await?;
+            self.propose(ClusterCommand::CreateCluster {
+                cluster,
+                partition_count,
+                replication_factor,
+                bootstrap_ingesters,
+            })
+            .await?;
             self.is_founder.store(true, Ordering::Relaxed);
         }
         self.hand_over_if_cut_off().await?;
@@ -317,7 +322,7 @@ impl Leader {
     }
 
     /// The next group to create, or partitions to place.
-    fn next_growth(&self) -> Option<Command> {
+    fn next_growth(&self) -> Option<ClusterCommand> {
         let map = self.map();
         let mut state = self.state.lock();
         // The groups of an earlier control plane are restored first.
@@ -325,7 +330,7 @@ impl Leader {
     }
 
     /// The start or end of a group failover, if one is due.
-    fn next_failover_step(&self) -> Option<Command> {
+    fn next_failover_step(&self) -> Option<ClusterCommand> {
         let map = self.map();
         let uptime = self.now();
         let voters = self.node.metrics().voters.iter().filter_map(|peer| NodeId::new(&peer.name)).collect();
@@ -380,7 +385,7 @@ impl Leader {
         &self,
         from: &Replica,
         address: &Address,
-        program: &Program,
+        program: &NodeBinary,
         held: Option<v1::HeldMap>,
         is_ingester: bool,
     ) -> Result<(), DecisionError> {
@@ -446,17 +451,22 @@ impl Leader {
     }
 
     /// Replaces the member that an operator names, and keeps its node out of all groups. Returns the first command.
-    pub(crate) async fn drain(&self, node: &NodeId, to: Option<&NodeId>, how: Drain) -> Result<Command, DecisionError> {
+    pub(crate) async fn drain(
+        &self,
+        node: &NodeId,
+        to: Option<&NodeId>,
+        how: Drain,
+    ) -> Result<ClusterCommand, DecisionError> {
         self.confirm().await?;
         let map = self.map();
         if !map.features().contains(Feature::MemberReplacement) {
-            return Err(Refusal::NotEnabled(Feature::MemberReplacement).into());
+            return Err(CommandRejection::NotEnabled(Feature::MemberReplacement).into());
         }
         let command = self.replace_member(cluster::drain_to(&map, node, to, how)?).await?;
         // The drain is recorded after the replacement, because the leader begins to replace a drained member by itself.
         // If the leader fails in between, the operator's request is repeated.
         if map.features().contains(Feature::Learners) {
-            self.propose(Command::DrainNode { node: node.clone(), drains: true }).await?;
+            self.propose(ClusterCommand::DrainNode { node: node.clone(), drains: true }).await?;
         }
         Ok(command)
     }
@@ -465,7 +475,7 @@ impl Leader {
     pub(crate) async fn cancel_drain(&self, node: &NodeId) -> Result<(), DecisionError> {
         self.confirm().await?;
         if !self.map().features().contains(Feature::Learners) {
-            return Err(Refusal::NotEnabled(Feature::Learners).into());
+            return Err(CommandRejection::NotEnabled(Feature::Learners).into());
         }
         let map = self.map();
         if let Some(replica) =
@@ -473,10 +483,10 @@ impl Leader {
         {
             self.with_reports(|reports| reports.readmitted.insert(replica))?;
         }
-        self.propose(Command::DrainNode { node: node.clone(), drains: false }).await.map(drop)
+        self.propose(ClusterCommand::DrainNode { node: node.clone(), drains: false }).await.map(drop)
     }
 
-    pub(crate) async fn replace_member(&self, command: Command) -> Result<Command, DecisionError> {
+    pub(crate) async fn replace_member(&self, command: ClusterCommand) -> Result<ClusterCommand, DecisionError> {
         let before = self.map();
         self.propose(command.clone()).await?;
         // A learner that becomes a member copies nothing again.
@@ -549,7 +559,7 @@ impl Leader {
     }
 
     /// Commands that record the binary versions which the map does not have.
-    fn versions_due(&self) -> Vec<Command> {
+    fn versions_due(&self) -> Vec<ClusterCommand> {
         let map = self.map();
         let state = self.state.lock();
         let mut due = state.as_ref().map(|state| state.programs.versions_due(&map)).unwrap_or_default();
@@ -598,7 +608,7 @@ impl Leader {
     }
 
     /// Checks that a node or a voter can read all enabled features.
-    pub(crate) fn check_program(&self, node: &str, program: &Program) -> Result<(), DecisionError> {
+    pub(crate) fn check_program(&self, node: &str, program: &NodeBinary) -> Result<(), DecisionError> {
         let unread = self.map().features().except(program.reads);
         if unread.is_empty() { Ok(()) } else { Err(DecisionError::Outdated { node: node.to_owned(), unread }) }
     }
@@ -641,7 +651,7 @@ impl Leader {
     }
 
     /// Changes of node states that are due, because of missing or new heartbeats.
-    fn node_states_due(&self) -> Vec<Command> {
+    fn node_states_due(&self) -> Vec<ClusterCommand> {
         let map = self.map();
         let groups = self.node.rule_groups().borrow().clone();
         let now = self.now();
@@ -683,7 +693,7 @@ impl Leader {
 
     /// Commits a command. When this returns, the map has its effect. Returns the rule groups that the ruler which has
     /// sent the command does not evaluate any more.
-    pub(crate) async fn propose(&self, command: Command) -> Result<Vec<RuleGroupId>, DecisionError> {
+    pub(crate) async fn propose(&self, command: ClusterCommand) -> Result<Vec<RuleGroupId>, DecisionError> {
         let text = command.to_string();
         // Cancel-safe because the state machine checks the command whenever it is committed.
         let proposed = tokio::time::timeout(PROPOSE_TIMEOUT, self.node.propose(command)).await;
@@ -746,25 +756,27 @@ impl Leader {
 }
 
 /// The replica that a command brings into a group.
-pub(crate) fn joining_replica(command: &Command) -> Option<&Replica> {
+pub(crate) fn joining_replica(command: &ClusterCommand) -> Option<&Replica> {
     match command {
-        Command::ReplaceMember { joining, .. } | Command::RecoverGroup { joining, .. } => Some(joining),
-        Command::SetLearner { learner: Some(Learner { replica, .. }), .. } => Some(replica),
+        ClusterCommand::ReplaceMember { joining, .. } | ClusterCommand::RecoverGroup { joining, .. } => Some(joining),
+        ClusterCommand::SetLearner { learner: Some(Learner { replica, .. }), .. } => Some(replica),
         _ => None,
     }
 }
 
 /// Logs a committed command, or returns the reason for which it was rejected.
-fn check_outcome(command: &str, outcome: Outcome) -> Result<Vec<RuleGroupId>, DecisionError> {
+fn check_outcome(command: &str, outcome: ClusterCommandOutcome) -> Result<Vec<RuleGroupId>, DecisionError> {
     match outcome {
-        Outcome::Changed(_) => tracing::info!(command, "committed"),
-        Outcome::Unchanged => {}
-        Outcome::Committed { refused } => return Ok(refused),
+        ClusterCommandOutcome::Changed(_) => tracing::info!(command, "committed"),
+        ClusterCommandOutcome::Unchanged => {}
+        ClusterCommandOutcome::Committed { refused } => return Ok(refused),
         // A later attempt may succeed.
-        Outcome::Refused(refusal @ (Refusal::NotCreated | Refusal::MapChanged { .. })) => {
+        ClusterCommandOutcome::Refused(
+            refusal @ (CommandRejection::NotCreated | CommandRejection::MapChanged { .. }),
+        ) => {
             return Err(DecisionError::Retry(refusal.to_string()));
         }
-        Outcome::Refused(refusal) => return Err(refusal.into()),
+        ClusterCommandOutcome::Refused(refusal) => return Err(refusal.into()),
     }
     Ok(Vec::new())
 }

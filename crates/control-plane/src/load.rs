@@ -171,7 +171,7 @@ impl Usage<'_> {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Command, Feature, GroupId, HomeStep};
+    use cluster::{ClusterCommand, Feature, GroupId, HomeStep};
 
     use super::*;
     use crate::test_cluster::{TestCluster, replica};
@@ -206,10 +206,10 @@ mod tests {
     #[test]
     fn a_group_that_homes_fill_is_a_problem_that_names_the_setting() {
         let mut cluster = TestCluster::new(2, [0, 0, 1, 1]);
-        cluster.apply(&Command::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
+        cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
         let homes = [("a", 0), ("b", 1)].map(|(name, n)| (model::TenantId::new(name).unwrap(), vec![GroupId(n)]));
         for step in [HomeStep::Announce(homes.into()), HomeStep::Begin(TimestampMs(1)), HomeStep::Settle] {
-            cluster.apply(&Command::ChangeHomes { seen: cluster.map().homes().version(), step });
+            cluster.apply(&ClusterCommand::ChangeHomes { seen: cluster.map().homes().version(), step });
         }
         let mut loads = LoadReports::default();
         report(&mut loads, 0, "series", 0.8);

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    ClosedRanges, ClusterMap, Command, Drain, Feature, Group, GroupId, HomePlanner, HomesBlocked, HomesReport,
-    MapVersion, MovesBlocked, Refusal, Replica, is_up, next_forgotten, next_move,
+    ClosedRanges, ClusterCommand, ClusterMap, CommandRejection, Drain, Feature, Group, GroupId, HomePlanner,
+    HomesBlocked, HomesReport, MapVersion, MovesBlocked, Replica, is_up, next_forgotten, next_move,
 };
 use model::{DurationMs, TenantId, TimestampMs};
 use process::clock;
@@ -61,7 +61,7 @@ impl Leader {
     pub(crate) async fn drain_group(&self, group: GroupId, how: Option<Drain>) -> Result<(), DecisionError> {
         self.confirm().await?;
         if !self.map().features().contains(Feature::PartitionMoves) {
-            return Err(Refusal::NotEnabled(Feature::PartitionMoves).into());
+            return Err(CommandRejection::NotEnabled(Feature::PartitionMoves).into());
         }
         let map = self.map();
         let is_new = map.drains().all(|(draining, _)| draining != group);
@@ -79,7 +79,7 @@ impl Leader {
         if let Err(full @ NoRoom::Full { .. }) = room {
             return Err(full.into());
         }
-        self.propose(Command::DrainGroup { group, drains: how.is_some() }).await.map(drop)
+        self.propose(ClusterCommand::DrainGroup { group, drains: how.is_some() }).await.map(drop)
     }
 }
 
@@ -92,7 +92,7 @@ impl ReplicationReports {
         now: TimestampMs,
         uptime: Duration,
         lead: DurationMs,
-    ) -> Option<Command> {
+    ) -> Option<ClusterCommand> {
         let report = |member: &Replica| self.homes_report(member);
         let load = |group: &Group| self.load_of(group).share.unwrap_or(0.0);
         let homes = HomePlanner { map, sizes, report: &report, load: &load };
@@ -124,9 +124,14 @@ impl ReplicationReports {
     /// hold a map in which it can take them. Queries read such a group (`role_api::new_groups`), and each member
     /// notifies a querier whose map is older. So no query silently misses the group, however late the move itself
     /// reaches queriers and members.
-    fn next_move(&self, map: &ClusterMap, now: TimestampMs, lead: DurationMs) -> Result<Option<Command>, MovesWait> {
+    fn next_move(
+        &self,
+        map: &ClusterMap,
+        now: TimestampMs,
+        lead: DurationMs,
+    ) -> Result<Option<ClusterCommand>, MovesWait> {
         let command = next_move(map, now, lead, &|member| self.status_of(member).is_some())?;
-        let Some(Command::MovePartitions { owners, .. }) = &command else { return Ok(command) };
+        let Some(ClusterCommand::MovePartitions { owners, .. }) = &command else { return Ok(command) };
         self.check_room(map, None)?;
         let is_new = |id: &GroupId| map.groups_with_samples().all(|group| group.id() != *id);
         let mut members = map.groups_with_samples().flat_map(|group| &group.newest().members);
@@ -143,11 +148,11 @@ impl ReplicationReports {
     fn check_backlog(
         &mut self,
         map: &ClusterMap,
-        command: &Command,
+        command: &ClusterCommand,
         uptime: Duration,
         lead: DurationMs,
     ) -> Result<(), MovesWait> {
-        let Command::MovePartitions { owners, .. } = command else { return Ok(()) };
+        let ClusterCommand::MovePartitions { owners, .. } = command else { return Ok(()) };
         let current = self.rebalance.filter(|(_, last)| uptime < *last + lead.to_std() + REBALANCE_GAP);
         let began = current.map_or(uptime, |(first, _)| first);
         self.rebalance = Some((began, uptime));
@@ -184,36 +189,43 @@ impl ReplicationReports {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, Incarnation, NodeId, Role, Roles, State, Zone, next_growth_among};
+    use cluster::{Address, ClusterId, Incarnation, NodeId, ReplicatedState, Role, Roles, Zone, next_growth_among};
     use proto::v1::{IngesterStatus, MemberStatus};
 
     use super::*;
 
-    fn decide(state: &mut State, command: &Command) {
+    fn decide(state: &mut ReplicatedState, command: &ClusterCommand) {
         state.apply(state.applied() + 1, command);
     }
 
     /// Returns the member of a group that owns all partitions, beside a new group.
-    fn growing() -> (State, ReplicationReports, Replica) {
-        let mut state = State::default();
+    fn growing() -> (ReplicatedState, ReplicationReports, Replica) {
+        let mut state = ReplicatedState::default();
         let mut reports = ReplicationReports::default();
         let cluster = ClusterId(1);
-        let create =
-            Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 };
+        let create = ClusterCommand::CreateCluster {
+            cluster,
+            partition_count: 4,
+            replication_factor: 1,
+            bootstrap_ingesters: 1,
+        };
         decide(&mut state, &create);
         let [old, new] = ["a", "b"].map(|n| Replica { node: NodeId::new(n).unwrap(), incarnation: Incarnation(1) });
         for replica in [&old, &new] {
             let Replica { node, incarnation } = replica.clone();
             let zone = Zone::new("z").unwrap();
             let address = Address::new(&format!("{node}:1")).unwrap();
-            decide(&mut state, &Command::Join { node, roles: Roles::one(Role::Ingester), zone, address, incarnation });
+            decide(
+                &mut state,
+                &ClusterCommand::Join { node, roles: Roles::one(Role::Ingester), zone, address, incarnation },
+            );
             reports.on_report(replica, IngesterStatus { member: Some(MemberStatus::default()), ..Default::default() });
             while let Some(command) = next_growth_among(state.map(), &|_| true) {
                 decide(&mut state, &command);
             }
         }
         let seen = state.map().version();
-        decide(&mut state, &Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+        decide(&mut state, &ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
         (state, reports, old)
     }
 
@@ -236,9 +248,9 @@ mod tests {
     #[test]
     fn a_home_begins_when_members_have_stored_it_and_waits_for_no_backlog() {
         let mut cluster = crate::test_cluster::TestCluster::new(1, [0; 4]);
-        cluster.apply(&Command::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
+        cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Homes, seen: cluster.map().version() });
         let step = cluster::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(0)])]);
-        cluster.apply(&Command::ChangeHomes { seen: MapVersion(0), step });
+        cluster.apply(&ClusterCommand::ChangeHomes { seen: MapVersion(0), step });
         let map = cluster.map().clone();
         for (behind, expected) in [(1, "homes do not change until n0"), (0, "homes change from")] {
             let member = Some(MemberStatus { destination_with_backlog: "http://d".to_owned(), ..Default::default() });
@@ -255,7 +267,7 @@ mod tests {
     #[test]
     fn a_drain_pauses_when_the_series_have_grown() {
         let mut cluster = crate::test_cluster::TestCluster::new(2, [0, 0, 1, 1]);
-        cluster.apply(&Command::DrainGroup { group: GroupId(1), drains: true });
+        cluster.apply(&ClusterCommand::DrainGroup { group: GroupId(1), drains: true });
         cluster.report(1, [0, 0, 10, 10], 100);
         for (mib, has_room) in [(10, true), (35, false)] {
             cluster.report(0, [mib, mib, 0, 0], 100);

@@ -13,7 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster::{ClusterMap, Command, NodeId, NodeState, Replica, Role, Roles};
+use cluster::{ClusterCommand, ClusterMap, NodeId, NodeState, Replica, Role, Roles};
 use proto::v1;
 
 /// How long a heartbeat counts. One may be lost.
@@ -102,13 +102,15 @@ impl Reachability {
 
     /// Changes the states that leases call for, so that scrapers are down while they stand by. Scrapers of all versions
     /// share the targets among those that are up.
-    pub(crate) fn adjust_states(&self, map: &ClusterMap, due: &mut Vec<Command>) {
+    pub(crate) fn adjust_states(&self, map: &ClusterMap, due: &mut Vec<ClusterCommand>) {
         for report in self.nodes.values().filter(|report| report.stands_by && report.roles.contains(Role::Scraper)) {
             let Replica { node, incarnation } = report.replica.clone();
             let Some(known) = map.node(&node).filter(|known| known.incarnation == incarnation) else { continue };
-            due.retain(|command| !matches!(command, Command::SetNodeState { node: changed, .. } if *changed == node));
+            due.retain(
+                |command| !matches!(command, ClusterCommand::SetNodeState { node: changed, .. } if *changed == node),
+            );
             if known.state == NodeState::Up {
-                due.push(Command::SetNodeState { node, incarnation, state: NodeState::Down });
+                due.push(ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
             }
         }
     }

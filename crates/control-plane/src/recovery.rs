@@ -1,8 +1,8 @@
 //! The leader's work when an operator lets a group continue that has lost most or all of its disks.
 
 use cluster::{
-    ChangeError, Command, Feature, GenerationNumber, GroupId, Hole, NodeId, Recovery, Refusal, Replica, RestartStep,
-    continue_from, lost_time, recover_group, restart_group,
+    ChangeError, ClusterCommand, CommandRejection, Feature, GenerationNumber, GroupId, Hole, NodeId, RecoveryMode,
+    Replica, RestartStep, continue_from, lost_time, recover_group, restart_group,
 };
 use model::{TimeRange, TimestampMs};
 
@@ -19,10 +19,14 @@ pub(crate) struct RecoveredGroup {
 
 impl Leader {
     /// Lets a group continue from the member that an operator names, or from the bucket if no member is left.
-    pub(crate) async fn recover_group(&self, named: &NodeId, how: Recovery) -> Result<RecoveredGroup, DecisionError> {
+    pub(crate) async fn recover_group(
+        &self,
+        named: &NodeId,
+        how: RecoveryMode,
+    ) -> Result<RecoveredGroup, DecisionError> {
         self.confirm().await?;
         if !self.map().features().contains(Feature::MemberReplacement) {
-            return Err(Refusal::NotEnabled(Feature::MemberReplacement).into());
+            return Err(CommandRejection::NotEnabled(Feature::MemberReplacement).into());
         }
         if self.with_earlier_maps(|maps, now| maps.was_just_restored(now)) == Some(true) {
             return Err(DecisionError::Retry("the rulers do not know yet which nodes of the restored map run".into()));
@@ -39,7 +43,11 @@ impl Leader {
         }
     }
 
-    async fn continue_from_survivor(&self, survivor: &NodeId, how: Recovery) -> Result<RecoveredGroup, DecisionError> {
+    async fn continue_from_survivor(
+        &self,
+        survivor: &NodeId,
+        how: RecoveryMode,
+    ) -> Result<RecoveredGroup, DecisionError> {
         let map = self.map();
         let replica = map.node(survivor).map(|node| node.replica(survivor));
         let open = self.with_settled_reports(|reports| reports.open_time(&replica?)).flatten();
@@ -67,13 +75,13 @@ impl Leader {
         let hole = Hole { group, range: self.lost_time(group, &replica)? };
         tracing::warn!(%group, member = %replica, lost = %hole.range, "an operator lets a group continue from the bucket");
         // Records the hole before the member is filled, so that no response of the new member seems complete.
-        self.propose(Command::RecordHole(hole)).await?;
-        self.propose(Command::ReportFilled { group, seen, replica: replica.clone() }).await?;
+        self.propose(ClusterCommand::RecordHole(hole)).await?;
+        self.propose(ClusterCommand::ReportFilled { group, seen, replica: replica.clone() }).await?;
         let map = self.map();
         let joining = match map.group(group).filter(|_| map.replication_factor() > 1) {
             Some(group) => match self.add_second_member(continue_from(&map, group, &replica, hole.range)?).await {
                 // A group of two repairs itself from one member, and that repair came first.
-                Err(DecisionError::Refused(Refusal::Group { change: ChangeError::Stale { .. }, .. })) => None,
+                Err(DecisionError::Refused(CommandRejection::Group { change: ChangeError::Stale { .. }, .. })) => None,
                 added => added?,
             },
             None => None,
@@ -98,7 +106,7 @@ impl Leader {
         )))
     }
 
-    async fn add_second_member(&self, command: Command) -> Result<Option<NodeId>, DecisionError> {
+    async fn add_second_member(&self, command: ClusterCommand) -> Result<Option<NodeId>, DecisionError> {
         let command = self.replace_member(command).await?;
         Ok(joining_replica(&command).map(|joining| joining.node.clone()))
     }

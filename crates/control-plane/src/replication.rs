@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use cluster::{
-    ClusterMap, Command, Feature, Group, GroupId, Incarnation, MapVersion, NodeId, Obstacle, PendingFeature,
-    RecentJoins, Replacements, Replica, members_to_replace, missing_number, next_growth_among, next_handover,
+    ClusterCommand, ClusterMap, Feature, Group, GroupId, Incarnation, MapVersion, NodeId, PendingFeature, RecentJoins,
+    ReplacementObstacle, Replacements, Replica, members_to_replace, missing_number, next_growth_among, next_handover,
     next_replacement,
 };
 use model::{TimeRange, TimestampMs};
@@ -26,7 +26,7 @@ pub(crate) struct ReplicationReports {
     /// The map version that each ingester has reported with its last heartbeat.
     map_versions: BTreeMap<Replica, MapVersion>,
     joins: RecentJoins,
-    blocked: Vec<Obstacle>,
+    blocked: Vec<ReplacementObstacle>,
     /// Why pending moves of partitions and homes are blocked.
     moves_blocked: Vec<String>,
     /// When a move of the current rebalance was first and last due, by the leader's monotonic clock.
@@ -57,10 +57,10 @@ impl ReplicationReports {
     }
 
     /// The next group to create, or partitions to place.
-    pub(crate) fn next_growth(&mut self, map: &ClusterMap, now: Duration) -> Option<Command> {
+    pub(crate) fn next_growth(&mut self, map: &ClusterMap, now: Duration) -> Option<ClusterCommand> {
         let since = self.awaited.take().map_or(now, |(_, since)| since);
         let command = next_growth_among(map, &|node| self.may_form_groups(map, node))?;
-        if let Command::CreateGroup { members, .. } = &command {
+        if let ClusterCommand::CreateGroup { members, .. } = &command {
             self.awaited = missing_number(map, members).map(|number| (number, since));
         }
         (self.awaited.is_none() || now >= since + NUMBER_WAIT_MAX).then_some(command)
@@ -79,12 +79,13 @@ impl ReplicationReports {
         map: &ClusterMap,
         pending: &[PendingFeature],
         now: Duration,
-    ) -> Option<Command> {
+    ) -> Option<ClusterCommand> {
         self.ingesters.retain(|id, _| map.node(id).is_some());
         self.readmitted.retain(|replica| cluster::is_up(map, replica));
         self.map_versions.retain(|of, _| map.node(&of.node).is_some_and(|node| node.incarnation == of.incarnation));
         let found = self.replacements(map, pending, now);
-        let is_new = |reason: &&Obstacle| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
+        let is_new =
+            |reason: &&ReplacementObstacle| !self.blocked.iter().any(|known| known.to_string() == reason.to_string());
         for reason in found.blocked.iter().filter(is_new) {
             tracing::warn!(%reason, "an ingester is not replaced yet");
         }
@@ -96,7 +97,7 @@ impl ReplicationReports {
         if !map.features().contains(Feature::MemberReplacement) {
             let needed = |pending: &&PendingFeature| pending.feature == Feature::MemberReplacement;
             let waits = pending.iter().filter(needed).filter(|_| members_to_replace(map) > 0);
-            return Replacements { next: None, blocked: waits.cloned().map(Obstacle::NotEnabled).collect() };
+            return Replacements { next: None, blocked: waits.cloned().map(ReplacementObstacle::NotEnabled).collect() };
         }
         let has_caught_up = |learner: &Replica, member: &Replica| {
             self.status_of(learner)
@@ -209,7 +210,7 @@ impl ReplicationReports {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, Role, Roles, State, Zone};
+    use cluster::{Address, ClusterId, ReplicatedState, Role, Roles, Zone};
 
     use super::*;
     use crate::test_cluster::TestCluster;
@@ -247,9 +248,9 @@ mod tests {
 
     #[test]
     fn the_report_says_what_is_in_blocks_and_why_a_lost_member_waits() {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         let node = NodeId::new("a").unwrap();
-        let join = |incarnation| Command::Join {
+        let join = |incarnation| ClusterCommand::Join {
             node: node.clone(),
             roles: Roles::one(Role::Ingester),
             zone: Zone::new("z").unwrap(),
@@ -258,12 +259,17 @@ mod tests {
         };
         let cluster = ClusterId(1);
         let members = vec![Replica { node: node.clone(), incarnation: Incarnation(1) }];
-        let create =
-            Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 };
-        for (index, command) in (1..).zip([create, join(1), Command::CreateGroup { group: GroupId(0), members }]) {
+        let create = ClusterCommand::CreateCluster {
+            cluster,
+            partition_count: 4,
+            replication_factor: 1,
+            bootstrap_ingesters: 1,
+        };
+        for (index, command) in (1..).zip([create, join(1), ClusterCommand::CreateGroup { group: GroupId(0), members }])
+        {
             state.apply(index, &command);
         }
-        let waiting = |state: &State, missing: &[&str]| {
+        let waiting = |state: &ReplicatedState, missing: &[&str]| {
             let missing = missing.iter().map(|name| NodeId::new(name).unwrap()).collect();
             let downgrade_left = Duration::from_secs(90);
             let pending = [PendingFeature { feature: Feature::MemberReplacement, missing, downgrade_left }];

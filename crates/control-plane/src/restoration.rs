@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Address, ClusterMap, Command, NodeId, Replica, names};
+use cluster::{Address, ClusterCommand, ClusterMap, NodeId, Replica, names};
 use health::{Advice, Problem, ProblemName, Registry};
 use membership::read_map;
 use proto::{Dialer, v1};
@@ -157,7 +157,7 @@ impl Leader {
         if how == Restoration::Safe && !awaited.is_empty() {
             return Err(NotRestored::Awaited(awaited).into());
         }
-        self.propose(Command::RestoreMap(Box::new(ClusterMap::clone(&map).ahead_of_later_versions()))).await?;
+        self.propose(ClusterCommand::RestoreMap(Box::new(ClusterMap::clone(&map).ahead_of_later_versions()))).await?;
         self.with_earlier_maps(|maps, now| *maps = EarlierMaps { restored_at: Some(now), ..EarlierMaps::default() });
         let version = map.version();
         tracing::warn!(%source, %version, "the cluster map is restored; a compactor restores the rule groups of the API");
@@ -214,7 +214,7 @@ pub(crate) async fn run(leader: Arc<Leader>, dialer: Dialer, cluster: String) {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, Role, Roles, State, Zone};
+    use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, ReplicatedState, Role, Roles, Zone};
 
     use super::*;
 
@@ -228,12 +228,16 @@ mod tests {
 
     /// A map with the groups `a b c` and `d e f`, and a later one in which `g` has replaced `a`.
     fn old_and_new(cluster: ClusterId) -> [ClusterMap; 2] {
-        let mut commands =
-            vec![Command::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 }];
+        let mut commands = vec![ClusterCommand::CreateCluster {
+            cluster,
+            partition_count: 4,
+            replication_factor: 3,
+            bootstrap_ingesters: 3,
+        }];
         for (name, zone) in ["a", "b", "c", "d", "e", "f", "g"].into_iter().zip(["x", "y", "z"].into_iter().cycle()) {
             let Replica { node, incarnation } = replica(name);
             let roles = Roles::one(Role::Ingester);
-            commands.push(Command::Join {
+            commands.push(ClusterCommand::Join {
                 node,
                 roles,
                 zone: Zone::new(zone).unwrap(),
@@ -242,15 +246,15 @@ mod tests {
             });
         }
         let group = GroupId(0);
-        commands.push(Command::CreateGroup { group, members: ["a", "b", "c"].map(replica).into() });
-        commands.push(Command::CreateGroup { group: GroupId(1), members: ["d", "e", "f"].map(replica).into() });
-        let mut state = State::default();
+        commands.push(ClusterCommand::CreateGroup { group, members: ["a", "b", "c"].map(replica).into() });
+        commands.push(ClusterCommand::CreateGroup { group: GroupId(1), members: ["d", "e", "f"].map(replica).into() });
+        let mut state = ReplicatedState::default();
         for (index, command) in (1..).zip(&commands) {
             state.apply(index, command);
         }
         let old = state.map().clone();
         let seen = GenerationNumber::FIRST;
-        state.apply(20, &Command::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("g") });
+        state.apply(20, &ClusterCommand::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("g") });
         [old, state.map().clone()]
     }
 

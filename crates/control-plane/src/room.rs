@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{ClusterMap, Failover, Group, GroupId, planned_gains};
+use cluster::{ClusterMap, FailoverRecord, Group, GroupId, planned_gains};
 use model::PartitionId;
 use proto::v1::{GroupLoad, SeriesMemory};
 
@@ -137,7 +137,7 @@ impl<'a> FailoverCapacity<'a> {
     pub(crate) fn overfilled(&self, failed: GroupId, substitutes: &[GroupId]) -> Option<(GroupId, f64)> {
         let mut rerouted = BTreeMap::<GroupId, Vec<usize>>::new();
         for (partition, _) in (0..).zip(self.map.owners()).filter(|(_, owner)| *owner == failed) {
-            let substitute = Failover::pick(substitutes, PartitionId(partition))?;
+            let substitute = FailoverRecord::pick(substitutes, PartitionId(partition))?;
             rerouted.entry(substitute).or_default().push(partition as usize);
         }
         let home_bytes = self.rerouted_home_bytes(failed, substitutes);
@@ -175,7 +175,7 @@ impl<'a> FailoverCapacity<'a> {
 
 #[cfg(test)]
 mod tests {
-    use cluster::Command;
+    use cluster::ClusterCommand;
 
     use super::*;
     use crate::test_cluster::TestCluster;
@@ -225,7 +225,7 @@ mod tests {
         cluster.report(1, [0, 0, 25, 0], 100);
         cluster.report(2, [0, 0, 0, 25], 100);
         check(&cluster, Some(1), "fits");
-        cluster.apply(&Command::DrainGroup { group: GroupId(2), drains: true });
+        cluster.apply(&ClusterCommand::DrainGroup { group: GroupId(2), drains: true });
         check(&cluster, Some(1), "group 0 would take 100 of");
     }
 

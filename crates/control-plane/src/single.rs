@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, Features, Incarnation, NodeId, Outcome, Refusal, Replica,
-    SingleNode, Zone, next_step,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, CommandRejection, Feature, Features,
+    Incarnation, NodeId, Replica, SingleNode, Zone, next_step,
 };
 use raft::{NoPeers, Node, Options, ProposeError};
 use tokio::sync::watch;
@@ -33,9 +33,9 @@ pub enum Error {
     #[error("the control plane does not settle")]
     Unsettled,
     #[error("the control plane refuses its own node: {0}")]
-    NodeRefused(Refusal),
+    NodeRefused(CommandRejection),
     #[error("{0}")]
-    Refused(Refusal),
+    Refused(CommandRejection),
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -72,8 +72,12 @@ async fn settle(node: &Node, single: &SingleNode) -> Result<(), Error> {
         let map: Arc<ClusterMap> = node.map().borrow().clone();
         let Some(command) = next_step(&map, single) else { return Ok(()) };
         match node.propose(command).await {
-            Ok(Outcome::Changed(_) | Outcome::Unchanged | Outcome::Committed { .. }) => {}
-            Ok(Outcome::Refused(why)) => return Err(Error::NodeRefused(why)),
+            Ok(
+                ClusterCommandOutcome::Changed(_)
+                | ClusterCommandOutcome::Unchanged
+                | ClusterCommandOutcome::Committed { .. },
+            ) => {}
+            Ok(ClusterCommandOutcome::Refused(why)) => return Err(Error::NodeRefused(why)),
             // A new leader accepts commands once it has confirmed its majority, which is soon with one voter.
             Err(ProposeError::NoMajority | ProposeError::NotLeader { .. } | ProposeError::Unknown { .. }) => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -84,18 +88,20 @@ async fn settle(node: &Node, single: &SingleNode) -> Result<(), Error> {
 }
 
 /// Applies a command.
-pub async fn propose(node: &Node, command: Command) -> Result<(), Error> {
+pub async fn propose(node: &Node, command: ClusterCommand) -> Result<(), Error> {
     match node.propose(command).await? {
-        Outcome::Changed(_) | Outcome::Unchanged | Outcome::Committed { .. } => Ok(()),
-        Outcome::Refused(why) => Err(Error::Refused(why)),
+        ClusterCommandOutcome::Changed(_)
+        | ClusterCommandOutcome::Unchanged
+        | ClusterCommandOutcome::Committed { .. } => Ok(()),
+        ClusterCommandOutcome::Refused(why) => Err(Error::Refused(why)),
     }
 }
 
 /// Enables `features`, then applies a command that needs them. Storing a rule group also enables [`Feature::MoreRules`]
 /// if there are many groups.
-pub async fn propose_with(node: &Node, features: &[Feature], command: Command) -> Result<(), Error> {
+pub async fn propose_with(node: &Node, features: &[Feature], command: ClusterCommand) -> Result<(), Error> {
     enable(node, features).await?;
-    if matches!(command, Command::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_room() {
+    if matches!(command, ClusterCommand::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_room() {
         enable(node, &[Feature::MoreRules]).await?;
     }
     propose(node, command).await
@@ -126,8 +132,8 @@ pub async fn enable(node: &Node, features: &[Feature]) -> Result<(), Error> {
         let Some(feature) = features.iter().copied().find(|feature| !map.features().contains(*feature)) else {
             return Ok(());
         };
-        match propose(node, Command::EnableFeature { feature, seen: map.version() }).await {
-            Ok(()) | Err(Error::Refused(Refusal::MapChanged { .. })) => {}
+        match propose(node, ClusterCommand::EnableFeature { feature, seen: map.version() }).await {
+            Ok(()) | Err(Error::Refused(CommandRejection::MapChanged { .. })) => {}
             Err(e) => return Err(e),
         }
     }

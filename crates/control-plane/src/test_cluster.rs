@@ -2,8 +2,8 @@
 //! group after group.
 
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, GroupId, Incarnation, NodeId, Outcome, Replica, Role, Roles,
-    State, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, GroupId, Incarnation, NodeId,
+    Replica, ReplicatedState, Role, Roles, Zone,
 };
 use model::PartitionId;
 use proto::v1::{IngesterStatus, SeriesMemory};
@@ -12,7 +12,7 @@ use crate::replication::ReplicationReports;
 
 #[derive(Default)]
 pub(crate) struct TestCluster {
-    pub(crate) state: State,
+    pub(crate) state: ReplicatedState,
     pub(crate) reports: ReplicationReports,
 }
 
@@ -28,7 +28,7 @@ impl TestCluster {
     pub(crate) fn with_factor(factor: u8, groups: u32, owners: [u32; 4]) -> TestCluster {
         let mut test = TestCluster::default();
         let cluster = ClusterId(1);
-        test.apply(&Command::CreateCluster {
+        test.apply(&ClusterCommand::CreateCluster {
             cluster,
             partition_count: 4,
             replication_factor: factor,
@@ -37,10 +37,15 @@ impl TestCluster {
         for number in 0..groups {
             let members = number * u32::from(factor)..(number + 1) * u32::from(factor);
             members.clone().for_each(|member| test.join(member, Role::Ingester));
-            test.apply(&Command::CreateGroup { group: GroupId(number), members: members.map(replica).collect() });
+            test.apply(&ClusterCommand::CreateGroup {
+                group: GroupId(number),
+                members: members.map(replica).collect(),
+            });
         }
-        test.apply(&Command::PlacePartitions { owners: (0..).map(PartitionId).zip(owners.map(GroupId)).collect() });
-        test.apply(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: test.map().version() });
+        test.apply(&ClusterCommand::PlacePartitions {
+            owners: (0..).map(PartitionId).zip(owners.map(GroupId)).collect(),
+        });
+        test.apply(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen: test.map().version() });
         test
     }
 
@@ -48,16 +53,16 @@ impl TestCluster {
         self.state.map()
     }
 
-    pub(crate) fn apply(&mut self, command: &Command) {
+    pub(crate) fn apply(&mut self, command: &ClusterCommand) {
         let outcome = self.state.apply(self.state.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub(crate) fn join(&mut self, number: u32, role: Role) {
         let Replica { node, incarnation } = replica(number);
         let zone = Zone::new(&format!("z{}", number % u32::from(self.map().replication_factor()))).unwrap();
         let address = Address::new(&format!("{node}:1")).unwrap();
-        self.apply(&Command::Join { node, roles: Roles::one(role), zone, address, incarnation });
+        self.apply(&ClusterCommand::Join { node, roles: Roles::one(role), zone, address, incarnation });
     }
 
     pub(crate) fn report(&mut self, number: u32, mib: [u64; 4], mib_max: u64) {

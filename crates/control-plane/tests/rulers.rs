@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{
-    Address, ClusterMap, GroupId, Incarnation, JoiningNode, LeaseTimes, NodeId, NodeState, Program, Role, Roles, Zone,
+    Address, ClusterMap, GroupId, Incarnation, JoiningNode, LeaseTimes, NodeBinary, NodeId, NodeState, Role, Roles,
+    Zone,
 };
 use control_plane::{Config, ControlPlaneNode};
 use harness::free_address;
@@ -78,7 +79,7 @@ impl Rulers {
             zone: Zone::new(&format!("z{i}")).unwrap(),
             address: config.address.clone(),
             incarnation: Incarnation(100 + u64::try_from(i).unwrap()),
-            program: Program::this(),
+            program: NodeBinary::this(),
         };
         let mut services = Routes::builder();
         let voter = ControlPlaneNode::start(config, &mut services, &self.processes[i]).await.unwrap();
@@ -164,7 +165,7 @@ fn ingester(name: &str, zone: &str, address: &str, incarnation: u64) -> JoiningN
         zone: Zone::new(zone).unwrap(),
         address: Address::new(address).unwrap(),
         incarnation: Incarnation(incarnation),
-        program: Program::this(),
+        program: NodeBinary::this(),
     }
 }
 
@@ -327,7 +328,7 @@ async fn a_leader_that_hears_no_node_hands_over_to_the_ruler_that_does() {
     // From now on the node reaches only one follower.
     let follower = (rulers.leader().await + 1) % 3;
     let mut client = ControlPlaneClient::new(Dialer::default().dial(&rulers.addresses[follower], PATIENCE).unwrap());
-    let program = Some(membership::wire::program_message(&Program::this()));
+    let program = Some(membership::wire::program_message(&NodeBinary::this()));
     let node = Some(Node { name: "a".into(), incarnation: 1, address: "a:1".into(), program });
     let heartbeat = HeartbeatRequest { cluster: "c".into(), node, ..HeartbeatRequest::default() };
     let deadline = Instant::now() + PATIENCE;

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use cluster::{Address, ClusterId, ClusterMap, Command, Incarnation, NodeId, NodeState, Role, Roles, State, Zone};
+use cluster::{
+    Address, ClusterCommand, ClusterId, ClusterMap, Incarnation, NodeId, NodeState, ReplicatedState, Role, Roles, Zone,
+};
 use model::TimestampMs;
 
 use crate::Confirmation;
@@ -18,21 +20,21 @@ pub(crate) fn confirmation(process: u64, at_ms: i64) -> Confirmation {
     Confirmation { process, at: TimestampMs(at_ms), jobs: Arc::new([JOB].into()) }
 }
 
-pub(crate) struct TestMap(State);
+pub(crate) struct TestMap(ReplicatedState);
 
 impl TestMap {
     /// The first letter of a scraper's name is its zone.
     pub(crate) fn new(scrapers: &[&str]) -> TestMap {
-        let mut map = TestMap(State::default());
+        let mut map = TestMap(ReplicatedState::default());
         let cluster = ClusterId(1);
-        map.apply(&Command::CreateCluster {
+        map.apply(&ClusterCommand::CreateCluster {
             cluster,
             partition_count: 1,
             replication_factor: 1,
             bootstrap_ingesters: 1,
         });
         for name in scrapers {
-            map.apply(&Command::Join {
+            map.apply(&ClusterCommand::Join {
                 node: node(name),
                 roles: Roles::one(Role::Scraper),
                 zone: Zone::new(&name[..1]).unwrap(),
@@ -44,14 +46,14 @@ impl TestMap {
     }
 
     pub(crate) fn set(&mut self, name: &str, state: NodeState) {
-        self.apply(&Command::SetNodeState { node: node(name), incarnation: Incarnation(1), state });
+        self.apply(&ClusterCommand::SetNodeState { node: node(name), incarnation: Incarnation(1), state });
     }
 
     pub(crate) fn get(&self) -> Arc<ClusterMap> {
         Arc::new(self.0.map().clone())
     }
 
-    fn apply(&mut self, command: &Command) {
+    fn apply(&mut self, command: &ClusterCommand) {
         self.0.apply(self.0.applied() + 1, command);
     }
 }

@@ -192,7 +192,7 @@ impl Queryable for WithoutDeleted {
 #[cfg(test)]
 mod tests {
     use chunkenc::{XorDecoder, XorEncoder};
-    use cluster::{ClusterId, ClusterMap, Command, Deletion, Feature, State};
+    use cluster::{ClusterCommand, ClusterId, ClusterMap, Deletion, Feature, ReplicatedState};
     use futures::{StreamExt, TryStreamExt};
     use model::{Labels, SeriesId, TenantId, TimestampMs};
     use storage::{Chunk, ChunkEncoding, Missing, Series, Shard};
@@ -226,19 +226,19 @@ mod tests {
     }
 
     fn map_with(selector: &str, from: i64, to: i64) -> ClusterMap {
-        let mut state = State::default();
-        let birth = Command::CreateCluster {
+        let mut state = ReplicatedState::default();
+        let birth = ClusterCommand::CreateCluster {
             cluster: ClusterId(1),
             partition_count: 1,
             replication_factor: 1,
             bootstrap_ingesters: 1,
         };
         state.apply(1, &birth);
-        state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
+        state.apply(2, &ClusterCommand::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
         let range = TimeRange::new(TimestampMs(from), TimestampMs(to));
         let tenant = TenantId::anonymous();
         let selector = selector.to_owned();
-        state.apply(3, &Command::DeleteSeries(Deletion { id: 7, tenant, selector, range, requested: None }));
+        state.apply(3, &ClusterCommand::DeleteSeries(Deletion { id: 7, tenant, selector, range, requested: None }));
         state.map().clone()
     }
 

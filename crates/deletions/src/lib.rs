@@ -227,18 +227,23 @@ mod tests {
 
     /// A map with these deletions of the default tenant.
     fn map_with(selectors: &[String]) -> watch::Receiver<Arc<ClusterMap>> {
-        use cluster::{ClusterId, Command, Deletion, Feature, State};
-        let mut state = State::default();
+        use cluster::{ClusterCommand, ClusterId, Deletion, Feature, ReplicatedState};
+        let mut state = ReplicatedState::default();
         let cluster = ClusterId(1);
         state.apply(
             1,
-            &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+            &ClusterCommand::CreateCluster {
+                cluster,
+                partition_count: 1,
+                replication_factor: 1,
+                bootstrap_ingesters: 1,
+            },
         );
-        state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
+        state.apply(2, &ClusterCommand::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
         for (id, selector) in (1..).zip(selectors) {
             let DeletionRequest { tenant, range, .. } = request("m");
             let deletion = Deletion { id, tenant, selector: selector.clone(), range, requested: None };
-            state.apply(state.applied() + 1, &Command::DeleteSeries(deletion));
+            state.apply(state.applied() + 1, &ClusterCommand::DeleteSeries(deletion));
         }
         watch::channel(Arc::new(ClusterMap::clone(state.map()))).1
     }

@@ -7,7 +7,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cluster::{
-    ClusterMap, Command, MapVersion, NodeId, NodeState, Pair, PairChange, PairKey, PairName, PairStep, Pairs, Role,
+    ClusterCommand, ClusterMap, HaPair, HaPairs, MapVersion, NodeId, NodeState, PairChange, PairKey, PairName,
+    PairStep, Role,
 };
 use model::{DurationMs, TimestampMs};
 
@@ -133,16 +134,16 @@ impl Election {
         reply
     }
 
-    fn on_new_pair(&mut self, pairs: &Pairs, report: PairReport) {
+    fn on_new_pair(&mut self, pairs: &HaPairs, report: PairReport) {
         let furthest = report.replicas.into_iter().map(|replica| (replica.progress, replica.name)).max();
-        let has_room = pairs.has_room(&report.key.tenant) && self.new_pairs.len() < Pairs::PAIRS_MAX;
+        let has_room = pairs.has_room(&report.key.tenant) && self.new_pairs.len() < HaPairs::PAIRS_MAX;
         if let Some(furthest) = furthest.filter(|_| has_room) {
             let known = self.new_pairs.entry(report.key).or_insert_with(|| furthest.clone());
             *known = furthest.max(known.clone());
         }
     }
 
-    fn watch(&mut self, key: &PairKey, pair: &Pair, now: Duration) -> &mut WatchedPair {
+    fn watch(&mut self, key: &PairKey, pair: &HaPair, now: Duration) -> &mut WatchedPair {
         let watched = self.pairs.entry(key.clone()).or_insert_with(|| WatchedPair {
             timeout: DurationMs::ZERO,
             settled: now,
@@ -163,7 +164,7 @@ impl Election {
     }
 
     /// The command that is due, if any. The election does not remember it: if it fails, later reports lead to another.
-    pub fn next_command(&mut self, map: &ClusterMap, now: Duration) -> Option<Command> {
+    pub fn next_command(&mut self, map: &ClusterMap, now: Duration) -> Option<ClusterCommand> {
         let pairs = map.pairs();
         self.pairs.retain(|key, _| pairs.get(key).is_some());
         self.share_deadlines(pairs, now);
@@ -172,18 +173,18 @@ impl Election {
             let step = self.watch(key, pair, now).next_step(pair, map, now);
             changes.extend(step.map(|step| PairChange { key: key.clone(), step }));
         }
-        changes.truncate(Pairs::CHANGES_MAX);
-        while changes.len() < Pairs::CHANGES_MAX
+        changes.truncate(HaPairs::CHANGES_MAX);
+        while changes.len() < HaPairs::CHANGES_MAX
             && let Some((key, (at, owner))) = self.new_pairs.pop_first()
         {
             if pairs.get(&key).is_none() {
                 changes.push(PairChange { key, step: PairStep::Add { owner, at } });
             }
         }
-        (!changes.is_empty()).then_some(Command::ChangePairs(changes))
+        (!changes.is_empty()).then_some(ClusterCommand::ChangePairs(changes))
     }
 
-    fn share_deadlines(&mut self, pairs: &Pairs, now: Duration) {
+    fn share_deadlines(&mut self, pairs: &HaPairs, now: Duration) {
         let clock = TimestampMs(i64::try_from(now.as_millis()).unwrap_or(i64::MAX));
         self.shared_waits.expire(GAP_WAIT, clock);
         for (key, watched) in &mut self.pairs {
@@ -197,7 +198,7 @@ impl Election {
 }
 
 impl WatchedPair {
-    fn on_report(&mut self, pair: &Pair, from: &NodeId, report: &PairReport, now: Duration) {
+    fn on_report(&mut self, pair: &HaPair, from: &NodeId, report: &PairReport, now: Duration) {
         if report.timeout > DurationMs::ZERO {
             (self.timeout, self.last_request) = (report.timeout, now);
         }
@@ -260,7 +261,7 @@ impl WatchedPair {
     }
 
     /// `pending` is the oldest sample that the owner has to send again.
-    fn record_gap(&mut self, pair: &Pair, pending: Option<TimestampMs>, now: Duration) {
+    fn record_gap(&mut self, pair: &HaPair, pending: Option<TimestampMs>, now: Duration) {
         let Some(owner) = self.replicas.get_mut(&pair.owner).filter(|_| pair.has_standby_in_sync()) else {
             self.gap = None;
             return;
@@ -276,7 +277,7 @@ impl WatchedPair {
     }
 
     /// The gap in the owner's samples because of which the owner or a standby waits.
-    fn awaited_range(&self, pair: &Pair, now: Duration) -> Option<Range<TimestampMs>> {
+    fn awaited_range(&self, pair: &HaPair, now: Duration) -> Option<Range<TimestampMs>> {
         let until = match self.gap.filter(|_| pair.has_standby_in_sync()) {
             Some(gap) => gap.until,
             None => self.replicas.get(self.successor(pair, self.timeout, now)?)?.progress,
@@ -284,7 +285,7 @@ impl WatchedPair {
         Some(self.owner_progress(pair)..until)
     }
 
-    fn next_step(&self, pair: &Pair, map: &ClusterMap, now: Duration) -> Option<PairStep> {
+    fn next_step(&self, pair: &HaPair, map: &ClusterMap, now: Duration) -> Option<PairStep> {
         let Some(pause) = &self.pause else {
             if now.saturating_sub(self.last_request) >= IDLE {
                 return Some(PairStep::Forget);
@@ -313,7 +314,7 @@ impl WatchedPair {
     }
 
     /// The standby with the greatest progress, among those that still send and are at least `lag` ahead of the owner.
-    fn successor(&self, pair: &Pair, lag: DurationMs, now: Duration) -> Option<&PairName> {
+    fn successor(&self, pair: &HaPair, lag: DurationMs, now: Duration) -> Option<&PairName> {
         let owner = self.owner_progress(pair);
         let candidates = self.replicas.iter().filter(|(name, replica)| {
             let sends = now.saturating_sub(replica.last_request) <= SILENCE_MAX;
@@ -326,7 +327,7 @@ impl WatchedPair {
     }
 
     /// The owner's progress, or `MIN` if it is unknown.
-    fn owner_progress(&self, pair: &Pair) -> TimestampMs {
+    fn owner_progress(&self, pair: &HaPair) -> TimestampMs {
         self.replicas.get(&pair.owner).map_or(TimestampMs::MIN, |owner| owner.progress)
     }
 
@@ -342,7 +343,7 @@ impl WatchedPair {
     }
 
     /// Whether the standby loses its status as in sync. Then the owner stops waiting for it.
-    fn is_out_of_sync(&self, pair: &Pair, is_settled: bool, now: Duration) -> bool {
+    fn is_out_of_sync(&self, pair: &HaPair, is_settled: bool, now: Duration) -> bool {
         let standby = self.replicas.iter().find(|(name, _)| pair.is_in_sync(name)).map(|(_, standby)| standby);
         let is_unknown = self.owner_progress(pair) == TimestampMs::MIN;
         match self.gap {
@@ -355,7 +356,7 @@ impl WatchedPair {
     }
 
     /// A standby that keeps up with a steady owner.
-    fn standby_in_sync(&self, pair: &Pair) -> Option<&PairName> {
+    fn standby_in_sync(&self, pair: &HaPair) -> Option<&PairName> {
         self.replicas.get(&pair.owner).filter(|owner| owner.progress >= owner.steady_at)?;
         let mut standbys = self.replicas.iter().filter(|(name, _)| **name != pair.owner);
         standbys.find(|(_, standby)| self.keeps_up(pair, standby, self.timeout)).map(|(name, _)| name)
@@ -363,13 +364,13 @@ impl WatchedPair {
 
     /// Whether the standby is at most `lag` behind the owner, and neither clock is ahead. A backlog does not show that
     /// a clock is ahead, so a failover within it could cause a false counter reset.
-    fn keeps_up(&self, pair: &Pair, standby: &Replica, lag: DurationMs) -> bool {
+    fn keeps_up(&self, pair: &HaPair, standby: &Replica, lag: DurationMs) -> bool {
         self.replicas.get(&pair.owner).is_some_and(|owner| {
             owner.progress - standby.progress <= lag && !owner.is_clock_ahead && !standby.is_clock_ahead
         })
     }
 
-    fn replacement(&self, pair: &Pair, pause: &Pause, successor: &PairName) -> PairStep {
+    fn replacement(&self, pair: &HaPair, pause: &Pause, successor: &PairName) -> PairStep {
         let [old, new] = [&pair.owner, successor].map(|name| pause.replicas.get(name).cloned().unwrap_or_default());
         let progress = |name| self.replicas.get(name).map(|replica| replica.progress);
         // If the successor's clock is ahead of the owner's, it gives later timestamps to older values. They would look

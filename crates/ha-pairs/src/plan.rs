@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use cluster::{PairName, Pairs};
+use cluster::{HaPairs, PairName};
 use model::{Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
@@ -214,7 +214,7 @@ fn no_room(found: &PairLabelMatch<'_>) -> String {
     format!(
         "too many HA pairs: there is no room for {:?}. All tenants share {}, and a pair is forgotten after an idle hour",
         found.cluster_name().as_ref().map_or("", PairName::as_str),
-        Pairs::PAIRS_MAX
+        HaPairs::PAIRS_MAX
     )
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use cluster::{PairName, Pairs};
+use cluster::{HaPairs, PairName};
 use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 use xxhash_rust::xxh3::xxh3_64;
@@ -11,7 +11,7 @@ use crate::labels::{self, PairLabelMatch, Settings};
 use crate::sites::SentSites;
 
 /// Limit of replicas in one request. Protects memory; the series of further ones are rejected.
-pub(crate) const SENDERS_MAX: usize = 2 * Pairs::PAIRS_MAX;
+pub(crate) const SENDERS_MAX: usize = 2 * HaPairs::PAIRS_MAX;
 /// Clocks that differ by no more than this count as synchronised.
 pub(crate) const CLOCK_TOLERANCE: DurationMs = DurationMs::secs(1);
 

@@ -7,7 +7,7 @@ mod seen;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
-use cluster::{ClusterMap, Feature, MapVersion, Pair, PairKey, PairName, Pairs};
+use cluster::{ClusterMap, Feature, HaPair, HaPairs, MapVersion, PairKey, PairName};
 use limits::Budget;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 
@@ -21,7 +21,7 @@ use held::{Content, HeldRequest, Part};
 use seen::{RETRY_WITHIN, SeenPair};
 
 /// Limit of a tenant's pairs that wait for their first owner. Further ones wait without being reported.
-const NEW_PAIRS_MAX: usize = Pairs::CHANGES_MAX;
+const NEW_PAIRS_MAX: usize = HaPairs::CHANGES_MAX;
 /// A pair that gets no owner is forgotten after this time without requests.
 const NEW_PAIR_KEPT: DurationMs = DurationMs::secs(10);
 /// How soon after a pair's first request a distributor usually knows the owner's progress.
@@ -44,7 +44,7 @@ const SENDER_BYTES: usize = 1024;
 pub struct Tracker<R> {
     version: MapVersion,
     is_enabled: bool,
-    pairs: Arc<Pairs>,
+    pairs: Arc<HaPairs>,
     seen: HashMap<PairKey, SeenPair>,
     /// By tenant: pairs in `seen` that had no owner when they were last counted.
     new_pairs: HashMap<TenantId, usize>,
@@ -363,7 +363,7 @@ impl<R: Clone> Tracker<R> {
                     sites: seen.sites.take_report(now),
                 });
                 seen.last_report = now;
-            } else if pair.is_some_and(Pair::has_standby_in_sync)
+            } else if pair.is_some_and(HaPair::has_standby_in_sync)
                 && !(0..seen.timeout.0 / 4).contains(&(now - seen.last_report).0)
             {
                 reports.push(empty_report(key, paused));

@@ -43,7 +43,7 @@ mod tests {
 
     #[test]
     fn mutated_bytes_do_no_harm() {
-        let filled = cluster::Command::ReportFilled {
+        let filled = cluster::ClusterCommand::ReportFilled {
             group: cluster::GroupId(0),
             seen: cluster::GenerationNumber(1),
             replica: Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) },

@@ -113,14 +113,14 @@ impl MapSource for HeldMap {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use cluster::{Address, Command, Incarnation, NodeId, Role, Roles, State, Zone};
+    use cluster::{Address, ClusterCommand, Incarnation, NodeId, ReplicatedState, Role, Roles, Zone};
 
     use super::*;
 
     /// A map of cluster 1 after this many commands. The last one joined the node `n<version>` at `address`.
     pub(crate) fn map_at(version: u64, address: &str) -> ClusterMap {
-        let mut state = State::default();
-        let create = Command::CreateCluster {
+        let mut state = ReplicatedState::default();
+        let create = ClusterCommand::CreateCluster {
             cluster: ClusterId(1),
             partition_count: 4,
             replication_factor: 3,
@@ -128,7 +128,7 @@ pub(crate) mod tests {
         };
         state.apply(1, &create);
         for index in 2..=version {
-            let join = Command::Join {
+            let join = ClusterCommand::Join {
                 node: NodeId::new(&format!("n{index}")).unwrap(),
                 roles: Roles::one(Role::Ruler),
                 zone: Zone::new("z").unwrap(),
@@ -146,7 +146,7 @@ pub(crate) mod tests {
 
     /// The map of cluster 1 with a group.
     pub(crate) fn map_with_group() -> ClusterMap {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         let cluster = ClusterId(1);
         let group = cluster::GroupId(0);
         let replica = cluster::Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) };
@@ -156,9 +156,14 @@ pub(crate) mod tests {
         let incarnation = replica.incarnation;
         let address = Address::new("a:1").unwrap();
         let commands = [
-            Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 },
-            Command::Join { node, roles, zone, address, incarnation },
-            Command::CreateGroup { group, members: vec![replica] },
+            ClusterCommand::CreateCluster {
+                cluster,
+                partition_count: 4,
+                replication_factor: 1,
+                bootstrap_ingesters: 1,
+            },
+            ClusterCommand::Join { node, roles, zone, address, incarnation },
+            ClusterCommand::CreateGroup { group, members: vec![replica] },
         ];
         for (index, command) in (1..).zip(&commands) {
             state.apply(index, command);
@@ -167,8 +172,8 @@ pub(crate) mod tests {
     }
 
     fn other_cluster() -> ClusterMap {
-        let mut state = State::default();
-        let create = Command::CreateCluster {
+        let mut state = ReplicatedState::default();
+        let create = ClusterCommand::CreateCluster {
             cluster: ClusterId(2),
             partition_count: 4,
             replication_factor: 3,

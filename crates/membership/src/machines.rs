@@ -1,6 +1,6 @@
 //! One row for each all-in-one node, for the Cluster page and `narthex admin status`.
 
-use cluster::{ClusterMap, Node, NodeId, NodeState, ProgramVersion, Roles};
+use cluster::{BinaryVersion, ClusterMap, Node, NodeId, NodeState, Roles};
 use proto::v1::NodeSummary;
 use serde_json::{Value, json};
 
@@ -9,7 +9,7 @@ pub struct Machine<'a> {
     pub node: &'a Node,
     /// `up`, `stopping`, `stopped`, `down`, `lost` or `replaced`.
     pub state: &'static str,
-    pub version: Option<&'a ProgramVersion>,
+    pub version: Option<&'a BinaryVersion>,
     /// `None` if the node is not up, or runs an older version.
     pub summary: Option<&'a NodeSummary>,
 }
@@ -26,7 +26,7 @@ impl Machine<'_> {
             "name": self.name.as_str(),
             "address": self.node.address.as_str(),
             "state": self.state,
-            "version": self.version.map(ProgramVersion::as_str),
+            "version": self.version.map(BinaryVersion::as_str),
             "configuration": self.configuration(),
             "targets": self.summary.map(|summary| summary.targets),
             "ruleGroups": self.summary.map(|summary| summary.rule_groups),

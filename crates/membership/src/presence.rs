@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster::{Command, Features, JoiningNode, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter, Zone};
+use cluster::{ClusterCommand, Features, JoiningNode, Replica, Roles, RuleGroupId, TenantsNews, TenantsReporter, Zone};
 use futures::future::BoxFuture;
 use process::task;
 use proto::v1::{
@@ -80,13 +80,16 @@ impl Reporter {
 
     /// Sends a report. See `ControlPlane.Report`.
     #[inline(never)]
-    pub fn report<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<(), CallError>> {
+    pub fn report<'a>(&'a self, command: &'a ClusterCommand) -> BoxFuture<'a, Result<(), CallError>> {
         Box::pin(async move { self.send(command, REPORT_TIMEOUT).await.map(drop) })
     }
 
     /// Sends a report of a ruler about its rule groups. Returns the groups that it does not evaluate any more.
     #[inline(never)]
-    pub fn report_rules<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<Vec<RuleGroupId>, CallError>> {
+    pub fn report_rules<'a>(
+        &'a self,
+        command: &'a ClusterCommand,
+    ) -> BoxFuture<'a, Result<Vec<RuleGroupId>, CallError>> {
         Box::pin(async move {
             let reply = self.send(command, RULES_REPORT_TIMEOUT).await?;
             Ok(reply.refused_rule_groups.into_iter().map(RuleGroupId).collect())
@@ -98,7 +101,7 @@ impl Reporter {
         self.identity.sender().replica
     }
 
-    async fn send(&self, command: &Command, timeout: Duration) -> Result<ReportReply, CallError> {
+    async fn send(&self, command: &ClusterCommand, timeout: Duration) -> Result<ReportReply, CallError> {
         let request = ReportRequest {
             cluster: self.identity.cluster.clone(),
             node: Some(wire::node_message(&self.identity.sender())),
@@ -284,7 +287,7 @@ impl Presence {
 
     /// Reports what only this node can know. See `ControlPlane.Report`.
     #[inline(never)]
-    pub fn report<'a>(&'a self, command: &'a Command) -> BoxFuture<'a, Result<(), CallError>> {
+    pub fn report<'a>(&'a self, command: &'a ClusterCommand) -> BoxFuture<'a, Result<(), CallError>> {
         Box::pin(async move { self.reporter.report(command).await })
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use cluster::{
-    ClusterMap, Group, GroupDrain, GroupId, Home, NodeId, ProgramVersion, Promise, Role, Roles, Shortcoming,
+    BinaryVersion, ClusterMap, Group, GroupDrain, GroupId, Home, NodeId, Promise, Role, Roles, Shortcoming,
     shortcomings,
 };
 use model::TimestampMs;
@@ -146,7 +146,7 @@ pub fn map_as_json(map: &ClusterMap, age: Option<Duration>, upgrade: Option<&pro
             "state": node.state.as_str(),
             "drained": map.is_node_drained(id) || map.is_idle(id),
             "changed": node.changed.0,
-            "version": map.version_of(id).map(ProgramVersion::as_str),
+            "version": map.version_of(id).map(BinaryVersion::as_str),
         })
     });
     let mut owned = BTreeMap::<GroupId, usize>::new();
@@ -174,7 +174,7 @@ pub fn map_as_json(map: &ClusterMap, age: Option<Duration>, upgrade: Option<&pro
     })
 }
 
-fn failover(failover: &cluster::Failover) -> Value {
+fn failover(failover: &cluster::FailoverRecord) -> Value {
     json!({
         "group": failover.group.0,
         "survivor": failover.survivor.node.as_str(),
@@ -219,7 +219,7 @@ fn group(map: &ClusterMap, group: &Group, partitions: usize) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, Command, GenerationNumber, Incarnation, Zone};
+    use cluster::{Address, ClusterCommand, ClusterId, GenerationNumber, Incarnation, Zone};
     use proto::v1;
 
     use super::*;
@@ -237,13 +237,13 @@ mod tests {
 
     #[test]
     fn a_replacement_is_shown_with_its_progress() {
-        let mut state = cluster::State::default();
-        let mut apply = |command: Command| {
+        let mut state = cluster::ReplicatedState::default();
+        let mut apply = |command: ClusterCommand| {
             let outcome = state.apply(state.applied() + 1, &command);
-            assert!(matches!(outcome, cluster::Outcome::Changed(_)), "{command}: {outcome:?}");
+            assert!(matches!(outcome, cluster::ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
         };
         let replica = |name: &str| cluster::Replica { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1) };
-        apply(Command::CreateCluster {
+        apply(ClusterCommand::CreateCluster {
             cluster: ClusterId(1),
             partition_count: 4,
             replication_factor: 1,
@@ -255,12 +255,12 @@ mod tests {
             let zone = Zone::new("z").unwrap();
             let address = Address::new("h:1").unwrap();
             let incarnation = Incarnation(1);
-            apply(Command::Join { node, roles, zone, address, incarnation });
+            apply(ClusterCommand::Join { node, roles, zone, address, incarnation });
         }
-        apply(Command::CreateGroup { group: GroupId(0), members: vec![replica("a")] });
+        apply(ClusterCommand::CreateGroup { group: GroupId(0), members: vec![replica("a")] });
         let group = GroupId(0);
         let seen = GenerationNumber::FIRST;
-        apply(Command::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("b") });
+        apply(ClusterCommand::ReplaceMember { group, seen, leaving: replica("a"), joining: replica("b") });
         let status = v1::MemberStatus { copies_from: "a".into(), copied_percent: 35, ..Default::default() };
         let member = v1::MemberReport { node: "b".into(), incarnation: 1, status: Some(status) };
         let report = v1::Replication {

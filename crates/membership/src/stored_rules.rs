@@ -93,21 +93,21 @@ pub fn stored_rules_page(rules: &StoredRules, skip: u32, map_version: u64) -> v1
 
 #[cfg(test)]
 mod tests {
-    use cluster::{ClusterId, Command, Feature, State};
+    use cluster::{ClusterCommand, ClusterId, Feature, ReplicatedState};
 
     use super::*;
 
     #[test]
     fn the_largest_groups_come_in_pages() {
-        let mut state = State::default();
-        let create = Command::CreateCluster {
+        let mut state = ReplicatedState::default();
+        let create = ClusterCommand::CreateCluster {
             cluster: ClusterId(7),
             partition_count: 1,
             replication_factor: 1,
             bootstrap_ingesters: 1,
         };
         state.apply(1, &create);
-        state.apply(2, &Command::EnableFeature { feature: Feature::Rules, seen: state.map().version() });
+        state.apply(2, &ClusterCommand::EnableFeature { feature: Feature::Rules, seen: state.map().version() });
         for name in ["a", "b", "c"] {
             let group = NewRuleGroup {
                 tenant: TenantId::anonymous(),
@@ -116,7 +116,7 @@ mod tests {
                 definition: "x".repeat(StoredRules::GROUP_BYTES_MAX),
                 groups_max: None,
             };
-            state.apply(state.applied() + 1, &Command::SetRuleGroup(group));
+            state.apply(state.applied() + 1, &ClusterCommand::SetRuleGroup(group));
         }
         for (skip, names, has_more) in [(0, "ab", true), (2, "c", false), (3, "", false)] {
             let page = stored_rules_page(state.stored_rules(), skip, 1);

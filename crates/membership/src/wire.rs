@@ -1,7 +1,8 @@
 //! Converts between messages and checked values, for nodes and for the control plane.
 
 use cluster::{
-    Address, Command, Features, Incarnation, JoiningNode, NodeId, Program, ProgramVersion, Replica, Role, Roles, Zone,
+    Address, BinaryVersion, ClusterCommand, Features, Incarnation, JoiningNode, NodeBinary, NodeId, Replica, Role,
+    Roles, Zone,
 };
 use proto::v1;
 use tonic::Status;
@@ -21,7 +22,7 @@ pub struct Sender {
     /// The node with its data directory.
     pub replica: Replica,
     pub address: Address,
-    pub program: Program,
+    pub program: NodeBinary,
 }
 
 fn invalid(what: &str) -> Status {
@@ -37,15 +38,15 @@ pub fn sender(node: Option<v1::Node>) -> Result<Sender, Status> {
 }
 
 /// Decodes the description of a node's or voter's binary. Older binaries send none.
-pub fn program(message: Option<v1::Program>) -> Program {
-    let decode = |message: v1::Program| Program {
-        version: ProgramVersion::new(&message.version),
+pub fn program(message: Option<v1::Program>) -> NodeBinary {
+    let decode = |message: v1::Program| NodeBinary {
+        version: BinaryVersion::new(&message.version),
         reads: Features::from_bits(message.features),
     };
     message.map(decode).unwrap_or_default()
 }
 
-pub fn program_message(program: &Program) -> v1::Program {
+pub fn program_message(program: &NodeBinary) -> v1::Program {
     let version = program.version.as_ref().map(|version| version.as_str().to_owned()).unwrap_or_default();
     v1::Program { version, features: program.reads.bits() }
 }
@@ -86,16 +87,20 @@ pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
 }
 
 /// Decodes the command of a report. A node may only report about itself.
-pub fn decode_report(node: &Replica, bytes: &[u8]) -> Result<Command, Status> {
-    let command =
-        Command::decode(bytes).map_err(|e| Status::invalid_argument(format!("cannot decode the command: {e}")))?;
+pub fn decode_report(node: &Replica, bytes: &[u8]) -> Result<ClusterCommand, Status> {
+    let command = ClusterCommand::decode(bytes)
+        .map_err(|e| Status::invalid_argument(format!("cannot decode the command: {e}")))?;
     match &command {
-        Command::ReportFilled { replica, .. } if replica == node => Ok(command),
-        Command::RecordHole(_) | Command::DeleteSeries(_) | Command::ForgetDeletions { .. } => Ok(command),
-        Command::RecordTakeover(_) => Ok(command),
+        ClusterCommand::ReportFilled { replica, .. } if replica == node => Ok(command),
+        ClusterCommand::RecordHole(_) | ClusterCommand::DeleteSeries(_) | ClusterCommand::ForgetDeletions { .. } => {
+            Ok(command)
+        }
+        ClusterCommand::RecordTakeover(_) => Ok(command),
         // Users of a ruler's API change rules.
-        Command::SetRuleGroup(_) | Command::DeleteRuleGroups { .. } => Ok(command),
-        Command::ReportRuleGroups { ruler, .. } | Command::CommitRuleGroups { ruler, .. } if ruler == node => {
+        ClusterCommand::SetRuleGroup(_) | ClusterCommand::DeleteRuleGroups { .. } => Ok(command),
+        ClusterCommand::ReportRuleGroups { ruler, .. } | ClusterCommand::CommitRuleGroups { ruler, .. }
+            if ruler == node =>
+        {
             Ok(command)
         }
         _ => Err(Status::permission_denied(format!("{node} may not report: {command}"))),
@@ -114,13 +119,13 @@ mod tests {
             zone: Zone::new("z").unwrap(),
             address: Address::new("h:1").unwrap(),
             incarnation: Incarnation(7),
-            program: Program::this(),
+            program: NodeBinary::this(),
         };
         let request = join_request("c", &asked);
         assert_eq!(joining(request.clone()).unwrap(), asked);
         let mut released = request.clone();
         released.node.as_mut().unwrap().program = None;
-        assert_eq!(joining(released).unwrap(), JoiningNode { program: Program::default(), ..asked });
+        assert_eq!(joining(released).unwrap(), JoiningNode { program: NodeBinary::default(), ..asked });
         for damage in [
             |r: &mut v1::JoinRequest| r.node = None,
             |r: &mut v1::JoinRequest| r.zone = String::new(),
@@ -139,14 +144,14 @@ mod tests {
     fn a_node_reports_only_about_itself() {
         let own = Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) };
         let other = Replica { incarnation: Incarnation(2), ..own.clone() };
-        let filled = |replica: &Replica| Command::ReportFilled {
+        let filled = |replica: &Replica| ClusterCommand::ReportFilled {
             group: cluster::GroupId(0),
             seen: cluster::GenerationNumber(1),
             replica: replica.clone(),
         };
         assert!(decode_report(&own, &filled(&own).encode()).is_ok());
         assert_eq!(decode_report(&own, &filled(&other).encode()).unwrap_err().code(), tonic::Code::PermissionDenied);
-        let evaluated = |ruler: &Replica| Command::CommitRuleGroups {
+        let evaluated = |ruler: &Replica| ClusterCommand::CommitRuleGroups {
             ruler: ruler.clone(),
             sequence: 1,
             tenant: model::TenantId::anonymous(),

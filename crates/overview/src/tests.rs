@@ -1,4 +1,6 @@
-use cluster::{Address, ClusterId, Command, Incarnation, NodeState, Role, Roles, State, Zone, next_growth};
+use cluster::{
+    Address, ClusterCommand, ClusterId, Incarnation, NodeState, ReplicatedState, Role, Roles, Zone, next_growth,
+};
 use health::{ListedProblem, Problem, ProblemName, sort_and_fold};
 use model::TimestampMs;
 
@@ -36,15 +38,15 @@ fn flags() -> AdminFlags {
 
 fn observe<T>(drill: Drill, evaluate: impl FnOnce(&Observation<'_>) -> T) -> T {
     let id = |name: &str| NodeId::new(name).unwrap();
-    let mut state = State::default();
-    let apply = |state: &mut State, command: Command| {
+    let mut state = ReplicatedState::default();
+    let apply = |state: &mut ReplicatedState, command: ClusterCommand| {
         state.apply(state.applied() + 1, &command);
     };
     let incarnation = Incarnation(1);
     let bootstrap_ingesters = if drill.nodes == SIX { 6 } else { 3 };
     apply(
         &mut state,
-        Command::CreateCluster {
+        ClusterCommand::CreateCluster {
             cluster: ClusterId(1),
             partition_count: 4,
             replication_factor: 3,
@@ -56,14 +58,14 @@ fn observe<T>(drill: Drill, evaluate: impl FnOnce(&Observation<'_>) -> T) -> T {
         let address = Address::new(&format!("{name}:1")).unwrap();
         apply(
             &mut state,
-            Command::Join { node: id(name), roles, zone: Zone::new(name).unwrap(), address, incarnation },
+            ClusterCommand::Join { node: id(name), roles, zone: Zone::new(name).unwrap(), address, incarnation },
         );
         while let Some(command) = next_growth(state.map()) {
             apply(&mut state, command);
         }
     }
     for name in drill.down.split_whitespace() {
-        apply(&mut state, Command::SetNodeState { node: id(name), incarnation, state: NodeState::Down });
+        apply(&mut state, ClusterCommand::SetNodeState { node: id(name), incarnation, state: NodeState::Down });
     }
     let listed = |problem, node| ListedProblem { problem, node, reporters: Vec::new(), since: TimestampMs(0) };
     let mut problems =

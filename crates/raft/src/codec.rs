@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use cluster::Command;
+use cluster::ClusterCommand;
 use cluster::codec::{DecodeError, Decoder, Encoder};
 use openraft::raft::TransferLeaderError;
 
@@ -53,7 +53,7 @@ pub(crate) fn decode_entry(bytes: &[u8]) -> Result<Entry, DecodeError> {
     let log_id = get_log_id(&mut d)?;
     let payload = match d.u8()? {
         0 => Payload::Blank,
-        1 => Payload::Normal(Command::decode(d.rest())?),
+        1 => Payload::Normal(ClusterCommand::decode(d.rest())?),
         2 => Payload::Membership(get_membership(&mut d)?),
         found => return Err(DecodeError::Value { field: "kind of log entry", found: u64::from(found) }),
     };

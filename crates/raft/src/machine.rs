@@ -8,7 +8,7 @@ use std::sync::{Arc, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use cluster::codec::DecodeError;
-use cluster::{ClusterMap, RuleGroups, State, StoredRules};
+use cluster::{ClusterMap, ReplicatedState, RuleGroups, StoredRules};
 use futures::{Stream, StreamExt as _};
 use openraft::OptionalSend;
 use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
@@ -30,7 +30,7 @@ pub(crate) struct Machine {
 /// What the node shows of the state, with a notification of each change.
 pub(crate) struct StateWatches {
     /// The state itself, without notifications. The lock is never held over an await.
-    pub(crate) state: Arc<std::sync::Mutex<State>>,
+    pub(crate) state: Arc<std::sync::Mutex<ReplicatedState>>,
     pub(crate) map: watch::Sender<Arc<ClusterMap>>,
     pub(crate) stored_rules: watch::Sender<Arc<StoredRules>>,
     /// Published when reports or owners change, not with each commit.
@@ -48,7 +48,7 @@ impl Machine {
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, ReplicatedState> {
         self.published.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -82,8 +82,8 @@ impl Machine {
 }
 
 /// Decodes the state of a snapshot, and checks that the snapshot covers it.
-pub(crate) fn decode_state(meta: &SnapshotMeta, data: &[u8]) -> Result<State, DecodeError> {
-    let state = State::decode(data)?;
+pub(crate) fn decode_state(meta: &SnapshotMeta, data: &[u8]) -> Result<ReplicatedState, DecodeError> {
+    let state = ReplicatedState::decode(data)?;
     if state.applied() > meta.last_log_id.map_or(0, |last| last.index) {
         return Err(DecodeError::Rule { rule: "a snapshot's state is no newer than the snapshot" });
     }

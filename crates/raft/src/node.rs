@@ -9,7 +9,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::{
-    Address, ClusterMap, Command, DecodeError, Feature, NodeId, Outcome, RuleGroupId, RuleGroups, State, StoredRules,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterMap, DecodeError, Feature, NodeId, ReplicatedState,
+    RuleGroupId, RuleGroups, StoredRules,
 };
 use futures::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver as _;
@@ -82,7 +83,7 @@ pub struct Node {
     map: watch::Receiver<Arc<ClusterMap>>,
     stored_rules: watch::Receiver<Arc<StoredRules>>,
     rule_groups: watch::Receiver<Arc<RuleGroups>>,
-    state: Arc<Mutex<State>>,
+    state: Arc<Mutex<ReplicatedState>>,
     threads: Handle,
     disk: DiskStatus,
     disk_delay: Arc<parking_lot::Mutex<DiskDelay>>,
@@ -235,7 +236,7 @@ impl Node {
             let (publish_map, map) = watch::channel(Arc::new(ClusterMap::default()));
             let (publish_stored_rules, stored_rules) = watch::channel(Arc::new(StoredRules::default()));
             let (publish_rule_groups, rule_groups) = watch::channel(Arc::new(RuleGroups::default()));
-            let state = Arc::<Mutex<State>>::default();
+            let state = Arc::<Mutex<ReplicatedState>>::default();
             let published = StateWatches {
                 state: Arc::clone(&state),
                 map: publish_map,
@@ -355,7 +356,7 @@ impl Node {
     /// A command that belongs to a feature is rejected until the feature is enabled. A voter that cannot read an entry
     /// would accept no more entries.
     #[inline(never)]
-    pub fn propose(&self, command: Command) -> BoxFuture<'_, Result<Outcome, ProposeError>> {
+    pub fn propose(&self, command: ClusterCommand) -> BoxFuture<'_, Result<ClusterCommandOutcome, ProposeError>> {
         Box::pin(async move {
             let enabled = self.map.borrow().features();
             if let Some(feature) = command.feature().filter(|feature| !enabled.contains(*feature)) {
@@ -401,7 +402,7 @@ impl Node {
     }
 
     /// A rule group with everything that its owner has committed, as far as this node has applied it.
-    pub fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroup>> {
+    pub fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroupRecord>> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).rule_groups().group(group).cloned()
     }
 

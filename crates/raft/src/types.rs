@@ -1,6 +1,6 @@
 //! openraft's types with the types of this crate as parameters. They are private to the crate.
 
-use cluster::{Command, Outcome};
+use cluster::{ClusterCommand, ClusterCommandOutcome};
 
 /// The name and address of a voter in the Raft membership.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -14,8 +14,8 @@ openraft::declare_raft_types!(
     /// The id of a voter is a random number that is created with its directory. An applied command has an outcome.
     /// Other entries have none.
     pub(crate) TypeConfig:
-        D = Command,
-        R = Option<Outcome>,
+        D = ClusterCommand,
+        R = Option<ClusterCommandOutcome>,
         NodeId = u64,
         Node = VoterRecord,
 );
@@ -24,7 +24,7 @@ pub(crate) type LogId = openraft::alias::LogIdOf<TypeConfig>;
 pub(crate) type LeaderId = openraft::alias::LeaderIdOf<TypeConfig>;
 pub(crate) type Vote = openraft::alias::VoteOf<TypeConfig>;
 pub(crate) type Entry = openraft::alias::EntryOf<TypeConfig>;
-pub(crate) type Payload = openraft::EntryPayload<Command, Membership>;
+pub(crate) type Payload = openraft::EntryPayload<ClusterCommand, Membership>;
 pub(crate) type Membership = openraft::Membership<u64, VoterRecord>;
 pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfig>;
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;

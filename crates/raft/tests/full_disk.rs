@@ -9,7 +9,7 @@ use std::process::Command as Process;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{Address, ClusterId, Command, Incarnation, NodeId, Roles, Zone};
+use cluster::{Address, ClusterCommand, ClusterId, Incarnation, NodeId, Roles, Zone};
 use raft::{NoPeers, Node, OpenError, Options, ProposeError};
 
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -36,7 +36,7 @@ async fn child() {
     let cluster = ClusterId(1);
     commit(
         &node,
-        Command::CreateCluster { cluster, partition_count: 16, replication_factor: 1, bootstrap_ingesters: 1 },
+        ClusterCommand::CreateCluster { cluster, partition_count: 16, replication_factor: 1, bootstrap_ingesters: 1 },
     )
     .await;
     let mut numbers = 1..;
@@ -83,8 +83,8 @@ fn limit_file_size(bytes: &str) {
     assert!(Process::new("prlimit").args(limit).status().unwrap().success());
 }
 
-fn join(number: u64) -> Command {
-    Command::Join {
+fn join(number: u64) -> ClusterCommand {
+    ClusterCommand::Join {
         node: NodeId::new(&format!("n{number}")).unwrap(),
         roles: Roles::ALL,
         zone: Zone::new("z").unwrap(),
@@ -97,7 +97,7 @@ fn joined(node: &Node) -> BTreeSet<u64> {
     node.map().borrow().nodes().map(|(_, node)| node.incarnation.0).collect()
 }
 
-async fn commit(node: &Node, command: Command) {
+async fn commit(node: &Node, command: ClusterCommand) {
     let deadline = Instant::now() + PATIENCE;
     while let Err(error) = node.propose(command.clone()).await {
         assert!(Instant::now() < deadline, "{error}");

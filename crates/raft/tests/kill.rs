@@ -8,7 +8,7 @@ use std::process::{Child, Command as Process, Stdio};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Address, ClusterId, Command, Incarnation, NodeId, Outcome, Roles, Zone};
+use cluster::{Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Incarnation, NodeId, Roles, Zone};
 use raft::{NoPeers, Node, OpenError, Options};
 
 /// The environment variable with the child's directory.
@@ -16,8 +16,8 @@ const DIR: &str = "NARTHEX_TEST_RAFT_DIR";
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
-fn join(number: u64) -> Command {
-    Command::Join {
+fn join(number: u64) -> ClusterCommand {
+    ClusterCommand::Join {
         node: NodeId::new(&format!("n{}", number % 50)).unwrap(),
         roles: Roles::ALL,
         zone: Zone::new("z").unwrap(),
@@ -43,7 +43,7 @@ async fn child() {
         node.initialize_single().await.unwrap();
     }
     node.wait_for_recovery(PATIENCE).await.unwrap();
-    let create_cluster = Command::CreateCluster {
+    let create_cluster = ClusterCommand::CreateCluster {
         cluster: ClusterId(1),
         partition_count: 16,
         replication_factor: 1,
@@ -52,7 +52,7 @@ async fn child() {
     node.propose(create_cluster).await.unwrap();
     let first = node.map().borrow().nodes().map(|(_, n)| n.incarnation.0).max().unwrap_or(0) + 1;
     for number in first.. {
-        assert!(matches!(node.propose(join(number)).await.unwrap(), Outcome::Changed(_)));
+        assert!(matches!(node.propose(join(number)).await.unwrap(), ClusterCommandOutcome::Changed(_)));
         writeln!(std::io::stdout(), "acked {number}").unwrap();
     }
 }

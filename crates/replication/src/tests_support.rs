@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use cluster::{
-    Address, ClusterId, Command, GenerationNumber, Group, GroupId, Incarnation, NodeId, Outcome, Replica as ReplicaId,
-    Role, Roles, State, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, GenerationNumber, Group, GroupId, Incarnation, NodeId,
+    Replica as ReplicaId, ReplicatedState, Role, Roles, Zone,
 };
 use model::TimestampMs;
 
@@ -61,13 +61,13 @@ pub(crate) fn group(factor: usize, exchanged: usize) -> Group {
 }
 
 /// A fake control plane with one group.
-pub(crate) struct FakeControlPlane(State);
+pub(crate) struct FakeControlPlane(ReplicatedState);
 
 impl FakeControlPlane {
     pub(crate) fn new(factor: usize) -> FakeControlPlane {
-        let mut control = FakeControlPlane(State::default());
+        let mut control = FakeControlPlane(ReplicatedState::default());
         let replication_factor = u8::try_from(factor).unwrap();
-        control.decide(&Command::CreateCluster {
+        control.decide(&ClusterCommand::CreateCluster {
             cluster: ClusterId(7),
             partition_count: 4,
             replication_factor,
@@ -80,28 +80,28 @@ impl FakeControlPlane {
             let zone = Zone::new(&format!("z{}", number.min(factor))).unwrap();
             let address = Address::new("host:1").unwrap();
             let incarnation = Incarnation(1);
-            control.decide(&Command::Join { node, roles, zone, address, incarnation });
+            control.decide(&ClusterCommand::Join { node, roles, zone, address, incarnation });
         }
         let members = (1..=factor).map(id).collect();
-        control.decide(&Command::CreateGroup { group: GroupId(0), members });
+        control.decide(&ClusterCommand::CreateGroup { group: GroupId(0), members });
         control
     }
 
-    fn decide(&mut self, command: &Command) {
+    fn decide(&mut self, command: &ClusterCommand) {
         let outcome = self.0.apply(self.0.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub(crate) fn replace(&mut self, leaving: usize, joining: usize) {
         let seen = self.group().newest().number;
         let leaving = id(leaving);
         let joining = id(joining);
-        self.decide(&Command::ReplaceMember { group: GroupId(0), seen, leaving, joining });
+        self.decide(&ClusterCommand::ReplaceMember { group: GroupId(0), seen, leaving, joining });
     }
 
     pub(crate) fn filled(&mut self, member: usize) {
         let seen: GenerationNumber = self.group().newest().number;
-        self.decide(&Command::ReportFilled { group: GroupId(0), seen, replica: id(member) });
+        self.decide(&ClusterCommand::ReportFilled { group: GroupId(0), seen, replica: id(member) });
     }
 
     pub(crate) fn group(&self) -> Group {
@@ -111,12 +111,12 @@ impl FakeControlPlane {
 
 /// A second group, with the member `n5`.
 pub(crate) fn second_group() -> Entry {
-    let mut state = State::default();
-    let mut decide = |command: Command| {
+    let mut state = ReplicatedState::default();
+    let mut decide = |command: ClusterCommand| {
         let outcome = state.apply(state.applied() + 1, &command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     };
-    decide(Command::CreateCluster {
+    decide(ClusterCommand::CreateCluster {
         cluster: ClusterId(7),
         partition_count: 4,
         replication_factor: 1,
@@ -127,9 +127,9 @@ pub(crate) fn second_group() -> Entry {
         let roles = Roles::one(Role::Ingester);
         let zone = Zone::new("z").unwrap();
         let address = Address::new("host:1").unwrap();
-        decide(Command::Join { node, roles, zone, address, incarnation: Incarnation(1) });
+        decide(ClusterCommand::Join { node, roles, zone, address, incarnation: Incarnation(1) });
         let group = GroupId(u32::try_from(number - 4).unwrap());
-        decide(Command::CreateGroup { group, members: vec![id(number)] });
+        decide(ClusterCommand::CreateGroup { group, members: vec![id(number)] });
     }
     Arc::new(state.map().group(GroupId(1)).unwrap().clone())
 }

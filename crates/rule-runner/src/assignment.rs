@@ -6,7 +6,9 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{ClusterMap, Command, Feature, NodeId, Replica, RuleGroup, RuleGroupId, RuleGroups, RulerReport};
+use cluster::{
+    ClusterCommand, ClusterMap, Feature, NodeId, Replica, RuleGroupId, RuleGroupRecord, RuleGroups, RulerReport,
+};
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use membership::ClusterClock;
@@ -43,7 +45,7 @@ pub trait ControlPlane: Send + Sync {
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
 
     /// A group with everything that its owner has committed. `None` on a non-voting node, whose copy is stale.
-    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroup>>;
+    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroupRecord>>;
 
     /// The rulers that deliver the alerts of a tenant to no Alertmanager.
     fn undelivered(&self) -> Vec<(NodeId, TenantId)>;
@@ -283,7 +285,7 @@ impl ClusterGroups {
     }
 
     async fn send(&self, report: RulerReport) {
-        let command = Command::ReportRuleGroups { ruler: self.ruler.replica.clone(), report };
+        let command = ClusterCommand::ReportRuleGroups { ruler: self.ruler.replica.clone(), report };
         if let Err(error) = (self.ruler.propose)(command).await {
             debug!(?error, "the control plane does not know the rule groups of this ruler yet");
         }

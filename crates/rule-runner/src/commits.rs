@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use cluster::{COMMAND_BYTES_MAX, Command, Replica, RuleGroupCommit, RuleGroupId};
+use cluster::{COMMAND_BYTES_MAX, ClusterCommand, Replica, RuleGroupCommit, RuleGroupId};
 use futures::future::BoxFuture;
 use model::TenantId;
 use process::task;
@@ -44,7 +44,8 @@ pub enum ProposeError {
 
 /// Sends a command to the leader of the control plane. Returns the rule groups that this ruler does not evaluate any
 /// more.
-pub type Propose = Arc<dyn Fn(Command) -> BoxFuture<'static, Result<Vec<RuleGroupId>, ProposeError>> + Send + Sync>;
+pub type Propose =
+    Arc<dyn Fn(ClusterCommand) -> BoxFuture<'static, Result<Vec<RuleGroupId>, ProposeError>> + Send + Sync>;
 
 /// The result of committing an evaluation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -241,7 +242,7 @@ impl Committer {
             let ruler = self.ruler.clone();
             let sequence = self.sequence;
             let command =
-                Command::CommitRuleGroups { ruler, sequence, tenant: owner.clone(), commits: commits.clone() };
+                ClusterCommand::CommitRuleGroups { ruler, sequence, tenant: owner.clone(), commits: commits.clone() };
             match (self.propose)(command).await {
                 Ok(refused) => self.on_committed(&commits, &refused),
                 Err(ProposeError::NoLeader(_)) => return false,

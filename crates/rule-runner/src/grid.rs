@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use cluster::RuleGroup;
+use cluster::RuleGroupRecord;
 use model::{DurationMs, Labels};
 use rules::{Alert, AlertChange, AlertState, RuleKey, TimeNs};
 
@@ -29,7 +29,7 @@ pub(crate) struct Grid {
 
 impl Grid {
     /// The grid that the previous owner has committed.
-    pub(crate) fn of(group: &RuleGroup) -> Grid {
+    pub(crate) fn of(group: &RuleGroupRecord) -> Grid {
         let read = || {
             let (key, _) = Grid::default().to_change().to_entry();
             let alert = AlertChange::from_entry(&key, group.alerts.get(&key)?).ok()?.alert?;

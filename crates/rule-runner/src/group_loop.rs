@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster::{RuleGroup, RuleGroupId};
+use cluster::{RuleGroupId, RuleGroupRecord};
 use evaluator::{SharedReads, Trace};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
@@ -170,7 +170,7 @@ struct RuleAnswer {
 
 /// The time of the last evaluation, if the term takes the group over.
 fn last_of_previous_owner(term: &Term) -> Option<TimeNs> {
-    (term.takes_over && term.evaluated_at != RuleGroup::NEVER).then_some(TimeNs(term.evaluated_at))
+    (term.takes_over && term.evaluated_at != RuleGroupRecord::NEVER).then_some(TimeNs(term.evaluated_at))
 }
 
 impl GroupLoop {
@@ -259,7 +259,7 @@ impl GroupLoop {
             () = diagnose => {}
         }
         let grid = self.grid();
-        let evaluated_at = self.term.map_or(RuleGroup::NEVER, |term| term.evaluated_at);
+        let evaluated_at = self.term.map_or(RuleGroupRecord::NEVER, |term| term.evaluated_at);
         StoppedGroup { group: self.group, evaluated_at, grid }
     }
 
@@ -379,7 +379,7 @@ impl GroupLoop {
     /// evaluated at `start`. So the next owner makes up the first evaluation, if this ruler fails before.
     async fn confirm(&mut self, start: TimeNs) -> bool {
         let Some(term) = &mut self.term else { return true };
-        if term.evaluated_at == RuleGroup::NEVER {
+        if term.evaluated_at == RuleGroupRecord::NEVER {
             term.evaluated_at = start.0;
         }
         let at = term.evaluated_at;

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use cluster::RuleGroup;
+use cluster::RuleGroupRecord;
 use limits::{Budget, Purpose};
 use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
@@ -382,7 +382,7 @@ impl Runner {
     /// Creates a group with the state that its previous owner committed. Evaluations that are made up do not count as
     /// downtime.
     fn taken_over(&self, definition: Arc<GroupDefinition>, term: &Term, states: &AlertStates) -> Group {
-        if term.evaluated_at == RuleGroup::NEVER {
+        if term.evaluated_at == RuleGroupRecord::NEVER {
             return Group::new(definition);
         }
         let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;

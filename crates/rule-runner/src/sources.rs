@@ -144,7 +144,7 @@ pub(crate) fn truncate(groups: &mut Vec<GroupDefinition>, max: usize) -> BTreeMa
 
 #[cfg(test)]
 mod tests {
-    use cluster::{ClusterId, Command, Feature, NewRuleGroup, State};
+    use cluster::{ClusterCommand, ClusterId, Feature, NewRuleGroup, ReplicatedState};
     use limits::{Budget, Purpose};
     use model::DurationMs;
     use rules::load_group;
@@ -166,14 +166,19 @@ mod tests {
 
     /// Each group is given by its tenant, namespace and name.
     fn stored(groups: &[(&str, &str, &str)]) -> StoredRules {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         let cluster = ClusterId(1);
         state.apply(
             1,
-            &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+            &ClusterCommand::CreateCluster {
+                cluster,
+                partition_count: 1,
+                replication_factor: 1,
+                bootstrap_ingesters: 1,
+            },
         );
         for feature in [Feature::Rules, Feature::Tenants] {
-            state.apply(state.applied() + 1, &Command::EnableFeature { feature, seen: state.map().version() });
+            state.apply(state.applied() + 1, &ClusterCommand::EnableFeature { feature, seen: state.map().version() });
         }
         for (tenant, namespace, name) in groups {
             let tenant = TenantId::new(tenant).unwrap();
@@ -181,7 +186,7 @@ mod tests {
             let namespace = (*namespace).to_owned();
             let name = (*name).to_owned();
             let new = NewRuleGroup { tenant, namespace, name, definition, groups_max: None };
-            state.apply(state.applied() + 1, &Command::SetRuleGroup(new));
+            state.apply(state.applied() + 1, &ClusterCommand::SetRuleGroup(new));
         }
         state.stored_rules().clone()
     }

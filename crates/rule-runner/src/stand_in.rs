@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster::{RuleGroup, RuleGroupId};
+use cluster::{RuleGroupId, RuleGroupRecord};
 use model::DurationMs;
 use notifier::{Notifier, Renewal};
 use rules::TimeNs;
@@ -33,7 +33,7 @@ pub(crate) struct StandIn<'a> {
 
 /// The state of a group as it was last sent, and when all of its alerts were last sent.
 struct Sent {
-    group: Arc<RuleGroup>,
+    group: Arc<RuleGroupRecord>,
     all_at: TimeNs,
 }
 
@@ -102,7 +102,8 @@ impl StandIn<'_> {
             let firing = shared.notifications(&tenant, |sending| sending.firing(&status, now));
             groups.push((tenant, status.interval, firing, true));
         }
-        let is_foreign = |group: &Arc<RuleGroup>| group.owner != ruler.replica.node || group.process != ruler.process;
+        let is_foreign =
+            |group: &Arc<RuleGroupRecord>| group.owner != ruler.replica.node || group.process != ruler.process;
         for (id, definition) in &defined.groups {
             let Some(group) = ruler.control_plane.committed_group(*id).filter(is_foreign) else { continue };
             let states = states_of(&group.alerts);

@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, Incarnation, NodeId, NodeState, Outcome, Replica, Role, Roles,
-    RuleGroupId, RuleGroups, State, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, Incarnation, NodeId, NodeState,
+    Replica, ReplicatedState, Role, Roles, RuleGroupId, RuleGroups, Zone,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -87,7 +87,7 @@ struct SimulatedCluster {
     sent: Mutex<BTreeSet<String>>,
     /// When the Alertmanager ends each alert, by its labels.
     ends_at: Mutex<BTreeMap<String, TimeNs>>,
-    state: Mutex<State>,
+    state: Mutex<ReplicatedState>,
     map: watch::Sender<Arc<ClusterMap>>,
     rule_groups: watch::Sender<Arc<RuleGroups>>,
     has_leader: Mutex<bool>,
@@ -143,14 +143,14 @@ impl SimulatedCluster {
         };
         let cluster = ClusterId(1);
         let partition_count = 4;
-        simulated.apply(&Command::CreateCluster {
+        simulated.apply(&ClusterCommand::CreateCluster {
             cluster,
             partition_count,
             replication_factor: 1,
             bootstrap_ingesters: 1,
         });
         let seen = simulated.map.borrow().version();
-        simulated.apply(&Command::EnableFeature { feature: Feature::Rules, seen });
+        simulated.apply(&ClusterCommand::EnableFeature { feature: Feature::Rules, seen });
         Arc::new(simulated)
     }
 
@@ -158,7 +158,7 @@ impl SimulatedCluster {
         TimeNs(START.0 * 1_000_000 + i64::try_from(self.began.elapsed().as_nanos()).unwrap())
     }
 
-    fn apply(&self, command: &Command) -> Outcome {
+    fn apply(&self, command: &ClusterCommand) -> ClusterCommandOutcome {
         let mut state = self.state.lock().unwrap();
         let index = state.applied() + 1;
         let outcome = state.apply(index, command);
@@ -178,12 +178,12 @@ impl SimulatedCluster {
         let zone = Zone::new("z").unwrap();
         let address = Address::new(&format!("{name}:1")).unwrap();
         let roles = if *self.has_equal_nodes.lock().unwrap() { Roles::ALL } else { Roles::one(role) };
-        self.apply(&Command::Join { node, roles, zone, address, incarnation });
+        self.apply(&ClusterCommand::Join { node, roles, zone, address, incarnation });
     }
 
     fn set_state(&self, name: &str, state: NodeState) {
         let Replica { node, incarnation } = replica(name);
-        self.apply(&Command::SetNodeState { node, incarnation, state });
+        self.apply(&ClusterCommand::SetNodeState { node, incarnation, state });
     }
 }
 
@@ -259,7 +259,7 @@ impl ControlPlane for Connection {
         self.simulated.state.lock().unwrap().rule_groups().group(group)?.alerts.get(key).cloned()
     }
 
-    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroup>> {
+    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<cluster::RuleGroupRecord>> {
         self.simulated.state.lock().unwrap().rule_groups().group(group).cloned()
     }
 
@@ -367,9 +367,9 @@ impl Connection {
                 let outcome = connection.simulated.apply(&command);
                 connection.pass().await;
                 match outcome {
-                    Outcome::Committed { refused } => Ok(refused),
-                    Outcome::Changed(_) | Outcome::Unchanged => Ok(Vec::new()),
-                    Outcome::Refused(refusal) => Err(ProposeError::Refused(refusal.to_string())),
+                    ClusterCommandOutcome::Committed { refused } => Ok(refused),
+                    ClusterCommandOutcome::Changed(_) | ClusterCommandOutcome::Unchanged => Ok(Vec::new()),
+                    ClusterCommandOutcome::Refused(refusal) => Err(ProposeError::Refused(refusal.to_string())),
                 }
             }
             .boxed()

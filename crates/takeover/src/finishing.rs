@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::Adoption;
-use cluster::{ClusterMap, Command, Features, NewRuleGroup, NodeId, NodeState, Role, Roles, names};
+use cluster::{ClusterCommand, ClusterMap, Features, NewRuleGroup, NodeId, NodeState, Role, Roles, names};
 use disk::{Disk, RealDisk};
 use health::{Problem, ProblemName};
 use membership::CallError;
@@ -93,7 +93,7 @@ impl Takeover {
         }
         for deletion in state.deletions.iter().filter_map(|stored| stored.deletion()) {
             if map.deletions().all(|known| known.id != deletion.id) {
-                node.reporter.report(&Command::DeleteSeries(deletion)).await?;
+                node.reporter.report(&ClusterCommand::DeleteSeries(deletion)).await?;
             }
         }
         let has_rule_groups = add_rule_groups(
@@ -109,7 +109,7 @@ impl Takeover {
             }
             error!("the rule groups do not take the alerts of the single process, which begin anew");
         }
-        node.reporter.report(&Command::RecordTakeover(*stored_at)).await?;
+        node.reporter.report(&ClusterCommand::RecordTakeover(*stored_at)).await?;
         let state_written = Some(state.written);
         let adoption = Adoption { cluster, time: stored_at.0, state_written, has_deletions: true, has_rule_groups };
         self.bucket.set_adoption(&self.record.cluster, &adoption).await?;
@@ -164,7 +164,7 @@ async fn add_rule_groups(groups: impl Iterator<Item = NewRuleGroup>, node: &Node
     for group in groups {
         let key = (&group.tenant, &group.namespace, &group.name);
         if existing.iter().all(|own| (&own.tenant, &own.namespace, &own.name) != key) {
-            match node.reporter.report(&Command::SetRuleGroup(group)).await {
+            match node.reporter.report(&ClusterCommand::SetRuleGroup(group)).await {
                 Err(CallError::Refused(_)) => has_all = false,
                 added => added?,
             }

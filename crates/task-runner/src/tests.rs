@@ -5,7 +5,7 @@ mod fake_cluster;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster::{Command, Deletion};
+use cluster::{ClusterCommand, Deletion};
 use deletions::{Deletions, WithoutDeleted};
 use evaluator::{EvaluateError, Evaluator, Place, Pushdown, QueryOutcome, SharedReads, Trace};
 use futures::StreamExt;
@@ -83,7 +83,7 @@ fn delete(world: &mut World, selector: &str, range: TimeRange) {
     let id = world.random.bits();
     let tenant = TenantId::anonymous();
     let selector = selector.to_owned();
-    world.decide(&Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: None }));
+    world.decide(&ClusterCommand::DeleteSeries(Deletion { id, tenant, selector, range, requested: None }));
 }
 
 #[tokio::test]

@@ -10,7 +10,7 @@ use axum::extract::Request;
 use axum::http::{HeaderMap, Uri, header};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use cluster::{ClusterId, ClusterMap, Command, Feature, State, TenantsNews, TenantsReporter};
+use cluster::{ClusterCommand, ClusterId, ClusterMap, Feature, ReplicatedState, TenantsNews, TenantsReporter};
 use model::TimestampMs;
 use process::Process;
 use serde_json::{Value, json};
@@ -46,14 +46,14 @@ fn file(keys: &str) -> String {
 }
 
 fn map(features: &[Feature]) -> Arc<ClusterMap> {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let cluster = ClusterId(1);
     state.apply(
         1,
-        &Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 },
+        &ClusterCommand::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 },
     );
     for (index, &feature) in (2..).zip(features) {
-        state.apply(index, &Command::EnableFeature { feature, seen: state.map().version() });
+        state.apply(index, &ClusterCommand::EnableFeature { feature, seen: state.map().version() });
     }
     Arc::new(state.map().clone())
 }

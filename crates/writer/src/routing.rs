@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
-use cluster::{ClusterMap, Failover, GroupId, Home, MapVersion, Ownership};
+use cluster::{ClusterMap, FailoverRecord, GroupId, Home, MapVersion, Ownership};
 use model::{PartitionId, TenantId};
 
 use crate::known::KnownSeries;
@@ -17,7 +17,7 @@ pub(crate) struct Routing {
     /// The routings of tenants with a home. Equal homes share one.
     homes: HashMap<TenantId, Arc<Routing>>,
     homes_version: MapVersion,
-    pub(crate) failover: Option<Failover>,
+    pub(crate) failover: Option<FailoverRecord>,
     pub(crate) known: Arc<KnownSeries>,
 }
 

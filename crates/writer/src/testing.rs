@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::Batch;
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Failover, Feature, GroupId, HomeStep, Incarnation, NodeId, NodeState,
-    Outcome, Replica as ReplicaId, Role, Roles, State, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, FailoverRecord, Feature, GroupId, HomeStep,
+    Incarnation, NodeId, NodeState, Replica as ReplicaId, ReplicatedState, Role, Roles, Zone,
 };
 use futures::stream::FuturesOrdered;
 use futures::{FutureExt, TryStreamExt};
@@ -26,21 +26,26 @@ use crate::{Limits, Writer};
 /// A model of the control plane. Its nodes are `n0`, `n1` and so on, `factor` of them in each group. Partitions are
 /// distributed over the groups in turn.
 pub struct ControlPlaneModel {
-    state: State,
+    state: ReplicatedState,
     factor: u8,
 }
 
 impl ControlPlaneModel {
     /// Creates groups. Partitions have no owner before [`ControlPlaneModel::place`].
     pub fn new(groups: u32, factor: u8, partition_count: u32) -> ControlPlaneModel {
-        let mut plane = ControlPlaneModel { state: State::default(), factor };
+        let mut plane = ControlPlaneModel { state: ReplicatedState::default(), factor };
         let bootstrap_ingesters = groups * u32::from(factor);
         let cluster = ClusterId(7);
         let replication_factor = factor;
-        plane.decide(&Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters });
+        plane.decide(&ClusterCommand::CreateCluster {
+            cluster,
+            partition_count,
+            replication_factor,
+            bootstrap_ingesters,
+        });
         for group in 0..groups {
             let members = (0..u32::from(factor)).map(|i| plane.join(group * u32::from(factor) + i, i)).collect();
-            plane.decide(&Command::CreateGroup { group: GroupId(group), members });
+            plane.decide(&ClusterCommand::CreateGroup { group: GroupId(group), members });
         }
         plane
     }
@@ -49,26 +54,26 @@ impl ControlPlaneModel {
     pub fn place(&mut self) {
         let groups = u32::try_from(self.state.map().groups().len()).expect("few");
         let owners = self.state.map().unplaced().map(|p: PartitionId| (p, GroupId(p.0 % groups))).collect();
-        self.decide(&Command::PlacePartitions { owners });
+        self.decide(&ClusterCommand::PlacePartitions { owners });
     }
 
     /// Gives the partitions of all other groups to this one, from a time on.
     pub fn move_all(&mut self, to: GroupId, since: TimestampMs) {
         let seen = self.state.map().version();
         if !self.state.map().features().contains(Feature::PartitionMoves) {
-            self.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+            self.decide(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
         }
         let partitions = (0..self.state.map().partition_count()).map(PartitionId);
         let owner = |partition| self.state.map().ownership(partition).last().map(|owner| owner.group);
         let owners = partitions.filter(|p| owner(*p) != Some(to)).map(|partition| (partition, to)).collect();
-        self.decide(&Command::MovePartitions { since, owners });
+        self.decide(&ClusterCommand::MovePartitions { since, owners });
     }
 
     /// Gives a tenant a home in these groups, for all timestamps.
     pub fn set_home(&mut self, tenant: &TenantId, groups: &[u32]) {
         if !self.state.map().features().contains(Feature::Homes) {
             for feature in [Feature::PartitionMoves, Feature::SeriesLimits, Feature::Homes] {
-                self.decide(&Command::EnableFeature { feature, seen: self.state.map().version() });
+                self.decide(&ClusterCommand::EnableFeature { feature, seen: self.state.map().version() });
             }
         }
         let announce = HomeStep::Announce(vec![(tenant.clone(), groups.iter().copied().map(GroupId).collect())]);
@@ -79,28 +84,34 @@ impl ControlPlaneModel {
 
     /// Needs an earlier [`ControlPlaneModel::set_home`], which enables the feature.
     pub fn change_homes(&mut self, step: HomeStep) {
-        self.decide(&Command::ChangeHomes { seen: self.state.map().homes().version(), step });
+        self.decide(&ClusterCommand::ChangeHomes { seen: self.state.map().homes().version(), step });
     }
 
     /// Reroutes the writes of a group to all others. Its first member is the survivor.
     pub fn fail_over(&mut self, group: GroupId) {
         for feature in [Feature::PartitionMoves, Feature::SeriesLimits, Feature::GroupFailover] {
             if !self.state.map().features().contains(feature) {
-                self.decide(&Command::EnableFeature { feature, seen: self.state.map().version() });
+                self.decide(&ClusterCommand::EnableFeature { feature, seen: self.state.map().version() });
             }
         }
         let survivor = self.entry(group).newest().members[0].replica.clone();
         let substitutes = self.state.map().groups().iter().map(|other| other.id()).filter(|id| *id != group).collect();
-        self.decide(&Command::FailOver(Failover { group, survivor, substitutes, since: TimestampMs(0), until: None }));
+        self.decide(&ClusterCommand::FailOver(FailoverRecord {
+            group,
+            survivor,
+            substitutes,
+            since: TimestampMs(0),
+            until: None,
+        }));
     }
 
     pub fn end_failover(&mut self, group: GroupId) {
-        self.decide(&Command::EndFailover { group, at: TimestampMs(0) });
+        self.decide(&ClusterCommand::EndFailover { group, at: TimestampMs(0) });
     }
 
     pub fn mark_down(&mut self, number: u32) {
         let node = NodeId::new(&format!("n{number}")).expect("a name");
-        self.decide(&Command::SetNodeState { node, incarnation: Incarnation(1), state: NodeState::Down });
+        self.decide(&ClusterCommand::SetNodeState { node, incarnation: Incarnation(1), state: NodeState::Down });
     }
 
     /// Adds an ingester.
@@ -113,7 +124,7 @@ impl ControlPlaneModel {
         let address = address.expect("an address");
         let roles = Roles::one(Role::Ingester);
         let incarnation = Incarnation(1);
-        self.decide(&Command::Join { node: node.clone(), roles, zone, address, incarnation });
+        self.decide(&ClusterCommand::Join { node: node.clone(), roles, zone, address, incarnation });
         ReplicaId { node, incarnation }
     }
 
@@ -122,19 +133,19 @@ impl ControlPlaneModel {
         let joining = self.join(number, u32::from(self.factor) - 1);
         let newest = self.state.map().group(group).expect("it is there").newest().clone();
         let leaving = newest.members.last().expect("it has members").replica.clone();
-        self.decide(&Command::ReplaceMember { group, seen: newest.number, leaving, joining });
+        self.decide(&ClusterCommand::ReplaceMember { group, seen: newest.number, leaving, joining });
     }
 
     /// Reports the last member of a group as filled.
     pub fn fill_last(&mut self, group: GroupId) {
         let newest = self.state.map().group(group).expect("it is there").newest().clone();
         let replica = newest.members.last().expect("it has members").replica.clone();
-        self.decide(&Command::ReportFilled { group, seen: newest.number, replica });
+        self.decide(&ClusterCommand::ReportFilled { group, seen: newest.number, replica });
     }
 
-    fn decide(&mut self, command: &Command) {
+    fn decide(&mut self, command: &ClusterCommand) {
         let outcome = self.state.apply(self.state.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub fn map(&self) -> Arc<ClusterMap> {

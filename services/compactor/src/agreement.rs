@@ -227,7 +227,7 @@ fn describe(retention: NodeRetention) -> String {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, Command, Incarnation, State, Zone};
+    use cluster::{Address, ClusterCommand, Incarnation, ReplicatedState, Zone};
 
     use super::*;
 
@@ -235,7 +235,7 @@ mod tests {
 
     /// Nodes `a` and `b` with all roles.
     struct Fixture {
-        state: State,
+        state: ReplicatedState,
         map: watch::Sender<Arc<ClusterMap>>,
         folder: tempfile::TempDir,
     }
@@ -243,8 +243,8 @@ mod tests {
     impl Fixture {
         fn new(cluster: ClusterId) -> Fixture {
             let folder = tempfile::tempdir().unwrap();
-            let mut fixture = Fixture { state: State::default(), map: watch::Sender::default(), folder };
-            fixture.apply(Command::CreateCluster {
+            let mut fixture = Fixture { state: ReplicatedState::default(), map: watch::Sender::default(), folder };
+            fixture.apply(ClusterCommand::CreateCluster {
                 cluster,
                 partition_count: 1,
                 replication_factor: 3,
@@ -258,10 +258,16 @@ mod tests {
         fn join(&mut self, name: &str) {
             let zone = Zone::of_host(name).unwrap();
             let address = Address::new(name).unwrap();
-            self.apply(Command::Join { node: id(name), roles: Roles::ALL, zone, address, incarnation: INCARNATION });
+            self.apply(ClusterCommand::Join {
+                node: id(name),
+                roles: Roles::ALL,
+                zone,
+                address,
+                incarnation: INCARNATION,
+            });
         }
 
-        fn apply(&mut self, command: Command) {
+        fn apply(&mut self, command: ClusterCommand) {
             self.state.apply(self.state.applied() + 1, &command);
             self.map.send_replace(Arc::new(self.state.map().clone()));
         }
@@ -293,7 +299,7 @@ mod tests {
         assert_eq!(fixture.start("a", 30).await, "for ever", "that of b is not known");
         assert_eq!(fixture.start("b", 15).await, "30d");
         assert_eq!(fixture.start("a", 3).await, "15d");
-        fixture.apply(Command::SetNodeState { node: id("b"), incarnation: INCARNATION, state: NodeState::Left });
+        fixture.apply(ClusterCommand::SetNodeState { node: id("b"), incarnation: INCARNATION, state: NodeState::Left });
         for _ in 0..2 {
             assert_eq!(fixture.start("a", 3).await, "15d");
         }

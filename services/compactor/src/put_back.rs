@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bucket::{ClusterObjects, ClusterState, StateVersions, StoredRuleGroup};
-use cluster::{Command, Deletion};
+use cluster::{ClusterCommand, Deletion};
 use health::{Problem, ProblemName};
 use model::{TenantId, TimestampMs, date};
 use tracing::warn;
@@ -79,7 +79,7 @@ impl StateKeeper {
             let past = self.blocks.bucket().past_deletions(&self.cluster, &tenant).await?;
             let past: BTreeSet<u64> = past.iter().filter_map(|stored| Some(stored.deletion()?.id)).collect();
             for deletion in deletions.into_iter().filter(|deletion| !past.contains(&deletion.id)) {
-                self.propose(Command::DeleteSeries(deletion.clone())).await?;
+                self.propose(ClusterCommand::DeleteSeries(deletion.clone())).await?;
                 restored.push(deletion);
             }
         }

@@ -40,20 +40,20 @@ pub fn task_owner(map: &ClusterMap, hash: u64) -> Option<NodeId> {
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, Command, Incarnation, Roles, State, Zone};
+    use cluster::{Address, ClusterCommand, Incarnation, ReplicatedState, Roles, Zone};
     use futures::FutureExt;
 
     use super::*;
 
     #[test]
     fn a_round_begins_when_another_compactor_gets_the_chores() {
-        let mut state = State::default();
-        let mut apply = |command: Command| {
+        let mut state = ReplicatedState::default();
+        let mut apply = |command: ClusterCommand| {
             state.apply(state.applied() + 1, &command);
             Arc::new(state.map().clone())
         };
         let cluster = ClusterId(1);
-        let created = apply(Command::CreateCluster {
+        let created = apply(ClusterCommand::CreateCluster {
             cluster,
             partition_count: 4,
             replication_factor: 1,
@@ -65,7 +65,7 @@ mod tests {
             let node = NodeId::new(name).unwrap();
             let zone = Zone::new(name).unwrap();
             let address = Address::new(&format!("{name}:1")).unwrap();
-            sender.send_replace(apply(Command::Join {
+            sender.send_replace(apply(ClusterCommand::Join {
                 node,
                 roles: Roles::one(Role::Compactor),
                 zone,
@@ -80,7 +80,7 @@ mod tests {
         let mut is_woken = || (&mut waking).now_or_never().is_none() && wake.notified().now_or_never().is_some();
         assert!(is_woken());
         for (node, expected) in [(other, false), (owner, true)] {
-            sender.send_replace(apply(Command::SetNodeState { node, incarnation, state: NodeState::Down }));
+            sender.send_replace(apply(ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down }));
             assert_eq!(is_woken(), expected);
         }
     }

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bucket::{Blocks, ClusterState, StateVersions, StoredDeletion, StoredRuleGroup};
-use cluster::{ClusterMap, Command, Feature, NewRuleGroup};
+use cluster::{ClusterCommand, ClusterMap, Feature, NewRuleGroup};
 use futures::future::BoxFuture;
 use health::{Problem, ProblemName};
 use model::{Clock, DurationMs, TimestampMs, date};
@@ -32,7 +32,7 @@ pub trait ControlPlane: Send + Sync + 'static {
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>>;
     /// The versions that the control plane has committed so far.
     fn versions(&self) -> BoxFuture<'_, Result<StateVersions, ControlPlaneError>>;
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>>;
+    fn propose(&self, command: ClusterCommand) -> BoxFuture<'_, Result<(), ControlPlaneError>>;
 }
 
 /// Writes the state of its cluster, and takes over that of lost clusters.
@@ -282,10 +282,10 @@ impl StateKeeper {
 
     pub(crate) async fn restore_rule_group(&self, group: NewRuleGroup) -> Result<(), StateError> {
         let features = self.map.borrow().features();
-        self.propose(Command::SetRuleGroup(group.restored(features))).await
+        self.propose(ClusterCommand::SetRuleGroup(group.restored(features))).await
     }
 
-    pub(crate) async fn propose(&self, command: Command) -> Result<(), StateError> {
+    pub(crate) async fn propose(&self, command: ClusterCommand) -> Result<(), StateError> {
         self.control_plane.propose(command).await.map_err(StateError::ControlPlane)
     }
 }

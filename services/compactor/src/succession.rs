@@ -2,7 +2,7 @@
 //! adopts them. After that command, it takes over their deletions and stored rule groups.
 
 use bucket::{Adoption, ClusterObjects, ClusterState, Clusters};
-use cluster::{Command, Hole};
+use cluster::{ClusterCommand, Hole};
 use health::{Advice, Problem, ProblemName};
 use model::{DurationMs, TimeRange, TimestampMs, date};
 use storage::chain;
@@ -70,7 +70,8 @@ impl StateKeeper {
         let bucket = self.blocks.bucket();
         if !adoption.has_deletions {
             for stored in state.iter().flat_map(|state| &state.deletions) {
-                self.propose(Command::DeleteSeries(stored.deletion().ok_or(StateError::Invalid("deletion"))?)).await?;
+                self.propose(ClusterCommand::DeleteSeries(stored.deletion().ok_or(StateError::Invalid("deletion"))?))
+                    .await?;
             }
             adoption.has_deletions = true;
             bucket.set_adoption(lost, adoption).await?;
@@ -115,7 +116,7 @@ impl StateKeeper {
         for (mint, maxt) in holes.into_iter().filter(|(mint, maxt)| mint < maxt) {
             let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
             if !map.holes().of(group).iter().any(|hole| hole.mint <= range.mint && range.maxt <= hole.maxt) {
-                self.propose(Command::RecordHole(Hole { group, range })).await?;
+                self.propose(ClusterCommand::RecordHole(Hole { group, range })).await?;
             }
         }
         self.recorded.insert(lost.to_owned());

@@ -20,7 +20,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use block::{LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
 use bucket::{Blocks, Bucket};
 use chunkenc::XorEncoder;
-use cluster::{ClusterId, ClusterMap, Command, Deletion, Feature, State};
+use cluster::{ClusterCommand, ClusterId, ClusterMap, Deletion, Feature, ReplicatedState};
 use deletions::Deletions;
 use futures::TryStreamExt;
 use model::{DurationMs, Labels, Matcher, SampleValue, TenantId, TimeRange, TimestampMs};
@@ -491,19 +491,24 @@ async fn the_progress_shows_the_current_merge_and_damaged_blocks() {
 
 /// A cluster map with this deletion.
 fn map_with(selector: &str, from_hour: i64, to_hour: i64) -> Arc<ClusterMap> {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let partition_count = 1;
     let replication_factor = 1;
     let bootstrap_ingesters = 1;
     state.apply(
         1,
-        &Command::CreateCluster { cluster: ClusterId(7), partition_count, replication_factor, bootstrap_ingesters },
+        &ClusterCommand::CreateCluster {
+            cluster: ClusterId(7),
+            partition_count,
+            replication_factor,
+            bootstrap_ingesters,
+        },
     );
-    state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
+    state.apply(2, &ClusterCommand::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
     let range = TimeRange::new(TimestampMs(from_hour * HOUR), TimestampMs(to_hour * HOUR));
     let deletion =
         Deletion { id: 5, tenant: TenantId::anonymous(), selector: selector.to_owned(), range, requested: None };
-    state.apply(3, &Command::DeleteSeries(deletion));
+    state.apply(3, &ClusterCommand::DeleteSeries(deletion));
     Arc::new(state.map().clone())
 }
 

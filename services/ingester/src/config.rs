@@ -118,7 +118,7 @@ pub(crate) fn alone(replica: &ReplicaId) -> Entry {
         incarnation: replica.incarnation,
         features: cluster::Features::default(),
     };
-    let mut state = cluster::State::default();
+    let mut state = cluster::ReplicatedState::default();
     while let Some(command) = next_step(state.map(), &single) {
         state.apply(state.applied() + 1, &command);
     }

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bucket::Bucket;
-use cluster::{ClusterMap, Command, MapVersion, Replica};
+use cluster::{ClusterCommand, ClusterMap, MapVersion, Replica};
 use data_dir::{SettledTime, unsynced};
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -50,7 +50,7 @@ pub struct NodeConfig {
     /// Whether the data directory had a cluster map when the node started.
     pub had_map: bool,
     /// Sends a command to the control plane.
-    pub report: Arc<dyn Fn(Command) -> Answer<()> + Send + Sync>,
+    pub report: Arc<dyn Fn(ClusterCommand) -> Answer<()> + Send + Sync>,
     pub members: Arc<dyn Members>,
     /// Called with [`Node::member`] before the node makes its first call.
     pub on_start: Box<dyn Fn(Arc<dyn Member>) + Send + Sync>,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::{ClusterMap, Command, Hole, Replica};
+use cluster::{ClusterCommand, ClusterMap, Hole, Replica};
 use futures::FutureExt;
 use model::TimestampMs;
 use role_api::{Answer, Member, Members, Unanswered};
@@ -25,7 +25,7 @@ impl SingleMember {
     pub async fn record_losses(
         &self,
         map: watch::Receiver<Arc<ClusterMap>>,
-        propose: impl Fn(Command) -> Answer<()> + Send + Sync + 'static,
+        propose: impl Fn(ClusterCommand) -> Answer<()> + Send + Sync + 'static,
         now: TimestampMs,
     ) -> Result<RecordLoss, Unanswered> {
         let ingester = self.0.clone();
@@ -33,7 +33,7 @@ impl SingleMember {
         let copy_holes = move || ingester.set_holes(map.borrow().holes().of(group).to_vec());
         copy_holes();
         let record: RecordLoss = Arc::new(move |range| {
-            let recorded = propose(Command::RecordHole(Hole { group, range }));
+            let recorded = propose(ClusterCommand::RecordHole(Hole { group, range }));
             let copy_holes = copy_holes.clone();
             async move { recorded.await.map(|()| copy_holes()) }.boxed()
         });

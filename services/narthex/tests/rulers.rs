@@ -9,7 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster::{Address, Incarnation, JoiningNode, NodeId, Program, Role, Roles, Zone};
+use cluster::{Address, Incarnation, JoiningNode, NodeBinary, NodeId, Role, Roles, Zone};
 use harness::free_address;
 use membership::{Caller, Follower, Identity, MapFile, MapSource as _, Presence};
 use proto::{ClientTls, Dialer};
@@ -128,7 +128,7 @@ fn joining(name: &str) -> JoiningNode {
         zone: Zone::new("z").unwrap(),
         address: Address::new(&format!("{name}:1")).unwrap(),
         incarnation: Incarnation(1),
-        program: Program::this(),
+        program: NodeBinary::this(),
     }
 }
 

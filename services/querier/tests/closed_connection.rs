@@ -16,8 +16,8 @@ use batch::Batch;
 use bytes::Bytes;
 use chunkenc::XorEncoder;
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
-    next_growth,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Incarnation, NodeId, Replica,
+    ReplicatedState, Role, Roles, Zone, next_growth,
 };
 use evaluator::Evaluator;
 use fanout::{Cluster, Timing};
@@ -185,16 +185,21 @@ async fn serve(name: &str, node: &Arc<Endless>) -> String {
 
 /// A cluster of these nodes, with one group of three ingesters.
 fn map(nodes: &[(&str, Role, String)]) -> Arc<ClusterMap> {
-    let mut state = State::default();
-    let mut apply = |command: &Command| {
+    let mut state = ReplicatedState::default();
+    let mut apply = |command: &ClusterCommand| {
         let outcome = state.apply(state.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
         next_growth(state.map())
     };
     let cluster = ClusterId(1);
-    apply(&Command::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 });
+    apply(&ClusterCommand::CreateCluster {
+        cluster,
+        partition_count: 4,
+        replication_factor: 3,
+        bootstrap_ingesters: 3,
+    });
     for (name, role, address) in nodes {
-        let mut growth = apply(&Command::Join {
+        let mut growth = apply(&ClusterCommand::Join {
             node: NodeId::new(name).unwrap(),
             roles: Roles::one(*role),
             zone: Zone::new(name).unwrap(),

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
-use cluster::{Command, NewRuleGroup, StoredRules};
+use cluster::{ClusterCommand, NewRuleGroup, StoredRules};
 use config::rule_files::{RuleChecks, RuleFileError, parse_rule_group, print_namespaces, yaml_of_stored};
 use control_plane::single;
 use futures::FutureExt;
@@ -34,7 +34,7 @@ pub(crate) enum StoreError {
 }
 
 /// Applies a command.
-pub(crate) type Propose = Box<dyn Fn(Command) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync>;
+pub(crate) type Propose = Box<dyn Fn(ClusterCommand) -> BoxFuture<'static, Result<(), StoreError>> + Send + Sync>;
 
 /// Stores groups in the control plane.
 pub(crate) struct RuleStore {
@@ -138,7 +138,8 @@ impl RuleStore {
         let tenants = self.tenants.current();
         let (name, definition) = self.in_turn(&tenant, move || check(&of, &group, &options, &tenants)).await??;
         let groups_max = self.tenants.limits(&tenant).max_rule_groups;
-        (self.propose)(Command::SetRuleGroup(NewRuleGroup { tenant, namespace, name, definition, groups_max })).await
+        (self.propose)(ClusterCommand::SetRuleGroup(NewRuleGroup { tenant, namespace, name, definition, groups_max }))
+            .await
     }
 
     /// Deletes a group, or all groups of a namespace. Returns false if there is none.
@@ -153,7 +154,7 @@ impl RuleStore {
         if !stored.groups(&tenant).any(|(of, own, _)| is_meant(of, own)) {
             return Ok(false);
         }
-        (self.propose)(Command::DeleteRuleGroups { tenant, namespace, name }).await.map(|()| true)
+        (self.propose)(ClusterCommand::DeleteRuleGroups { tenant, namespace, name }).await.map(|()| true)
     }
 }
 
@@ -214,17 +215,23 @@ mod tests {
 
     /// The default tenant has one group of 50 kB.
     fn store(answer_bytes_max: usize) -> RuleStore {
-        let mut state = cluster::State::default();
+        let mut state = cluster::ReplicatedState::default();
         let cluster = cluster::ClusterId(1);
         let definition = format!("{{name: g, rules: [{{record: r, expr: {}}}]}}", "x".repeat(50_000));
         let tenant = TenantId::anonymous();
         let group = NewRuleGroup { tenant, namespace: "n".into(), name: "g".into(), definition, groups_max: None };
         state.apply(
             1,
-            &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+            &ClusterCommand::CreateCluster {
+                cluster,
+                partition_count: 1,
+                replication_factor: 1,
+                bootstrap_ingesters: 1,
+            },
         );
-        state.apply(2, &Command::EnableFeature { feature: cluster::Feature::Rules, seen: state.map().version() });
-        state.apply(3, &Command::SetRuleGroup(group));
+        state
+            .apply(2, &ClusterCommand::EnableFeature { feature: cluster::Feature::Rules, seen: state.map().version() });
+        state.apply(3, &ClusterCommand::SetRuleGroup(group));
         RuleStore {
             stored: watch::channel(Arc::new(StoredRules::clone(state.stored_rules()))).1,
             propose: Box::new(|_| futures::future::ready(Ok(())).boxed()),
@@ -259,7 +266,7 @@ mod tests {
                 definition: "d".repeat(60_000),
                 groups_max: None,
             };
-            assert_eq!(propose(Command::SetRuleGroup(group)).await, Ok(()));
+            assert_eq!(propose(ClusterCommand::SetRuleGroup(group)).await, Ok(()));
             assert_eq!(voter.map().borrow().features().contains(cluster::Feature::MoreRules), count > 70);
         }
         voter.shutdown().await;

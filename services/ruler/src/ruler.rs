@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use active_config::ActiveConfig;
 use axum::Router;
-use cluster::{ClusterMap, NodeId, RuleGroup, RuleGroupId, StoredRules};
+use cluster::{ClusterMap, NodeId, RuleGroupId, RuleGroupRecord, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError, VoterStatus};
 use futures::FutureExt;
 use grpc::{Own, RulesService};
@@ -124,7 +124,7 @@ impl ControlPlane for Voter {
         self.node.committed_alert(group, key)
     }
 
-    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroup>> {
+    fn committed_group(&self, group: RuleGroupId) -> Option<Arc<RuleGroupRecord>> {
         self.node.committed_group(group).filter(|_| self.status.has_vote())
     }
 

@@ -14,8 +14,8 @@ use block::parquet_pages::Page;
 use block::{IndexHeader, LocalBlock, LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
 use chunkenc::{Builder, ChunkHistogram, CounterReset, Xor2Encoder, XorEncoder};
 use cluster::{
-    Address, ClusterId, Command, Feature, Features, GenerationNumber, GroupId, Hole, Incarnation, MapVersion, NodeId,
-    NodeState, ProgramVersion, Replica, Role, Roles, SingleNode, State, Zone, next_growth, next_step,
+    Address, BinaryVersion, ClusterCommand, ClusterId, Feature, Features, GenerationNumber, GroupId, Hole, Incarnation,
+    MapVersion, NodeId, NodeState, Replica, ReplicatedState, Role, Roles, SingleNode, Zone, next_growth, next_step,
 };
 use disk::{Disk, SimDisk};
 use head::Head;
@@ -391,7 +391,7 @@ fn control_plane() -> anyhow::Result<()> {
     let commands = [
         (
             "birth",
-            Command::CreateCluster {
+            ClusterCommand::CreateCluster {
                 cluster: ClusterId(1 << 100),
                 partition_count: 16,
                 replication_factor: 1,
@@ -400,7 +400,7 @@ fn control_plane() -> anyhow::Result<()> {
         ),
         (
             "join",
-            Command::Join {
+            ClusterCommand::Join {
                 node: node("one"),
                 roles: Roles::ALL,
                 zone: zone(),
@@ -408,16 +408,24 @@ fn control_plane() -> anyhow::Result<()> {
                 incarnation: Incarnation(7),
             },
         ),
-        ("state", Command::SetNodeState { node: node("one"), incarnation: Incarnation(7), state: NodeState::Up }),
-        ("group", Command::CreateGroup { group: GroupId(0), members: vec![replica("one", 7)] }),
+        (
+            "state",
+            ClusterCommand::SetNodeState { node: node("one"), incarnation: Incarnation(7), state: NodeState::Up },
+        ),
+        ("group", ClusterCommand::CreateGroup { group: GroupId(0), members: vec![replica("one", 7)] }),
         (
             "replace",
-            Command::ReplaceMember { group: GroupId(0), seen, leaving: replica("one", 7), joining: replica("one", 8) },
+            ClusterCommand::ReplaceMember {
+                group: GroupId(0),
+                seen,
+                leaving: replica("one", 7),
+                joining: replica("one", 8),
+            },
         ),
-        ("filled", Command::ReportFilled { group: GroupId(0), seen, replica: replica("one", 8) }),
+        ("filled", ClusterCommand::ReportFilled { group: GroupId(0), seen, replica: replica("one", 8) }),
         (
             "recover",
-            Command::RecoverGroup {
+            ClusterCommand::RecoverGroup {
                 group: GroupId(0),
                 seen,
                 survivor: replica("one", 7),
@@ -426,9 +434,9 @@ fn control_plane() -> anyhow::Result<()> {
                 hole: range,
             },
         ),
-        ("place", Command::PlacePartitions { owners: (0..16).map(|p| (PartitionId(p), GroupId(0))).collect() }),
-        ("hole", Command::RecordHole(Hole { group: GroupId(0), range })),
-        ("feature", Command::EnableFeature { feature: Feature::NodeVersions, seen: MapVersion(4) }),
+        ("place", ClusterCommand::PlacePartitions { owners: (0..16).map(|p| (PartitionId(p), GroupId(0))).collect() }),
+        ("hole", ClusterCommand::RecordHole(Hole { group: GroupId(0), range })),
+        ("feature", ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: MapVersion(4) }),
         ("version", record_version()),
     ];
     for (name, command) in commands {
@@ -447,7 +455,7 @@ fn control_plane() -> anyhow::Result<()> {
         incarnation: Incarnation(1),
         features: Features::default(),
     };
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     put("cluster_state", "nothing", &state.encode())?;
     put("cluster_state", "no_map", &state.map().encode())?;
     for incarnation in 1..=3 {
@@ -460,10 +468,10 @@ fn control_plane() -> anyhow::Result<()> {
         put_with_damage("cluster_group", &format!("alone_{incarnation}"), &state.map().groups()[0].encode())?;
         let file = membership::fuzzing::map_file_of(state.map(), TimestampMs(9));
         put_with_damage("membership_map_file", &format!("map_{incarnation}"), &file)?;
-        state.apply(state.applied() + 1, &Command::RecordHole(Hole { group: GroupId(0), range }));
+        state.apply(state.applied() + 1, &ClusterCommand::RecordHole(Hole { group: GroupId(0), range }));
     }
     let seen = state.map().version();
-    for command in [Command::EnableFeature { feature: Feature::NodeVersions, seen }, record_version()] {
+    for command in [ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen }, record_version()] {
         state.apply(state.applied() + 1, &command);
     }
     put_with_damage("cluster_state", "with_features", &state.encode())?;
@@ -477,32 +485,32 @@ fn control_plane() -> anyhow::Result<()> {
     Ok(())
 }
 
-fn record_version() -> Command {
-    Command::RecordVersion {
+fn record_version() -> ClusterCommand {
+    ClusterCommand::RecordVersion {
         node: NodeId::new("one").expect("a name"),
         incarnation: Incarnation(3),
-        version: ProgramVersion::new("2.0.0").expect("a version"),
+        version: BinaryVersion::new("2.0.0").expect("a version"),
     }
 }
 
 /// A command in the form that the fuzz target for reports reads.
-fn command_reported() -> Command {
+fn command_reported() -> ClusterCommand {
     let replica = Replica { node: NodeId::new("a").expect("a name"), incarnation: Incarnation(1) };
-    Command::ReportFilled { group: GroupId(0), seen: GenerationNumber(1), replica }
+    ClusterCommand::ReportFilled { group: GroupId(0), seen: GenerationNumber(1), replica }
 }
 
 /// Three ingesters in a group, of which one is replaced.
 fn group_of_three() -> anyhow::Result<()> {
     let node = |name: &str| NodeId::new(name).expect("a name");
     let replica = |name: &str| Replica { node: node(name), incarnation: Incarnation(1) };
-    let mut state = State::default();
-    let mut commands = vec![Command::CreateCluster {
+    let mut state = ReplicatedState::default();
+    let mut commands = vec![ClusterCommand::CreateCluster {
         cluster: ClusterId(1),
         partition_count: 4,
         replication_factor: 3,
         bootstrap_ingesters: 3,
     }];
-    commands.extend(["a", "b", "c", "d"].map(|name| Command::Join {
+    commands.extend(["a", "b", "c", "d"].map(|name| ClusterCommand::Join {
         node: node(name),
         roles: Roles::one(Role::Ingester),
         zone: Zone::new(name).expect("a name"),
@@ -515,16 +523,16 @@ fn group_of_three() -> anyhow::Result<()> {
             state.apply(state.applied() + 1, &growth);
         }
     }
-    let group = |state: &State| state.map().groups()[0].encode();
+    let group = |state: &ReplicatedState| state.map().groups()[0].encode();
     put_with_damage("cluster_group", "three", &group(&state))?;
     let leaving = replica("c");
     let joining = replica("d");
     let seen = GenerationNumber::FIRST;
-    let replace = Command::ReplaceMember { group: GroupId(0), seen, leaving, joining };
+    let replace = ClusterCommand::ReplaceMember { group: GroupId(0), seen, leaving, joining };
     state.apply(state.applied() + 1, &replace);
     put_with_damage("cluster_group", "three_replaced", &group(&state))?;
     put_with_damage("cluster_state", "three", &state.encode())?;
-    let restore = Command::RestoreMap(Box::new(state.map().clone()));
+    let restore = ClusterCommand::RestoreMap(Box::new(state.map().clone()));
     put_with_damage("cluster_command", "restore", &restore.encode())?;
     let file = membership::fuzzing::map_file_of(state.map(), TimestampMs::MAX);
     put_with_damage("membership_map_file", "three", &file)

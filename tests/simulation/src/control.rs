@@ -1,8 +1,8 @@
 //! The control plane, which is the real state machine, and the faults.
 
 use cluster::{
-    Address, ClusterId, Command, Feature, GroupId, Incarnation, Learner, Outcome, Recovery, Replica as ReplicaId, Role,
-    Roles, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Feature, GroupId, Incarnation, Learner, RecoveryMode,
+    Replica as ReplicaId, Role, Roles, Zone,
 };
 use model::{DurationMs, PartitionId, TimeRange, TimestampMs};
 use replication::fill::Filler;
@@ -18,14 +18,14 @@ use crate::scheduler::{Simulation, entry_of, event};
 impl Simulation {
     pub(crate) fn create_cluster(&mut self) {
         let factor = self.profile.replication_factor;
-        self.decide(&Command::CreateCluster {
+        self.decide(&ClusterCommand::CreateCluster {
             cluster: ClusterId(7),
             partition_count: PARTITIONS,
             replication_factor: factor,
             bootstrap_ingesters: u32::from(factor),
         });
         for feature in [Feature::MemberReplacement, Feature::Learners] {
-            self.decide(&Command::EnableFeature { feature, seen: self.control.map().version() });
+            self.decide(&ClusterCommand::EnableFeature { feature, seen: self.control.map().version() });
         }
         let members = self.profile.groups as usize * usize::from(factor);
         for index in 0..members + self.profile.spares {
@@ -39,11 +39,11 @@ impl Simulation {
         for group in 0..self.profile.groups {
             let first = group as usize * usize::from(factor);
             let members = self.nodes[first..first + usize::from(factor)].iter().map(|node| node.id.clone()).collect();
-            self.decide(&Command::CreateGroup { group: GroupId(group), members });
+            self.decide(&ClusterCommand::CreateGroup { group: GroupId(group), members });
         }
         let groups = self.profile.groups;
         let owners = (0..PARTITIONS).map(|p| (PartitionId(p), GroupId(p % groups))).collect();
-        self.decide(&Command::PlacePartitions { owners });
+        self.decide(&ClusterCommand::PlacePartitions { owners });
         for index in 0..members {
             for entry in self.entries.clone().into_values() {
                 if let Some(effects) = self.nodes[index].create_directory(&entry, &self.setup) {
@@ -54,12 +54,12 @@ impl Simulation {
         }
     }
 
-    fn decide(&mut self, command: &Command) -> bool {
+    fn decide(&mut self, command: &ClusterCommand) -> bool {
         let outcome = self.control.apply(self.control.applied() + 1, command);
         event!(self, "control plane: {command}: {outcome:?}");
         let groups = self.control.map().groups().iter();
         self.entries = groups.map(|group| (group.id(), entry_of(group))).collect();
-        matches!(outcome, Outcome::Changed(_))
+        matches!(outcome, ClusterCommandOutcome::Changed(_))
     }
 
     fn join(&mut self, index: usize) {
@@ -68,7 +68,7 @@ impl Simulation {
         let address = Address::new("host:1").expect("an address");
         let id = node.id.clone();
         let roles = Roles::one(Role::Ingester);
-        self.decide(&Command::Join { node: id.node, roles, zone, address, incarnation: id.incarnation });
+        self.decide(&ClusterCommand::Join { node: id.node, roles, zone, address, incarnation: id.incarnation });
     }
 
     /// The control plane acts once.
@@ -150,7 +150,7 @@ impl Simulation {
             let joining = spare.filter(|_| self.random.permille(300)).unwrap_or(index);
             let joining = self.nodes[joining].id.clone();
             let seen = entry.newest().number;
-            if self.decide(&Command::ReplaceMember { group, seen, leaving: old, joining }) {
+            if self.decide(&ClusterCommand::ReplaceMember { group, seen, leaving: old, joining }) {
                 self.nodes[index].lost = None;
                 self.check_later(group);
             }
@@ -166,13 +166,13 @@ impl Simulation {
             let group = entry.id();
             let seen = entry.newest().number;
             let Some(index) = self.index_of(&joining).filter(|_| !self.random.permille(60)) else {
-                self.decide(&Command::SetLearner { group, seen, learner: None });
+                self.decide(&ClusterCommand::SetLearner { group, seen, learner: None });
                 self.counted.removed_learners += 1;
                 continue;
             };
             let has_copied = self.nodes[index].process.as_ref().is_some_and(|p| !p.replica.durable().covers.is_empty());
             if self.random.permille(if has_copied { 600 } else { 100 })
-                && self.decide(&Command::ReplaceMember { group, seen, leaving, joining })
+                && self.decide(&ClusterCommand::ReplaceMember { group, seen, leaving, joining })
             {
                 self.counted.handovers += 1;
                 self.check_later(group);
@@ -195,7 +195,7 @@ impl Simulation {
             let Some(seen) = Filler::report(&process.replica) else { continue };
             let group = process.replica.durable().entry.id();
             let replica = node.id.clone();
-            if self.decide(&Command::ReportFilled { group, seen, replica }) {
+            if self.decide(&ClusterCommand::ReportFilled { group, seen, replica }) {
                 self.check_later(group);
             }
         }
@@ -297,7 +297,7 @@ impl Simulation {
             self.join(other);
         }
         self.ledger.opens_hole(group, hole);
-        let command = cluster::recover_group(self.control.map(), &survivor.node, hole, Recovery::Forced);
+        let command = cluster::recover_group(self.control.map(), &survivor.node, hole, RecoveryMode::Forced);
         let command = command.map_err(|why| format!("group {group} cannot continue from {survivor}: {why}"))?;
         if !self.decide(&command) {
             return Err(format!("the control plane refuses: {command}"));
@@ -382,9 +382,13 @@ impl Simulation {
         let joining = self.nodes[spare].id.clone();
         let seen = entry.newest().number;
         if entry.newest().all_filled() && self.random.permille(600) {
-            self.decide(&Command::SetLearner { group, seen, learner: Some(Learner { replica: joining, leaving: id }) });
+            self.decide(&ClusterCommand::SetLearner {
+                group,
+                seen,
+                learner: Some(Learner { replica: joining, leaving: id }),
+            });
         } else {
-            self.decide(&Command::ReplaceMember { group, seen, leaving: id, joining });
+            self.decide(&ClusterCommand::ReplaceMember { group, seen, leaving: id, joining });
         }
         Ok(())
     }

@@ -9,8 +9,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster::{
-    Address, ClosedRanges, ClusterId, ClusterMap, Command, Deletion, Failover, Feature, Group, GroupId, HomePlanner,
-    HomeStep, HomesReport, Incarnation, NodeId, Outcome, Replica, Role, Roles, State, Zone,
+    Address, ClosedRanges, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Deletion, FailoverRecord,
+    Feature, Group, GroupId, HomePlanner, HomeStep, HomesReport, Incarnation, NodeId, Replica, ReplicatedState, Role,
+    Roles, Zone,
 };
 use harness::Random;
 use model::{DurationMs, PartitionId, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -61,7 +62,7 @@ struct Simulation {
     random: Random,
     without: Option<Rule>,
     now: TimestampMs,
-    control: State,
+    control: ReplicatedState,
     has_majority: bool,
     /// These members get no maps.
     cut_off: Vec<usize>,
@@ -86,7 +87,7 @@ impl Simulation {
             random: Random::new(seed),
             without,
             now: TimestampMs(0),
-            control: State::default(),
+            control: ReplicatedState::default(),
             has_majority: true,
             cut_off: Vec::new(),
             full_disks: Vec::new(),
@@ -97,7 +98,7 @@ impl Simulation {
             happened: BTreeSet::new(),
         };
         let cluster = ClusterId(1);
-        this.commit(&Command::CreateCluster {
+        this.commit(&ClusterCommand::CreateCluster {
             cluster,
             partition_count: 4,
             replication_factor: 3,
@@ -105,11 +106,13 @@ impl Simulation {
         });
         for group in (0..GROUPS).map(GroupId) {
             let members = members_of(group).map(|number| this.join(number)).collect();
-            this.commit(&Command::CreateGroup { group, members });
+            this.commit(&ClusterCommand::CreateGroup { group, members });
         }
-        this.commit(&Command::PlacePartitions { owners: (0..GROUPS).map(|n| (PartitionId(n), GroupId(n))).collect() });
+        this.commit(&ClusterCommand::PlacePartitions {
+            owners: (0..GROUPS).map(|n| (PartitionId(n), GroupId(n))).collect(),
+        });
         for feature in [Feature::Compaction, Feature::PartitionMoves, Feature::Homes, Feature::GroupFailover] {
-            this.commit(&Command::EnableFeature { feature, seen: this.control.map().version() });
+            this.commit(&ClusterCommand::EnableFeature { feature, seen: this.control.map().version() });
         }
         let map = this.newest();
         this.maps = vec![map.clone()];
@@ -124,7 +127,7 @@ impl Simulation {
         let zone = Zone::new(&format!("z{}", number % 3)).unwrap();
         let address = Address::new("host:1").unwrap();
         let incarnation = Incarnation(number as u64);
-        self.commit(&Command::Join {
+        self.commit(&ClusterCommand::Join {
             node: node.clone(),
             roles: Roles::one(Role::Ingester),
             zone,
@@ -134,10 +137,10 @@ impl Simulation {
         Replica { node, incarnation }
     }
 
-    fn commit(&mut self, command: &Command) -> bool {
+    fn commit(&mut self, command: &ClusterCommand) -> bool {
         let outcome = self.control.apply(self.control.applied() + 1, command);
         self.maps.push(Arc::new(self.control.map().clone()));
-        matches!(outcome, Outcome::Changed(_))
+        matches!(outcome, ClusterCommandOutcome::Changed(_))
     }
 
     fn newest(&self) -> Arc<ClusterMap> {
@@ -191,7 +194,7 @@ impl Simulation {
             }
             7 if self.has_majority => {
                 let drains = !self.random.one_in(3);
-                self.commit(&Command::DrainGroup { group, drains });
+                self.commit(&ClusterCommand::DrainGroup { group, drains });
             }
             8 => self.has_majority = !self.random.one_in(5),
             9 => self.cut_off = if self.random.one_in(3) { self.some_members() } else { Vec::new() },
@@ -213,14 +216,20 @@ impl Simulation {
         let mut substitutes = Vec::from_iter(BTreeSet::from_iter(map.owners()));
         substitutes.retain(|other| *other != group && !self.random.one_in(4));
         let survivor = map.group(group).unwrap().newest().members[0].replica.clone();
-        if self.commit(&Command::FailOver(Failover { group, survivor, substitutes, since: self.now, until: None })) {
+        if self.commit(&ClusterCommand::FailOver(FailoverRecord {
+            group,
+            survivor,
+            substitutes,
+            since: self.now,
+            until: None,
+        })) {
             self.happened.insert(if map.last_failover().is_some() { "failed over again" } else { "failed over" });
         }
     }
 
     fn end_failover(&mut self) {
         if let Some(failover) = self.newest().failover() {
-            assert!(self.commit(&Command::EndFailover { group: failover.group, at: self.now }));
+            assert!(self.commit(&ClusterCommand::EndFailover { group: failover.group, at: self.now }));
         }
     }
 
@@ -234,7 +243,7 @@ impl Simulation {
             }
         }
         let deletion = Deletion { id, tenant, selector: "m".to_owned(), range, requested: None };
-        assert!(self.commit(&Command::DeleteSeries(deletion)));
+        assert!(self.commit(&ClusterCommand::DeleteSeries(deletion)));
     }
 
     /// The compactor has rewritten all blocks. Checks that no head has a sample whose deletion the leader forgets.
@@ -252,7 +261,7 @@ impl Simulation {
         if let Some(sample) = held.find(|sample| sample.deleted_by.is_some_and(|id| ids.contains(&id))) {
             return Err(format!("a reader with map {} misses the deletion of {sample:?}", map.version()));
         }
-        if self.commit(&Command::ForgetDeletions { ids }) && map.failover().is_some() {
+        if self.commit(&ClusterCommand::ForgetDeletions { ids }) && map.failover().is_some() {
             self.happened.insert("deletion ended during a failover");
         }
         Ok(())
@@ -353,7 +362,7 @@ impl Simulation {
         let Some(command) = command else { return };
         assert!(self.commit(&command), "{command}");
         self.happened.insert(match command {
-            Command::ChangeHomes { step: HomeStep::Announce(changes), .. } => {
+            ClusterCommand::ChangeHomes { step: HomeStep::Announce(changes), .. } => {
                 let (tenant, groups) = &changes[0];
                 match (map.homes().get(tenant).map_or(0, |home| home.groups.len()), groups.len()) {
                     (0, _) => "set",
@@ -363,8 +372,8 @@ impl Simulation {
                     _ => "moved",
                 }
             }
-            Command::ChangeHomes { step: HomeStep::Forget { .. }, .. } => "forgotten",
-            Command::ForgetOwners { group, .. } if self.control.map().is_drained(group) => "drained",
+            ClusterCommand::ChangeHomes { step: HomeStep::Forget { .. }, .. } => "forgotten",
+            ClusterCommand::ForgetOwners { group, .. } if self.control.map().is_drained(group) => "drained",
             _ => return,
         });
     }

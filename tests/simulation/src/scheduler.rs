@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use cluster::{ClusterId, Group, GroupId, State};
+use cluster::{ClusterId, Group, GroupId, ReplicatedState};
 use harness::Random;
 use model::{DurationMs, TenantId, TimestampMs};
 use replication::closer::Identity;
@@ -42,7 +42,7 @@ pub(crate) struct Simulation {
     pub(crate) setup: Setup,
     pub(crate) now: TimestampMs,
     pub(crate) nodes: Vec<Node>,
-    pub(crate) control: State,
+    pub(crate) control: ReplicatedState,
     /// The newest entry of each group, as the control plane has it.
     pub(crate) entries: BTreeMap<GroupId, Entry>,
     pub(crate) group_of: Vec<GroupId>,
@@ -92,7 +92,7 @@ impl Simulation {
             setup,
             now: TimestampMs(100 * 3_600_000 + start_mins * 60_000),
             nodes: Vec::new(),
-            control: State::default(),
+            control: ReplicatedState::default(),
             entries: BTreeMap::new(),
             group_of: Vec::new(),
             writers: Vec::new(),

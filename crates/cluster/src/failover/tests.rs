@@ -1,19 +1,19 @@
 use super::*;
 use crate::test_cluster::TestCluster;
-use crate::{Command, Feature, HomeStep, Outcome, Refusal};
+use crate::{ClusterCommand, ClusterCommandOutcome, CommandRejection, Feature, HomeStep};
 
 /// Three groups, each with one member. Group 1 has failed over to both others.
 fn failed_over() -> TestCluster {
     let mut cluster = TestCluster::new(8, 1, 3).grow("a@x b@x c@x");
     for feature in [Feature::PartitionMoves, Feature::Homes, Feature::GroupFailover] {
-        cluster.apply(&Command::EnableFeature { feature, seen: cluster.map().version() });
+        cluster.apply(&ClusterCommand::EnableFeature { feature, seen: cluster.map().version() });
     }
-    cluster.apply(&Command::FailOver(record(&cluster, 1, &[0, 2])));
+    cluster.apply(&ClusterCommand::FailOver(record(&cluster, 1, &[0, 2])));
     cluster
 }
 
-fn record(cluster: &TestCluster, group: u32, substitutes: &[u32]) -> Failover {
-    Failover {
+fn record(cluster: &TestCluster, group: u32, substitutes: &[u32]) -> FailoverRecord {
+    FailoverRecord {
         group: GroupId(group),
         survivor: cluster.map().groups()[0].newest().members[0].replica.clone(),
         substitutes: substitutes.iter().copied().map(GroupId).collect(),
@@ -22,8 +22,8 @@ fn record(cluster: &TestCluster, group: u32, substitutes: &[u32]) -> Failover {
     }
 }
 
-fn end(group: u32) -> Command {
-    Command::EndFailover { group: GroupId(group), at: TimestampMs(9) }
+fn end(group: u32) -> ClusterCommand {
+    ClusterCommand::EndFailover { group: GroupId(group), at: TimestampMs(9) }
 }
 
 fn written_groups(map: &ClusterMap, tenant: &TenantId) -> Vec<u32> {
@@ -50,7 +50,7 @@ fn a_tenant_with_shuffle_sharding_uses_only_its_own_groups() {
         let tenant = TenantId::new("t").unwrap();
         let announce = HomeStep::Announce(vec![(tenant.clone(), home.iter().copied().map(GroupId).collect())]);
         for step in [announce, HomeStep::Begin(TimestampMs(0)), HomeStep::Settle] {
-            cluster.apply(&Command::ChangeHomes { seen: cluster.map().homes().version(), step });
+            cluster.apply(&ClusterCommand::ChangeHomes { seen: cluster.map().homes().version(), step });
         }
         assert_eq!(written_groups(cluster.map(), &tenant), written);
         assert_eq!(cluster.map().writes_to(&tenant, GroupId(1)), written == [1]);
@@ -62,17 +62,17 @@ fn other_failovers_moves_and_the_end_of_a_drain_wait() {
     let mut cluster = failed_over();
     let partition = (0..8).map(PartitionId).find(|p| cluster.map().ownership(*p)[0].group == GroupId(0)).unwrap();
     let commands = [
-        Command::MovePartitions { since: TimestampMs(7), owners: vec![(partition, GroupId(2))] },
-        Command::ForgetOwners { group: GroupId(0), before: TimestampMs(8) },
-        Command::FailOver(record(&cluster, 0, &[2])),
+        ClusterCommand::MovePartitions { since: TimestampMs(7), owners: vec![(partition, GroupId(2))] },
+        ClusterCommand::ForgetOwners { group: GroupId(0), before: TimestampMs(8) },
+        ClusterCommand::FailOver(record(&cluster, 0, &[2])),
     ];
     for command in &commands {
         assert_eq!(
             cluster.0.apply(cluster.0.applied() + 1, command),
-            Outcome::Refused(Refusal::FailedOver(GroupId(1)))
+            ClusterCommandOutcome::Refused(CommandRejection::FailedOver(GroupId(1)))
         );
     }
-    assert_eq!(cluster.0.apply(cluster.0.applied() + 1, &end(0)), Outcome::Unchanged);
+    assert_eq!(cluster.0.apply(cluster.0.applied() + 1, &end(0)), ClusterCommandOutcome::Unchanged);
     cluster.apply(&end(1));
     commands.iter().for_each(|command| cluster.apply(command));
 }
@@ -82,8 +82,12 @@ fn a_substitute_is_another_group_that_owns_partitions() {
     let mut cluster = failed_over().grow("d@x");
     cluster.apply(&end(1));
     for substitutes in [&[][..], &[1], &[2, 0], &[3], &[9]] {
-        let outcome = cluster.0.apply(cluster.0.applied() + 1, &Command::FailOver(record(&cluster, 1, substitutes)));
-        assert!(matches!(outcome, Outcome::Refused(Refusal::Failover(_))), "{substitutes:?}: {outcome:?}");
+        let outcome =
+            cluster.0.apply(cluster.0.applied() + 1, &ClusterCommand::FailOver(record(&cluster, 1, substitutes)));
+        assert!(
+            matches!(outcome, ClusterCommandOutcome::Refused(CommandRejection::Failover(_))),
+            "{substitutes:?}: {outcome:?}"
+        );
     }
 }
 

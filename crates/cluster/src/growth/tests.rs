@@ -170,7 +170,7 @@ fn only_a_further_group_with_a_gap_in_its_numbers_misses_an_ingester() {
         for name in spares.split(' ') {
             cluster.apply(&join(name, name, Roles::one(Role::Ingester), 1));
         }
-        let Some(Command::CreateGroup { members, .. }) = next_growth(cluster.map()) else { panic!("{spares}") };
+        let Some(ClusterCommand::CreateGroup { members, .. }) = next_growth(cluster.map()) else { panic!("{spares}") };
         assert_eq!(missing_number(cluster.map(), &members), expected, "{spares} after {first}");
     }
 }

@@ -5,14 +5,14 @@ use model::{TimeRange, TimestampMs};
 use super::*;
 use crate::test_cluster::{TestCluster, join, node};
 use crate::{
-    Drain, Feature, GroupId, NodeState, Outcome, Recovery, Role, Roles, State, drain, next_growth, next_replacement,
-    recover_group,
+    ClusterCommandOutcome, Drain, Feature, GroupId, NodeState, RecoveryMode, ReplicatedState, Role, Roles, drain,
+    next_growth, next_replacement, recover_group,
 };
 
 fn cluster(ingesters: &str) -> TestCluster {
     let mut cluster = TestCluster::new(16, 3, 3).grow(ingesters);
     for feature in [Feature::MemberReplacement, Feature::Learners] {
-        cluster.apply(&Command::EnableFeature { feature, seen: cluster.map().version() });
+        cluster.apply(&ClusterCommand::EnableFeature { feature, seen: cluster.map().version() });
     }
     cluster
 }
@@ -23,11 +23,11 @@ fn start(cluster: &mut TestCluster, name: &str, zone: &str, incarnation: u64) {
 
 fn begin_drain(cluster: &mut TestCluster, name: &str) {
     cluster.apply(&drain(cluster.map(), &node(name), Drain::Safe).unwrap());
-    cluster.apply(&Command::DrainNode { node: node(name), drains: true });
+    cluster.apply(&ClusterCommand::DrainNode { node: node(name), drains: true });
 }
 
-fn cancel(name: &str) -> Command {
-    Command::DrainNode { node: node(name), drains: false }
+fn cancel(name: &str) -> ClusterCommand {
+    ClusterCommand::DrainNode { node: node(name), drains: false }
 }
 
 /// Applies the next step of the leader, and checks it. The learner has caught up with the members in `caught_up`.
@@ -40,7 +40,7 @@ fn check(cluster: &mut TestCluster, caught_up: &str, expected: &str) {
     let text = next.as_ref().map(ToString::to_string).or(blocked).unwrap_or_else(|| "nothing".to_owned());
     assert_eq!(text.replace("000000000000000", ""), expected);
     next.iter().for_each(|command| cluster.apply(command));
-    assert_eq!(State::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
+    assert_eq!(ReplicatedState::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
     let group = &cluster.map().groups()[0];
     assert_eq!(Group::decode(&group.encode()).as_ref(), Ok(group));
 }
@@ -49,7 +49,7 @@ fn fill(cluster: &mut TestCluster) {
     let group = &cluster.map().groups()[0];
     let seen = group.newest().number;
     let replica = group.joining().unwrap().clone();
-    cluster.apply(&Command::ReportFilled { group: GroupId(0), seen, replica });
+    cluster.apply(&ClusterCommand::ReportFilled { group: GroupId(0), seen, replica });
 }
 
 fn hand_over(cluster: &mut TestCluster) {
@@ -69,7 +69,10 @@ fn a_drained_member_stays_until_the_learner_has_caught_up() {
     cluster.set("c", NodeState::Up);
     check(&mut cluster, "b c", "group 0 after generation 2: d/1 for a/1");
     let refused = cluster.0.apply(cluster.0.applied() + 1, &cancel("a"));
-    assert!(matches!(refused, Outcome::Refused(crate::Refusal::HandedOver { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, ClusterCommandOutcome::Refused(crate::CommandRejection::HandedOver { .. })),
+        "{refused:?}"
+    );
     fill(&mut cluster);
     check(&mut cluster, "", "nothing");
     assert_eq!(cluster.groups(), ["d b c"]);
@@ -104,7 +107,7 @@ fn a_cancelled_drain_leaves_the_group_as_it_was() {
     begin_drain(&mut cluster, "a");
     let late = next_handover(cluster.map(), &|_, _| true).next.unwrap();
     cluster.apply(&cancel("a"));
-    assert!(matches!(cluster.0.apply(cluster.0.applied() + 1, &late), Outcome::Refused(_)));
+    assert!(matches!(cluster.0.apply(cluster.0.applied() + 1, &late), ClusterCommandOutcome::Refused(_)));
     check(&mut cluster, "a b c", "nothing");
     assert_eq!((cluster.groups(), cluster.map().group_of(&node("d"))), (vec!["a b c".to_owned()], None));
 }
@@ -152,6 +155,6 @@ fn a_group_that_continues_from_one_member_uses_its_learner() {
     check(&mut cluster, "", "group 0 after generation 1: d/1 is the learner for a/1");
     cluster.set("b", NodeState::Lost);
     let hole = TimeRange::new(TimestampMs(0), TimestampMs(1));
-    cluster.apply(&recover_group(cluster.map(), &node("c"), hole, Recovery::Safe).unwrap());
+    cluster.apply(&recover_group(cluster.map(), &node("c"), hole, RecoveryMode::Safe).unwrap());
     assert_eq!(cluster.groups(), ["d b c"]);
 }

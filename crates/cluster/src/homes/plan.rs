@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{DurationMs, TenantId, TimestampMs};
 
 use super::{Home, HomeStep, Homes, entry_bytes};
-use crate::{COMMAND_BYTES_MAX, ClusterMap, Command, Feature, Group, GroupId, MapVersion, Replica, is_up};
+use crate::{COMMAND_BYTES_MAX, ClusterCommand, ClusterMap, Feature, Group, GroupId, MapVersion, Replica, is_up};
 
 /// The least share of a group's memory that a tenant is expected to take. It spreads tenants that have no series yet.
 const TENANT_LOAD_MIN: f64 = 0.01;
@@ -42,7 +42,7 @@ pub struct HomePlanner<'a> {
 
 impl HomePlanner<'_> {
     /// The next step of a change. New owners begin `lead` after `now`, and the next change waits as long again.
-    pub fn next_change(&self, now: TimestampMs, lead: DurationMs) -> Result<Option<Command>, HomesBlocked> {
+    pub fn next_change(&self, now: TimestampMs, lead: DurationMs) -> Result<Option<ClusterCommand>, HomesBlocked> {
         let features = self.map.features();
         if !features.contains(Feature::Homes) || !features.contains(Feature::PartitionMoves) {
             return Ok(None);
@@ -69,7 +69,7 @@ impl HomePlanner<'_> {
     }
 
     /// The next former group that readers of some tenants no longer need to query.
-    pub fn next_forgotten(&self) -> Option<Command> {
+    pub fn next_forgotten(&self) -> Option<ClusterCommand> {
         self.map.groups_with_samples().find_map(|group| {
             let reports = self.reports_of(group).ok()?;
             let is_vacated = |tenant: &&TenantId| {
@@ -87,8 +87,8 @@ impl HomePlanner<'_> {
         self.map.homes().version == MapVersion::default() || self.reports_of(group).is_ok()
     }
 
-    fn command(&self, step: HomeStep) -> Command {
-        Command::ChangeHomes { seen: self.map.homes().version, step }
+    fn command(&self, step: HomeStep) -> ClusterCommand {
+        ClusterCommand::ChangeHomes { seen: self.map.homes().version, step }
     }
 
     /// The reports of all members about the current homes.

@@ -2,12 +2,12 @@ use model::DurationMs;
 
 use super::*;
 use crate::test_cluster::TestCluster;
-use crate::{Command, Feature, NodeState, Outcome};
+use crate::{ClusterCommand, ClusterCommandOutcome, Feature, NodeState};
 
 fn four_groups() -> TestCluster {
     let mut cluster = TestCluster::new(8, 1, 4).grow("a@z b@z c@z d@z");
     for feature in [Feature::PartitionMoves, Feature::Homes] {
-        cluster.apply(&Command::EnableFeature { feature, seen: cluster.map().version() });
+        cluster.apply(&ClusterCommand::EnableFeature { feature, seen: cluster.map().version() });
     }
     cluster
 }
@@ -23,7 +23,7 @@ fn change(cluster: &mut TestCluster, sizes: Option<&BTreeMap<TenantId, usize>>) 
         let now = TimestampMs(map.version().0 as i64 * 60_000);
         let Some(command) = planner.next_change(now, DurationMs::secs(30))? else { return Ok(()) };
         assert!(command.encode().len() <= command.bytes_max());
-        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(&command));
+        assert_eq!(ClusterCommand::decode(&command.encode()).as_ref(), Ok(&command));
         cluster.apply(&command);
         assert_eq!(ClusterMap::decode(&cluster.map().encode()).as_ref(), Ok(cluster.map()));
     }
@@ -57,16 +57,17 @@ fn new_rulers_without_a_file_keep_homes_and_drain_them() {
     let mut earlier = four_groups();
     change(&mut earlier, Some(&sizes(1, 2))).unwrap();
     let mut cluster = TestCluster::new(8, 1, 1);
-    cluster.apply(&Command::EnableFeature { feature: Feature::MemberReplacement, seen: cluster.map().version() });
-    cluster.apply(&Command::RestoreMap(Box::new(earlier.map().clone())));
-    cluster.apply(&Command::DrainGroup { group: GroupId(1), drains: true });
+    cluster
+        .apply(&ClusterCommand::EnableFeature { feature: Feature::MemberReplacement, seen: cluster.map().version() });
+    cluster.apply(&ClusterCommand::RestoreMap(Box::new(earlier.map().clone())));
+    cluster.apply(&ClusterCommand::DrainGroup { group: GroupId(1), drains: true });
     cluster.set("a", NodeState::Down);
     assert!(change(&mut cluster, None).unwrap_err().to_string().starts_with("homes do not change until a is up"));
     cluster.set("a", NodeState::Up);
     change(&mut cluster, None).unwrap();
     assert_eq!(owners(&cluster), "33332222");
-    let late = Command::ChangeHomes { seen: earlier.map().homes().version(), step: HomeStep::Settle };
-    assert!(matches!(cluster.0.apply(1000, &late), Outcome::Refused(_)));
+    let late = ClusterCommand::ChangeHomes { seen: earlier.map().homes().version(), step: HomeStep::Settle };
+    assert!(matches!(cluster.0.apply(1000, &late), ClusterCommandOutcome::Refused(_)));
 }
 
 #[test]
@@ -76,7 +77,7 @@ fn homes_are_bounded_and_a_drain_still_moves_them() {
     let sizes = sizes(2000, 1);
     assert_eq!(change(&mut cluster, Some(&sizes)), Err(HomesBlocked::Full));
     assert!((240 << 10..=256 << 10).contains(&(cluster.map().encode().len() - before)));
-    cluster.apply(&Command::DrainGroup { group: GroupId(1), drains: true });
+    cluster.apply(&ClusterCommand::DrainGroup { group: GroupId(1), drains: true });
     assert_eq!(change(&mut cluster, Some(&sizes)), Err(HomesBlocked::Full));
     assert!(!owners(&cluster).contains('1'));
 }

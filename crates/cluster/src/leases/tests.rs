@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::test_cluster::{TestCluster, join, node};
-use crate::{Role, State};
+use crate::{ReplicatedState, Role};
 
 const TIMES: LeaseTimes = LeaseTimes {
     lease: Duration::from_secs(10),
@@ -17,7 +17,7 @@ fn at(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn scraper(name: &str) -> Command {
+fn scraper(name: &str) -> ClusterCommand {
     join(name, "z1", Roles::one(Role::Scraper), 1)
 }
 
@@ -127,7 +127,7 @@ fn joining(name: &str, zone: &str, address: &str, incarnation: u64) -> JoiningNo
         zone: Zone::new(zone).unwrap(),
         address: Address::new(address).unwrap(),
         incarnation: Incarnation(incarnation),
-        program: Program::this(),
+        program: NodeBinary::this(),
     }
 }
 
@@ -186,8 +186,8 @@ proptest! {
     #[test]
     fn states_follow_silence_exactly(steps in proptest::collection::vec((0..4_usize, 0..5_u8, 1..40_u64), 1..80)) {
         let names = ["a", "b", "c", "d"];
-        let mut cluster = TestCluster(State::default());
-        cluster.apply(&Command::CreateCluster { cluster: crate::ClusterId(1), partition_count: 16, replication_factor: 1, bootstrap_ingesters: 1 });
+        let mut cluster = TestCluster(ReplicatedState::default());
+        cluster.apply(&ClusterCommand::CreateCluster { cluster: crate::ClusterId(1), partition_count: 16, replication_factor: 1, bootstrap_ingesters: 1 });
         names.iter().for_each(|name| cluster.apply(&scraper(name)));
         let mut leases = Leases::new(cluster.map(), TIMES, at(0));
         let mut now = 0;

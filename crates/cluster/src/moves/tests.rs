@@ -21,7 +21,7 @@ impl Moving {
         let cluster = TestCluster::new(partition_count, 3, 3);
         let mut moving = Moving { cluster, now: TimestampMs(100 * HOUR), next_node: 0 };
         let seen = moving.cluster.map().version();
-        moving.cluster.apply(&Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+        moving.cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
         moving.add_group();
         for _ in 1..groups {
             moving.add_group();
@@ -49,7 +49,7 @@ impl Moving {
         // Longer than all steps take.
         while self.now < began + DurationMs(LEAD.0 * 4) {
             while let Some(command) = next_move(self.map(), self.now, LEAD, &|_| true).unwrap() {
-                let Command::MovePartitions { since, owners } = &command else { panic!("{command}") };
+                let ClusterCommand::MovePartitions { since, owners } = &command else { panic!("{command}") };
                 assert_eq!(*since, self.now + LEAD);
                 assert!(owners.len() <= (self.map().placement.len() / PART_AT_ONCE).max(1), "few at once");
                 last = *since;
@@ -81,7 +81,7 @@ impl Moving {
     }
 
     fn drain(&mut self, group: u32, drains: bool) {
-        self.cluster.apply(&Command::DrainGroup { group: GroupId(group), drains });
+        self.cluster.apply(&ClusterCommand::DrainGroup { group: GroupId(group), drains });
     }
 }
 
@@ -124,7 +124,7 @@ fn nothing_moves_while_ingesters_are_missing_or_nodes_cannot_read_it() {
     let mut other = TestCluster::new(64, 3, 3).grow("a@z1 b@z2 c@z3 d@z1 e@z2 f@z3");
     assert_eq!(next_move(other.map(), moving.now, LEAD, &|_| true), Ok(None), "the feature is not enabled");
     let seen = other.map().version();
-    other.apply(&Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+    other.apply(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
     assert!(matches!(next_move(other.map(), moving.now, LEAD, &|_| true), Ok(Some(_))));
     let all_but = |name: &'static str| move |replica: &Replica| replica.node.as_str() != name;
     assert!(next_move(moving.map(), moving.now, LEAD, &all_but("n4")).is_err());
@@ -144,8 +144,8 @@ fn nothing_moves_while_ingesters_are_missing_or_nodes_cannot_read_it() {
 #[test]
 fn a_drained_group_is_empty_when_all_its_samples_are_in_blocks() {
     let mut moving = Moving::new(16, 1);
-    let only = moving.cluster.0.clone().apply(1000, &Command::DrainGroup { group: GroupId(0), drains: true });
-    assert!(matches!(only, crate::Outcome::Refused(crate::Refusal::OnlyGroup(_))));
+    let only = moving.cluster.0.clone().apply(1000, &ClusterCommand::DrainGroup { group: GroupId(0), drains: true });
+    assert!(matches!(only, crate::ClusterCommandOutcome::Refused(crate::CommandRejection::OnlyGroup(_))));
     moving.add_group();
     moving.settle();
     moving.drain(1, true);
@@ -168,11 +168,11 @@ fn a_drained_group_is_empty_when_all_its_samples_are_in_blocks() {
     // Its machines may leave, and form no new group. With new directories, they do.
     assert_eq!((next_growth(moving.map()), moving.map().group_of(&node("n3"))), (None, None));
     moving.cluster.set("n3", NodeState::Left);
-    assert_eq!(moving.cluster.0.clone(), crate::State::decode(&moving.cluster.0.encode()).unwrap());
+    assert_eq!(moving.cluster.0.clone(), crate::ReplicatedState::decode(&moving.cluster.0.encode()).unwrap());
     for (name, zone) in [("n3", "z0"), ("n4", "z1"), ("n5", "z2")] {
         moving.cluster.apply(&crate::test_cluster::join(name, zone, crate::Roles::one(crate::Role::Ingester), 2));
     }
-    assert!(matches!(next_growth(moving.map()), Some(Command::CreateGroup { group: GroupId(2), .. })));
+    assert!(matches!(next_growth(moving.map()), Some(ClusterCommand::CreateGroup { group: GroupId(2), .. })));
 }
 
 #[test]
@@ -184,18 +184,21 @@ fn the_next_owner_takes_over_the_time_of_a_forgotten_one() {
     let first = moving.now + DurationMs::hours(1);
     let second = moving.now + DurationMs::hours(2);
     for (since, group) in [(first, other), (second, own)] {
-        moving.cluster.apply(&Command::MovePartitions { since, owners: vec![(partition, group)] });
+        moving.cluster.apply(&ClusterCommand::MovePartitions { since, owners: vec![(partition, group)] });
     }
     let mut both = moving.cluster.clone();
     // The owner before and after is the same, so one record is enough.
-    moving.cluster.apply(&Command::ForgetOwners { group: other, before: second });
+    moving.cluster.apply(&ClusterCommand::ForgetOwners { group: other, before: second });
     assert_eq!(moving.map().ownership(partition), [first_owner(own)]);
-    both.apply(&Command::ForgetOwners { group: own, before: first });
+    both.apply(&ClusterCommand::ForgetOwners { group: own, before: first });
     let left = [first_owner(other), Ownership { since: second, group: own }];
     assert_eq!(both.map().ownership(partition), left);
-    let early = Command::MovePartitions { since: second, owners: vec![(partition, other)] };
+    let early = ClusterCommand::MovePartitions { since: second, owners: vec![(partition, other)] };
     let refused = both.0.apply(both.0.applied() + 1, &early);
-    assert!(matches!(refused, crate::Outcome::Refused(crate::Refusal::Move { .. })), "{refused:?}");
+    assert!(
+        matches!(refused, crate::ClusterCommandOutcome::Refused(crate::CommandRejection::Move { .. })),
+        "{refused:?}"
+    );
 }
 
 #[test]
@@ -264,7 +267,7 @@ fn a_partition_with_sixteen_owners_does_not_move() {
         let owners = moving.map().ownership(PartitionId(0));
         let since = moving.now + DurationMs(owners.len() as i64);
         let to = GroupId(1 - owners.last().unwrap().group.0);
-        Command::MovePartitions { since, owners: vec![(PartitionId(0), to)] }
+        ClusterCommand::MovePartitions { since, owners: vec![(PartitionId(0), to)] }
     };
     for _ in 1..ClusterMap::OWNERS_MAX {
         let command = next(&moving);

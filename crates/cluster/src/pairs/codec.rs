@@ -2,13 +2,13 @@
 
 use model::{TenantId, TimeRange, TimestampMs};
 
-use super::{Pair, PairChange, PairKey, PairName, PairStep, Pairs, PastOwner};
+use super::{HaPair, HaPairs, PairChange, PairKey, PairName, PairStep, PastOwner};
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::{COMMAND_BYTES_MAX, MapVersion};
 
-const _: () = assert!(Pairs::CHANGES_MAX * (TenantId::BYTES_MAX + 2 * PairName::BYTES_MAX + 32) < COMMAND_BYTES_MAX);
+const _: () = assert!(HaPairs::CHANGES_MAX * (TenantId::BYTES_MAX + 2 * PairName::BYTES_MAX + 32) < COMMAND_BYTES_MAX);
 
-impl Pairs {
+impl HaPairs {
     pub(crate) fn encode(&self, e: &mut Encoder) {
         e.count(self.pairs.len());
         for (key, pair) in &self.pairs {
@@ -31,8 +31,8 @@ impl Pairs {
         }
     }
 
-    pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<Pairs, DecodeError> {
-        let mut pairs = Pairs::default();
+    pub(crate) fn decode(d: &mut Decoder<'_>) -> Result<HaPairs, DecodeError> {
+        let mut pairs = HaPairs::default();
         for _ in 0..d.count(30)? {
             let key = get_key(d)?;
             if pairs.pairs.last_key_value().is_some_and(|(last, _)| *last >= key) {
@@ -47,7 +47,7 @@ impl Pairs {
                 Ok(PastOwner { name_hash: d.u64()?, range: TimeRange { mint: get_time(d)?, maxt: get_time(d)? } })
             });
             let past = past.collect::<Result<_, DecodeError>>()?;
-            pairs.insert(key, Pair { owner, since, added, paused, past, in_sync });
+            pairs.insert(key, HaPair { owner, since, added, paused, past, in_sync });
         }
         Ok(pairs)
     }
@@ -87,7 +87,7 @@ pub(crate) fn put_changes(e: &mut Encoder, changes: &[PairChange]) {
 
 pub(crate) fn get_changes(d: &mut Decoder<'_>) -> Result<Vec<PairChange>, DecodeError> {
     let count = d.count(7)?;
-    if count > Pairs::CHANGES_MAX {
+    if count > HaPairs::CHANGES_MAX {
         return Err(DecodeError::Value { field: "number of changes of pairs", found: count as u64 });
     }
     (0..count).map(|_| Ok(PairChange { key: get_key(d)?, step: get_step(d)? })).collect()

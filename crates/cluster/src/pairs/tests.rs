@@ -1,5 +1,5 @@
 use super::*;
-use crate::{ClusterId, Command, Feature, Outcome, Refusal, State};
+use crate::{ClusterCommand, ClusterCommandOutcome, ClusterId, CommandRejection, Feature, ReplicatedState};
 
 fn name(text: &str) -> PairName {
     PairName::new(text).unwrap()
@@ -17,30 +17,34 @@ fn replace(paused: MapVersion, until: i64, owner: &str, since: i64) -> PairStep 
     PairStep::Replace { paused, until: TimestampMs(until), owner: name(owner), since: TimestampMs(since) }
 }
 
-fn change(step: PairStep) -> Command {
-    Command::ChangePairs(vec![PairChange { key: key("t", "c"), step }])
+fn change(step: PairStep) -> ClusterCommand {
+    ClusterCommand::ChangePairs(vec![PairChange { key: key("t", "c"), step }])
 }
 
 /// Returns whether the map has changed. The command and the state must read back.
-fn apply(state: &mut State, command: &Command) -> bool {
-    assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command));
+fn apply(state: &mut ReplicatedState, command: &ClusterCommand) -> bool {
+    assert_eq!(ClusterCommand::decode(&command.encode()).as_ref(), Ok(command));
     let outcome = state.apply(state.applied() + 1, command);
-    assert_eq!(State::decode(&state.encode()).as_ref(), Ok(&*state));
-    matches!(outcome, Outcome::Changed(_))
+    assert_eq!(ReplicatedState::decode(&state.encode()).as_ref(), Ok(&*state));
+    matches!(outcome, ClusterCommandOutcome::Changed(_))
 }
 
-fn with_a_pair() -> State {
-    let mut state = State::default();
+fn with_a_pair() -> ReplicatedState {
+    let mut state = ReplicatedState::default();
     let cluster = ClusterId(1);
-    let create = Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 };
+    let create =
+        ClusterCommand::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 };
     apply(&mut state, &create);
-    assert_eq!(state.apply(2, &change(add())), Outcome::Refused(Refusal::NotEnabled(Feature::HaPairs)));
-    apply(&mut state, &Command::EnableFeature { feature: Feature::HaPairs, seen: MapVersion(1) });
+    assert_eq!(
+        state.apply(2, &change(add())),
+        ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::HaPairs))
+    );
+    apply(&mut state, &ClusterCommand::EnableFeature { feature: Feature::HaPairs, seen: MapVersion(1) });
     assert!(apply(&mut state, &change(add())));
     state
 }
 
-fn ranges(state: &State, replica: &str) -> Vec<(i64, i64)> {
+fn ranges(state: &ReplicatedState, replica: &str) -> Vec<(i64, i64)> {
     let pair = state.map().pairs().get(&key("t", "c")).unwrap();
     pair.ranges_of(&name(replica)).map(|range| (range.mint.0, range.maxt.0)).collect()
 }
@@ -61,14 +65,14 @@ fn a_failover_takes_effect_only_within_its_own_pause() {
     assert!(apply(&mut state, &change(replace(second, 10, "b", 20))));
     assert_eq!((ranges(&state, "a"), ranges(&state, "b")), (vec![(i64::MIN, 10)], vec![(20, i64::MAX)]));
     assert!(apply(&mut state, &change(PairStep::Forget)));
-    assert_eq!(**state.map().pairs(), Pairs::default());
+    assert_eq!(**state.map().pairs(), HaPairs::default());
 }
 
 #[test]
 fn a_standby_is_in_sync_until_that_is_revoked_or_the_owner_changes() {
     let mut state = with_a_pair();
     let in_sync = |standby| change(PairStep::InSync { standby: name(standby) });
-    let pair = |state: &State| state.map().pairs().get(&key("t", "c")).unwrap().clone();
+    let pair = |state: &ReplicatedState| state.map().pairs().get(&key("t", "c")).unwrap().clone();
     assert!(!apply(&mut state, &in_sync("a")) && !apply(&mut state, &change(PairStep::OutOfSync)));
     assert!(apply(&mut state, &in_sync("c")) && apply(&mut state, &change(PairStep::OutOfSync)));
     assert!(apply(&mut state, &in_sync("b")));
@@ -93,7 +97,7 @@ fn a_pair_remembers_eight_earlier_owners() {
 
 #[test]
 fn no_tenant_uses_up_all_pairs() {
-    let mut pairs = Pairs::default();
+    let mut pairs = HaPairs::default();
     let mut fill = |tenant: &str| {
         let change = |n: usize| PairChange { key: key(tenant, &n.to_string()), step: add() };
         (0..3000).filter(|n| pairs.apply(MapVersion(1), &change(*n))).count()

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::test_cluster::{TestCluster, join, node};
-use crate::{Outcome, ProgramVersion, Refusal, Role, Roles, State};
+use crate::{BinaryVersion, ClusterCommandOutcome, CommandRejection, ReplicatedState, Role, Roles};
 
 const WINDOW: Duration = Duration::from_secs(3600);
 
@@ -14,13 +14,13 @@ fn names(text: &str) -> BTreeSet<NodeId> {
     text.split_whitespace().map(node).collect()
 }
 
-fn report(programs: &mut Programs, cluster: &TestCluster, name: &str, program: &Program) {
+fn report(programs: &mut BinaryTracker, cluster: &TestCluster, name: &str, program: &NodeBinary) {
     let incarnation = cluster.map().node(&node(name)).map_or(Incarnation(1), |node| node.incarnation);
     programs.on_report(&Replica { node: node(name), incarnation }, program);
 }
 
 /// The missing nodes, and for how many seconds nodes can still be downgraded.
-fn pending(programs: &mut Programs, cluster: &TestCluster, voters: &str, now: u64) -> (String, u64) {
+fn pending(programs: &mut BinaryTracker, cluster: &TestCluster, voters: &str, now: u64) -> (String, u64) {
     let pending = programs.pending(cluster.map(), &names(voters), WINDOW, at(now));
     assert_eq!(pending.len(), Features::AUTOMATIC.iter().count(), "{pending:?}");
     assert!(pending.iter().all(|one| one.missing == pending[0].missing), "{pending:?}");
@@ -39,40 +39,43 @@ fn cluster() -> TestCluster {
 #[test]
 fn a_feature_waits_for_all_nodes_and_then_for_the_downgrade_window() {
     let cluster = cluster();
-    let mut programs = Programs::default();
+    let mut programs = BinaryTracker::default();
     assert_eq!(pending(&mut programs, &cluster, "r", 0), ("i q r".to_owned(), 3600), "no node has reported");
     for name in ["i", "q"] {
-        report(&mut programs, &cluster, name, &Program::this());
+        report(&mut programs, &cluster, name, &NodeBinary::this());
     }
     // A released binary reports nothing.
-    report(&mut programs, &cluster, "r", &Program::default());
+    report(&mut programs, &cluster, "r", &NodeBinary::default());
     assert_eq!(pending(&mut programs, &cluster, "r", 10), ("r".to_owned(), 3600));
-    report(&mut programs, &cluster, "r", &Program::this());
+    report(&mut programs, &cluster, "r", &NodeBinary::this());
     assert_eq!(pending(&mut programs, &cluster, "r out-of-reach", 20).0, "out-of-reach", "a voter that is no node");
     assert_eq!(pending(&mut programs, &cluster, "r", 30), (String::new(), 3600));
     assert_eq!(pending(&mut programs, &cluster, "r", 1830), (String::new(), 1800));
     // A node is downgraded and upgraded again.
-    report(&mut programs, &cluster, "q", &Program::default());
+    report(&mut programs, &cluster, "q", &NodeBinary::default());
     assert_eq!(pending(&mut programs, &cluster, "r", 3000), ("q".to_owned(), 3600));
-    report(&mut programs, &cluster, "q", &Program::this());
+    report(&mut programs, &cluster, "q", &NodeBinary::this());
     assert_eq!(pending(&mut programs, &cluster, "r", 3100), (String::new(), 3600));
     assert_eq!(programs.pending(cluster.map(), &names("r"), WINDOW, at(6699))[0].command(cluster.map()), None);
     let due = programs.pending(cluster.map(), &names("r"), WINDOW, at(6700))[0].command(cluster.map());
-    assert_eq!(due, Some(Command::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() }));
+    assert_eq!(
+        due,
+        Some(ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() })
+    );
 }
 
 #[test]
 fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
     let mut cluster = cluster();
-    let mut programs = Programs::default();
-    let due = |programs: &mut Programs, cluster: &TestCluster| -> Vec<Feature> {
+    let mut programs = BinaryTracker::default();
+    let due = |programs: &mut BinaryTracker, cluster: &TestCluster| -> Vec<Feature> {
         let pending = programs.pending(cluster.map(), &names("r"), WINDOW, at(0));
         pending.iter().filter(|one| one.command(cluster.map()).is_some()).map(|one| one.feature).collect()
     };
-    ["i", "q"].into_iter().for_each(|name| report(&mut programs, &cluster, name, &Program::this()));
+    ["i", "q"].into_iter().for_each(|name| report(&mut programs, &cluster, name, &NodeBinary::this()));
     programs.on_demand(&node("q"), Features::default().with(Feature::HaPairs));
     assert_eq!(due(&mut programs, &cluster), [], "r may run an older program");
-    report(&mut programs, &cluster, "r", &Program::this());
+    report(&mut programs, &cluster, "r", &NodeBinary::this());
     assert_eq!(due(&mut programs, &cluster), [Feature::HaPairs]);
     programs.on_demand(&node("q"), Features::default());
     assert_eq!(due(&mut programs, &cluster), []);
@@ -88,8 +91,8 @@ fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
 #[test]
 fn a_lost_node_delays_a_feature_only_if_it_is_a_voter() {
     let mut cluster = cluster();
-    let mut programs = Programs::default();
-    report(&mut programs, &cluster, "q", &Program::this());
+    let mut programs = BinaryTracker::default();
+    report(&mut programs, &cluster, "q", &NodeBinary::this());
     for (state, expected) in [(NodeState::Down, "i r"), (NodeState::Lost, "r"), (NodeState::Left, "r")] {
         ["i", "r"].into_iter().for_each(|name| cluster.set(name, state));
         assert_eq!(pending(&mut programs, &cluster, "r", 0).0, expected, "{state:?}");
@@ -99,8 +102,8 @@ fn a_lost_node_delays_a_feature_only_if_it_is_a_voter() {
 #[test]
 fn versions_are_recorded_once_their_feature_is_enabled_and_when_they_change() {
     let mut cluster = cluster();
-    let mut programs = Programs::default();
-    let version = |text: &str| Program { version: ProgramVersion::new(text), reads: Features::ALL };
+    let mut programs = BinaryTracker::default();
+    let version = |text: &str| NodeBinary { version: BinaryVersion::new(text), reads: Features::ALL };
     for name in ["i", "q", "r"] {
         report(&mut programs, &cluster, name, &version("2.0.0"));
     }
@@ -125,32 +128,32 @@ fn versions_are_recorded_once_their_feature_is_enabled_and_when_they_change() {
 #[test]
 fn a_node_that_joins_while_a_feature_is_being_enabled_delays_it() {
     let mut cluster = cluster();
-    let command = Command::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() };
+    let command = ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() };
     cluster.apply(&join("late", "z1", Roles::one(Role::Store), 1));
     let current = cluster.map().version();
-    let Command::EnableFeature { seen, .. } = command else { unreachable!() };
+    let ClusterCommand::EnableFeature { seen, .. } = command else { unreachable!() };
     let outcome = cluster.0.apply(current.0 + 1, &command);
-    assert_eq!(outcome, Outcome::Refused(Refusal::MapChanged { seen, current }));
+    assert_eq!(outcome, ClusterCommandOutcome::Refused(CommandRejection::MapChanged { seen, current }));
     assert!(cluster.map().features().is_empty());
 }
 
 #[test]
 fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() {
     let mut cluster = cluster();
-    let record = Command::RecordVersion {
+    let record = ClusterCommand::RecordVersion {
         node: node("i"),
         incarnation: Incarnation(1),
-        version: ProgramVersion::new("2.0.0").unwrap(),
+        version: BinaryVersion::new("2.0.0").unwrap(),
     };
     let version = |cluster: &TestCluster| (cluster.map().encode()[0], cluster.0.encode()[0]);
     assert_eq!(version(&cluster), (1, 1));
     let refused = cluster.0.apply(cluster.0.applied() + 1, &record);
-    assert_eq!(refused, Outcome::Refused(Refusal::NotEnabled(Feature::NodeVersions)));
-    cluster.apply(&Command::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() });
+    assert_eq!(refused, ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::NodeVersions)));
+    cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() });
     cluster.apply(&record);
     assert_eq!(version(&cluster), (2, 1));
-    assert_eq!(State::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
-    assert_eq!(cluster.map().version_of(&node("i")).map(ProgramVersion::as_str), Some("2.0.0"));
+    assert_eq!(ReplicatedState::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0));
+    assert_eq!(cluster.map().version_of(&node("i")).map(BinaryVersion::as_str), Some("2.0.0"));
     // A part of the map that is newer than this binary.
     let mut map = cluster.map().encode();
     let at = map.len() - (8 + 4 + 2 + 1 + 2 + 5);
@@ -164,20 +167,20 @@ fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() 
 #[test]
 fn federated_rules_wait_for_a_grant_and_for_the_last_released_node() {
     let cluster = cluster();
-    let mut programs = Programs::default();
+    let mut programs = BinaryTracker::default();
     let feature = Feature::FederatedRules;
-    let is_due = |programs: &mut Programs| {
+    let is_due = |programs: &mut BinaryTracker| {
         let pending = programs.pending(cluster.map(), &names("r"), Duration::ZERO, at(0));
         pending.iter().any(|one| one.feature == feature && one.command(cluster.map()).is_some())
     };
     for name in ["i", "q", "r"] {
-        report(&mut programs, &cluster, name, &Program::this());
+        report(&mut programs, &cluster, name, &NodeBinary::this());
     }
     assert!(!is_due(&mut programs), "without a grant, a rollback stays possible");
     programs.on_demand(&node("q"), Features::default().with(feature));
     assert!(is_due(&mut programs));
     // Version 0.7 reads the features up to number 18.
-    let released = Program { reads: Features::from_bits((1 << 19) - 1), ..Program::this() };
+    let released = NodeBinary { reads: Features::from_bits((1 << 19) - 1), ..NodeBinary::this() };
     report(&mut programs, &cluster, "r", &released);
     assert!(!is_due(&mut programs));
 }

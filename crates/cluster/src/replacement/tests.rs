@@ -6,7 +6,7 @@ use crate::test_cluster::{TestCluster, join, node};
 use crate::{LeaseTimes, Leases, Roles};
 
 /// Short ids, and the last reason if there is no command.
-fn text(result: Result<&Command, Option<&Obstacle>>) -> String {
+fn text(result: Result<&ClusterCommand, Option<&ReplacementObstacle>>) -> String {
     let text = match result {
         Ok(command) => command.to_string(),
         Err(Some(blocked)) => blocked.to_string(),
@@ -80,7 +80,7 @@ fn without_a_spare_in_the_zone_nothing_can_be_done() {
     two.set("b", NodeState::Lost);
     check(&two, "group 0 has no spare in zone z2 for b/1: start an ingester there");
     let range = model::TimeRange::new(model::TimestampMs(0), model::TimestampMs(1));
-    two.apply(&Command::RecordHole(crate::Hole { group: GroupId(0), range }));
+    two.apply(&ClusterCommand::RecordHole(crate::Hole { group: GroupId(0), range }));
     let advice = "start it with its disk. Only if that disk is lost, replace it with a spare";
     check(&two, &format!("group 0 may lack samples that b/1 has: {advice}"));
     cluster.set("b", NodeState::Lost);
@@ -164,7 +164,8 @@ fn replace_next(cluster: &mut TestCluster) {
     cluster.apply(&next_replacement(cluster.map(), &|_| true).next.unwrap());
     let newest = cluster.map().groups()[0].newest();
     let unfilled = newest.members.iter().find(|member| !member.filled).unwrap();
-    let filled = Command::ReportFilled { group: GroupId(0), seen: newest.number, replica: unfilled.replica.clone() };
+    let filled =
+        ClusterCommand::ReportFilled { group: GroupId(0), seen: newest.number, replica: unfilled.replica.clone() };
     cluster.apply(&filled);
 }
 
@@ -210,12 +211,12 @@ fn replacements_of_a_flapping_node(ingesters: &str, up: u64, period: u64, keeps_
             cluster.apply(&command);
         }
         let next = next_replacement(cluster.map(), &|id| joins.may_join(id, now)).next;
-        if let Some(command @ Command::ReplaceMember { joining, .. }) = &next {
+        if let Some(command @ ClusterCommand::ReplaceMember { joining, .. }) = &next {
             cluster.apply(command);
             joins.record(&joining.node, now);
             let group = GroupId(0);
             let seen = cluster.map().groups()[0].newest().number;
-            cluster.apply(&Command::ReportFilled { group, seen, replica: joining.clone() });
+            cluster.apply(&ClusterCommand::ReportFilled { group, seen, replica: joining.clone() });
             count += 1;
         }
     }

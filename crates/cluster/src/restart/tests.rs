@@ -12,7 +12,7 @@ const OPEN: TimeRange = TimeRange { mint: TimestampMs(50), maxt: TimestampMs(90)
 fn cluster(factor: u8, members: &str, spares: &[(&str, &str)]) -> TestCluster {
     let mut cluster = TestCluster::new(16, factor, factor.into()).grow(members);
     for feature in [Feature::MemberReplacement, Feature::Learners, Feature::PartitionMoves] {
-        cluster.apply(&Command::EnableFeature { feature, seen: cluster.map().version() });
+        cluster.apply(&ClusterCommand::EnableFeature { feature, seen: cluster.map().version() });
     }
     for (name, zone) in spares {
         cluster.apply(&join(name, zone, Roles::one(Role::Ingester), 1));
@@ -29,7 +29,7 @@ fn wipe(cluster: &mut TestCluster, names: &[&str]) {
 
 /// Takes all steps as the leader does. Expects the members, with those in brackets that are not filled, or the
 /// rejection.
-fn check(cluster: &TestCluster, named: &str, how: Recovery, expected: &str) {
+fn check(cluster: &TestCluster, named: &str, how: RecoveryMode, expected: &str) {
     let mut cluster = cluster.clone();
     let before = cluster.map().clone();
     let found = loop {
@@ -37,7 +37,7 @@ fn check(cluster: &TestCluster, named: &str, how: Recovery, expected: &str) {
             Ok(Some(RestartStep::Propose(command))) => cluster.apply(&command),
             Ok(Some(RestartStep::Fill { group, seen, replica })) => {
                 assert!(has_lost_all_disks(cluster.map(), &cluster.map().groups()[0]), "so it reads the bucket");
-                cluster.apply(&Command::ReportFilled { group, seen, replica: replica.clone() });
+                cluster.apply(&ClusterCommand::ReportFilled { group, seen, replica: replica.clone() });
                 if cluster.map().replication_factor() > 1 {
                     cluster.apply(&continue_from(cluster.map(), &cluster.map().groups()[0], &replica, OPEN).unwrap());
                 }
@@ -63,8 +63,8 @@ fn a_group_without_any_disk_continues_by_force_at_each_replication_factor() {
         let mut cluster = cluster(factor, members, &[]);
         wipe(&mut cluster, &["a", "b", "c"][..factor.into()]);
         assert_eq!(next_replacement(cluster.map(), &|_| true).next, None, "it is never automatic");
-        check(&cluster, named, Recovery::Safe, "no running ingester has the samples of group 0");
-        check(&cluster, named, Recovery::Forced, expected);
+        check(&cluster, named, RecoveryMode::Safe, "no running ingester has the samples of group 0");
+        check(&cluster, named, RecoveryMode::Forced, expected);
     }
 }
 
@@ -75,13 +75,13 @@ fn spares_take_the_places_of_members_that_are_down() {
         cluster.set(name, NodeState::Down);
     }
     assert!(!has_lost_all_disks(cluster.map(), &cluster.map().groups()[0]));
-    check(&cluster, "a", Recovery::Forced, "group 0 needs an empty ingester: start one in zone z1 or z2 or z3,");
+    check(&cluster, "a", RecoveryMode::Forced, "group 0 needs an empty ingester: start one in zone z1 or z2 or z3,");
     cluster.apply(&join("d", "z2", Roles::one(Role::Ingester), 1));
-    check(&cluster, "a", Recovery::Forced, "group 0 needs a second member before it takes writes");
+    check(&cluster, "a", RecoveryMode::Forced, "group 0 needs a second member before it takes writes");
     cluster.apply(&join("e", "z3", Roles::one(Role::Ingester), 1));
-    check(&cluster, "a", Recovery::Forced, "a/1 d/1 (e/1)");
-    check(&cluster, "e", Recovery::Forced, "a/1 (d/1) e/1");
-    check(&cluster, "x", Recovery::Forced, "x is a member of no group");
+    check(&cluster, "a", RecoveryMode::Forced, "a/1 d/1 (e/1)");
+    check(&cluster, "e", RecoveryMode::Forced, "a/1 (d/1) e/1");
+    check(&cluster, "x", RecoveryMode::Forced, "x is a member of no group");
 }
 
 #[test]
@@ -89,13 +89,13 @@ fn an_empty_ingester_is_never_preferred_to_one_with_samples() {
     let mut cluster = cluster(3, "a@z1 b@z2 c@z3", &[("d", "z3")]);
     let mut with_learner = cluster.clone();
     wipe(&mut cluster, &["a", "b"]);
-    check(&cluster, "a", Recovery::Forced, "c runs with the samples of group 0, and a does not: name c");
-    check(&cluster, "d", Recovery::Forced, "d is a member of no group");
-    check(&cluster, "c", Recovery::Forced, "it has a survivor");
+    check(&cluster, "a", RecoveryMode::Forced, "c runs with the samples of group 0, and a does not: name c");
+    check(&cluster, "d", RecoveryMode::Forced, "d is a member of no group");
+    check(&cluster, "c", RecoveryMode::Forced, "it has a survivor");
 
     with_learner.apply(&drain(with_learner.map(), &node("c"), Drain::Safe).unwrap());
     wipe(&mut with_learner, &["a", "b", "c"]);
-    check(&with_learner, "a", Recovery::Forced, "(a/2) b/1 d/1");
+    check(&with_learner, "a", RecoveryMode::Forced, "(a/2) b/1 d/1");
 }
 
 #[test]
@@ -104,9 +104,9 @@ fn disks_that_are_lost_during_a_replacement_leave_a_way_on() {
     wipe(&mut cluster, &["c"]);
     cluster.apply(&next_replacement(cluster.map(), &|_| true).next.unwrap());
     wipe(&mut cluster, &["a", "b"]);
-    check(&cluster, "a", Recovery::Forced, "(a/2) b/1 c/2");
+    check(&cluster, "a", RecoveryMode::Forced, "(a/2) b/1 c/2");
     wipe(&mut cluster, &["c"]);
-    check(&cluster, "a", Recovery::Forced, "(a/2) b/1 c/3");
+    check(&cluster, "a", RecoveryMode::Forced, "(a/2) b/1 c/3");
 }
 
 #[test]
@@ -116,10 +116,11 @@ fn the_lost_time_begins_after_the_closed_ranges_and_when_the_group_owned_a_parti
     assert_eq!(lost(&cluster, 0, TimestampMs(10)), TimestampMs(10));
     assert_eq!(lost(&cluster, 0, TimestampMs::MIN), TimestampMs::MIN);
     assert_eq!(lost(&cluster, 1, TimestampMs::MIN), OPEN.mint);
-    cluster.apply(&Command::MovePartitions { since: TimestampMs(20), owners: vec![(PartitionId(0), GroupId(1))] });
+    cluster
+        .apply(&ClusterCommand::MovePartitions { since: TimestampMs(20), owners: vec![(PartitionId(0), GroupId(1))] });
     assert_eq!(lost(&cluster, 1, TimestampMs::MIN), TimestampMs(20));
-    cluster.apply(&Command::EnableFeature { feature: crate::Feature::Homes, seen: cluster.map().version() });
+    cluster.apply(&ClusterCommand::EnableFeature { feature: crate::Feature::Homes, seen: cluster.map().version() });
     let step = crate::HomeStep::Announce(vec![(model::TenantId::new("t").unwrap(), vec![GroupId(1)])]);
-    cluster.apply(&Command::ChangeHomes { seen: crate::MapVersion(0), step });
+    cluster.apply(&ClusterCommand::ChangeHomes { seen: crate::MapVersion(0), step });
     assert_eq!(lost(&cluster, 1, TimestampMs(10)), TimestampMs(10), "a home takes late samples");
 }

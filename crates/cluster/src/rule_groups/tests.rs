@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::test_cluster::{TestCluster, join, node};
-use crate::{Command, Feature, Incarnation, Outcome, Replica, Roles, State};
+use crate::{ClusterCommand, ClusterCommandOutcome, Feature, Incarnation, Replica, ReplicatedState, Roles};
 
 const RULERS: [&str; 3] = ["a", "b", "c"];
 
@@ -10,29 +10,35 @@ fn ruler(name: &str) -> Replica {
     Replica { node: node(name), incarnation: Incarnation(1) }
 }
 
-fn apply(cluster: &mut TestCluster, command: &Command) -> Outcome {
+fn apply(cluster: &mut TestCluster, command: &ClusterCommand) -> ClusterCommandOutcome {
     let outcome = cluster.0.apply(cluster.0.applied() + 1, command);
-    assert_eq!(State::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0), "after {command}");
+    assert_eq!(ReplicatedState::decode(&cluster.0.encode()).as_ref(), Ok(&cluster.0), "after {command}");
     outcome
 }
 
 fn report(cluster: &mut TestCluster, name: &str, process: u64, groups: std::ops::Range<u64>) {
     let groups: Vec<RuleGroupId> = groups.map(RuleGroupId).collect();
     let report = RulerReport { process, is_leaving: false, digest: groups.len() as u64, groups };
-    assert_eq!(apply(cluster, &Command::ReportRuleGroups { ruler: ruler(name), report }), Outcome::Unchanged);
+    assert_eq!(
+        apply(cluster, &ClusterCommand::ReportRuleGroups { ruler: ruler(name), report }),
+        ClusterCommandOutcome::Unchanged
+    );
 }
 
 fn stop(cluster: &mut TestCluster, name: &str) {
     let known = cluster.0.rule_groups().report_of(&node(name)).unwrap();
     let report = RulerReport { is_leaving: true, ..known.clone() };
-    assert_eq!(apply(cluster, &Command::ReportRuleGroups { ruler: ruler(name), report }), Outcome::Unchanged);
+    assert_eq!(
+        apply(cluster, &ClusterCommand::ReportRuleGroups { ruler: ruler(name), report }),
+        ClusterCommandOutcome::Unchanged
+    );
 }
 
 /// Three rulers that have the groups 0 to 29.
 fn three_rulers() -> TestCluster {
     let mut cluster = TestCluster::new(16, 1, 1);
     RULERS.iter().for_each(|name| cluster.apply(&join(name, "z", Roles::one(Role::Ruler), 1)));
-    cluster.apply(&Command::EnableFeature { feature: Feature::Rules, seen: cluster.map().version() });
+    cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Rules, seen: cluster.map().version() });
     RULERS.iter().for_each(|name| report(&mut cluster, name, 1, 0..30));
     cluster
 }
@@ -47,12 +53,15 @@ fn commit(
     group: u64,
     term: u64,
     changes: &[(&str, Option<&str>)],
-) -> Outcome {
+) -> ClusterCommandOutcome {
     let bytes = |text: &str| text.as_bytes().to_vec();
     let changes = changes.iter().map(|(key, alert)| (bytes(key), alert.map(bytes))).collect();
     let evaluated_at = i64::try_from(sequence).unwrap() * 10;
     let commits = vec![RuleGroupCommit { group: RuleGroupId(group), term, evaluated_at, changes }];
-    apply(cluster, &Command::CommitRuleGroups { ruler: ruler("a"), sequence, tenant: TenantId::anonymous(), commits })
+    apply(
+        cluster,
+        &ClusterCommand::CommitRuleGroups { ruler: ruler("a"), sequence, tenant: TenantId::anonymous(), commits },
+    )
 }
 
 #[test]
@@ -114,7 +123,7 @@ fn a_commit_of_an_earlier_term_is_refused_and_a_late_one_has_no_effect() {
     let mut cluster = three_rulers();
     let (&group, &(_, term)) = owners(&cluster).iter().find(|(_, (owner, _))| owner == "a").unwrap();
     let map = cluster.map().version();
-    let accepted = Outcome::Committed { refused: Vec::new() };
+    let accepted = ClusterCommandOutcome::Committed { refused: Vec::new() };
     assert_eq!(commit(&mut cluster, 1, group, term, &[("x", Some("pending")), ("y", Some("firing"))]), accepted);
     assert_eq!(commit(&mut cluster, 3, group, term, &[("x", Some("firing")), ("y", None)]), accepted);
     assert_eq!(commit(&mut cluster, 2, group, term, &[("x", None)]), accepted, "it arrives after a later one");
@@ -122,7 +131,7 @@ fn a_commit_of_an_earlier_term_is_refused_and_a_late_one_has_no_effect() {
     assert_eq!((state(&cluster).evaluated_at, cluster.map().version()), (30, map), "the map does not change");
     // A restarted process is another owner.
     report(&mut cluster, "a", 2, 0..30);
-    let refused = Outcome::Committed { refused: vec![RuleGroupId(group)] };
+    let refused = ClusterCommandOutcome::Committed { refused: vec![RuleGroupId(group)] };
     assert_eq!(commit(&mut cluster, 4, group, term, &[("x", None)]), refused);
     let taken_over = state(&cluster);
     assert_eq!((taken_over.process, taken_over.evaluated_at), (2, 30));
@@ -136,11 +145,17 @@ fn alerts_have_a_limit_in_total() {
     let mut cluster = three_rulers();
     let (&group, &(_, term)) = owners(&cluster).iter().find(|(_, (owner, _))| owner == "a").unwrap();
     let alert = "x".repeat(RuleGroups::ALERT_BYTES_MAX / 2);
-    assert!(matches!(commit(&mut cluster, 1, group, term, &[("a", Some(&alert))]), Outcome::Committed { .. }));
+    assert!(matches!(
+        commit(&mut cluster, 1, group, term, &[("a", Some(&alert))]),
+        ClusterCommandOutcome::Committed { .. }
+    ));
     let refused = commit(&mut cluster, 2, group, term, &[("b", Some(&alert))]);
-    assert!(matches!(refused, Outcome::Refused(_)), "too much");
-    assert!(matches!(commit(&mut cluster, 3, group, term, &[("a", None)]), Outcome::Committed { .. }));
-    assert!(matches!(commit(&mut cluster, 4, group, term, &[("b", Some(&alert))]), Outcome::Committed { .. }));
+    assert!(matches!(refused, ClusterCommandOutcome::Refused(_)), "too much");
+    assert!(matches!(commit(&mut cluster, 3, group, term, &[("a", None)]), ClusterCommandOutcome::Committed { .. }));
+    assert!(matches!(
+        commit(&mut cluster, 4, group, term, &[("b", Some(&alert))]),
+        ClusterCommandOutcome::Committed { .. }
+    ));
 }
 
 #[test]
@@ -154,12 +169,15 @@ fn the_alerts_of_a_tenant_leave_room_for_those_of_others() {
             vec![RuleGroupCommit { group: RuleGroupId(group), term: terms[&group].1, evaluated_at: 1, changes }];
         sequence += 1;
         let tenant = TenantId::new(tenant).unwrap();
-        apply(cluster, &Command::CommitRuleGroups { ruler: ruler("a"), sequence, tenant, commits })
+        apply(cluster, &ClusterCommand::CommitRuleGroups { ruler: ruler("a"), sequence, tenant, commits })
     };
-    assert_eq!(commit(&mut cluster, "t", 0, 0, Some(0)), Outcome::Refused(Refusal::NotEnabled(Feature::Tenants)));
-    cluster.apply(&Command::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });
-    let accepted = Outcome::Committed { refused: Vec::new() };
-    let refused = Outcome::Refused(Refusal::TenantShare { what: "bytes of alerts" });
+    assert_eq!(
+        commit(&mut cluster, "t", 0, 0, Some(0)),
+        ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::Tenants))
+    );
+    cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });
+    let accepted = ClusterCommandOutcome::Committed { refused: Vec::new() };
+    let refused = ClusterCommandOutcome::Refused(CommandRejection::TenantShare { what: "bytes of alerts" });
     for (tenant, group, key, mebibytes, expected) in [
         ("t", 0, 0, Some(20), &accepted),
         ("t", 0, 1, Some(2), &accepted),
@@ -181,19 +199,24 @@ fn commands_and_snapshots_keep_the_tenant_of_stored_groups() {
     let mut cluster = three_rulers();
     let tenant = TenantId::new("t").unwrap();
     let [namespace, name, definition] = ["a", "b", "cd"].map(str::to_owned);
-    let delete = Command::DeleteRuleGroups { tenant: tenant.clone(), namespace: namespace.clone(), name: None };
-    let commit = Command::CommitRuleGroups { ruler: ruler("a"), sequence: 1, tenant: tenant.clone(), commits: vec![] };
-    let set = Command::SetRuleGroup(crate::NewRuleGroup { tenant, namespace, name, definition, groups_max: Some(2) });
+    let delete = ClusterCommand::DeleteRuleGroups { tenant: tenant.clone(), namespace: namespace.clone(), name: None };
+    let commit =
+        ClusterCommand::CommitRuleGroups { ruler: ruler("a"), sequence: 1, tenant: tenant.clone(), commits: vec![] };
+    let set =
+        ClusterCommand::SetRuleGroup(crate::NewRuleGroup { tenant, namespace, name, definition, groups_max: Some(2) });
     assert_eq!(set.encode(), b"\x01\x37\x01\0t\x01\x02\0\0\0\0\0\0\0\x01\0a\x01\0b\x02\0cd");
     assert_eq!(delete.encode(), b"\x01\x38\x01\0t\x01\0a\0");
     assert!(commit.encode().starts_with(b"\x01\x39\x01\0t\x01\0a"));
     for command in [&set, &delete, &commit] {
-        assert_eq!(Command::decode(&command.encode()).as_ref(), Ok(command));
-        assert_eq!(apply(&mut cluster, command), Outcome::Refused(Refusal::NotEnabled(Feature::Tenants)));
+        assert_eq!(ClusterCommand::decode(&command.encode()).as_ref(), Ok(command));
+        assert_eq!(
+            apply(&mut cluster, command),
+            ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::Tenants))
+        );
     }
-    cluster.apply(&Command::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });
+    cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });
     for (command, tenants) in [(set, 1), (delete, 0)] {
-        assert_eq!(apply(&mut cluster, &command), Outcome::Unchanged);
+        assert_eq!(apply(&mut cluster, &command), ClusterCommandOutcome::Unchanged);
         assert_eq!(cluster.0.stored_rules().tenants().count(), tenants);
     }
 }

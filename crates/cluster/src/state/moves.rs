@@ -2,25 +2,25 @@
 
 use model::{PartitionId, TimestampMs};
 
-use super::{Event, Refusal, State};
+use super::{CommandRejection, MapEvent, ReplicatedState};
 use crate::{ClusterMap, GroupDrain, GroupId, Ownership};
 
-impl State {
+impl ReplicatedState {
     pub(super) fn move_partitions(
         &mut self,
         since: TimestampMs,
         moves: &[(PartitionId, GroupId)],
-    ) -> Result<Option<Event>, Refusal> {
+    ) -> Result<Option<MapEvent>, CommandRejection> {
         self.check_no_failover()?;
         let mut last = None;
         for (partition, group) in moves {
             if partition.0 >= self.map.partition_count() {
-                return Err(Refusal::UnknownPartition(partition.0));
+                return Err(CommandRejection::UnknownPartition(partition.0));
             }
             if self.map.group(*group).is_none() {
-                return Err(Refusal::UnknownGroup(*group));
+                return Err(CommandRejection::UnknownGroup(*group));
             }
-            let refuse = |reason| Err(Refusal::Move { partition: partition.0, group: *group, reason });
+            let refuse = |reason| Err(CommandRejection::Move { partition: partition.0, group: *group, reason });
             let owners = self.map.ownership(*partition);
             match owners.last() {
                 _ if last >= Some(*partition) => return refuse("it is listed twice or out of order"),
@@ -36,35 +36,39 @@ impl State {
             let index = usize::try_from(partition.0).expect("partition numbers are small");
             self.map.placement[index].push(Ownership { since, group: *group });
         }
-        Ok((!moves.is_empty()).then_some(Event::Moved))
+        Ok((!moves.is_empty()).then_some(MapEvent::Moved))
     }
 
-    pub(super) fn drain_group(&mut self, group: GroupId, drains: bool) -> Result<Option<Event>, Refusal> {
+    pub(super) fn drain_group(&mut self, group: GroupId, drains: bool) -> Result<Option<MapEvent>, CommandRejection> {
         if self.map.group(group).is_none() {
-            return Err(Refusal::UnknownGroup(group));
+            return Err(CommandRejection::UnknownGroup(group));
         }
         match (drains, self.map.drains.get(&group)) {
             (true, Some(_)) | (false, None) => return Ok(None),
-            (false, Some(GroupDrain::Drained { .. })) => return Err(Refusal::Drained(group)),
+            (false, Some(GroupDrain::Drained { .. })) => return Err(CommandRejection::Drained(group)),
             (false, Some(GroupDrain::Draining)) => drop(self.map.drains.remove(&group)),
             (true, None) => {
                 let takes_partitions = |other: &GroupId| *other != group && !self.map.drains.contains_key(other);
                 if !self.map.groups.iter().map(crate::Group::id).any(|other| takes_partitions(&other)) {
-                    return Err(Refusal::OnlyGroup(group));
+                    return Err(CommandRejection::OnlyGroup(group));
                 }
                 self.map.drains.insert(group, GroupDrain::Draining);
             }
         }
-        Ok(Some(Event::Drains(group, drains)))
+        Ok(Some(MapEvent::Drains(group, drains)))
     }
 
-    pub(super) fn forget_owners(&mut self, group: GroupId, before: TimestampMs) -> Result<Option<Event>, Refusal> {
+    pub(super) fn forget_owners(
+        &mut self,
+        group: GroupId,
+        before: TimestampMs,
+    ) -> Result<Option<MapEvent>, CommandRejection> {
         self.check_no_failover()?;
         if self.map.group(group).is_none() {
-            return Err(Refusal::UnknownGroup(group));
+            return Err(CommandRejection::UnknownGroup(group));
         }
         if self.map.homes.involve(group) && self.map.owners().all(|owner| owner != group) {
-            return Err(Refusal::Homes("a drain waits for homes"));
+            return Err(CommandRejection::Homes("a drain waits for homes"));
         }
         let mut is_changed = false;
         for owners in &mut self.map.placement {
@@ -80,7 +84,7 @@ impl State {
             self.group_mut(group).set_learner(None);
             is_changed = true;
         }
-        Ok(is_changed.then_some(Event::OwnersForgotten(group)))
+        Ok(is_changed.then_some(MapEvent::OwnersForgotten(group)))
     }
 }
 

@@ -17,16 +17,16 @@ fn replica(name: &str, incarnation: u64) -> Replica {
     Replica { node: node(name), incarnation: Incarnation(incarnation) }
 }
 
-fn create(replication_factor: u8) -> Command {
+fn create(replication_factor: u8) -> ClusterCommand {
     create_waiting(4, replication_factor, u32::from(replication_factor))
 }
 
-fn create_waiting(partition_count: u32, replication_factor: u8, bootstrap_ingesters: u32) -> Command {
-    Command::CreateCluster { cluster: ClusterId(1), partition_count, replication_factor, bootstrap_ingesters }
+fn create_waiting(partition_count: u32, replication_factor: u8, bootstrap_ingesters: u32) -> ClusterCommand {
+    ClusterCommand::CreateCluster { cluster: ClusterId(1), partition_count, replication_factor, bootstrap_ingesters }
 }
 
-fn join(name: &str, zone: &str, incarnation: u64) -> Command {
-    Command::Join {
+fn join(name: &str, zone: &str, incarnation: u64) -> ClusterCommand {
+    ClusterCommand::Join {
         node: node(name),
         roles: Roles::one(Role::Ingester),
         zone: Zone::new(zone).unwrap(),
@@ -35,17 +35,17 @@ fn join(name: &str, zone: &str, incarnation: u64) -> Command {
     }
 }
 
-fn set(name: &str, incarnation: u64, state: NodeState) -> Command {
-    Command::SetNodeState { node: node(name), incarnation: Incarnation(incarnation), state }
+fn set(name: &str, incarnation: u64, state: NodeState) -> ClusterCommand {
+    ClusterCommand::SetNodeState { node: node(name), incarnation: Incarnation(incarnation), state }
 }
 
-fn group(number: u32, members: &[(&str, u64)]) -> Command {
+fn group(number: u32, members: &[(&str, u64)]) -> ClusterCommand {
     let members = members.iter().map(|(name, incarnation)| replica(name, *incarnation)).collect();
-    Command::CreateGroup { group: GroupId(number), members }
+    ClusterCommand::CreateGroup { group: GroupId(number), members }
 }
 
-fn replace(seen: u64, leaving: (&str, u64), joining: (&str, u64)) -> Command {
-    Command::ReplaceMember {
+fn replace(seen: u64, leaving: (&str, u64), joining: (&str, u64)) -> ClusterCommand {
+    ClusterCommand::ReplaceMember {
         group: GroupId(0),
         seen: GenerationNumber(seen),
         leaving: replica(leaving.0, leaving.1),
@@ -53,26 +53,33 @@ fn replace(seen: u64, leaving: (&str, u64), joining: (&str, u64)) -> Command {
     }
 }
 
-fn filled(seen: u64, name: &str, incarnation: u64) -> Command {
-    Command::ReportFilled { group: GroupId(0), seen: GenerationNumber(seen), replica: replica(name, incarnation) }
+fn filled(seen: u64, name: &str, incarnation: u64) -> ClusterCommand {
+    ClusterCommand::ReportFilled {
+        group: GroupId(0),
+        seen: GenerationNumber(seen),
+        replica: replica(name, incarnation),
+    }
 }
 
-fn place(owners: &[(u32, u32)]) -> Command {
-    Command::PlacePartitions { owners: owners.iter().map(|(p, g)| (PartitionId(*p), GroupId(*g))).collect() }
+fn place(owners: &[(u32, u32)]) -> ClusterCommand {
+    ClusterCommand::PlacePartitions { owners: owners.iter().map(|(p, g)| (PartitionId(*p), GroupId(*g))).collect() }
 }
 
-fn hole(group: u32, mint: i64, maxt: i64) -> Command {
-    Command::RecordHole(Hole { group: GroupId(group), range: TimeRange::new(TimestampMs(mint), TimestampMs(maxt)) })
+fn hole(group: u32, mint: i64, maxt: i64) -> ClusterCommand {
+    ClusterCommand::RecordHole(Hole {
+        group: GroupId(group),
+        range: TimeRange::new(TimestampMs(mint), TimestampMs(maxt)),
+    })
 }
 
-fn record(name: &str, incarnation: u64, version: &str) -> Command {
-    let version = ProgramVersion::new(version).unwrap();
-    Command::RecordVersion { node: node(name), incarnation: Incarnation(incarnation), version }
+fn record(name: &str, incarnation: u64, version: &str) -> ClusterCommand {
+    let version = BinaryVersion::new(version).unwrap();
+    ClusterCommand::RecordVersion { node: node(name), incarnation: Incarnation(incarnation), version }
 }
 
-fn set_rules(namespace: &str, name: &str, definition: &str) -> Command {
+fn set_rules(namespace: &str, name: &str, definition: &str) -> ClusterCommand {
     let [namespace, name, definition] = [namespace, name, definition].map(str::to_owned);
-    Command::SetRuleGroup(crate::NewRuleGroup {
+    ClusterCommand::SetRuleGroup(crate::NewRuleGroup {
         tenant: TenantId::anonymous(),
         namespace,
         name,
@@ -81,62 +88,62 @@ fn set_rules(namespace: &str, name: &str, definition: &str) -> Command {
     })
 }
 
-fn delete_rules(namespace: &str, name: Option<&str>) -> Command {
-    Command::DeleteRuleGroups {
+fn delete_rules(namespace: &str, name: Option<&str>) -> ClusterCommand {
+    ClusterCommand::DeleteRuleGroups {
         tenant: TenantId::anonymous(),
         namespace: namespace.to_owned(),
         name: name.map(str::to_owned),
     }
 }
 
-fn report(name: &str, process: u64, groups: &[u64]) -> Command {
+fn report(name: &str, process: u64, groups: &[u64]) -> ClusterCommand {
     let groups = groups.iter().map(|group| RuleGroupId(*group)).collect();
-    Command::ReportRuleGroups {
+    ClusterCommand::ReportRuleGroups {
         ruler: replica(name, 1),
         report: RulerReport { process, is_leaving: false, digest: 9, groups },
     }
 }
 
-fn evaluated(name: &str, sequence: u64, group: u64, term: u64) -> Command {
+fn evaluated(name: &str, sequence: u64, group: u64, term: u64) -> ClusterCommand {
     let changes = vec![(b"x".to_vec(), term.is_multiple_of(2).then(|| b"yz".to_vec()))];
     let commits = vec![RuleGroupCommit { group: RuleGroupId(group), term, evaluated_at: 7, changes }];
-    Command::CommitRuleGroups { ruler: replica(name, 1), sequence, tenant: TenantId::anonymous(), commits }
+    ClusterCommand::CommitRuleGroups { ruler: replica(name, 1), sequence, tenant: TenantId::anonymous(), commits }
 }
 
-fn deletion(id: u64, mint: i64, maxt: i64) -> Command {
+fn deletion(id: u64, mint: i64, maxt: i64) -> ClusterCommand {
     let tenant = TenantId::new("t").unwrap();
     let selector = "{}".to_owned();
     let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
-    Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: None })
+    ClusterCommand::DeleteSeries(Deletion { id, tenant, selector, range, requested: None })
 }
 
-fn dated_deletion(id: u64, selector: &str) -> Command {
+fn dated_deletion(id: u64, selector: &str) -> ClusterCommand {
     let tenant = TenantId::new("t").unwrap();
     let selector = selector.to_owned();
     let range = TimeRange::new(TimestampMs(1), TimestampMs(2));
-    Command::DeleteSeries(Deletion { id, tenant, selector, range, requested: Some(TimestampMs(3)) })
+    ClusterCommand::DeleteSeries(Deletion { id, tenant, selector, range, requested: Some(TimestampMs(3)) })
 }
 
 /// Applies one more command. Returns what happened, or the reason for the rejection.
-fn apply(state: &mut State, command: &Command) -> String {
+fn apply(state: &mut ReplicatedState, command: &ClusterCommand) -> String {
     let before = state.clone();
     let outcome = state.apply(before.applied + 1, command);
     assert_eq!(state.map.check(), Ok(()));
-    if !matches!(outcome, Outcome::Changed(_)) {
+    if !matches!(outcome, ClusterCommandOutcome::Changed(_)) {
         assert_eq!(state.map, before.map, "{command} changed the map");
     }
     match outcome {
-        Outcome::Changed(_) => "changed".into(),
-        Outcome::Unchanged => "unchanged".into(),
-        Outcome::Committed { refused } => format!("committed, but not {refused:?}"),
-        Outcome::Refused(refusal) => refusal.to_string(),
+        ClusterCommandOutcome::Changed(_) => "changed".into(),
+        ClusterCommandOutcome::Unchanged => "unchanged".into(),
+        ClusterCommandOutcome::Committed { refused } => format!("committed, but not {refused:?}"),
+        ClusterCommandOutcome::Refused(refusal) => refusal.to_string(),
     }
 }
 
 /// A cluster of factor 3 with group 0 of `a`, `b` and `c`. `d` is a spare in the zone of `c`, `e` is one in the zone of
 /// `a`.
-fn three() -> State {
-    let mut state = State::default();
+fn three() -> ReplicatedState {
+    let mut state = ReplicatedState::default();
     let nodes = [("a", "z1"), ("b", "z2"), ("c", "z3"), ("d", "z3"), ("e", "z1")];
     assert_eq!(apply(&mut state, &create(3)), "changed");
     for (name, zone) in nodes {
@@ -146,7 +153,7 @@ fn three() -> State {
     state
 }
 
-fn check(commands: &[(Command, &str)]) -> State {
+fn check(commands: &[(ClusterCommand, &str)]) -> ReplicatedState {
     let mut state = three();
     for (command, expected) in commands {
         assert_eq!(apply(&mut state, command), *expected, "{command}");
@@ -156,7 +163,7 @@ fn check(commands: &[(Command, &str)]) -> State {
 
 #[test]
 fn commands_need_a_cluster_and_it_is_created_once() {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     for command in [join("a", "z", 1), group(0, &[]), hole(0, 0, 1), place(&[]), set("a", 1, NodeState::Up)] {
         assert_eq!(apply(&mut state, &command), "the cluster does not exist yet");
     }
@@ -332,38 +339,39 @@ fn a_hole_needs_a_group_and_a_time_range() {
 fn new_rulers_take_over_the_map_of_an_earlier_control_plane() {
     let mut before = check(&[(replace(1, ("c", 1), ("d", 1)), "changed"), (hole(0, 0, 10), "changed")]);
     apply(&mut before, &place(&[(0, 0), (1, 0), (2, 0), (3, 0)]));
-    let mut state = State::default();
-    let restore = Command::RestoreMap(Box::new(before.map.clone()));
-    assert_eq!(Command::decode(&restore.encode()).as_ref(), Ok(&restore));
+    let mut state = ReplicatedState::default();
+    let restore = ClusterCommand::RestoreMap(Box::new(before.map.clone()));
+    assert_eq!(ClusterCommand::decode(&restore.encode()).as_ref(), Ok(&restore));
     apply(&mut state, &create_waiting(64, 3, 3));
     let not_enabled = "member-replacement is not enabled: some nodes cannot read it, or have not sent a heartbeat yet";
     assert_eq!(apply(&mut state, &restore), not_enabled);
-    let enable = |state: &State| {
+    let enable = |state: &ReplicatedState| {
         let feature = Feature::MemberReplacement;
         let seen = state.map.version();
-        Command::EnableFeature { feature, seen }
+        ClusterCommand::EnableFeature { feature, seen }
     };
     let enabled = enable(&state);
     apply(&mut state, &enabled);
     assert_eq!(apply(&mut state, &restore), "changed");
     assert!(state.map.version() > before.map.version(), "nodes follow it");
     assert_eq!(state.map.cluster(), before.map.cluster());
-    let numbers = |state: &State| state.map.groups[0].generations().iter().map(|g| g.number.0).collect::<Vec<_>>();
+    let numbers =
+        |state: &ReplicatedState| state.map.groups[0].generations().iter().map(|g| g.number.0).collect::<Vec<_>>();
     assert_eq!((numbers(&before), numbers(&state)), (vec![1, 2], vec![1001, 1002]));
-    assert_eq!(State::decode(&state.encode()).as_ref(), Ok(&state));
+    assert_eq!(ReplicatedState::decode(&state.encode()).as_ref(), Ok(&state));
     // The cluster continues, and its map is not replaced again.
     assert_eq!(apply(&mut state, &restore), "the cluster has groups of its own");
     assert_eq!(apply(&mut state, &filled(1002, "d", 1)), "changed");
-    assert_eq!(State::decode(&state.encode()).as_ref(), Ok(&state));
+    assert_eq!(ReplicatedState::decode(&state.encode()).as_ref(), Ok(&state));
 }
 
 #[test]
 fn a_full_map_forgets_only_nodes_that_have_left() {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     apply(&mut state, &create(1));
     for i in 0..ClusterMap::NODES_MAX {
         let outcome = state.apply(state.applied + 1, &join(&format!("n{i}"), "z", 1));
-        assert!(matches!(outcome, Outcome::Changed(_)), "{outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{outcome:?}");
     }
     assert_eq!(apply(&mut state, &join("more", "z", 1)), "no more than 1024 nodes");
     apply(&mut state, &set("n7", 1, NodeState::Left));
@@ -376,8 +384,8 @@ fn a_full_map_forgets_only_nodes_that_have_left() {
 #[test]
 fn a_feature_is_enabled_once_and_the_version_of_a_node_goes_with_its_record() {
     let mut state = three();
-    let enable = Command::EnableFeature { feature: Feature::NodeVersions, seen: state.map.version };
-    assert_eq!(apply(&mut State::default(), &enable), "the cluster does not exist yet");
+    let enable = ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: state.map.version };
+    assert_eq!(apply(&mut ReplicatedState::default(), &enable), "the cluster does not exist yet");
     let refused = "node-versions is not enabled: some nodes cannot read it, or have not sent a heartbeat yet";
     assert_eq!(apply(&mut state, &record("d", 1, "2.0.0")), refused);
     for (command, expected) in [
@@ -395,7 +403,7 @@ fn a_feature_is_enabled_once_and_the_version_of_a_node_goes_with_its_record() {
         assert_eq!(apply(&mut state, &command), expected, "{command}");
     }
     assert_eq!(
-        state.map.version_of(&node("d")).map(ProgramVersion::as_str),
+        state.map.version_of(&node("d")).map(BinaryVersion::as_str),
         Some("2.0.0"),
         "until the node reports another one"
     );
@@ -408,11 +416,11 @@ fn a_feature_is_enabled_once_and_the_version_of_a_node_goes_with_its_record() {
 
 #[test]
 fn a_thousand_deletions_fit_the_map_beside_those_of_an_earlier_version() {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     apply(&mut state, &create_waiting(64, 3, 3));
     for feature in [Feature::Compaction, Feature::DatedDeletions] {
         assert!(apply(&mut state, &dated_deletion(0, "m")).contains("dated-deletions is not enabled"));
-        let enable = Command::EnableFeature { feature, seen: state.map.version };
+        let enable = ClusterCommand::EnableFeature { feature, seen: state.map.version };
         apply(&mut state, &enable);
     }
     apply(&mut state, &deletion(500, 0, 5));
@@ -420,15 +428,15 @@ fn a_thousand_deletions_fit_the_map_beside_those_of_an_earlier_version() {
     (0..=1000).for_each(|id| drop(apply(&mut state, &dated_deletion(id, &selector))));
     assert_eq!(state.map.deletions().count(), 1001);
     assert!(apply(&mut state, &dated_deletion(2000, &selector)).contains("bytes of selectors"));
-    assert_eq!(State::decode(&state.encode()).unwrap(), state);
+    assert_eq!(ReplicatedState::decode(&state.encode()).unwrap(), state);
 }
 
 #[test]
 fn deletions_are_listed_until_they_are_forgotten() {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     apply(&mut state, &create_waiting(64, 3, 3));
     assert!(apply(&mut state, &deletion(1, 0, 5)).contains("compaction is not enabled"));
-    let enable = Command::EnableFeature { feature: Feature::Compaction, seen: state.map.version };
+    let enable = ClusterCommand::EnableFeature { feature: Feature::Compaction, seen: state.map.version };
     apply(&mut state, &enable);
     assert!(apply(&mut state, &deletion(1, 5, 5)).contains("not empty"));
     for id in 0..Deletion::UNDATED_MAX as u64 {
@@ -436,11 +444,11 @@ fn deletions_are_listed_until_they_are_forgotten() {
     }
     assert_eq!(apply(&mut state, &deletion(1, 0, 5)), "unchanged");
     assert!(apply(&mut state, &deletion(1000, 0, 5)).contains("no more than 256"));
-    let decoded = State::decode(&state.encode()).unwrap();
+    let decoded = ReplicatedState::decode(&state.encode()).unwrap();
     assert_eq!(decoded, state);
-    apply(&mut state, &Command::ForgetDeletions { ids: vec![1, 1000] });
+    apply(&mut state, &ClusterCommand::ForgetDeletions { ids: vec![1, 1000] });
     assert_eq!((state.map.deletions().count(), state.map.deletions().any(|deletion| deletion.id == 1)), (255, false));
-    assert_eq!(apply(&mut state, &Command::ForgetDeletions { ids: vec![1] }), "unchanged");
+    assert_eq!(apply(&mut state, &ClusterCommand::ForgetDeletions { ids: vec![1] }), "unchanged");
 }
 
 #[test]
@@ -452,7 +460,7 @@ fn golden_bytes_do_not_change() {
     assert_eq!(created, [&[1, 0, 1][..], &[0; 15], &[64, 0, 0, 0, 3]].concat());
     let waits = create_waiting(64, 3, 12).encode();
     assert_eq!(waits, [&[1, 8, 1][..], &[0; 15], &[64, 0, 0, 0, 3, 12, 0, 0, 0]].concat());
-    let enable = Command::EnableFeature { feature: Feature::NodeVersions, seen: MapVersion(5) };
+    let enable = ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: MapVersion(5) };
     assert_eq!(enable.encode(), [1, 9, 0, 5, 0, 0, 0, 0, 0, 0, 0]);
     let version = [&[1, 10, 1, 0, b'a', 2][..], &[0; 7], &[3, 0], b"2.0"].concat();
     assert_eq!(record("a", 2, "2.0").encode(), version);
@@ -468,40 +476,40 @@ fn golden_bytes_do_not_change() {
     let deleted = [&[1, 15, 7][..], &[0; 7], &[1, 0, b't', 2, 0, b'{', b'}', 1], &[0; 7], &[2], &[0; 7]].concat();
     assert_eq!(deletion(7, 1, 2).encode(), deleted);
     assert_eq!(dated_deletion(7, "{}").encode(), [&[1, 40][..], &deleted[2..], &[3], &[0; 7]].concat());
-    assert_eq!(Command::RecordTakeover(TimestampMs(7)).encode(), [1, 70, 7, 0, 0, 0, 0, 0, 0, 0]);
+    assert_eq!(ClusterCommand::RecordTakeover(TimestampMs(7)).encode(), [1, 70, 7, 0, 0, 0, 0, 0, 0, 0]);
     let step = crate::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(2)])]);
     let announced = [&[1, 75, 7][..], &[0; 8], &[1, 0, 0, 0, 1, 0, b't', 1, 0, 0, 0, 2]].concat();
-    assert_eq!(Command::ChangeHomes { seen: MapVersion(7), step }.encode(), announced);
+    assert_eq!(ClusterCommand::ChangeHomes { seen: MapVersion(7), step }.encode(), announced);
     let rerouted = [&[1, 80, 1, 0, 0, 0][..], &own, &[1, 0, 0, 0, 2, 0, 0, 0, 7], &[0; 8]].concat();
     assert_eq!(fail_over(1, 2).encode(), rerouted);
-    let ended = Command::EndFailover { group: GroupId(1), at: TimestampMs(7) };
+    let ended = ClusterCommand::EndFailover { group: GroupId(1), at: TimestampMs(7) };
     assert_eq!(ended.encode(), [1, 81, 1, 0, 0, 0, 7, 0, 0, 0, 0, 0, 0, 0]);
-    let forget = Command::ForgetDeletions { ids: vec![7] };
+    let forget = ClusterCommand::ForgetDeletions { ids: vec![7] };
     assert_eq!(forget.encode(), [&[1, 16, 1, 0, 0, 0, 7][..], &[0; 7]].concat());
-    let moves = Command::MovePartitions { since: TimestampMs(7), owners: vec![(PartitionId(2), GroupId(1))] };
+    let moves = ClusterCommand::MovePartitions { since: TimestampMs(7), owners: vec![(PartitionId(2), GroupId(1))] };
     assert_eq!(moves.encode(), [&[1, 17, 7][..], &[0; 7], &[1, 0, 0, 0, 2, 0, 0, 0, 1, 0, 0, 0]].concat());
-    assert_eq!(Command::DrainGroup { group: GroupId(2), drains: true }.encode(), [1, 18, 2, 0, 0, 0, 1]);
-    let forget = Command::ForgetOwners { group: GroupId(2), before: TimestampMs(7) };
+    assert_eq!(ClusterCommand::DrainGroup { group: GroupId(2), drains: true }.encode(), [1, 18, 2, 0, 0, 0, 1]);
+    let forget = ClusterCommand::ForgetOwners { group: GroupId(2), before: TimestampMs(7) };
     assert_eq!(forget.encode(), [&[1, 19, 2, 0, 0, 0, 7][..], &[0; 7]].concat());
     let [survivor, leaving, joining] = ["a", "b", "c"].map(|name| replica(name, 1));
     let group = GroupId(2);
     let seen = GenerationNumber(3);
     let hole = TimeRange::new(TimestampMs(4), TimestampMs(5));
-    let recover = Command::RecoverGroup { group, seen, survivor, leaving, joining, hole };
+    let recover = ClusterCommand::RecoverGroup { group, seen, survivor, leaving, joining, hole };
     let own = |name| [&[1, 0, name, 1][..], &[0; 7]].concat();
     let recovered =
         [&[1, 20, 2, 0, 0, 0, 3][..], &[0; 7], &own(b'a'), &own(b'b'), &own(b'c'), &[4], &[0; 7], &[5], &[0; 7]];
     assert_eq!(recover.encode(), recovered.concat());
     let learner = Some(Learner { replica: replica("a", 1), leaving: replica("b", 1) });
     let learns = [&[1, 45, 2, 0, 0, 0, 3][..], &[0; 7], &[1], &own(b'a'), &own(b'b')].concat();
-    assert_eq!(Command::SetLearner { group, seen, learner }.encode(), learns);
-    assert_eq!(Command::DrainNode { node: node("a"), drains: true }.encode(), [1, 46, 1, 0, b'a', 1]);
-    let empty = State::default().encode();
+    assert_eq!(ClusterCommand::SetLearner { group, seen, learner }.encode(), learns);
+    assert_eq!(ClusterCommand::DrainNode { node: node("a"), drains: true }.encode(), [1, 46, 1, 0, b'a', 1]);
+    let empty = ReplicatedState::default().encode();
     assert_eq!(empty, [&[1][..], &[0; 8], &[26, 0, 0, 0], &[1], &[0; 25]].concat());
 }
 
-fn fail_over(group: u32, substitute: u32) -> Command {
-    Command::FailOver(crate::Failover {
+fn fail_over(group: u32, substitute: u32) -> ClusterCommand {
+    ClusterCommand::FailOver(crate::FailoverRecord {
         group: GroupId(group),
         survivor: Replica { node: node("a"), incarnation: Incarnation(1) },
         substitutes: vec![GroupId(substitute)],
@@ -511,7 +519,7 @@ fn fail_over(group: u32, substitute: u32) -> Command {
 }
 
 /// Commands over few nodes, zones, groups and generations, so that many of them interact.
-fn any_command() -> impl Strategy<Value = Command> {
+fn any_command() -> impl Strategy<Value = ClusterCommand> {
     let name = (0..7_usize).prop_map(|i| ["a", "b", "c", "d", "e", "f", "g"][i]);
     let zone = (0..4_usize).prop_map(|i| ["z1", "z2", "z3", "z4"][i]);
     let replica = (name.clone(), 1..4_u64);
@@ -519,7 +527,7 @@ fn any_command() -> impl Strategy<Value = Command> {
     let members = proptest::collection::vec(replica.clone(), 3);
     let owners = proptest::collection::vec((0..5_u32, 0..3_u32), 0..4);
     prop_oneof![
-        1 => (0..2_u128).prop_map(|id| Command::CreateCluster { cluster: ClusterId(id), partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 }),
+        1 => (0..2_u128).prop_map(|id| ClusterCommand::CreateCluster { cluster: ClusterId(id), partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 }),
         6 => (replica.clone(), zone).prop_map(|((name, incarnation), zone)| join(name, zone, incarnation)),
         3 => (replica.clone(), state).prop_map(|((name, incarnation), state)| set(name, incarnation, state)),
         4 => (0..2_u32, members).prop_map(|(number, members)| group(number, &members)),
@@ -537,28 +545,28 @@ fn any_command() -> impl Strategy<Value = Command> {
         1 => (0..3_usize, 0..9_u64, 0..60_u64).prop_map(|(i, n, term)| evaluated(["a", "b", "c"][i], n, 1, term)),
         1 => (0..3_u64, -5..5_i64, 1..9_i64).prop_map(|(id, mint, length)| deletion(id, mint, mint + length)),
         1 => (0..3_u64).prop_map(|id| dated_deletion(id, "m")),
-        1 => (0..3_u64).prop_map(|id| Command::ForgetDeletions { ids: vec![id] }),
+        1 => (0..3_u64).prop_map(|id| ClusterCommand::ForgetDeletions { ids: vec![id] }),
         3 => (0..9_i64, 0..5_u32, 0..3_u32).prop_map(|(since, partition, group)| {
-            Command::MovePartitions { since: TimestampMs(since), owners: vec![(PartitionId(partition), GroupId(group))] }
+            ClusterCommand::MovePartitions { since: TimestampMs(since), owners: vec![(PartitionId(partition), GroupId(group))] }
         }),
         1 => (name.clone(), 0..3_usize).prop_map(|(name, i)| {
             let cluster = crate::PairName::new(name).unwrap();
             let add = crate::PairStep::Add { owner: cluster.clone(), at: TimestampMs(1) };
             let step = [add, crate::PairStep::Pause, crate::PairStep::Forget][i].clone();
             let key = crate::PairKey { tenant: TenantId::anonymous(), cluster };
-            Command::ChangePairs(vec![crate::PairChange { key, step }])
+            ClusterCommand::ChangePairs(vec![crate::PairChange { key, step }])
         }),
-        1 => (0..9_i64).prop_map(|at| Command::RecordTakeover(TimestampMs(at))),
+        1 => (0..9_i64).prop_map(|at| ClusterCommand::RecordTakeover(TimestampMs(at))),
         1 => (0..3_u32, 0..3_u32).prop_map(|(group, substitute)| fail_over(group, substitute)),
-        1 => (0..3_u32).prop_map(|group| Command::EndFailover { group: GroupId(group), at: TimestampMs(9) }),
+        1 => (0..3_u32).prop_map(|group| ClusterCommand::EndFailover { group: GroupId(group), at: TimestampMs(9) }),
         1 => (0..3_u32).prop_map(|group| {
             let step = crate::HomeStep::Announce(vec![(TenantId::new("t").unwrap(), vec![GroupId(group)])]);
-            Command::ChangeHomes { seen: MapVersion(0), step }
+            ClusterCommand::ChangeHomes { seen: MapVersion(0), step }
         }),
-        2 => (name, any::<bool>()).prop_map(|(name, drains)| Command::DrainNode { node: node(name), drains }),
-        1 => (0..3_u32, any::<bool>()).prop_map(|(group, drains)| Command::DrainGroup { group: GroupId(group), drains }),
+        2 => (name, any::<bool>()).prop_map(|(name, drains)| ClusterCommand::DrainNode { node: node(name), drains }),
+        1 => (0..3_u32, any::<bool>()).prop_map(|(group, drains)| ClusterCommand::DrainGroup { group: GroupId(group), drains }),
         1 => (0..3_u32, 0..9_i64)
-            .prop_map(|(group, before)| Command::ForgetOwners { group: GroupId(group), before: TimestampMs(before) }),
+            .prop_map(|(group, before)| ClusterCommand::ForgetOwners { group: GroupId(group), before: TimestampMs(before) }),
     ]
 }
 
@@ -566,7 +574,7 @@ fn any_command() -> impl Strategy<Value = Command> {
 /// A random command, or one that fits the state, so that histories reach deep states.
 #[derive(Clone, Debug)]
 enum Move {
-    Command(Command),
+    Command(ClusterCommand),
     /// Replaces a member of the newest generation with a recorded node.
     Replace(usize, usize),
     /// Lets the group continue from a member, with a recorded node in place of another member.
@@ -593,14 +601,14 @@ fn any_move() -> impl Strategy<Value = Move> {
 }
 
 impl Move {
-    fn resolve(self, map: &ClusterMap) -> Option<Command> {
+    fn resolve(self, map: &ClusterMap) -> Option<ClusterCommand> {
         let pick = |i: usize| map.nodes.iter().nth(i % map.nodes.len().max(1));
         match self {
             Move::Command(command) => Some(command),
             Move::Replace(place, node) => {
                 let newest = map.groups.first()?.newest();
                 let (id, node) = pick(node)?;
-                Some(Command::ReplaceMember {
+                Some(ClusterCommand::ReplaceMember {
                     group: GroupId(0),
                     seen: newest.number,
                     leaving: newest.members[place].replica.clone(),
@@ -610,7 +618,7 @@ impl Move {
             Move::Recover(from, place, node) => {
                 let newest = map.groups.first()?.newest();
                 let (id, node) = pick(node)?;
-                Some(Command::RecoverGroup {
+                Some(ClusterCommand::RecoverGroup {
                     group: GroupId(0),
                     seen: newest.number,
                     survivor: newest.members[from].replica.clone(),
@@ -626,14 +634,14 @@ impl Move {
                 let newest = map.groups.first()?.newest();
                 let (id, node) = pick(node)?;
                 let learner = Learner { replica: node.replica(id), leaving: newest.members[place].replica.clone() };
-                Some(Command::SetLearner { group: GroupId(0), seen: newest.number, learner: Some(learner) })
+                Some(ClusterCommand::SetLearner { group: GroupId(0), seen: newest.number, learner: Some(learner) })
             }
             Move::Fill(place) => {
                 let newest = map.groups.first()?.newest();
                 let replica = newest.members[place].replica.clone();
-                Some(Command::ReportFilled { group: GroupId(0), seen: newest.number, replica })
+                Some(ClusterCommand::ReportFilled { group: GroupId(0), seen: newest.number, replica })
             }
-            Move::Enable(feature) => Some(Command::EnableFeature { feature, seen: map.version }),
+            Move::Enable(feature) => Some(ClusterCommand::EnableFeature { feature, seen: map.version }),
             Move::Renew(node) => {
                 let (id, node) = pick(node)?;
                 Some(join(id.as_str(), node.zone.as_str(), node.incarnation.0 + 1))
@@ -643,7 +651,7 @@ impl Move {
 }
 
 /// A working cluster, followed by random moves.
-fn any_history() -> impl Strategy<Value = Vec<Command>> {
+fn any_history() -> impl Strategy<Value = Vec<ClusterCommand>> {
     let nodes = [("a", "z1"), ("b", "z2"), ("c", "z3"), ("d", "z3"), ("e", "z1"), ("f", "z2")];
     let mut standing = vec![create(3)];
     standing.extend(nodes.map(|(name, zone)| join(name, zone, 1)));
@@ -651,7 +659,7 @@ fn any_history() -> impl Strategy<Value = Vec<Command>> {
     (0..=standing.len(), proptest::collection::vec(any_move(), 0..60)).prop_map(move |(dropped, moves)| {
         // Small numbers come first when a failure is shrunk, and a complete cluster is the simpler case.
         let mut commands = standing[..standing.len() - dropped / 4].to_vec();
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         for (index, command) in (1..).zip(&commands) {
             state.apply(index, command);
         }
@@ -673,12 +681,12 @@ fn histories_reach_deep_states() {
     let mut recovered = 0;
     for _ in 0..400 {
         let commands = any_history().new_tree(&mut runner).unwrap().current();
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         for (index, command) in (1..).zip(&commands) {
             match (command, state.apply(index, command)) {
-                (Command::ReplaceMember { .. }, Outcome::Changed(_)) => exchanges += 1,
-                (Command::RecoverGroup { .. }, Outcome::Changed(_)) => recovered += 1,
-                (_, Outcome::Changed(Event::GroupFilled(..))) => filled += 1,
+                (ClusterCommand::ReplaceMember { .. }, ClusterCommandOutcome::Changed(_)) => exchanges += 1,
+                (ClusterCommand::RecoverGroup { .. }, ClusterCommandOutcome::Changed(_)) => recovered += 1,
+                (_, ClusterCommandOutcome::Changed(MapEvent::GroupFilled(..))) => filled += 1,
                 _ => {}
             }
             chains += usize::from(state.map.groups.iter().any(|g| g.generations().len() > 2));
@@ -717,30 +725,30 @@ proptest! {
 
     #[test]
     fn random_commands_keep_the_invariants(commands in any_history()) {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         for command in &commands {
             let before = state.clone();
             apply(&mut state, command);
             assert_lawful_successor(&before.map, &state.map);
             prop_assert!(before.map.groups.len() <= state.map.groups.len());
-            prop_assert_eq!(&Command::decode(&command.encode()).unwrap(), command);
+            prop_assert_eq!(&ClusterCommand::decode(&command.encode()).unwrap(), command);
         }
     }
 
     #[test]
     fn a_snapshot_reads_back_equal_and_replay_gives_the_same_bytes(commands in any_history(), cut in 0..68_usize) {
         let cut = cut.min(commands.len());
-        let mut whole = State::default();
-        let mut resumed = State::default();
+        let mut whole = ReplicatedState::default();
+        let mut resumed = ReplicatedState::default();
         for (index, command) in (1..).zip(&commands) {
             let outcome = whole.apply(index, command);
             if index == u64::try_from(cut).unwrap() + 1 {
                 // A snapshot of the state so far, followed by the rest of the Raft log, leads to the same outcomes.
-                let mut before = State::default();
+                let mut before = ReplicatedState::default();
                 for (index, command) in (1..).zip(&commands[..cut]) {
                     before.apply(index, command);
                 }
-                resumed = State::decode(&before.encode()).unwrap();
+                resumed = ReplicatedState::decode(&before.encode()).unwrap();
                 prop_assert_eq!(&resumed, &before);
             }
             if index > u64::try_from(cut).unwrap() {
@@ -748,7 +756,7 @@ proptest! {
                 prop_assert_eq!(resumed.encode(), whole.encode());
             }
         }
-        prop_assert_eq!(&State::decode(&whole.encode()).unwrap(), &whole);
+        prop_assert_eq!(&ReplicatedState::decode(&whole.encode()).unwrap(), &whole);
     }
 }
 
@@ -760,14 +768,14 @@ fn damaged_bytes_are_refused_or_are_another_legal_value() {
         (hole(0, 0, 9), "changed"),
     ]);
     let mut with_versions = state.clone();
-    let enable = Command::EnableFeature { feature: Feature::NodeVersions, seen: state.map.version };
+    let enable = ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: state.map.version };
     for command in [&enable, &record("a", 1, "2.0.0"), &record("b", 1, "2.0.0")] {
         assert_eq!(apply(&mut with_versions, command), "changed");
     }
     let mut with_rules = with_versions.clone();
-    let enable_rules = Command::EnableFeature { feature: Feature::Rules, seen: with_rules.map.version };
+    let enable_rules = ClusterCommand::EnableFeature { feature: Feature::Rules, seen: with_rules.map.version };
     let mut ruler = join("r", "z1", 1);
-    if let Command::Join { roles, .. } = &mut ruler {
+    if let ClusterCommand::Join { roles, .. } = &mut ruler {
         *roles = Roles::one(Role::Ruler);
     }
     for command in [&enable_rules, &ruler] {
@@ -797,10 +805,10 @@ fn damaged_bytes_are_refused_or_are_another_legal_value() {
 
 #[test]
 fn deletions_are_limited_in_number_and_length() {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     apply(&mut state, &create(1));
     for feature in [Feature::Compaction, Feature::DatedDeletions] {
-        let enable = Command::EnableFeature { feature, seen: state.map.version };
+        let enable = ClusterCommand::EnableFeature { feature, seen: state.map.version };
         apply(&mut state, &enable);
     }
     apply(&mut state, &dated_deletion(0, &"m".repeat(Deletion::SELECTOR_BYTES_MAX + 1)));

@@ -17,7 +17,8 @@ struct Fixture {
 impl Fixture {
     fn new() -> Fixture {
         let mut cluster = TestCluster::with_factor(3, 3, [0, 0, 1, 2]);
-        cluster.apply(&Command::EnableFeature { feature: Feature::GroupFailover, seen: cluster.map().version() });
+        cluster
+            .apply(&ClusterCommand::EnableFeature { feature: Feature::GroupFailover, seen: cluster.map().version() });
         let failover_after = Some(Duration::from_secs(20));
         let planner = FailoverPlanner::default();
         let mut fixture = Fixture {
@@ -39,7 +40,7 @@ impl Fixture {
     fn set(&mut self, numbers: &[u32], state: NodeState) {
         for number in numbers {
             let node = NodeId::new(&format!("n{number}")).unwrap();
-            self.cluster.apply(&Command::SetNodeState { node, incarnation: Incarnation(1), state });
+            self.cluster.apply(&ClusterCommand::SetNodeState { node, incarnation: Incarnation(1), state });
         }
     }
 

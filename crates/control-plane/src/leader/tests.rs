@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cluster::{Address, Feature, Features, Incarnation, NodeId, NodeState, ProgramVersion, Role, Roles, Zone};
+use cluster::{Address, BinaryVersion, Feature, Features, Incarnation, NodeId, NodeState, Role, Roles, Zone};
 use futures::future::BoxFuture;
 use raft::{Call, Options, Transport, TransportError};
 use tempfile::TempDir;
@@ -71,14 +71,14 @@ fn joining(address: &str, incarnation: u64) -> JoiningNode {
         zone: Zone::new("z").unwrap(),
         address: Address::new(address).unwrap(),
         incarnation: Incarnation(incarnation),
-        program: Program::this(),
+        program: NodeBinary::this(),
     }
 }
 
 #[test]
 fn a_node_is_not_down_if_the_leader_had_no_majority() {
-    let mut state = cluster::State::default();
-    let create_cluster = Command::CreateCluster {
+    let mut state = cluster::ReplicatedState::default();
+    let create_cluster = ClusterCommand::CreateCluster {
         cluster: ClusterId(1),
         partition_count: 16,
         replication_factor: 3,
@@ -151,12 +151,12 @@ async fn a_deposed_leader_decides_nothing_with_its_old_state() {
     let ClusterSettings { partition_count, replication_factor, bootstrap_ingesters, .. } = SETTINGS;
     let cluster = ClusterId(1);
     first
-        .propose(Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters })
+        .propose(ClusterCommand::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters })
         .await
         .unwrap();
     first.join(&joining("x:1", 1)).await.unwrap();
     let elsewhere = joining("elsewhere:1", 2);
-    assert!(matches!(first.join(&elsewhere).await, Err(DecisionError::Join(JoinRefusal::InUse { .. }))));
+    assert!(matches!(first.join(&elsewhere).await, Err(DecisionError::Join(JoinRejection::InUse { .. }))));
 
     // The others elect a new leader, which frees the name. The first ruler still believes that it leads.
     network.lock().cut = Some(first.node.peer().address);
@@ -165,7 +165,7 @@ async fn a_deposed_leader_decides_nothing_with_its_old_state() {
     let node = elsewhere.node.clone();
     let incarnation = Incarnation(1);
     let state = NodeState::Left;
-    second.propose(Command::SetNodeState { node, incarnation, state }).await.unwrap();
+    second.propose(ClusterCommand::SetNodeState { node, incarnation, state }).await.unwrap();
     assert!(first.node.metrics().is_leader);
     let refused = first.join(&elsewhere).await;
     assert!(matches!(refused, Err(DecisionError::NotLeader(_) | DecisionError::Retry(_))), "{refused:?}");
@@ -187,7 +187,7 @@ async fn a_node_that_returns_has_a_lease_before_its_join_is_committed() {
     leader.join(&node).await.unwrap();
     let mut map = leader.node.map();
     leader
-        .propose(Command::SetNodeState {
+        .propose(ClusterCommand::SetNodeState {
             node: node.node.clone(),
             incarnation: node.incarnation,
             state: NodeState::Down,
@@ -224,7 +224,7 @@ async fn missing(leader: &Leader) -> Vec<String> {
     missing.iter().map(ToString::to_string).collect()
 }
 
-async fn join(leader: &Leader, name: &str, program: Program) -> Result<(), DecisionError> {
+async fn join(leader: &Leader, name: &str, program: NodeBinary) -> Result<(), DecisionError> {
     let node = NodeId::new(name).unwrap();
     leader.join(&JoiningNode { node, program, ..joining(&format!("{name}:1"), 1) }).await
 }
@@ -237,23 +237,24 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let first = wait_for_leader(&rulers).await;
     assert_eq!(missing(&first).await, NAMES, "no voter has sent a heartbeat");
     for name in ["a", "b", "x"] {
-        join(&first, name, Program::this()).await.unwrap();
+        join(&first, name, NodeBinary::this()).await.unwrap();
     }
     // A ruler and a node that run a released version without features.
     for name in ["c", "y"] {
-        join(&first, name, Program::default()).await.unwrap();
+        join(&first, name, NodeBinary::default()).await.unwrap();
     }
     assert_eq!(missing(&first).await, ["c", "y"]);
-    let version = ProgramVersion::new("2.0.0").unwrap();
-    let record = Command::RecordVersion { node: NodeId::new("x").unwrap(), incarnation: Incarnation(1), version };
+    let version = BinaryVersion::new("2.0.0").unwrap();
+    let record =
+        ClusterCommand::RecordVersion { node: NodeId::new("x").unwrap(), incarnation: Incarnation(1), version };
     let refused = first.node.propose(record).await;
     assert!(matches!(refused, Err(ProposeError::NotEnabled(Feature::NodeVersions))), "{refused:?}");
-    join(&first, "c", Program::this()).await.unwrap();
+    join(&first, "c", NodeBinary::this()).await.unwrap();
     assert_eq!(missing(&first).await, ["y"]);
     assert!(first.map().features().is_empty());
 
     // No feature is enabled while a voter is admitted.
-    join(&first, "y", Program::this()).await.unwrap();
+    join(&first, "y", NodeBinary::this()).await.unwrap();
     let admitting = first.admit_voters().unwrap();
     check_cluster(&first).await;
     assert!(first.map().features().is_empty());
@@ -271,7 +272,7 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let rest: Vec<_> = rulers.iter().filter(|ruler| !Arc::ptr_eq(ruler, &first)).cloned().collect();
     let second = wait_for_leader(&rest).await;
     assert_eq!(missing(&second).await, [""; 0]);
-    let refused = join(&second, "z", Program::default()).await.unwrap_err().to_string();
+    let refused = join(&second, "z", NodeBinary::default()).await.unwrap_err().to_string();
     let used = Features::AUTOMATIC;
     let expected =
         format!("this cluster uses {used}, which the program of z does not read: run a newer version of Narthex there");
@@ -299,7 +300,7 @@ async fn a_new_cluster_has_no_downgrade_window_under_its_second_leader() {
         assert_eq!(leader.pending()[0].downgrade_left, window);
     }
     for name in NAMES {
-        join(&second, name, Program::this()).await.unwrap();
+        join(&second, name, NodeBinary::this()).await.unwrap();
     }
     check_cluster(&second).await;
     assert!(second.map().features().contains(Feature::StableTargets));
@@ -315,7 +316,7 @@ async fn more_rules_is_enabled_only_when_stored_rules_need_room() {
     let leader = wait_for_leader(&rulers).await;
     check_cluster(&leader).await;
     for name in NAMES {
-        join(&leader, name, Program::this()).await.unwrap();
+        join(&leader, name, NodeBinary::this()).await.unwrap();
     }
     while leader.map().features() != Features::AUTOMATIC {
         check_cluster(&leader).await;
@@ -328,8 +329,8 @@ async fn more_rules_is_enabled_only_when_stored_rules_need_room() {
             definition: "d".repeat(60_000),
             groups_max: None,
         };
-        leader.node.propose(Command::SetRuleGroup(group)).await.unwrap();
-        join(&leader, "a", Program::this()).await.unwrap();
+        leader.node.propose(ClusterCommand::SetRuleGroup(group)).await.unwrap();
+        join(&leader, "a", NodeBinary::this()).await.unwrap();
         leader.on_demand(&NodeId::new("a").unwrap(), Features::default());
         check_cluster(&leader).await;
         assert_eq!(leader.map().features().contains(Feature::MoreRules), count == 70);

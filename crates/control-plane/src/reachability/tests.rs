@@ -1,12 +1,12 @@
 //! Who stands by, and who leads, while nodes are cut off.
 
-use cluster::{Address, ClusterId, Incarnation, LeaseTimes, Leases, State, Zone};
+use cluster::{Address, ClusterId, Incarnation, LeaseTimes, Leases, ReplicatedState, Zone};
 
 use super::*;
 
 /// A leader, and nodes that are named after their roles.
 struct Cluster {
-    state: State,
+    state: ReplicatedState,
     leases: Leases,
     reachability: Reachability,
     now: Duration,
@@ -25,17 +25,25 @@ fn address() -> Address {
 
 impl Cluster {
     fn of(names: &str) -> Cluster {
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         let cluster = ClusterId(1);
         state.apply(
             1,
-            &Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 },
+            &ClusterCommand::CreateCluster {
+                cluster,
+                partition_count: 4,
+                replication_factor: 1,
+                bootstrap_ingesters: 1,
+            },
         );
         for name in names.split(' ') {
             let Replica { node, incarnation } = replica(name);
             let roles = Roles::one(Role::from_name(name.trim_end_matches(char::is_numeric)).unwrap());
             let zone = Zone::new("z").unwrap();
-            state.apply(state.applied() + 1, &Command::Join { node, roles, zone, address: address(), incarnation });
+            state.apply(
+                state.applied() + 1,
+                &ClusterCommand::Join { node, roles, zone, address: address(), incarnation },
+            );
         }
         let now = Duration::ZERO;
         let leases = Leases::new(state.map(), LeaseTimes::default(), now);
@@ -64,7 +72,7 @@ impl Cluster {
             self.reachability.adjust_states(self.state.map(), &mut due);
             for command in due {
                 self.state.apply(self.state.applied() + 1, &command);
-                if let Command::SetNodeState { node, state, .. } = command {
+                if let ClusterCommand::SetNodeState { node, state, .. } = command {
                     self.changes.push(format!("{node} {state:?}"));
                 }
             }

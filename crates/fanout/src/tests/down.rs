@@ -1,6 +1,6 @@
 //! Nodes that count as down are queried last.
 
-use cluster::{Address, Command, Incarnation, NodeId, NodeState, Role, Roles, Zone};
+use cluster::{Address, ClusterCommand, Incarnation, NodeId, NodeState, Role, Roles, Zone};
 use tokio::time::Instant;
 
 use super::*;
@@ -11,8 +11,8 @@ fn set_store_down(fake_cluster: &mut FakeCluster, name: &str) {
     let zone = Zone::new("z0").unwrap();
     let address = Address::new("host:1").unwrap();
     let incarnation = Incarnation(1);
-    fake_cluster.decide(&Command::Join { node: node.clone(), roles, zone, address, incarnation });
-    fake_cluster.decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+    fake_cluster.decide(&ClusterCommand::Join { node: node.clone(), roles, zone, address, incarnation });
+    fake_cluster.decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
 }
 
 #[tokio::test(start_paused = true)]
@@ -20,7 +20,7 @@ async fn recent_queries_wait_for_no_member_or_store_that_is_down() {
     let mut fake_cluster = FakeCluster::new(1, 1, 1);
     fault(&mut fake_cluster, 0, Fault::NeverAnswers);
     let cluster::Replica { node, incarnation } = replica(0, 0);
-    fake_cluster.decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+    fake_cluster.decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
     fake_cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverAnswers);
     set_store_down(&mut fake_cluster, "s0");
     let map = fake_cluster.map();
@@ -60,7 +60,7 @@ async fn a_query_that_waits_for_a_group_is_busy_until_the_group_loses_its_quorum
     let mut query = Box::pin(activity.track(read(&cluster, request(RECENT))));
     for (number, is_busy) in [(0, true), (1, false)] {
         let cluster::Replica { node, incarnation } = replica(0, number);
-        fake.fake_cluster.lock().decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+        fake.fake_cluster.lock().decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
         maps.send_replace(fake.fake_cluster.lock().map());
         assert!(tokio::time::timeout(Duration::from_secs(2), &mut query).await.is_err());
         assert_eq!(activity.is_busy(), is_busy);

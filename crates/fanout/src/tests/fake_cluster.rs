@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, GroupId, Hole, Incarnation, NodeId, Outcome,
-    Replica as ReplicaId, Role, Roles, State, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, GroupId, Hole, Incarnation, NodeId,
+    Replica as ReplicaId, ReplicatedState, Role, Roles, Zone,
 };
 use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
@@ -120,7 +120,7 @@ pub(crate) struct FakeCluster {
     pub(crate) groups: BTreeMap<GroupId, GroupState>,
     pub(crate) blocks: BTreeMap<BlockName, BlockState>,
     pub(crate) stores: BTreeMap<NodeId, StoreState>,
-    pub(crate) control: State,
+    pub(crate) control: ReplicatedState,
     /// Whether ranges are closed and dropped while requests are in progress.
     pub(crate) moves: bool,
     /// Whether members still return the samples of dropped ranges.
@@ -168,9 +168,9 @@ pub(crate) fn replica(group: u32, number: usize) -> ReplicaId {
 }
 
 impl FakeCluster {
-    pub(crate) fn decide(&mut self, command: &Command) {
+    pub(crate) fn decide(&mut self, command: &ClusterCommand) {
         let outcome = self.control.apply(self.control.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command:?}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command:?}: {outcome:?}");
     }
 
     pub(crate) fn map(&self) -> Arc<ClusterMap> {
@@ -188,7 +188,7 @@ impl FakeCluster {
             groups: BTreeMap::new(),
             blocks: BTreeMap::new(),
             stores: BTreeMap::new(),
-            control: State::default(),
+            control: ReplicatedState::default(),
             moves: false,
             returns_dropped: false,
             next_block: 1,
@@ -197,7 +197,7 @@ impl FakeCluster {
         };
         let cluster = ClusterId(7);
         let partition_count = 4;
-        fake_cluster.decide(&Command::CreateCluster {
+        fake_cluster.decide(&ClusterCommand::CreateCluster {
             cluster,
             partition_count,
             replication_factor: 3,
@@ -209,10 +209,10 @@ impl FakeCluster {
                 let zone = Zone::new(&format!("z{}", number.min(2))).unwrap();
                 let roles = Roles::one(Role::Ingester);
                 let address = Address::new("host:1").unwrap();
-                fake_cluster.decide(&Command::Join { node, roles, zone, address, incarnation });
+                fake_cluster.decide(&ClusterCommand::Join { node, roles, zone, address, incarnation });
             }
             let members: Vec<ReplicaId> = (0..3).map(|number| replica(group, number)).collect();
-            fake_cluster.decide(&Command::CreateGroup { group: GroupId(group), members: members.clone() });
+            fake_cluster.decide(&ClusterCommand::CreateGroup { group: GroupId(group), members: members.clone() });
             let state = GroupState {
                 entry: fake_cluster.entry_of(GroupId(group)),
                 members: members.into_iter().map(|id| (id, MemberState::new(true))).collect(),
@@ -223,7 +223,7 @@ impl FakeCluster {
             fake_cluster.groups.insert(GroupId(group), state);
         }
         let owners = (0..partition_count).map(|p| (PartitionId(p), GroupId(p % groups))).collect();
-        fake_cluster.decide(&Command::PlacePartitions { owners });
+        fake_cluster.decide(&ClusterCommand::PlacePartitions { owners });
         for number in 0..stores {
             let state = StoreState {
                 fault: Fault::None,
@@ -312,7 +312,7 @@ impl FakeCluster {
         let seen = self.groups[&id].entry.newest().number;
         let leaving = replica(id.0, 2);
         let joining = replica(id.0, 3);
-        self.decide(&Command::ReplaceMember { group: id, seen, leaving, joining: joining.clone() });
+        self.decide(&ClusterCommand::ReplaceMember { group: id, seen, leaving, joining: joining.clone() });
         let entry = self.entry_of(id);
         let group = self.groups.get_mut(&id).unwrap();
         group.entry = entry;
@@ -326,7 +326,7 @@ impl FakeCluster {
     pub(crate) fn fill(&mut self, id: GroupId) {
         let seen = self.groups[&id].entry.newest().number;
         let replica = replica(id.0, 3);
-        self.decide(&Command::ReportFilled { group: id, seen, replica: replica.clone() });
+        self.decide(&ClusterCommand::ReportFilled { group: id, seen, replica: replica.clone() });
         let entry = self.entry_of(id);
         let group = self.groups.get_mut(&id).unwrap();
         group.entry = entry;
@@ -348,18 +348,18 @@ impl FakeCluster {
         group.members.values_mut().for_each(|member| member.fault = Fault::Unknown);
         (0..RANGES).for_each(|_| self.close(id));
         let seen = self.control.map().version();
-        self.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen });
-        self.decide(&Command::DrainGroup { group: id, drains: true });
+        self.decide(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
+        self.decide(&ClusterCommand::DrainGroup { group: id, drains: true });
         let partitions = (0..self.control.map().partition_count()).map(PartitionId);
         let is_own = |p: &PartitionId| self.control.map().ownership(*p).last().is_some_and(|owner| owner.group == id);
         let owners: Vec<_> = partitions.filter(is_own).map(|partition| (partition, to)).collect();
-        self.decide(&Command::MovePartitions { since: start_of(RANGES - 2), owners });
-        self.decide(&Command::ForgetOwners { group: id, before: TimestampMs(NOW) });
+        self.decide(&ClusterCommand::MovePartitions { since: start_of(RANGES - 2), owners });
+        self.decide(&ClusterCommand::ForgetOwners { group: id, before: TimestampMs(NOW) });
         assert!(self.control.map().is_drained(id));
     }
 
     pub(crate) fn record_hole(&mut self, group: GroupId, range: TimeRange) {
-        self.decide(&Command::RecordHole(Hole { group, range }));
+        self.decide(&ClusterCommand::RecordHole(Hole { group, range }));
     }
 
     /// While a request is in progress, the group may close a range, and the queried replica may drop one.

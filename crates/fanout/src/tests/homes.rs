@@ -1,6 +1,6 @@
 //! Tests queries of a tenant whose home is group 0. Group 1 has its earlier samples in blocks.
 
-use cluster::{Command, Feature, Hole, HomeStep};
+use cluster::{ClusterCommand, Feature, Hole, HomeStep};
 
 use super::*;
 
@@ -10,14 +10,14 @@ fn tenant() -> TenantId {
 
 fn take(fake_cluster: &mut FakeCluster, step: HomeStep) {
     let seen = fake_cluster.map().homes().version();
-    fake_cluster.decide(&Command::ChangeHomes { seen, step });
+    fake_cluster.decide(&ClusterCommand::ChangeHomes { seen, step });
 }
 
 fn with_home() -> Fake {
     let mut fake_cluster = FakeCluster::new(1, 2, 1);
     fake_cluster.write(40, 100);
     let seen = fake_cluster.map().version();
-    fake_cluster.decide(&Command::EnableFeature { feature: Feature::Homes, seen });
+    fake_cluster.decide(&ClusterCommand::EnableFeature { feature: Feature::Homes, seen });
     let group = GroupId(1);
     let state = fake_cluster.groups.get_mut(&group).unwrap();
     state.members.values_mut().for_each(|member| member.fault = Fault::Fails);
@@ -47,7 +47,7 @@ async fn blocks_and_holes_of_a_group_that_is_not_asked_count() {
     let fake = with_home();
     let map = || fake.fake_cluster.lock().map();
     check(&fake, map(), None).await;
-    fake.fake_cluster.lock().decide(&Command::RecordHole(Hole { group: GroupId(1), range: RECENT }));
+    fake.fake_cluster.lock().decide(&ClusterCommand::RecordHole(Hole { group: GroupId(1), range: RECENT }));
     check(&fake, map(), Some("acknowledged samples were lost")).await;
 }
 

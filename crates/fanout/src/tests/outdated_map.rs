@@ -1,6 +1,6 @@
 //! Tests queries of a node whose cluster map is older than that of the ingesters.
 
-use cluster::{Command, Feature, NodeState};
+use cluster::{ClusterCommand, Feature, NodeState};
 use model::PartitionId;
 use tokio::time::Instant;
 
@@ -11,8 +11,9 @@ fn grown() -> (Fake, Arc<ClusterMap>) {
     let mut fake_cluster = FakeCluster::new(1, 5, 0);
     fake_cluster.write(40, 100);
     let before = fake_cluster.map();
-    fake_cluster.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: before.version() });
-    fake_cluster.decide(&Command::MovePartitions { since: TimestampMs(0), owners: vec![(PartitionId(0), GroupId(4))] });
+    fake_cluster.decide(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen: before.version() });
+    fake_cluster
+        .decide(&ClusterCommand::MovePartitions { since: TimestampMs(0), owners: vec![(PartitionId(0), GroupId(4))] });
     (fake(fake_cluster), before)
 }
 
@@ -43,7 +44,7 @@ async fn a_newer_map_with_the_same_groups_is_waited_for_once_and_causes_no_warni
     let fake = plain(|_| {});
     let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());
     let cluster::Replica { node, incarnation } = replica(0, 3);
-    fake.fake_cluster.lock().decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+    fake.fake_cluster.lock().decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
     for waits in [true, false] {
         let began = Instant::now();
         assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1, Vec::<String>::new());
@@ -56,7 +57,7 @@ fn moved_unnoticed() -> Fake {
     let mut fake_cluster = FakeCluster::new(1, 5, 0);
     fake_cluster.write(40, 100);
     let seen = fake_cluster.map().version();
-    fake_cluster.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+    fake_cluster.decide(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
     fake(fake_cluster)
 }
 

@@ -1,14 +1,15 @@
 //! Tests recent queries in a cluster that has taken over a single process.
 
-use cluster::{Command, Feature};
+use cluster::{ClusterCommand, Feature};
 
 use super::*;
 
 /// Whether a recent query warns, a minute after a takeover.
 async fn warns(spoil: impl Fn(&mut fake_cluster::StoreState)) -> bool {
     let fake = plain(|fake_cluster| {
-        fake_cluster.decide(&Command::EnableFeature { feature: Feature::Takeover, seen: fake_cluster.map().version() });
-        fake_cluster.decide(&Command::RecordTakeover(TimestampMs(NOW - 60_000)));
+        fake_cluster
+            .decide(&ClusterCommand::EnableFeature { feature: Feature::Takeover, seen: fake_cluster.map().version() });
+        fake_cluster.decide(&ClusterCommand::RecordTakeover(TimestampMs(NOW - 60_000)));
         fake_cluster.stores.values_mut().for_each(spoil);
     });
     let (cluster, _, _sender) = cluster(&fake, fake.fake_cluster.lock().map());

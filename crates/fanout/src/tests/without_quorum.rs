@@ -1,6 +1,6 @@
 //! Queries while group 0 has no quorum.
 
-use cluster::{Command, Failover, Feature, NodeState};
+use cluster::{ClusterCommand, FailoverRecord, Feature, NodeState};
 use storage::Missing;
 use tokio::time::Instant;
 
@@ -18,7 +18,7 @@ fn with_dead(dead: usize) -> FakeCluster {
     for number in 0..dead {
         fault(&mut fake_cluster, number, Fault::NeverAnswers);
         let cluster::Replica { node, incarnation } = replica(0, number);
-        fake_cluster.decide(&Command::SetNodeState { node, incarnation, state: NodeState::Down });
+        fake_cluster.decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
     }
     fake_cluster
 }
@@ -57,10 +57,11 @@ async fn rules_accept_a_missing_quorum_only_after_a_failover_and_from_the_surviv
         let mut fake_cluster = with_dead(dead);
         if let Some(survivor) = survivor.map(|number| replica(0, number)) {
             let seen = fake_cluster.map().version();
-            fake_cluster.decide(&Command::EnableFeature { feature: Feature::GroupFailover, seen });
+            fake_cluster.decide(&ClusterCommand::EnableFeature { feature: Feature::GroupFailover, seen });
             let substitutes = vec![GroupId(1)];
-            let failover = Failover { group: GroupId(0), survivor, substitutes, since: TimestampMs(NOW), until: None };
-            fake_cluster.decide(&Command::FailOver(failover));
+            let failover =
+                FailoverRecord { group: GroupId(0), survivor, substitutes, since: TimestampMs(NOW), until: None };
+            fake_cluster.decide(&ClusterCommand::FailOver(failover));
         }
         let map = fake_cluster.map();
         let (cluster, _, _sender) = cluster(&fake(fake_cluster), map);

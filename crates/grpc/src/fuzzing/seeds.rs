@@ -34,7 +34,7 @@ fn replica(name: &str, incarnation: u64) -> Replica {
 
 /// A group of one replica that was replaced once.
 fn entry() -> Entry {
-    let mut state = cluster::State::default();
+    let mut state = cluster::ReplicatedState::default();
     for incarnation in 1..=2 {
         let node = SingleNode {
             cluster: ClusterId(1),

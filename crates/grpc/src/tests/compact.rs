@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use batch::{Batch, BatchBuilder, BatchHeader, SeriesIndex, ShortIdBytes};
-use cluster::{Command, Feature, Role};
+use cluster::{ClusterCommand, Feature, Role};
 use model::{PartitionId, SeriesId, TenantId};
 use role_api::{FetchRequest, Members};
 
@@ -44,7 +44,7 @@ async fn bytes_per_sample(known: impl Iterator<Item = SeriesId>) -> Vec<Vec<u64>
     ["a", "b", "c"].into_iter().for_each(|name| cluster.join(name, Role::Ingester, &node.address));
     let entry = Arc::new(cluster.map().groups()[0].clone());
     let (connections, map) = connections(cluster.map(), Limits::default());
-    cluster.apply(&Command::EnableFeature { feature: Feature::CompactFormats, seen: cluster.map().version() });
+    cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::CompactFormats, seen: cluster.map().version() });
     let member = connections.member(&replica("a", 1)).unwrap();
     let mut counted = 0;
     let mut count = || {

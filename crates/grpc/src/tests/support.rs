@@ -8,8 +8,8 @@ use std::time::Duration;
 use batch::{Batch, BatchBuilder, BatchHeader, SeriesIndex};
 use bytes::Bytes;
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, GenerationNumber, Incarnation, NodeId, NodeState, Outcome, Replica, Role,
-    Roles, State, Zone, next_growth,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, GenerationNumber, Incarnation, NodeId,
+    NodeState, Replica, ReplicatedState, Role, Roles, Zone, next_growth,
 };
 use futures::StreamExt;
 use futures::stream::BoxStream;
@@ -48,12 +48,12 @@ pub(super) fn replica(name: &str, incarnation: u64) -> Replica {
 
 /// A cluster with these nodes, given as `name role address`. Ingesters form groups of three.
 #[derive(Default)]
-pub(super) struct TestCluster(State);
+pub(super) struct TestCluster(ReplicatedState);
 
 impl TestCluster {
     pub(super) fn new() -> TestCluster {
         let mut cluster = TestCluster::default();
-        let birth = Command::CreateCluster {
+        let birth = ClusterCommand::CreateCluster {
             cluster: ClusterId(1),
             partition_count: 4,
             replication_factor: 3,
@@ -63,13 +63,13 @@ impl TestCluster {
         cluster
     }
 
-    pub(super) fn apply(&mut self, command: &Command) {
+    pub(super) fn apply(&mut self, command: &ClusterCommand) {
         let outcome = self.0.apply(self.0.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub(super) fn join(&mut self, name: &str, role: Role, address: &str) {
-        self.apply(&Command::Join {
+        self.apply(&ClusterCommand::Join {
             node: NodeId::new(name).unwrap(),
             roles: Roles::one(role),
             zone: Zone::new(name).unwrap(),
@@ -82,7 +82,11 @@ impl TestCluster {
     }
 
     pub(super) fn set(&mut self, name: &str, state: NodeState) {
-        self.apply(&Command::SetNodeState { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1), state });
+        self.apply(&ClusterCommand::SetNodeState {
+            node: NodeId::new(name).unwrap(),
+            incarnation: Incarnation(1),
+            state,
+        });
     }
 
     pub(super) fn map(&self) -> Arc<ClusterMap> {

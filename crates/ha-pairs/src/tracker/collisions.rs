@@ -8,7 +8,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-use cluster::{Pair, PairKey, PairName};
+use cluster::{HaPair, PairKey, PairName};
 use model::{DurationMs, TenantId, TimestampMs};
 
 use super::Tracker;
@@ -130,7 +130,7 @@ impl SeenPair {
     }
 
     /// Starts or ends the time in which samples are held instead of a 503.
-    pub(super) fn update_hold(&mut self, pair: &Pair, now: TimestampMs) {
+    pub(super) fn update_hold(&mut self, pair: &HaPair, now: TimestampMs) {
         let is_needed = self.collision.is_some() && (pair.paused.is_some() || self.has_standby_ahead(pair));
         if let Some(collision) = &mut self.collision {
             collision.holds_since = is_needed.then(|| collision.holds_since.unwrap_or(now));

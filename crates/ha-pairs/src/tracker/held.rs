@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use cluster::{Pair, PairKey, PairName};
+use cluster::{HaPair, PairKey, PairName};
 use model::{DurationMs, TimestampMs};
 
 use super::seen::SeenPair;
@@ -39,7 +39,13 @@ pub(super) enum Content {
 
 impl Part {
     /// Decides whether the part is due. Returns false if it is not needed any more.
-    pub(super) fn review(&mut self, pair: &Pair, seen: &mut SeenPair, arrived: TimestampMs, now: TimestampMs) -> bool {
+    pub(super) fn review(
+        &mut self,
+        pair: &HaPair,
+        seen: &mut SeenPair,
+        arrived: TimestampMs,
+        now: TimestampMs,
+    ) -> bool {
         let owner_progress = seen.progress_of(&pair.owner);
         match self.content {
             Content::Standby { times, .. } => {

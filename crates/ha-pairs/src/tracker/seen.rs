@@ -1,6 +1,6 @@
 //! What a distributor has seen of the replicas of one pair.
 
-use cluster::{Pair, PairName};
+use cluster::{HaPair, PairName};
 use model::{DurationMs, TimestampMs};
 
 use super::collisions::Collision;
@@ -103,7 +103,7 @@ impl SeenPair {
     pub(super) fn observe(
         &mut self,
         sender: &Sender,
-        pair: Option<&Pair>,
+        pair: Option<&HaPair>,
         shared: Option<&SharedWait>,
         companion_progress: Option<TimestampMs>,
         now: TimestampMs,
@@ -137,13 +137,19 @@ impl SeenPair {
         oldest - progress <= self.timeout && !(self.gap.is_some() && is_holding)
     }
 
-    pub(super) fn has_standby_ahead(&self, pair: &Pair) -> bool {
+    pub(super) fn has_standby_ahead(&self, pair: &HaPair) -> bool {
         let limit = self.progress_of(&pair.owner) + self.timeout;
         self.replicas.iter().any(|replica| replica.progress > limit)
     }
 
     /// Decides whether a request of the owner waits after a gap, and records that gap.
-    fn owner_waits(&mut self, pair: &Pair, oldest: TimestampMs, shared: Option<&SharedWait>, now: TimestampMs) -> bool {
+    fn owner_waits(
+        &mut self,
+        pair: &HaPair,
+        oldest: TimestampMs,
+        shared: Option<&SharedWait>,
+        now: TimestampMs,
+    ) -> bool {
         if !self.is_after_gap(pair, oldest) || shared.is_some_and(|shared| self.skips_wait(pair, shared, now)) {
             return false;
         }
@@ -157,7 +163,7 @@ impl SeenPair {
 
     /// Whether the owner skips its wait because the gap shows only after the shared deadline. A round trip to the
     /// leader would cost a retry for each pair.
-    fn skips_wait(&self, pair: &Pair, shared: &SharedWait, now: TimestampMs) -> bool {
+    fn skips_wait(&self, pair: &HaPair, shared: &SharedWait, now: TimestampMs) -> bool {
         let is_over = (now - shared.began).0 >= self.timeout.0 + GAP_WAIT.0;
         let progress = self.progress_of(&pair.owner);
         let has_backlog = self.replicas.iter().any(|replica| replica.waiting(progress, now).is_some());
@@ -165,16 +171,16 @@ impl SeenPair {
     }
 
     /// Whether the standby may have samples between the owner's progress and `at`. Unknown progress counts as a gap.
-    fn is_after_gap(&self, pair: &Pair, at: TimestampMs) -> bool {
+    fn is_after_gap(&self, pair: &HaPair, at: TimestampMs) -> bool {
         pair.has_standby_in_sync() && at - self.progress_of(&pair.owner) > self.timeout
     }
 
     /// The oldest sample of the owner that waits after a gap.
-    pub(super) fn gap_until(&self, pair: &Pair) -> Option<TimestampMs> {
+    pub(super) fn gap_until(&self, pair: &HaPair) -> Option<TimestampMs> {
         self.gap.map(|gap| gap.until).filter(|until| self.is_after_gap(pair, *until))
     }
 
-    pub(super) fn on_reply(&mut self, pair: &Pair, owner: PairName, progress: TimestampMs) {
+    pub(super) fn on_reply(&mut self, pair: &HaPair, owner: PairName, progress: TimestampMs) {
         let progress = progress.max(self.progress_of(&owner));
         self.owner_progress = Some((owner, progress));
         let open = self.gap.filter(|gap| self.is_after_gap(pair, gap.until));

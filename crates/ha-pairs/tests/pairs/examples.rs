@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use cluster::{Command, PairChange, PairKey, PairStep, State};
+use cluster::{ClusterCommand, PairChange, PairKey, PairStep, ReplicatedState};
 use ha_pairs::{Election, Tracker, Wait};
 use limits::{Budget, Purpose};
 use model::{Histogram, Labels, SampleValue, TenantId, TimestampMs, stale_nan};
@@ -12,7 +12,7 @@ use crate::support::{
 };
 
 struct World {
-    state: State,
+    state: ReplicatedState,
     election: Election,
     tracker: Tracker<Request>,
     now: i64,
@@ -435,7 +435,7 @@ fn pairs_beyond_their_limits_are_rejected_and_others_are_stored() {
             key: PairKey { tenant: TenantId::anonymous(), cluster: name(&n.to_string()) },
             step: PairStep::Add { owner: name("a"), at: TimestampMs(0) },
         };
-        apply(&mut world.state, &Command::ChangePairs((first..first + 100).map(add).collect()));
+        apply(&mut world.state, &ClusterCommand::ChangePairs((first..first + 100).map(add).collect()));
     }
     world.tracker.follow(world.state.map());
     let named = |cluster: &str| labelled(&[("cluster", cluster), ("__replica__", "a")], 100);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster::State;
+use cluster::ReplicatedState;
 use ha_pairs::{DiscardedSites, Election, SITES_MAX, Tracker};
 use limits::Budget;
 use model::{Labels, TimestampMs};
@@ -14,7 +14,7 @@ const OLD_RECIPE: &[&str] = &["prometheus"];
 const RECIPE: &[&str] = &["cluster", "prometheus"];
 
 pub(crate) struct Fleet {
-    pub(crate) state: State,
+    pub(crate) state: ReplicatedState,
     election: Election,
     pub(crate) trackers: [Tracker<Request>; 2],
     /// The `cluster_label` of each distributor.

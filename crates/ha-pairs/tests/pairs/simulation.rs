@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::time::Duration;
 
-use cluster::{ClusterMap, State};
+use cluster::{ClusterMap, ReplicatedState};
 use ha_pairs::{Election, OwnerProgress, PairReport, Plan, Tracker};
 use harness::Random;
 use limits::{Budget, Purpose};
@@ -79,7 +79,7 @@ enum Message {
 struct World {
     random: Random,
     now: i64,
-    state: State,
+    state: ReplicatedState,
     election: Election,
     trackers: Vec<Tracker<Request>>,
     replicas: [Replica; 2],
@@ -240,7 +240,7 @@ fn simulate(fault: Fault, seed: u64) {
     let mut random = Random::new(seed);
     let state = cluster_of(DISTRIBUTORS);
     let held_bytes_max = random.pick(&[4, 1000]) * REQUEST_BYTES;
-    let start_trackers = |state: &State| {
+    let start_trackers = |state: &ReplicatedState| {
         let mut trackers: Vec<_> =
             (0..DISTRIBUTORS).map(|_| Tracker::new(Budget::new(Purpose::HeldWrites, held_bytes_max))).collect();
         trackers.iter_mut().for_each(|tracker| drop(tracker.follow(state.map())));

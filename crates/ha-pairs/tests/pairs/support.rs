@@ -1,6 +1,6 @@
 use cluster::{
-    Address, ClusterId, Command, Feature, Incarnation, NodeId, Outcome, Pair, PairKey, PairName, Role, Roles, State,
-    Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Feature, HaPair, Incarnation, NodeId, PairKey, PairName,
+    ReplicatedState, Role, Roles, Zone,
 };
 use ha_pairs::{FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
 use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -137,25 +137,29 @@ pub(crate) fn node(number: usize) -> NodeId {
     NodeId::new(&format!("d{number}")).expect("a name")
 }
 
-pub(crate) fn apply(state: &mut State, command: &Command) {
+pub(crate) fn apply(state: &mut ReplicatedState, command: &ClusterCommand) {
     let outcome = state.apply(state.applied() + 1, command);
-    assert!(!matches!(outcome, Outcome::Refused(_)), "{command}: {outcome:?}");
+    assert!(!matches!(outcome, ClusterCommandOutcome::Refused(_)), "{command}: {outcome:?}");
 }
 
 /// A cluster with pairs and so many distributors.
-pub(crate) fn cluster_of(distributors: usize) -> State {
-    let mut state = State::default();
+pub(crate) fn cluster_of(distributors: usize) -> ReplicatedState {
+    let mut state = ReplicatedState::default();
     let cluster = ClusterId(1);
-    let create = Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 };
+    let create =
+        ClusterCommand::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 };
     apply(&mut state, &create);
     for number in 0..distributors {
         let zone = Zone::new("z").expect("a zone");
         let address = Address::new("h:1").expect("an address");
         let roles = Roles::one([Role::Distributor, Role::Querier][number % 2]);
-        apply(&mut state, &Command::Join { node: node(number), roles, zone, address, incarnation: Incarnation(1) });
+        apply(
+            &mut state,
+            &ClusterCommand::Join { node: node(number), roles, zone, address, incarnation: Incarnation(1) },
+        );
     }
     let seen = state.map().version();
-    apply(&mut state, &Command::EnableFeature { feature: Feature::HaPairs, seen });
+    apply(&mut state, &ClusterCommand::EnableFeature { feature: Feature::HaPairs, seen });
     state
 }
 
@@ -163,6 +167,6 @@ pub(crate) fn name(text: &str) -> PairName {
     PairName::new(text).expect("a name")
 }
 
-pub(crate) fn pair(state: &State) -> Option<&Pair> {
+pub(crate) fn pair(state: &ReplicatedState) -> Option<&HaPair> {
     state.map().pairs().get(&PairKey { tenant: TenantId::anonymous(), cluster: name("c") })
 }

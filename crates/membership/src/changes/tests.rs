@@ -1,21 +1,22 @@
 //! Log output of a cluster that is created, loses a member and gets it back.
 
 use cluster::{
-    Address, ClusterId, Command, Incarnation, NodeId, NodeState, Outcome, Role, Roles, State, Zone, next_growth,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Incarnation, NodeId, NodeState, ReplicatedState, Role,
+    Roles, Zone, next_growth,
 };
 
 use super::*;
 
 #[derive(Default)]
 struct Cluster {
-    state: State,
+    state: ReplicatedState,
     last_logged: LastLogged,
 }
 
 impl Cluster {
     fn create(&mut self) {
         let cluster = ClusterId(1);
-        self.apply(&Command::CreateCluster {
+        self.apply(&ClusterCommand::CreateCluster {
             cluster,
             partition_count: 4,
             replication_factor: 2,
@@ -23,13 +24,13 @@ impl Cluster {
         });
     }
 
-    fn apply(&mut self, command: &Command) {
+    fn apply(&mut self, command: &ClusterCommand) {
         let outcome = self.state.apply(self.state.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     fn join(&mut self, name: &str) {
-        self.apply(&Command::Join {
+        self.apply(&ClusterCommand::Join {
             node: NodeId::new(name).unwrap(),
             roles: Roles::one(Role::Ingester),
             zone: Zone::new(&format!("z{name}")).unwrap(),
@@ -42,7 +43,11 @@ impl Cluster {
     }
 
     fn set(&mut self, name: &str, state: NodeState) {
-        self.apply(&Command::SetNodeState { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1), state });
+        self.apply(&ClusterCommand::SetNodeState {
+            node: NodeId::new(name).unwrap(),
+            incarnation: Incarnation(1),
+            state,
+        });
     }
 
     fn check(&mut self, expected: &[&str]) {

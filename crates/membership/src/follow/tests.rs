@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use cluster::{Command, MapVersion, Outcome};
+use cluster::{ClusterCommand, ClusterCommandOutcome, MapVersion};
 use server::{Limits, Server};
 use tokio::sync::watch;
 use tonic::service::Routes;
@@ -135,13 +135,13 @@ async fn a_follower_returns_to_the_rulers_before_it_has_asked_all_peers_with_old
     old.held.adopt(map(3), Duration::from_secs(1000)).unwrap();
     let last = Peer::start("c", Arc::default()).await;
     last.held.adopt(map(9), Duration::ZERO).unwrap();
-    let mut state = cluster::State::default();
+    let mut state = cluster::ReplicatedState::default();
     let cluster = cluster::ClusterId(1);
     state.apply(
         1,
-        &Command::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 },
+        &ClusterCommand::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 },
     );
-    let join = Command::Join {
+    let join = ClusterCommand::Join {
         node: NodeId::new("old").unwrap(),
         roles: cluster::Roles::one(Role::Ingester),
         zone: cluster::Zone::new("z").unwrap(),
@@ -198,14 +198,14 @@ async fn maps_of_another_cluster_are_neither_served_nor_accepted() {
     assert_eq!(error.to_string(), "this is cluster \"other\", not \"c\"");
     // A map of another cluster with the same name.
     follow_task.held.adopt(map_with_group(), Duration::ZERO).unwrap();
-    let mut state = cluster::State::default();
-    let create = Command::CreateCluster {
+    let mut state = cluster::ReplicatedState::default();
+    let create = ClusterCommand::CreateCluster {
         cluster: cluster::ClusterId(9),
         partition_count: 4,
         replication_factor: 1,
         bootstrap_ingesters: 1,
     };
-    assert!(matches!(state.apply(8, &create), Outcome::Changed(_)));
+    assert!(matches!(state.apply(8, &create), ClusterCommandOutcome::Changed(_)));
     let frame = Some(proto::seal(state.map().encode().into()));
     let refused = follow_task.apply_update(MapUpdate { map: frame, version: 8, age_ms: 0 }).await;
     assert!(matches!(refused, Err(WatchError::Adopt(_))), "{refused:?}");

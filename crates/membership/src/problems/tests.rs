@@ -1,6 +1,9 @@
 //! What nodes list while their cluster fails.
 
-use cluster::{Address, ClusterId, Command, Incarnation, NodeState, Outcome, Promise, Role, Roles, Zone, next_growth};
+use cluster::{
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Incarnation, NodeState, Promise, Role, Roles, Zone,
+    next_growth,
+};
 
 use super::*;
 
@@ -10,14 +13,14 @@ fn id(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
 }
 
-struct Cluster(cluster::State);
+struct Cluster(cluster::ReplicatedState);
 
 impl Cluster {
     /// A cluster with these nodes, each in its own zone. One that is not named after a role has all.
     fn of(names: &str) -> Cluster {
-        let mut this = Cluster(cluster::State::default());
+        let mut this = Cluster(cluster::ReplicatedState::default());
         let cluster = ClusterId(1);
-        this.apply(&Command::CreateCluster {
+        this.apply(&ClusterCommand::CreateCluster {
             cluster,
             partition_count: 4,
             replication_factor: 3,
@@ -27,7 +30,7 @@ impl Cluster {
             let roles = Role::from_name(name.trim_end_matches(char::is_numeric)).map_or(Roles::ALL, Roles::one);
             let zone = Zone::new(name).unwrap();
             let address = Address::new(&format!("{name}:1")).unwrap();
-            this.apply(&Command::Join { node: id(name), roles, zone, address, incarnation: Incarnation(1) });
+            this.apply(&ClusterCommand::Join { node: id(name), roles, zone, address, incarnation: Incarnation(1) });
             while let Some(command) = next_growth(this.0.map()) {
                 this.apply(&command);
             }
@@ -39,13 +42,13 @@ impl Cluster {
         Cluster::of("ingester1 ingester2 ingester3 ruler1 ruler2 querier1 querier2 scraper1 store1 compactor1")
     }
 
-    fn apply(&mut self, command: &Command) {
+    fn apply(&mut self, command: &ClusterCommand) {
         let outcome = self.0.apply(self.0.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     fn with(mut self, name: &str, state: NodeState) -> Cluster {
-        self.apply(&Command::SetNodeState { node: id(name), incarnation: Incarnation(1), state });
+        self.apply(&ClusterCommand::SetNodeState { node: id(name), incarnation: Incarnation(1), state });
         self
     }
 

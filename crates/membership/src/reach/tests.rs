@@ -1,6 +1,6 @@
 //! What a node concludes from its probes.
 
-use cluster::{Address, ClusterId, Command, Incarnation, Roles, Zone, next_growth};
+use cluster::{Address, ClusterCommand, ClusterId, Incarnation, Roles, Zone, next_growth};
 use proto::Contact;
 use server::{Limits, Server};
 
@@ -23,22 +23,26 @@ fn role(name: &str) -> Role {
 
 /// A map of these nodes, in which a fourth ingester is a spare.
 fn map(nodes: &str, down: &str) -> watch::Receiver<Arc<ClusterMap>> {
-    let mut state = cluster::State::default();
-    let apply = |state: &mut cluster::State, command| drop(state.apply(state.applied() + 1, &command));
+    let mut state = cluster::ReplicatedState::default();
+    let apply = |state: &mut cluster::ReplicatedState, command| drop(state.apply(state.applied() + 1, &command));
     let cluster = ClusterId(1);
-    let create = Command::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 };
+    let create =
+        ClusterCommand::CreateCluster { cluster, partition_count: 4, replication_factor: 3, bootstrap_ingesters: 3 };
     apply(&mut state, create);
     let incarnation = Incarnation(1);
     for name in nodes.split(' ') {
         let zone = Zone::new(name).unwrap();
         let address = Address::new("h:1").unwrap();
-        apply(&mut state, Command::Join { node: id(name), roles: Roles::one(role(name)), zone, address, incarnation });
+        apply(
+            &mut state,
+            ClusterCommand::Join { node: id(name), roles: Roles::one(role(name)), zone, address, incarnation },
+        );
         while let Some(command) = next_growth(state.map()) {
             apply(&mut state, command);
         }
     }
     for name in down.split_whitespace() {
-        apply(&mut state, Command::SetNodeState { node: id(name), incarnation, state: NodeState::Down });
+        apply(&mut state, ClusterCommand::SetNodeState { node: id(name), incarnation, state: NodeState::Down });
     }
     watch::channel(Arc::new(state.map().clone())).1
 }

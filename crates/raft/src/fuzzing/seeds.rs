@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use cluster::{ClusterId, Command};
+use cluster::{ClusterCommand, ClusterId};
 
 use crate::codec;
 use crate::types::{
@@ -21,7 +21,7 @@ pub(super) fn membership() -> Membership {
 }
 
 pub(super) fn entries() -> Vec<Entry> {
-    let create_cluster = Command::CreateCluster {
+    let create_cluster = ClusterCommand::CreateCluster {
         cluster: ClusterId(1),
         partition_count: 16,
         replication_factor: 3,
@@ -42,7 +42,7 @@ pub fn records() -> Vec<Vec<u8>> {
     seeds.push(codec::encode_vote(&Vote::new(3, 7)));
     seeds.push(codec::encode_log_id(None));
     seeds.push(codec::encode_log_id(Some(&log_id(1))));
-    seeds.push(codec::encode_snapshot(&meta(), &cluster::State::default().encode()));
+    seeds.push(codec::encode_snapshot(&meta(), &cluster::ReplicatedState::default().encode()));
     seeds
 }
 
@@ -55,7 +55,7 @@ pub fn messages() -> Vec<Vec<u8>> {
         leader_commit: Some(log_id(4)),
     };
     let vote = VoteRequest::new(Vote::new(3, 7), Some(log_id(1)));
-    let state = cluster::State::default().encode();
+    let state = cluster::ReplicatedState::default().encode();
     let put = |e: &mut cluster::codec::Encoder| codec::put_snapshot_request(e, &Vote::new(3, 7), &meta(), &state);
     let mut seeds: Vec<Vec<u8>> = vec![
         codec::encode_request(1, |e| codec::put_append_request(e, &request)).into(),

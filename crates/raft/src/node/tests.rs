@@ -150,12 +150,17 @@ fn options(dir: &TempDir, name: &str) -> Options {
     Options { dir: dir.path().join("raft"), name: NodeId::new(name).unwrap(), address }
 }
 
-fn create_cluster() -> Command {
-    Command::CreateCluster { cluster: ClusterId(5), partition_count: 16, replication_factor: 1, bootstrap_ingesters: 1 }
+fn create_cluster() -> ClusterCommand {
+    ClusterCommand::CreateCluster {
+        cluster: ClusterId(5),
+        partition_count: 16,
+        replication_factor: 1,
+        bootstrap_ingesters: 1,
+    }
 }
 
-fn join(name: &str) -> Command {
-    Command::Join {
+fn join(name: &str) -> ClusterCommand {
+    ClusterCommand::Join {
         node: NodeId::new(name).unwrap(),
         roles: Roles::ALL,
         zone: Zone::new("z").unwrap(),
@@ -172,9 +177,9 @@ async fn open_single(dir: &TempDir) -> Node {
     Node::open(options(dir, "one"), Arc::new(NoPeers)).await.unwrap()
 }
 
-async fn propose_change(node: &Node, command: Command) {
+async fn propose_change(node: &Node, command: ClusterCommand) {
     let outcome = node.propose(command).await.unwrap();
-    assert!(matches!(outcome, Outcome::Changed(_)), "{outcome:?}");
+    assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{outcome:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
@@ -205,8 +210,8 @@ async fn a_group_of_one_commits_restarts_and_has_the_same_state() {
         assert!(map.has_changed().unwrap(), "the map changes before the outcome is known");
     }
     let state = NodeState::Up;
-    let set = Command::SetNodeState { node: single.node.clone(), incarnation: Incarnation(1), state };
-    assert!(matches!(node.propose(set).await.unwrap(), Outcome::Refused(_)));
+    let set = ClusterCommand::SetNodeState { node: single.node.clone(), incarnation: Incarnation(1), state };
+    assert!(matches!(node.propose(set).await.unwrap(), ClusterCommandOutcome::Refused(_)));
 
     let before = Arc::clone(&node.map().borrow());
     let metrics = node.metrics();
@@ -287,7 +292,7 @@ async fn many_proposals_at_once_all_have_their_outcome() {
         })
         .collect();
     for proposal in proposals {
-        assert!(matches!(proposal.await.unwrap(), Outcome::Changed(_)));
+        assert!(matches!(proposal.await.unwrap(), ClusterCommandOutcome::Changed(_)));
     }
     assert_eq!(node.map().borrow().nodes().len(), 500);
     node.shutdown().await;

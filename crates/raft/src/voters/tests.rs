@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use cluster::{
-    Address, ClusterId, Command, Feature, Incarnation, NewRuleGroup, NodeId, Outcome, Replica, Roles, RuleGroupCommit,
-    RuleGroupId, RuleGroups, RulerReport, StoredRules, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Feature, Incarnation, NewRuleGroup, NodeId, Replica,
+    Roles, RuleGroupCommit, RuleGroupId, RuleGroups, RulerReport, StoredRules, Zone,
 };
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
@@ -225,12 +225,12 @@ impl Group {
     }
 
     /// Commits a command through the current leader.
-    async fn commit(&self, among: &[&str], command: Command) {
+    async fn commit(&self, among: &[&str], command: ClusterCommand) {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let leader = self.leader(among).await;
             match tokio::time::timeout(Duration::from_secs(5), self.node(&leader).propose(command.clone())).await {
-                Ok(Ok(Outcome::Changed(_) | Outcome::Unchanged)) => return,
+                Ok(Ok(ClusterCommandOutcome::Changed(_) | ClusterCommandOutcome::Unchanged)) => return,
                 other => assert!(Instant::now() < deadline, "{other:?}"),
             }
         }
@@ -278,12 +278,17 @@ impl Group {
     }
 }
 
-fn create_cluster() -> Command {
-    Command::CreateCluster { cluster: ClusterId(5), partition_count: 16, replication_factor: 3, bootstrap_ingesters: 3 }
+fn create_cluster() -> ClusterCommand {
+    ClusterCommand::CreateCluster {
+        cluster: ClusterId(5),
+        partition_count: 16,
+        replication_factor: 3,
+        bootstrap_ingesters: 3,
+    }
 }
 
-fn join(name: &str) -> Command {
-    Command::Join {
+fn join(name: &str) -> ClusterCommand {
+    ClusterCommand::Join {
         node: NodeId::new(name).unwrap(),
         roles: Roles::ALL,
         zone: Zone::new("z").unwrap(),
@@ -416,22 +421,22 @@ async fn a_new_voter_gets_a_snapshot_with_the_most_rule_groups_and_alerts() {
     group.commit(&["a"], join("r")).await;
     for feature in [Feature::Rules, Feature::MoreRules] {
         let seen = leader.map().borrow().version();
-        group.commit(&["a"], Command::EnableFeature { feature, seen }).await;
+        group.commit(&["a"], ClusterCommand::EnableFeature { feature, seen }).await;
     }
     let ruler = Replica { node: NodeId::new("r").unwrap(), incarnation: Incarnation(1) };
     let groups = (0..RuleGroups::GROUPS_MAX as u64).map(RuleGroupId).collect();
     let report = RulerReport { groups, ..RulerReport::default() };
-    group.commit(&["a"], Command::ReportRuleGroups { ruler: ruler.clone(), report }).await;
+    group.commit(&["a"], ClusterCommand::ReportRuleGroups { ruler: ruler.clone(), report }).await;
     let term = leader.rule_groups().borrow().version();
     let alert_bytes = 32 << 10;
     let alerts = (0..RuleGroups::ALERT_BYTES_MAX / alert_bytes).map(|n| {
         let changes = vec![(vec![0], Some(vec![1; alert_bytes - 1]))];
         let commits = vec![RuleGroupCommit { group: RuleGroupId(n as u64), term, evaluated_at: 1, changes }];
-        Command::CommitRuleGroups { ruler: ruler.clone(), sequence: 1, tenant: TenantId::anonymous(), commits }
+        ClusterCommand::CommitRuleGroups { ruler: ruler.clone(), sequence: 1, tenant: TenantId::anonymous(), commits }
     });
     let definitions = (0..StoredRules::GROUPS_MAX).map(|n| {
         let name = format!("{n:<0$}", StoredRules::NAME_BYTES_MAX);
-        Command::SetRuleGroup(NewRuleGroup {
+        ClusterCommand::SetRuleGroup(NewRuleGroup {
             tenant: TenantId::anonymous(),
             namespace: name.clone(),
             name,
@@ -442,7 +447,7 @@ async fn a_new_voter_gets_a_snapshot_with_the_most_rule_groups_and_alerts() {
     let mut outcomes =
         futures::stream::iter(definitions.chain(alerts)).map(|command| leader.propose(command)).buffered(100);
     while let Some(outcome) = outcomes.next().await {
-        assert!(!matches!(outcome.unwrap(), Outcome::Refused(_)));
+        assert!(!matches!(outcome.unwrap(), ClusterCommandOutcome::Refused(_)));
     }
     group.compact("a").await;
 

@@ -21,7 +21,7 @@ impl ControlPlane {
         let own = Arc::clone(&control_plane);
         let propose: Propose = Arc::new(move |command| {
             assert!(command.encode().len() <= COMMAND_BYTES_MAX);
-            let Command::CommitRuleGroups { commits, .. } = command else { panic!("{command}") };
+            let ClusterCommand::CommitRuleGroups { commits, .. } = command else { panic!("{command}") };
             let answer = own.answer.lock().unwrap().clone();
             if answer.is_ok() {
                 own.commands.lock().unwrap().push(commits);
@@ -141,7 +141,7 @@ async fn a_late_evaluation_of_an_earlier_term_does_not_supersede_the_current_ter
 #[tokio::test(start_paused = true)]
 async fn a_tenant_over_its_share_costs_no_commit_of_another() {
     let propose: Propose = Arc::new(|command| {
-        let Command::CommitRuleGroups { tenant, .. } = command else { panic!("{command}") };
+        let ClusterCommand::CommitRuleGroups { tenant, .. } = command else { panic!("{command}") };
         let is_refused = tenant.as_str() == "large";
         async move { if is_refused { Err(ProposeError::Refused("share".to_owned())) } else { Ok(Vec::new()) } }.boxed()
     });

@@ -131,7 +131,7 @@ impl Nodes {
             let zone = Zone::new(&name[..1]).unwrap();
             let address = Address::new("s:1").unwrap();
             let roles = Roles::one(Role::Scraper);
-            self.simulated.apply(&Command::Join { node, roles, zone, address, incarnation });
+            self.simulated.apply(&ClusterCommand::Join { node, roles, zone, address, incarnation });
         }
         let is_frozen = watch::Sender::new(false);
         let is_cut = watch::Sender::new(false);

@@ -5,8 +5,11 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use chunkenc::XorEncoder;
-use cluster::{Address, ClusterId, ClusterMap, Command, GroupId, Incarnation, NodeId, Outcome, Replica, Role, Roles};
-use cluster::{State, Zone};
+use cluster::{
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, GroupId, Incarnation, NodeId, Replica, Role,
+    Roles,
+};
+use cluster::{ReplicatedState, Zone};
 use fanout::{Cluster, Timing};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
@@ -61,7 +64,7 @@ pub(super) struct World {
     pub(super) labels: BTreeMap<SeriesId, Labels>,
     heads: [Head; 2],
     blocks: Vec<Block>,
-    control: State,
+    control: ReplicatedState,
     map: watch::Sender<Arc<ClusterMap>>,
     pub(super) hook: Option<Hook>,
     pub(super) calls: BTreeMap<String, usize>,
@@ -97,7 +100,7 @@ impl World {
             labels: BTreeMap::new(),
             heads: Default::default(),
             blocks: Vec::new(),
-            control: State::default(),
+            control: ReplicatedState::default(),
             map: watch::Sender::new(Arc::default()),
             hook: None,
             calls: BTreeMap::new(),
@@ -109,13 +112,13 @@ impl World {
         };
         let cluster = ClusterId(7);
         let partition_count = PARTITIONS;
-        world.decide(&Command::CreateCluster {
+        world.decide(&ClusterCommand::CreateCluster {
             cluster,
             partition_count,
             replication_factor: 3,
             bootstrap_ingesters: 3,
         });
-        world.decide(&Command::EnableFeature {
+        world.decide(&ClusterCommand::EnableFeature {
             feature: cluster::Feature::Compaction,
             seen: world.control.map().version(),
         });
@@ -124,21 +127,27 @@ impl World {
             for (number, Replica { node, incarnation }) in members.iter().cloned().enumerate() {
                 let zone = Zone::new(&format!("z{number}")).unwrap();
                 let address = Address::new("host:1").unwrap();
-                world.decide(&Command::Join { node, roles: Roles::one(Role::Ingester), zone, address, incarnation });
+                world.decide(&ClusterCommand::Join {
+                    node,
+                    roles: Roles::one(Role::Ingester),
+                    zone,
+                    address,
+                    incarnation,
+                });
             }
-            world.decide(&Command::CreateGroup { group: GroupId(group as u32), members });
+            world.decide(&ClusterCommand::CreateGroup { group: GroupId(group as u32), members });
         }
         let owners = (0..PARTITIONS).map(|partition| (PartitionId(partition), GroupId(partition % 2))).collect();
-        world.decide(&Command::PlacePartitions { owners });
+        world.decide(&ClusterCommand::PlacePartitions { owners });
         for n in 0..SERIES {
             world.add_series(Labels::from_pairs([("__name__", "x"), ("n", n.to_string().as_str())]).unwrap());
         }
         world
     }
 
-    pub(super) fn decide(&mut self, command: &Command) {
+    pub(super) fn decide(&mut self, command: &ClusterCommand) {
         let outcome = self.control.apply(self.control.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command:?}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command:?}: {outcome:?}");
         self.map.send_replace(Arc::new(self.control.map().clone()));
     }
 

@@ -7,19 +7,24 @@ use super::*;
 
 /// A cluster map with deletions of all series, requested at these hours.
 pub(super) fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let partition_count = 1;
     let replication_factor = 1;
     let bootstrap_ingesters = 1;
     let mut index = 1..;
-    let mut apply = |state: &mut State, command| drop(state.apply(index.next().unwrap(), &command));
+    let mut apply = |state: &mut ReplicatedState, command| drop(state.apply(index.next().unwrap(), &command));
     apply(
         &mut state,
-        Command::CreateCluster { cluster: ClusterId(7), partition_count, replication_factor, bootstrap_ingesters },
+        ClusterCommand::CreateCluster {
+            cluster: ClusterId(7),
+            partition_count,
+            replication_factor,
+            bootstrap_ingesters,
+        },
     );
     for feature in [Feature::Compaction, Feature::DatedDeletions] {
         let seen = state.map().version();
-        apply(&mut state, Command::EnableFeature { feature, seen });
+        apply(&mut state, ClusterCommand::EnableFeature { feature, seen });
     }
     for hour in hours {
         let range = TimeRange::new(TimestampMs(0), TimestampMs(8 * HOUR));
@@ -27,7 +32,7 @@ pub(super) fn map_with_requests(hours: &[i64]) -> Arc<ClusterMap> {
         let id = hour.unsigned_abs();
         let tenant = TenantId::anonymous();
         let selector = "m".to_owned();
-        apply(&mut state, Command::DeleteSeries(Deletion { id, tenant, selector, range, requested }));
+        apply(&mut state, ClusterCommand::DeleteSeries(Deletion { id, tenant, selector, range, requested }));
     }
     Arc::new(state.map().clone())
 }

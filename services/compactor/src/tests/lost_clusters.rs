@@ -17,7 +17,7 @@ pub(super) struct Rulers {
     pub(super) groups: Arc<Mutex<Option<Vec<NewRuleGroup>>>>,
     are_new: Arc<std::sync::atomic::AtomicBool>,
     versions: Arc<Mutex<StateVersions>>,
-    commands: Arc<Mutex<Vec<Command>>>,
+    commands: Arc<Mutex<Vec<ClusterCommand>>>,
 }
 
 impl ControlPlane for Rulers {
@@ -32,8 +32,8 @@ impl ControlPlane for Rulers {
         Box::pin(async { Ok(*self.versions.lock()) })
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
-        if let (Command::SetRuleGroup(group), Some(groups)) = (&command, &mut *self.groups.lock()) {
+    fn propose(&self, command: ClusterCommand) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
+        if let (ClusterCommand::SetRuleGroup(group), Some(groups)) = (&command, &mut *self.groups.lock()) {
             groups.push(group.clone());
             self.are_new.store(false, Ordering::SeqCst);
         }
@@ -122,14 +122,14 @@ async fn rule_groups_are_fetched_only_when_their_version_changes() {
 async fn restored_rule_groups_may_exceed_the_share_of_their_tenant() {
     let place = Place::new();
     let (keeper, rulers) = place.keeper(Vec::new());
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let cluster = ClusterId(7);
     state.apply(
         1,
-        &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+        &ClusterCommand::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
     );
     for feature in [Feature::Rules, Feature::Tenants, Feature::MoreRules] {
-        state.apply(state.applied() + 1, &Command::EnableFeature { feature, seen: state.map().version() });
+        state.apply(state.applied() + 1, &ClusterCommand::EnableFeature { feature, seen: state.map().version() });
     }
     place.map.send_replace(Arc::new(state.map().clone()));
     let large = |n: u32| StoredRuleGroup::new(NewRuleGroup { definition: "d".repeat(60_000), ..group(&n.to_string()) });
@@ -163,14 +163,14 @@ async fn an_unchanged_state_stays_fresh_and_is_written_again_only_for_other_clus
 async fn the_state_says_when_compact_formats_are_enabled() {
     let place = Place::new();
     let (mut keeper, _) = place.keeper(Vec::new());
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let cluster = ClusterId(7);
     state.apply(
         1,
-        &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+        &ClusterCommand::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
     );
     for (feature, expected) in [(Feature::Compaction, false), (Feature::CompactFormats, true)] {
-        state.apply(state.applied() + 1, &Command::EnableFeature { feature, seen: state.map().version() });
+        state.apply(state.applied() + 1, &ClusterCommand::EnableFeature { feature, seen: state.map().version() });
         place.map.send_replace(Arc::new(state.map().clone()));
         keeper.run_round().await;
         assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().compact_formats, expected);
@@ -225,7 +225,10 @@ async fn a_lost_cluster_is_named_and_nothing_of_it_changes_until_it_is_adopted()
     place.compact(expiring).await;
     assert!(place.names().await.contains(&old), "its deletions are not in force yet");
     assert_eq!([keeper.run_round().await, keeper.run_round().await], [true, false]);
-    assert_eq!(*rulers.commands.lock(), [Command::DeleteSeries(deletion()), Command::SetRuleGroup(group("b"))]);
+    assert_eq!(
+        *rulers.commands.lock(),
+        [ClusterCommand::DeleteSeries(deletion()), ClusterCommand::SetRuleGroup(group("b"))]
+    );
     assert_eq!(place.problems(&keeper), []);
 
     place.put_lost_state().await;
@@ -246,7 +249,7 @@ async fn in_the_default_bucket_an_earlier_cluster_is_no_problem_and_can_be_adopt
     assert_eq!((keeper.run_round().await, place.problems(&keeper)), (false, vec![]));
     place.adopt(&state).await;
     assert!(keeper.run_round().await);
-    assert_eq!(*rulers.commands.lock(), [Command::DeleteSeries(deletion())]);
+    assert_eq!(*rulers.commands.lock(), [ClusterCommand::DeleteSeries(deletion())]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -266,7 +269,7 @@ async fn a_rewrite_in_the_default_bucket_brings_back_nothing_that_an_earlier_clu
 #[tokio::test(flavor = "multi_thread")]
 async fn the_hours_that_a_lost_cluster_had_not_closed_become_a_hole() {
     let place = Place::new();
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let node = cluster::SingleNode {
         cluster: ClusterId(7),
         partition_count: 1,
@@ -288,7 +291,10 @@ async fn the_hours_that_a_lost_cluster_had_not_closed_become_a_hole() {
     keeper.run_round().await;
     keeper.run_round().await;
     let range = TimeRange::new(TimestampMs(96 * HOUR), TimestampMs(101 * HOUR));
-    assert_eq!(*rulers.commands.lock(), [Command::RecordHole(cluster::Hole { group: cluster::GroupId(0), range })]);
+    assert_eq!(
+        *rulers.commands.lock(),
+        [ClusterCommand::RecordHole(cluster::Hole { group: cluster::GroupId(0), range })]
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -298,7 +304,7 @@ async fn rulers_that_have_lost_their_disks_get_the_rule_groups_of_the_bucket() {
     let (mut keeper, rulers) = place.keeper(Vec::new());
     rulers.are_new.store(true, Ordering::SeqCst);
     keeper.run_round().await;
-    assert_eq!(*rulers.commands.lock(), [Command::SetRuleGroup(group("a"))]);
+    assert_eq!(*rulers.commands.lock(), [ClusterCommand::SetRuleGroup(group("a"))]);
     assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().rule_groups.len(), 1);
 }
 
@@ -356,8 +362,8 @@ async fn a_control_plane_that_was_put_back_takes_the_newer_deletions_and_rule_gr
         *rulers.versions.lock() = StateVersions { map, rules };
         keeper.run_round().await;
         let commands = rulers.commands.lock().clone();
-        assert!(commands.contains(&Command::DeleteSeries(deletion())), "{map} {rules}");
-        assert_eq!(commands.contains(&Command::SetRuleGroup(group("b"))), takes_group, "{map} {rules}");
+        assert!(commands.contains(&ClusterCommand::DeleteSeries(deletion())), "{map} {rules}");
+        assert_eq!(commands.contains(&ClusterCommand::SetRuleGroup(group("b"))), takes_group, "{map} {rules}");
         assert_eq!(place.problems(&keeper).len(), 1, "{map} {rules}");
         assert_eq!(place.bucket().state(CLUSTER).await.unwrap().unwrap().deletions, state.deletions);
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
-use cluster::{ClusterId, Command, Feature, NodeId, State};
+use cluster::{ClusterCommand, ClusterId, Feature, NodeId, ReplicatedState};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use ha_pairs::Election;
@@ -41,13 +41,13 @@ fn reporting_to(has_leader: bool, newest: Arc<AtomicI64>) -> (Arc<Distributor>, 
         &Process::default(),
     );
 
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let cluster = ClusterId(1);
     state.apply(
         1,
-        &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+        &ClusterCommand::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
     );
-    state.apply(2, &Command::EnableFeature { feature: Feature::HaPairs, seen: state.map().version() });
+    state.apply(2, &ClusterCommand::EnableFeature { feature: Feature::HaPairs, seen: state.map().version() });
     let (publish, map) = watch::channel(Arc::new(state.map().clone()));
     let control_plane = Mutex::new((state, Election::default()));
     let leader = move |reports: Vec<ha_pairs::PairReport>| {

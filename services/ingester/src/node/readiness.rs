@@ -163,24 +163,29 @@ fn sync_age(ingester: &Ingester, map: &ClusterMap) -> Option<std::time::Duration
 
 #[cfg(test)]
 mod tests {
-    use cluster::{Address, ClusterId, Command, Incarnation, NodeId, Roles, State, Zone, next_growth};
+    use cluster::{Address, ClusterCommand, ClusterId, Incarnation, NodeId, ReplicatedState, Roles, Zone, next_growth};
 
     use super::*;
 
     #[test]
     fn a_member_that_has_not_opened_its_wal_yet_is_no_spare() {
         let replica = |name| Replica { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1) };
-        let mut state = State::default();
+        let mut state = ReplicatedState::default();
         let cluster = ClusterId(1);
         state.apply(
             1,
-            &Command::CreateCluster { cluster, partition_count: 4, replication_factor: 1, bootstrap_ingesters: 1 },
+            &ClusterCommand::CreateCluster {
+                cluster,
+                partition_count: 4,
+                replication_factor: 1,
+                bootstrap_ingesters: 1,
+            },
         );
         let Replica { node, incarnation } = replica("a");
         let zone = Zone::new("a").unwrap();
         state.apply(
             2,
-            &Command::Join { node, roles: Roles::ALL, zone, address: Address::new("a:1").unwrap(), incarnation },
+            &ClusterCommand::Join { node, roles: Roles::ALL, zone, address: Address::new("a:1").unwrap(), incarnation },
         );
         while let Some(command) = next_growth(state.map()) {
             state.apply(state.applied() + 1, &command);

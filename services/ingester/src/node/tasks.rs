@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bucket::Blocks;
-use cluster::{ClusterId, Command, Feature, Hole, Homes, has_lost_all_disks};
+use cluster::{ClusterCommand, ClusterId, Feature, Hole, Homes, has_lost_all_disks};
 use deletions::Deletions;
 use model::TimeRange;
 use process::{stopped, task};
@@ -73,14 +73,14 @@ impl MemberTasks {
         let report = self.context.config.report.clone();
         let group = self.ingester.entry().id();
         let replica = self.context.config.replica.clone();
-        Arc::new(move |seen| report(Command::ReportFilled { group, seen, replica: replica.clone() }))
+        Arc::new(move |seen| report(ClusterCommand::ReportFilled { group, seen, replica: replica.clone() }))
     }
 
     /// Records a loss in the cluster map.
     fn record_loss(&self) -> RecordLoss {
         let report = self.context.config.report.clone();
         let group = self.ingester.entry().id();
-        Arc::new(move |range| report(Command::RecordHole(Hole { group, range })))
+        Arc::new(move |range| report(ClusterCommand::RecordHole(Hole { group, range })))
     }
 
     /// Closes ranges into the bucket, once it is reachable.

@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bucket::{Blocks, Bucket};
 use cluster::{
-    Address, ClosedRanges, ClusterId, ClusterMap, Command, Feature, Group, GroupDrain, GroupId, Outcome,
-    Replica as ReplicaId, Role, Roles, State, Zone, next_forgotten, next_growth, next_move,
+    Address, ClosedRanges, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, Group, GroupDrain,
+    GroupId, Replica as ReplicaId, ReplicatedState, Role, Roles, Zone, next_forgotten, next_growth, next_move,
 };
 use disk::SimDisk;
 use futures::{Stream, StreamExt};
@@ -60,7 +60,7 @@ struct Node {
 
 struct Growing {
     random: Random,
-    control: State,
+    control: ReplicatedState,
     now: Arc<AtomicI64>,
     network: Arc<Network>,
     nodes: BTreeMap<ReplicaId, Node>,
@@ -81,7 +81,7 @@ impl Growing {
         *network.random.lock() = Some(Random::new(seed + 1000));
         let mut growing = Growing {
             random: Random::new(seed),
-            control: State::default(),
+            control: ReplicatedState::default(),
             now: Arc::new(AtomicI64::new(NOW)),
             network,
             nodes: BTreeMap::new(),
@@ -96,8 +96,14 @@ impl Growing {
         let partition_count = 16;
         let replication_factor = 3;
         let bootstrap_ingesters = 3;
-        growing.decide(&Command::CreateCluster { cluster, partition_count, replication_factor, bootstrap_ingesters });
-        growing.decide(&Command::EnableFeature { feature: Feature::PartitionMoves, seen: growing.map().version() });
+        growing.decide(&ClusterCommand::CreateCluster {
+            cluster,
+            partition_count,
+            replication_factor,
+            bootstrap_ingesters,
+        });
+        growing
+            .decide(&ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen: growing.map().version() });
         growing.add_ingesters(0);
         for number in 0..3 {
             let (sender, map) = watch::channel(growing.map());
@@ -114,9 +120,9 @@ impl Growing {
         TimestampMs(self.now.load(Ordering::SeqCst))
     }
 
-    fn decide(&mut self, command: &Command) {
+    fn decide(&mut self, command: &ClusterCommand) {
         let outcome = self.control.apply(self.control.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     /// Three ingesters join, form a group, and start.
@@ -125,7 +131,13 @@ impl Growing {
             let ReplicaId { node, incarnation } = id(n);
             let roles = Roles::one(Role::Ingester);
             let zone = Zone::new(&format!("z{}", n % 3)).unwrap();
-            self.decide(&Command::Join { node, roles, zone, address: Address::new("host:1").unwrap(), incarnation });
+            self.decide(&ClusterCommand::Join {
+                node,
+                roles,
+                zone,
+                address: Address::new("host:1").unwrap(),
+                incarnation,
+            });
         }
         while let Some(command) = next_growth(&self.map()) {
             self.decide(&command);
@@ -291,7 +303,7 @@ async fn grow_and_drain(seed: u64) {
     for round in 0.. {
         match round {
             3 => growing.add_ingesters(3),
-            DRAINED_FROM => growing.decide(&Command::DrainGroup { group: GroupId(0), drains: true }),
+            DRAINED_FROM => growing.decide(&ClusterCommand::DrainGroup { group: GroupId(0), drains: true }),
             // The last ranges of the group are due meanwhile, and cannot be closed.
             _ => growing.bucket.down.store((28..50).contains(&round), Ordering::SeqCst),
         }

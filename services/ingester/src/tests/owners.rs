@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use cluster::{Command, Feature, GroupId, Outcome, Role, Roles, State, Zone};
+use cluster::{ClusterCommand, ClusterCommandOutcome, Feature, GroupId, ReplicatedState, Role, Roles, Zone};
 use model::{DurationMs, PartitionId, TimestampMs};
 use replication::range::{SLACK, end_of, range_of};
 use replication::replica::{NotNow, PushReply};
@@ -14,33 +14,33 @@ const SINCE: i64 = NOW + 60_000;
 
 /// Group 0 owns everything until `SINCE`, and then group 1 so many partitions, first that of series 1.
 pub(super) fn moved(count: u32) -> std::sync::Arc<cluster::ClusterMap> {
-    let mut state = State::default();
-    let mut decide = |command: Command| {
+    let mut state = ReplicatedState::default();
+    let mut decide = |command: ClusterCommand| {
         let outcome = state.apply(state.applied() + 1, &command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
         state.map().clone()
     };
     let cluster = cluster::ClusterId(7);
     let partition_count = 16;
-    decide(Command::CreateCluster { cluster, partition_count, replication_factor: 3, bootstrap_ingesters: 3 });
+    decide(ClusterCommand::CreateCluster { cluster, partition_count, replication_factor: 3, bootstrap_ingesters: 3 });
     for n in 0..6 {
         let cluster::Replica { node, incarnation } = id(n);
         let zone = Zone::new(&format!("z{}", n % 3)).unwrap();
         let roles = Roles::one(Role::Ingester);
         let address = cluster::Address::new("host:1").unwrap();
-        decide(Command::Join { node, roles, zone, address, incarnation });
+        decide(ClusterCommand::Join { node, roles, zone, address, incarnation });
     }
     for group in 0..2 {
         let first = group as usize * 3;
-        decide(Command::CreateGroup { group: GroupId(group), members: (first..first + 3).map(id).collect() });
+        decide(ClusterCommand::CreateGroup { group: GroupId(group), members: (first..first + 3).map(id).collect() });
     }
     let owners = (0..partition_count).map(|p| (PartitionId(p), GroupId(0))).collect();
-    let seen = decide(Command::PlacePartitions { owners }).version();
-    decide(Command::EnableFeature { feature: Feature::PartitionMoves, seen });
+    let seen = decide(ClusterCommand::PlacePartitions { owners }).version();
+    decide(ClusterCommand::EnableFeature { feature: Feature::PartitionMoves, seen });
     let first = series(1).partition(partition_count).0;
     let moved: BTreeSet<u32> = (first..first + count).map(|p| p % partition_count).collect();
     let owners = moved.into_iter().map(|partition| (PartitionId(partition), GroupId(1))).collect();
-    std::sync::Arc::new(decide(Command::MovePartitions { since: TimestampMs(SINCE), owners }))
+    std::sync::Arc::new(decide(ClusterCommand::MovePartitions { since: TimestampMs(SINCE), owners }))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,8 +8,8 @@ use std::time::Duration;
 use batch::{Batch, BatchBuilder, BatchHeader};
 use chunkenc::XorDecoder;
 use cluster::{
-    Address, ClusterId, Command, Feature, GenerationNumber, GroupId, Incarnation, Learner, NodeId, Outcome,
-    Replica as ReplicaId, Role, Roles, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Feature, GenerationNumber, GroupId, Incarnation,
+    Learner, NodeId, Replica as ReplicaId, Role, Roles, Zone,
 };
 use deletions::Deletions;
 use disk::SimDisk;
@@ -45,12 +45,12 @@ pub(super) fn id(n: usize) -> ReplicaId {
 }
 
 /// A model of the control plane with one group of n0, n1 and n2. n3 is a spare.
-pub(super) struct ControlPlaneModel(cluster::State);
+pub(super) struct ControlPlaneModel(cluster::ReplicatedState);
 
 impl ControlPlaneModel {
     pub(super) fn new() -> ControlPlaneModel {
-        let mut control = ControlPlaneModel(cluster::State::default());
-        control.decide(&Command::CreateCluster {
+        let mut control = ControlPlaneModel(cluster::ReplicatedState::default());
+        control.decide(&ClusterCommand::CreateCluster {
             cluster: ClusterId(7),
             partition_count: 16,
             replication_factor: 3,
@@ -60,46 +60,60 @@ impl ControlPlaneModel {
             let ReplicaId { node, incarnation } = id(n);
             let roles = Roles::one(Role::Ingester);
             let zone = Zone::new(&format!("z{}", n.min(2))).unwrap();
-            control.decide(&Command::Join { node, roles, zone, address: Address::new("host:1").unwrap(), incarnation });
+            control.decide(&ClusterCommand::Join {
+                node,
+                roles,
+                zone,
+                address: Address::new("host:1").unwrap(),
+                incarnation,
+            });
         }
-        control.decide(&Command::CreateGroup { group: GroupId(0), members: (0..3).map(id).collect() });
+        control.decide(&ClusterCommand::CreateGroup { group: GroupId(0), members: (0..3).map(id).collect() });
         control
     }
 
-    fn decide(&mut self, command: &Command) {
+    fn decide(&mut self, command: &ClusterCommand) {
         let outcome = self.0.apply(self.0.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub(super) fn replace(&mut self, leaving: usize, joining: usize) {
         let seen = self.entry().newest().number;
         let leaving = id(leaving);
         let joining = id(joining);
-        self.decide(&Command::ReplaceMember { group: GroupId(0), seen, leaving, joining });
+        self.decide(&ClusterCommand::ReplaceMember { group: GroupId(0), seen, leaving, joining });
     }
 
     pub(super) fn set_learner(&mut self, leaving: usize, joining: usize) {
-        self.decide(&Command::EnableFeature { feature: Feature::Learners, seen: self.0.map().version() });
+        self.decide(&ClusterCommand::EnableFeature { feature: Feature::Learners, seen: self.0.map().version() });
         let seen = self.entry().newest().number;
         let learner = Learner { replica: id(joining), leaving: id(leaving) };
-        self.decide(&Command::SetLearner { group: GroupId(0), seen, learner: Some(learner) });
+        self.decide(&ClusterCommand::SetLearner { group: GroupId(0), seen, learner: Some(learner) });
     }
 
     /// Deletes all samples of the metric `m` up to [`NOW`].
     pub(super) fn delete(&mut self) -> Deletions {
-        self.decide(&Command::EnableFeature { feature: Feature::Compaction, seen: self.0.map().version() });
+        self.decide(&ClusterCommand::EnableFeature { feature: Feature::Compaction, seen: self.0.map().version() });
         let tenant = TenantId::anonymous();
         let range = TimeRange::new(TimestampMs(0), TimestampMs(NOW + 1));
         let selector = "m".to_owned();
-        self.decide(&Command::DeleteSeries(cluster::Deletion { id: 1, tenant, selector, range, requested: None }));
+        self.decide(&ClusterCommand::DeleteSeries(cluster::Deletion {
+            id: 1,
+            tenant,
+            selector,
+            range,
+            requested: None,
+        }));
         Deletions::new(watch::channel(Arc::new(self.0.map().clone())).1)
     }
 
     /// A member reports that it is filled.
     pub(super) fn on_filled(&mut self, member: usize, seen: GenerationNumber) {
-        let outcome =
-            self.0.apply(self.0.applied() + 1, &Command::ReportFilled { group: GroupId(0), seen, replica: id(member) });
-        assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+        let outcome = self.0.apply(
+            self.0.applied() + 1,
+            &ClusterCommand::ReportFilled { group: GroupId(0), seen, replica: id(member) },
+        );
+        assert!(!matches!(outcome, ClusterCommandOutcome::Refused(_)), "{outcome:?}");
     }
 
     pub(super) fn entry(&self) -> Entry {

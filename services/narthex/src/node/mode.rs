@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bucket::StateVersions;
-use cluster::{ClusterMap, Command, Feature, Features, NewRuleGroup};
+use cluster::{ClusterCommand, ClusterMap, Feature, Features, NewRuleGroup};
 use compactor::{ControlPlane, ControlPlaneError};
 use control_plane::single;
 use futures::FutureExt;
@@ -76,7 +76,7 @@ impl ControlPlane for Mode {
         .boxed()
     }
 
-    fn propose(&self, command: Command) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
+    fn propose(&self, command: ClusterCommand) -> BoxFuture<'_, Result<(), ControlPlaneError>> {
         async move {
             let local = match self {
                 Mode::Single(local) => local,
@@ -84,9 +84,9 @@ impl ControlPlane for Mode {
             };
             let features: &[Feature] = match &command {
                 // Also notifies the ingester, which adds the warnings to query results.
-                Command::RecordHole(hole) => return Ok((local.record_loss)(hole.range).await?),
-                Command::DeleteSeries(_) => &DELETION_FEATURES,
-                Command::SetRuleGroup(_) => &[Feature::Rules],
+                ClusterCommand::RecordHole(hole) => return Ok((local.record_loss)(hole.range).await?),
+                ClusterCommand::DeleteSeries(_) => &DELETION_FEATURES,
+                ClusterCommand::SetRuleGroup(_) => &[Feature::Rules],
                 _ => &[],
             };
             Ok(single::propose_with(&local.control_plane, features, command).await?)

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use active_config::ActiveConfig;
 use bucket::Blocks;
 use clap::{Arg, Args};
-use cluster::{ClusterId, ClusterMap, Command, Role};
+use cluster::{ClusterCommand, ClusterId, ClusterMap, Role};
 use compactor::{
     BackupSource, BlockLocation, Compactor, Config, ControlPlane, ForgetDeletions, Metrics, OwnRetention, Policy,
     Progress, RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_on_changes,
@@ -332,7 +332,7 @@ fn forget_deletions(mode: Mode) -> ForgetDeletions {
             if ids.is_empty() {
                 return Ok(());
             }
-            mode.propose(Command::ForgetDeletions { ids }).await.map_err(|e| storage::chain(&*e))
+            mode.propose(ClusterCommand::ForgetDeletions { ids }).await.map_err(|e| storage::chain(&*e))
         }
         .boxed()
     })

@@ -1,7 +1,7 @@
 //! One table of tests over both kinds of external source: an endpoint, and a foreign bucket with the same series.
 
 use block::{LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
-use cluster::{ClusterId, Command, Deletion, Feature, State};
+use cluster::{ClusterCommand, ClusterId, Deletion, Feature, ReplicatedState};
 use futures::TryStreamExt;
 use global_view::{BucketMetrics, ForeignBuckets, GlobalView};
 use limits::{Budget, Memory, Purpose};
@@ -135,16 +135,16 @@ async fn only_functions_of_counters_get_corrected_values_also_within_one_query()
 
 #[tokio::test]
 async fn a_deletion_hides_samples_and_series() {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let cluster = ClusterId(1);
     state.apply(
         1,
-        &Command::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
+        &ClusterCommand::CreateCluster { cluster, partition_count: 1, replication_factor: 1, bootstrap_ingesters: 1 },
     );
-    state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
+    state.apply(2, &ClusterCommand::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
     let range = TimeRange::new(TimestampMs(0), TimestampMs(15_000));
     let deletion = Deletion { id: 1, tenant: TenantId::anonymous(), selector: "x".to_owned(), range, requested: None };
-    state.apply(3, &Command::DeleteSeries(deletion));
+    state.apply(3, &ClusterCommand::DeleteSeries(deletion));
     let (_map, receiver) = watch::channel(Arc::new(state.map().clone()));
     for kind in KINDS {
         let others =

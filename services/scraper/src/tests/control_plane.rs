@@ -1,7 +1,8 @@
 //! Cluster maps with scrapers, created like those of a control plane.
 
 use cluster::{
-    Address, ClusterId, ClusterMap, Command, Feature, Incarnation, NodeId, NodeState, Outcome, Role, Roles, State, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, Incarnation, NodeId, NodeState,
+    ReplicatedState, Role, Roles, Zone,
 };
 
 pub(crate) fn node(name: &str) -> NodeId {
@@ -9,7 +10,7 @@ pub(crate) fn node(name: &str) -> NodeId {
 }
 
 /// The state of a control plane that only has scrapers.
-pub(crate) struct TestControlPlane(State);
+pub(crate) struct TestControlPlane(ReplicatedState);
 
 impl TestControlPlane {
     pub(crate) fn of(scrapers: &[&str]) -> TestControlPlane {
@@ -17,8 +18,8 @@ impl TestControlPlane {
     }
 
     pub(crate) fn with_id(cluster: ClusterId, scrapers: &[&str]) -> TestControlPlane {
-        let mut control_plane = TestControlPlane(State::default());
-        control_plane.apply(&Command::CreateCluster {
+        let mut control_plane = TestControlPlane(ReplicatedState::default());
+        control_plane.apply(&ClusterCommand::CreateCluster {
             cluster,
             partition_count: 1,
             replication_factor: 1,
@@ -30,9 +31,9 @@ impl TestControlPlane {
         control_plane
     }
 
-    fn apply(&mut self, command: &Command) {
+    fn apply(&mut self, command: &ClusterCommand) {
         let outcome = self.0.apply(self.0.applied() + 1, command);
-        assert!(matches!(outcome, Outcome::Changed(_)), "{command}: {outcome:?}");
+        assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{command}: {outcome:?}");
     }
 
     pub(crate) fn join(&mut self, name: &str) {
@@ -40,11 +41,11 @@ impl TestControlPlane {
     }
 
     pub(crate) fn enable_stable_targets(&mut self) {
-        self.apply(&Command::EnableFeature { feature: Feature::StableTargets, seen: self.map().version() });
+        self.apply(&ClusterCommand::EnableFeature { feature: Feature::StableTargets, seen: self.map().version() });
     }
 
     pub(crate) fn join_as(&mut self, name: &str, roles: Roles, address: &str) {
-        self.apply(&Command::Join {
+        self.apply(&ClusterCommand::Join {
             node: node(name),
             roles,
             zone: Zone::new("z").unwrap(),
@@ -54,7 +55,7 @@ impl TestControlPlane {
     }
 
     pub(crate) fn set(&mut self, name: &str, state: NodeState) {
-        self.apply(&Command::SetNodeState { node: node(name), incarnation: Incarnation(1), state });
+        self.apply(&ClusterCommand::SetNodeState { node: node(name), incarnation: Incarnation(1), state });
     }
 
     pub(crate) fn map(&self) -> &ClusterMap {

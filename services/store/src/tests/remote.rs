@@ -1,7 +1,7 @@
 //! A store over S3 with a page cache.
 
 use bucket::{BlockReaders, BytesRead, PageCache, stream_block};
-use cluster::{ClusterId, Command, Deletion, Feature, State};
+use cluster::{ClusterCommand, ClusterId, Deletion, Feature, ReplicatedState};
 use s3mock::MockS3;
 
 use super::*;
@@ -143,18 +143,26 @@ async fn a_listed_block_that_is_not_found_makes_the_store_list_a_large_bucket_wh
 
 #[tokio::test(flavor = "multi_thread")]
 async fn while_a_deletion_is_in_force_a_mark_without_a_change_notice_is_found() {
-    let mut state = State::default();
+    let mut state = ReplicatedState::default();
     let partition_count = 1;
     let replication_factor = 1;
     let bootstrap_ingesters = 1;
     state.apply(
         1,
-        &Command::CreateCluster { cluster: ClusterId(7), partition_count, replication_factor, bootstrap_ingesters },
+        &ClusterCommand::CreateCluster {
+            cluster: ClusterId(7),
+            partition_count,
+            replication_factor,
+            bootstrap_ingesters,
+        },
     );
-    state.apply(2, &Command::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
+    state.apply(2, &ClusterCommand::EnableFeature { feature: Feature::Compaction, seen: state.map().version() });
     let tenant = TenantId::anonymous();
     let selector = "m".to_owned();
-    state.apply(3, &Command::DeleteSeries(Deletion { id: 5, tenant, selector, range: all().range, requested: None }));
+    state.apply(
+        3,
+        &ClusterCommand::DeleteSeries(Deletion { id: 5, tenant, selector, range: all().range, requested: None }),
+    );
     let map = tokio::sync::watch::Sender::new(Arc::new(state.map().clone()));
     let (remote, old) = Remote::large();
     // Only the first refresh of `run` happens.

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use cluster::Command;
+use cluster::ClusterCommand;
 use compactor::ControlPlane;
 use deletions::{DeletionRequest, Deletions};
 use futures::FutureExt;
@@ -37,7 +37,7 @@ impl Administration for Admin {
             let deletion = request.prepare(&map, features, &self.tenants, blocks, clock::now()).await?;
             let Some(deletion) = deletion else { return Ok(()) };
             let id = deletion.id;
-            self.mode.propose(Command::DeleteSeries(deletion)).await.map_err(AdminError::ControlPlane)?;
+            self.mode.propose(ClusterCommand::DeleteSeries(deletion)).await.map_err(AdminError::ControlPlane)?;
             if self.mode.member().is_some() {
                 // The next query to this node does not see the samples. Other nodes get the map at the same time.
                 let seen = maps.wait_for(|map| map.deletions().any(|deletion| deletion.id == id)).await;
