@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use block::{Block, BlockMeta, LocalBlock, ReadMemory};
 use bucket::BlockPartitions;
-use compaction::{LENGTH_MAX, Merge, MergeError};
+use compaction::{BlockMerge, LENGTH_MAX, MergeError};
 use model::{Labels, PartitionId, SeriesId, TenantId, TimeRange, TimestampMs};
 use ulid::Ulid;
 
@@ -78,7 +78,7 @@ impl Split<'_> {
                 Err(_) => vec![TimeRange::new(TimestampMs::MIN, TimestampMs::MAX)],
             }
         };
-        let merge = Merge {
+        let merge = BlockMerge {
             blocks: std::slice::from_ref(block),
             ulid: name,
             folder: self.to,

@@ -329,7 +329,7 @@ fn a_parquet_block_is_stored_as_it_is_only_if_the_cluster_reads_that_format() {
             let rig = Harness::new();
             *rig.format_max.lock() = format_max;
             let original = rig.block(1, 3, NOW - HOUR);
-            let merge = compaction::Merge {
+            let merge = compaction::BlockMerge {
                 blocks: &[Arc::new(Block::open(Arc::new(LocalBlock::new(rig.path(&original)))).unwrap())],
                 ulid: Ulid(2),
                 folder: rig.folder.path(),

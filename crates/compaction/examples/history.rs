@@ -13,7 +13,7 @@ use std::time::Instant;
 
 use block::{Block, LocalBlock, LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
 use chunkenc::XorEncoder;
-use compaction::Merge;
+use compaction::BlockMerge;
 use model::{Labels, TimeRange, TimestampMs};
 use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
@@ -106,7 +106,7 @@ fn merge(folder: &Path, scratch: &Path) -> Result<(), Failure> {
     };
     let extensions = serde_json::Value::Null;
     let deleted = |_: usize, _: &Labels| Vec::new();
-    let merge = Merge {
+    let merge = BlockMerge {
         blocks: &blocks,
         ulid: Ulid::generate(),
         folder: scratch,

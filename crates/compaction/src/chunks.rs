@@ -10,7 +10,7 @@ const CHUNK_SAMPLES_MAX: usize = 120;
 
 /// A chunk, and the number of the block that has it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct SourceChunk {
     pub(crate) block: usize,
     pub(crate) chunk: Chunk,
 }
@@ -23,7 +23,7 @@ pub(crate) struct Undecodable {
     pub(crate) source: DecodeError,
 }
 
-impl Part {
+impl SourceChunk {
     fn undecodable(&self) -> impl FnOnce(DecodeError) -> Undecodable + use<> {
         let block = self.block;
         let mint = self.chunk.mint;
@@ -33,7 +33,7 @@ impl Part {
 
 /// Chunks in order of time that do not overlap. Of two samples with the same timestamp, [`model::join`] selects one, as in queries.
 /// Chunks that need no change are kept as they are.
-pub(crate) fn join_overlapping(mut parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
+pub(crate) fn join_overlapping(mut parts: Vec<SourceChunk>) -> Result<Vec<SourceChunk>, Undecodable> {
     parts.sort_by_key(|part| (part.chunk.mint, part.chunk.maxt));
     parts.dedup_by(|next, kept| next.chunk == kept.chunk);
     if parts.windows(2).all(|pair| pair[0].chunk.maxt < pair[1].chunk.mint) {
@@ -54,7 +54,7 @@ pub(crate) fn join_overlapping(mut parts: Vec<Part>) -> Result<Vec<Part>, Undeco
 }
 
 /// Drains `overlapping` and re-encodes its samples. A single chunk stays as it is.
-fn encode_again(overlapping: &mut Vec<Part>) -> Result<Vec<Part>, Undecodable> {
+fn encode_again(overlapping: &mut Vec<SourceChunk>) -> Result<Vec<SourceChunk>, Undecodable> {
     let parts = std::mem::take(overlapping);
     let [first, _, ..] = parts.as_slice() else { return Ok(parts) };
     let mut samples = Vec::new();
@@ -63,7 +63,10 @@ fn encode_again(overlapping: &mut Vec<Part>) -> Result<Vec<Part>, Undecodable> {
         samples.extend(read);
     }
     let block = first.block;
-    Ok(storage::values::encode(samples).into_iter().map(|encoded| Part { block, chunk: chunk(encoded) }).collect())
+    Ok(storage::values::encode(samples)
+        .into_iter()
+        .map(|encoded| SourceChunk { block, chunk: chunk(encoded) })
+        .collect())
 }
 
 fn chunk(encoded: storage::values::EncodedChunk) -> Chunk {
@@ -76,7 +79,7 @@ fn chunk(encoded: storage::values::EncodedChunk) -> Chunk {
 }
 
 /// Joins neighbours that have few floats. `parts` do not overlap.
-pub(crate) fn join_small(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
+pub(crate) fn join_small(parts: Vec<SourceChunk>) -> Result<Vec<SourceChunk>, Undecodable> {
     let mut joined = Vec::with_capacity(parts.len());
     let mut run = Vec::new();
     let mut samples = 0;
@@ -99,7 +102,7 @@ pub(crate) fn join_small(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
 }
 
 /// Drains `run`, which has chunks of floats, and encodes it as one chunk.
-fn encode_run(run: &mut Vec<Part>) -> Result<Option<Part>, Undecodable> {
+fn encode_run(run: &mut Vec<SourceChunk>) -> Result<Option<SourceChunk>, Undecodable> {
     if run.len() < 2 {
         return Ok(run.pop());
     }
@@ -115,7 +118,7 @@ fn encode_run(run: &mut Vec<Part>) -> Result<Option<Part>, Undecodable> {
     let maxt = run[run.len() - 1].chunk.maxt;
     run.clear();
     let chunk = Chunk { encoding: ChunkEncoding::Xor, mint, maxt, data: encoder.into_bytes().into() };
-    Ok(Some(Part { block, chunk }))
+    Ok(Some(SourceChunk { block, chunk }))
 }
 
 /// Removes the samples in `deleted` from a chunk. Returns the chunk unchanged, one or several new chunks, or none.
@@ -136,7 +139,7 @@ pub fn without_deleted(whole: Chunk, deleted: &[TimeRange]) -> Result<Vec<Chunk>
     Ok(storage::values::encode(samples).into_iter().map(chunk).collect())
 }
 
-pub(crate) fn leave_out(parts: Vec<Part>, deleted: &[TimeRange]) -> Result<Vec<Part>, Undecodable> {
+pub(crate) fn leave_out(parts: Vec<SourceChunk>, deleted: &[TimeRange]) -> Result<Vec<SourceChunk>, Undecodable> {
     if deleted.is_empty() {
         return Ok(parts);
     }
@@ -145,7 +148,7 @@ pub(crate) fn leave_out(parts: Vec<Part>, deleted: &[TimeRange]) -> Result<Vec<P
         let block = part.block;
         let undecodable = part.undecodable();
         let chunks = without_deleted(part.chunk, deleted).map_err(undecodable)?;
-        left.extend(chunks.into_iter().map(|chunk| Part { block, chunk }));
+        left.extend(chunks.into_iter().map(|chunk| SourceChunk { block, chunk }));
     }
     Ok(left)
 }
@@ -158,7 +161,7 @@ mod tests {
 
     use super::*;
 
-    fn join(parts: Vec<Part>) -> Result<Vec<Part>, Undecodable> {
+    fn join(parts: Vec<SourceChunk>) -> Result<Vec<SourceChunk>, Undecodable> {
         join_small(join_overlapping(parts)?)
     }
 
@@ -178,12 +181,12 @@ mod tests {
         chunk(storage::values::encode(times.iter().map(one).collect()).remove(0))
     }
 
-    fn parts(chunks: &[Chunk]) -> Vec<Part> {
-        chunks.iter().enumerate().map(|(block, chunk)| Part { block, chunk: chunk.clone() }).collect()
+    fn parts(chunks: &[Chunk]) -> Vec<SourceChunk> {
+        chunks.iter().enumerate().map(|(block, chunk)| SourceChunk { block, chunk: chunk.clone() }).collect()
     }
 
-    fn times(parts: &[Part]) -> Vec<Vec<i64>> {
-        let of = |part: &Part| {
+    fn times(parts: &[SourceChunk]) -> Vec<Vec<i64>> {
+        let of = |part: &SourceChunk| {
             let samples = storage::values::decode(part.chunk.encoding, &part.chunk.data).unwrap();
             samples.into_iter().map(|(t, _)| t).collect()
         };

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use block::{Block, BlockMeta, Format, LocalBlock};
 
-use crate::{Merge, MergeError};
+use crate::{BlockMerge, MergeError};
 
 /// Writes the block in `from` in an earlier `format` into `to/ULID`, with the ULID of `meta`. Returns `meta` for the new
 /// files, with its origin unchanged, or `None` if all samples are deleted.
@@ -17,7 +17,7 @@ pub fn write_in_format(
     format: Format,
 ) -> Result<Option<BlockMeta>, MergeError> {
     let opened = Block::open(Arc::new(LocalBlock::new(from)));
-    let merge = Merge {
+    let merge = BlockMerge {
         blocks: &[Arc::new(opened.map_err(|source| MergeError::Read { block: meta.ulid, source })?)],
         ulid: meta.ulid,
         folder: to,

@@ -14,8 +14,8 @@ mod symbols;
 pub use check::{CheckError, check_digest, check_whole};
 pub use chunks::without_deleted;
 pub use importing::write_in_format;
-pub use merge::{Merge, MergeError, SideBySide, read_each};
-pub use plan::{Candidate, Job, LENGTH_MAX, LENGTHS, Limits, length_max, plan};
+pub use merge::{BlockMerge, MergeError, SideBySide, read_each};
+pub use plan::{CompactionJob, LENGTH_MAX, LENGTHS, Limits, MergeCandidate, length_max, plan};
 pub use skeletons::write_skeletons;
 
 #[cfg(test)]

@@ -16,7 +16,7 @@ use storage::{Chunk, ErrorClass};
 use ulid::Ulid;
 
 use crate::check::{CheckError, check_digest};
-use crate::chunks::{Part, Undecodable, join_overlapping, join_small, leave_out};
+use crate::chunks::{SourceChunk, Undecodable, join_overlapping, join_small, leave_out};
 use crate::skeletons::add_skeletons;
 use crate::symbols::MergedTexts;
 
@@ -86,7 +86,7 @@ impl MergeError {
 }
 
 /// The inputs and the destination of a merge.
-pub struct Merge<'a> {
+pub struct BlockMerge<'a> {
     /// The blocks, of one tenant; at least one. A single block is written anew.
     pub blocks: &'a [Arc<Block>],
     /// The name of the merged block.
@@ -119,7 +119,7 @@ enum SymbolsOf {
     RemainingSeries,
 }
 
-impl Merge<'_> {
+impl BlockMerge<'_> {
     /// Writes the merged block, with its skeletons. Returns `None` if no samples are left.
     ///
     /// If it or an input is a Parquet block, it gets a digest and is read back.
@@ -173,7 +173,7 @@ impl Merge<'_> {
     fn remaining_symbols(&self) -> Result<Symbols, MergeError> {
         let mut symbols = SymbolsBuilder::new();
         for (number, block) in self.blocks.iter().enumerate() {
-            let mut reader = Reader::new(block, 1)?;
+            let mut reader = MergeReader::new(block, 1)?;
             let mut series = 0_u64;
             while let Some(labels) = reader.next()? {
                 if !self.remaining_parts(number, &mut reader, &labels)?.is_empty() {
@@ -189,8 +189,13 @@ impl Merge<'_> {
     }
 
     /// Takes the chunks of the reader's current series, without deleted samples.
-    fn remaining_parts(&self, block: usize, reader: &mut Reader<'_>, labels: &Labels) -> Result<Vec<Part>, MergeError> {
-        let all = std::mem::take(&mut reader.chunks).into_iter().map(|chunk| Part { block, chunk });
+    fn remaining_parts(
+        &self,
+        block: usize,
+        reader: &mut MergeReader<'_>,
+        labels: &Labels,
+    ) -> Result<Vec<SourceChunk>, MergeError> {
+        let all = std::mem::take(&mut reader.chunks).into_iter().map(|chunk| SourceChunk { block, chunk });
         leave_out(all.collect(), &(self.deleted)(block, labels)).map_err(|e| self.undecodable(e))
     }
 
@@ -224,7 +229,7 @@ impl Merge<'_> {
         side_by_side: SideBySide<'_>,
     ) -> Result<ControlFlow<()>, MergeError> {
         let blocks = self.blocks;
-        let mut readers = read_each(side_by_side, blocks, |block| Reader::new(block, blocks.len()))?;
+        let mut readers = read_each(side_by_side, blocks, |block| MergeReader::new(block, blocks.len()))?;
         read_ahead(&mut readers, side_by_side)?;
         let mut heads = BinaryHeap::with_capacity(self.blocks.len());
         for (number, reader) in readers.iter_mut().enumerate() {
@@ -265,7 +270,7 @@ impl Merge<'_> {
         MergeError::Decode { block: self.blocks[block].meta().ulid, mint, source }
     }
 
-    fn write_one(&self, output: &mut Output, labels: &Labels, parts: Vec<Part>) -> Result<(), MergeError> {
+    fn write_one(&self, output: &mut Output, labels: &Labels, parts: Vec<SourceChunk>) -> Result<(), MergeError> {
         let Output { writer, digester, rows } = output;
         let parts = join_overlapping(parts).map_err(|e| self.undecodable(e))?;
         if parts.is_empty() {
@@ -273,7 +278,7 @@ impl Merge<'_> {
         }
         if let Some(digester) = digester {
             digester.add_series(labels);
-            for Part { block, chunk } in &parts {
+            for SourceChunk { block, chunk } in &parts {
                 digester.add_chunk(chunk).map_err(|fault| MergeError::Damaged {
                     block: self.blocks[*block].meta().ulid,
                     what: format!("series {labels} has a chunk at {} that {fault}", chunk.mint),
@@ -330,7 +335,7 @@ pub fn read_each<'a, I: Sync, T: Send + Sync>(
 }
 
 /// Reads a batch for each reader that has begun its last one, so that all blocks share one wait for the bucket.
-fn read_ahead(readers: &mut [Reader<'_>], side_by_side: SideBySide<'_>) -> Result<(), MergeError> {
+fn read_ahead(readers: &mut [MergeReader<'_>], side_by_side: SideBySide<'_>) -> Result<(), MergeError> {
     let due = Vec::from_iter(readers.iter_mut().filter(|reader| reader.read.len() <= 1 && reader.has_unread()));
     let batches = read_each(side_by_side, &due, |reader| reader.read_batch())?;
     for (reader, batch) in due.into_iter().zip(batches) {
@@ -340,7 +345,7 @@ fn read_ahead(readers: &mut [Reader<'_>], side_by_side: SideBySide<'_>) -> Resul
 }
 
 /// Reads a block from front to back.
-pub(crate) struct Reader<'a> {
+pub(crate) struct MergeReader<'a> {
     block: &'a Block,
     pub(crate) series: Vec<SeriesRef>,
     /// How many of `series` were read.
@@ -354,14 +359,14 @@ pub(crate) struct Reader<'a> {
     pub(crate) chunks: Vec<Chunk>,
 }
 
-impl Reader<'_> {
-    pub(crate) fn new(block: &Block, blocks: usize) -> Result<Reader<'_>, MergeError> {
+impl MergeReader<'_> {
+    pub(crate) fn new(block: &Block, blocks: usize) -> Result<MergeReader<'_>, MergeError> {
         let series = block.postings(&[]).map_err(|source| MergeError::Read { block: block.meta().ulid, source })?;
         let batch_series = batch_series(block, blocks);
         let batch_bytes = batch_bytes(block, blocks);
         let read = VecDeque::new();
         let chunks = Vec::new();
-        Ok(Reader { block, series, at: 0, batch_series, batch_bytes, read, last: None, chunks })
+        Ok(MergeReader { block, series, at: 0, batch_series, batch_bytes, read, last: None, chunks })
     }
 
     fn has_unread(&self) -> bool {

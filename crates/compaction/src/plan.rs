@@ -21,7 +21,7 @@ const RETENTION_PARTS: i64 = 7;
 
 /// A block that may be merged.
 #[derive(Clone, Debug)]
-pub struct Candidate {
+pub struct MergeCandidate {
     /// Its `meta.json`.
     pub meta: Arc<BlockMeta>,
     /// Bytes of all its files.
@@ -47,7 +47,7 @@ pub struct Limits {
 
 /// Blocks to merge into one.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Job {
+pub struct CompactionJob {
     /// The window in which they lie.
     pub window: TimeRange,
     /// At least two.
@@ -62,11 +62,11 @@ pub fn length_max(retention: Option<DurationMs>) -> DurationMs {
 
 /// The next merges: for each tenant those of its shortest windows, the newest first. They do not depend on each other.
 /// When they are done, there may be more.
-pub fn plan(candidates: &[Candidate], limits: &Limits) -> Vec<Job> {
-    let mut planned: Vec<Job> = Vec::new();
+pub fn plan(candidates: &[MergeCandidate], limits: &Limits) -> Vec<CompactionJob> {
+    let mut planned: Vec<CompactionJob> = Vec::new();
     for length in LENGTHS {
         let busy: BTreeSet<_> = planned.iter().map(|job| labels(&job.blocks[0])).collect();
-        let is_due = |block: &&Candidate| length <= block.length_max && !busy.contains(&labels(&block.meta));
+        let is_due = |block: &&MergeCandidate| length <= block.length_max && !busy.contains(&labels(&block.meta));
         let found = jobs(candidates.iter().filter(is_due), length, limits);
         planned.extend(found);
     }
@@ -78,9 +78,13 @@ fn labels(meta: &BlockMeta) -> Option<&BTreeMap<String, String>> {
     meta.thanos.as_ref().map(|thanos| &thanos.labels)
 }
 
-fn jobs<'a>(candidates: impl Iterator<Item = &'a Candidate>, length: DurationMs, limits: &Limits) -> Vec<Job> {
+fn jobs<'a>(
+    candidates: impl Iterator<Item = &'a MergeCandidate>,
+    length: DurationMs,
+    limits: &Limits,
+) -> Vec<CompactionJob> {
     // Group the blocks by window start and labels, because only blocks of one tenant are merged.
-    let mut windows: BTreeMap<_, Vec<&Candidate>> = BTreeMap::new();
+    let mut windows: BTreeMap<_, Vec<&MergeCandidate>> = BTreeMap::new();
     for candidate in candidates {
         let meta = &candidate.meta;
         let start = meta.min_time.div_euclid(length.0) * length.0;
@@ -89,30 +93,30 @@ fn jobs<'a>(candidates: impl Iterator<Item = &'a Candidate>, length: DurationMs,
             windows.entry((start, labels(meta))).or_default().push(candidate);
         }
     }
-    let job = |((start, _), blocks): (_, Vec<&Candidate>)| {
+    let job = |((start, _), blocks): (_, Vec<&MergeCandidate>)| {
         let blocks = fitting(blocks, limits);
         let window = TimeRange::new(TimestampMs(start), TimestampMs(start) + length);
-        (blocks.len() > 1).then_some(Job { window, blocks })
+        (blocks.len() > 1).then_some(CompactionJob { window, blocks })
     };
     let parts = |(window, blocks)| by_partitions(blocks, limits).into_iter().map(move |part| (window, part));
     windows.into_iter().rev().flat_map(parts).filter_map(job).collect()
 }
 
 /// Divides the blocks of a window into those that may be merged with each other.
-fn by_partitions<'a>(blocks: Vec<&'a Candidate>, limits: &Limits) -> Vec<Vec<&'a Candidate>> {
+fn by_partitions<'a>(blocks: Vec<&'a MergeCandidate>, limits: &Limits) -> Vec<Vec<&'a MergeCandidate>> {
     if blocks.iter().map(|block| block.bytes).fold(0, u64::saturating_add) <= limits.small_window_bytes {
         return vec![blocks];
     }
-    let mut parts: BTreeMap<_, Vec<&Candidate>> = BTreeMap::new();
+    let mut parts: BTreeMap<_, Vec<&MergeCandidate>> = BTreeMap::new();
     blocks.into_iter().for_each(|block| parts.entry(&block.partitions).or_default().push(block));
     parts.into_values().collect()
 }
 
 /// The smallest blocks, as many as fit. A window may end up with several blocks that are too large to be merged.
-fn fitting(mut blocks: Vec<&Candidate>, limits: &Limits) -> Vec<Arc<BlockMeta>> {
+fn fitting(mut blocks: Vec<&MergeCandidate>, limits: &Limits) -> Vec<Arc<BlockMeta>> {
     blocks.sort_by_key(|candidate| (candidate.bytes, candidate.meta.ulid));
     let mut bytes = 0u64;
-    let fits = |candidate: &&&Candidate| {
+    let fits = |candidate: &&&MergeCandidate| {
         bytes = bytes.saturating_add(candidate.bytes);
         bytes <= limits.bytes_max
     };
@@ -129,7 +133,7 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     /// A block of `tenant` from one hour to another.
-    fn candidate(name: u128, from: i64, to: i64, tenant: &str) -> Candidate {
+    fn candidate(name: u128, from: i64, to: i64, tenant: &str) -> MergeCandidate {
         let labels = [("tenant_id".to_owned(), tenant.to_owned())].into();
         let meta = BlockMeta {
             ulid: Ulid(name),
@@ -141,7 +145,7 @@ mod tests {
             digest: None,
             thanos: Some(ThanosMeta { labels, ..ThanosMeta::default() }),
         };
-        Candidate { meta: Arc::new(meta), bytes: 10, partitions: None, length_max: LENGTH_MAX }
+        MergeCandidate { meta: Arc::new(meta), bytes: 10, partitions: None, length_max: LENGTH_MAX }
     }
 
     fn limits(settled: i64) -> Limits {
@@ -150,8 +154,8 @@ mod tests {
     }
 
     /// The jobs as hours of their windows and names of their blocks.
-    fn planned(candidates: &[Candidate], limits: &Limits) -> Vec<(i64, i64, Vec<u128>)> {
-        let one = |job: Job| {
+    fn planned(candidates: &[MergeCandidate], limits: &Limits) -> Vec<(i64, i64, Vec<u128>)> {
+        let one = |job: CompactionJob| {
             let names = job.blocks.iter().map(|meta| meta.ulid.0).collect();
             (job.window.mint.0 / HOUR, job.window.maxt.0 / HOUR, names)
         };
@@ -160,7 +164,7 @@ mod tests {
 
     #[test]
     fn the_shortest_windows_are_merged_first_and_the_newest_of_them() {
-        let mut blocks: Vec<Candidate> = (0..24).map(|n| candidate(n as u128, 2 * n, 2 * n + 2, "a")).collect();
+        let mut blocks: Vec<MergeCandidate> = (0..24).map(|n| candidate(n as u128, 2 * n, 2 * n + 2, "a")).collect();
         let names = |from: u128| (from..from + 4).collect::<Vec<_>>();
         assert_eq!(planned(&blocks, &limits(16)), [(8, 16, names(4)), (0, 8, names(0))]);
         assert_eq!(planned(&blocks, &limits(15)), [(0, 8, names(0))], "the next window is not over");
@@ -176,7 +180,7 @@ mod tests {
 
     #[test]
     fn each_tenant_has_its_own_longest_window_and_waits_for_no_other() {
-        let short = |name, from| Candidate { length_max: LENGTHS[0], ..candidate(name, from, from + 8, "c") };
+        let short = |name, from| MergeCandidate { length_max: LENGTHS[0], ..candidate(name, from, from + 8, "c") };
         let [a, b] = [[1, 2], [3, 4]];
         let blocks = [
             candidate(a[0], 0, 2, "a"),
@@ -207,9 +211,9 @@ mod tests {
         let lists: [Option<&[u32]>; 7] = [Some(&[0]), Some(&[1, 2]), Some(&[0]), Some(&[1, 2]), Some(&[1]), None, None];
         let block = |(name, list): (u128, Option<&[u32]>)| {
             let partitions = list.map(|list| list.iter().copied().map(PartitionId).collect());
-            Candidate { partitions, ..candidate(name, 0, 2, "a") }
+            MergeCandidate { partitions, ..candidate(name, 0, 2, "a") }
         };
-        let blocks: Vec<Candidate> = (0..).zip(lists).map(block).collect();
+        let blocks: Vec<MergeCandidate> = (0..).zip(lists).map(block).collect();
         let with = |small_window_bytes| planned(&blocks, &Limits { small_window_bytes, ..limits(8) });
         assert_eq!(with(69), [(0, 8, vec![5, 6]), (0, 8, vec![0, 2]), (0, 8, vec![1, 3])]);
         assert_eq!(with(70), [(0, 8, (0..7).collect())]);
@@ -223,7 +227,7 @@ mod tests {
 
     #[test]
     fn what_is_merged_at_once_is_limited() {
-        let mut blocks: Vec<Candidate> = (0..4).map(|n| candidate(n as u128, 2 * n, 2 * n + 2, "a")).collect();
+        let mut blocks: Vec<MergeCandidate> = (0..4).map(|n| candidate(n as u128, 2 * n, 2 * n + 2, "a")).collect();
         blocks[0].bytes = 971;
         assert_eq!(planned(&blocks, &limits(8)), [(0, 8, vec![1, 2, 3])]);
         assert_eq!(planned(&blocks, &Limits { blocks_max: 2, ..limits(8) }), [(0, 8, vec![1, 2])]);

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use block::{Block, BlockFile, Directory, LocalBlock, LocalDirectory, ReadMemory, SkeletonWriter, WriteError};
 
 use crate::MergeError;
-use crate::merge::Reader;
+use crate::merge::MergeReader;
 
 /// Reads all of `block`, and writes its file of skeletons to `path`. `go_on` is called before each series.
 pub fn write_skeletons(block: &Block, path: &Path, go_on: &dyn Fn() -> ControlFlow<()>) -> Result<(), MergeError> {
     let disk: Arc<dyn Directory> = Arc::new(LocalDirectory);
     let mut writer = SkeletonWriter::create(&disk, path.to_owned(), block.meta().ulid, block.meta().format())?;
-    let mut reader = Reader::new(block, 1)?;
+    let mut reader = MergeReader::new(block, 1)?;
     let mut at = 0;
     while reader.next()?.is_some() {
         if go_on().is_break() {

@@ -13,7 +13,7 @@ use model::{Histogram, Labels, SampleValue, TimeRange, TimestampMs};
 use storage::Chunk;
 use ulid::Ulid;
 
-use crate::{Merge, MergeError};
+use crate::{BlockMerge, MergeError};
 
 const HOURS_2: i64 = 7_200_000;
 
@@ -81,7 +81,8 @@ fn merge(
 ) -> Result<Option<BlockMeta>, MergeError> {
     let extensions = serde_json::json!({"narthex": {"cluster": "c"}});
     let progress = &|_| ControlFlow::Continue(());
-    Merge { blocks, ulid: Ulid::generate(), folder, format: Format::Prometheus, extensions, deleted, progress }.run()
+    BlockMerge { blocks, ulid: Ulid::generate(), folder, format: Format::Prometheus, extensions, deleted, progress }
+        .run()
 }
 
 fn nothing(_: usize, _: &Labels) -> Vec<TimeRange> {
@@ -166,7 +167,7 @@ fn a_merge_can_be_stopped() {
     let blocks = [write(folder.path(), 0, &[("a", minutes(0, 1.0))])];
     let progress = &|series: u64| if series == 1 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) };
     let extensions = serde_json::Value::Null;
-    let merge = Merge {
+    let merge = BlockMerge {
         blocks: &blocks,
         ulid: Ulid::generate(),
         folder: folder.path(),

@@ -11,7 +11,7 @@ use block::{
     Block, BlockMeta, CREATION_SUFFIX, Compaction, Directory, LocalBlock, LocalDirectory, Origin, SymbolsBuilder,
     WriteError, Writer, WriterLimits,
 };
-use compaction::Merge;
+use compaction::BlockMerge;
 use model::{DurationMs, Labels, TimeRange, TimestampMs};
 use read_protocol::RawSeries;
 use storage::Chunk;
@@ -131,7 +131,7 @@ impl BlockBuilder {
         let open = |path: &PathBuf| Block::open(Arc::new(LocalBlock::new(path))).map(Arc::new);
         let blocks = paths.iter().map(open).collect::<Result<Vec<_>, _>>()?;
         let ulid = self.next_name();
-        let merge = Merge {
+        let merge = BlockMerge {
             blocks: &blocks,
             ulid,
             folder: &self.scratch,

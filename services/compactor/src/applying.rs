@@ -6,7 +6,7 @@ use std::sync::Arc;
 use block::{Block, BlockMeta};
 use bucket::{StoredDeletion, applied_deletions, may_pass, tenant_of};
 use cluster::Deletion;
-use compaction::Job;
+use compaction::CompactionJob;
 use deletions::DeletedRange;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use storage::chain;
@@ -82,7 +82,7 @@ impl Compactor {
                 continue;
             }
             let window = TimeRange::new(TimestampMs(meta.min_time), TimestampMs(meta.max_time));
-            if self.run_job(view, Job { window, blocks: vec![meta.clone()] }).await? {
+            if self.run_job(view, CompactionJob { window, blocks: vec![meta.clone()] }).await? {
                 has_rewritten = true;
                 waiting.remove(tenant_of(meta));
             }

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use block::{BlockMeta, Format};
-use compaction::{Job, LENGTHS, MergeError};
+use compaction::{CompactionJob, LENGTHS, MergeError};
 use health::{Problem, ProblemName};
 use model::TimestampMs;
 use storage::chain;
@@ -80,7 +80,7 @@ impl Compactor {
     pub(crate) async fn convert_next(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         let mut has_converted = false;
         for meta in self.due_conversions(view) {
-            let job = Job { window: meta.range(), blocks: vec![meta] };
+            let job = CompactionJob { window: meta.range(), blocks: vec![meta] };
             if self.growth(view, &job.blocks) > self.conversions.room_bytes {
                 break;
             }

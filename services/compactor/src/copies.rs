@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use block::{Block, LocalBlock};
-use compaction::{Merge, MergeError};
+use compaction::{BlockMerge, MergeError};
 use deletions::DeletedRange;
 use ulid::Ulid;
 
@@ -34,7 +34,7 @@ pub fn remove_deleted(folder: &Path, cluster: &str, deletions: &[DeletedRange]) 
             continue;
         }
         let applied = AppliedDeletions::new(cluster, deletions, &[meta]);
-        let merge = Merge {
+        let merge = BlockMerge {
             format: block.meta().format(),
             blocks: &[Arc::new(block)],
             ulid: Ulid::generate(),

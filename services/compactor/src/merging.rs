@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta, Format};
 use bucket::{BegunUpload, may_pass, tenant_of};
-use compaction::{Candidate, Job, Limits, Merge, MergeError, plan};
+use compaction::{BlockMerge, CompactionJob, Limits, MergeCandidate, MergeError, plan};
 use model::{DurationMs, Labels, TimestampMs};
 use tracing::{info, warn};
 use ulid::Ulid;
@@ -45,7 +45,8 @@ impl Compactor {
     /// no further job after `until`. Returns false if there is none.
     pub(crate) async fn merge_next(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
         self.postponed.retain(|_, until| view.now < *until);
-        let candidates: Vec<Candidate> = view.metas.values().filter_map(|meta| self.candidate(view, meta)).collect();
+        let candidates: Vec<MergeCandidate> =
+            view.metas.values().filter_map(|meta| self.candidate(view, meta)).collect();
         let limits = Limits {
             settled: view.now - SETTLED_AFTER,
             bytes_max: BYTES_MAX,
@@ -76,7 +77,7 @@ impl Compactor {
     }
 
     /// Runs a job unless it failed lately. Returns false if there was nothing to do.
-    pub(crate) async fn run_job(&mut self, view: &View, job: Job) -> Result<bool, Error> {
+    pub(crate) async fn run_job(&mut self, view: &View, job: CompactionJob) -> Result<bool, Error> {
         let first = job.blocks[0].ulid;
         if self.postponed.contains_key(&first) || job.blocks.iter().any(|meta| self.awaits_check(view, meta)) {
             return Ok(false);
@@ -97,7 +98,7 @@ impl Compactor {
     }
 
     /// Returns the block as a merge candidate, if it may be merged.
-    pub(crate) fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<Candidate> {
+    pub(crate) fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<MergeCandidate> {
         let ulid = meta.ulid;
         let listed = view.listed.get(&ulid)?;
         let is_excluded = listed.has_deletion_mark || listed.has_no_compact_mark || self.marks.contains_key(&ulid);
@@ -109,10 +110,10 @@ impl Compactor {
         // A merge deletes nothing, so a shorter retention counts at once.
         let length_max = view.policy.window_max(&view.tenants, meta, view.now);
         let bytes = view.prometheus_bytes(meta);
-        is_merged.then(|| Candidate { meta: meta.clone(), bytes, partitions: partitions(), length_max })
+        is_merged.then(|| MergeCandidate { meta: meta.clone(), bytes, partitions: partitions(), length_max })
     }
 
-    async fn merge(&mut self, view: &View, job: Job) -> Result<(), Error> {
+    async fn merge(&mut self, view: &View, job: CompactionJob) -> Result<(), Error> {
         let bytes = job.blocks.iter().map(|meta| view.prometheus_bytes(meta)).fold(0, u64::saturating_add);
         self.prepare_scratch(bytes)?;
         let blocks: Vec<Ulid> = job.blocks.iter().map(|meta| meta.ulid).collect();
@@ -201,8 +202,16 @@ impl Compactor {
                 bucket::note_prometheus_bytes(&mut extensions, metas.iter().map(|meta| &**meta));
             }
             let deleted = |block: usize, labels: &Labels| applied.ranges(block, labels);
-            Merge { blocks: &blocks, ulid, folder: &folder, format, extensions, deleted: &deleted, progress: &progress }
-                .run_with(&bucket::side_by_side)
+            BlockMerge {
+                blocks: &blocks,
+                ulid,
+                folder: &folder,
+                format,
+                extensions,
+                deleted: &deleted,
+                progress: &progress,
+            }
+            .run_with(&bucket::side_by_side)
         };
         Ok(tokio::task::spawn_blocking(merge).await??)
     }
@@ -241,7 +250,7 @@ fn damaged_block(e: &MergeError) -> Option<Ulid> {
 }
 
 /// The task hash of a job. It is the same for all compactors that plan the same job.
-fn hash(job: &Job) -> u64 {
+fn hash(job: &CompactionJob) -> u64 {
     let labels = job.blocks[0].thanos.as_ref().map(|thanos| &thanos.labels);
     // Without partitions it is the hash of earlier versions, so that they share the work.
     let partitions = bucket::BlockPartitions::of_merged(job.blocks.iter().map(|meta| &**meta));

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use block::BlockMeta;
 use bucket::{RetentionLists, SeriesRetentions, tenant_of};
-use compaction::Job;
+use compaction::CompactionJob;
 use model::{DurationMs, TimestampMs};
 use storage::chain;
 use tenants::TenantsFile;
@@ -235,7 +235,8 @@ impl Compactor {
         self.series.censuses.allow(COUNTING_TIME);
         for meta in view.metas.values().filter(|meta| !has_sources_left.contains(&meta.ulid)) {
             if self.has_expired_series(view, meta).await {
-                has_rewritten |= self.run_job(view, Job { window: meta.range(), blocks: vec![meta.clone()] }).await?;
+                has_rewritten |=
+                    self.run_job(view, CompactionJob { window: meta.range(), blocks: vec![meta.clone()] }).await?;
             }
             if self.has_new_file(view) || (has_rewritten && (self.config.clock)() >= until) {
                 break;

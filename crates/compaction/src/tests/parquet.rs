@@ -22,7 +22,7 @@ fn go_on(_: u64) -> ControlFlow<()> {
 fn merged(folder: &Path, blocks: &[Arc<Block>], format: Format) -> Arc<Block> {
     let extensions = serde_json::Value::Null;
     let merge =
-        Merge { blocks, ulid: Ulid::generate(), folder, format, extensions, deleted: &nothing, progress: &go_on };
+        BlockMerge { blocks, ulid: Ulid::generate(), folder, format, extensions, deleted: &nothing, progress: &go_on };
     let meta = merge.run().unwrap().unwrap();
     assert_eq!(meta.format(), format);
     open(folder, meta.ulid)
@@ -183,8 +183,15 @@ fn deleted_samples_are_cut_out_of_rows() {
     for format in Format::ALL {
         let extensions = serde_json::Value::Null;
         let deleted = &|_, _: &Labels| vec![range];
-        let merge =
-            Merge { blocks: &blocks, ulid: Ulid::generate(), folder, format, extensions, deleted, progress: &go_on };
+        let merge = BlockMerge {
+            blocks: &blocks,
+            ulid: Ulid::generate(),
+            folder,
+            format,
+            extensions,
+            deleted,
+            progress: &go_on,
+        };
         assert!(bits(&open(folder, merge.run().unwrap().unwrap().ulid)) == expected);
     }
 }
@@ -223,8 +230,9 @@ fn a_block_that_fails_its_check_is_removed() {
     };
     let extensions = serde_json::Value::Null;
     let format = Format::Parquet;
-    let error =
-        Merge { blocks: &blocks, ulid, folder, format, extensions, deleted: &nothing, progress }.run().unwrap_err();
+    let error = BlockMerge { blocks: &blocks, ulid, folder, format, extensions, deleted: &nothing, progress }
+        .run()
+        .unwrap_err();
     assert!(matches!(&error, MergeError::Check(check) if check.is_damage()), "{error}");
     assert_eq!((error.damaged_block(), fs::read_dir(folder).unwrap().count()), (None, 1));
 }

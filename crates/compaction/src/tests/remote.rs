@@ -56,7 +56,7 @@ fn a_merge_of_16_blocks_reads_them_side_by_side_within_its_memory() {
         let block = Block::open_known(Arc::new(source), Arc::new(local.meta().clone())).unwrap();
         Ok(Arc::new(block.with_memory(ReadMemory::new(budget.clone()))))
     };
-    let merge = Merge {
+    let merge = BlockMerge {
         blocks: &crate::read_each(&side_by_side, &written, open_remote).unwrap(),
         ulid: Ulid::generate(),
         folder,

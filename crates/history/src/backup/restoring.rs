@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use block::{Block, BlockMeta};
 use bucket::{StoredDeletion, StoredRuleGroup, TenantContents};
-use compaction::{Merge, MergeError};
+use compaction::{BlockMerge, MergeError};
 use deletions::{DeletedRange, DeletedSeries};
 use model::{DurationMs, Labels, TenantId, TimeRange, TimestampMs};
 use transfer::{Progress, UploadLimits};
@@ -334,7 +334,7 @@ fn load(store: &TenantBackup<'_>, block: &Restorable<'_>, scratch: &Path) -> Res
     let opened = Arc::new(part.open().map_err(intake::Error::Block)?);
     if filter.changes(&opened)? {
         let scratch = files::scratch_in(scratch)?;
-        let merge = Merge {
+        let merge = BlockMerge {
             format: opened.meta().format(),
             blocks: &[opened],
             ulid: block.name,

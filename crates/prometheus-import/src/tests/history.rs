@@ -206,7 +206,7 @@ async fn a_parquet_block_keeps_its_format_only_if_the_cluster_has_such_blocks() 
         let original =
             [Arc::new(Block::open(Arc::new(LocalBlock::new(folders.data().join(NAME.to_string())))).unwrap())];
         let write = |name, folder: &std::path::Path, format| {
-            let merge = compaction::Merge {
+            let merge = compaction::BlockMerge {
                 blocks: &original,
                 ulid: Ulid(name),
                 folder,
@@ -233,7 +233,7 @@ async fn compact_blocks_are_adopted_only_by_a_cluster_with_their_feature() {
     let folders = Folders::new();
     folders.put_block(NAME, (0, 10), "a", 5, Origin::default());
     let bucket = folders.bucket();
-    let merge = compaction::Merge {
+    let merge = compaction::BlockMerge {
         blocks: &[Arc::new(Block::open(Arc::new(LocalBlock::new(folders.data().join(NAME.to_string())))).unwrap())],
         ulid: Ulid(2),
         folder: bucket.folder().unwrap(),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 pub use block::Format;
 use block::{Block, BlockMeta, CREATION_SUFFIX, Directory, LocalBlock, LocalDirectory};
 use bucket::{Bucket, ListedDeletions};
-use compaction::Merge;
+use compaction::BlockMerge;
 use model::TimestampMs;
 use ulid::Ulid;
 
@@ -119,7 +119,7 @@ fn convert(
     // Thanos' compactor copies extensions that no longer hold. In a block that Narthex wrote they would count.
     let own = block.meta().thanos.as_ref().filter(|thanos| thanos.source == "narthex");
     let deleted = deletions.series(block.meta());
-    let merge = Merge {
+    let merge = BlockMerge {
         extensions: own.and_then(|thanos| thanos.extensions.clone()).unwrap_or_default(),
         blocks: &[block],
         ulid,
