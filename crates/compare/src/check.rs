@@ -6,15 +6,15 @@ use model::TimestampMs;
 use promql::ast::{AggregateOp, DurationExpr, Edges, Expr, ExprKind, MatrixSelector, Pos, ValueType, VectorSelector};
 use promql::duration::NS_PER_MS;
 
-use crate::difference::{Comparison, Difference};
-use crate::plan::Action;
+use crate::difference::{ComparisonOptions, Difference};
+use crate::plan::PlannedAction;
 use crate::result::QueryResult;
 use crate::run::Options;
-use crate::scope::Scope;
-use crate::server::{self, QueryError, Servers, Times};
-use crate::window::{Window, windows};
+use crate::scope::ComparisonScope;
+use crate::server::{self, EvaluationTimes, QueryError, Servers};
+use crate::window::{SelectorWindow, windows};
 
-pub(crate) enum Verdict {
+pub(crate) enum ComparisonVerdict {
     Equal,
     /// The results differ only in which of several equal series `topk` or `bottomk` has chosen.
     EqualButForTies,
@@ -43,21 +43,22 @@ pub(crate) struct Latencies {
 
 pub(crate) struct Checker<'a> {
     pub(crate) servers: &'a Servers,
-    pub(crate) scope: &'a Scope,
+    pub(crate) scope: &'a ComparisonScope,
     pub(crate) options: &'a Options,
 }
 
 impl Checker<'_> {
     /// Also returns the latencies, if both servers have returned a result.
-    pub(crate) fn check(&self, text: &str, action: &Action) -> (Verdict, Option<Latencies>) {
+    pub(crate) fn check(&self, text: &str, action: &PlannedAction) -> (ComparisonVerdict, Option<Latencies>) {
         let verdict = match action {
-            Action::Skip(reason) => Verdict::Skipped(reason.clone()),
-            Action::Fail(reason) => Verdict::Failed(reason.clone()),
-            Action::Invalid(reason) => {
-                let of_reference = server::query(&self.servers.reference, text, Times::Instant(self.scope.end));
+            PlannedAction::Skip(reason) => ComparisonVerdict::Skipped(reason.clone()),
+            PlannedAction::Fail(reason) => ComparisonVerdict::Failed(reason.clone()),
+            PlannedAction::Invalid(reason) => {
+                let of_reference =
+                    server::query(&self.servers.reference, text, EvaluationTimes::Instant(self.scope.end));
                 failure(Some(QueryError::Rejected { status: 400, reason: reason.clone() }), of_reference.err())
             }
-            Action::Compare { expr, times } => match self.query_both(expr, *times) {
+            PlannedAction::Compare { expr, times } => match self.query_both(expr, *times) {
                 Ok((results, latencies)) => return (self.compare(expr, *times, results), Some(latencies)),
                 Err((of_narthex, of_reference)) => failure(of_narthex, of_reference),
             },
@@ -65,28 +66,33 @@ impl Checker<'_> {
         (verdict, None)
     }
 
-    fn compare(&self, expr: &Expr, times: Times, [narthex, reference]: [QueryResult; 2]) -> Verdict {
+    fn compare(
+        &self,
+        expr: &Expr,
+        times: EvaluationTimes,
+        [narthex, reference]: [QueryResult; 2],
+    ) -> ComparisonVerdict {
         let has_ties = || {
             has_ranking(expr)
                 && self.comparison().have_same_values(&narthex, &reference)
                 && self.count_ties(expr, times).is_some_and(|count| count > 0)
         };
         match self.comparison().first_difference(&narthex, &reference) {
-            None if narthex.series.is_empty() => Verdict::Empty,
-            None => Verdict::Equal,
-            Some(_) if has_ties() => Verdict::EqualButForTies,
+            None if narthex.series.is_empty() => ComparisonVerdict::Empty,
+            None => ComparisonVerdict::Equal,
+            Some(_) if has_ties() => ComparisonVerdict::EqualButForTies,
             Some(difference) => {
                 let of_narthex = narthex.warnings.iter().map(|warning| format!("Narthex warns: {warning}"));
                 let of_reference = reference.warnings.iter().map(|warning| format!("the reference warns: {warning}"));
                 let raw = self.compare_raw_samples(expr, difference.at);
-                Verdict::Different { difference, raw, warnings: of_narthex.chain(of_reference).collect() }
+                ComparisonVerdict::Different { difference, raw, warnings: of_narthex.chain(of_reference).collect() }
             }
         }
     }
 
     /// The number of rankings that return the same values in other series. `None` if anything else differs: each
     /// operand without a ranking must be equal, so a tie cannot hide a missing series.
-    fn count_ties(&self, expr: &Expr, times: Times) -> Option<usize> {
+    fn count_ties(&self, expr: &Expr, times: EvaluationTimes) -> Option<usize> {
         let is_equal =
             |[narthex, reference]: &[QueryResult; 2]| self.comparison().first_difference(narthex, reference).is_none();
         if expr.selectors().is_empty() {
@@ -108,12 +114,13 @@ impl Checker<'_> {
     }
 
     fn compare_raw_samples(&self, expr: &Expr, at: TimestampMs) -> RawSamples {
-        let exact = Comparison { tolerance: None, ..self.comparison() };
+        let exact = ComparisonOptions { tolerance: None, ..self.comparison() };
         for window in windows(expr, self.options.lookback).unwrap_or_default() {
-            let mut results = match self.query_both(&raw_selector(&window), Times::Instant(at - window.newest)) {
-                Ok((results, _)) => results,
-                Err((of_narthex, of_reference)) => return RawSamples::Unknown(describe(of_narthex, of_reference)),
-            };
+            let mut results =
+                match self.query_both(&raw_selector(&window), EvaluationTimes::Instant(at - window.newest)) {
+                    Ok((results, _)) => results,
+                    Err((of_narthex, of_reference)) => return RawSamples::Unknown(describe(of_narthex, of_reference)),
+                };
             // Prometheus 2 includes the start of a range, and Prometheus 3 does not.
             for series in results.iter_mut().flat_map(|result| &mut result.series) {
                 series.points.retain(|(time, _)| *time > at - window.oldest);
@@ -129,7 +136,7 @@ impl Checker<'_> {
     fn query_both(
         &self,
         expr: &Expr,
-        times: Times,
+        times: EvaluationTimes,
     ) -> Result<([QueryResult; 2], Latencies), (Option<QueryError>, Option<QueryError>)> {
         let of_narthex = server::timed_query(&self.servers.narthex, &self.scope.for_narthex(expr), times);
         let of_reference = server::timed_query(&self.servers.reference, &self.scope.for_reference(expr), times);
@@ -139,21 +146,21 @@ impl Checker<'_> {
         }
     }
 
-    fn comparison(&self) -> Comparison<'_> {
-        Comparison { ignored_labels: &self.scope.ignored_labels, tolerance: Some(self.options.tolerance) }
+    fn comparison(&self) -> ComparisonOptions<'_> {
+        ComparisonOptions { ignored_labels: &self.scope.ignored_labels, tolerance: Some(self.options.tolerance) }
     }
 }
 
 /// A query that both servers reject with the same status is already broken, and shows no difference between them.
-fn failure(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> Verdict {
+fn failure(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> ComparisonVerdict {
     let status = |error: &Option<QueryError>| match error {
         Some(QueryError::Rejected { status, .. }) => Some(*status),
         Some(QueryError::Other(_)) | None => None,
     };
     if status(&of_narthex).is_some() && status(&of_narthex) == status(&of_reference) {
-        return Verdict::Skipped(format!("both servers reject it. {}", describe(of_narthex, of_reference)));
+        return ComparisonVerdict::Skipped(format!("both servers reject it. {}", describe(of_narthex, of_reference)));
     }
-    Verdict::Failed(describe(of_narthex, of_reference))
+    ComparisonVerdict::Failed(describe(of_narthex, of_reference))
 }
 
 fn describe(of_narthex: Option<QueryError>, of_reference: Option<QueryError>) -> String {
@@ -172,7 +179,7 @@ fn has_ranking(expr: &Expr) -> bool {
 }
 
 /// Selects the samples of a window, if it is evaluated at the end of the window.
-fn raw_selector(window: &Window<'_>) -> Expr {
+fn raw_selector(window: &SelectorWindow<'_>) -> Expr {
     let selector = VectorSelector { offset: None, at: None, edges: Edges::Plain, ..window.selector.clone() };
     let length_ms = window.oldest.0 - window.newest.0;
     let range = DurationExpr::Literal(length_ms.saturating_mul(NS_PER_MS));

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use model::DurationMs;
 use serde_json::Value;
 
-use crate::input::{DEFAULT_RANGE, Entry, QueryGroup};
+use crate::input::{DEFAULT_RANGE, InputQuery, QueryGroup};
 
-pub(crate) struct Variable {
+pub(crate) struct DashboardVariable {
     /// Determines what `query` is: a query for the data source, a list of options, or a constant.
     pub(crate) kind: VariableKind,
     pub(crate) query: String,
@@ -63,7 +63,7 @@ struct Reader<'a> {
     dashboard: &'a Value,
     source: String,
     range: DurationMs,
-    entries: Vec<Entry>,
+    entries: Vec<InputQuery>,
 }
 
 impl Reader<'_> {
@@ -108,22 +108,22 @@ impl Reader<'_> {
     }
 
     /// Returns `None` for a target without `expr`, which is not for Prometheus. `named` has its `refId`.
-    fn entry(&self, title: &str, named: &Value, options: &Value, target: &Value) -> Option<Entry> {
+    fn entry(&self, title: &str, named: &Value, options: &Value, target: &Value) -> Option<InputQuery> {
         let expr = target["expr"].as_str().filter(|expr| !expr.trim().is_empty())?;
         let name = named["refId"].as_str().map(|id| format!(" ({id})")).unwrap_or_default();
         let mut intervals = [&target["interval"], &options["interval"]].into_iter().map(text);
-        Some(Entry {
+        Some(InputQuery {
             range: duration(text(&options["timeFrom"])).unwrap_or(self.range),
             is_instant: target["instant"] == true && target["range"] != true,
             step_min: intervals.find(|interval| !interval.is_empty()).unwrap_or_default().to_owned(),
-            ..Entry::new(format!("{} / {title}{name}", self.source), expr)
+            ..InputQuery::new(format!("{} / {title}{name}", self.source), expr)
         })
     }
 
     fn skip_library_panel(&mut self, library: &Value) {
-        let entry = Entry::new(format!("{} / {}", self.source, text(&library["name"])), "");
+        let entry = InputQuery::new(format!("{} / {}", self.source, text(&library["name"])), "");
         let reason = "the file lacks this library panel; export the dashboard for another instance".to_owned();
-        self.entries.push(Entry { skipped: Some(reason), ..entry });
+        self.entries.push(InputQuery { skipped: Some(reason), ..entry });
     }
 
     /// Empty if the dashboard only has the name of the data source.
@@ -146,10 +146,10 @@ fn skip_reason(datasource_type: &str, is_hidden: &Value) -> Option<String> {
     (is_hidden == true).then(|| "it is hidden in its panel".to_owned())
 }
 
-fn variable(kind: &str, spec: &Value, query: &Value) -> Variable {
+fn variable(kind: &str, spec: &Value, query: &Value) -> DashboardVariable {
     let saved = &spec["current"]["value"];
     let saved = saved.as_array().map_or(std::slice::from_ref(saved), Vec::as_slice).iter().map(text);
-    Variable {
+    DashboardVariable {
         kind: match kind {
             "query" => VariableKind::Query,
             "custom" | "interval" => VariableKind::List,

@@ -13,7 +13,7 @@ const ABSOLUTE_ERROR_MAX: f64 = 1e-12;
 
 /// How two results are compared.
 #[derive(Clone, Copy)]
-pub(crate) struct Comparison<'a> {
+pub(crate) struct ComparisonOptions<'a> {
     pub(crate) ignored_labels: &'a BTreeSet<String>,
     /// The share of the larger value by which two values may differ. `None` allows no rounding errors either.
     pub(crate) tolerance: Option<f64>,
@@ -36,7 +36,7 @@ pub(crate) struct Difference {
 /// The points of a series, sorted by time.
 type Points<'a> = Vec<&'a (TimestampMs, PointValue)>;
 
-impl Comparison<'_> {
+impl ComparisonOptions<'_> {
     /// Returns the oldest difference.
     pub(crate) fn first_difference(self, narthex: &QueryResult, reference: &QueryResult) -> Option<Difference> {
         let mut by_labels = BTreeMap::<LabelSet, [Points<'_>; 2]>::new();
@@ -130,7 +130,7 @@ mod tests {
             ("a/eu:1 a/us:1", "a:1", 0.0, "a 0 [1, 1] [1] 1"),
             ("a/eu:1,_ a/us:_,2", "a:1,2", 0.0, ""),
         ] {
-            let found = Comparison { ignored_labels, tolerance: Some(tolerance) }
+            let found = ComparisonOptions { ignored_labels, tolerance: Some(tolerance) }
                 .first_difference(&result(narthex), &result(reference));
             let found = found.map(|found| {
                 let [a, b] = [&found.narthex, &found.reference]
@@ -143,13 +143,13 @@ mod tests {
 
     #[test]
     fn raw_samples_may_not_differ_in_their_last_digits() {
-        let exact = Comparison { ignored_labels: &BTreeSet::new(), tolerance: None };
+        let exact = ComparisonOptions { ignored_labels: &BTreeSet::new(), tolerance: None };
         assert!(exact.first_difference(&result("a:NaN,1000000000001"), &result("a:NaN,1000000000000")).is_some());
     }
 
     #[test]
     fn ties_have_the_same_values_in_other_series() {
-        let comparison = Comparison { ignored_labels: &BTreeSet::new(), tolerance: Some(0.0) };
+        let comparison = ComparisonOptions { ignored_labels: &BTreeSet::new(), tolerance: Some(0.0) };
         assert!(comparison.have_same_values(&result("a:2,2 b:1,1"), &result("c:1,_ b:_,1 a:2,2")));
         assert!(!comparison.have_same_values(&result("a:2,2 b:1,1"), &result("c:1,3 a:2,2")));
     }
@@ -162,7 +162,7 @@ mod tests {
                 format!(r#"{{"data":{{"resultType":"vector","result":[{{"metric":{{}},"histogram":{point}}}]}}}}"#);
             crate::result::parse(body.as_bytes()).unwrap()
         };
-        let comparison = Comparison { ignored_labels: &BTreeSet::new(), tolerance: Some(0.0) };
+        let comparison = ComparisonOptions { ignored_labels: &BTreeSet::new(), tolerance: Some(0.0) };
         assert!(comparison.first_difference(&histogram("2"), &histogram("2")).is_none());
         assert!(comparison.first_difference(&histogram("2"), &histogram("1")).is_some());
     }

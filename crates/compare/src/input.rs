@@ -9,7 +9,7 @@ use promql::ParseOptions;
 use rules::LoadOptions;
 use serde_json::Value;
 
-use crate::dashboard::{self, Variable};
+use crate::dashboard::{self, DashboardVariable};
 use crate::interpolate::refers_to;
 use crate::run::Error;
 
@@ -23,12 +23,12 @@ pub(crate) struct QueryGroup {
     /// The file, and the title of the dashboard.
     pub(crate) name: String,
     /// `None` if `$` has no meaning in the queries.
-    pub(crate) variables: Option<BTreeMap<String, Variable>>,
-    pub(crate) entries: Vec<Entry>,
+    pub(crate) variables: Option<BTreeMap<String, DashboardVariable>>,
+    pub(crate) entries: Vec<InputQuery>,
 }
 
 /// A query as it is written.
-pub(crate) struct Entry {
+pub(crate) struct InputQuery {
     /// The file, and the panel, rule or line.
     pub(crate) source: String,
     pub(crate) expr: String,
@@ -53,9 +53,9 @@ impl QueryGroup {
     }
 }
 
-impl Entry {
-    pub(crate) fn new(source: String, expr: &str) -> Entry {
-        Entry {
+impl InputQuery {
+    pub(crate) fn new(source: String, expr: &str) -> InputQuery {
+        InputQuery {
             source,
             expr: expr.to_owned(),
             range: DEFAULT_RANGE,
@@ -91,7 +91,7 @@ pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<QueryGroup>, String> {
     } else if is_json || is_yaml {
         parse_documents(file, text, &mut groups)?;
     } else {
-        let entries = lines(text).map(|(number, line)| Entry::new(format!("{file}:{number}"), line)).collect();
+        let entries = lines(text).map(|(number, line)| InputQuery::new(format!("{file}:{number}"), line)).collect();
         groups.push(QueryGroup { name: file.to_owned(), variables: Some(BTreeMap::new()), entries });
     }
     if groups.iter().all(|group| group.entries.is_empty()) {
@@ -99,7 +99,7 @@ pub(crate) fn parse(file: &str, text: &str) -> Result<Vec<QueryGroup>, String> {
         groups.push(QueryGroup {
             name: file.to_owned(),
             variables: None,
-            entries: vec![Entry { skipped, ..Entry::new(file.to_owned(), "") }],
+            entries: vec![InputQuery { skipped, ..InputQuery::new(file.to_owned(), "") }],
         });
     }
     Ok(groups)
@@ -125,7 +125,8 @@ fn parse_query_log(file: &str, text: &str) -> QueryGroup {
     for (number, line) in lines(text) {
         let source = format!("{file}:{number}");
         let skipped = Some("the line is no entry of a query log".to_owned());
-        let entry = logged_query(source.clone(), line).unwrap_or_else(|| Entry { skipped, ..Entry::new(source, "") });
+        let entry =
+            logged_query(source.clone(), line).unwrap_or_else(|| InputQuery { skipped, ..InputQuery::new(source, "") });
         if entry.skipped.is_some() || seen.insert((entry.expr.clone(), entry.step_min.clone())) {
             entries.push(entry);
         }
@@ -134,13 +135,13 @@ fn parse_query_log(file: &str, text: &str) -> QueryGroup {
 }
 
 /// Source: <https://prometheus.io/docs/guides/query-log/>
-fn logged_query(source: String, line: &str) -> Option<Entry> {
+fn logged_query(source: String, line: &str) -> Option<InputQuery> {
     let logged = serde_json::from_str::<Value>(line).ok()?;
     let parameters = &logged["params"];
-    let entry = Entry::new(source, parameters["query"].as_str()?);
+    let entry = InputQuery::new(source, parameters["query"].as_str()?);
     let time = |name: &str| date::parse(parameters[name].as_str()?);
     let step = DurationMs((parameters["step"].as_f64().unwrap_or_default() * 1000.0) as i64);
-    Some(Entry {
+    Some(InputQuery {
         range: time("end").zip(time("start")).map_or(DEFAULT_RANGE, |(end, start)| end - start),
         is_instant: step <= DurationMs::ZERO,
         step_min: step.to_string(),
@@ -163,7 +164,7 @@ fn parse_documents(file: &str, text: &str, groups: &mut Vec<QueryGroup>) -> Resu
         let loaded = loaded.map_err(|errors| Vec::from_iter(errors.iter().map(ToString::to_string)).join("\n"))?;
         let entries = loaded.iter().flat_map(|(_, group)| {
             let source = |name: &str| format!("{file}: {} / {name}", group.name);
-            group.rules.iter().map(move |rule| Entry::new(source(rule.name()), rule.expr.trim()))
+            group.rules.iter().map(move |rule| InputQuery::new(source(rule.name()), rule.expr.trim()))
         });
         groups.push(QueryGroup { name: file.to_owned(), variables: None, entries: entries.collect() });
     }
@@ -204,7 +205,7 @@ mod tests {
     use super::*;
 
     fn check(text: &str, expected: &[&str]) {
-        let describe = |entry: &Entry| match &entry.skipped {
+        let describe = |entry: &InputQuery| match &entry.skipped {
             Some(reason) => format!("{}: {reason}", entry.source),
             None if entry.is_instant => format!("{}: {}", entry.source, entry.expr),
             None => format!("{}: {} {} {}", entry.source, entry.expr, entry.range, entry.step_min).trim().to_owned(),

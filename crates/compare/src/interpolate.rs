@@ -4,7 +4,7 @@
 
 /// What is selected in a variable.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Selection {
+pub(crate) struct VariableSelection {
     pub(crate) values: Vec<String>,
     /// Replaces the values, without escaping.
     pub(crate) all_value: Option<String>,
@@ -13,14 +13,18 @@ pub(crate) struct Selection {
 }
 
 /// Returns the selection of a variable, or `None` if there is no such variable.
-pub(crate) type Lookup<'a> = &'a mut dyn FnMut(&str) -> Result<Option<Selection>, String>;
+pub(crate) type SelectionLookup<'a> = &'a mut dyn FnMut(&str) -> Result<Option<VariableSelection>, String>;
 
 /// Variables that refer to each other can multiply a text.
 const TEXT_BYTES_MAX: usize = 1 << 20;
 const PATTERN_CHARACTERS: &str = r"\^$*+?.()|[]{}";
 
 /// Unknown variables stay as they are, such as the `$1` of `label_replace`. `default_format` is for those without a format.
-pub(crate) fn interpolate(text: &str, default_format: Option<&str>, lookup: Lookup<'_>) -> Result<String, String> {
+pub(crate) fn interpolate(
+    text: &str,
+    default_format: Option<&str>,
+    lookup: SelectionLookup<'_>,
+) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
@@ -74,9 +78,9 @@ fn split_word(text: &str) -> (&str, &str) {
     text.split_at(text.find(|c: char| !c.is_ascii_alphanumeric() && c != '_').unwrap_or(text.len()))
 }
 
-impl Selection {
-    pub(crate) fn single(value: impl ToString) -> Selection {
-        Selection { values: vec![value.to_string()], ..Selection::default() }
+impl VariableSelection {
+    pub(crate) fn single(value: impl ToString) -> VariableSelection {
+        VariableSelection { values: vec![value.to_string()], ..VariableSelection::default() }
     }
 
     fn format(&self, format: Option<&str>) -> Result<String, String> {
@@ -121,17 +125,17 @@ mod tests {
 
     #[test]
     fn values_are_escaped_for_their_place() {
-        let multi = |values: &[&str]| Selection {
+        let multi = |values: &[&str]| VariableSelection {
             values: values.iter().map(|value| (*value).to_owned()).collect(),
             all_value: None,
             is_multi: true,
         };
         let mut lookup = |name: &str| {
             Ok(match name {
-                "one" => Some(Selection::single(r#"C:\"a.b""#)),
+                "one" => Some(VariableSelection::single(r#"C:\"a.b""#)),
                 "host" => Some(multi(&["a.b:1"])),
                 "many" => Some(multi(&["a.b", "c"])),
-                "all" => Some(Selection { all_value: Some(".*".to_owned()), ..multi(&["a"]) }),
+                "all" => Some(VariableSelection { all_value: Some(".*".to_owned()), ..multi(&["a"]) }),
                 _ => None,
             })
         };

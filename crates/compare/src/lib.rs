@@ -20,6 +20,6 @@ mod server;
 mod variables;
 mod window;
 
-pub use report::{Conclusion, Report};
+pub use report::{ComparisonReport, Conclusion};
 pub use run::{Error, Options, run};
 pub use server::Servers;

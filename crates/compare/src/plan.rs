@@ -8,13 +8,13 @@ use promql::ast::{AggregateOp, Expr, ExprKind, ValueType};
 use promql::{ParseOptions, parse_expr};
 use transfer::Connection;
 
-use crate::input::{DEFAULT_RANGE, Entry, QueryGroup};
-use crate::interpolate::{Selection, interpolate};
+use crate::input::{DEFAULT_RANGE, InputQuery, QueryGroup};
+use crate::interpolate::{VariableSelection, interpolate};
 use crate::result::series_name;
 use crate::run::Options;
-use crate::scope::Scope;
-use crate::server::{self, QueryError, Times};
-use crate::variables::{OptionSource, Resolver};
+use crate::scope::ComparisonScope;
+use crate::server::{self, EvaluationTimes, QueryError};
+use crate::variables::{OptionSource, VariableResolver};
 use crate::window::windows;
 
 /// A panel of half the screen's width has about this many steps.
@@ -24,13 +24,13 @@ pub(crate) struct PlannedQuery {
     pub(crate) source: String,
     /// The query, with its variables replaced by their values.
     pub(crate) text: String,
-    pub(crate) action: Action,
+    pub(crate) action: PlannedAction,
 }
 
-pub(crate) enum Action {
+pub(crate) enum PlannedAction {
     Compare {
         expr: Expr,
-        times: Times,
+        times: EvaluationTimes,
     },
     /// Narthex cannot parse the query, for this reason. The reference may accept it.
     Invalid(String),
@@ -40,7 +40,7 @@ pub(crate) enum Action {
 }
 
 pub(crate) struct Planner<'a> {
-    pub(crate) scope: &'a Scope,
+    pub(crate) scope: &'a ComparisonScope,
     pub(crate) options: &'a Options,
     pub(crate) reference: &'a Connection,
 }
@@ -50,31 +50,35 @@ impl Planner<'_> {
         let range = group.entries.iter().map(|entry| entry.range).max().unwrap_or(DEFAULT_RANGE);
         let range = shortened(self.scope, range);
         let source = ReferenceOptions { planner: self, range, failures: RefCell::default() };
-        let mut resolver = group.variables.as_ref().map(|definitions| Resolver {
+        let mut resolver = group.variables.as_ref().map(|definitions| VariableResolver {
             definitions,
             overrides: &self.options.variables,
             globals: globals(self.scope, range, None).1,
             source: &source,
             resolved: BTreeMap::new(),
         });
-        let plan = |entry: &Entry| {
+        let plan = |entry: &InputQuery| {
             let expanded = entry.skipped.clone().map_or_else(|| self.expand(entry, resolver.as_mut()), Err);
             let (text, action) = match expanded {
                 Ok((text, step)) => (text.clone(), action(self.scope, entry, &text, step, self.options.lookback)),
-                Err(reason) => (entry.expr.clone(), Action::Skip(reason)),
+                Err(reason) => (entry.expr.clone(), PlannedAction::Skip(reason)),
             };
             PlannedQuery { source: entry.source.clone(), text, action }
         };
         let mut planned = Vec::from_iter(group.entries.iter().map(plan));
         for reason in source.failures.take() {
             let source = format!("{}: a variable", group.name);
-            planned.push(PlannedQuery { source, text: String::new(), action: Action::Fail(reason) });
+            planned.push(PlannedQuery { source, text: String::new(), action: PlannedAction::Fail(reason) });
         }
         planned
     }
 
     /// Returns the query with the values of its variables, and its step.
-    fn expand(&self, entry: &Entry, resolver: Option<&mut Resolver<'_>>) -> Result<(String, DurationMs), String> {
+    fn expand(
+        &self,
+        entry: &InputQuery,
+        resolver: Option<&mut VariableResolver<'_>>,
+    ) -> Result<(String, DurationMs), String> {
         let globals = |step_min: &str| {
             let step_min = DurationMs::parse(step_min.trim_start_matches('>')).ok();
             globals(self.scope, shortened(self.scope, entry.range), step_min.filter(|step| step.0 > 0))
@@ -82,7 +86,7 @@ impl Planner<'_> {
         let Some(resolver) = resolver else { return Ok((entry.expr.clone(), globals(&entry.step_min).0)) };
         let (step, globals) = globals(&interpolate(&entry.step_min, None, &mut |name| resolver.selection(name))?);
         let mut lookup = |name: &str| {
-            let mut selection = resolver.selection(name)?.or_else(|| globals.get(name).map(Selection::single));
+            let mut selection = resolver.selection(name)?.or_else(|| globals.get(name).map(VariableSelection::single));
             if let Some(selection) = selection.as_mut().filter(|_| entry.repeated.iter().any(|other| other == name)) {
                 selection.values.truncate(1);
                 selection.all_value = None;
@@ -94,7 +98,7 @@ impl Planner<'_> {
 }
 
 /// Limits `range` to the scope. The result is in whole seconds, as `$__range` is.
-fn shortened(scope: &Scope, range: DurationMs) -> DurationMs {
+fn shortened(scope: &ComparisonScope, range: DurationMs) -> DurationMs {
     DurationMs::secs((range.min(scope.end - scope.start).0 / 1000).max(1))
 }
 
@@ -102,7 +106,7 @@ fn shortened(scope: &Scope, range: DurationMs) -> DurationMs {
 ///
 /// Source: <https://grafana.com/docs/grafana/latest/datasources/prometheus/template-variables/>
 fn globals(
-    scope: &Scope,
+    scope: &ComparisonScope,
     range: DurationMs,
     step_min: Option<DurationMs>,
 ) -> (DurationMs, BTreeMap<&'static str, String>) {
@@ -123,17 +127,23 @@ fn globals(
     (step, globals.into())
 }
 
-fn action(scope: &Scope, entry: &Entry, text: &str, step: DurationMs, lookback: DurationMs) -> Action {
+fn action(
+    scope: &ComparisonScope,
+    entry: &InputQuery,
+    text: &str,
+    step: DurationMs,
+    lookback: DurationMs,
+) -> PlannedAction {
     let expr = match parse_expr(text, &ParseOptions::ALL) {
         Ok(expr) => expr,
-        Err(errors) => return Action::Invalid(errors.to_string()),
+        Err(errors) => return PlannedAction::Invalid(errors.to_string()),
     };
     if expr.nodes().any(is_sampling) {
-        return Action::Skip("limitk and limit_ratio may choose other series on each server".to_owned());
+        return PlannedAction::Skip("limitk and limit_ratio may choose other series on each server".to_owned());
     }
     match scope.check(&expr).and_then(|()| times(scope, entry, &expr, step, lookback)) {
-        Ok(times) => Action::Compare { expr, times },
-        Err(reason) => Action::Skip(reason),
+        Ok(times) => PlannedAction::Compare { expr, times },
+        Err(reason) => PlannedAction::Skip(reason),
     }
 }
 
@@ -143,7 +153,13 @@ fn is_sampling(expr: &Expr) -> bool {
 }
 
 /// The newest times at which all windows of the query lie within the scope.
-fn times(scope: &Scope, entry: &Entry, expr: &Expr, step: DurationMs, lookback: DurationMs) -> Result<Times, String> {
+fn times(
+    scope: &ComparisonScope,
+    entry: &InputQuery,
+    expr: &Expr,
+    step: DurationMs,
+    lookback: DurationMs,
+) -> Result<EvaluationTimes, String> {
     let windows = windows(expr, lookback)?;
     let oldest = windows.iter().map(|window| window.oldest).fold(DurationMs::ZERO, DurationMs::max);
     let newest = windows.iter().map(|window| window.newest).fold(DurationMs::ZERO, DurationMs::min);
@@ -157,9 +173,9 @@ fn times(scope: &Scope, entry: &Entry, expr: &Expr, step: DurationMs, lookback: 
     match expr.value_type() {
         ValueType::String | ValueType::None => Err("its result is a string".to_owned()),
         ValueType::Vector | ValueType::Scalar if !entry.is_instant && first <= end => {
-            Ok(Times::Range { start: end - DurationMs((end - first).0 / step.0 * step.0), end, step })
+            Ok(EvaluationTimes::Range { start: end - DurationMs((end - first).0 / step.0 * step.0), end, step })
         }
-        ValueType::Vector | ValueType::Scalar | ValueType::Matrix => Ok(Times::Instant(last)),
+        ValueType::Vector | ValueType::Scalar | ValueType::Matrix => Ok(EvaluationTimes::Instant(last)),
     }
 }
 
@@ -199,7 +215,7 @@ impl OptionSource for ReferenceOptions<'_> {
 
     fn query_result(&self, query: &str) -> Result<Vec<String>, String> {
         let Planner { scope, reference, .. } = self.planner;
-        let result = server::query(reference, &self.without_site_labels(query), Times::Instant(scope.end));
+        let result = server::query(reference, &self.without_site_labels(query), EvaluationTimes::Instant(scope.end));
         let mut lines = Vec::new();
         for series in result.map_err(|error| self.record_error(&error))?.series {
             let name = series_name(&series.labels);
@@ -227,13 +243,14 @@ mod tests {
             ("limitk(1, a)", "1d", "limitk and limit_ratio may choose other series on each server"),
             ("`a`", "1d", "its result is a string"),
         ] {
-            let entry = Entry { range: DurationMs::parse(range).unwrap(), ..Entry::new(String::new(), query) };
+            let entry =
+                InputQuery { range: DurationMs::parse(range).unwrap(), ..InputQuery::new(String::new(), query) };
             let found = match action(&scope(), &entry, query, DurationMs::mins(1), DurationMs::mins(5)) {
-                Action::Compare { times: Times::Range { start, end, .. }, .. } => {
+                PlannedAction::Compare { times: EvaluationTimes::Range { start, end, .. }, .. } => {
                     format!("{} {}", start.0 / 1000, end.0 / 1000)
                 }
-                Action::Compare { times: Times::Instant(at), .. } => (at.0 / 1000).to_string(),
-                Action::Invalid(reason) | Action::Skip(reason) | Action::Fail(reason) => reason,
+                PlannedAction::Compare { times: EvaluationTimes::Instant(at), .. } => (at.0 / 1000).to_string(),
+                PlannedAction::Invalid(reason) | PlannedAction::Skip(reason) | PlannedAction::Fail(reason) => reason,
             };
             assert_eq!(found, expected, "{query}");
         }

@@ -7,10 +7,10 @@ use std::time::Duration;
 use model::{DurationMs, date};
 use serde_json::{Value, json};
 
-use crate::check::{Latencies, RawSamples, Verdict};
+use crate::check::{ComparisonVerdict, Latencies, RawSamples};
 use crate::difference::Difference;
 use crate::result::{PointValue, series_name};
-use crate::scope::Scope;
+use crate::scope::ComparisonScope;
 
 /// The statuses, in the order of the summary.
 const STATUSES: [&str; 5] = ["equal", "different", "empty", "failed", "skipped"];
@@ -20,10 +20,10 @@ const LINE_CHARS_MAX: usize = 500;
 const EQUAL_SAMPLES: &str = "the raw samples of that point are equal. Either an operand drops an external label (see \
                              `check rules --require-label`), or the servers evaluate the query differently";
 
-pub struct Report {
+pub struct ComparisonReport {
     /// The URLs of Narthex and of the reference.
     pub(crate) urls: [String; 2],
-    pub(crate) scope: Scope,
+    pub(crate) scope: ComparisonScope,
     pub(crate) tolerance: f64,
     pub(crate) queries: Vec<CheckedQuery>,
 }
@@ -31,7 +31,7 @@ pub struct Report {
 pub(crate) struct CheckedQuery {
     pub(crate) source: String,
     pub(crate) text: String,
-    pub(crate) verdict: Verdict,
+    pub(crate) verdict: ComparisonVerdict,
     pub(crate) latencies: Option<Latencies>,
 }
 
@@ -45,7 +45,7 @@ pub enum Conclusion {
     Equal,
 }
 
-impl Report {
+impl ComparisonReport {
     pub fn conclusion(&self) -> Conclusion {
         match ["different", "failed", "equal"].map(|status| self.count(status) > 0) {
             [true, ..] => Conclusion::Different,
@@ -119,7 +119,7 @@ impl Report {
     }
 
     fn write_scope(&self, out: &mut dyn Write) -> io::Result<()> {
-        let Scope { site_labels, unstored_labels, ignored_labels, start, end, .. } = &self.scope;
+        let ComparisonScope { site_labels, unstored_labels, ignored_labels, start, end, .. } = &self.scope;
         writeln!(out, "Narthex: {}; the reference: {}", self.urls[0], self.urls[1])?;
         match site_labels.is_empty() {
             true => writeln!(out, "Narthex is not restricted to any external label")?,
@@ -164,21 +164,21 @@ impl Report {
 impl CheckedQuery {
     fn status(&self) -> &'static str {
         match self.verdict {
-            Verdict::Equal | Verdict::EqualButForTies => "equal",
-            Verdict::Different { .. } => "different",
-            Verdict::Empty => "empty",
-            Verdict::Failed(_) => "failed",
-            Verdict::Skipped(_) => "skipped",
+            ComparisonVerdict::Equal | ComparisonVerdict::EqualButForTies => "equal",
+            ComparisonVerdict::Different { .. } => "different",
+            ComparisonVerdict::Empty => "empty",
+            ComparisonVerdict::Failed(_) => "failed",
+            ComparisonVerdict::Skipped(_) => "skipped",
         }
     }
 
     fn reasons(&self) -> Vec<String> {
         match &self.verdict {
-            Verdict::Equal => Vec::new(),
-            Verdict::EqualButForTies => vec!["topk or bottomk breaks a tie differently".to_owned()],
-            Verdict::Empty => vec!["neither server has a result".to_owned()],
-            Verdict::Failed(reason) | Verdict::Skipped(reason) => vec![reason.clone()],
-            Verdict::Different { difference, raw, warnings } => {
+            ComparisonVerdict::Equal => Vec::new(),
+            ComparisonVerdict::EqualButForTies => vec!["topk or bottomk breaks a tie differently".to_owned()],
+            ComparisonVerdict::Empty => vec!["neither server has a result".to_owned()],
+            ComparisonVerdict::Failed(reason) | ComparisonVerdict::Skipped(reason) => vec![reason.clone()],
+            ComparisonVerdict::Different { difference, raw, warnings } => {
                 let raw = match raw {
                     RawSamples::Equal => EQUAL_SAMPLES.to_owned(),
                     RawSamples::Different(difference) if difference.has_other_timestamps => format!(
@@ -201,7 +201,7 @@ impl CheckedQuery {
         if let Some(Latencies { narthex, reference }) = self.latencies {
             json["seconds"] = json!({"narthex": narthex.as_secs_f64(), "reference": reference.as_secs_f64()});
         }
-        if let Verdict::Different { difference, raw, .. } = &self.verdict {
+        if let ComparisonVerdict::Different { difference, raw, .. } = &self.verdict {
             json["difference"] = json!({
                 "labels": difference.labels,
                 "time": date::format(difference.at),

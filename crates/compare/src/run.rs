@@ -10,8 +10,8 @@ use transfer::Progress;
 use crate::check::Checker;
 use crate::input;
 use crate::plan::{PlannedQuery, Planner};
-use crate::report::{CheckedQuery, Report};
-use crate::scope::Scope;
+use crate::report::{CheckedQuery, ComparisonReport};
+use crate::scope::ComparisonScope;
 use crate::server::Servers;
 
 pub struct Options {
@@ -52,7 +52,7 @@ pub enum Error {
 }
 
 /// Runs one query at a time on each of the `workers`, of which there must be at least one.
-pub fn run(workers: &[Servers], options: &Options) -> Result<Report, Error> {
+pub fn run(workers: &[Servers], options: &Options) -> Result<ComparisonReport, Error> {
     let mut groups = Vec::new();
     for file in &options.files {
         groups.extend(input::read(file)?);
@@ -61,7 +61,7 @@ pub fn run(workers: &[Servers], options: &Options) -> Result<Report, Error> {
         return Err(Error::UnusedVariable(name.clone()));
     }
     let servers = &workers[0];
-    let scope = Scope::discover(servers, options)?;
+    let scope = ComparisonScope::discover(servers, options)?;
     let planner = Planner { scope: &scope, options, reference: &servers.reference };
     let mut progress = Progress::new("resolve variables", groups.len() as u64, "queries");
     let mut planned = Vec::new();
@@ -72,11 +72,16 @@ pub fn run(workers: &[Servers], options: &Options) -> Result<Report, Error> {
     drop(progress);
     let queries = check_all(workers, &scope, options, &planned);
     let urls = [servers.narthex.name(), servers.reference.name()];
-    Ok(Report { urls, scope, tolerance: options.tolerance, queries })
+    Ok(ComparisonReport { urls, scope, tolerance: options.tolerance, queries })
 }
 
 /// Returns the queries in their order.
-fn check_all(workers: &[Servers], scope: &Scope, options: &Options, planned: &[PlannedQuery]) -> Vec<CheckedQuery> {
+fn check_all(
+    workers: &[Servers],
+    scope: &ComparisonScope,
+    options: &Options,
+    planned: &[PlannedQuery],
+) -> Vec<CheckedQuery> {
     let mut progress = Progress::new("compare", planned.len() as u64, "queries");
     let next = &AtomicUsize::new(0);
     let mut checked = BTreeMap::new();

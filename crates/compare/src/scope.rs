@@ -14,7 +14,7 @@ use transfer::Connection;
 use crate::interpolate::escape_pattern;
 use crate::result::LabelSet;
 use crate::run::{Error, Options};
-use crate::server::{self, QueryError, Servers, Times};
+use crate::server::{self, EvaluationTimes, QueryError, Servers};
 
 /// How far back the oldest sample is searched. Monthly SLOs fit.
 const SEARCH_MAX: DurationMs = DurationMs::hours(32 * 24);
@@ -23,7 +23,7 @@ const SEARCH_STEPS: i64 = 40;
 /// Grafana's default, for a reference that does not show its configuration.
 const DEFAULT_SCRAPE_INTERVAL: DurationMs = DurationMs::secs(15);
 
-pub(crate) struct Scope {
+pub(crate) struct ComparisonScope {
     pub(crate) site_labels: LabelSet,
     /// The other external labels of the reference.
     pub(crate) unstored_labels: LabelSet,
@@ -36,8 +36,8 @@ pub(crate) struct Scope {
     pub(crate) scrape_interval: DurationMs,
 }
 
-impl Scope {
-    pub(crate) fn discover(servers: &Servers, options: &Options) -> Result<Scope, Error> {
+impl ComparisonScope {
+    pub(crate) fn discover(servers: &Servers, options: &Options) -> Result<ComparisonScope, Error> {
         let end = options.end;
         let searched = (options.start.unwrap_or(end - SEARCH_MAX), end);
         let global = read_global_config(&servers.reference)?;
@@ -46,7 +46,7 @@ impl Scope {
             None => split_by_storage(&servers.narthex, &global["external_labels"], searched)?,
         };
         let scrape_interval = global["scrape_interval"].as_str().and_then(|text| DurationMs::parse(text).ok());
-        let mut scope = Scope {
+        let mut scope = ComparisonScope {
             ignored_labels: site_labels.keys().chain(&options.ignored_labels).cloned().collect(),
             site_labels,
             unstored_labels,
@@ -161,7 +161,7 @@ fn oldest_sample(
     let mut span = found - start;
     while span > DurationMs::secs(1) {
         let step = DurationMs(span.0 / SEARCH_STEPS);
-        let times = Times::Range { start: found - DurationMs(step.0 * SEARCH_STEPS), end: found, step };
+        let times = EvaluationTimes::Range { start: found - DurationMs(step.0 * SEARCH_STEPS), end: found, step };
         let result = server::query(server, probe, times).map_err(unusable(server))?;
         let first = result.series.iter().filter_map(|series| Some(series.points.first()?.0)).min();
         found = first.ok_or_else(|| Error::NoSamples { server: server.name(), probe: probe.to_owned(), end: found })?;
@@ -183,8 +183,8 @@ pub(crate) mod tests {
     use super::*;
 
     /// An hour of the site `eu`.
-    pub(crate) fn scope() -> Scope {
-        Scope {
+    pub(crate) fn scope() -> ComparisonScope {
+        ComparisonScope {
             site_labels: [("cluster".to_owned(), "eu".to_owned())].into(),
             unstored_labels: LabelSet::new(),
             ignored_labels: ["cluster".to_owned()].into(),

@@ -20,7 +20,7 @@ pub struct Servers {
 
 /// The evaluation times of a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Times {
+pub(crate) enum EvaluationTimes {
     Instant(TimestampMs),
     Range { start: TimestampMs, end: TimestampMs, step: DurationMs },
 }
@@ -46,7 +46,7 @@ impl From<transfer::Error> for QueryError {
     }
 }
 
-pub(crate) fn query(server: &Connection, query: &str, times: Times) -> Result<QueryResult, QueryError> {
+pub(crate) fn query(server: &Connection, query: &str, times: EvaluationTimes) -> Result<QueryResult, QueryError> {
     timed_query(server, query, times).map(|(result, _)| result)
 }
 
@@ -54,11 +54,11 @@ pub(crate) fn query(server: &Connection, query: &str, times: Times) -> Result<Qu
 pub(crate) fn timed_query(
     server: &Connection,
     query: &str,
-    times: Times,
+    times: EvaluationTimes,
 ) -> Result<(QueryResult, Duration), QueryError> {
     let (path, parameters) = match times {
-        Times::Instant(at) => ("/api/v1/query", format!("time={}", json_timestamp(at.0))),
-        Times::Range { start, end, step } => {
+        EvaluationTimes::Instant(at) => ("/api/v1/query", format!("time={}", json_timestamp(at.0))),
+        EvaluationTimes::Range { start, end, step } => {
             ("/api/v1/query_range", format!("{}&step={}", range_parameters(start, end), step.as_secs_f64()))
         }
     };

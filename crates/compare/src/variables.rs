@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::METRIC_NAME;
 use regexp::Regexp;
 
-use crate::dashboard::{Variable, VariableKind};
-use crate::interpolate::{Selection, interpolate};
+use crate::dashboard::{DashboardVariable, VariableKind};
+use crate::interpolate::{VariableSelection, interpolate};
 
 /// Bounds the recursion through variables that depend on each other.
 const DEPTH_MAX: usize = 32;
@@ -20,27 +20,27 @@ pub(crate) trait OptionSource {
 }
 
 /// Resolves each variable when it is first used.
-pub(crate) struct Resolver<'a> {
-    pub(crate) definitions: &'a BTreeMap<String, Variable>,
+pub(crate) struct VariableResolver<'a> {
+    pub(crate) definitions: &'a BTreeMap<String, DashboardVariable>,
     /// The values of `--var`.
     pub(crate) overrides: &'a BTreeMap<String, Vec<String>>,
     /// Grafana's global variables, for the queries of variables.
     pub(crate) globals: BTreeMap<&'static str, String>,
     pub(crate) source: &'a dyn OptionSource,
-    pub(crate) resolved: BTreeMap<String, Result<Selection, String>>,
+    pub(crate) resolved: BTreeMap<String, Result<VariableSelection, String>>,
 }
 
-impl Resolver<'_> {
+impl VariableResolver<'_> {
     /// Returns `None` if there is no such variable.
-    pub(crate) fn selection(&mut self, name: &str) -> Result<Option<Selection>, String> {
+    pub(crate) fn selection(&mut self, name: &str) -> Result<Option<VariableSelection>, String> {
         self.selection_at(name, 0)
     }
 
-    fn selection_at(&mut self, name: &str, depth: usize) -> Result<Option<Selection>, String> {
+    fn selection_at(&mut self, name: &str, depth: usize) -> Result<Option<VariableSelection>, String> {
         let definition = self.definitions.get(name);
         if let Some(values) = self.overrides.get(name).filter(|values| !values.iter().any(|value| value == "$__all")) {
             let is_multi = values.len() > 1 || definition.is_some_and(|known| known.is_multi || known.includes_all);
-            return Ok(Some(Selection { values: values.clone(), all_value: None, is_multi }));
+            return Ok(Some(VariableSelection { values: values.clone(), all_value: None, is_multi }));
         }
         let Some(definition) = definition else { return Ok(None) };
         if !self.resolved.contains_key(name) {
@@ -60,16 +60,23 @@ impl Resolver<'_> {
         self.resolved[name].clone().map(Some)
     }
 
-    fn resolve(&mut self, variable: &Variable, saved: &[String], depth: usize) -> Result<Selection, Failure> {
+    fn resolve(
+        &mut self,
+        variable: &DashboardVariable,
+        saved: &[String],
+        depth: usize,
+    ) -> Result<VariableSelection, Failure> {
         let mut expand = |text: &str, format: Option<&str>| {
             let mut lookup = |name: &str| {
-                Ok(self.selection_at(name, depth + 1)?.or_else(|| self.globals.get(name).map(Selection::single)))
+                Ok(self
+                    .selection_at(name, depth + 1)?
+                    .or_else(|| self.globals.get(name).map(VariableSelection::single)))
             };
             interpolate(text, format, &mut lookup).map_err(Failure::OfDependency)
         };
         let options = match variable.kind {
             VariableKind::Constant => {
-                return Ok(Selection::single(expand(saved.first().unwrap_or(&variable.query), Some("raw"))?));
+                return Ok(VariableSelection::single(expand(saved.first().unwrap_or(&variable.query), Some("raw"))?));
             }
             VariableKind::List => {
                 let list = expand(&variable.query, Some("raw"))?;
@@ -93,17 +100,17 @@ enum Failure {
 }
 
 /// Keeps the saved values that are still options. Otherwise selects the first option, which is *All* if that is allowed.
-fn select(variable: &Variable, saved: &[String], mut options: Vec<String>) -> Selection {
+fn select(variable: &DashboardVariable, saved: &[String], mut options: Vec<String>) -> VariableSelection {
     let is_multi = variable.is_multi || variable.includes_all;
     let values = Vec::from_iter(saved.iter().filter(|value| options.contains(value)).cloned());
     if !values.is_empty() {
-        return Selection { values, all_value: None, is_multi };
+        return VariableSelection { values, all_value: None, is_multi };
     }
     if variable.includes_all {
-        return Selection { values: options, all_value: variable.all_value.clone(), is_multi };
+        return VariableSelection { values: options, all_value: variable.all_value.clone(), is_multi };
     }
     options.truncate(1);
-    Selection { values: options, all_value: None, is_multi }
+    VariableSelection { values: options, all_value: None, is_multi }
 }
 
 fn query_options(source: &dyn OptionSource, query: &str) -> Result<Vec<String>, String> {
@@ -175,8 +182,13 @@ mod tests {
         let definitions = &crate::dashboard::parse("f", &dashboard).unwrap().variables.unwrap();
         let overrides = overrides.iter().map(|(name, value)| ((*name).to_owned(), vec![(*value).to_owned()]));
         let globals = [("__range", "1h".to_owned())].into();
-        let mut resolver =
-            Resolver { definitions, overrides: &overrides.collect(), globals, source: &Reference, resolved: [].into() };
+        let mut resolver = VariableResolver {
+            definitions,
+            overrides: &overrides.collect(),
+            globals,
+            source: &Reference,
+            resolved: [].into(),
+        };
         let found = interpolate("$v", None, &mut |name| resolver.selection(name));
         assert_eq!(found.unwrap_or_else(|error| error), expected, "{variable}");
     }

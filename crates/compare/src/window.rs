@@ -5,7 +5,7 @@ use promql::ast::{AtModifier, DurationExpr, Edges, Expr, ExprKind, VectorSelecto
 use promql::duration::NS_PER_MS;
 
 /// A selector reads the samples from `oldest` before the evaluation time to `newest` before it.
-pub(crate) struct Window<'a> {
+pub(crate) struct SelectorWindow<'a> {
     pub(crate) selector: &'a VectorSelector,
     pub(crate) oldest: DurationMs,
     /// Negative for a negative offset.
@@ -13,7 +13,7 @@ pub(crate) struct Window<'a> {
 }
 
 /// The error says why the windows are unknown.
-pub(crate) fn windows(expr: &Expr, lookback: DurationMs) -> Result<Vec<Window<'_>>, &'static str> {
+pub(crate) fn windows(expr: &Expr, lookback: DurationMs) -> Result<Vec<SelectorWindow<'_>>, &'static str> {
     let mut windows = Vec::new();
     let mut rest = vec![(expr, 0, 0)];
     while let Some((expr, mut oldest_ms, mut newest_ms)) = rest.pop() {
@@ -34,7 +34,7 @@ pub(crate) fn windows(expr: &Expr, lookback: DurationMs) -> Result<Vec<Window<'_
         let before_ms = if selector.edges == Edges::Plain { 0 } else { lookback.0 };
         let after_ms = if selector.edges == Edges::Smoothed { lookback.0 } else { 0 };
         let oldest = DurationMs(oldest_ms + offset_ms + range_ms + before_ms);
-        windows.push(Window { selector, oldest, newest: DurationMs(newest_ms + offset_ms - after_ms) });
+        windows.push(SelectorWindow { selector, oldest, newest: DurationMs(newest_ms + offset_ms - after_ms) });
     }
     Ok(windows)
 }
@@ -70,7 +70,8 @@ mod tests {
             ("rate(a[step() * 2])", "its range or offset is an expression"),
         ] {
             let expr = promql::parse_expr(query, &promql::ParseOptions::ALL).unwrap();
-            let describe = |window: Window<'_>| format!("{} {} {}", window.selector.name, window.oldest, window.newest);
+            let describe =
+                |window: SelectorWindow<'_>| format!("{} {} {}", window.selector.name, window.oldest, window.newest);
             let found = windows(&expr, DurationMs::mins(5)).map(|all| Vec::from_iter(all.into_iter().map(describe)));
             assert_eq!(found.map_or_else(str::to_owned, |all| all.join(", ")), expected);
         }
