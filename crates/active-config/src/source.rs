@@ -4,7 +4,7 @@ use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use config::{ByteSize, Config, Defaults, FileAccess, LoadError, Lookup, ScrapeFeatures};
+use config::{ByteSize, Config, Defaults, EnvironmentLookup, FileAccess, LoadError, ScrapeFeatures};
 use model::DurationMs;
 
 /// The configuration file, and the values of flags that the file can override.
@@ -66,14 +66,14 @@ impl ConfigSource {
         first.into_inner()
     }
 
-    fn lookup(&self) -> Option<Lookup<'_>> {
-        self.expanded_variable.as_ref().map(|lookup| lookup as Lookup<'_>)
+    fn lookup(&self) -> Option<EnvironmentLookup<'_>> {
+        self.expanded_variable.as_ref().map(|lookup| lookup as EnvironmentLookup<'_>)
     }
 
     fn load_with(
         &self,
         glob: &dyn Fn(&str) -> Vec<String>,
-        expanded_variable: Option<Lookup<'_>>,
+        expanded_variable: Option<EnvironmentLookup<'_>>,
     ) -> Result<Config, LoadError> {
         let directory = std::env::current_dir().unwrap_or_default();
         let access = FileAccess {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 
 use block::{BlockFile, BlockMeta};
 use bytes::Bytes;
-use config::object_store::Bucket as Kind;
+use config::object_store::BucketBackend as Kind;
 use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::ObjectStoreConfig;
-use config::object_store::Bucket as Kind;
+use config::object_store::BucketBackend as Kind;
 use tracing::warn;
 
 use crate::{Blocks, Bucket, ClientError, Error, azure, folder, gcs, s3};

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use block::{BlockMeta, BlockSource, ReadError};
-use config::object_store::Bucket as Kind;
+use config::object_store::BucketBackend as Kind;
 use ulid::Ulid;
 
 use crate::open::read_config;

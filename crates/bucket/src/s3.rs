@@ -142,7 +142,7 @@ mod tests {
     fn s3(text: &str) -> S3Config {
         let text = format!("type: S3\nconfig: {{bucket: b, {text}}}");
         match config::parse_object_store(&text).unwrap().bucket {
-            config::object_store::Bucket::S3(s3) => *s3,
+            config::object_store::BucketBackend::S3(s3) => *s3,
             other => panic!("{other:?}"),
         }
     }

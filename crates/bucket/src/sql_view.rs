@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use block::{BlockFile, BlockMeta, PageKind, ReadError};
-use config::object_store::{Bucket as Kind, S3Config};
+use config::object_store::{BucketBackend as Kind, S3Config};
 use futures::{StreamExt, TryStreamExt};
 use model::{TenantId, TimestampMs, date};
 use object_store::prefix::PrefixStore;

@@ -714,7 +714,7 @@ async fn s3_satisfies_the_contract() {
             moto.endpoint
         );
         let parsed = config::parse_object_store(&text).unwrap();
-        let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
+        let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
         let bucket = Bucket::s3(&s3, &parsed.prefix, &|_| None).unwrap();
         check_bucket(&bucket).await;
         check_upload_in_parts(&bucket, 64 << 20).await;

@@ -9,7 +9,7 @@ use crate::raw::alerting::{RawAlerting, RawAlertmanager};
 use crate::raw::scrape::RawScrapeConfig;
 use crate::relabel_config::RelabelConfig;
 use crate::scheme::NameValidation;
-use crate::yaml::Refusal;
+use crate::yaml::RecordRejection;
 
 /// The `alerting` block.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -41,7 +41,7 @@ pub struct AlertmanagerConfig {
 }
 
 impl AlertingConfig {
-    pub(crate) fn from_raw(raw: &RawAlerting, scheme: NameValidation) -> Result<AlertingConfig, Refusal> {
+    pub(crate) fn from_raw(raw: &RawAlerting, scheme: NameValidation) -> Result<AlertingConfig, RecordRejection> {
         let alertmanagers = raw.alertmanagers.iter().flatten();
         Ok(AlertingConfig {
             alert_relabel_configs: RawScrapeConfig::rules(&raw.alert_relabel_configs, scheme)?,
@@ -53,7 +53,7 @@ impl AlertingConfig {
 }
 
 impl AlertmanagerConfig {
-    fn from_raw(raw: &RawAlertmanager, scheme: NameValidation) -> Result<AlertmanagerConfig, Refusal> {
+    fn from_raw(raw: &RawAlertmanager, scheme: NameValidation) -> Result<AlertmanagerConfig, RecordRejection> {
         Ok(AlertmanagerConfig {
             scheme: raw.scheme.clone(),
             path_prefix: raw.path_prefix.clone(),

@@ -11,7 +11,7 @@ use model::DurationMs;
 pub use clouds::{AzureDiscovery, GceDiscovery};
 pub use kubernetes::{AttachMetadata, KubernetesAccess, KubernetesDiscovery, KubernetesRole, KubernetesSelector};
 pub use providers::{
-    Ecs, KeystoneLogin, OpenStack, OpenStackRole, OvhCloud, Provider, ProviderDiscovery, PuppetDb, Scaleway,
+    DiscoveryProvider, Ecs, KeystoneLogin, OpenStack, OpenStackRole, OvhCloud, ProviderDiscovery, PuppetDb, Scaleway,
 };
 pub use registries::{EurekaDiscovery, NomadDiscovery};
 pub use servers::{ConsulDiscovery, DnsDiscovery, DnsRecordType, DockerDiscovery, DockerRole, Ec2Discovery};

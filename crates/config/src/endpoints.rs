@@ -10,7 +10,7 @@ use crate::read::read_into;
 use crate::relabel_config::{RawRelabelConfig, RelabelConfig};
 use crate::scheme::NameValidation;
 use crate::yaml::record::Paths;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 /// Endpoints with common settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -71,7 +71,7 @@ impl RawEndpoint {
         RawEndpoint { http_client: RawHttpClient::defaults(), ..RawEndpoint::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         self.discoveries.check()?;
         self.http_client.check()?;
         if !["", "http", "https"].contains(&self.scheme.as_str()) {
@@ -92,7 +92,7 @@ impl RawEndpoint {
         Ok(())
     }
 
-    fn to_config(&self) -> Result<EndpointConfig, Refusal> {
+    fn to_config(&self) -> Result<EndpointConfig, RecordRejection> {
         let http_client = HttpClientConfig::from_raw(&self.http_client);
         let has_tls = http_client.tls != HttpClientConfig::from_raw(&RawHttpClient::defaults()).tls;
         let scheme = match self.scheme.as_str() {
@@ -121,7 +121,7 @@ mod tests {
         let text = "endpoints:\n- {addresses: [a:1], group: g, tls_config: {ca_file: ca.pem}}\n- dns_sd_configs: [{names: [b]}]";
         let [secure, found] = parse_endpoints(text, "/etc").unwrap().try_into().unwrap();
         assert_eq!((secure.scheme.as_str(), secure.group.as_deref()), ("https", Some("g")));
-        assert_eq!(secure.http_client.tls.ca, Some(crate::http_client::Source::File("/etc/ca.pem".to_owned())));
+        assert_eq!(secure.http_client.tls.ca, Some(crate::http_client::ValueSource::File("/etc/ca.pem".to_owned())));
         assert_eq!((found.scheme.as_str(), found.service_discoveries.len()), ("http", 1));
     }
 

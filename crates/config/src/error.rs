@@ -11,20 +11,20 @@ pub(crate) const NO_HOSTNAME: &str = "is not a valid hostname";
 
 /// A position in a text. Line and column are counted from 1.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Position {
+pub struct TextPosition {
     pub line: usize,
     /// In characters.
     pub column: usize,
 }
 
-impl Position {
+impl TextPosition {
     /// Converts the position of the parser, whose columns are counted from 0.
-    pub(crate) fn new(line: usize, column_from_zero: usize) -> Position {
-        Position { line, column: column_from_zero + 1 }
+    pub(crate) fn new(line: usize, column_from_zero: usize) -> TextPosition {
+        TextPosition { line, column: column_from_zero + 1 }
     }
 }
 
-impl fmt::Display for Position {
+impl fmt::Display for TextPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}:{}", self.line, self.column)
     }
@@ -34,7 +34,7 @@ impl fmt::Display for Position {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TypeError {
     /// The position of the value or key.
-    pub at: Position,
+    pub at: TextPosition,
     /// The error text of Go's `yaml.v2`. A suggestion follows for a key that looks mistyped.
     pub text: String,
 }
@@ -45,14 +45,14 @@ pub enum TextError {
     /// The text is not valid JSON.
     Json {
         /// Where parsing stopped.
-        at: Position,
+        at: TextPosition,
         /// The parser's error.
         text: String,
     },
     /// The text is not valid YAML.
     Syntax {
         /// Where parsing stopped.
-        at: Position,
+        at: TextPosition,
         /// The parser's error.
         text: String,
     },
@@ -61,7 +61,7 @@ pub enum TextError {
     /// The text is valid YAML, but Prometheus rejects a value.
     Value {
         /// The position of the mapping or key.
-        at: Position,
+        at: TextPosition,
         /// Prometheus' error.
         text: String,
     },
@@ -69,7 +69,7 @@ pub enum TextError {
 
 impl TextError {
     /// The position of the first error.
-    pub fn at(&self) -> Position {
+    pub fn at(&self) -> TextPosition {
         match self {
             TextError::Json { at, .. } | TextError::Syntax { at, .. } | TextError::Value { at, .. } => *at,
             TextError::Types(errors) => errors.first().map(|e| e.at).unwrap_or_default(),
@@ -126,7 +126,7 @@ pub enum LoadError {
 
 impl LoadError {
     /// The file with the error, and the position if there is one.
-    pub fn place(&self) -> (&str, Option<Position>) {
+    pub fn place(&self) -> (&str, Option<TextPosition>) {
         match self {
             LoadError::Read { file, .. } | LoadError::ReadImported { file, .. } => (file, None),
             LoadError::Pattern { pattern, .. } => (pattern, None),

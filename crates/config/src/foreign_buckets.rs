@@ -6,7 +6,7 @@ use model::{DurationMs, METRIC_NAME, TenantId};
 
 use crate::error::TextError;
 use crate::read::read_into;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 /// Maximum number of tenants of all buckets, where a bucket without `tenants` counts as one. Each is listed by itself.
 const SOURCES_MAX: usize = 64;
@@ -20,7 +20,7 @@ pub struct ForeignBucket {
     pub name: String,
     /// A file in the format of `--objstore.config-file`, as the user wrote its name.
     pub objstore_config_file: String,
-    pub layout: Layout,
+    pub layout: ForeignBucketLayout,
     /// Labels that tell the replicas of a series apart.
     pub replica_labels: Vec<String>,
     /// The tenants to read. Empty for all blocks of Thanos.
@@ -30,7 +30,7 @@ pub struct ForeignBucket {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Layout {
+pub enum ForeignBucketLayout {
     /// Blocks are at the top of the bucket, and their labels belong to their series.
     Thanos,
     /// Each tenant has a folder, and the labels of blocks are internal.
@@ -76,7 +76,7 @@ pub fn parse_foreign_buckets(text: &str) -> Result<Vec<ForeignBucket>, TextError
     read_into(text, &mut raw)?;
     let tenant = |raw: RawTenant| ForeignTenant { source: raw.source, labels: raw.labels };
     let bucket = |raw: RawBucket| ForeignBucket {
-        layout: if raw.is_mimir() { Layout::Mimir } else { Layout::Thanos },
+        layout: if raw.is_mimir() { ForeignBucketLayout::Mimir } else { ForeignBucketLayout::Thanos },
         name: raw.name,
         objstore_config_file: raw.objstore_config_file,
         replica_labels: raw.replica_labels,
@@ -87,13 +87,15 @@ pub fn parse_foreign_buckets(text: &str) -> Result<Vec<ForeignBucket>, TextError
 }
 
 impl RawFile {
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         let buckets: Vec<&RawBucket> = self.buckets.iter().flatten().collect();
         if buckets.iter().map(|bucket| bucket.tenants.len().max(1)).sum::<usize>() > SOURCES_MAX {
             return refuse(format!("at most {SOURCES_MAX} buckets and tenants can be read"));
         }
         match pairs(&buckets).find(|(a, b)| a.name == b.name) {
-            Some((_, again)) => Err(Refusal::placed(again.at, format!("two buckets have the name {:?}", again.name))),
+            Some((_, again)) => {
+                Err(RecordRejection::placed(again.at, format!("two buckets have the name {:?}", again.name)))
+            }
             None => Ok(()),
         }
     }
@@ -108,7 +110,7 @@ impl RawBucket {
         self.layout == "mimir"
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.name.is_empty() || !self.name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c)) {
             return refuse_at("name", "a bucket needs a name of letters, digits, '_', '-' and '.'");
         }
@@ -127,7 +129,7 @@ impl RawBucket {
         self.check_tenants()
     }
 
-    fn check_tenants(&self) -> Result<(), Refusal> {
+    fn check_tenants(&self) -> Result<(), RecordRejection> {
         let tenants: Vec<&RawTenant> = self.tenants.iter().flatten().collect();
         if tenants.len() != self.tenants.len() || tenants.len() > SOURCES_MAX {
             return refuse_at("tenants", format!("tenants must have at most {SOURCES_MAX} entries, and no empty one"));
@@ -142,12 +144,12 @@ impl RawBucket {
             let a = &first.source;
             let b = &second.source;
             if a == b {
-                return Err(Refusal::placed(second.at, format!("the tenant {a:?} is listed twice")));
+                return Err(RecordRejection::placed(second.at, format!("the tenant {a:?} is listed twice")));
             }
             if first.labels == second.labels {
                 let text =
                     format!("the series of the tenants {a:?} and {b:?} would be mixed: give them different labels");
-                return Err(Refusal::placed(second.at, text));
+                return Err(RecordRejection::placed(second.at, text));
             }
         }
         Ok(())
@@ -155,7 +157,7 @@ impl RawBucket {
 }
 
 impl RawTenant {
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if !self.source.is_empty() && TenantId::new(&self.source).is_none() {
             return refuse_at("source", format!("{:?} is not the name of a tenant", self.source));
         }

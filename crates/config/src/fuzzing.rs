@@ -1,7 +1,7 @@
 //! Entry points for fuzzing. They must return for any input. A valid configuration must be valid again after it was
 //! printed.
 
-use crate::glob::{Pattern, expand};
+use crate::glob::{GlobPattern, expand};
 use crate::url::Url;
 use crate::{ByteSize, Defaults, TargetFormat};
 
@@ -90,7 +90,7 @@ pub fn fuzz_values(bytes: &[u8]) {
         }
         let names = |_: &str| vec!["a".to_owned(), "aab.yml".to_owned(), "\u{e9}*[".to_owned()];
         let found = expand(line, &names, &|file| file.len() % 2 == 0);
-        if Pattern::parse(line).is_err() {
+        if GlobPattern::parse(line).is_err() {
             assert!(found.is_err(), "{line:?}");
         }
     }

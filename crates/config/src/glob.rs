@@ -3,7 +3,7 @@
 
 /// A parsed pattern.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pattern(Vec<Token>);
+pub struct GlobPattern(Vec<Token>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Token {
@@ -21,8 +21,8 @@ pub struct BadPattern;
 /// Maximum number of path parts in an expanded pattern.
 const PARTS_MAX: usize = 10_000;
 
-impl Pattern {
-    pub fn parse(text: &str) -> Result<Pattern, BadPattern> {
+impl GlobPattern {
+    pub fn parse(text: &str) -> Result<GlobPattern, BadPattern> {
         let mut tokens = Vec::new();
         let mut rest = text.chars();
         while let Some(c) = rest.next() {
@@ -39,7 +39,7 @@ impl Pattern {
                 c => Token::One(c),
             });
         }
-        Ok(Pattern(tokens))
+        Ok(GlobPattern(tokens))
     }
 
     /// Whether the pattern matches the complete `name`.
@@ -129,7 +129,7 @@ pub fn expand(
     names: &dyn Fn(&str) -> Vec<String>,
     exists: &dyn Fn(&str) -> bool,
 ) -> Result<Vec<String>, BadPattern> {
-    Pattern::parse(pattern)?;
+    GlobPattern::parse(pattern)?;
     if pattern.matches('/').count() > PARTS_MAX {
         return Err(BadPattern);
     }
@@ -149,7 +149,7 @@ pub fn expand(
             found.retain(|path| exists(path));
             break;
         }
-        let matcher = Pattern::parse(part)?;
+        let matcher = GlobPattern::parse(part)?;
         let mut next = Vec::new();
         for before in &found {
             let dir = format!("{before}{literal}");
@@ -186,10 +186,10 @@ mod tests {
             ("[\\]a]", "]", true),
             ("*x", "xxx", true),
         ] {
-            assert_eq!(Pattern::parse(pattern).unwrap().matches(name), matches, "{pattern} {name}");
+            assert_eq!(GlobPattern::parse(pattern).unwrap().matches(name), matches, "{pattern} {name}");
         }
         for bad in ["[]a]", "[-]", "[x-]", "[a", "a[", "[", "[^", "a\\", "[^bc", "[-x]", "[a-b-c]"] {
-            assert!(Pattern::parse(bad).is_err(), "{bad}");
+            assert!(GlobPattern::parse(bad).is_err(), "{bad}");
         }
     }
 

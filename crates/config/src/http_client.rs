@@ -38,7 +38,7 @@ pub enum Authentication {
 
 /// A value in the configuration or elsewhere.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Source<T> {
+pub enum ValueSource<T> {
     /// The value itself.
     Inline(T),
     /// The name of a file with the value. The file is read again when it changes.
@@ -47,12 +47,12 @@ pub enum Source<T> {
     Reference(String),
 }
 
-impl<T> Source<T> {
-    fn of(inline: Option<T>, file: &str, reference: &str) -> Option<Source<T>> {
+impl<T> ValueSource<T> {
+    fn of(inline: Option<T>, file: &str, reference: &str) -> Option<ValueSource<T>> {
         match inline {
-            Some(value) => Some(Source::Inline(value)),
-            None if !file.is_empty() => Some(Source::File(file.to_owned())),
-            None if !reference.is_empty() => Some(Source::Reference(reference.to_owned())),
+            Some(value) => Some(ValueSource::Inline(value)),
+            None if !file.is_empty() => Some(ValueSource::File(file.to_owned())),
+            None if !reference.is_empty() => Some(ValueSource::Reference(reference.to_owned())),
             None => None,
         }
     }
@@ -61,9 +61,9 @@ impl<T> Source<T> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BasicAuth {
     /// Empty if not set.
-    pub username: Option<Source<String>>,
+    pub username: Option<ValueSource<String>>,
     /// Empty if not set.
-    pub password: Option<Source<Secret>>,
+    pub password: Option<ValueSource<Secret>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -71,7 +71,7 @@ pub struct Authorization {
     /// The scheme, usually `Bearer`. `Basic` is not allowed.
     pub scheme: String,
     /// Without credentials, no header is sent.
-    pub credentials: Option<Source<Secret>>,
+    pub credentials: Option<ValueSource<Secret>>,
 }
 
 /// Authentication with tokens from an OAuth 2 server.
@@ -80,9 +80,9 @@ pub struct OAuth2 {
     /// The id of the client. Not empty.
     pub client_id: String,
     /// The secret of the client, for the grant type `client_credentials`.
-    pub client_secret: Option<Source<Secret>>,
+    pub client_secret: Option<ValueSource<Secret>>,
     /// The key that signs JWTs.
-    pub client_certificate_key: Option<Source<Secret>>,
+    pub client_certificate_key: Option<ValueSource<Secret>>,
     /// The id of that key.
     pub client_certificate_key_id: String,
     /// `client_credentials` (the default if empty) or `urn:ietf:params:oauth:grant-type:jwt-bearer`.
@@ -161,11 +161,11 @@ impl TlsVersion {
 #[derive(Clone, Debug, PartialEq)]
 pub struct TlsConfig {
     /// Certificate authorities in PEM format. `None` uses those of the system.
-    pub ca: Option<Source<String>>,
+    pub ca: Option<ValueSource<String>>,
     /// The client's certificate in PEM format.
-    pub cert: Option<Source<String>>,
+    pub cert: Option<ValueSource<String>>,
     /// The key of the certificate in PEM format.
-    pub key: Option<Source<Secret>>,
+    pub key: Option<ValueSource<Secret>>,
     /// The name that the server's certificate must have. `None` uses the host.
     pub server_name: Option<String>,
     /// Whether to accept any server certificate.
@@ -239,8 +239,8 @@ fn given_secret(secret: &Secret) -> Option<Secret> {
 impl BasicAuth {
     fn from_raw(raw: &RawBasicAuth) -> BasicAuth {
         BasicAuth {
-            username: Source::of(given(&raw.username), &raw.username_file, &raw.username_ref),
-            password: Source::of(given_secret(&raw.password), &raw.password_file, &raw.password_ref),
+            username: ValueSource::of(given(&raw.username), &raw.username_file, &raw.username_ref),
+            password: ValueSource::of(given_secret(&raw.password), &raw.password_file, &raw.password_ref),
         }
     }
 }
@@ -249,7 +249,7 @@ impl Authorization {
     fn from_raw(raw: &RawAuthorization) -> Authorization {
         Authorization {
             scheme: raw.kind.clone(),
-            credentials: Source::of(given_secret(&raw.credentials), &raw.credentials_file, &raw.credentials_ref),
+            credentials: ValueSource::of(given_secret(&raw.credentials), &raw.credentials_file, &raw.credentials_ref),
         }
     }
 }
@@ -258,12 +258,12 @@ impl OAuth2 {
     fn from_raw(raw: &RawOAuth2) -> OAuth2 {
         OAuth2 {
             client_id: raw.client_id.clone(),
-            client_secret: Source::of(
+            client_secret: ValueSource::of(
                 given_secret(&raw.client_secret),
                 &raw.client_secret_file,
                 &raw.client_secret_ref,
             ),
-            client_certificate_key: Source::of(
+            client_certificate_key: ValueSource::of(
                 given_secret(&raw.client_certificate_key),
                 &raw.client_certificate_key_file,
                 &raw.client_certificate_key_ref,
@@ -286,9 +286,9 @@ impl OAuth2 {
 impl TlsConfig {
     pub(crate) fn from_raw(raw: &RawTls) -> TlsConfig {
         TlsConfig {
-            ca: Source::of(given(&raw.ca), &raw.ca_file, &raw.ca_ref),
-            cert: Source::of(given(&raw.cert), &raw.cert_file, &raw.cert_ref),
-            key: Source::of(given_secret(&raw.key), &raw.key_file, &raw.key_ref),
+            ca: ValueSource::of(given(&raw.ca), &raw.ca_file, &raw.ca_ref),
+            cert: ValueSource::of(given(&raw.cert), &raw.cert_file, &raw.cert_ref),
+            key: ValueSource::of(given_secret(&raw.key), &raw.key_file, &raw.key_ref),
             server_name: given(&raw.server_name),
             insecure_skip_verify: raw.insecure_skip_verify,
             min_version: TlsVersion::parse(&raw.min_version.0),

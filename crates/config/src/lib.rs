@@ -52,7 +52,7 @@ pub use discovery::{
 };
 pub use encoding::text_of;
 pub use endpoints::{EndpointConfig, parse_endpoints};
-pub use error::{LoadError, Position, TextError, TypeError};
+pub use error::{LoadError, TextError, TextPosition, TypeError};
 pub use http_client::HttpClientConfig;
 pub use load::{Config, Defaults, FileAccess, GlobalConfig, NotForAgent, StorageConfig, UnsupportedBlock, load, parse};
 pub use object_store::{ObjectStoreConfig, parse_object_store};
@@ -70,5 +70,5 @@ pub use secrets::without_secrets;
 pub use size::ByteSize;
 pub use target_groups::{TargetFormat, TargetGroup, parse_target_groups};
 pub use tracing::TracingConfig;
-pub use variables::{Lookup, Mask};
+pub use variables::{EnvironmentLookup, Mask};
 pub use web::{WebConfig, parse_web};

@@ -9,8 +9,8 @@ use model::scrape_protocol::Escaping;
 use model::{DurationMs, Labels};
 
 use crate::alerting::AlertingConfig;
-use crate::error::{LoadError, Position, TextError};
-use crate::glob::Pattern;
+use crate::error::{LoadError, TextError, TextPosition};
+use crate::glob::GlobPattern;
 use crate::go;
 use crate::otlp::OtlpConfig;
 use crate::raw::global::RawGlobal;
@@ -24,10 +24,10 @@ use crate::scheme::NameValidation;
 use crate::scrape_config::{ScrapeConfig, ScrapeFeatures, ScrapeLimits, given};
 use crate::size::ByteSize;
 use crate::tracing::TracingConfig;
-use crate::variables::{self, Lookup, Mask};
+use crate::variables::{self, EnvironmentLookup, Mask};
 use crate::yaml::decode::{Bytes, Int64};
 use crate::yaml::record::Paths;
-use crate::yaml::{Document, Encode, Out, Refusal, as_written};
+use crate::yaml::{Document, Encode, OutputValue, RecordRejection, as_written};
 
 /// Defaults from the server's flags.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -51,7 +51,7 @@ pub struct FileAccess<'a> {
     /// Reads an environment variable.
     pub variable: &'a dyn Fn(&str) -> Option<String>,
     /// Reads the variable of a `%{NAME}`. `None` without `--config.expand-env`.
-    pub expanded_variable: Option<Lookup<'a>>,
+    pub expanded_variable: Option<EnvironmentLookup<'a>>,
     /// The folder to which imported files are relative. Only used in errors.
     pub working_directory: &'a str,
 }
@@ -83,7 +83,7 @@ pub struct Config {
     scrape_features: ScrapeFeatures,
     raw: RawConfig,
     /// The main file as written, if it has a `%{NAME}`. Defaults would repeat its value.
-    written: Option<Out>,
+    written: Option<OutputValue>,
 }
 
 /// The `global` block. Jobs already contain its values where they do not override them.
@@ -176,14 +176,14 @@ pub fn parse(
     MainFile::of_text(text, dir, defaults, &outside)?.finish(Vec::new()).map_err(unplaced)
 }
 
-fn unplaced(refusal: Refusal) -> TextError {
-    TextError::Value { at: refusal.at().unwrap_or(Position { line: 1, column: 1 }), text: refusal.into_text() }
+fn unplaced(refusal: RecordRejection) -> TextError {
+    TextError::Value { at: refusal.at().unwrap_or(TextPosition { line: 1, column: 1 }), text: refusal.into_text() }
 }
 
 /// A valid main file before its imports.
 struct MainFile {
     raw: RawConfig,
-    written: Option<Out>,
+    written: Option<OutputValue>,
     runtime_given: bool,
     empty_variables: Vec<String>,
     scrape_features: ScrapeFeatures,
@@ -214,7 +214,7 @@ impl MainFile {
             jobs.map(|job| (job.job_name.clone(), "main config file".to_owned())).collect();
         let mut imported = Vec::new();
         for pattern in &self.raw.scrape_config_files {
-            Pattern::parse(pattern).map_err(|source| LoadError::Pattern { pattern: pattern.clone(), source })?;
+            GlobPattern::parse(pattern).map_err(|source| LoadError::Pattern { pattern: pattern.clone(), source })?;
             for file in (outside.glob)(pattern) {
                 let absolute = go::join_dir(outside.working_directory, &file);
                 let text = (outside.read)(Path::new(&file))
@@ -241,7 +241,7 @@ impl MainFile {
         Ok(imported)
     }
 
-    fn finish(self, imported: Vec<RawScrapeConfig>) -> Result<Config, Refusal> {
+    fn finish(self, imported: Vec<RawScrapeConfig>) -> Result<Config, RecordRejection> {
         let MainFile { raw, written, runtime_given, empty_variables, scrape_features } = self;
         let jobs = || raw.scrape_configs.iter().flatten().chain(&imported);
         let scrape_configs =
@@ -282,14 +282,14 @@ impl Config {
         let jobs = more_jobs.filter_map(|text| self.read_jobs(text).ok()).flatten();
         let jobs = jobs.map(|(job, _)| job).filter(is_free);
         let mut out = match self.written.clone() {
-            Some(Out::Map(mut blocks)) => {
+            Some(OutputValue::Map(mut blocks)) => {
                 let mut more = Vec::from_iter(jobs.map(|job| job.encode()));
                 match blocks.iter_mut().find(|(key, _)| key == "scrape_configs") {
-                    Some((_, Out::Seq(own))) => own.append(&mut more),
-                    Some((_, empty)) => *empty = Out::Seq(more),
-                    None => blocks.push(("scrape_configs".to_owned(), Out::Seq(more))),
+                    Some((_, OutputValue::Seq(own))) => own.append(&mut more),
+                    Some((_, empty)) => *empty = OutputValue::Seq(more),
+                    None => blocks.push(("scrape_configs".to_owned(), OutputValue::Seq(more))),
                 }
-                Out::Map(blocks)
+                OutputValue::Map(blocks)
             }
             _ => {
                 let mut raw = self.raw.clone();
@@ -324,7 +324,7 @@ impl Config {
         let jobs = jobs.scrape_configs.iter_mut().map(|job| {
             let job = scrape::validate(job.as_mut(), &self.raw.global)?;
             if let Some(mechanism) = job.discoveries.unsupported().next() {
-                return Err(Refusal::placed(job.at, format!("{mechanism} is not supported yet")));
+                return Err(RecordRejection::placed(job.at, format!("{mechanism} is not supported yet")));
             }
             job.fill_protocols(self.scrape_features);
             Ok((job.clone(), ScrapeConfig::from_raw(job, self.scrape_features)?))

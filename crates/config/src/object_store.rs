@@ -8,12 +8,12 @@ use std::collections::BTreeMap;
 
 use model::DurationMs;
 
-use crate::error::{Position, TextError};
+use crate::error::{TextError, TextPosition};
 use crate::raw::text::checked_string;
 use crate::secret::Secret;
 use crate::yaml::decode::Uint64;
 use crate::yaml::record::no_paths;
-use crate::yaml::{Decode, Decoder, Document, Encode, Fail, NodeId, Out, Refusal, record, refuse};
+use crate::yaml::{Decode, Decoder, Document, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse};
 use azure::RawAzure;
 pub use azure::{AzureAccess, AzureConfig};
 pub use gcs::GcsConfig;
@@ -21,14 +21,14 @@ use gcs::RawGcs;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ObjectStoreConfig {
-    pub bucket: Bucket,
+    pub bucket: BucketBackend,
     /// A prefix of all keys, without `/` at its ends. Can be empty.
     pub prefix: String,
 }
 
 /// The supported object stores.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Bucket {
+pub enum BucketBackend {
     /// A folder in the file system.
     Filesystem {
         /// Not empty.
@@ -222,8 +222,8 @@ impl Encode for Later {
     fn is_zero(&self) -> bool {
         self.0.is_none()
     }
-    fn encode(&self) -> Out {
-        Out::null()
+    fn encode(&self) -> OutputValue {
+        OutputValue::null()
     }
 }
 
@@ -244,7 +244,7 @@ pub fn parse_object_store(text: &str) -> Result<ObjectStoreConfig, TextError> {
     if !errors.is_empty() {
         return Err(TextError::Types(errors));
     }
-    let start = Position { line: 1, column: 1 };
+    let start = TextPosition { line: 1, column: 1 };
     let at = raw.config.0.map_or(start, |id| doc.node(id).at);
     let bucket = bucket
         .validate(&raw.kind)
@@ -277,15 +277,15 @@ fn read_bucket(decoder: &mut Decoder<'_>, raw: &RawStore) -> Result<RawBucket, F
 }
 
 impl RawBucket {
-    fn validate(self, kind: &str) -> Result<Bucket, Refusal> {
+    fn validate(self, kind: &str) -> Result<BucketBackend, RecordRejection> {
         let bucket = match self {
             RawBucket::Filesystem(raw) if raw.directory.is_empty() => {
                 Err("missing directory for filesystem bucket".to_owned())
             }
-            RawBucket::Filesystem(raw) => Ok(Bucket::Filesystem { directory: raw.directory }),
-            RawBucket::S3(raw) => raw.validate().map(Box::new).map(Bucket::S3),
-            RawBucket::Gcs(raw) => raw.validate().map(Box::new).map(Bucket::Gcs),
-            RawBucket::Azure(raw) => raw.validate().map(Box::new).map(Bucket::Azure),
+            RawBucket::Filesystem(raw) => Ok(BucketBackend::Filesystem { directory: raw.directory }),
+            RawBucket::S3(raw) => raw.validate().map(Box::new).map(BucketBackend::S3),
+            RawBucket::Gcs(raw) => raw.validate().map(Box::new).map(BucketBackend::Gcs),
+            RawBucket::Azure(raw) => raw.validate().map(Box::new).map(BucketBackend::Azure),
             RawBucket::Unknown => {
                 return refuse(format!(
                     "bucket with type {kind} is not supported; there are FILESYSTEM, S3, GCS and AZURE"
@@ -443,7 +443,7 @@ mod tests {
     #[test]
     fn both_stores_are_read() {
         let store = parse_object_store("type: FILESYSTEM\nconfig:\n  directory: /data\nprefix: /a/b/\n").unwrap();
-        assert_eq!(store.bucket, Bucket::Filesystem { directory: "/data".to_owned() });
+        assert_eq!(store.bucket, BucketBackend::Filesystem { directory: "/data".to_owned() });
         assert_eq!(store.prefix, "a/b");
         let text = "
 type: s3
@@ -458,7 +458,7 @@ config:
   http_config: {response_header_timeout: 5m, max_idle_conns: 7, tls_config: {ca_file: /ca.pem}}
   trace: {enable: true}
 ";
-        let Bucket::S3(s3) = parse_object_store(text).unwrap().bucket else { panic!("S3") };
+        let BucketBackend::S3(s3) = parse_object_store(text).unwrap().bucket else { panic!("S3") };
         assert_eq!((s3.bucket.as_str(), s3.endpoint.as_str()), ("blocks", "minio:9000"));
         assert_eq!(s3.credentials.as_ref().unwrap().1.reveal(), "hunter2");
         assert!(s3.insecure && s3.lookup == BucketLookup::Path);
@@ -475,7 +475,9 @@ config:
         let parse = |kind: &str, keys: &str| {
             parse_object_store(&format!("type: {kind}\nconfig: {{{keys}, max_retries: -1, {http}}}")).unwrap().bucket
         };
-        let Bucket::S3(s3) = parse("S3", "bucket: a, endpoint: b, signature_version2: true") else { panic!("S3") };
+        let BucketBackend::S3(s3) = parse("S3", "bucket: a, endpoint: b, signature_version2: true") else {
+            panic!("S3")
+        };
         assert_eq!((s3.retries_max, s3.http.idle_per_host_max, s3.ignored[0]), (0, 0, "signature_version2"));
         parse("GCS", "bucket: a, chunk_size_bytes: -1, grpc_conn_pool_size: -1");
         let retries = "pipeline_config: {max_tries: -1}, reader_config: {max_retry_requests: -1}";

@@ -16,7 +16,7 @@ pub(crate) mod tracing;
 use std::collections::HashSet;
 
 use crate::go;
-use crate::yaml::{Encode, Refusal, record, refuse_at};
+use crate::yaml::{Encode, RecordRejection, record, refuse_at};
 use alerting::RawAlerting;
 use global::RawGlobal;
 use otlp::RawOtlp;
@@ -63,7 +63,7 @@ impl RawConfig {
 
     /// Checks that depend on several blocks. Errors have the position of the block's key, or a more exact one within
     /// lists.
-    pub(crate) fn check(&mut self) -> Result<(), Refusal> {
+    pub(crate) fn check(&mut self) -> Result<(), RecordRejection> {
         // An empty block has replaced the defaults.
         if self.global.is_zero() {
             self.global = RawGlobal::defaults();
@@ -84,14 +84,14 @@ impl RawConfig {
             let job = scrape::validate(job.as_mut(), &self.global)?;
             if !seen.insert(job.job_name.clone()) {
                 let text = format!("found multiple scrape configs with job name {}", go::quote(&job.job_name));
-                return Err(Refusal::placed(job.at, text));
+                return Err(RecordRejection::placed(job.at, text));
             }
         }
         self.alerting.validate(self.global.metric_name_validation_scheme)?;
         self.check_remotes()
     }
 
-    fn check_remotes(&mut self) -> Result<(), Refusal> {
+    fn check_remotes(&mut self) -> Result<(), RecordRejection> {
         let scheme = self.global.metric_name_validation_scheme;
         let mut names = Vec::new();
         for remote in &mut self.remote_write {
@@ -100,7 +100,7 @@ impl RawConfig {
             };
             if !remote.name.is_empty() && names.contains(&remote.name) {
                 let name = go::quote(&remote.name);
-                return Err(Refusal::placed(
+                return Err(RecordRejection::placed(
                     remote.at,
                     format!("found multiple remote write configs with job name {name}"),
                 ));
@@ -115,7 +115,7 @@ impl RawConfig {
             };
             if !remote.name.is_empty() && names.contains(&remote.name) {
                 let name = go::quote(&remote.name);
-                return Err(Refusal::placed(
+                return Err(RecordRejection::placed(
                     remote.at,
                     format!("found multiple remote read configs with job name {name}"),
                 ));

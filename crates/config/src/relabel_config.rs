@@ -11,7 +11,7 @@ use crate::scheme::NameValidation;
 use crate::yaml::decode::Uint64;
 use crate::yaml::record::Paths;
 use crate::yaml::scalar::Scalar;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal, record, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse_at};
 
 /// The default of `regex`.
 pub const REGEX_DEFAULT: &str = "(.*)";
@@ -150,7 +150,7 @@ impl RawRelabelConfig {
     }
 
     /// `regex:` without a value is an empty expression, not the default.
-    fn fill_regex(&mut self) -> Result<(), Refusal> {
+    fn fill_regex(&mut self) -> Result<(), RecordRejection> {
         if self.regex == RawRegex::Null {
             self.regex = RawRegex::Written(String::new());
         }
@@ -158,11 +158,11 @@ impl RawRelabelConfig {
     }
 
     /// Validates the rule. `scheme` contains the rules for names of labels.
-    pub(crate) fn validate(&self, scheme: NameValidation) -> Result<RelabelConfig, Refusal> {
+    pub(crate) fn validate(&self, scheme: NameValidation) -> Result<RelabelConfig, RecordRejection> {
         self.check(scheme).map_err(|refusal| refusal.moved_to(self.at))
     }
 
-    fn check(&self, scheme: NameValidation) -> Result<RelabelConfig, Refusal> {
+    fn check(&self, scheme: NameValidation) -> Result<RelabelConfig, RecordRejection> {
         let Some(action) = RelabelAction::parse(&self.action.0) else {
             return refuse_at("action", "relabel action cannot be empty");
         };
@@ -190,7 +190,7 @@ impl RawRelabelConfig {
         })
     }
 
-    fn check_names(&self, action: RelabelAction, scheme: NameValidation) -> Result<(), Refusal> {
+    fn check_names(&self, action: RelabelAction, scheme: NameValidation) -> Result<(), RecordRejection> {
         let bad_target = || {
             let text =
                 format!("{} is invalid 'target_label' for {} action", go::quote(&self.target_label), action.as_str());
@@ -224,7 +224,7 @@ impl RawRelabelConfig {
     }
 
     /// Rejects fields that the action does not use.
-    fn check_unused(&self, action: RelabelAction) -> Result<(), Refusal> {
+    fn check_unused(&self, action: RelabelAction) -> Result<(), RecordRejection> {
         let common_untouched =
             self.modulus.0 == 0 && self.separator == SEPARATOR_DEFAULT && self.replacement == REPLACEMENT_DEFAULT;
         let name = action.as_str();
@@ -285,7 +285,7 @@ impl Decode for RawRegex {
     }
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         let Some(text) = d.text(id)? else { return Ok(false) };
-        Regexp::wrapped(&text).map_err(|e| d.refused(id, Refusal::from(e.to_string())))?;
+        Regexp::wrapped(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
         *self = RawRegex::Written(text);
         Ok(true)
     }
@@ -295,8 +295,8 @@ impl Encode for RawRegex {
     fn is_zero(&self) -> bool {
         *self == RawRegex::Default
     }
-    fn encode(&self) -> Out {
-        Out::Str(self.as_str().to_owned())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Str(self.as_str().to_owned())
     }
 }
 
@@ -314,7 +314,7 @@ impl Decode for RawAction {
         let Some(text) = d.text(id)? else { return Ok(false) };
         let Some(action) = RelabelAction::parse(&text) else {
             let text = format!("unknown relabel action {}", go::quote(&text));
-            return Err(d.refused(id, Refusal::from(text)));
+            return Err(d.refused(id, RecordRejection::from(text)));
         };
         action.as_str().clone_into(&mut self.0);
         Ok(true)
@@ -325,8 +325,8 @@ impl Encode for RawAction {
     fn is_zero(&self) -> bool {
         self.0.is_empty()
     }
-    fn encode(&self) -> Out {
-        Out::Str(self.0.clone())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Str(self.0.clone())
     }
 }
 

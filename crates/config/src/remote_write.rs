@@ -11,7 +11,7 @@ use crate::raw::scrape::RawScrapeConfig;
 use crate::relabel_config::RelabelConfig;
 use crate::scheme::NameValidation;
 use crate::url::Url;
-use crate::yaml::Refusal;
+use crate::yaml::RecordRejection;
 
 /// The message that carries samples.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,12 +77,12 @@ impl RemoteWriteConfig {
     pub(crate) fn all(
         raw: &[Option<RawRemoteWrite>],
         scheme: NameValidation,
-    ) -> Result<Vec<RemoteWriteConfig>, Refusal> {
+    ) -> Result<Vec<RemoteWriteConfig>, RecordRejection> {
         let supported = raw.iter().flatten().filter(|raw| raw.unsupported_authentication().is_none());
         supported.map(|raw| RemoteWriteConfig::from_raw(raw, scheme)).collect()
     }
 
-    fn from_raw(raw: &RawRemoteWrite, scheme: NameValidation) -> Result<RemoteWriteConfig, Refusal> {
+    fn from_raw(raw: &RawRemoteWrite, scheme: NameValidation) -> Result<RemoteWriteConfig, RecordRejection> {
         Ok(RemoteWriteConfig {
             name: raw.name.clone(),
             url: raw.url.clone().unwrap_or_default(),

@@ -12,7 +12,7 @@ use std::fmt;
 use limits::shortened;
 use model::{DurationMs, METRIC_NAME, TenantId};
 
-use crate::error::{Position, TextError};
+use crate::error::{TextError, TextPosition};
 use crate::go;
 use crate::scheme::NameValidation;
 pub use crate::yaml::UnknownKeys;
@@ -126,7 +126,7 @@ impl RuleGroup {
 pub struct RuleFileError {
     /// The name of the file as given.
     pub file: String,
-    pub at: Position,
+    pub at: TextPosition,
     text: String,
     /// Whether the text contains the position.
     is_placed: bool,
@@ -213,7 +213,7 @@ struct Errors<'a> {
 
 impl Errors<'_> {
     /// Adds an error whose text does not contain the position.
-    fn add(&mut self, at: Position, text: String) {
+    fn add(&mut self, at: TextPosition, text: String) {
         let text = shortened(&text).into_owned();
         self.errors.push(RuleFileError { file: self.file.to_owned(), at, text, is_placed: false });
     }

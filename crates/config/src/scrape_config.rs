@@ -11,7 +11,7 @@ use crate::raw::scrape::RawScrapeConfig;
 use crate::relabel_config::RelabelConfig;
 use crate::scheme::NameValidation;
 use crate::size::ByteSize;
-use crate::yaml::Refusal;
+use crate::yaml::RecordRejection;
 
 /// Limits of a job. As in Prometheus, 0 means no limit.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -98,7 +98,7 @@ pub struct ScrapeConfig {
 }
 
 impl ScrapeConfig {
-    pub(crate) fn from_raw(raw: &RawScrapeConfig, features: ScrapeFeatures) -> Result<ScrapeConfig, Refusal> {
+    pub(crate) fn from_raw(raw: &RawScrapeConfig, features: ScrapeFeatures) -> Result<ScrapeConfig, RecordRejection> {
         let scheme = raw.metric_name_validation_scheme;
         Ok(ScrapeConfig {
             job_name: raw.job_name.clone(),

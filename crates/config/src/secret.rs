@@ -3,7 +3,7 @@
 use std::fmt;
 
 use crate::yaml::record::Paths;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue};
 
 /// Replaces secrets in output.
 pub(crate) const SHOWN: &str = "<secret>";
@@ -61,8 +61,8 @@ impl Encode for Secret {
     fn is_zero(&self) -> bool {
         self.0.is_empty()
     }
-    fn encode(&self) -> Out {
-        if self.0.is_empty() { Out::null() } else { Out::Str(SHOWN.to_owned()) }
+    fn encode(&self) -> OutputValue {
+        if self.0.is_empty() { OutputValue::null() } else { OutputValue::Str(SHOWN.to_owned()) }
     }
 }
 

@@ -1,6 +1,6 @@
 //! Hides passwords and tokens in URLs and headers, for errors and the printed configuration.
 
-use crate::yaml::Out;
+use crate::yaml::OutputValue;
 
 /// Stands for a secret in a URL. Source: `URL.Redacted` of `net/url`.
 pub(crate) const IN_URL: &str = "xxxxx";
@@ -58,19 +58,19 @@ fn is_secret(name: &str) -> bool {
 }
 
 /// Hides the secrets of a configuration that are in fields of ordinary text.
-pub(crate) fn hide(out: &mut Out) {
+pub(crate) fn hide(out: &mut OutputValue) {
     match out {
-        Out::Str(text) if text.contains("://") => *text = without_secrets(text, IN_URL),
-        Out::Seq(items) | Out::FlowSeq(items) => items.iter_mut().for_each(hide),
-        Out::Map(fields) => {
+        OutputValue::Str(text) if text.contains("://") => *text = without_secrets(text, IN_URL),
+        OutputValue::Seq(items) | OutputValue::FlowSeq(items) => items.iter_mut().for_each(hide),
+        OutputValue::Map(fields) => {
             for (field, value) in fields {
                 hide(value);
-                let Out::Map(entries) = value else { continue };
+                let OutputValue::Map(entries) = value else { continue };
                 for (name, value) in entries {
                     match (field.as_str(), value) {
                         ("headers", value) if !TENANT_HEADERS.contains(&&*name.to_ascii_lowercase()) => hide_all(value),
                         ("params" | "endpoint_params", value) if is_secret(name) => hide_all(value),
-                        ("http_headers", Out::Map(sources)) if is_secret(name) => {
+                        ("http_headers", OutputValue::Map(sources)) if is_secret(name) => {
                             let values = sources.iter_mut().filter(|(source, _)| source == "values");
                             values.for_each(|(_, values)| hide_all(values));
                         }
@@ -79,14 +79,14 @@ pub(crate) fn hide(out: &mut Out) {
                 }
             }
         }
-        Out::Str(_) | Out::Plain(_) | Out::Binary(_) => {}
+        OutputValue::Str(_) | OutputValue::Plain(_) | OutputValue::Binary(_) => {}
     }
 }
 
-fn hide_all(out: &mut Out) {
+fn hide_all(out: &mut OutputValue) {
     match out {
-        Out::Seq(items) | Out::FlowSeq(items) => items.iter_mut().for_each(hide_all),
-        _ => *out = Out::Str(crate::secret::SHOWN.to_owned()),
+        OutputValue::Seq(items) | OutputValue::FlowSeq(items) => items.iter_mut().for_each(hide_all),
+        _ => *out = OutputValue::Str(crate::secret::SHOWN.to_owned()),
     }
 }
 

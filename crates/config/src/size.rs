@@ -5,7 +5,7 @@ use std::fmt;
 
 use crate::yaml::record::Paths;
 use crate::yaml::scalar::Scalar;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection};
 
 /// A number of bytes, which can be negative.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -136,7 +136,7 @@ impl Decode for ByteSize {
     fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &Scalar) -> Result<bool, Fail> {
         let mut text = String::new();
         text.scalar(d, id, scalar)?;
-        *self = ByteSize::parse(&text).map_err(|e| d.refused(id, Refusal::from(e.to_string())))?;
+        *self = ByteSize::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
 }
@@ -145,8 +145,8 @@ impl Encode for ByteSize {
     fn is_zero(&self) -> bool {
         self.0 == 0
     }
-    fn encode(&self) -> Out {
-        Out::Str(self.to_string())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Str(self.to_string())
     }
 }
 

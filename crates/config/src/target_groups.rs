@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::error::{Position, TextError};
+use crate::error::{TextError, TextPosition};
 use crate::go;
 use crate::raw::text::LabelSet;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal, record};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record};
 
 /// Targets with common labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,15 +54,17 @@ pub fn parse_target_groups(text: &str, format: TargetFormat) -> Result<Vec<Targe
 fn parse_yaml(text: &str) -> Result<Vec<TargetGroup>, TextError> {
     let mut groups: Vec<Option<TargetGroup>> = Vec::new();
     crate::read::read_into(text, &mut groups)?;
-    let at = Position { line: 1, column: 1 };
+    let at = TextPosition { line: 1, column: 1 };
     groups.into_iter().map(|g| g.ok_or_else(|| TextError::Value { at, text: NULL_GROUP.to_owned() })).collect()
 }
 
 fn parse_json(text: &str) -> Result<Vec<TargetGroup>, TextError> {
-    let value: Value = serde_json::from_str(text)
-        .map_err(|e| TextError::Syntax { at: Position { line: e.line(), column: e.column() }, text: e.to_string() })?;
+    let value: Value = serde_json::from_str(text).map_err(|e| TextError::Syntax {
+        at: TextPosition { line: e.line(), column: e.column() },
+        text: e.to_string(),
+    })?;
     // Values of serde_json have no positions.
-    let refused = |text: String| TextError::Value { at: Position { line: 1, column: 1 }, text };
+    let refused = |text: String| TextError::Value { at: TextPosition { line: 1, column: 1 }, text };
     match value {
         Value::Null => Ok(Vec::new()),
         Value::Array(items) => items.iter().map(|item| json_group(item).map_err(refused)).collect(),
@@ -137,7 +139,7 @@ record! {
 }
 
 /// As in Go, a null name is not checked during decoding, and is empty afterwards.
-fn no_empty_names(group: &mut Written) -> Result<(), Refusal> {
+fn no_empty_names(group: &mut Written) -> Result<(), RecordRejection> {
     let any = group.labels.0.keys().any(|name| name.0.is_empty());
     if any { Err(EMPTY_NAME.to_owned().into()) } else { Ok(()) }
 }
@@ -161,12 +163,12 @@ impl Encode for TargetGroup {
     fn is_zero(&self) -> bool {
         self.targets.is_empty() && self.labels.is_empty()
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         let mut out = vec![("targets".to_owned(), self.targets.encode())];
         if !self.labels.is_empty() {
             out.push(("labels".to_owned(), self.labels.encode()));
         }
-        Out::Map(out)
+        OutputValue::Map(out)
     }
 }
 

@@ -14,7 +14,7 @@ use std::sync::Arc;
 use model::{DurationMs, Labels, LabelsBuilder, TenantId};
 
 use crate::{AlertmanagerConfig, RelabelConfig};
-pub use blocked_queries::{AskedQuery, BlockedQuery};
+pub use blocked_queries::{BlockedQuery, IncomingQuery};
 pub use grants::GrantError;
 pub use read::{parse_next_tenants, parse_tenants};
 pub use series_retention::{SelectorError, SelectorParser, SeriesRetention};
@@ -38,19 +38,19 @@ pub struct TenantsFile {
     pub default_tenant: Option<TenantId>,
     /// The tenants, keyed by the name under which their data is stored, with `defaults` applied. A parsed file always
     /// has `anonymous`.
-    pub tenants: BTreeMap<TenantId, Tenant>,
+    pub tenants: BTreeMap<TenantId, TenantConfig>,
     /// Whether the operator wants multi-tenancy off although the cluster has had it on. Never set together with
     /// `enabled`.
     pub switched_off: bool,
     /// Not a key of the file: a process sets it, and clears `enabled`, while its file and the cluster map disagree.
-    pub pause: Option<Pause>,
+    pub pause: Option<TenancyPause>,
     /// Not a key of the file: a process sets it while the file has grants, and the cluster map lacks their feature.
     pub are_grants_waiting: bool,
 }
 
 /// Why a process must not treat anything of a named tenant as the default tenant's, although tenants are not enabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pause {
+pub enum TenancyPause {
     /// The file enables tenants, and the cluster map has not recorded that yet.
     Waiting,
     /// The cluster map has tenants on, and the process has no file that enables them.
@@ -58,8 +58,8 @@ pub enum Pause {
 }
 
 #[derive(Clone, Debug, Default)]
-pub struct Tenant {
-    pub tokens: Vec<Token>,
+pub struct TenantConfig {
+    pub tokens: Vec<TenantToken>,
     pub limits: TenantLimits,
     /// The number of groups in the tenant's home, a power of two. `None` if it uses all groups.
     pub groups: Option<usize>,
@@ -102,15 +102,15 @@ pub struct TenantLimits {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Token {
+pub struct TenantToken {
     /// The token's name, for people and logs.
     pub name: String,
     pub sha256: [u8; 32],
-    pub rights: BTreeSet<Right>,
+    pub rights: BTreeSet<Permission>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Right {
+pub enum Permission {
     Read,
     Write,
     /// Create and delete rule groups.
@@ -123,23 +123,30 @@ pub enum Right {
     Backup,
 }
 
-impl Right {
-    pub const ALL: [Right; 6] = [Right::Read, Right::Write, Right::Rules, Right::Admin, Right::Upload, Right::Backup];
+impl Permission {
+    pub const ALL: [Permission; 6] = [
+        Permission::Read,
+        Permission::Write,
+        Permission::Rules,
+        Permission::Admin,
+        Permission::Upload,
+        Permission::Backup,
+    ];
 
     /// The name in the tenants file.
     pub fn as_str(self) -> &'static str {
         match self {
-            Right::Read => "read",
-            Right::Write => "write",
-            Right::Rules => "rules",
-            Right::Admin => "admin",
-            Right::Upload => "upload",
-            Right::Backup => "backup",
+            Permission::Read => "read",
+            Permission::Write => "write",
+            Permission::Rules => "rules",
+            Permission::Admin => "admin",
+            Permission::Upload => "upload",
+            Permission::Backup => "backup",
         }
     }
 
-    pub fn from_name(name: &str) -> Option<Right> {
-        Right::ALL.into_iter().find(|right| right.as_str() == name)
+    pub fn from_name(name: &str) -> Option<Permission> {
+        Permission::ALL.into_iter().find(|right| right.as_str() == name)
     }
 }
 
@@ -232,13 +239,13 @@ impl TenantsFile {
     /// Whether the rules of a tenant are evaluated, and their alerts sent.
     pub fn runs(&self, tenant: &TenantId) -> bool {
         match tenant.is_anonymous() {
-            true => self.pause != Some(Pause::FileMissing),
+            true => self.pause != Some(TenancyPause::FileMissing),
             false => self.enabled && self.tenants.contains_key(tenant),
         }
     }
 
     /// The tenants whose scrape jobs and rule files are not the default tenant's, although they may not run yet.
-    pub fn owners(&self) -> impl Iterator<Item = (&TenantId, &Tenant)> {
+    pub fn owners(&self) -> impl Iterator<Item = (&TenantId, &TenantConfig)> {
         self.tenants.iter().filter(|_| self.enabled || self.pause.is_some())
     }
 }

@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, percent_encode};
 use crate::go;
 use crate::secrets::{IN_URL, without_possible_secrets, without_secrets};
 use crate::yaml::record::Paths;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection};
 
 /// A parsed URL. It can be relative or empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -405,7 +405,7 @@ impl Decode for Url {
     }
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         let Some(text) = d.text(id)? else { return Ok(false) };
-        *self = Url::parse(&text).map_err(|e| d.refused(id, Refusal::from(e.to_string())))?;
+        *self = Url::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
 }
@@ -415,8 +415,8 @@ impl Encode for Url {
     fn is_zero(&self) -> bool {
         false
     }
-    fn encode(&self) -> Out {
-        Out::Str(self.to_string())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Str(self.to_string())
     }
 }
 

@@ -11,7 +11,7 @@ use crate::yaml::Document;
 const DISTINCT_BYTES_MIN: usize = 6;
 
 /// Reads an environment variable.
-pub type Lookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub type EnvironmentLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Replaces the values of variables in messages with `%{NAME}`.
 #[derive(Clone, Default)]
@@ -66,7 +66,7 @@ impl std::fmt::Debug for Mask {
 }
 
 /// Parses `text`, and expands its variables if there is a `lookup`.
-pub(crate) fn parse(text: &str, lookup: Option<Lookup<'_>>) -> Result<Document, TextError> {
+pub(crate) fn parse(text: &str, lookup: Option<EnvironmentLookup<'_>>) -> Result<Document, TextError> {
     let mut doc = Document::parse(text).map_err(|e| {
         let line = text.lines().nth(e.at.line.saturating_sub(1)).unwrap_or_default();
         let advice = if lookup.is_some() && line.contains("%{") { "; put a value with %{…} in quotes" } else { "" };
@@ -80,7 +80,7 @@ pub(crate) fn parse(text: &str, lookup: Option<Lookup<'_>>) -> Result<Document, 
 }
 
 /// `%%{` stands for `%{`. A `%{` before anything but the start of a name stays, as in the pattern `%{2}`.
-pub(crate) fn expand(text: &str, lookup: Lookup<'_>) -> Result<String, String> {
+pub(crate) fn expand(text: &str, lookup: EnvironmentLookup<'_>) -> Result<String, String> {
     let mut out = String::new();
     let mut rest = text;
     while let Some((before, after)) = rest.split_once("%{") {

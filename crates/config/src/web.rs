@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 
 use crate::error::TextError;
 use crate::go;
-use crate::http_client::{Source, TlsVersion};
+use crate::http_client::{TlsVersion, ValueSource};
 use crate::raw::text::{MaybeList, checked_string};
 use crate::read::read_into;
 use crate::secret::Secret;
 use crate::yaml::decode::Int64;
 use crate::yaml::record::{Paths, no_paths};
 use crate::yaml::scalar::Scalar;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal, record, refuse, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse, refuse_at};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct WebConfig {
@@ -30,12 +30,12 @@ pub struct WebConfig {
 #[derive(Clone, Debug, PartialEq)]
 pub struct ServerTls {
     /// The certificate with its chain in PEM format.
-    pub cert: Source<String>,
+    pub cert: ValueSource<String>,
     /// The key in PEM format.
-    pub key: Source<Secret>,
+    pub key: ValueSource<Secret>,
     pub client_auth: ClientAuth,
     /// Authorities for client certificates in PEM format.
-    pub client_ca: Option<Source<String>>,
+    pub client_ca: Option<ValueSource<String>>,
     /// If set, a client's certificate must have one of these names.
     pub client_allowed_sans: Option<Vec<String>>,
     pub min_version: Option<TlsVersion>,
@@ -45,7 +45,7 @@ pub struct ServerTls {
     /// Whether the server's order of cipher suites takes precedence.
     pub prefer_server_cipher_suites: bool,
     /// Curves in descending preference. Empty for all.
-    pub curve_preferences: Vec<Curve>,
+    pub curve_preferences: Vec<TlsCurve>,
 }
 
 /// Whether clients need a certificate. The names are Go's.
@@ -64,7 +64,7 @@ pub enum ClientAuth {
 
 /// Curves for the key exchange.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Curve {
+pub enum TlsCurve {
     P256,
     P384,
     P521,
@@ -145,7 +145,7 @@ checked_string! {
 }
 
 checked_string! {
-    struct CurveName as "web.Curve", |name| match Curve::parse(name) {
+    struct CurveName as "web.Curve", |name| match TlsCurve::parse(name) {
         Some(_) => Ok(()),
         None => Err(format!("unknown curve: {name}")),
     }
@@ -158,13 +158,13 @@ checked_string! {
     }
 }
 
-impl Curve {
-    pub fn parse(name: &str) -> Option<Curve> {
+impl TlsCurve {
+    pub fn parse(name: &str) -> Option<TlsCurve> {
         match name {
-            "CurveP256" => Some(Curve::P256),
-            "CurveP384" => Some(Curve::P384),
-            "CurveP521" => Some(Curve::P521),
-            "X25519" => Some(Curve::X25519),
+            "CurveP256" => Some(TlsCurve::P256),
+            "CurveP384" => Some(TlsCurve::P384),
+            "CurveP521" => Some(TlsCurve::P521),
+            "X25519" => Some(TlsCurve::X25519),
             _ => None,
         }
     }
@@ -184,10 +184,10 @@ pub fn parse_web(text: &str, dir: &str) -> Result<WebConfig, TextError> {
     };
     read_into(text, &mut raw)?;
     raw.set_directory(dir);
-    let at = |block: crate::Position| {
-        if block == crate::Position::default() { crate::Position { line: 1, column: 1 } } else { block }
+    let at = |block: crate::TextPosition| {
+        if block == crate::TextPosition::default() { crate::TextPosition { line: 1, column: 1 } } else { block }
     };
-    let refused = |block, refusal: Refusal| TextError::Value { at: at(block), text: refusal.into_text() };
+    let refused = |block, refusal: RecordRejection| TextError::Value { at: at(block), text: refusal.into_text() };
     let http = &raw.http_server_config;
     check_headers(&http.headers).map_err(|e| refused(http.at, e))?;
     raw.basic_auth_users.values().try_for_each(|hash| check_bcrypt(hash.reveal())).map_err(|e| refused(raw.at, e))?;
@@ -202,7 +202,7 @@ pub fn parse_web(text: &str, dir: &str) -> Result<WebConfig, TextError> {
     })
 }
 
-fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), RecordRejection> {
     for (name, value) in headers {
         let allowed: &[&str] = match name.as_str() {
             "X-Content-Type-Options" => &["nosniff"],
@@ -226,7 +226,7 @@ fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Refusal> {
 }
 
 /// Checks that `hash` has the form of a bcrypt hash: `$2b$10$` and 53 characters. Source: `bcrypt.Cost` of x/crypto.
-fn check_bcrypt(hash: &str) -> Result<(), Refusal> {
+fn check_bcrypt(hash: &str) -> Result<(), RecordRejection> {
     const BYTES_MIN: usize = 59;
     let bytes = hash.as_bytes();
     if bytes.len() < BYTES_MIN {
@@ -253,12 +253,12 @@ fn check_bcrypt(hash: &str) -> Result<(), Refusal> {
     }
 }
 
-fn source<T>(file: &str, inline: Option<T>) -> Option<Source<T>> {
-    if file.is_empty() { inline.map(Source::Inline) } else { Some(Source::File(file.to_owned())) }
+fn source<T>(file: &str, inline: Option<T>) -> Option<ValueSource<T>> {
+    if file.is_empty() { inline.map(ValueSource::Inline) } else { Some(ValueSource::File(file.to_owned())) }
 }
 
 impl RawServerTls {
-    fn validate(&self) -> Result<Option<ServerTls>, Refusal> {
+    fn validate(&self) -> Result<Option<ServerTls>, RecordRejection> {
         let text = |text: &String| (!text.is_empty()).then(|| text.clone());
         let cert = source(&self.cert_file, text(&self.cert));
         let key = source(&self.key_file, (!self.key.is_empty()).then(|| self.key.clone()));
@@ -290,7 +290,7 @@ impl RawServerTls {
             max_version: TlsVersion::parse(&self.max_version.0),
             cipher_suites: self.cipher_suites.iter().map(|c| c.0.clone()).collect(),
             prefer_server_cipher_suites: self.prefer_server_cipher_suites,
-            curve_preferences: self.curve_preferences.iter().filter_map(|c| Curve::parse(&c.0)).collect(),
+            curve_preferences: self.curve_preferences.iter().filter_map(|c| TlsCurve::parse(&c.0)).collect(),
         }))
     }
 }
@@ -361,7 +361,7 @@ impl Encode for GoDuration {
     fn is_zero(&self) -> bool {
         self.0 == 0
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         self.0.encode()
     }
 }
@@ -396,8 +396,8 @@ basic_auth_users:
 ";
         let web = parse_web(text, "/etc/narthex").unwrap();
         let tls = web.tls.unwrap();
-        assert_eq!(tls.cert, Source::File("/etc/narthex/server.crt".to_owned()));
-        assert_eq!(tls.key, Source::File("/keys/server.key".to_owned()));
+        assert_eq!(tls.cert, ValueSource::File("/etc/narthex/server.crt".to_owned()));
+        assert_eq!(tls.key, ValueSource::File("/keys/server.key".to_owned()));
         assert_eq!(tls.client_auth, ClientAuth::RequireAndVerifyClientCert);
         assert_eq!((tls.min_version, tls.max_version), (Some(TlsVersion::Tls13), Some(TlsVersion::Tls13)));
         assert_eq!(tls.client_allowed_sans, Some(vec!["a.example".to_owned()]));

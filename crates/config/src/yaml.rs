@@ -16,8 +16,8 @@ pub(crate) mod tree;
 mod written;
 
 pub use decode::UnknownKeys;
-pub(crate) use decode::{Decode, Decoder, Fail, Refusal, refuse, refuse_at};
-pub(crate) use emit::{Encode, Out};
+pub(crate) use decode::{Decode, Decoder, Fail, RecordRejection, refuse, refuse_at};
+pub(crate) use emit::{Encode, OutputValue};
 pub(crate) use record::record;
 pub(crate) use tree::{Document, NodeId};
 pub(crate) use written::as_written;

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use config::glob::Pattern;
+use config::glob::GlobPattern;
 use config::{FileDiscovery, TargetFormat, TextError, parse_target_groups};
 use notify::event::ModifyKind;
 use notify::{EventKind, RecommendedWatcher, RecursiveMode, Watcher};
@@ -163,8 +163,8 @@ async fn follow(config: &FileDiscovery, files: &mut Files, problem: &ProblemSlot
 }
 
 fn watch(wake: mpsc::Sender<()>, patterns: &[String]) -> Option<RecommendedWatcher> {
-    let names: Vec<Pattern> =
-        patterns.iter().filter_map(|pattern| Pattern::parse(pattern.rsplit('/').next()?).ok()).collect();
+    let names: Vec<GlobPattern> =
+        patterns.iter().filter_map(|pattern| GlobPattern::parse(pattern.rsplit('/').next()?).ok()).collect();
     let on_event = move |event: notify::Result<notify::Event>| match event {
         // If the channel is full, the files will be read anyway.
         Ok(event) if concerns(&event, &names) => drop(wake.try_send(())),
@@ -183,7 +183,7 @@ fn watch(wake: mpsc::Sender<()>, patterns: &[String]) -> Option<RecommendedWatch
 /// Whether files must be read again after an event in one of their folders. Writes count only for files that match a
 /// pattern. Created, removed and renamed files always count, because Kubernetes updates files by replacing a symbolic
 /// link beside them.
-fn concerns(event: &notify::Event, names: &[Pattern]) -> bool {
+fn concerns(event: &notify::Event, names: &[GlobPattern]) -> bool {
     match event.kind {
         // Our own reads cause these events.
         EventKind::Access(_) => false,
@@ -328,7 +328,7 @@ mod tests {
 
     #[test]
     fn writes_to_other_files_are_ignored() {
-        let names = ["*.yml", "a.json"].map(|name| Pattern::parse(name).unwrap());
+        let names = ["*.yml", "a.json"].map(|name| GlobPattern::parse(name).unwrap());
         let written = EventKind::Modify(ModifyKind::Data(notify::event::DataChange::Any));
         let renamed = EventKind::Modify(ModifyKind::Name(notify::event::RenameMode::To));
         for (kind, name, expected) in [

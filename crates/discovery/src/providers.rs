@@ -17,7 +17,7 @@ mod scaleway;
 mod vultr;
 
 use cloud_login::aws::{AwsEnvironment, Credentials};
-use config::discovery::{Ecs, KeystoneLogin, Provider, ProviderDiscovery};
+use config::discovery::{DiscoveryProvider, Ecs, KeystoneLogin, ProviderDiscovery};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use httpclient::UnsupportedOption;
@@ -35,7 +35,7 @@ use refresh::{Refresh, Result};
 /// An unsupported setting of the client fails each refresh, because released versions load such an entry.
 pub(crate) fn run(discovery: ProviderDiscovery, dependencies: &Dependencies, poller: Poller) -> BoxFuture<'static, ()> {
     let error = match &discovery.provider {
-        Provider::Ec2(ec2) => match Ec2::new((**ec2).clone(), dependencies) {
+        DiscoveryProvider::Ec2(ec2) => match Ec2::new((**ec2).clone(), dependencies) {
             Ok(mut ec2) => return poller.run(async move || ec2.ask().await).boxed(),
             Err(error) => error,
         },
@@ -59,7 +59,9 @@ struct ProviderClient {
 impl ProviderClient {
     fn new(discovery: ProviderDiscovery, dependencies: &Dependencies) -> Result<ProviderClient, UnsupportedOption> {
         let aws = match &discovery.provider {
-            Provider::Ecs(Ecs { access, .. }) | Provider::Lightsail(access) => ec2::credentials(access, dependencies)?,
+            DiscoveryProvider::Ecs(Ecs { access, .. }) | DiscoveryProvider::Lightsail(access) => {
+                ec2::credentials(access, dependencies)?
+            }
             _ => None,
         };
         let client = RestClient::new(&discovery.http_client, None, dependencies)?;
@@ -75,23 +77,27 @@ impl ProviderClient {
     async fn ask(&self) -> Result<Listing> {
         let refresh = &Refresh::new(&self.client, &self.budget, self.discovery.port);
         match &self.discovery.provider {
-            Provider::DigitalOceanDatabases => digitalocean::databases(refresh).await?,
-            Provider::DigitalOceanDroplets => digitalocean::droplets(refresh).await?,
-            Provider::Ec2(_) => unreachable!("EC2 has its own client"),
-            Provider::Ecs(ecs) => ecs::tasks(&Aws::new(refresh, &ecs.access, self.aws.as_ref()).await?, ecs).await?,
-            Provider::HetznerCloud { label_selector } => hetzner::cloud(refresh, label_selector).await?,
-            Provider::HetznerRobot => hetzner::robot(refresh).await?,
-            Provider::Lightsail(access) => {
+            DiscoveryProvider::DigitalOceanDatabases => digitalocean::databases(refresh).await?,
+            DiscoveryProvider::DigitalOceanDroplets => digitalocean::droplets(refresh).await?,
+            DiscoveryProvider::Ec2(_) => unreachable!("EC2 has its own client"),
+            DiscoveryProvider::Ecs(ecs) => {
+                ecs::tasks(&Aws::new(refresh, &ecs.access, self.aws.as_ref()).await?, ecs).await?
+            }
+            DiscoveryProvider::HetznerCloud { label_selector } => hetzner::cloud(refresh, label_selector).await?,
+            DiscoveryProvider::HetznerRobot => hetzner::robot(refresh).await?,
+            DiscoveryProvider::Lightsail(access) => {
                 lightsail::instances(&Aws::new(refresh, access, self.aws.as_ref()).await?).await?
             }
-            Provider::Linode { region, tag_separator } => linode::instances(refresh, region, tag_separator).await?,
-            Provider::OpenStack(config) => openstack::targets(refresh, config, &self.keystone).await?,
-            Provider::OvhDedicatedServers(config) => ovhcloud::dedicated_servers(refresh, config).await?,
-            Provider::OvhVps(config) => ovhcloud::vps(refresh, config).await?,
-            Provider::PuppetDb(config) => puppetdb::resources(refresh, config).await?,
-            Provider::ScalewayBaremetal(config) => scaleway::baremetal(refresh, config).await?,
-            Provider::ScalewayInstances(config) => scaleway::instances(refresh, config).await?,
-            Provider::Vultr => vultr::instances(refresh).await?,
+            DiscoveryProvider::Linode { region, tag_separator } => {
+                linode::instances(refresh, region, tag_separator).await?
+            }
+            DiscoveryProvider::OpenStack(config) => openstack::targets(refresh, config, &self.keystone).await?,
+            DiscoveryProvider::OvhDedicatedServers(config) => ovhcloud::dedicated_servers(refresh, config).await?,
+            DiscoveryProvider::OvhVps(config) => ovhcloud::vps(refresh, config).await?,
+            DiscoveryProvider::PuppetDb(config) => puppetdb::resources(refresh, config).await?,
+            DiscoveryProvider::ScalewayBaremetal(config) => scaleway::baremetal(refresh, config).await?,
+            DiscoveryProvider::ScalewayInstances(config) => scaleway::instances(refresh, config).await?,
+            DiscoveryProvider::Vultr => vultr::instances(refresh).await?,
         }
         refresh.finish_origin(self.discovery.provider.name().to_owned(), Ok(()))?;
         Ok(std::mem::take(&mut *refresh.listing.lock()))

@@ -17,7 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bucket::{PageCache, ReadOnlyBucket};
-use config::foreign_buckets::{ForeignBucket, Layout, parse_foreign_buckets};
+use config::foreign_buckets::{ForeignBucket, ForeignBucketLayout, parse_foreign_buckets};
 use health::{Problem, ProblemName};
 use model::{Matcher, TimeRange};
 use parking_lot::Mutex;
@@ -163,7 +163,9 @@ enum Margin {
 fn folders(config: &ForeignBucket) -> Vec<(String, Mapping)> {
     let mapping = |tenants| Mapping { layout: config.layout, tenants };
     match config.layout {
-        Layout::Thanos => vec![(String::new(), mapping(config.tenants.clone()))],
-        Layout::Mimir => config.tenants.iter().map(|t| (t.source.clone(), mapping(vec![t.clone()]))).collect(),
+        ForeignBucketLayout::Thanos => vec![(String::new(), mapping(config.tenants.clone()))],
+        ForeignBucketLayout::Mimir => {
+            config.tenants.iter().map(|t| (t.source.clone(), mapping(vec![t.clone()]))).collect()
+        }
     }
 }

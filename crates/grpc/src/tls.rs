@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use config::Secret;
-use config::http_client::{Source, TlsVersion};
+use config::http_client::{TlsVersion, ValueSource};
 use config::web::{ClientAuth, ServerTls};
 use model::TimestampMs;
 use proto::ClientTls;
@@ -134,10 +134,10 @@ fn versions(tls: &ServerTls) -> Vec<&'static SupportedProtocolVersion> {
     known.into_iter().filter(|(version, _)| wanted(*version)).map(|(_, version)| version).collect()
 }
 
-fn read<T>(source: &Source<T>, inline: impl Fn(&T) -> String) -> Result<String, SettingsError> {
+fn read<T>(source: &ValueSource<T>, inline: impl Fn(&T) -> String) -> Result<String, SettingsError> {
     match source {
-        Source::Inline(text) => Ok(inline(text)),
-        Source::File(file) | Source::Reference(file) => {
+        ValueSource::Inline(text) => Ok(inline(text)),
+        ValueSource::File(file) | ValueSource::Reference(file) => {
             std::fs::read(file).and_then(config::text_of).map_err(|e| SettingsError::Read(file.clone(), e))
         }
     }

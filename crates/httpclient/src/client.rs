@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use config::HttpClientConfig;
-use config::http_client::{Authentication, Source};
+use config::http_client::{Authentication, ValueSource};
 use config::url::Url;
 use futures::future::BoxFuture;
 use http_body_util::{BodyExt, Full};
@@ -528,9 +528,9 @@ fn hyper_client(connector: Connector, protocol: Protocol) -> HyperClient {
 }
 
 fn refuse_unsupported(config: &HttpClientConfig) -> Result<(), UnsupportedOption> {
-    fn reference<T>(source: &Option<Source<T>>) -> Result<(), UnsupportedOption> {
+    fn reference<T>(source: &Option<ValueSource<T>>) -> Result<(), UnsupportedOption> {
         match source {
-            Some(Source::Reference(name)) => Err(UnsupportedOption::Reference(name.clone())),
+            Some(ValueSource::Reference(name)) => Err(UnsupportedOption::Reference(name.clone())),
             _ => Ok(()),
         }
     }
@@ -558,13 +558,13 @@ fn refuse_unsupported(config: &HttpClientConfig) -> Result<(), UnsupportedOption
 /// The value of a setting, which may be in a file.
 pub(crate) async fn secret<T>(
     what: &'static str,
-    source: Option<&Source<T>>,
+    source: Option<&ValueSource<T>>,
     inline: impl Fn(&T) -> String,
 ) -> Result<Option<String>, FetchError> {
     match source {
         None => Ok(None),
-        Some(Source::Inline(value)) => Ok(Some(inline(value))),
-        Some(Source::File(file) | Source::Reference(file)) => read_trimmed(what, file).await.map(Some),
+        Some(ValueSource::Inline(value)) => Ok(Some(inline(value))),
+        Some(ValueSource::File(file) | ValueSource::Reference(file)) => read_trimmed(what, file).await.map(Some),
     }
 }
 

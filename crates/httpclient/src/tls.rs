@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::SystemTime;
 
 use config::Secret;
-use config::http_client::{Source, TlsConfig, TlsVersion};
+use config::http_client::{TlsConfig, TlsVersion, ValueSource};
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::CryptoProvider;
@@ -51,9 +51,9 @@ pub(crate) struct Stamp(Vec<Option<(SystemTime, u64)>>);
 
 impl Stamp {
     pub(crate) fn of(config: &TlsConfig) -> Stamp {
-        fn file<T>(source: &Option<Source<T>>) -> Option<&str> {
+        fn file<T>(source: &Option<ValueSource<T>>) -> Option<&str> {
             match source {
-                Some(Source::File(file)) => Some(file),
+                Some(ValueSource::File(file)) => Some(file),
                 _ => None,
             }
         }
@@ -126,10 +126,10 @@ pub fn with_key(
     Ok(SingleCertAndKey::from(certified))
 }
 
-fn text<T>(what: &'static str, source: &Source<T>, inline: impl Fn(&T) -> String) -> Result<String, TlsError> {
+fn text<T>(what: &'static str, source: &ValueSource<T>, inline: impl Fn(&T) -> String) -> Result<String, TlsError> {
     match source {
-        Source::Inline(text) => Ok(inline(text)),
-        Source::File(file) | Source::Reference(file) => fs::read(file)
+        ValueSource::Inline(text) => Ok(inline(text)),
+        ValueSource::File(file) | ValueSource::Reference(file) => fs::read(file)
             .and_then(config::text_of)
             .map_err(|source| TlsError::Read { what, file: file.clone(), source }),
     }

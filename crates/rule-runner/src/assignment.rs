@@ -14,7 +14,7 @@ use futures::stream::FuturesUnordered;
 use membership::ClusterClock;
 use model::TenantId;
 use rules::{AlertChange, AlertStates, GroupDefinition, RuleKey, TimeNs};
-use tenants::{Pause, TenantsFile};
+use tenants::{TenancyPause, TenantsFile};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
@@ -160,7 +160,8 @@ impl ClusterGroups {
                     runner.shared.senders.backlogs.lock().record_lost_quorum(is_held_up, runner.now());
                 }
             }
-            let is_paused = defined.as_ref().is_some_and(|defined| defined.tenants.pause == Some(Pause::FileMissing));
+            let is_paused =
+                defined.as_ref().is_some_and(|defined| defined.tenants.pause == Some(TenancyPause::FileMissing));
             if is_paused {
                 assigned = None;
                 self.give_up_groups(runner, &groups).await;

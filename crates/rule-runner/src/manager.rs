@@ -24,7 +24,7 @@ use proto::v1::NodeSummary;
 use receivers::Receivers;
 use role_api::{AlertmanagerUrls, RulerStatus};
 use rules::{LoadOptions, TimeNs};
-use tenants::{Pause, Tenants};
+use tenants::{TenancyPause, Tenants};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -246,7 +246,7 @@ impl Manager {
         info!(groups = groups.len(), rules, "rules loaded");
         match &self.cluster {
             // Applying no groups would delete the stored alerts.
-            None if tenants.pause == Some(Pause::FileMissing) => {}
+            None if tenants.pause == Some(TenancyPause::FileMissing) => {}
             None => self.runner.apply(groups, configured.query_offset).await,
             Some(cluster) => {
                 let found = groups.len();

@@ -149,7 +149,7 @@ pub(crate) fn messages(errors: &[impl ToString]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use tenants::{Pause, Tenant};
+    use tenants::{TenancyPause, TenantConfig};
 
     use super::*;
 
@@ -167,7 +167,7 @@ mod tests {
         std::os::unix::fs::symlink(path("a.yml"), path("link")).unwrap();
         let tenant = |name, files: &[&str]| {
             let rule_files = files.iter().map(|file| path(file)).collect();
-            (TenantId::new(name).unwrap(), Tenant { rule_files, ..Tenant::default() })
+            (TenantId::new(name).unwrap(), TenantConfig { rule_files, ..TenantConfig::default() })
         };
         let tenants = [tenant("a", &["link", "both.yml"]), tenant("b", &["both.yml", "bo*"])].into();
         let on = TenantsFile { enabled: true, tenants, ..TenantsFile::default() };
@@ -176,7 +176,7 @@ mod tests {
         let shown =
             |files: &RuleFiles| Vec::from_iter(files.groups().map(|g| format!("{}:{}", g.tenant, g.name))).join(" ");
 
-        let waiting = TenantsFile { enabled: false, pause: Some(Pause::Waiting), ..on.clone() };
+        let waiting = TenantsFile { enabled: false, pause: Some(TenancyPause::Waiting), ..on.clone() };
         let files = RuleFiles::default().reloaded(&patterns, &waiting, &options).unwrap();
         assert_eq!(shown(&files), "anonymous:main");
         write("main.yml", "edited", "1");
@@ -191,7 +191,7 @@ mod tests {
 
         write("main.yml", "main", "(");
         assert!(files.reloaded(&patterns, &on, &options).is_err());
-        let missing = TenantsFile { pause: Some(Pause::FileMissing), ..TenantsFile::default() };
+        let missing = TenantsFile { pause: Some(TenancyPause::FileMissing), ..TenantsFile::default() };
         assert_eq!(shown(&files.with_tenants(&missing, &options)), "");
     }
 }

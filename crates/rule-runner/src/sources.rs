@@ -148,7 +148,7 @@ mod tests {
     use limits::{Budget, Purpose};
     use model::DurationMs;
     use rules::load_group;
-    use tenants::Tenant;
+    use tenants::TenantConfig;
 
     use super::*;
 
@@ -217,7 +217,7 @@ mod tests {
         assert_eq!(Vec::from_iter(refused.iter().map(|refusal| refusal.object.as_str())), ["bad"]);
 
         // A file hides no group of another tenant, and a tenant that is not listed is not evaluated.
-        let tenants = [(TenantId::new("a").unwrap(), Tenant::default())].into();
+        let tenants = [(TenantId::new("a").unwrap(), TenantConfig::default())].into();
         let sources = sources.with_tenants(Arc::new(TenantsFile { enabled: true, tenants, ..TenantsFile::default() }));
         assert_eq!(
             shown(&sources.merge(&stored, &StoredGroups::default()).0),

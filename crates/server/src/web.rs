@@ -16,7 +16,7 @@ use std::time::SystemTime;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use config::Secret;
-use config::http_client::Source;
+use config::http_client::ValueSource;
 use parking_lot::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tracing::{error, warn};
@@ -218,10 +218,10 @@ fn read(file: &Path) -> Result<String, WebError> {
 }
 
 fn named_files(tls: &config::web::ServerTls) -> Vec<PathBuf> {
-    fn file<T>(source: &Source<T>) -> Option<PathBuf> {
+    fn file<T>(source: &ValueSource<T>) -> Option<PathBuf> {
         match source {
-            Source::File(file) => Some(PathBuf::from(file)),
-            Source::Inline(_) | Source::Reference(_) => None,
+            ValueSource::File(file) => Some(PathBuf::from(file)),
+            ValueSource::Inline(_) | ValueSource::Reference(_) => None,
         }
     }
     [file(&tls.cert), file(&tls.key), tls.client_ca.as_ref().and_then(file)].into_iter().flatten().collect()

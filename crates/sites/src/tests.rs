@@ -13,7 +13,7 @@ use process::Process;
 use role_api::{Answer, ScrapingNode};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series};
 use target_status::{ActiveTarget, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
-use tenants::{Tenant, Tenants, TenantsFile};
+use tenants::{TenantConfig, Tenants, TenantsFile};
 use tokio::time::{Instant, timeout_at};
 
 use crate::{DEFAULT_LABELS, Delays, Options, Sites, Survey};
@@ -296,7 +296,7 @@ async fn a_slow_reading_delays_only_one_evaluation() {
 async fn small_tenants_are_read_together_and_large_ones_alone() {
     for (series, at_once) in [(1, 16), (1001, 1)] {
         let pushing = Vec::from_iter((0..20).map(|n| TenantId::new(&format!("t{n}")).unwrap()));
-        let tenants = pushing.iter().map(|tenant| (tenant.clone(), Tenant::default())).collect();
+        let tenants = pushing.iter().map(|tenant| (tenant.clone(), TenantConfig::default())).collect();
         let centre = Centre { pushing, ..Centre::new() };
         centre.tenants.set(Arc::new(TenantsFile { enabled: true, tenants, ..TenantsFile::default() }));
         (0..series).for_each(|n| centre.store(&format!("cluster=eu instance={n}"), &[0], 1.0));

@@ -11,7 +11,7 @@ use membership::CallError;
 use model::DurationMs;
 use process::clock;
 use storage::chain;
-use tenants::Pause;
+use tenants::TenancyPause;
 use tracing::{debug, error, info};
 
 use crate::{Node, Remainder, Takeover, log_end, record_file};
@@ -88,7 +88,7 @@ impl Takeover {
             return Err(Obstacle::Features(missing));
         }
         self.check_shared_bucket(&cluster, &map, node.reporter.replica().node).await?;
-        if node.rules.tenants().current().pause == Some(Pause::FileMissing) {
+        if node.rules.tenants().current().pause == Some(TenancyPause::FileMissing) {
             return Err(Obstacle::Tenants);
         }
         for deletion in state.deletions.iter().filter_map(|stored| stored.deletion()) {

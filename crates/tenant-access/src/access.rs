@@ -9,7 +9,7 @@ use cluster::{ClusterMap, Feature, Features, TenantsNews, TenantsReport, Tenants
 use parking_lot::{Mutex, RwLock};
 use receivers::WriteTable;
 use server::Login;
-use tenants::{Pause, Right, Tenants, TenantsFile};
+use tenants::{Permission, TenancyPause, Tenants, TenantsFile};
 use tokio::sync::watch;
 use tracing::{error, info};
 
@@ -27,7 +27,7 @@ pub enum Need {
     /// The route shows nothing of a tenant or of the cluster.
     Nothing,
     /// The caller needs this permission for each tenant that the request names.
-    Right(Right),
+    Right(Permission),
     Operator,
 }
 
@@ -79,7 +79,7 @@ pub(crate) enum Mode {
     Off,
     /// The file does not enable tenants, and the node has no cluster map yet that shows whether the cluster does.
     NoMap,
-    Paused(Pause),
+    Paused(TenancyPause),
     On,
 }
 
@@ -87,9 +87,9 @@ impl Mode {
     fn of(file: &TenantsFile, map: Option<&ClusterMap>, may_switch_off: impl Fn() -> bool) -> Mode {
         match (file.enabled, map.is_some_and(|map| map.features().contains(Feature::Tenants))) {
             (true, true) => Mode::On,
-            (true, false) => Mode::Paused(Pause::Waiting),
+            (true, false) => Mode::Paused(TenancyPause::Waiting),
             (false, is_recorded) if file.switched_off && (!is_recorded || may_switch_off()) => Mode::Off,
-            (false, true) => Mode::Paused(Pause::FileMissing),
+            (false, true) => Mode::Paused(TenancyPause::FileMissing),
             (false, false) if map.is_some_and(|map| map.cluster().is_none()) => Mode::NoMap,
             (false, false) => Mode::Off,
         }
@@ -135,7 +135,7 @@ impl Access {
 
     /// Why this process rejects all reads and writes, if it does.
     pub fn refusal(&self) -> Option<Denial> {
-        (self.in_force().mode == Mode::Paused(Pause::FileMissing)).then_some(Denial::FileMissing)
+        (self.in_force().mode == Mode::Paused(TenancyPause::FileMissing)).then_some(Denial::FileMissing)
     }
 
     /// The settings under the newest cluster map. A request does not wait for the task that follows the map.
@@ -162,7 +162,7 @@ impl Access {
         }
         in_force.mode = self.mode_of(&in_force.loaded.file);
         // A process that is its own control plane sees the feature before the reload that enabled it has finished.
-        if in_force.mode == Mode::Paused(Pause::FileMissing)
+        if in_force.mode == Mode::Paused(TenancyPause::FileMissing)
             && let Some(next) = self.0.source.as_ref().and_then(|source| source.next.lock().take())
         {
             (in_force.mode, is_new) = (self.mode_of(&next.file), true);
@@ -179,10 +179,10 @@ impl Access {
             self.0.tenants.set(match pause {
                 None if are_grants_waiting => Arc::new(TenantsFile { are_grants_waiting, ..TenantsFile::clone(file) }),
                 None => file.clone(),
-                Some(Pause::Waiting) => {
+                Some(TenancyPause::Waiting) => {
                     Arc::new(TenantsFile { enabled: false, pause, are_grants_waiting, ..TenantsFile::clone(file) })
                 }
-                Some(Pause::FileMissing) => Arc::new(TenantsFile { pause, ..TenantsFile::default() }),
+                Some(TenancyPause::FileMissing) => Arc::new(TenantsFile { pause, ..TenantsFile::default() }),
             });
         }
         match mode {
@@ -190,8 +190,8 @@ impl Access {
             Mode::On => info!("tenants are on"),
             Mode::Off if file.switched_off => info!("tenants are switched off"),
             Mode::Paused(_) if file.switched_off => info!("switched_off waits until no node has tenants on"),
-            Mode::Paused(Pause::FileMissing) => error!("{}: it refuses reads and writes", Denial::FileMissing),
-            Mode::Off | Mode::NoMap | Mode::Paused(Pause::Waiting) => {}
+            Mode::Paused(TenancyPause::FileMissing) => error!("{}: it refuses reads and writes", Denial::FileMissing),
+            Mode::Off | Mode::NoMap | Mode::Paused(TenancyPause::Waiting) => {}
         }
         in_force.clone()
     }

@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use axum::extract::Request;
 use server::{Client, Throttle};
-use tenants::Right;
+use tenants::Permission;
 use tracing::{debug, warn};
 
 use crate::routes::{self, Route};
@@ -23,7 +23,7 @@ impl Access {
         self.0.metrics.count(denied);
         let mut client = Client::of(request.headers(), request.extensions());
         let route = routes::route(request.method(), request.uri().path());
-        let is_write = route == Some(Route::Needs(Need::Right(Right::Write)));
+        let is_write = route == Some(Route::Needs(Need::Right(Permission::Write)));
         let log = &self.0.denial_log;
         if is_write {
             self.record_denied_write(denied, request, &mut client);

@@ -2,7 +2,7 @@
 
 use axum::http::StatusCode;
 use model::TenantId;
-use tenants::Right;
+use tenants::Permission;
 
 use crate::identity::TENANTS_MAX;
 
@@ -39,7 +39,7 @@ pub enum Denial {
     #[error("the tenant {0} is not in the tenants file")]
     UnknownTenant(TenantId),
     #[error("the token lacks the right {}", .0.as_str())]
-    MissingRight(Right),
+    MissingRight(Permission),
     #[error("this route does not exist, or is for operators")]
     NotOperator,
     #[error("tenants are not on yet at this node: it has no cluster map, or waits until the map records them")]

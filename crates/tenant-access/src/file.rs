@@ -10,7 +10,7 @@ use config::TextError;
 use config::tenants::{parse_next_tenants, parse_tenants};
 use model::TenantId;
 use sha2::{Digest, Sha256};
-use tenants::{TenantsFile, Token};
+use tenants::{TenantToken, TenantsFile};
 
 /// Maximum size of the file, to protect memory. A thousand tenants with ten tokens each take 1.3 MB.
 pub(crate) const FILE_BYTES_MAX: u64 = 16 << 20;
@@ -36,7 +36,7 @@ pub fn check_file(path: &Path) -> Result<Arc<TenantsFile>, FileError> {
 pub(crate) struct LoadedFile {
     pub(crate) file: Arc<TenantsFile>,
     /// The tokens by hash. The timing of a look-up can reveal only parts of a hash, which lead to no token.
-    pub(crate) tokens: HashMap<[u8; 32], (TenantId, Token)>,
+    pub(crate) tokens: HashMap<[u8; 32], (TenantId, TenantToken)>,
     pub(crate) checksum: u64,
 }
 

@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use model::TenantId;
 use serde_json::{Value, json};
 use server::{Login, TokenName};
-use tenants::{FairSemaphore, Pause, Right};
+use tenants::{FairSemaphore, Permission, TenancyPause};
 use tower::ServiceExt;
 
 use crate::access::{InForce, Mode};
@@ -60,7 +60,7 @@ impl Guard {
 
     async fn judge(&self, mut request: Request, in_force: &InForce, login: Login) -> Response {
         let route = routes::route(request.method(), request.uri().path());
-        if route == Some(Route::Needs(Need::Right(Right::Write))) {
+        if route == Some(Route::Needs(Need::Right(Permission::Write))) {
             self.apply_thanos_header(in_force, request.headers_mut(), login);
             if let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers()) {
                 request.extensions_mut().insert(TokenName(token.name.clone()));
@@ -190,7 +190,7 @@ fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Log
         Some(Route::Probe | Route::Tenants) => Need::Nothing,
         Some(Route::Overview) if identity.is_operator && identity.named.is_empty() => Need::Operator,
         Some(Route::ProcessStatus) if identity.is_operator => Need::Operator,
-        Some(Route::Overview | Route::ProcessStatus) => Need::Right(Right::Read),
+        Some(Route::Overview | Route::ProcessStatus) => Need::Right(Permission::Read),
         Some(Route::Needs(need)) => need,
         None if identity.reads_all() && !request.method().is_safe() => return Err(Denial::AllOnlyReads),
         None => Need::Operator,
@@ -212,7 +212,7 @@ async fn without_details(response: Response) -> Response {
 fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result<Value, Denial> {
     let file = &*in_force.loaded.file;
     let default = TenantId::anonymous();
-    if in_force.mode == Mode::Paused(Pause::FileMissing) {
+    if in_force.mode == Mode::Paused(TenancyPause::FileMissing) {
         return Err(Denial::FileMissing);
     }
     let enabled = in_force.mode == Mode::On;
@@ -226,7 +226,8 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result
     let entry = |id| {
         let is_open = !file.enabled || (TenantId::is_anonymous(id) && !file.require_tenant);
         let is_usable = !identity.is_operator || login == Login::User || file.trust_header || is_open;
-        let rights = Right::ALL.into_iter().filter(|right| is_usable && identity.has(*right)).map(Right::as_str);
+        let rights =
+            Permission::ALL.into_iter().filter(|right| is_usable && identity.has(*right)).map(Permission::as_str);
         json!({ "name": name(id), "rights": rights.collect::<Vec<_>>() })
     };
     let mut tenants: Vec<Value> = match identity.is_operator {

@@ -6,7 +6,7 @@ use base64::prelude::BASE64_STANDARD;
 use model::TenantId;
 use server::Login;
 use sha2::{Digest, Sha256};
-use tenants::{Pause, Right, TenantsFile, Token};
+use tenants::{Permission, TenancyPause, TenantToken, TenantsFile};
 
 use crate::access::{InForce, Mode};
 use crate::file::LoadedFile;
@@ -59,7 +59,7 @@ pub(crate) struct Identity<'a> {
     mode: Mode,
     /// Stored names, sorted and unique. Empty if the request has neither header nor token.
     pub(crate) named: Vec<TenantId>,
-    pub(crate) token: Option<&'a Token>,
+    pub(crate) token: Option<&'a TenantToken>,
     pub(crate) is_operator: bool,
     pub(crate) all_tenants: AllTenants,
     /// The request has a token or a tenant header, which this node cannot check because its file does not enable
@@ -92,7 +92,7 @@ impl<'a> Identity<'a> {
         if !file.enabled {
             let has_token = login != Login::User && headers.contains_key(AUTHORIZATION);
             let is_undecided = mode != Mode::Off && (has_token || headers.contains_key(TENANT_HEADER));
-            let is_missing = mode == Mode::Paused(Pause::FileMissing);
+            let is_missing = mode == Mode::Paused(TenancyPause::FileMissing);
             return match login {
                 Login::Missing if is_missing && has_token => Err(Denial::FileMissing),
                 Login::Missing => Err(Denial::NoCredentials),
@@ -146,7 +146,7 @@ impl<'a> Identity<'a> {
         self.all_tenants == AllTenants::Requested
     }
 
-    pub(crate) fn has(&self, right: Right) -> bool {
+    pub(crate) fn has(&self, right: Permission) -> bool {
         self.token.is_none_or(|token| token.rights.contains(&right))
     }
 
@@ -161,18 +161,20 @@ impl<'a> Identity<'a> {
         Ok(if self.reads_all() { Caller::reading_all(self.named) } else { Caller::new(self.named, self.is_operator) })
     }
 
-    fn check(&self, right: Right) -> Result<(), Denial> {
+    fn check(&self, right: Permission) -> Result<(), Denial> {
         match self.mode {
             Mode::Off => Ok(()),
             Mode::NoMap if self.is_undecided => Err(Denial::NoMap),
             Mode::NoMap => Ok(()),
-            Mode::Paused(Pause::FileMissing) => Err(Denial::FileMissing),
+            Mode::Paused(TenancyPause::FileMissing) => Err(Denial::FileMissing),
             _ if self.named.is_empty() && self.file.require_tenant => Err(Denial::NoTenant),
             _ if !self.has(right) => Err(Denial::MissingRight(right)),
-            _ if self.reads_all() && right != Right::Read => Err(Denial::AllOnlyReads),
-            _ if self.named.len() > 1 && right != Right::Read => Err(Denial::SeveralTenants),
-            Mode::Paused(Pause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => Err(Denial::NotOnYet),
-            Mode::Paused(Pause::Waiting) | Mode::On => Ok(()),
+            _ if self.reads_all() && right != Permission::Read => Err(Denial::AllOnlyReads),
+            _ if self.named.len() > 1 && right != Permission::Read => Err(Denial::SeveralTenants),
+            Mode::Paused(TenancyPause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => {
+                Err(Denial::NotOnYet)
+            }
+            Mode::Paused(TenancyPause::Waiting) | Mode::On => Ok(()),
         }
     }
 }
@@ -185,7 +187,10 @@ pub(crate) fn thanos_names(file: &TenantsFile, headers: &HeaderMap) -> Vec<Heade
     values.filter(|name| !name.is_empty() && (*name != THANOS_DEFAULT_TENANT || is_default_listed())).cloned().collect()
 }
 
-pub(crate) fn token<'a>(loaded: &'a LoadedFile, headers: &HeaderMap) -> Result<Option<&'a (TenantId, Token)>, Denial> {
+pub(crate) fn token<'a>(
+    loaded: &'a LoadedFile,
+    headers: &HeaderMap,
+) -> Result<Option<&'a (TenantId, TenantToken)>, Denial> {
     sent_hash(headers)?.map(|hash| loaded.tokens.get(&hash).ok_or(Denial::WrongCredentials)).transpose()
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use health::{Problem, ProblemName};
 use model::TenantId;
 use server::Client;
-use tenants::{Right, TenantsFile, Token};
+use tenants::{Permission, TenantToken, TenantsFile};
 use tokio::time::Instant;
 
 use crate::file::LoadedFile;
@@ -24,13 +24,13 @@ pub(crate) struct RemovedTokens(VecDeque<RemovedToken>);
 
 struct RemovedToken {
     tenant: TenantId,
-    token: Token,
+    token: TenantToken,
     last_write: Option<(Instant, Client)>,
 }
 
 impl RemovedTokens {
     pub(crate) fn on_reload(&mut self, old: &LoadedFile, new: &LoadedFile) {
-        for (tenant, token) in old.tokens.values().filter(|(_, token)| token.rights.contains(&Right::Write)) {
+        for (tenant, token) in old.tokens.values().filter(|(_, token)| token.rights.contains(&Permission::Write)) {
             self.0.push_front(RemovedToken { tenant: tenant.clone(), token: token.clone(), last_write: None });
         }
         self.0.retain(|removed| !new.tokens.contains_key(&removed.token.sha256));
@@ -38,7 +38,7 @@ impl RemovedTokens {
     }
 
     /// Returns the token with this hash and its tenant, if it was removed.
-    pub(crate) fn record_write(&mut self, hash: &[u8; 32], client: &Client) -> Option<(TenantId, Token)> {
+    pub(crate) fn record_write(&mut self, hash: &[u8; 32], client: &Client) -> Option<(TenantId, TenantToken)> {
         let removed = self.0.iter_mut().find(|removed| removed.token.sha256 == *hash)?;
         removed.last_write = Some((Instant::now(), client.clone()));
         Some((removed.tenant.clone(), removed.token.clone()))

@@ -1,7 +1,7 @@
 //! What each route needs. A route that is not listed is for operators.
 
 use axum::http::Method;
-use tenants::Right::{Admin, Backup, Read, Rules, Upload, Write};
+use tenants::Permission::{Admin, Backup, Read, Rules, Upload, Write};
 
 use crate::Need;
 use crate::identity::Unlisted;

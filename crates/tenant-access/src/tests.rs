@@ -15,7 +15,7 @@ use model::TimestampMs;
 use process::Process;
 use serde_json::{Value, json};
 use server::Login::{self, Missing, NotNeeded, User};
-use tenants::{Pause, Right};
+use tenants::{Permission, TenancyPause};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
@@ -239,7 +239,7 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
     trusted.check(Missing, &[(QUERY, &[(ORG, "main")], 401, "needs a token"), ("GET /", &[], 200, "")]).await;
     let nothing = json!({ "enabled": true, "operator": false, "default": "anonymous", "tenants": [] });
     assert_eq!(trusted.listed(Missing, &[(ORG, "a")]).await, nothing);
-    assert_eq!(trusted.access.identify(&HeaderMap::new(), Need::Right(Right::Read)).err(), Some(Denial::NoTenant));
+    assert_eq!(trusted.access.identify(&HeaderMap::new(), Need::Right(Permission::Read)).err(), Some(Denial::NoTenant));
 }
 
 #[tokio::test]
@@ -286,7 +286,7 @@ async fn named_tenants_wait_for_the_cluster_map() {
     assert_eq!(node.access.report().wanted.to_string(), "tenants, ha-pairs");
     node.check(NotNeeded, &[(QUERY, &[READER], 503, "not on yet"), (QUERY, &[], 200, "anonymous")]).await;
     let waiting = node.access.tenants().current();
-    assert_eq!((waiting.enabled, waiting.pause, waiting.tenants.len()), (false, Some(Pause::Waiting), 3));
+    assert_eq!((waiting.enabled, waiting.pause, waiting.tenants.len()), (false, Some(TenancyPause::Waiting), 3));
     assert_eq!(node.problems(), ["NarthexTenantsFileWaiting"]);
     node.map.send_replace(map(&[Feature::Tenants, Feature::HaPairs]));
     node.check(NotNeeded, &[(QUERY, &[READER], 200, "tenant a")]).await;
@@ -313,7 +313,7 @@ async fn a_node_without_the_file_never_takes_a_named_tenant_for_the_default() {
         ];
         node.check(NotNeeded, cases).await;
         node.check(Missing, &cases[..1]).await;
-        assert_eq!(node.access.tenants().current().pause, Some(Pause::FileMissing));
+        assert_eq!(node.access.tenants().current().pause, Some(TenancyPause::FileMissing));
         assert_eq!(node.problems(), ["NarthexTenantsFileMissing"]);
     }
 }
@@ -604,7 +604,7 @@ async fn all_tenants_are_only_read_and_the_default_tenant_is_charged() {
         node.check(User, &[("POST /api/v1/query", all, 200, ""), ("GET /api/v1/status/flags", all, 200, "")]).await;
         let mut headers = HeaderMap::new();
         headers.insert(ORG, "@all".parse().unwrap());
-        let caller = node.access.identify_after(User, &headers, Need::Right(Right::Read)).unwrap();
+        let caller = node.access.identify_after(User, &headers, Need::Right(Permission::Read)).unwrap();
         assert!(caller.account().is_anonymous());
         assert_eq!(caller.tenant(), Err(Denial::SeveralTenants));
     }

@@ -8,7 +8,8 @@ mod rate;
 use std::sync::Arc;
 
 pub use config::tenants::{
-    AskedQuery, GrantError, PairLabels, Pause, Right, TENANT_LABEL, Tenant, TenantLimits, TenantsFile, Token,
+    GrantError, IncomingQuery, PairLabels, Permission, TENANT_LABEL, TenancyPause, TenantConfig, TenantLimits,
+    TenantToken, TenantsFile,
 };
 pub use limits::{FairSemaphore, Permit};
 use model::TenantId;

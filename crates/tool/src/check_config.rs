@@ -3,10 +3,10 @@
 use std::io;
 use std::path::Path;
 
-use config::http_client::{Authentication, HttpClientConfig, Source, TlsConfig};
+use config::http_client::{Authentication, HttpClientConfig, TlsConfig, ValueSource};
 use config::{
-    AlertmanagerConfig, Config, Defaults, FileAccess, LoadError, Lookup, ScrapeConfig, ServiceDiscovery, TargetFormat,
-    TargetGroup, UnsupportedBlock, parse_target_groups,
+    AlertmanagerConfig, Config, Defaults, EnvironmentLookup, FileAccess, LoadError, ScrapeConfig, ServiceDiscovery,
+    TargetFormat, TargetGroup, UnsupportedBlock, parse_target_groups,
 };
 use model::quote::Quoted;
 use model::{DurationMs, LabelsBuilder};
@@ -158,8 +158,8 @@ fn check(
 pub(crate) fn load(
     file: &str,
     syntax_only: bool,
-    variable: Lookup<'_>,
-    expanded_variable: Option<Lookup<'_>>,
+    variable: EnvironmentLookup<'_>,
+    expanded_variable: Option<EnvironmentLookup<'_>>,
 ) -> Result<Config, String> {
     let directory = std::env::current_dir().unwrap_or_default();
     let outside = FileAccess {
@@ -193,9 +193,9 @@ fn rule_files(config: &Config) -> Result<Vec<String>, String> {
 }
 
 /// The file that contains a secret or certificate. `None` if the configuration contains it.
-fn file_of<T>(source: Option<&Source<T>>) -> Option<&str> {
+fn file_of<T>(source: Option<&ValueSource<T>>) -> Option<&str> {
     match source {
-        Some(Source::File(file)) => Some(file),
+        Some(ValueSource::File(file)) => Some(file),
         Some(_) | None => None,
     }
 }

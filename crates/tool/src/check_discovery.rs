@@ -34,8 +34,8 @@ struct PrintedTarget<'a> {
 pub fn job(
     file: &str,
     name: &str,
-    variable: config::Lookup<'_>,
-    expanded_variable: Option<config::Lookup<'_>>,
+    variable: config::EnvironmentLookup<'_>,
+    expanded_variable: Option<config::EnvironmentLookup<'_>>,
     console: &mut Console<'_>,
 ) -> io::Result<Option<ScrapeConfig>> {
     let (jobs, unsupported) = match check_config::load(file, false, variable, expanded_variable) {

@@ -3,7 +3,7 @@
 use std::io;
 use std::path::Path;
 
-use config::http_client::Source;
+use config::http_client::ValueSource;
 use config::parse_web;
 
 use crate::console::{Console, Outcome};
@@ -39,9 +39,11 @@ fn check(file: &str, load: &dyn Fn(&Path) -> Result<(), String>) -> Result<(), S
     load(Path::new(file))
 }
 
-fn readable<T>(key: &str, source: &Source<T>) -> Result<(), String> {
+fn readable<T>(key: &str, source: &ValueSource<T>) -> Result<(), String> {
     match source {
-        Source::File(file) => files::read(file).map(drop).map_err(|e| format!("failed to read {key} ({file}): {e}")),
-        Source::Inline(_) | Source::Reference(_) => Ok(()),
+        ValueSource::File(file) => {
+            files::read(file).map(drop).map_err(|e| format!("failed to read {key} ({file}): {e}"))
+        }
+        ValueSource::Inline(_) | ValueSource::Reference(_) => Ok(()),
     }
 }

@@ -2,7 +2,7 @@
 
 use std::io;
 
-use config::tenants::Right;
+use config::tenants::Permission;
 
 use crate::console::{Console, Outcome};
 
@@ -12,13 +12,14 @@ const PREFIX: &str = "narthex_";
 /// Prints the token in the first line of the output, and the entry in the second. `hash` is that of the server.
 pub fn run(
     name: &str,
-    rights: &[Right],
+    rights: &[Permission],
     random: [u8; 32],
     hash: fn(&[u8]) -> [u8; 32],
     console: &mut Console<'_>,
 ) -> io::Result<Outcome> {
     let token = format!("{PREFIX}{}", hex(random));
-    let rights: Vec<&str> = Right::ALL.into_iter().filter(|right| rights.contains(right)).map(Right::as_str).collect();
+    let rights: Vec<&str> =
+        Permission::ALL.into_iter().filter(|right| rights.contains(right)).map(Permission::as_str).collect();
     writeln!(console.err, "The token, which is stored nowhere:")?;
     writeln!(console.out, "{token}")?;
     writeln!(console.err, "Its entry under `tokens:` of the tenant:")?;

@@ -6,7 +6,7 @@ use bucket::{BucketTenancy, PendingRetention, Retentions, tenant_of};
 use health::{Problem, ProblemName};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use storage::chain;
-use tenants::Pause;
+use tenants::TenancyPause;
 use tracing::{info, warn};
 
 use crate::compactor::View;
@@ -141,7 +141,7 @@ impl Compactor {
         let is_lasting = self.tenancy.is_unknown_for_long(view.now);
         // Without a file, the default tenant may have kept more than the cluster's retention, so that must be noted.
         // With a file that waits for the cluster, nothing is noted, and tenants can still be left off.
-        if is_lasting && (stored.is_some() || view.tenants.pause != Some(Pause::Waiting)) {
+        if is_lasting && (stored.is_some() || view.tenants.pause != Some(TenancyPause::Waiting)) {
             let mut retentions = stored.clone().unwrap_or_default();
             retentions.tenants.values_mut().for_each(|retention| retention.pending = None);
             self.write_retentions(stored.as_ref(), &retentions).await;

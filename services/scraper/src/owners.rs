@@ -7,7 +7,7 @@ use cluster::{ClusterMap, Feature};
 use health::{Problem, ProblemName};
 use model::TenantId;
 use parking_lot::Mutex;
-use tenants::{Pause, Tenants, TenantsFile};
+use tenants::{TenancyPause, Tenants, TenantsFile};
 use tokio::sync::watch;
 
 pub(crate) struct JobOwners {
@@ -49,7 +49,7 @@ impl JobOwners {
     pub(crate) fn of(&self, job: &str) -> Option<TenantId> {
         let has_tenants = self.map.as_ref().is_some_and(|map| map.borrow().features().contains(Feature::Tenants));
         let file = self.tenants.current();
-        if file.is_behind(has_tenants) && file.pause != Some(Pause::Waiting) {
+        if file.is_behind(has_tenants) && file.pause != Some(TenancyPause::Waiting) {
             return None;
         }
         if self.jobs.lock().as_ref().is_some_and(|jobs| jobs.renamed_from(job, &file).is_some()) {

@@ -12,7 +12,7 @@ fn bucket(mock: &MockS3, more: &str) -> Bucket {
     // Another test of this process may have installed it already.
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let parsed = config::parse_object_store(&mock.config(more)).unwrap();
-    let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
+    let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
     Bucket::of_stores(s3::stores_with(&s3, &parsed.prefix, &|_| None, STALLED_AFTER).unwrap())
 }
 
@@ -85,7 +85,7 @@ async fn a_read_that_stalls_is_sent_again() {
 async fn a_read_has_64_requests_under_way_and_a_slow_one_gets_a_copy_before_it_stalls() {
     let mock = MockS3::start().unwrap();
     let parsed = config::parse_object_store(&mock.config("")).unwrap();
-    let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
+    let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let bucket = Bucket::of_stores(s3::stores_with(&s3, "", &|_| None, Duration::from_secs(3600)).unwrap());
     let bytes = Vec::from_iter(0..=255);
@@ -111,7 +111,7 @@ async fn a_read_has_64_requests_under_way_and_a_slow_one_gets_a_copy_before_it_s
 async fn a_read_without_a_response_does_not_fail_the_query() {
     let mock = MockS3::start().unwrap();
     let parsed = config::parse_object_store(&mock.config("max_retries: 1")).unwrap();
-    let config::object_store::Bucket::S3(s3) = parsed.bucket else { panic!("S3") };
+    let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let stalled_after = Duration::from_millis(20);
     let bucket = Bucket::of_stores(s3::stores_with(&s3, "", &|_| None, stalled_after).unwrap());

@@ -12,7 +12,7 @@ use crate::secret::Secret;
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct ProviderDiscovery {
-    pub provider: Provider,
+    pub provider: DiscoveryProvider,
     pub port: i64,
     pub refresh_interval: DurationMs,
     pub http_client: HttpClientConfig,
@@ -20,7 +20,7 @@ pub struct ProviderDiscovery {
 
 /// A mechanism with its role.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Provider {
+pub enum DiscoveryProvider {
     DigitalOceanDatabases,
     DigitalOceanDroplets,
     /// `aws_sd_configs` with the role `ec2`.
@@ -114,20 +114,20 @@ pub struct Scaleway {
     pub tags_filter: Vec<String>,
 }
 
-impl Provider {
+impl DiscoveryProvider {
     pub fn name(&self) -> &'static str {
         match self {
-            Provider::DigitalOceanDatabases | Provider::DigitalOceanDroplets => "digitalocean",
-            Provider::Ec2(_) => "ec2",
-            Provider::Ecs(_) => "ecs",
-            Provider::HetznerCloud { .. } | Provider::HetznerRobot => "hetzner",
-            Provider::Lightsail(_) => "lightsail",
-            Provider::Linode { .. } => "linode",
-            Provider::OpenStack(_) => "openstack",
-            Provider::OvhDedicatedServers(_) | Provider::OvhVps(_) => "ovhcloud",
-            Provider::PuppetDb(_) => "puppetdb",
-            Provider::ScalewayBaremetal(_) | Provider::ScalewayInstances(_) => "scaleway",
-            Provider::Vultr => "vultr",
+            DiscoveryProvider::DigitalOceanDatabases | DiscoveryProvider::DigitalOceanDroplets => "digitalocean",
+            DiscoveryProvider::Ec2(_) => "ec2",
+            DiscoveryProvider::Ecs(_) => "ecs",
+            DiscoveryProvider::HetznerCloud { .. } | DiscoveryProvider::HetznerRobot => "hetzner",
+            DiscoveryProvider::Lightsail(_) => "lightsail",
+            DiscoveryProvider::Linode { .. } => "linode",
+            DiscoveryProvider::OpenStack(_) => "openstack",
+            DiscoveryProvider::OvhDedicatedServers(_) | DiscoveryProvider::OvhVps(_) => "ovhcloud",
+            DiscoveryProvider::PuppetDb(_) => "puppetdb",
+            DiscoveryProvider::ScalewayBaremetal(_) | DiscoveryProvider::ScalewayInstances(_) => "scaleway",
+            DiscoveryProvider::Vultr => "vultr",
         }
     }
 }
@@ -175,27 +175,34 @@ impl ProviderDiscovery {
     pub(super) fn from_raw(raw: &RawDiscoveries) -> Vec<ProviderDiscovery> {
         let mut out = Vec::from_iter(raw.aws_sd_configs.iter().flatten().filter_map(Self::of_aws));
         for sd in raw.digitalocean_sd_configs.iter().flatten() {
-            let provider =
-                if sd.role.0 == "databases" { Provider::DigitalOceanDatabases } else { Provider::DigitalOceanDroplets };
+            let provider = if sd.role.0 == "databases" {
+                DiscoveryProvider::DigitalOceanDatabases
+            } else {
+                DiscoveryProvider::DigitalOceanDroplets
+            };
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
         for sd in raw.ecs_sd_configs.iter().flatten() {
             let access = Box::new(Ec2Discovery::from_raw(&ec2_fields!(sd)));
             let ecs = Ecs { access, clusters: sd.clusters.clone(), request_concurrency: sd.request_concurrency };
-            out.push(Self::new(Provider::Ecs(ecs), sd.port, sd.refresh_interval, &sd.http_client));
+            out.push(Self::new(DiscoveryProvider::Ecs(ecs), sd.port, sd.refresh_interval, &sd.http_client));
         }
         for sd in raw.hetzner_sd_configs.iter().flatten() {
             let label_selector = sd.label_selector.clone();
-            let provider =
-                if sd.role.0 == "robot" { Provider::HetznerRobot } else { Provider::HetznerCloud { label_selector } };
+            let provider = if sd.role.0 == "robot" {
+                DiscoveryProvider::HetznerRobot
+            } else {
+                DiscoveryProvider::HetznerCloud { label_selector }
+            };
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
         for sd in raw.lightsail_sd_configs.iter().flatten() {
-            let provider = Provider::Lightsail(Box::new(Ec2Discovery::from_raw(&ec2_fields!(sd))));
+            let provider = DiscoveryProvider::Lightsail(Box::new(Ec2Discovery::from_raw(&ec2_fields!(sd))));
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
         for sd in raw.linode_sd_configs.iter().flatten() {
-            let provider = Provider::Linode { region: sd.region.clone(), tag_separator: sd.tag_separator.clone() };
+            let provider =
+                DiscoveryProvider::Linode { region: sd.region.clone(), tag_separator: sd.tag_separator.clone() };
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
         out.extend(raw.openstack_sd_configs.iter().flatten().map(Self::of_openstack));
@@ -203,11 +210,11 @@ impl ProviderDiscovery {
         for sd in raw.puppetdb_sd_configs.iter().flatten() {
             let puppet =
                 PuppetDb { url: sd.url.clone(), query: sd.query.clone(), include_parameters: sd.include_parameters };
-            out.push(Self::new(Provider::PuppetDb(puppet), sd.port, sd.refresh_interval, &sd.http_client));
+            out.push(Self::new(DiscoveryProvider::PuppetDb(puppet), sd.port, sd.refresh_interval, &sd.http_client));
         }
         out.extend(raw.scaleway_sd_configs.iter().flatten().map(Self::of_scaleway));
         for sd in raw.vultr_sd_configs.iter().flatten() {
-            out.push(Self::new(Provider::Vultr, sd.port, sd.refresh_interval, &sd.http_client));
+            out.push(Self::new(DiscoveryProvider::Vultr, sd.port, sd.refresh_interval, &sd.http_client));
         }
         out
     }
@@ -224,9 +231,9 @@ impl ProviderDiscovery {
         let access = Box::new(Ec2Discovery::from_raw(&ec2));
         let request_concurrency = EcsSd::defaults().request_concurrency;
         let provider = match sd.role.0.as_str() {
-            "ec2" => Provider::Ec2(access),
-            "ecs" => Provider::Ecs(Ecs { access, clusters: sd.clusters.clone(), request_concurrency }),
-            "lightsail" => Provider::Lightsail(access),
+            "ec2" => DiscoveryProvider::Ec2(access),
+            "ecs" => DiscoveryProvider::Ecs(Ecs { access, clusters: sd.clusters.clone(), request_concurrency }),
+            "lightsail" => DiscoveryProvider::Lightsail(access),
             _ => return None,
         };
         Some(Self::new(provider, ec2.port, ec2.refresh_interval, &sd.http_client))
@@ -259,8 +266,12 @@ impl ProviderDiscovery {
             availability: sd.availability.clone(),
             all_tenants: sd.all_tenants,
         });
-        let mut discovery =
-            Self::new(Provider::OpenStack(openstack), sd.port, sd.refresh_interval, &RawHttpClient::defaults());
+        let mut discovery = Self::new(
+            DiscoveryProvider::OpenStack(openstack),
+            sd.port,
+            sd.refresh_interval,
+            &RawHttpClient::defaults(),
+        );
         discovery.http_client.tls = TlsConfig::from_raw(&sd.tls_config);
         discovery
     }
@@ -272,7 +283,11 @@ impl ProviderDiscovery {
             application_secret: sd.application_secret.clone(),
             consumer_key: sd.consumer_key.clone(),
         };
-        let provider = if sd.service == "vps" { Provider::OvhVps(ovh) } else { Provider::OvhDedicatedServers(ovh) };
+        let provider = if sd.service == "vps" {
+            DiscoveryProvider::OvhVps(ovh)
+        } else {
+            DiscoveryProvider::OvhDedicatedServers(ovh)
+        };
         // The targets of this mechanism have no port.
         let mut discovery = Self::new(provider, 0, sd.refresh_interval, &RawHttpClient::defaults());
         discovery.http_client.proxy.from_environment = true;
@@ -286,7 +301,11 @@ impl ProviderDiscovery {
             name_filter: sd.name_filter.clone(),
             tags_filter: sd.tags_filter.clone(),
         };
-        let of_role = if sd.role.0 == "baremetal" { Provider::ScalewayBaremetal } else { Provider::ScalewayInstances };
+        let of_role = if sd.role.0 == "baremetal" {
+            DiscoveryProvider::ScalewayBaremetal
+        } else {
+            DiscoveryProvider::ScalewayInstances
+        };
         let mut discovery = Self::new(of_role(scaleway), sd.port, sd.refresh_interval, &sd.http_client);
         let token = discovery.http_client.headers.entry("X-Auth-Token".to_owned()).or_default();
         if sd.secret_key_file.is_empty() {
@@ -297,7 +316,12 @@ impl ProviderDiscovery {
         discovery
     }
 
-    fn new(provider: Provider, port: i64, refresh_interval: DurationMs, client: &RawHttpClient) -> ProviderDiscovery {
+    fn new(
+        provider: DiscoveryProvider,
+        port: i64,
+        refresh_interval: DurationMs,
+        client: &RawHttpClient,
+    ) -> ProviderDiscovery {
         let mut http_client = HttpClientConfig::from_raw(client);
         // These providers send credentials in bodies or headers that a redirect would take to another host.
         http_client.follow_redirects &=

@@ -9,7 +9,7 @@ use model::scrape_protocol::{Escaping, PROTO_FIRST_SCRAPE_PROTOCOLS};
 use super::{Config, Defaults, FileAccess, ScrapeFeatures, load, parse};
 use crate::discovery::ServiceDiscovery;
 use crate::error::{LoadError, TextError};
-use crate::http_client::{Authentication, Source};
+use crate::http_client::{Authentication, ValueSource};
 use crate::scheme::NameValidation;
 use crate::size::ByteSize;
 
@@ -171,7 +171,7 @@ fn secrets_are_kept_and_not_shown() {
     let Some(Authentication::Basic(basic)) = &config.scrape_configs[0].http_client.authentication else {
         panic!("basic_auth")
     };
-    assert!(matches!(&basic.password, Some(Source::Inline(secret)) if secret.reveal() == "hunter2"));
+    assert!(matches!(&basic.password, Some(ValueSource::Inline(secret)) if secret.reveal() == "hunter2"));
     let Some(Authentication::Header(header)) = &config.scrape_configs[1].http_client.authentication else {
         panic!("authorization")
     };

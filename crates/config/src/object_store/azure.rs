@@ -160,7 +160,7 @@ impl RawAzure {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::object_store::{Bucket, parse_object_store};
+    use crate::object_store::{BucketBackend, parse_object_store};
 
     #[test]
     fn url_and_access_are_those_that_thanos_chooses() {
@@ -185,7 +185,7 @@ mod tests {
             ),
         ] {
             let text = format!("type: AZURE\nconfig: {{storage_account: a, container: c, {text}}}");
-            let Bucket::Azure(azure) = parse_object_store(&text).unwrap().bucket else { panic!("{text}") };
+            let BucketBackend::Azure(azure) = parse_object_store(&text).unwrap().bucket else { panic!("{text}") };
             assert_eq!((azure.url.as_str(), &azure.access), (url, &access), "{text}");
             assert!(!format!("{azure:?}").contains("hunter2"));
         }

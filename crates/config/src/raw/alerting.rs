@@ -8,7 +8,7 @@ use super::remote::RawSigV4;
 use super::text::checked_string;
 use crate::relabel_config::RawRelabelConfig;
 use crate::scheme::NameValidation;
-use crate::yaml::{Refusal, record, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse_at};
 
 record! {
     /// The `alerting` block.
@@ -41,7 +41,7 @@ record! {
 }
 
 impl RawAlerting {
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.alert_relabel_configs.contains(&None) {
             return refuse_at("alert_relabel_configs", "empty or null alert relabeling rule");
         }
@@ -50,14 +50,14 @@ impl RawAlerting {
 
     /// Validates relabelling rules, which depend on the rules for label names. Prometheus 3.14 crashes on
     /// `alertmanagers: [null]`.
-    pub(crate) fn validate(&self, scheme: NameValidation) -> Result<(), Refusal> {
+    pub(crate) fn validate(&self, scheme: NameValidation) -> Result<(), RecordRejection> {
         let check_all = |rules: &[Option<RawRelabelConfig>]| {
             rules.iter().flatten().try_for_each(|rule| rule.validate(scheme).map(|_| ()))
         };
         check_all(&self.alert_relabel_configs)?;
         for alertmanager in &self.alertmanagers {
             let Some(alertmanager) = alertmanager else {
-                return Err(Refusal::placed(self.at, "empty or null section in alertmanagers"));
+                return Err(RecordRejection::placed(self.at, "empty or null section in alertmanagers"));
             };
             check_all(&alertmanager.alert_relabel_configs)?;
             check_all(&alertmanager.relabel_configs)?;
@@ -77,7 +77,7 @@ impl RawAlertmanager {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         self.discoveries.check()?;
         self.http_client.check()?;
         let http = &self.http_client;

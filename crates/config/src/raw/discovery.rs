@@ -19,7 +19,7 @@ use crate::go;
 use crate::target_groups::TargetGroup;
 use crate::url::Url;
 use crate::yaml::record::Paths;
-use crate::yaml::{Encode, Refusal, record, refuse, refuse_at};
+use crate::yaml::{Encode, RecordRejection, record, refuse, refuse_at};
 
 /// The default port of discovered machines.
 const PORT: i64 = 80;
@@ -54,7 +54,7 @@ macro_rules! discoveries {
             pub(crate) const KEYS: &[&str] = &[$($key),*];
 
             /// Rejects null entries.
-            pub(crate) fn check(&mut self) -> Result<(), Refusal> {
+            pub(crate) fn check(&mut self) -> Result<(), RecordRejection> {
                 $(if self.$field.contains(&None) {
                     return refuse_at($key, concat!("empty or null section in ", $key));
                 })*
@@ -162,7 +162,7 @@ impl RawFileSd {
         RawFileSd { refresh_interval: DurationMs::mins(5), ..RawFileSd::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.files.is_empty() {
             return refuse("file service discovery config must contain at least one path name");
         }
@@ -199,14 +199,14 @@ impl RawHttpSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         check_http_url(&self.url)?;
         self.http_client.check()
     }
 }
 
 /// Checks that the URL exists and has a host and the scheme http or https.
-fn check_http_url(url: &str) -> Result<(), Refusal> {
+fn check_http_url(url: &str) -> Result<(), RecordRejection> {
     if url.is_empty() {
         return refuse("URL is missing");
     }
@@ -221,7 +221,7 @@ fn check_http_url(url: &str) -> Result<(), Refusal> {
 }
 
 /// Rejects targets that are URLs instead of addresses.
-pub(crate) fn check_static_targets(groups: &[Option<TargetGroup>]) -> Result<(), Refusal> {
+pub(crate) fn check_static_targets(groups: &[Option<TargetGroup>]) -> Result<(), RecordRejection> {
     match groups.iter().flatten().flat_map(|g| &g.targets).find(|address| address.contains('/')) {
         Some(address) => refuse_at("static_configs", format!("{} {NO_HOSTNAME}", go::quote(address))),
         None => Ok(()),

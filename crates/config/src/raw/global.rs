@@ -12,7 +12,7 @@ use crate::size::ByteSize;
 use crate::yaml::decode::Bytes;
 use crate::yaml::emit::sorted_map;
 use crate::yaml::record::no_paths;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal, record, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse_at};
 
 const SCRAPE_INTERVAL: DurationMs = DurationMs::mins(1);
 const SCRAPE_TIMEOUT: DurationMs = DurationMs::secs(10);
@@ -58,7 +58,7 @@ impl RawGlobal {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.metric_name_validation_scheme == NameValidation::Unset {
             self.metric_name_validation_scheme = NameValidation::Utf8;
         }
@@ -118,7 +118,7 @@ impl Encode for ExternalLabels {
     fn is_zero(&self) -> bool {
         self.0.is_empty()
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         let text = |bytes: &Bytes| String::from_utf8_lossy(&bytes.0).into_owned();
         sorted_map(self.0.iter().map(|(name, value)| (text(name), value.encode())).collect())
     }

@@ -10,8 +10,8 @@ use crate::url::Url;
 use crate::yaml::emit::sorted_map;
 use crate::yaml::record::{Paths, no_paths};
 use crate::yaml::scalar::Scalar;
-use crate::yaml::tree::Kind;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal, record, refuse, refuse_at};
+use crate::yaml::tree::YamlNodeKind;
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse, refuse_at};
 
 const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 
@@ -139,7 +139,7 @@ impl RawHttpClient {
     }
 
     /// Checks combinations of keys, and converts the deprecated `bearer_token` to `authorization`.
-    pub(crate) fn check(&mut self) -> Result<(), Refusal> {
+    pub(crate) fn check(&mut self) -> Result<(), RecordRejection> {
         let bearer = !self.bearer_token.is_empty() || !self.bearer_token_file.is_empty();
         if !self.bearer_token.is_empty() && !self.bearer_token_file.is_empty() {
             return refuse_at("bearer_token", "at most one of bearer_token & bearer_token_file must be configured");
@@ -161,7 +161,7 @@ impl RawHttpClient {
         self.http_headers.as_ref().map_or(Ok(()), RawHeaders::check)
     }
 
-    fn check_authorization(&mut self, bearer: bool) -> Result<(), Refusal> {
+    fn check_authorization(&mut self, bearer: bool) -> Result<(), RecordRejection> {
         let Some(authorization) = &mut self.authorization else {
             if bearer {
                 self.authorization = Some(RawAuthorization {
@@ -201,7 +201,7 @@ fn several(given: [bool; 3]) -> bool {
 }
 
 impl RawBasicAuth {
-    fn check_sources(&self) -> Result<(), Refusal> {
+    fn check_sources(&self) -> Result<(), RecordRejection> {
         if several([!self.username.is_empty(), !self.username_file.is_empty(), !self.username_ref.is_empty()]) {
             let text = "at most one of basic_auth username, username_file & username_ref must be configured";
             return refuse_at("basic_auth", text);
@@ -215,7 +215,7 @@ impl RawBasicAuth {
 }
 
 impl RawOAuth2 {
-    fn check_sources(&self) -> Result<(), Refusal> {
+    fn check_sources(&self) -> Result<(), RecordRejection> {
         if self.client_id.is_empty() {
             return refuse_at("oauth2", "oauth2 client_id must be configured");
         }
@@ -252,7 +252,7 @@ impl RawOAuth2 {
 }
 
 impl RawTls {
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if several([!self.ca.is_empty(), !self.ca_file.is_empty(), !self.ca_ref.is_empty()]) {
             return refuse("at most one of ca, ca_file & ca_ref must be configured");
         }
@@ -277,7 +277,7 @@ impl RawTls {
 }
 
 impl RawProxy {
-    pub(crate) fn check(&mut self) -> Result<(), Refusal> {
+    pub(crate) fn check(&mut self) -> Result<(), RecordRejection> {
         let proxy_url = self.proxy_url.as_ref().is_some_and(|url| !url.to_string().is_empty());
         if !self.proxy_connect_header.is_empty() && !self.proxy_from_environment && !proxy_url {
             let text =
@@ -325,7 +325,7 @@ const RESERVED_HEADERS: [&str; 18] = [
 ];
 
 impl RawHeaders {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), RecordRejection> {
         let taken = |name: &String| RESERVED_HEADERS.iter().find(|r| r.eq_ignore_ascii_case(name));
         match self.0.keys().find_map(taken) {
             Some(reserved) => refuse_at("http_headers", format!("setting header \"{reserved}\" is not allowed")),
@@ -361,7 +361,7 @@ impl Encode for RawHeaders {
     fn is_zero(&self) -> bool {
         self.0.is_empty()
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         self.0.encode()
     }
 }
@@ -374,11 +374,11 @@ impl Paths for RawHeaders {
 
 /// A value of any type.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Any(pub(crate) Out);
+pub(crate) struct Any(pub(crate) OutputValue);
 
 impl Default for Any {
     fn default() -> Any {
-        Any(Out::null())
+        Any(OutputValue::null())
     }
 }
 
@@ -389,7 +389,7 @@ impl Decode for Any {
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         const DEPTH_MAX: usize = 100;
         if depth_exceeds(d, id, DEPTH_MAX) {
-            return Err(d.refused(id, Refusal::from(format!("yaml: exceeded max depth of {DEPTH_MAX}"))));
+            return Err(d.refused(id, RecordRejection::from(format!("yaml: exceeded max depth of {DEPTH_MAX}"))));
         }
         d.fill_plain(id, self)
     }
@@ -397,12 +397,12 @@ impl Decode for Any {
         let mut text = String::new();
         text.scalar(d, id, scalar)?;
         self.0 = match scalar {
-            Scalar::Null => Out::null(),
+            Scalar::Null => OutputValue::null(),
             Scalar::Bool(b) => b.encode(),
             Scalar::Int(i) => i.encode(),
             Scalar::Uint(u) => u.encode(),
             Scalar::Float(f) => f.encode(),
-            Scalar::Timestamp | Scalar::Str | Scalar::Custom(_) => Out::Str(text),
+            Scalar::Timestamp | Scalar::Str | Scalar::Custom(_) => OutputValue::Str(text),
             Scalar::Binary(bytes) => crate::yaml::decode::Bytes(bytes.clone()).encode(),
         };
         Ok(true)
@@ -414,7 +414,7 @@ impl Decode for Any {
             d.fill(*item, &mut value)?;
             out.push(value.0);
         }
-        self.0 = Out::Seq(out);
+        self.0 = OutputValue::Seq(out);
         Ok(true)
     }
     fn mapping(&mut self, d: &mut Decoder<'_>, id: NodeId, pairs: &[(NodeId, NodeId)]) -> Result<bool, Fail> {
@@ -432,9 +432,9 @@ fn depth_exceeds(d: &Decoder<'_>, id: NodeId, limit: usize) -> bool {
         level = level
             .into_iter()
             .flat_map(|id| match &d.doc().node(d.doc().resolve(id)).kind {
-                Kind::Sequence(items) => items.clone(),
-                Kind::Mapping(pairs) => pairs.iter().flat_map(|(k, v)| [*k, *v]).collect(),
-                Kind::Scalar { .. } | Kind::Alias(_) => Vec::new(),
+                YamlNodeKind::Sequence(items) => items.clone(),
+                YamlNodeKind::Mapping(pairs) => pairs.iter().flat_map(|(k, v)| [*k, *v]).collect(),
+                YamlNodeKind::Scalar { .. } | YamlNodeKind::Alias(_) => Vec::new(),
             })
             .collect();
         level.sort_unstable();
@@ -448,9 +448,9 @@ fn depth_exceeds(d: &Decoder<'_>, id: NodeId, limit: usize) -> bool {
 
 impl Encode for Any {
     fn is_zero(&self) -> bool {
-        self.0 == Out::null()
+        self.0 == OutputValue::null()
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         self.0.clone()
     }
 }

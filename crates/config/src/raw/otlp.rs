@@ -3,7 +3,7 @@
 use super::text::named_string;
 use crate::go;
 use crate::scheme::NameValidation;
-use crate::yaml::{Refusal, record, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse_at};
 
 named_string! {
     pub(crate) struct TranslationStrategy as "otlptranslator.TranslationStrategyOption"
@@ -34,7 +34,7 @@ impl RawOtlp {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.promote_all_resource_attributes {
             if !self.promote_resource_attributes.is_empty() {
                 let text = "'promote_all_resource_attributes' and 'promote_resource_attributes' cannot be configured \
@@ -56,7 +56,7 @@ impl RawOtlp {
     }
 
     /// Checks that depend on `global`. They run last.
-    pub(crate) fn check_strategy(&self, validation: NameValidation) -> Result<(), Refusal> {
+    pub(crate) fn check_strategy(&self, validation: NameValidation) -> Result<(), RecordRejection> {
         let strategy = &self.translation_strategy.0;
         match strategy.as_str() {
             "" | "UnderscoreEscapingWithSuffixes" | "UnderscoreEscapingWithoutSuffixes" => Ok(()),

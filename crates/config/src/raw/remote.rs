@@ -11,7 +11,7 @@ use crate::scheme::NameValidation;
 use crate::secret::Secret;
 use crate::url::Url;
 use crate::yaml::decode::Uint64;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 mod azure_ad;
 
@@ -124,7 +124,7 @@ impl RawRemoteWrite {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.url.is_none() {
             return refuse_at("url", "url for remote_write is empty");
         }
@@ -145,7 +145,7 @@ impl RawRemoteWrite {
         self.check_authentication()
     }
 
-    fn check_authentication(&self) -> Result<(), Refusal> {
+    fn check_authentication(&self) -> Result<(), RecordRejection> {
         let given = [
             (self.http_client.basic_auth.is_some(), "basic_auth"),
             (self.http_client.authorization.is_some(), "authorization"),
@@ -171,7 +171,7 @@ impl RawRemoteWrite {
     }
 
     /// Validates relabelling rules, which depend on the rules for label names.
-    pub(crate) fn validate(&self, scheme: NameValidation) -> Result<(), Refusal> {
+    pub(crate) fn validate(&self, scheme: NameValidation) -> Result<(), RecordRejection> {
         self.write_relabel_configs.iter().flatten().try_for_each(|rule| rule.validate(scheme).map(|_| ()))
     }
 }
@@ -187,7 +187,7 @@ impl RawRemoteRead {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.url.is_none() {
             return refuse_at("url", "url for remote_read is empty");
         }
@@ -197,7 +197,7 @@ impl RawRemoteRead {
 }
 
 impl RawQueue {
-    fn check(&self) -> Result<(), Refusal> {
+    fn check(&self) -> Result<(), RecordRejection> {
         let positive = [
             (self.max_shards, "max_shards"),
             (self.min_shards, "min_shards"),
@@ -227,7 +227,7 @@ impl RawSigV4 {
         self.use_fips_sts_endpoint.then_some("sigv4.use_fips_sts_endpoint")
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.access_key.is_empty() != self.secret_key.is_empty() {
             return refuse(
                 "must provide a AWS SigV4 Access key and Secret Key if credentials are specified in the SigV4 config",
@@ -273,7 +273,7 @@ pub(super) fn reserved_header(headers: &BTreeMap<String, String>, authorization:
     Ok(())
 }
 
-fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Refusal> {
+fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), RecordRejection> {
     let authorization = "authorization header must be changed via the basic_auth, authorization, oauth2, sigv4, azuread \
                          or google_iam parameter";
     reserved_header(headers, authorization).or_else(|text| refuse_at("headers", text))

@@ -14,7 +14,7 @@ use crate::relabel_config::{RawRelabelConfig, RelabelConfig};
 use crate::scheme::NameValidation;
 use crate::scrape_config::ScrapeFeatures;
 use crate::size::ByteSize;
-use crate::yaml::{Refusal, record, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse_at};
 
 named_string! {
     /// The name of an exposition format. Unknown names are rejected when the job is validated.
@@ -71,7 +71,7 @@ impl RawScrapeConfig {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         self.discoveries.check()?;
         if self.job_name.is_empty() {
             return refuse_at("job_name", "job_name is empty");
@@ -122,7 +122,7 @@ impl RawScrapeConfig {
         self.scrape_protocols.0 = Some(names.collect());
     }
 
-    fn settle_protocols(&mut self, global: &RawGlobal) -> Result<(), Refusal> {
+    fn settle_protocols(&mut self, global: &RawGlobal) -> Result<(), RecordRejection> {
         if self.scrape_protocols.0.is_none() {
             self.scrape_protocols.0.clone_from(&global.scrape_protocols.0);
         }
@@ -140,7 +140,7 @@ impl RawScrapeConfig {
         Ok(())
     }
 
-    fn settle_names(&mut self, global: &RawGlobal) -> Result<(), Refusal> {
+    fn settle_names(&mut self, global: &RawGlobal) -> Result<(), RecordRejection> {
         let own_validation = self.metric_name_validation_scheme != NameValidation::Unset;
         if !own_validation {
             self.metric_name_validation_scheme = global.metric_name_validation_scheme;
@@ -170,7 +170,7 @@ impl RawScrapeConfig {
         Ok(())
     }
 
-    fn settle(&mut self, global: &RawGlobal) -> Result<(), Refusal> {
+    fn settle(&mut self, global: &RawGlobal) -> Result<(), RecordRejection> {
         inherit(&mut self.scrape_interval, &global.scrape_interval);
         if self.scrape_timeout > self.scrape_interval {
             let job = go::quote(&self.job_name);
@@ -188,7 +188,7 @@ impl RawScrapeConfig {
     pub(crate) fn rules(
         list: &[Option<RawRelabelConfig>],
         scheme: NameValidation,
-    ) -> Result<Vec<RelabelConfig>, Refusal> {
+    ) -> Result<Vec<RelabelConfig>, RecordRejection> {
         list.iter().flatten().map(|rule| rule.validate(scheme)).collect()
     }
 }
@@ -197,7 +197,7 @@ impl RawScrapeConfig {
 pub(crate) fn validate<'a>(
     job: Option<&'a mut RawScrapeConfig>,
     global: &RawGlobal,
-) -> Result<&'a mut RawScrapeConfig, Refusal> {
+) -> Result<&'a mut RawScrapeConfig, RecordRejection> {
     let Some(job) = job else { return refuse_at("scrape_configs", "empty or null scrape config section") };
     job.settle(global).map_err(|refusal| refusal.moved_to(job.at))?;
     RawScrapeConfig::rules(&job.relabel_configs, job.metric_name_validation_scheme)?;
@@ -211,7 +211,7 @@ fn inherit<T: crate::yaml::Encode + Clone>(own: &mut T, global: &T) {
     }
 }
 
-fn check_escaping(whose: &str, text: &str) -> Result<Escaping, Refusal> {
+fn check_escaping(whose: &str, text: &str) -> Result<Escaping, RecordRejection> {
     match Escaping::from_word(text) {
         Some(escaping) => Ok(escaping),
         None => refuse_at(

@@ -6,7 +6,7 @@ use crate::go;
 use crate::size::ByteSize;
 use crate::yaml::decode::Int64;
 use crate::yaml::record::no_paths;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal, record, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse_at};
 
 record! {
     /// The `storage` block.
@@ -21,7 +21,7 @@ record! {
     /// under a name that Go generates.
     pub(crate) struct RawTsdb as "config.TSDBConfig" in "config.plain" [reset = RawTsdb::default, check = RawTsdb::check] {
         outofordertimewindow: Int64 = "outofordertimewindow" [];
-        out_of_order_time_window: SaidDuration = "out_of_order_time_window" [omit];
+        out_of_order_time_window: ExplicitDuration = "out_of_order_time_window" [omit];
         stale_series_compaction_threshold: f64 = "stale_series_compaction_threshold" [omit];
         chunk_encoding: RawChunkEncoding = "chunk_encoding" [omit];
         retention: Option<RawRetention> = "retention" [omit];
@@ -30,9 +30,9 @@ record! {
 
 /// A duration that distinguishes 0 from a missing value. As in Prometheus, both have the same output.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) struct SaidDuration(pub(crate) Option<DurationMs>);
+pub(crate) struct ExplicitDuration(pub(crate) Option<DurationMs>);
 
-impl Decode for SaidDuration {
+impl Decode for ExplicitDuration {
     fn type_name() -> String {
         DurationMs::type_name()
     }
@@ -46,16 +46,16 @@ impl Decode for SaidDuration {
     }
 }
 
-impl Encode for SaidDuration {
+impl Encode for ExplicitDuration {
     fn is_zero(&self) -> bool {
         self.0.is_none_or(|d| d.is_zero())
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         self.0.unwrap_or_default().encode()
     }
 }
 
-no_paths!(SaidDuration);
+no_paths!(ExplicitDuration);
 
 record! {
     pub(crate) struct RawChunkEncoding as "config.ChunkEncodingConfig" in "config.ChunkEncodingConfig" [] {
@@ -78,7 +78,7 @@ record! {
 }
 
 impl RawTsdb {
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         self.outofordertimewindow = Int64(self.out_of_order_time_window.0.unwrap_or_default().0);
         let floats = &self.chunk_encoding.floats;
         if !matches!(floats.as_str(), "" | "xor" | "xor2") {
@@ -94,7 +94,7 @@ impl RawTsdb {
 }
 
 impl RawRetention {
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.size.0 < 0 {
             let text = format!("'storage.tsdb.retention.size' must be greater than or equal to 0, got {}", self.size);
             return refuse_at("size", text);

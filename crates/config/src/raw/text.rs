@@ -9,7 +9,7 @@ use crate::scheme::NameValidation;
 use crate::yaml::emit::sorted_map;
 use crate::yaml::record::{Paths, no_paths};
 use crate::yaml::scalar::Scalar;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, Out, Refusal};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection};
 
 /// Declares a text type that is validated during decoding, like a Go type with `UnmarshalYAML`.
 macro_rules! checked_string {
@@ -40,7 +40,7 @@ macro_rules! checked_string {
             ) -> Result<bool, $crate::yaml::Fail> {
                 let Some(text) = d.text(id)? else { return Ok(false) };
                 let check: fn(&str) -> Result<(), String> = $check;
-                check(&text).map_err(|e| d.refused(id, $crate::yaml::Refusal::from(e)))?;
+                check(&text).map_err(|e| d.refused(id, $crate::yaml::RecordRejection::from(e)))?;
                 self.0 = text;
                 Ok(true)
             }
@@ -79,8 +79,8 @@ macro_rules! printed_as_string {
             fn is_zero(&self) -> bool {
                 self.0.is_empty()
             }
-            fn encode(&self) -> $crate::yaml::Out {
-                $crate::yaml::Out::Str(self.0.clone())
+            fn encode(&self) -> $crate::yaml::OutputValue {
+                $crate::yaml::OutputValue::Str(self.0.clone())
             }
         }
         impl $crate::yaml::record::Paths for $name {}
@@ -96,12 +96,12 @@ impl Decode for DurationMs {
     fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &Scalar) -> Result<bool, Fail> {
         let mut text = String::new();
         text.scalar(d, id, scalar)?;
-        *self = DurationMs::parse(&text).map_err(|e| d.refused(id, Refusal::from(e.to_string())))?;
+        *self = DurationMs::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         let Some(text) = d.text(id)? else { return Ok(false) };
-        *self = DurationMs::parse(&text).map_err(|e| d.refused(id, Refusal::from(e.to_string())))?;
+        *self = DurationMs::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
 }
@@ -110,8 +110,8 @@ impl Encode for DurationMs {
     fn is_zero(&self) -> bool {
         self.0 == 0
     }
-    fn encode(&self) -> Out {
-        Out::Str(self.to_string())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Str(self.to_string())
     }
 }
 
@@ -129,7 +129,7 @@ impl Decode for NameValidation {
             "utf8" => NameValidation::Utf8,
             other => {
                 let text = format!("unrecognized ValidationScheme: {}", go::quote(other));
-                return Err(d.refused(id, Refusal::from(text)));
+                return Err(d.refused(id, RecordRejection::from(text)));
             }
         };
         Ok(true)
@@ -140,8 +140,8 @@ impl Encode for NameValidation {
     fn is_zero(&self) -> bool {
         *self == NameValidation::Unset
     }
-    fn encode(&self) -> Out {
-        Out::Str(self.as_str().to_owned())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Str(self.as_str().to_owned())
     }
 }
 
@@ -183,7 +183,7 @@ impl Encode for LabelSet {
     fn is_zero(&self) -> bool {
         self.0.is_empty()
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         sorted_map(self.0.iter().map(|(name, value)| (name.0.clone(), value.encode())).collect())
     }
 }
@@ -210,8 +210,8 @@ impl<T: Encode> Encode for MaybeList<T> {
     fn is_zero(&self) -> bool {
         self.0.as_ref().is_none_or(Vec::is_empty)
     }
-    fn encode(&self) -> Out {
-        self.0.as_ref().map_or_else(|| Out::Seq(Vec::new()), Encode::encode)
+    fn encode(&self) -> OutputValue {
+        self.0.as_ref().map_or_else(|| OutputValue::Seq(Vec::new()), Encode::encode)
     }
 }
 

@@ -7,7 +7,7 @@ use model::DurationMs;
 use super::http_client::RawTls;
 use super::remote::reserved_header;
 use super::text::checked_string;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 checked_string! {
     pub(crate) struct ClientType as "config.TracingClientType", |kind| match kind {
@@ -35,7 +35,7 @@ impl RawTracing {
         RawTracing { client_type: ClientType("grpc".to_owned()), ..RawTracing::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         let authorization = "custom authorization header configuration is not yet supported";
         reserved_header(&self.headers, authorization).or_else(|text| refuse_at("headers", text))?;
         if self.endpoint.is_empty() {

@@ -6,12 +6,12 @@ use model::DurationMs;
 
 use super::read::ALIGN_KEY;
 use super::{Rule, RuleGroup, RuleKind};
-use crate::yaml::{Encode, Out};
+use crate::yaml::{Encode, OutputValue};
 
 /// Prints the groups of each namespace, as Mimir's ruler API lists them.
 pub fn print_namespaces(namespaces: &BTreeMap<String, Vec<RuleGroup>>) -> String {
-    let groups = |groups: &Vec<RuleGroup>| Out::Seq(groups.iter().map(RuleGroup::encode).collect());
-    Out::Map(namespaces.iter().map(|(name, of_name)| (name.clone(), groups(of_name))).collect()).print()
+    let groups = |groups: &Vec<RuleGroup>| OutputValue::Seq(groups.iter().map(RuleGroup::encode).collect());
+    OutputValue::Map(namespaces.iter().map(|(name, of_name)| (name.clone(), groups(of_name))).collect()).print()
 }
 
 /// The YAML of a group that [`RuleGroup::to_stored`] has printed.
@@ -35,14 +35,14 @@ impl RuleGroup {
         format!("# {ALIGN_KEY}: true\n{}", unaligned.to_yaml())
     }
 
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         let mut keys = vec![("name".to_owned(), self.name.encode())];
         put(&mut keys, "interval", self.interval);
         put(&mut keys, "query_offset", self.query_offset);
         if !self.limit.is_zero() {
             keys.push(("limit".to_owned(), self.limit.encode()));
         }
-        keys.push(("rules".to_owned(), Out::Seq(self.rules.iter().map(Rule::encode).collect())));
+        keys.push(("rules".to_owned(), OutputValue::Seq(self.rules.iter().map(Rule::encode).collect())));
         put_texts(&mut keys, "labels", &self.labels);
         if !self.source_tenants.is_empty() {
             let names = Vec::from_iter(self.source_tenants.iter().map(|name| name.as_str().to_owned()));
@@ -51,12 +51,12 @@ impl RuleGroup {
         if self.is_aligned {
             keys.push((ALIGN_KEY.to_owned(), self.is_aligned.encode()));
         }
-        Out::Map(keys)
+        OutputValue::Map(keys)
     }
 }
 
 impl Rule {
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         let name = match &self.kind {
             RuleKind::Recording { record } => ("record".to_owned(), record.encode()),
             RuleKind::Alerting { alert, .. } => ("alert".to_owned(), alert.encode()),
@@ -70,15 +70,15 @@ impl Rule {
         if let RuleKind::Alerting { annotations, .. } = &self.kind {
             put_texts(&mut keys, "annotations", annotations);
         }
-        Out::Map(keys)
+        OutputValue::Map(keys)
     }
 }
 
-fn put(keys: &mut Vec<(String, Out)>, name: &str, duration: Option<DurationMs>) {
+fn put(keys: &mut Vec<(String, OutputValue)>, name: &str, duration: Option<DurationMs>) {
     keys.extend(duration.map(|duration| (name.to_owned(), duration.encode())));
 }
 
-fn put_texts(keys: &mut Vec<(String, Out)>, name: &str, texts: &BTreeMap<String, String>) {
+fn put_texts(keys: &mut Vec<(String, OutputValue)>, name: &str, texts: &BTreeMap<String, String>) {
     if !texts.is_empty() {
         keys.push((name.to_owned(), texts.encode()));
     }

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use model::DurationMs;
 
-use crate::error::{Position, TextError};
+use crate::error::{TextError, TextPosition};
 use crate::go;
 use crate::yaml::scalar::Scalar;
-use crate::yaml::tree::Kind;
+use crate::yaml::tree::YamlNodeKind;
 use crate::yaml::{Decode, Decoder, Document, Fail, NodeId, UnknownKeys};
 
 /// Limit of the texts that aliases repeat in a group of the rules API. It is several times the length of a stored group.
@@ -16,7 +16,7 @@ const GROUP_ALIAS_BYTES_MAX: usize = 256 << 10;
 
 #[derive(Default)]
 struct RawFile {
-    groups: List<RawGroup>,
+    groups: NonNullList<RawGroup>,
 }
 
 /// A rule file, what `mimirtool` reads or prints, or an object or list of Kubernetes.
@@ -27,42 +27,42 @@ struct RawDocument {
 
 #[derive(Default)]
 pub(super) struct RawGroup {
-    pub(super) at: Position,
+    pub(super) at: TextPosition,
     pub(super) name: String,
     pub(super) interval: DurationMs,
     pub(super) query_offset: Option<DurationMs>,
     pub(super) limit: i64,
     pub(super) source_tenants: Vec<String>,
     pub(super) is_aligned: bool,
-    pub(super) labels: Texts,
-    pub(super) rules: List<RawRule>,
+    pub(super) labels: TextMap,
+    pub(super) rules: NonNullList<RawRule>,
 }
 
 #[derive(Default)]
 pub(super) struct RawRule {
-    pub(super) at: Position,
+    pub(super) at: TextPosition,
     pub(super) record: LocatedText,
     pub(super) alert: LocatedText,
     pub(super) expr: LocatedText,
     pub(super) hold: DurationMs,
     pub(super) keep_firing_for: DurationMs,
-    pub(super) labels: Texts,
-    pub(super) annotations: Texts,
+    pub(super) labels: TextMap,
+    pub(super) annotations: TextMap,
 }
 
 /// A text with its position, if the file contains it.
 #[derive(Default)]
 pub(super) struct LocatedText {
     pub(super) text: String,
-    pub(super) at: Option<Position>,
+    pub(super) at: Option<TextPosition>,
 }
 
 /// Texts by name.
 #[derive(Default)]
-pub(super) struct Texts(pub(super) BTreeMap<String, String>);
+pub(super) struct TextMap(pub(super) BTreeMap<String, String>);
 
 /// A list without its null entries.
-pub(super) struct List<T>(pub(super) Vec<T>);
+pub(super) struct NonNullList<T>(pub(super) Vec<T>);
 
 /// Decodes the groups of a file. Also returns whether there are more documents after the first.
 pub(super) fn read(text: &str, unknown_keys: UnknownKeys) -> Result<(Vec<RawGroup>, bool), TextError> {
@@ -139,13 +139,13 @@ impl Decode for RawDocument {
         if has("name") && has("rules") {
             let mut group = RawGroup::default();
             group.mapping(d, id, pairs)?;
-            self.files.push(RawFile { groups: List(vec![group]) });
+            self.files.push(RawFile { groups: NonNullList(vec![group]) });
             return Ok(true);
         }
         let is_object = has("kind");
         for entry in &entries {
             let mut file = RawFile::default();
-            let mut items = List::<RawDocument>::default();
+            let mut items = NonNullList::<RawDocument>::default();
             match entry.name.as_str() {
                 "spec" if is_object && has_groups(d.doc(), entry.value) => d.fill(entry.value, &mut file)?,
                 "items" if is_object => d.fill(entry.value, &mut items)?,
@@ -161,8 +161,8 @@ impl Decode for RawDocument {
 }
 
 fn has_groups(doc: &Document, id: NodeId) -> bool {
-    let Kind::Mapping(pairs) = &doc.node(doc.resolve(id)).kind else { return false };
-    pairs.iter().any(|(key, _)| matches!(&doc.node(*key).kind, Kind::Scalar { value, .. } if value == "groups"))
+    let YamlNodeKind::Mapping(pairs) = &doc.node(doc.resolve(id)).kind else { return false };
+    pairs.iter().any(|(key, _)| matches!(&doc.node(*key).kind, YamlNodeKind::Scalar { value, .. } if value == "groups"))
 }
 
 pub(super) const ALIGN_KEY: &str = "align_evaluation_time_on_interval";
@@ -228,7 +228,7 @@ impl LocatedText {
     }
 }
 
-impl Decode for Texts {
+impl Decode for TextMap {
     fn type_name() -> String {
         "map[string]string".to_owned()
     }
@@ -243,13 +243,13 @@ impl Decode for Texts {
     }
 }
 
-impl<T> Default for List<T> {
-    fn default() -> List<T> {
-        List(Vec::new())
+impl<T> Default for NonNullList<T> {
+    fn default() -> NonNullList<T> {
+        NonNullList(Vec::new())
     }
 }
 
-impl<T: Decode> Decode for List<T> {
+impl<T: Decode> Decode for NonNullList<T> {
     fn type_name() -> String {
         T::list_type_name()
     }
@@ -268,8 +268,10 @@ impl<T: Decode> Decode for List<T> {
 fn is_null(doc: &Document, id: NodeId) -> bool {
     let node = doc.node(doc.resolve(id));
     match &node.kind {
-        Kind::Scalar { value, plain } => Scalar::resolve(node.tag.as_deref(), value, *plain) == Ok(Scalar::Null),
-        Kind::Sequence(_) | Kind::Mapping(_) | Kind::Alias(_) => false,
+        YamlNodeKind::Scalar { value, plain } => {
+            Scalar::resolve(node.tag.as_deref(), value, *plain) == Ok(Scalar::Null)
+        }
+        YamlNodeKind::Sequence(_) | YamlNodeKind::Mapping(_) | YamlNodeKind::Alias(_) => false,
     }
 }
 
@@ -312,8 +314,10 @@ impl MergedMapping {
         }
         for (_, source) in merged {
             match &d.doc().node(source).kind {
-                Kind::Sequence(items) => items.iter().try_for_each(|item| self.merge(d, *item))?,
-                Kind::Mapping(_) | Kind::Alias(_) | Kind::Scalar { .. } => self.merge(d, source)?,
+                YamlNodeKind::Sequence(items) => items.iter().try_for_each(|item| self.merge(d, *item))?,
+                YamlNodeKind::Mapping(_) | YamlNodeKind::Alias(_) | YamlNodeKind::Scalar { .. } => {
+                    self.merge(d, source)?
+                }
             }
         }
         Ok(())
@@ -321,12 +325,12 @@ impl MergedMapping {
 
     fn merge(&mut self, d: &mut Decoder<'_>, source: NodeId) -> Result<(), Fail> {
         let doc = d.doc();
-        let Kind::Mapping(pairs) = &doc.node(doc.resolve(source)).kind else {
+        let YamlNodeKind::Mapping(pairs) = &doc.node(doc.resolve(source)).kind else {
             return Err(d.yaml_fail(source, "map merge requires map or sequence of maps as the value"));
         };
         match doc.node(source).kind {
-            Kind::Alias(_) => d.through_alias(source, |d| self.add(d, pairs).map(|()| true)).map(drop),
-            Kind::Mapping(_) | Kind::Sequence(_) | Kind::Scalar { .. } => self.add(d, pairs),
+            YamlNodeKind::Alias(_) => d.through_alias(source, |d| self.add(d, pairs).map(|()| true)).map(drop),
+            YamlNodeKind::Mapping(_) | YamlNodeKind::Sequence(_) | YamlNodeKind::Scalar { .. } => self.add(d, pairs),
         }
     }
 }

@@ -6,8 +6,8 @@ use promql::ParseOptions;
 use regexp::Regexp;
 
 use super::read::refuse;
-use super::values::Text;
-use crate::error::{Position, TextError};
+use super::values::PositionedText;
+use crate::error::{TextError, TextPosition};
 use crate::yaml::record;
 
 /// Maximum number of entries in one list. Each query is compared with all of them.
@@ -35,7 +35,7 @@ enum Pattern {
 
 /// A query of the API.
 #[derive(Clone, Copy, Debug)]
-pub struct AskedQuery<'a> {
+pub struct IncomingQuery<'a> {
     pub text: &'a str,
     /// The expression as Prometheus prints it.
     pub printed: &'a str,
@@ -45,7 +45,7 @@ pub struct AskedQuery<'a> {
 }
 
 impl BlockedQuery {
-    pub fn matches(&self, query: AskedQuery<'_>) -> bool {
+    pub fn matches(&self, query: IncomingQuery<'_>) -> bool {
         self.dashboard.as_deref().is_none_or(|dashboard| query.dashboard == Some(dashboard))
             && self.panel.as_deref().is_none_or(|panel| query.panel == Some(panel))
             && self.pattern.as_ref().is_none_or(|pattern| match pattern {
@@ -59,16 +59,16 @@ impl BlockedQuery {
 
 record! {
     pub(super) struct RawBlockedQuery as "blocked_queries" in "an entry of blocked_queries" [] {
-        pattern: Option<Text> = "pattern" [];
+        pattern: Option<PositionedText> = "pattern" [];
         regex: bool = "regex" [];
-        dashboard: Option<Text> = "dashboard" [];
-        panel: Option<Text> = "panel" [];
+        dashboard: Option<PositionedText> = "dashboard" [];
+        panel: Option<PositionedText> = "panel" [];
         reason: String = "reason" [];
     }
 }
 
 /// `at` is the position of the mapping that has the list.
-pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: Position) -> Result<Arc<[BlockedQuery]>, TextError> {
+pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: TextPosition) -> Result<Arc<[BlockedQuery]>, TextError> {
     let mut checked = Vec::new();
     let mut regexp_bytes = 0;
     for entry in raw {
@@ -92,7 +92,7 @@ pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: Position) -> Result<Arc
 
 impl RawBlockedQuery {
     fn check(&self) -> Result<BlockedQuery, TextError> {
-        let condition = |value: &Option<Text>| match value.as_ref().map(|value| value.text.trim()) {
+        let condition = |value: &Option<PositionedText>| match value.as_ref().map(|value| value.text.trim()) {
             Some("") => refuse(&[self.at], "pattern, dashboard and panel of blocked_queries cannot be empty"),
             text => Ok(text.map(str::to_owned)),
         };
@@ -141,7 +141,7 @@ mod tests {
             let file = parse_tenants(&format!("defaults: {{blocked_queries: [{{{entry}}}]}}"), "").unwrap();
             let printed = &promql::parse_expr(text, &ParseOptions::ALL).unwrap().to_string();
             let (dashboard, panel) = origin.unzip();
-            let query = AskedQuery { text, printed, dashboard, panel };
+            let query = IncomingQuery { text, printed, dashboard, panel };
             assert_eq!(file.blocked_queries(&TenantId::anonymous())[0].matches(query), expected, "{entry}: {text}");
         }
     }

@@ -6,18 +6,18 @@ use model::{DurationMs, METRIC_NAME, TenantId};
 
 use super::blocked_queries::{self, RawBlockedQuery};
 use super::series_retention::{self, RawEntry};
-use super::values::{Count, Text, Texts};
-use super::{PairLabels, Right, TENANT_LABEL, Tenant, TenantLimits, TenantsFile, Token};
-use crate::error::{Position, TextError};
-use crate::glob::Pattern;
+use super::values::{LimitValue, PositionedText, TextList};
+use super::{PairLabels, Permission, TENANT_LABEL, TenantConfig, TenantLimits, TenantToken, TenantsFile};
+use crate::error::{TextError, TextPosition};
+use crate::glob::GlobPattern;
 use crate::raw::alerting::{RawAlerting, RawAlertmanager};
 use crate::read::read_document;
 use crate::relabel_config::RawRelabelConfig;
 use crate::yaml::record::Paths;
-use crate::yaml::{Document, Encode, Out, Refusal, record};
+use crate::yaml::{Document, Encode, OutputValue, RecordRejection, record};
 use crate::{AlertingConfig, AlertmanagerConfig, NameValidation, RelabelConfig, go};
 
-const START: Position = Position { line: 1, column: 1 };
+const START: TextPosition = TextPosition { line: 1, column: 1 };
 /// Maximum number of cluster labels. Distributors look for each of them in every series.
 const CLUSTER_LABELS_MAX: usize = 8;
 
@@ -42,11 +42,11 @@ record! {
         enabled: bool = "enabled" [];
         switched_off: bool = "switched_off" [];
         trust_header: bool = "trust_header" [];
-        operator_name: Option<Text> = "operator_name" [];
+        operator_name: Option<PositionedText> = "operator_name" [];
         require_tenant: Option<bool> = "require_tenant" [];
-        default_tenant: Option<Text> = "default_tenant" [];
+        default_tenant: Option<PositionedText> = "default_tenant" [];
         defaults: RawSettings = "defaults" [];
-        tenants: BTreeMap<Text, RawTenant> = "tenants" [];
+        tenants: BTreeMap<PositionedText, RawTenant> = "tenants" [];
     }
 }
 
@@ -54,38 +54,38 @@ record! {
     struct RawTenant as "tenant" in "tenant" [] {
         tokens: Vec<Option<RawToken>> = "tokens" [];
         settings: RawSettings = inline [];
-        scrape_jobs: Vec<Text> = "scrape_jobs" [];
-        rule_files: Vec<Text> = "rule_files" [];
+        scrape_jobs: Vec<PositionedText> = "scrape_jobs" [];
+        rule_files: Vec<PositionedText> = "rule_files" [];
         alertmanagers: Vec<Option<RawAlertmanager>> = "alertmanagers" [];
-        allowed_source_tenants: Vec<Text> = "allowed_source_tenants" [];
-        external_labels: BTreeMap<String, Text> = "external_labels" [];
+        allowed_source_tenants: Vec<PositionedText> = "allowed_source_tenants" [];
+        external_labels: BTreeMap<String, PositionedText> = "external_labels" [];
     }
 }
 
 record! {
     /// What a tenant inherits from `defaults`, key by key.
     struct RawSettings as "defaults" in "defaults" [] {
-        max_series: Option<Count> = "max_series" [];
-        max_samples_per_second: Option<Count> = "max_samples_per_second" [];
-        max_exemplars: Option<Count> = "max_exemplars" [];
-        max_metadata: Option<Count> = "max_metadata" [];
-        max_rule_groups: Option<Count> = "max_rule_groups" [];
-        max_samples_per_query: Option<Count> = "max_samples_per_query" [];
-        groups: Option<Count> = "groups" [];
+        max_series: Option<LimitValue> = "max_series" [];
+        max_samples_per_second: Option<LimitValue> = "max_samples_per_second" [];
+        max_exemplars: Option<LimitValue> = "max_exemplars" [];
+        max_metadata: Option<LimitValue> = "max_metadata" [];
+        max_rule_groups: Option<LimitValue> = "max_rule_groups" [];
+        max_samples_per_query: Option<LimitValue> = "max_samples_per_query" [];
+        groups: Option<LimitValue> = "groups" [];
         retention: Option<DurationMs> = "retention" [];
         retention_by_series: Option<Vec<Option<RawEntry>>> = "retention_by_series" [];
         blocked_queries: Option<Vec<Option<RawBlockedQuery>>> = "blocked_queries" [];
         ha_pairs: RawPairs = "ha_pairs" [];
         metric_relabel_configs: Option<Vec<Option<RawRelabelConfig>>> = "metric_relabel_configs" [];
-        replica_labels: Option<Vec<Text>> = "replica_labels" [];
+        replica_labels: Option<Vec<PositionedText>> = "replica_labels" [];
     }
 }
 
 record! {
     struct RawPairs as "ha_pairs" in "ha_pairs" [] {
         enabled: Option<bool> = "enabled" [];
-        cluster_label: Option<Texts> = "cluster_label" [];
-        replica_label: Option<Text> = "replica_label" [];
+        cluster_label: Option<TextList> = "cluster_label" [];
+        replica_label: Option<PositionedText> = "replica_label" [];
         failover_timeout: Option<DurationMs> = "failover_timeout" [];
     }
 }
@@ -93,25 +93,25 @@ record! {
 record! {
     struct RawToken as "token" in "token" [] {
         name: String = "name" [];
-        sha256: Text = "sha256" [];
-        rights: Vec<Text> = "rights" [];
+        sha256: PositionedText = "sha256" [];
+        rights: Vec<PositionedText> = "rights" [];
     }
 }
 
 /// The file is never printed.
-impl Encode for BTreeMap<Text, RawTenant> {
+impl Encode for BTreeMap<PositionedText, RawTenant> {
     fn is_zero(&self) -> bool {
         self.is_empty()
     }
-    fn encode(&self) -> Out {
-        Out::Map(self.iter().map(|(name, tenant)| (name.text.clone(), tenant.encode())).collect())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Map(self.iter().map(|(name, tenant)| (name.text.clone(), tenant.encode())).collect())
     }
 }
 
-impl Paths for BTreeMap<Text, RawTenant> {}
+impl Paths for BTreeMap<PositionedText, RawTenant> {}
 
 /// A null has no position, so errors name the first of `places` that has one.
-pub(super) fn refuse<T>(places: &[Position], text: impl Into<String>) -> Result<T, TextError> {
+pub(super) fn refuse<T>(places: &[TextPosition], text: impl Into<String>) -> Result<T, TextError> {
     Err(TextError::Value { at: places.iter().copied().find(|at| at.line > 0).unwrap_or(START), text: text.into() })
 }
 
@@ -124,7 +124,7 @@ fn read(text: &str) -> Result<RawFile, TextError> {
             text.lines().enumerate().filter(|(_, line)| line.starts_with("---") || line.starts_with("..."));
         let first = raw.map_or(0, |raw| raw.at.line);
         let line = separators.map(|(before, _)| before + 1).find(|line| *line > first).unwrap_or(1);
-        return refuse(&[Position { line, column: 1 }], "a second YAML document would be ignored: make it one");
+        return refuse(&[TextPosition { line, column: 1 }], "a second YAML document would be ignored: make it one");
     }
     raw.map_or_else(|| refuse(&[], "the file is empty: it needs at least `enabled: true` or `enabled: false`"), Ok)
 }
@@ -192,7 +192,7 @@ impl RawFile {
         })
     }
 
-    fn tenant_id(&self, name: &Text) -> Result<TenantId, TextError> {
+    fn tenant_id(&self, name: &PositionedText) -> Result<TenantId, TextError> {
         let text = &name.text;
         let max = TenantId::BYTES_MAX;
         let problem = || format!("{text:?} is not the name of a tenant: use 1 to {max} of a-z A-Z 0-9 ! - _ . * ' ( )");
@@ -201,7 +201,7 @@ impl RawFile {
 
     /// A grant for an unlisted name is rejected, because it would open the data of whoever gets that name later.
     fn grants(&self, owner: &RawTenant, default_tenant: Option<&TenantId>) -> Result<BTreeSet<TenantId>, TextError> {
-        let stored_name = |name: &Text| -> Result<TenantId, TextError> {
+        let stored_name = |name: &PositionedText| -> Result<TenantId, TextError> {
             let id = self.tenant_id(name)?;
             if default_tenant.map_or(id.is_anonymous(), |default| *default == id) {
                 Ok(TenantId::anonymous())
@@ -219,7 +219,7 @@ impl RawFile {
         let mut hashes = HashMap::new();
         let mut jobs = HashMap::new();
         for (name, tenant) in &self.tenants {
-            for Text { text, at } in tenant.tokens.iter().flatten().map(|token| &token.sha256) {
+            for PositionedText { text, at } in tenant.tokens.iter().flatten().map(|token| &token.sha256) {
                 if let Some(first) = hashes.insert(text.to_ascii_lowercase(), at.line) {
                     return refuse(
                         &[*at],
@@ -227,7 +227,7 @@ impl RawFile {
                     );
                 }
             }
-            for Text { text, at } in &tenant.scrape_jobs {
+            for PositionedText { text, at } in &tenant.scrape_jobs {
                 if let Some(first) = jobs.insert(text, &name.text).filter(|first| **first != name.text) {
                     return refuse(&[*at], format!("the job {text:?} belongs to {first} and to {}", name.text));
                 }
@@ -273,11 +273,11 @@ impl RawFile {
 
 impl RawTenant {
     /// `at` is the position of the tenant's name.
-    fn check(&self, at: Position, defaults: &RawSettings, dir: &str) -> Result<Tenant, TextError> {
+    fn check(&self, at: TextPosition, defaults: &RawSettings, dir: &str) -> Result<TenantConfig, TextError> {
         if self.scrape_jobs.iter().chain(&self.rule_files).any(|entry| entry.text.is_empty()) {
             return refuse(&[at], "scrape_jobs and rule_files cannot have an empty entry");
         }
-        if let Some(bad) = self.rule_files.iter().find(|pattern| Pattern::parse(&pattern.text).is_err()) {
+        if let Some(bad) = self.rule_files.iter().find(|pattern| GlobPattern::parse(&pattern.text).is_err()) {
             return refuse(&[bad.at], format!("{:?} is not a valid pattern of file names", bad.text));
         }
         let token = |token: &Option<RawToken>| match token {
@@ -285,7 +285,7 @@ impl RawTenant {
             None => refuse(&[at], "tokens has an empty entry"),
         };
         let own_list = self.settings.retention_by_series.as_deref().unwrap_or_default();
-        Ok(Tenant {
+        Ok(TenantConfig {
             tokens: self.tokens.iter().map(token).collect::<Result<_, _>>()?,
             limits: self.settings.limits(defaults),
             groups: self.settings.groups(at, defaults)?,
@@ -302,15 +302,15 @@ impl RawTenant {
         })
     }
 
-    fn external_labels(&self, at: Position) -> Result<BTreeMap<String, String>, TextError> {
-        let check = |(name, value): (&String, &Text)| match name.as_str() {
+    fn external_labels(&self, at: TextPosition) -> Result<BTreeMap<String, String>, TextError> {
+        let check = |(name, value): (&String, &PositionedText)| match name.as_str() {
             "" | METRIC_NAME | TENANT_LABEL => refuse(&[value.at, at], format!("external_labels cannot set {name:?}")),
             _ => Ok((name.clone(), value.text.clone())),
         };
         self.external_labels.iter().map(check).collect()
     }
 
-    fn alertmanagers(&self, at: Position, dir: &str) -> Result<Vec<AlertmanagerConfig>, TextError> {
+    fn alertmanagers(&self, at: TextPosition, dir: &str) -> Result<Vec<AlertmanagerConfig>, TextError> {
         for entry in self.alertmanagers.iter().flatten() {
             if let Some(mechanism) = entry.discoveries.unsupported().next() {
                 return refuse(&[entry.at], format!("{mechanism} is not supported yet"));
@@ -322,12 +322,16 @@ impl RawTenant {
             raw.validate(NameValidation::Utf8).and_then(|()| AlertingConfig::from_raw(&raw, NameValidation::Utf8));
         checked
             .map(|config| config.alertmanagers)
-            .or_else(|e: Refusal| refuse(&[e.at().unwrap_or(at), at], e.into_text()))
+            .or_else(|e: RecordRejection| refuse(&[e.at().unwrap_or(at), at], e.into_text()))
     }
 }
 
 impl RawSettings {
-    fn metric_relabel_configs(&self, at: Position, defaults: &RawSettings) -> Result<Vec<RelabelConfig>, TextError> {
+    fn metric_relabel_configs(
+        &self,
+        at: TextPosition,
+        defaults: &RawSettings,
+    ) -> Result<Vec<RelabelConfig>, TextError> {
         let owner = if self.metric_relabel_configs.is_some() { self } else { defaults };
         let check = |rule: &Option<RawRelabelConfig>| match rule {
             Some(rule) => rule.validate(NameValidation::Utf8).or_else(|e| refuse(&[rule.at], e.into_text())),
@@ -336,11 +340,11 @@ impl RawSettings {
         owner.metric_relabel_configs.iter().flatten().map(check).collect()
     }
 
-    fn groups(&self, at: Position, defaults: &RawSettings) -> Result<Option<usize>, TextError> {
+    fn groups(&self, at: TextPosition, defaults: &RawSettings) -> Result<Option<usize>, TextError> {
         match self.groups.or(defaults.groups) {
-            None | Some(Count(0)) => Ok(None),
-            Some(Count(count @ ..=256)) if count.is_power_of_two() => Ok(Some(count as usize)),
-            Some(Count(count)) => {
+            None | Some(LimitValue(0)) => Ok(None),
+            Some(LimitValue(count @ ..=256)) if count.is_power_of_two() => Ok(Some(count as usize)),
+            Some(LimitValue(count)) => {
                 let at = if self.groups.is_some() { at } else { defaults.at };
                 refuse(&[at], format!("groups cannot be {count}: use 1, 2, 4, … 256, or 0 for all groups"))
             }
@@ -349,7 +353,7 @@ impl RawSettings {
 
     fn replica_labels(&self, defaults: &RawSettings) -> Result<Vec<String>, TextError> {
         let names = self.replica_labels.as_ref().or(defaults.replica_labels.as_ref());
-        let check = |Text { text, at }: &Text| match text.as_str() {
+        let check = |PositionedText { text, at }: &PositionedText| match text.as_str() {
             "" | METRIC_NAME => refuse(&[*at, self.at], "a replica label cannot be empty or the name of the metric"),
             _ => Ok(text.clone()),
         };
@@ -357,7 +361,8 @@ impl RawSettings {
     }
 
     fn limits(&self, defaults: &RawSettings) -> TenantLimits {
-        let limit = |of: fn(&RawSettings) -> Option<Count>| of(self).or(of(defaults)).map(|n| n.0).filter(|n| *n > 0);
+        let limit =
+            |of: fn(&RawSettings) -> Option<LimitValue>| of(self).or(of(defaults)).map(|n| n.0).filter(|n| *n > 0);
         TenantLimits {
             max_series: limit(|raw| raw.max_series),
             max_samples_per_second: limit(|raw| raw.max_samples_per_second),
@@ -372,7 +377,7 @@ impl RawSettings {
 
 impl RawPairs {
     fn check(&self, defaults: &RawPairs) -> Result<Option<PairLabels>, TextError> {
-        let label = |Text { text, at }: &Text| {
+        let label = |PositionedText { text, at }: &PositionedText| {
             if text.is_empty() || text == METRIC_NAME {
                 return refuse(
                     &[*at, self.at, defaults.at],
@@ -382,7 +387,7 @@ impl RawPairs {
             Ok(text.clone())
         };
         let mut cluster_labels = match self.cluster_label.as_ref().or(defaults.cluster_label.as_ref()) {
-            Some(Texts(names)) => names.iter().map(label).collect::<Result<Vec<_>, _>>()?,
+            Some(TextList(names)) => names.iter().map(label).collect::<Result<Vec<_>, _>>()?,
             None => vec!["cluster".to_owned()],
         };
         cluster_labels.sort_unstable();
@@ -409,7 +414,7 @@ impl RawPairs {
 }
 
 impl RawToken {
-    fn check(&self) -> Result<Token, TextError> {
+    fn check(&self) -> Result<TenantToken, TextError> {
         // The message does not show the value, which may be the token itself.
         let Some(sha256) = from_hex(&self.sha256.text) else {
             let text = "sha256 must be the hash of a token, as 64 hexadecimal digits: `narthex tool token` makes both";
@@ -418,14 +423,18 @@ impl RawToken {
         if self.rights.is_empty() {
             return refuse(&[self.at], "a token needs rights: some of read, write, rules, admin, upload and backup");
         }
-        let right = |Text { text, at }: &Text| match Right::from_name(text) {
+        let right = |PositionedText { text, at }: &PositionedText| match Permission::from_name(text) {
             Some(right) => Ok(right),
             None => refuse(
                 &[*at, self.at],
                 format!("{text:?} is not a right: use read, write, rules, admin, upload or backup"),
             ),
         };
-        Ok(Token { name: self.name.clone(), sha256, rights: self.rights.iter().map(right).collect::<Result<_, _>>()? })
+        Ok(TenantToken {
+            name: self.name.clone(),
+            sha256,
+            rights: self.rights.iter().map(right).collect::<Result<_, _>>()?,
+        })
     }
 }
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use model::{DurationMs, MatchOp, Matcher};
 
 use super::read::refuse;
-use super::values::Text;
-use crate::error::{Position, TextError};
+use super::values::PositionedText;
+use crate::error::{TextError, TextPosition};
 use crate::yaml::record;
 
 /// Maximum number of entries in one list. Each series of a block is compared with all of them.
@@ -77,13 +77,13 @@ impl SelectorParser {
 
 record! {
     pub(super) struct RawEntry as "retention_by_series" in "an entry of retention_by_series" [] {
-        selector: Option<Text> = "match" [];
+        selector: Option<PositionedText> = "match" [];
         retention: Option<DurationMs> = "retention" [];
     }
 }
 
 /// `at` is the position of the mapping that has the list.
-pub(super) fn check(raw: &[Option<RawEntry>], at: Position) -> Result<Arc<[SeriesRetention]>, TextError> {
+pub(super) fn check(raw: &[Option<RawEntry>], at: TextPosition) -> Result<Arc<[SeriesRetention]>, TextError> {
     let mut parser = SelectorParser::default();
     let mut checked: Vec<(SeriesRetention, Vec<Matcher>)> = Vec::new();
     for entry in raw {

@@ -1,5 +1,5 @@
 use super::*;
-use crate::http_client::Source;
+use crate::http_client::ValueSource;
 
 const FULL: &str = include_str!("../../../../fuzz/corpus/config_tenants/full");
 const HASH: &str = "2bb80d537b1da3e38bd30361aa855686bde0eacd7162fef6a25fe97bf527a25b";
@@ -35,9 +35,9 @@ fn tenants_inherit_the_defaults_key_by_key() {
             Some(PairLabels { cluster_labels, replica_label, failover_timeout: DurationMs::secs(30) })
         );
         assert_eq!((&a.tokens[0].sha256[..2], a.tokens[0].sha256[31]), (&[0x2b, 0xb8][..], 0x5b));
-        assert_eq!(a.tokens[0].rights, [Right::Read, Right::Admin].into());
+        assert_eq!(a.tokens[0].rights, [Permission::Read, Permission::Admin].into());
         assert_eq!(a.rule_files, ["/etc/team-a/*.yml"]);
-        assert_eq!(a.alertmanagers[0].http_client.tls.ca, Some(Source::File("/etc/ca.pem".to_owned())));
+        assert_eq!(a.alertmanagers[0].http_client.tls.ca, Some(ValueSource::File("/etc/ca.pem".to_owned())));
     }
 }
 

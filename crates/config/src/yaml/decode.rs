@@ -9,19 +9,19 @@ mod values;
 pub(crate) use values::{Bytes, Int64, Uint64};
 
 use super::scalar::Scalar;
-use super::tree::{Document, Kind, NodeId};
-use crate::error::{Position, TypeError};
+use super::tree::{Document, NodeId, YamlNodeKind};
+use crate::error::{TextPosition, TypeError};
 
 /// The error that ended decoding.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Fail {
-    pub(crate) at: Position,
+    pub(crate) at: TextPosition,
     pub(crate) text: String,
 }
 
 /// Why a record rejects its values.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Refusal {
+pub(crate) struct RecordRejection {
     place: Place,
     text: String,
 }
@@ -32,17 +32,17 @@ enum Place {
     Record,
     /// This key in the mapping of the record.
     Key(&'static str),
-    At(Position),
+    At(TextPosition),
 }
 
-impl Refusal {
+impl RecordRejection {
     /// Creates an error at a position within the record.
-    pub(crate) fn placed(at: Position, text: impl Into<String>) -> Refusal {
-        Refusal { place: Place::At(at), text: text.into() }
+    pub(crate) fn placed(at: TextPosition, text: impl Into<String>) -> RecordRejection {
+        RecordRejection { place: Place::At(at), text: text.into() }
     }
 
     /// The position, if it is known without the document.
-    pub(crate) fn at(&self) -> Option<Position> {
+    pub(crate) fn at(&self) -> Option<TextPosition> {
         match self.place {
             Place::At(at) => Some(at),
             Place::Record | Place::Key(_) => None,
@@ -54,24 +54,24 @@ impl Refusal {
     }
 
     /// Changes the position of the error.
-    pub(crate) fn moved_to(self, at: Position) -> Refusal {
-        Refusal { place: Place::At(at), text: self.text }
+    pub(crate) fn moved_to(self, at: TextPosition) -> RecordRejection {
+        RecordRejection { place: Place::At(at), text: self.text }
     }
 }
 
 /// Rejects the complete mapping.
-pub(crate) fn refuse<T>(text: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal { place: Place::Record, text: text.into() })
+pub(crate) fn refuse<T>(text: impl Into<String>) -> Result<T, RecordRejection> {
+    Err(RecordRejection { place: Place::Record, text: text.into() })
 }
 
 /// Rejects the mapping because of a key.
-pub(crate) fn refuse_at<T>(key: &'static str, text: impl Into<String>) -> Result<T, Refusal> {
-    Err(Refusal { place: Place::Key(key), text: text.into() })
+pub(crate) fn refuse_at<T>(key: &'static str, text: impl Into<String>) -> Result<T, RecordRejection> {
+    Err(RecordRejection { place: Place::Key(key), text: text.into() })
 }
 
-impl From<String> for Refusal {
-    fn from(text: String) -> Refusal {
-        Refusal { place: Place::Record, text }
+impl From<String> for RecordRejection {
+    fn from(text: String) -> RecordRejection {
+        RecordRejection { place: Place::Record, text }
     }
 }
 
@@ -168,7 +168,7 @@ impl<'d> Decoder<'d> {
     /// Decodes a node into `out`. Returns false after a type error.
     pub(crate) fn fill<T: Decode>(&mut self, id: NodeId, out: &mut T) -> Result<bool, Fail> {
         self.step(id)?;
-        if let Kind::Alias(target) = self.doc.node(id).kind {
+        if let YamlNodeKind::Alias(target) = self.doc.node(id).kind {
             return self.through_alias(id, |d| d.fill(target, out));
         }
         if self.is_null(id) { self.fill_plain(id, out) } else { out.unmarshal(self, id) }
@@ -178,10 +178,10 @@ impl<'d> Decoder<'d> {
     pub(crate) fn fill_plain<T: Decode>(&mut self, id: NodeId, out: &mut T) -> Result<bool, Fail> {
         let node = self.doc.node(id);
         match &node.kind {
-            Kind::Alias(target) => self.through_alias(id, |d| d.fill_plain(*target, out)),
-            Kind::Sequence(items) => out.sequence(self, id, items),
-            Kind::Mapping(pairs) => out.mapping(self, id, pairs),
-            Kind::Scalar { value, plain } => {
+            YamlNodeKind::Alias(target) => self.through_alias(id, |d| d.fill_plain(*target, out)),
+            YamlNodeKind::Sequence(items) => out.sequence(self, id, items),
+            YamlNodeKind::Mapping(pairs) => out.mapping(self, id, pairs),
+            YamlNodeKind::Scalar { value, plain } => {
                 self.count_text(id, value)?;
                 let scalar = Scalar::resolve(node.tag.as_deref(), value, *plain).map_err(|e| self.yaml_fail(id, &e))?;
                 if scalar == Scalar::Null {
@@ -198,7 +198,7 @@ impl<'d> Decoder<'d> {
         &mut self,
         id: NodeId,
         out: &mut T,
-        check: impl FnOnce(&mut T) -> Result<(), Refusal>,
+        check: impl FnOnce(&mut T) -> Result<(), RecordRejection>,
     ) -> Result<bool, Fail> {
         let before = self.errors.len();
         self.fill_plain(id, out)?;
@@ -218,12 +218,12 @@ impl<'d> Decoder<'d> {
     /// The source text of a scalar.
     pub(crate) fn source_text(&self, id: NodeId) -> &'d str {
         match &self.doc.node(self.doc.resolve(id)).kind {
-            Kind::Scalar { value, .. } => value,
-            Kind::Sequence(_) | Kind::Mapping(_) | Kind::Alias(_) => "",
+            YamlNodeKind::Scalar { value, .. } => value,
+            YamlNodeKind::Sequence(_) | YamlNodeKind::Mapping(_) | YamlNodeKind::Alias(_) => "",
         }
     }
 
-    pub(crate) fn refused(&self, id: NodeId, refusal: Refusal) -> Fail {
+    pub(crate) fn refused(&self, id: NodeId, refusal: RecordRejection) -> Fail {
         let whole = self.doc.node(id).at;
         let at = match refusal.place {
             Place::Record => whole,
@@ -274,8 +274,10 @@ impl<'d> Decoder<'d> {
         let node = self.doc.node(id);
         match (&node.tag, &node.kind) {
             (Some(tag), _) => tag == "!!null",
-            (None, Kind::Scalar { value, plain }) => value == "null" || value == "~" || (value.is_empty() && *plain),
-            (None, Kind::Sequence(_) | Kind::Mapping(_) | Kind::Alias(_)) => false,
+            (None, YamlNodeKind::Scalar { value, plain }) => {
+                value == "null" || value == "~" || (value.is_empty() && *plain)
+            }
+            (None, YamlNodeKind::Sequence(_) | YamlNodeKind::Mapping(_) | YamlNodeKind::Alias(_)) => false,
         }
     }
 
@@ -328,15 +330,15 @@ impl<'d> Decoder<'d> {
     /// Whether this key is `<<`, which merges other mappings.
     pub(crate) fn is_merge(&self, id: NodeId) -> bool {
         let node = self.doc.node(id);
-        matches!(&node.kind, Kind::Scalar { value, plain } if value == "<<" && (*plain || node.tag.as_deref() == Some("!!merge")))
+        matches!(&node.kind, YamlNodeKind::Scalar { value, plain } if value == "<<" && (*plain || node.tag.as_deref() == Some("!!merge")))
     }
 
     /// Decodes the mappings of a `<<` into `out`. The first one takes precedence.
     pub(crate) fn merge<T: Decode>(&mut self, id: NodeId, out: &mut T) -> Result<(), Fail> {
-        let is_mapping = |d: &Decoder<'_>, id| matches!(d.doc.node(d.doc.resolve(id)).kind, Kind::Mapping(_));
+        let is_mapping = |d: &Decoder<'_>, id| matches!(d.doc.node(d.doc.resolve(id)).kind, YamlNodeKind::Mapping(_));
         let sources: Vec<NodeId> = match &self.doc.node(id).kind {
-            Kind::Sequence(items) => items.iter().rev().copied().collect(),
-            Kind::Mapping(_) | Kind::Alias(_) | Kind::Scalar { .. } => vec![id],
+            YamlNodeKind::Sequence(items) => items.iter().rev().copied().collect(),
+            YamlNodeKind::Mapping(_) | YamlNodeKind::Alias(_) | YamlNodeKind::Scalar { .. } => vec![id],
         };
         for source in sources {
             if !is_mapping(self, source) {

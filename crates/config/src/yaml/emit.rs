@@ -5,7 +5,7 @@ mod analysis;
 
 use std::collections::BTreeMap;
 
-use analysis::{Analysis, is_break, is_printable, means_a_string};
+use analysis::{ScalarStyles, is_break, is_printable, means_a_string};
 
 use super::decode::{Bytes, Int64, Uint64};
 use super::key_order;
@@ -14,23 +14,23 @@ use crate::go;
 
 /// A value to print.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Out {
+pub(crate) enum OutputValue {
     /// A number, a boolean or null.
     Plain(String),
     Str(String),
     /// Bytes that are not valid UTF-8.
     Binary(Vec<u8>),
-    Seq(Vec<Out>),
+    Seq(Vec<OutputValue>),
     /// A sequence in `[a, b]` form.
-    FlowSeq(Vec<Out>),
-    Map(Vec<(String, Out)>),
+    FlowSeq(Vec<OutputValue>),
+    Map(Vec<(String, OutputValue)>),
 }
 
-impl Out {
+impl OutputValue {
     pub(crate) const NULL: &str = "null";
 
-    pub(crate) fn null() -> Out {
-        Out::Plain(Out::NULL.to_owned())
+    pub(crate) fn null() -> OutputValue {
+        OutputValue::Plain(OutputValue::NULL.to_owned())
     }
 
     /// Prints the value as a document.
@@ -47,15 +47,15 @@ impl Out {
 pub(crate) trait Encode {
     /// Whether Go's `omitempty` omits the value.
     fn is_zero(&self) -> bool;
-    fn encode(&self) -> Out;
+    fn encode(&self) -> OutputValue;
 }
 
 impl Encode for String {
     fn is_zero(&self) -> bool {
         self.is_empty()
     }
-    fn encode(&self) -> Out {
-        Out::Str(self.clone())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Str(self.clone())
     }
 }
 
@@ -63,10 +63,10 @@ impl Encode for Bytes {
     fn is_zero(&self) -> bool {
         self.0.is_empty()
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         match String::from_utf8(self.0.clone()) {
-            Ok(text) => Out::Str(text),
-            Err(e) => Out::Binary(e.into_bytes()),
+            Ok(text) => OutputValue::Str(text),
+            Err(e) => OutputValue::Binary(e.into_bytes()),
         }
     }
 }
@@ -77,8 +77,8 @@ macro_rules! encode_plain {
             fn is_zero(&self) -> bool {
                 *self == <$type>::default()
             }
-            fn encode(&self) -> Out {
-                Out::Plain(self.to_string())
+            fn encode(&self) -> OutputValue {
+                OutputValue::Plain(self.to_string())
             }
         }
     )*};
@@ -91,7 +91,7 @@ macro_rules! encode_renamed {
             fn is_zero(&self) -> bool {
                 self.0 == 0
             }
-            fn encode(&self) -> Out {
+            fn encode(&self) -> OutputValue {
                 self.0.encode()
             }
         }
@@ -103,8 +103,8 @@ impl Encode for f64 {
     fn is_zero(&self) -> bool {
         *self == 0.0
     }
-    fn encode(&self) -> Out {
-        Out::Plain(match go::float(*self, 6).as_str() {
+    fn encode(&self) -> OutputValue {
+        OutputValue::Plain(match go::float(*self, 6).as_str() {
             "+Inf" => ".inf".to_owned(),
             "-Inf" => "-.inf".to_owned(),
             "NaN" => ".nan".to_owned(),
@@ -117,8 +117,8 @@ impl<T: Encode> Encode for Option<T> {
     fn is_zero(&self) -> bool {
         self.is_none()
     }
-    fn encode(&self) -> Out {
-        self.as_ref().map_or_else(Out::null, Encode::encode)
+    fn encode(&self) -> OutputValue {
+        self.as_ref().map_or_else(OutputValue::null, Encode::encode)
     }
 }
 
@@ -126,8 +126,8 @@ impl<T: Encode> Encode for Vec<T> {
     fn is_zero(&self) -> bool {
         self.is_empty()
     }
-    fn encode(&self) -> Out {
-        Out::Seq(self.iter().map(Encode::encode).collect())
+    fn encode(&self) -> OutputValue {
+        OutputValue::Seq(self.iter().map(Encode::encode).collect())
     }
 }
 
@@ -135,15 +135,15 @@ impl<T: Encode> Encode for BTreeMap<String, T> {
     fn is_zero(&self) -> bool {
         self.is_empty()
     }
-    fn encode(&self) -> Out {
+    fn encode(&self) -> OutputValue {
         sorted_map(self.iter().map(|(k, v)| (k.clone(), v.encode())).collect())
     }
 }
 
 /// Creates a map with the order of keys of Go's library.
-pub(crate) fn sorted_map(mut entries: Vec<(String, Out)>) -> Out {
+pub(crate) fn sorted_map(mut entries: Vec<(String, OutputValue)>) -> OutputValue {
     entries.sort_by(|(a, _), (b, _)| key_order::compare(a, b));
-    Out::Map(entries)
+    OutputValue::Map(entries)
 }
 
 /// The width after which long texts are continued on the next line.
@@ -180,10 +180,10 @@ struct Emitter {
 }
 
 impl Emitter {
-    fn node(&mut self, node: &Out, place: Place) {
+    fn node(&mut self, node: &OutputValue, place: Place) {
         match node {
-            Out::Plain(text) => self.scalar(text, None, Style::Plain, place),
-            Out::Str(text) => {
+            OutputValue::Plain(text) => self.scalar(text, None, Style::Plain, place),
+            OutputValue::Str(text) => {
                 let style = match text {
                     text if text.contains('\n') => Style::Literal,
                     text if means_a_string(text) => Style::Plain,
@@ -191,20 +191,20 @@ impl Emitter {
                 };
                 self.scalar(text, None, style, place);
             }
-            Out::Binary(bytes) => {
+            OutputValue::Binary(bytes) => {
                 let text = scalar::encode_base64(bytes);
                 let style = if text.contains('\n') { Style::Literal } else { Style::Plain };
                 self.scalar(&text, Some("!!binary"), style, place);
             }
-            Out::Seq(items) if items.is_empty() || self.flow_level > 0 => self.flow_sequence(items),
-            Out::FlowSeq(items) => self.flow_sequence(items),
-            Out::Seq(items) => self.block_sequence(items, place),
-            Out::Map(entries) if entries.is_empty() || self.flow_level > 0 => self.flow_mapping(entries),
-            Out::Map(entries) => self.block_mapping(entries),
+            OutputValue::Seq(items) if items.is_empty() || self.flow_level > 0 => self.flow_sequence(items),
+            OutputValue::FlowSeq(items) => self.flow_sequence(items),
+            OutputValue::Seq(items) => self.block_sequence(items, place),
+            OutputValue::Map(entries) if entries.is_empty() || self.flow_level > 0 => self.flow_mapping(entries),
+            OutputValue::Map(entries) => self.block_mapping(entries),
         }
     }
 
-    fn block_sequence(&mut self, items: &[Out], place: Place) {
+    fn block_sequence(&mut self, items: &[OutputValue], place: Place) {
         let outer = self.indent;
         let same_indent = place.mapping && !self.indention;
         self.increase_indent(false, same_indent);
@@ -216,12 +216,12 @@ impl Emitter {
         self.indent = outer;
     }
 
-    fn block_mapping(&mut self, entries: &[(String, Out)]) {
+    fn block_mapping(&mut self, entries: &[(String, OutputValue)]) {
         let outer = self.indent;
         self.increase_indent(false, false);
         for (key, value) in entries {
             self.write_indent();
-            let key_node = Out::Str(key.clone());
+            let key_node = OutputValue::Str(key.clone());
             if key.len() <= SIMPLE_KEY_BYTES_MAX && !key.contains(is_break) {
                 self.node(&key_node, Place { mapping: true, simple_key: true });
                 self.indicator(":", false, false, false);
@@ -236,7 +236,7 @@ impl Emitter {
         self.indent = outer;
     }
 
-    fn flow_sequence(&mut self, items: &[Out]) {
+    fn flow_sequence(&mut self, items: &[OutputValue]) {
         let outer = self.indent;
         self.indicator("[", true, true, false);
         self.increase_indent(true, false);
@@ -255,7 +255,7 @@ impl Emitter {
         self.indicator("]", false, false, false);
     }
 
-    fn flow_mapping(&mut self, entries: &[(String, Out)]) {
+    fn flow_mapping(&mut self, entries: &[(String, OutputValue)]) {
         let outer = self.indent;
         self.indicator("{", true, true, false);
         self.increase_indent(true, false);
@@ -267,7 +267,7 @@ impl Emitter {
             if self.column > WIDTH {
                 self.write_indent();
             }
-            self.node(&Out::Str(key.clone()), Place { mapping: true, simple_key: true });
+            self.node(&OutputValue::Str(key.clone()), Place { mapping: true, simple_key: true });
             self.indicator(":", false, false, false);
             self.node(value, Place { mapping: true, simple_key: false });
         }
@@ -294,7 +294,7 @@ impl Emitter {
     }
 
     fn style(&self, text: &str, wanted: Style, place: Place) -> Style {
-        let can = Analysis::of(text);
+        let can = ScalarStyles::of(text);
         let mut style = wanted;
         if place.simple_key && can.multiline {
             style = Style::Double;
@@ -509,8 +509,8 @@ impl Emitter {
 mod tests {
     use super::*;
 
-    fn text(s: &str) -> Out {
-        Out::Str(s.to_owned())
+    fn text(s: &str) -> OutputValue {
+        OutputValue::Str(s.to_owned())
     }
 
     #[test]
@@ -534,19 +534,22 @@ mod tests {
             ("\u{1f600}", "\"\\U0001F600\""),
             ("<<", "\"<<\""),
         ] {
-            let map = Out::Map(vec![("k".to_owned(), text(value))]);
+            let map = OutputValue::Map(vec![("k".to_owned(), text(value))]);
             assert_eq!(map.print(), format!("k: {printed}\n"), "{value:?}");
         }
     }
 
     #[test]
     fn collections_nest_as_libyaml_does() {
-        let inner = Out::Map(vec![("b".to_owned(), Out::Seq(vec![text("x"), Out::Seq(vec![text("z")])]))]);
-        let out = Out::Map(vec![
-            ("a".to_owned(), Out::Seq(vec![inner, Out::Map(Vec::new()), Out::Seq(Vec::new())])),
-            ("f".to_owned(), Out::FlowSeq(vec![text("p"), text("q,r")])),
+        let inner = OutputValue::Map(vec![(
+            "b".to_owned(),
+            OutputValue::Seq(vec![text("x"), OutputValue::Seq(vec![text("z")])]),
+        )]);
+        let out = OutputValue::Map(vec![
+            ("a".to_owned(), OutputValue::Seq(vec![inner, OutputValue::Map(Vec::new()), OutputValue::Seq(Vec::new())])),
+            ("f".to_owned(), OutputValue::FlowSeq(vec![text("p"), text("q,r")])),
         ]);
         assert_eq!(out.print(), "a:\n- b:\n  - x\n  - - z\n- {}\n- []\nf: [p, 'q,r']\n");
-        assert_eq!(Out::Map(Vec::new()).print(), "{}\n");
+        assert_eq!(OutputValue::Map(Vec::new()).print(), "{}\n");
     }
 }

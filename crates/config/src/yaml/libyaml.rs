@@ -65,19 +65,19 @@ fn unescape_apostrophes(text: &str) -> Option<(usize, String)> {
 
 #[cfg(test)]
 mod tests {
-    use crate::error::Position;
-    use crate::yaml::tree::{Document, Kind, NodeId};
+    use crate::error::TextPosition;
+    use crate::yaml::tree::{Document, NodeId, YamlNodeKind};
 
-    fn scalars(doc: &Document, id: NodeId) -> Vec<(String, Position)> {
+    fn scalars(doc: &Document, id: NodeId) -> Vec<(String, TextPosition)> {
         match &doc.node(id).kind {
-            Kind::Scalar { value, .. } => vec![(value.clone(), doc.node(id).at)],
-            Kind::Sequence(items) => items.iter().flat_map(|item| scalars(doc, *item)).collect(),
-            Kind::Mapping(pairs) => pairs.iter().flat_map(|(_, value)| scalars(doc, *value)).collect(),
-            Kind::Alias(_) => Vec::new(),
+            YamlNodeKind::Scalar { value, .. } => vec![(value.clone(), doc.node(id).at)],
+            YamlNodeKind::Sequence(items) => items.iter().flat_map(|item| scalars(doc, *item)).collect(),
+            YamlNodeKind::Mapping(pairs) => pairs.iter().flat_map(|(_, value)| scalars(doc, *value)).collect(),
+            YamlNodeKind::Alias(_) => Vec::new(),
         }
     }
 
-    fn parse(text: &str) -> Vec<(String, Position)> {
+    fn parse(text: &str) -> Vec<(String, TextPosition)> {
         let doc = Document::parse(text).unwrap_or_else(|e| panic!("{text:?}: {e:?}"));
         scalars(&doc, doc.root().unwrap())
     }
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn positions_and_real_errors_are_those_of_the_written_text() {
-        assert_eq!(parse("#\n[\"\\'\\'\", b]#c")[1].1, Position { line: 2, column: 10 });
+        assert_eq!(parse("#\n[\"\\'\\'\", b]#c")[1].1, TextPosition { line: 2, column: 10 });
         for (text, line) in [("a: 'x'#c\nb: \"\\'\\d\"\n", 2), ("a: \"\\'\"\n\nb: c: d\n", 3), ("a: \"\\'", 1)] {
             assert_eq!(Document::parse(text).expect_err(text).at.line, line, "{text:?}");
         }

@@ -29,7 +29,7 @@ macro_rules! record {
         $vis struct $name {
             $($(#[$field_meta])* pub(crate) $field: $type,)*
             /// The position of the mapping in its file.
-            pub(crate) at: $crate::error::Position,
+            pub(crate) at: $crate::error::TextPosition,
         }
 
         impl $crate::yaml::Decode for $name {
@@ -42,7 +42,7 @@ macro_rules! record {
                 id: $crate::yaml::NodeId,
                 pairs: &[($crate::yaml::NodeId, $crate::yaml::NodeId)],
             ) -> Result<bool, $crate::yaml::Fail> {
-                use $crate::yaml::record::Fields;
+                use $crate::yaml::record::RecordFields;
                 let mut done = std::collections::HashSet::new();
                 d.entries(pairs, self, |d, this, name, key, value| {
                     if !Self::knows(&name) {
@@ -80,7 +80,7 @@ macro_rules! record {
             $crate::yaml::record::unmarshal!($($hook = $hook_fn),*);
         }
 
-        impl $crate::yaml::record::Fields for $name {
+        impl $crate::yaml::record::RecordFields for $name {
             #[allow(unused_variables, reason = "a record may have no fields")]
             fn knows(name: &str) -> bool {
                 $($crate::yaml::record::knows!(name, $type, $key) ||)* false
@@ -100,7 +100,7 @@ macro_rules! record {
                 Ok(())
             }
             #[allow(unused_variables, reason = "a record may have no fields")]
-            fn print_into(&self, out: &mut Vec<(String, $crate::yaml::Out)>) {
+            fn print_into(&self, out: &mut Vec<(String, $crate::yaml::OutputValue)>) {
                 $($crate::yaml::record::print!(out, self.$field, $key, [$($option),*]);)*
             }
             fn all_zero(&self) -> bool {
@@ -110,12 +110,12 @@ macro_rules! record {
 
         impl $crate::yaml::Encode for $name {
             fn is_zero(&self) -> bool {
-                $crate::yaml::record::Fields::all_zero(self)
+                $crate::yaml::record::RecordFields::all_zero(self)
             }
-            fn encode(&self) -> $crate::yaml::Out {
+            fn encode(&self) -> $crate::yaml::OutputValue {
                 let mut out = Vec::new();
-                $crate::yaml::record::Fields::print_into(self, &mut out);
-                $crate::yaml::Out::Map(out)
+                $crate::yaml::record::RecordFields::print_into(self, &mut out);
+                $crate::yaml::OutputValue::Map(out)
             }
         }
 
@@ -131,7 +131,7 @@ macro_rules! record {
 /// Whether a field has this key.
 macro_rules! knows {
     ($name:ident, $type:ty, inline) => {
-        <$type as $crate::yaml::record::Fields>::knows($name)
+        <$type as $crate::yaml::record::RecordFields>::knows($name)
     };
     ($name:ident, $type:ty, $key:literal) => {
         $name == $key
@@ -141,7 +141,7 @@ macro_rules! knows {
 /// The keys of a field.
 macro_rules! keys {
     ($type:ty, inline) => {
-        <$type as $crate::yaml::record::Fields>::keys()
+        <$type as $crate::yaml::record::RecordFields>::keys()
     };
     ($type:ty, $key:literal) => {
         vec![$key]
@@ -151,8 +151,8 @@ macro_rules! keys {
 /// Decodes a field if it has this key.
 macro_rules! fill {
     ($d:ident, $name:ident, $value:ident, $field:expr, $type:ty, inline) => {
-        if <$type as $crate::yaml::record::Fields>::knows($name) {
-            return $crate::yaml::record::Fields::fill_field(&mut $field, $d, $name, $value);
+        if <$type as $crate::yaml::record::RecordFields>::knows($name) {
+            return $crate::yaml::record::RecordFields::fill_field(&mut $field, $d, $name, $value);
         }
     };
     ($d:ident, $name:ident, $value:ident, $field:expr, $type:ty, $key:literal) => {
@@ -166,7 +166,7 @@ macro_rules! fill {
 /// Prints a field.
 macro_rules! print {
     ($out:ident, $field:expr, inline, [$($option:ident),*]) => {
-        $crate::yaml::record::Fields::print_into(&$field, $out);
+        $crate::yaml::record::RecordFields::print_into(&$field, $out);
     };
     ($out:ident, $field:expr, $key:literal, [$($option:ident),*]) => {
         let omit = $crate::yaml::record::has!(omit, [$($option),*]);
@@ -212,7 +212,7 @@ macro_rules! unmarshal {
             d: &mut $crate::yaml::Decoder<'_>,
             id: $crate::yaml::NodeId,
         ) -> Result<bool, $crate::yaml::Fail> {
-            let check: fn(&mut Self) -> Result<(), $crate::yaml::Refusal> = $check;
+            let check: fn(&mut Self) -> Result<(), $crate::yaml::RecordRejection> = $check;
             d.fill_then_check(id, self, check)
         }
     };
@@ -223,7 +223,7 @@ macro_rules! unmarshal {
             id: $crate::yaml::NodeId,
         ) -> Result<bool, $crate::yaml::Fail> {
             let reset: fn() -> Self = $reset;
-            let check: fn(&mut Self) -> Result<(), $crate::yaml::Refusal> = $check;
+            let check: fn(&mut Self) -> Result<(), $crate::yaml::RecordRejection> = $check;
             *self = reset();
             d.fill_then_check(id, self, check)
         }
@@ -235,22 +235,22 @@ pub(crate) use {fill, has, join_path, keys, knows, print, record, unmarshal};
 use std::collections::BTreeMap;
 
 use super::decode::{Int64, Uint64};
-use super::{Decoder, Fail, NodeId, Out};
+use super::{Decoder, Fail, NodeId, OutputValue};
 use crate::go;
 
 /// The parts of a record that also apply when it is inlined into another one.
-pub(crate) trait Fields {
+pub(crate) trait RecordFields {
     fn knows(name: &str) -> bool;
     fn keys() -> Vec<&'static str>;
     fn fill_field(&mut self, d: &mut Decoder<'_>, name: &str, value: NodeId) -> Result<(), Fail>;
-    fn print_into(&self, out: &mut Vec<(String, Out)>);
+    fn print_into(&self, out: &mut Vec<(String, OutputValue)>);
     fn all_zero(&self) -> bool;
 }
 
 /// Prints a sequence on one line.
-pub(crate) fn in_flow(out: Out) -> Out {
+pub(crate) fn in_flow(out: OutputValue) -> OutputValue {
     match out {
-        Out::Seq(items) => Out::FlowSeq(items),
+        OutputValue::Seq(items) => OutputValue::FlowSeq(items),
         other => other,
     }
 }

@@ -8,7 +8,7 @@ use granit_parser::{Event, Marker, Parser, ScalarStyle, Span, StructureStyle, Ta
 
 use super::libyaml;
 use super::scalar::Scalar;
-use crate::error::Position;
+use crate::error::TextPosition;
 
 /// Maximum nesting depth. libyaml allows 10,000, and real configurations stay far below 100.
 const DEPTH_MAX: usize = 1000;
@@ -25,7 +25,7 @@ const TAG_PREFIX: &str = "tag:yaml.org,2002:";
 /// The text is not valid YAML.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct SyntaxError {
-    pub(crate) at: Position,
+    pub(crate) at: TextPosition,
     pub(crate) text: String,
 }
 
@@ -34,15 +34,15 @@ pub(crate) struct SyntaxError {
 pub(crate) struct NodeId(usize);
 
 #[derive(Debug)]
-pub(crate) struct Node {
-    pub(crate) at: Position,
+pub(crate) struct YamlNode {
+    pub(crate) at: TextPosition,
     /// `!!name` for YAML's own tags, and the complete tag for others.
     pub(crate) tag: Option<String>,
-    pub(crate) kind: Kind,
+    pub(crate) kind: YamlNodeKind,
 }
 
 #[derive(Debug)]
-pub(crate) enum Kind {
+pub(crate) enum YamlNodeKind {
     /// `plain` is true for scalars without quotes or with the tag `!`. These can be numbers, booleans or null.
     Scalar {
         value: String,
@@ -56,7 +56,7 @@ pub(crate) enum Kind {
 /// A parsed document.
 #[derive(Debug)]
 pub(crate) struct Document {
-    nodes: Vec<Node>,
+    nodes: Vec<YamlNode>,
     root: Option<NodeId>,
     /// Whether the text has more documents.
     has_more: bool,
@@ -99,7 +99,7 @@ impl Document {
             open: Vec::new(),
             anchors: HashMap::new(),
             root: None,
-            scalar_end: Position::default(),
+            scalar_end: TextPosition::default(),
         };
         // The names of anchors are checked separately, because YAML 1.2 allows more characters.
         let options = granit_parser::options! { emit_anchor_events: true, block_scalar_eof_without_line_feed: true };
@@ -141,13 +141,13 @@ impl Document {
     pub(crate) fn rewrite_values<E>(
         &mut self,
         rewrite: impl Fn(&str) -> Result<String, E>,
-    ) -> Result<(), (Position, E)> {
+    ) -> Result<(), (TextPosition, E)> {
         let mut keys = HashSet::new();
-        for (index, Node { at, tag, kind }) in self.nodes.iter_mut().enumerate() {
+        for (index, YamlNode { at, tag, kind }) in self.nodes.iter_mut().enumerate() {
             match kind {
                 // A mapping comes before its keys.
-                Kind::Mapping(pairs) => keys.extend(pairs.iter().map(|(key, _)| *key)),
-                Kind::Scalar { value, plain } if !keys.contains(&NodeId(index)) => {
+                YamlNodeKind::Mapping(pairs) => keys.extend(pairs.iter().map(|(key, _)| *key)),
+                YamlNodeKind::Scalar { value, plain } if !keys.contains(&NodeId(index)) => {
                     let new = rewrite(value).map_err(|e| (*at, e))?;
                     if new == *value {
                         continue;
@@ -158,7 +158,7 @@ impl Document {
                     }
                     self.written.insert(NodeId(index), std::mem::replace(value, new));
                 }
-                Kind::Scalar { .. } | Kind::Sequence(_) | Kind::Alias(_) => {}
+                YamlNodeKind::Scalar { .. } | YamlNodeKind::Sequence(_) | YamlNodeKind::Alias(_) => {}
             }
         }
         Ok(())
@@ -172,8 +172,8 @@ impl Document {
     /// The original text of each rewritten scalar, with its new text.
     pub(crate) fn rewritten(&self) -> impl Iterator<Item = (&str, &str)> {
         self.written.iter().filter_map(|(id, written)| match &self.node(*id).kind {
-            Kind::Scalar { value, .. } => Some((written.as_str(), value.as_str())),
-            Kind::Sequence(_) | Kind::Mapping(_) | Kind::Alias(_) => None,
+            YamlNodeKind::Scalar { value, .. } => Some((written.as_str(), value.as_str())),
+            YamlNodeKind::Sequence(_) | YamlNodeKind::Mapping(_) | YamlNodeKind::Alias(_) => None,
         })
     }
 
@@ -195,7 +195,7 @@ impl Document {
         self.root
     }
 
-    pub(crate) fn node(&self, id: NodeId) -> &Node {
+    pub(crate) fn node(&self, id: NodeId) -> &YamlNode {
         &self.nodes[id.0]
     }
 
@@ -203,16 +203,16 @@ impl Document {
     pub(crate) fn resolve(&self, id: NodeId) -> NodeId {
         match self.node(id).kind {
             // An alias never refers to another alias, because only scalars and collections have anchors.
-            Kind::Alias(target) => target,
-            Kind::Scalar { .. } | Kind::Sequence(_) | Kind::Mapping(_) => id,
+            YamlNodeKind::Alias(target) => target,
+            YamlNodeKind::Scalar { .. } | YamlNodeKind::Sequence(_) | YamlNodeKind::Mapping(_) => id,
         }
     }
 
     /// The position of `key` in the mapping `id`.
-    pub(crate) fn key_position(&self, id: NodeId, key: &str) -> Option<Position> {
-        let Kind::Mapping(pairs) = &self.node(self.resolve(id)).kind else { return None };
+    pub(crate) fn key_position(&self, id: NodeId, key: &str) -> Option<TextPosition> {
+        let YamlNodeKind::Mapping(pairs) = &self.node(self.resolve(id)).kind else { return None };
         pairs.iter().find_map(|(k, _)| match &self.node(*k).kind {
-            Kind::Scalar { value, .. } if value == key => Some(self.node(*k).at),
+            YamlNodeKind::Scalar { value, .. } if value == key => Some(self.node(*k).at),
             _ => None,
         })
     }
@@ -232,13 +232,13 @@ fn widen_tabs(text: &str) -> String {
 
 /// Finds a tab in the indentation of this line or of the next line with content, because the parser may report the end
 /// of the previous token.
-fn indenting_tab(lines: &[&str], line: usize) -> Option<Position> {
+fn indenting_tab(lines: &[&str], line: usize) -> Option<TextPosition> {
     let is_empty = |text: &str| text.trim().is_empty() || text.trim_start().starts_with('#');
     let behind = (line + 1..=lines.len()).find(|number| !is_empty(lines[number - 1]));
     [Some(line), behind].into_iter().flatten().find_map(|line| {
         let text = lines.get(line.checked_sub(1)?)?;
         let indentation = &text[..text.len() - text.trim_start_matches([' ', '\t']).len()];
-        Some(Position { line, column: indentation.find('\t')? + 1 })
+        Some(TextPosition { line, column: indentation.find('\t')? + 1 })
     })
 }
 
@@ -258,12 +258,12 @@ struct TreeBuilder<'t> {
     lines: Vec<&'t str>,
     /// Whether the parser reads the text with replaced tabs.
     is_widened: bool,
-    nodes: Vec<Node>,
+    nodes: Vec<YamlNode>,
     open: Vec<Open>,
     anchors: HashMap<usize, NodeId>,
     root: Option<NodeId>,
     /// The end of the last scalar.
-    scalar_end: Position,
+    scalar_end: TextPosition,
 }
 
 impl TreeBuilder<'_> {
@@ -286,14 +286,14 @@ impl TreeBuilder<'_> {
                 self.check_tabs(at)?;
                 let (tag, forced_plain) = tag_name(tag.as_deref());
                 let plain = forced_plain || (tag.is_none() && style == ScalarStyle::Plain);
-                let id = self.push(at, tag, Kind::Scalar { value: value.into_owned(), plain }, anchor);
+                let id = self.push(at, tag, YamlNodeKind::Scalar { value: value.into_owned(), plain }, anchor);
                 self.attach(id);
             }
             Event::SequenceStart(style, anchor, tag) => {
-                self.start(at, tag.as_deref(), style, Kind::Sequence(Vec::new()), anchor)?;
+                self.start(at, tag.as_deref(), style, YamlNodeKind::Sequence(Vec::new()), anchor)?;
             }
             Event::MappingStart(style, anchor, tag) => {
-                self.start(at, tag.as_deref(), style, Kind::Mapping(Vec::new()), anchor)?;
+                self.start(at, tag.as_deref(), style, YamlNodeKind::Mapping(Vec::new()), anchor)?;
             }
             Event::SequenceEnd | Event::MappingEnd => {
                 self.open.pop();
@@ -302,7 +302,7 @@ impl TreeBuilder<'_> {
                 let Some(target) = self.anchors.get(&anchor).copied() else {
                     return Err(SyntaxError { at, text: "unknown anchor referenced".to_owned() });
                 };
-                let id = self.push(at, None, Kind::Alias(target), 0);
+                let id = self.push(at, None, YamlNodeKind::Alias(target), 0);
                 self.attach(id);
             }
             // This event follows the node to which the anchor belongs.
@@ -326,10 +326,10 @@ impl TreeBuilder<'_> {
 
     fn start(
         &mut self,
-        at: Position,
+        at: TextPosition,
         tag: Option<&Tag>,
         style: StructureStyle,
-        kind: Kind,
+        kind: YamlNodeKind,
         anchor: usize,
     ) -> Result<(), SyntaxError> {
         if self.open.len() >= DEPTH_MAX {
@@ -343,17 +343,17 @@ impl TreeBuilder<'_> {
     }
 
     /// The position of the `|` or `>` after the last key.
-    fn block_indicator(&self) -> Option<Position> {
-        let Position { line, column } = self.scalar_end;
+    fn block_indicator(&self) -> Option<TextPosition> {
+        let TextPosition { line, column } = self.scalar_end;
         let column = self.lines.get(line - 1)?.chars().skip(column - 1).position(|c| matches!(c, '|' | '>'))? + column;
-        Some(Position { line, column })
+        Some(TextPosition { line, column })
     }
 
     /// Converts a position to the original text.
-    fn position(&self, marker: &Marker) -> Position {
+    fn position(&self, marker: &Marker) -> TextPosition {
         let line = self.lines.get(marker.line().wrapping_sub(1));
         let is_widened = self.is_widened && line.is_some_and(|line| line.starts_with('\t'));
-        Position::new(marker.line(), marker.col().saturating_sub(if is_widened { WIDENED_BY } else { 0 }))
+        TextPosition::new(marker.line(), marker.col().saturating_sub(if is_widened { WIDENED_BY } else { 0 }))
     }
 
     /// Rejects tabs at the start of lines in scalars whose text depends on indentation.
@@ -365,13 +365,13 @@ impl TreeBuilder<'_> {
         };
         let starts_with_tab = |line: &usize| self.lines.get(line - 1).is_some_and(|text| text.starts_with('\t'));
         match (first..=span.end.line()).find(starts_with_tab).filter(|_| self.is_widened) {
-            Some(line) => Err(SyntaxError { at: Position { line, column: 1 }, text: TAB.to_owned() }),
+            Some(line) => Err(SyntaxError { at: TextPosition { line, column: 1 }, text: TAB.to_owned() }),
             None => Ok(()),
         }
     }
 
     /// Rejects tabs in the indentation of a node. YAML 1.2 allows them after `-`, but libyaml does not.
-    fn check_tabs(&self, at: Position) -> Result<(), SyntaxError> {
+    fn check_tabs(&self, at: TextPosition) -> Result<(), SyntaxError> {
         let Some(line) = self.lines.get(at.line - 1) else { return Ok(()) };
         let mut before = line.chars().take(at.column - 1);
         let in_flow = self.open.last().is_some_and(|open| open.flow);
@@ -381,9 +381,9 @@ impl TreeBuilder<'_> {
         Err(SyntaxError { at, text: "found character that cannot start any token".to_owned() })
     }
 
-    fn push(&mut self, at: Position, tag: Option<String>, kind: Kind, anchor: usize) -> NodeId {
+    fn push(&mut self, at: TextPosition, tag: Option<String>, kind: YamlNodeKind, anchor: usize) -> NodeId {
         let id = NodeId(self.nodes.len());
-        self.nodes.push(Node { at, tag, kind });
+        self.nodes.push(YamlNode { at, tag, kind });
         // granit-parser numbers anchors from 1. 0 means none.
         if anchor != 0 {
             self.anchors.insert(anchor, id);
@@ -398,12 +398,12 @@ impl TreeBuilder<'_> {
             return;
         };
         match &mut self.nodes[parent.id.0].kind {
-            Kind::Sequence(items) => items.push(id),
-            Kind::Mapping(pairs) => match parent.key.take() {
+            YamlNodeKind::Sequence(items) => items.push(id),
+            YamlNodeKind::Mapping(pairs) => match parent.key.take() {
                 Some(key) => pairs.push((key, id)),
                 None => parent.key = Some(id),
             },
-            Kind::Scalar { .. } | Kind::Alias(_) => unreachable!("only collections are opened"),
+            YamlNodeKind::Scalar { .. } | YamlNodeKind::Alias(_) => unreachable!("only collections are opened"),
         }
     }
 }
@@ -428,10 +428,10 @@ mod tests {
     fn positions_count_from_one() {
         let doc = Document::parse("# comment\na:\n  - b\n").unwrap();
         let root = doc.root().unwrap();
-        let Kind::Mapping(pairs) = &doc.node(root).kind else { panic!("a mapping") };
-        assert_eq!(doc.node(pairs[0].0).at, Position { line: 2, column: 1 });
-        let Kind::Sequence(items) = &doc.node(pairs[0].1).kind else { panic!("a sequence") };
-        assert_eq!(doc.node(items[0]).at, Position { line: 3, column: 5 });
+        let YamlNodeKind::Mapping(pairs) = &doc.node(root).kind else { panic!("a mapping") };
+        assert_eq!(doc.node(pairs[0].0).at, TextPosition { line: 2, column: 1 });
+        let YamlNodeKind::Sequence(items) = &doc.node(pairs[0].1).kind else { panic!("a sequence") };
+        assert_eq!(doc.node(items[0]).at, TextPosition { line: 3, column: 5 });
     }
 
     #[test]
@@ -486,16 +486,16 @@ mod tests {
             Document::parse(text).unwrap();
         }
         let json = Document::parse("{\n\t\"a\": [\n\t\t\"b\"\n\t]\n}\n").unwrap();
-        let Kind::Mapping(pairs) = &json.node(json.root().unwrap()).kind else { panic!("a mapping") };
-        assert_eq!(json.node(pairs[0].0).at, Position { line: 2, column: 2 });
-        let Kind::Sequence(items) = &json.node(pairs[0].1).kind else { panic!("a sequence") };
-        assert_eq!(json.node(items[0]).at, Position { line: 3, column: 3 });
+        let YamlNodeKind::Mapping(pairs) = &json.node(json.root().unwrap()).kind else { panic!("a mapping") };
+        assert_eq!(json.node(pairs[0].0).at, TextPosition { line: 2, column: 2 });
+        let YamlNodeKind::Sequence(items) = &json.node(pairs[0].1).kind else { panic!("a sequence") };
+        assert_eq!(json.node(items[0]).at, TextPosition { line: 3, column: 3 });
     }
 
     #[test]
     fn only_the_first_document_counts() {
         let doc = Document::parse("a: 1\n---\nb: 2\n").unwrap();
-        let Kind::Mapping(pairs) = &doc.node(doc.root().unwrap()).kind else { panic!("a mapping") };
+        let YamlNodeKind::Mapping(pairs) = &doc.node(doc.root().unwrap()).kind else { panic!("a mapping") };
         assert_eq!(pairs.len(), 1);
         assert!(doc.has_more());
         for alone in ["a: 1\n", "a: 1\n---\n", "a: 1\n...\n", ""] {

@@ -7,7 +7,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
-use config::http_client::{Authentication, Authorization, Source};
+use config::http_client::{Authentication, Authorization, ValueSource};
 use config::{HttpClientConfig, KubernetesAccess, KubernetesSelector};
 use httpclient::header::{ACCEPT, CONTENT_TYPE};
 use httpclient::{BodyError, EnvironmentProxy, FetchError, Method, UnsupportedOption};
@@ -233,11 +233,11 @@ impl ServiceAccount {
             return Err(ApiError::NotInPod);
         }
         let mut http_client = HttpClientConfig::parse("{}", "").expect("an empty mapping is a client with defaults");
-        http_client.tls.ca = Some(Source::File(self.file("ca.crt")));
+        http_client.tls.ca = Some(ValueSource::File(self.file("ca.crt")));
         // Kubernetes renews the token; the client reads it for each request.
         http_client.authentication = Some(Authentication::Header(Authorization {
             scheme: "Bearer".to_owned(),
-            credentials: Some(Source::File(self.file("token"))),
+            credentials: Some(ValueSource::File(self.file("token"))),
         }));
         let host = if self.host.contains(':') { format!("[{}]", self.host) } else { self.host.clone() };
         Ok((format!("https://{host}:{}", self.port), http_client))

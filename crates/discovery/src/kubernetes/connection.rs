@@ -7,7 +7,7 @@
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use bytes::Bytes;
-use config::http_client::{Authentication, Authorization, BasicAuth, Source};
+use config::http_client::{Authentication, Authorization, BasicAuth, ValueSource};
 use config::url::Url;
 use config::{HttpClientConfig, Secret};
 use http_body_util::BodyExt;
@@ -160,12 +160,12 @@ fn http_client(cluster: &Cluster, user: &AuthInfo) -> Result<HttpClientConfig, K
             "a client certificate without its key, or a key without its certificate,",
         ));
     }
-    let inline = |text: String| Source::Inline(Secret::new(text));
-    let token = given(&user.token_file).map(Source::File).or_else(|| secret(&user.token).map(inline));
+    let inline = |text: String| ValueSource::Inline(Secret::new(text));
+    let token = given(&user.token_file).map(ValueSource::File).or_else(|| secret(&user.token).map(inline));
     let bearer =
         |token| Authentication::Header(Authorization { scheme: "Bearer".to_owned(), credentials: Some(token) });
     let password = secret(&user.password).map(inline);
-    let basic = |name| Authentication::Basic(BasicAuth { username: Some(Source::Inline(name)), password });
+    let basic = |name| Authentication::Basic(BasicAuth { username: Some(ValueSource::Inline(name)), password });
     client.authentication = token.map(bearer).or_else(|| given(&user.username).map(basic));
     Ok(client)
 }
@@ -176,11 +176,11 @@ fn pem<T>(
     data: &Option<String>,
     file: &Option<String>,
     inline: impl FnOnce(String) -> T,
-) -> Result<Option<Source<T>>, KubeconfigError> {
-    let Some(data) = given(data) else { return Ok(given(file).map(Source::File)) };
+) -> Result<Option<ValueSource<T>>, KubeconfigError> {
+    let Some(data) = given(data) else { return Ok(given(file).map(ValueSource::File)) };
     let text =
         BASE64_STANDARD.decode(data.replace(['\r', '\n'], "")).ok().and_then(|text| String::from_utf8(text).ok());
-    Ok(Some(Source::Inline(inline(text.ok_or(KubeconfigError::Invalid(key))?))))
+    Ok(Some(ValueSource::Inline(inline(text.ok_or(KubeconfigError::Invalid(key))?))))
 }
 
 fn given(text: &Option<String>) -> Option<String> {

@@ -302,7 +302,7 @@ fn a_federated_rule_gets_the_sample_limit_of_its_owner_if_that_is_higher() {
     let limits = [("tiny", Some(5)), ("small", Some(10)), ("large", Some(1000)), ("unlimited", None)];
     let listed = limits.map(|(name, max_samples_per_query)| {
         let limits = tenants::TenantLimits { max_samples_per_query, ..Default::default() };
-        (id(name), tenants::Tenant { limits, ..Default::default() })
+        (id(name), tenants::TenantConfig { limits, ..Default::default() })
     });
     let file = tenants::TenantsFile { enabled: true, tenants: listed.into(), ..Default::default() };
     let store = FakeStore(|| -> Selection { unreachable!("no query runs") });

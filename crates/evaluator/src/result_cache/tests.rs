@@ -331,7 +331,7 @@ async fn a_result_is_reused_only_for_its_tenant_and_within_the_limit_that_it_has
     assert_eq!(dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap().1, Reuse::NotStored);
     assert_eq!(dashboard.refresh("x", 101).await, Some(Reuse::Steps(39)));
 
-    let mut limited = tenants::Tenant::default();
+    let mut limited = tenants::TenantConfig::default();
     limited.limits.max_samples_per_query = Some(30);
     let listed = [(TenantId::anonymous(), limited)].into();
     tenants.set(Arc::new(tenants::TenantsFile { enabled: true, tenants: listed, ..Default::default() }));

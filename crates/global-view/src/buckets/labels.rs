@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use block::BlockMeta;
-use config::foreign_buckets::{ForeignTenant, Layout};
+use config::foreign_buckets::{ForeignBucketLayout, ForeignTenant};
 use model::{Labels, Matcher};
 
 /// The label in which Thanos Receive stores the tenant of a block.
@@ -14,7 +14,7 @@ pub(crate) struct ExternalLabels(Labels);
 
 /// Which blocks of a folder are read, and with which labels.
 pub(crate) struct Mapping {
-    pub(crate) layout: Layout,
+    pub(crate) layout: ForeignBucketLayout,
     /// For Mimir, the one tenant of the folder.
     pub(crate) tenants: Vec<ForeignTenant>,
 }
@@ -22,7 +22,8 @@ pub(crate) struct Mapping {
 impl Mapping {
     /// `None` if the block belongs to a tenant that is not read.
     pub(crate) fn labels_of(&self, meta: &BlockMeta) -> Option<ExternalLabels> {
-        let of_block = meta.thanos.iter().filter(|_| self.layout == Layout::Thanos).flat_map(|thanos| &thanos.labels);
+        let of_block =
+            meta.thanos.iter().filter(|_| self.layout == ForeignBucketLayout::Thanos).flat_map(|thanos| &thanos.labels);
         let mut labels: BTreeMap<&str, &str> = of_block.map(|(name, value)| (&**name, &**value)).collect();
         if !self.tenants.is_empty() {
             let tenant = self.tenants.iter().find(|tenant| self.owns(tenant, meta))?;
@@ -35,7 +36,7 @@ impl Mapping {
 
     pub(crate) fn owns(&self, tenant: &ForeignTenant, meta: &BlockMeta) -> bool {
         let named = meta.thanos.as_ref().and_then(|thanos| thanos.labels.get(TENANT_LABEL));
-        self.layout == Layout::Mimir || named.map_or("", String::as_str) == tenant.source
+        self.layout == ForeignBucketLayout::Mimir || named.map_or("", String::as_str) == tenant.source
     }
 }
 

@@ -1,7 +1,7 @@
 //! Where the alerts of tenants go. `tests/conformance.rs` compares the rest with Prometheus.
 
 use bytes::Bytes;
-use config::tenants::Tenant;
+use config::tenants::TenantConfig;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use rule_status::TimeNs;
@@ -46,8 +46,9 @@ async fn requests(enabled: bool, shared_settings: &str) -> Vec<String> {
     let metrics = NotifierMetrics::default();
     let notifier = Notifier::new(Options::default(), transport, discovery::Dependencies::default(), metrics);
     notifier.apply(&alerting("shared", shared_settings), Labels::empty()).unwrap();
-    let own = Tenant { alertmanagers: alerting("own", "").alertmanagers, ..Tenant::default() };
-    let tenants = [(id("anonymous"), Tenant::default()), (id("a"), Tenant::default()), (id("b"), own)].into();
+    let own = TenantConfig { alertmanagers: alerting("own", "").alertmanagers, ..TenantConfig::default() };
+    let tenants =
+        [(id("anonymous"), TenantConfig::default()), (id("a"), TenantConfig::default()), (id("b"), own)].into();
     let file = TenantsFile { enabled, default_tenant: Some(id("main")), tenants, ..TenantsFile::default() };
     assert_eq!(notifier.set_tenants(Arc::new(file)), []);
     let expected = Vec::from_iter(enabled.then_some("http://own/api/v2/alerts"));

@@ -13,7 +13,7 @@ use promql::ast::Expr;
 use promql_engine::Value;
 use role_api::ReadScope;
 use rules::{GroupDefinition, Health, LoadOptions, RejectedSample, TimeNs, Write, load};
-use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 
 use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
 
@@ -140,7 +140,7 @@ async fn slow_templates_block_no_thread_of_tokio_and_no_other_tenant() {
 async fn rules_use_up_the_rate_of_senders_and_fail_only_if_they_exceed_it_alone() {
     let tenant = TenantId::anonymous();
     let limits = TenantLimits { max_samples_per_second: Some(1), ..TenantLimits::default() };
-    let listed = [(tenant.clone(), Tenant { limits, ..Tenant::default() })].into();
+    let listed = [(tenant.clone(), TenantConfig { limits, ..TenantConfig::default() })].into();
     let tenants = Tenants::new(TenantsFile { enabled: true, tenants: listed, ..TenantsFile::default() });
     let runner = runner(&SlowStorage::default(), Settings::default(), &tenants);
     let group = |name| group_of(&tenant, &format!("{{name: g{name}, interval: 2s, rules: [{{record: r, expr: x}}]}}"));

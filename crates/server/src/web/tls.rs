@@ -4,8 +4,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use config::Secret;
-use config::http_client::{Source, TlsVersion};
-use config::web::{ClientAuth, Curve, ServerTls};
+use config::http_client::{TlsVersion, ValueSource};
+use config::web::{ClientAuth, ServerTls, TlsCurve};
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::aws_lc_rs::kx_group;
 use rustls::pki_types::pem::PemObject;
@@ -70,10 +70,10 @@ fn provider(file: &Path, tls: &ServerTls) -> Result<CryptoProvider, WebError> {
         provider.kx_groups.clear();
         for curve in &tls.curve_preferences {
             provider.kx_groups.push(match curve {
-                Curve::P256 => kx_group::SECP256R1,
-                Curve::P384 => kx_group::SECP384R1,
-                Curve::X25519 => kx_group::X25519,
-                Curve::P521 => httpclient::SECP521R1,
+                TlsCurve::P256 => kx_group::SECP256R1,
+                TlsCurve::P384 => kx_group::SECP384R1,
+                TlsCurve::X25519 => kx_group::X25519,
+                TlsCurve::P521 => httpclient::SECP521R1,
             });
         }
     }
@@ -107,10 +107,10 @@ fn client_verifier(
     Ok(Some(verifier(is_mandatory, Some(trust))))
 }
 
-fn source<T>(source: &Source<T>, inline: impl Fn(&T) -> String) -> Result<String, WebError> {
+fn source<T>(source: &ValueSource<T>, inline: impl Fn(&T) -> String) -> Result<String, WebError> {
     match source {
-        Source::Inline(text) => Ok(inline(text)),
-        Source::File(file) | Source::Reference(file) => read(Path::new(file)),
+        ValueSource::Inline(text) => Ok(inline(text)),
+        ValueSource::File(file) | ValueSource::Reference(file) => read(Path::new(file)),
     }
 }
 

@@ -1,6 +1,6 @@
 //! The retention of tenants, mistakes in their file, and many tenants.
 
-use ::tenants::{Pause, Tenant, TenantLimits, TenantsFile};
+use ::tenants::{TenancyPause, TenantConfig, TenantLimits, TenantsFile};
 use bucket::{BucketTenancy, tenant_of};
 use health::Severity;
 
@@ -17,7 +17,7 @@ fn five_days() -> Policy {
 fn file(tenants: &[(&str, Option<i64>)]) -> TenantsFile {
     let tenant = |(name, days): &(&str, Option<i64>)| {
         let limits = TenantLimits { retention: days.map(|days| DurationMs(days * DAY)), ..TenantLimits::default() };
-        (TenantId::new(name).unwrap(), Tenant { limits, ..Tenant::default() })
+        (TenantId::new(name).unwrap(), TenantConfig { limits, ..TenantConfig::default() })
     };
     let tenants = [("anonymous", None)].iter().chain(tenants).map(tenant).collect();
     TenantsFile { enabled: true, tenants, ..TenantsFile::default() }
@@ -124,7 +124,7 @@ async fn a_mistake_that_is_corrected_within_a_day_deletes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_compactor_that_does_not_know_the_tenants_expires_nothing_by_age() {
-    let waiting = TenantsFile { enabled: false, pause: Some(Pause::Waiting), ..file(&[("a", Some(1))]) };
+    let waiting = TenantsFile { enabled: false, pause: Some(TenancyPause::Waiting), ..file(&[("a", Some(1))]) };
     for file in [TenantsFile::default(), waiting] {
         let place = Place::with_history(&["anonymous", "a"]).await;
         for hours in [0, 100] {

@@ -11,7 +11,7 @@ use ha_pairs::Election;
 use model::{Histogram, Labels, SampleValue};
 use process::clock;
 use remote_write::{SentItem, SentValue};
-use tenants::{Tenant, Tenants};
+use tenants::{TenantConfig, Tenants};
 use tower::ServiceExt;
 use writer::testing::{ACCEPTED, replying};
 
@@ -28,7 +28,7 @@ fn reporting_to(has_leader: bool, newest: Arc<AtomicI64>) -> (Arc<Distributor>, 
     let cluster_labels = vec!["cluster".to_owned()];
     let replica_label = "__replica__".to_owned();
     let ha_pairs = Some(PairLabels { cluster_labels, replica_label, failover_timeout: DurationMs::secs(30) });
-    let mut tenant = Tenant { ha_pairs, ..Tenant::default() };
+    let mut tenant = TenantConfig { ha_pairs, ..TenantConfig::default() };
     tenant.limits.max_samples_per_second = Some(1);
     let file = TenantsFile { enabled: true, tenants: [(TenantId::anonymous(), tenant)].into(), ..Default::default() };
     let writer = replying(|_| ACCEPTED, writer::Limits::default());
@@ -149,7 +149,7 @@ async fn the_status_shows_no_owner_once_pairs_are_off() {
         assert_eq!(send(&distributor, "a").await.0, 204);
     }
     assert!(shows_owner().await);
-    let tenants = [(TenantId::anonymous(), Tenant::default())].into();
+    let tenants = [(TenantId::anonymous(), TenantConfig::default())].into();
     distributor.tenancy.tenants.set(Arc::new(TenantsFile { enabled: true, tenants, ..Default::default() }));
     assert!(!shows_owner().await);
 }

@@ -1,6 +1,6 @@
 //! Rate, permits and memory of tenants.
 
-use ::tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+use ::tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 use model::TenantId;
 use tenant_access::Caller;
 
@@ -9,8 +9,11 @@ use crate::{Options, Tenancy};
 
 /// The tenants `a` with this rate, and `b` without a limit.
 pub(crate) fn two_tenants(max_samples_per_second: Option<u64>) -> Tenants {
-    let limited = Tenant { limits: TenantLimits { max_samples_per_second, ..Default::default() }, ..Tenant::default() };
-    let tenants = [("a", limited), ("b", Tenant::default())].map(|(name, t)| (TenantId::new(name).unwrap(), t));
+    let limited = TenantConfig {
+        limits: TenantLimits { max_samples_per_second, ..Default::default() },
+        ..TenantConfig::default()
+    };
+    let tenants = [("a", limited), ("b", TenantConfig::default())].map(|(name, t)| (TenantId::new(name).unwrap(), t));
     Tenants::new(TenantsFile { enabled: true, tenants: tenants.into(), ..TenantsFile::default() })
 }
 

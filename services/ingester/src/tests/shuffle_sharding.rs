@@ -9,7 +9,7 @@ use disk::SimDisk;
 use harness::Random;
 use model::{Labels, Metadata, PartitionId, SeriesId, TenantId, TimestampMs};
 use replication::replica::PushReply;
-use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 use writer::testing::ControlPlaneModel;
 
 use super::test_group::NOW;
@@ -56,8 +56,10 @@ impl Group {
             max_metadata: max(Limit::Metadata),
             ..TenantLimits::default()
         };
-        let tenants =
-            [(tenant.clone(), Tenant { limits, ..Tenant::default() }), (TenantId::anonymous(), Tenant::default())];
+        let tenants = [
+            (tenant.clone(), TenantConfig { limits, ..TenantConfig::default() }),
+            (TenantId::anonymous(), TenantConfig::default()),
+        ];
         let config = Config {
             disk: Arc::new(SimDisk::new()),
             tenants: Tenants::new(TenantsFile { enabled: true, tenants: tenants.into(), ..TenantsFile::default() }),

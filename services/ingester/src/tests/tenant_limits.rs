@@ -8,7 +8,7 @@ use disk::SimDisk;
 use limits::{Memory, MemoryPlan, Role};
 use model::{Labels, Metadata, MetricType, SeriesId, TenantId};
 use replication::replica::PushReply;
-use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 
 use super::test_group::NOW;
 use crate::{Config, Ingester};
@@ -19,8 +19,9 @@ fn named(name: &str) -> TenantId {
 
 /// The default tenant is called `main`, and has this limit.
 fn file(max_series: Option<u64>) -> TenantsFile {
-    let limited = Tenant { limits: TenantLimits { max_series, ..TenantLimits::default() }, ..Tenant::default() };
-    let tenants = [(TenantId::anonymous(), limited), (named("other"), Tenant::default())].into();
+    let limited =
+        TenantConfig { limits: TenantLimits { max_series, ..TenantLimits::default() }, ..TenantConfig::default() };
+    let tenants = [(TenantId::anonymous(), limited), (named("other"), TenantConfig::default())].into();
     TenantsFile { enabled: true, default_tenant: Some(named("main")), tenants, ..TenantsFile::default() }
 }
 
@@ -166,7 +167,7 @@ async fn exemplars_and_metadata_follow_the_share_of_their_tenant() {
     let tenant = named("other");
     let mut file = file(None);
     let limits = TenantLimits { max_exemplars: Some(8), max_metadata: Some(12), ..TenantLimits::default() };
-    file.tenants.insert(tenant.clone(), Tenant { limits, ..Tenant::default() });
+    file.tenants.insert(tenant.clone(), TenantConfig { limits, ..TenantConfig::default() });
     let ingester = open(&Tenants::new(file), Memory::default());
     let mut plane = writer::testing::ControlPlaneModel::new(4, 1, 16);
     plane.place();
@@ -194,7 +195,7 @@ async fn a_replica_whose_file_lacks_a_tenant_admits_none_of_its_new_series() {
     assert_eq!(write(&ingester, "other", "api", 0..10).await.0, 10);
     for lacking in [
         TenantsFile { enabled: true, ..TenantsFile::default() },
-        TenantsFile { pause: Some(tenants::Pause::FileMissing), ..TenantsFile::default() },
+        TenantsFile { pause: Some(tenants::TenancyPause::FileMissing), ..TenantsFile::default() },
     ] {
         tenants.set(Arc::new(lacking));
         assert_eq!(write(&ingester, "other", "api", 0..10).await.0, 10);

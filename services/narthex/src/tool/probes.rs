@@ -52,7 +52,7 @@ impl CheckServer {
 
 impl CheckDiscovery {
     pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
-        let variable: config::Lookup<'_> = &environment::variable;
+        let variable: config::EnvironmentLookup<'_> = &environment::variable;
         let Some(job) =
             check_discovery::job(&self.file, &self.job, variable, self.expand_env.then_some(variable), console)?
         else {

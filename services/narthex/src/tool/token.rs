@@ -3,7 +3,7 @@
 use std::io;
 
 use clap::Args;
-use config::tenants::Right;
+use config::tenants::Permission;
 use tool::{Console, Outcome};
 
 #[derive(Args, Debug, Clone)]
@@ -13,7 +13,7 @@ pub(super) struct NewToken {
     name: String,
     /// The token's permissions: read, write, rules, admin, upload, backup.
     #[arg(long = "rights", value_name = "RIGHT,…", value_delimiter = ',', default_value = "read", value_parser = right)]
-    rights: Vec<Right>,
+    rights: Vec<Permission>,
 }
 
 impl NewToken {
@@ -23,6 +23,6 @@ impl NewToken {
     }
 }
 
-fn right(name: &str) -> Result<Right, &'static str> {
-    Right::from_name(name).ok_or("expected read, write, rules, admin, upload or backup")
+fn right(name: &str) -> Result<Permission, &'static str> {
+    Permission::from_name(name).ok_or("expected read, write, rules, admin, upload or backup")
 }

@@ -3,7 +3,7 @@
 use model::{METRIC_NAME, MatchOp, Matcher};
 use promql::ParseOptions;
 use promql::ast::Expr;
-use tenants::AskedQuery;
+use tenants::IncomingQuery;
 
 use super::Api;
 use super::error::{ApiError, ErrorType};
@@ -24,8 +24,12 @@ pub(crate) async fn check(api: &Api, form: &Form, text: &[u8], expr: Expr) -> Re
     // Hundreds of patterns over a long text are too slow for a thread that serves sockets.
     let compare = move || {
         let printed = &expr.to_string();
-        let query =
-            AskedQuery { text: &text, printed, dashboard: origin.dashboard.as_deref(), panel: origin.panel.as_deref() };
+        let query = IncomingQuery {
+            text: &text,
+            printed,
+            dashboard: origin.dashboard.as_deref(),
+            panel: origin.panel.as_deref(),
+        };
         let mut entries = caller.tenants().iter().flat_map(|tenant| file.blocked_queries(tenant));
         match entries.find(|entry| entry.matches(query)).map(|entry| entry.reason.as_str()) {
             None => Ok(expr),

@@ -22,7 +22,7 @@ use read_protocol::store_api::{self, Announcement, ENCODINGS, INFO_PATH, Method,
 use server::Login;
 use storage::{LabelQuery, LabelQueryAnswer, WantedSamples};
 use tenant_access::{Access, Caller, Denial, Need, TENANT_HEADER};
-use tenants::{FairSemaphore, Right};
+use tenants::{FairSemaphore, Permission};
 use tokio::time::Instant;
 
 use super::error::{ApiError, ErrorType};
@@ -126,7 +126,7 @@ impl StoreApi {
         let api = &*self.api;
         let (parts, body) = request.into_parts();
         // The announcement is the same for all tenants, and Thanos requests it without a tenant.
-        let need = if method.is_some() { Need::Right(Right::Read) } else { Need::Nothing };
+        let need = if method.is_some() { Need::Right(Permission::Read) } else { Need::Nothing };
         let caller =
             &self.identify(parts.extensions.get().copied().unwrap_or(Login::NotNeeded), parts.headers, need)?;
         let _admitted = if method.is_some() { api.admission.admit(caller)? } else { None };

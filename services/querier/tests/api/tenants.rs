@@ -22,7 +22,7 @@ use storage::{
     WantedSamples,
 };
 use tenant_access::{Access, Caller};
-use tenants::{Tenant, TenantLimits, Tenants, TenantsFile};
+use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
 
@@ -123,9 +123,9 @@ impl MetadataSource for Stores {
 
 /// The default tenant is called `main`, and `small` may hold 20 samples.
 fn tenants() -> Tenants {
-    let small = Tenant {
+    let small = TenantConfig {
         limits: TenantLimits { max_samples_per_query: Some(20), ..TenantLimits::default() },
-        ..Tenant::default()
+        ..TenantConfig::default()
     };
     let default_tenant = Some(id("main"));
     let tenants = [(id("small"), small)].into();
@@ -521,11 +521,12 @@ async fn a_preview_divides_a_range_with_too_many_series_and_names_missing_data()
 
 #[tokio::test]
 async fn a_tenant_sees_intervals_and_its_own_retention_in_the_status_of_the_process() {
-    let keeping = |days: i64| Tenant {
+    let keeping = |days: i64| TenantConfig {
         limits: TenantLimits { retention: Some(model::DurationMs::hours(24 * days)), ..TenantLimits::default() },
-        ..Tenant::default()
+        ..TenantConfig::default()
     };
-    let tenants = [(id("short"), keeping(3)), (id("forever"), keeping(0)), (id("usual"), Tenant::default())].into();
+    let tenants =
+        [(id("short"), keeping(3)), (id("forever"), keeping(0)), (id("usual"), TenantConfig::default())].into();
     let tenants = Tenants::new(TenantsFile { enabled: true, tenants, ..TenantsFile::default() });
     let stores = Arc::new(three());
     let router = api(&stores, evaluator(&stores, 4).with_tenants(tenants), ApiOptions::default()).router();

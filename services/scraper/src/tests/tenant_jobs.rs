@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{TenantId, TimestampMs, is_stale};
 use target_status::TargetFilter;
-use tenants::{Pause, Tenant, TenantsFile};
+use tenants::{TenancyPause, TenantConfig, TenantsFile};
 
 use super::support::{Reply, ScraperFixture, TestServer, job, until};
 
@@ -15,7 +15,7 @@ fn id(name: &str) -> TenantId {
 
 /// The tenant `owner` has the jobs `j` and `typo`.
 fn file(owner: &str) -> TenantsFile {
-    let tenant = Tenant { scrape_jobs: vec!["j".to_owned(), "typo".to_owned()], ..Tenant::default() };
+    let tenant = TenantConfig { scrape_jobs: vec!["j".to_owned(), "typo".to_owned()], ..TenantConfig::default() };
     TenantsFile { enabled: true, tenants: [(id(owner), tenant)].into(), ..TenantsFile::default() }
 }
 
@@ -35,11 +35,11 @@ async fn a_job_writes_only_as_its_tenant_and_ends_its_series_when_it_moves() {
     let fixture = ScraperFixture::idle();
     let own = job("", &[&server.address]);
     let other = own.replace("job_name: j", "job_name: k").replace("scrape_configs:\n", "");
-    fixture.tenants.set(Arc::new(TenantsFile { pause: Some(Pause::FileMissing), ..TenantsFile::default() }));
+    fixture.tenants.set(Arc::new(TenantsFile { pause: Some(TenancyPause::FileMissing), ..TenantsFile::default() }));
     fixture.apply(&format!("{own}{other}")).await;
     assert!(fixture.scraper.scrape_pools(&[TenantId::anonymous()]).is_empty());
 
-    fixture.tenants.set(Arc::new(TenantsFile { enabled: false, pause: Some(Pause::Waiting), ..file("a") }));
+    fixture.tenants.set(Arc::new(TenantsFile { enabled: false, pause: Some(TenancyPause::Waiting), ..file("a") }));
     until("scrapes of the default tenant", || fixture.replica.values(&[("__name__", "m")]).len() >= 3).await;
     assert_eq!(written(&fixture), "anonymous:k");
     fixture.tenants.set(Arc::new(file("a")));

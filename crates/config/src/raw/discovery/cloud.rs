@@ -6,7 +6,7 @@ use super::super::http_client::RawHttpClient;
 use super::{PORT, REFRESH, roles};
 use crate::go;
 use crate::secret::Secret;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 roles!(DigitalOceanRole, "digitalocean.Role", "DigitalOcean SD role", "droplets" | "databases");
 roles!(HetznerRole, "hetzner.Role", "role", "robot" | "hcloud");
@@ -39,7 +39,7 @@ impl AzureSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         let required = |given: bool, name: &str| {
             if given { Ok(()) } else { refuse(format!("azure SD configuration requires a {name}")) }
         };
@@ -91,7 +91,7 @@ impl DigitalOceanSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
             return refuse("role missing (one of: droplets, databases)");
         }
@@ -115,7 +115,7 @@ impl GceSd {
         GceSd { port: PORT, tag_separator: ",".to_owned(), refresh_interval: REFRESH, ..GceSd::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.project.is_empty() {
             return refuse("GCE SD configuration requires a project");
         }
@@ -143,7 +143,7 @@ impl HetznerSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
             return refuse("role missing (one of: robot, hcloud)");
         }
@@ -165,7 +165,7 @@ impl IonosSd {
         IonosSd { http_client: RawHttpClient::defaults(), refresh_interval: REFRESH, port: PORT, ..IonosSd::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.datacenter_id.is_empty() {
             return refuse("datacenter id can't be empty");
         }
@@ -223,7 +223,7 @@ impl OciSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.region.is_empty() {
             return refuse("oci_sd: region is required");
         }
@@ -238,7 +238,7 @@ impl OciSd {
         self.http_client.check()
     }
 
-    fn check_auth(&self) -> Result<(), Refusal> {
+    fn check_auth(&self) -> Result<(), RecordRejection> {
         let passphrase = !self.key_passphrase.is_empty();
         let passphrase_file = !self.key_passphrase_file.is_empty();
         let named = [

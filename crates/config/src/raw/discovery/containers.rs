@@ -5,7 +5,7 @@ use model::DurationMs;
 use super::super::http_client::RawHttpClient;
 use crate::secret::Secret;
 use crate::url::Url;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 record! {
     pub(crate) struct DockerFilter as "moby.Filter" in "moby.Filter" [] {
@@ -26,7 +26,7 @@ record! {
     }
 }
 
-fn check_host(host: &str) -> Result<(), Refusal> {
+fn check_host(host: &str) -> Result<(), RecordRejection> {
     if host.is_empty() {
         return refuse("host missing");
     }
@@ -45,7 +45,7 @@ impl DockerSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         check_host(&self.host)?;
         self.http_client.check()
     }
@@ -72,7 +72,7 @@ impl DockerSwarmSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         check_host(&self.host)?;
         match self.role.as_str() {
             "services" | "nodes" | "tasks" => {}
@@ -105,7 +105,7 @@ impl KumaSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.is_empty() {
             return refuse("kuma SD server must not be empty: ");
         }
@@ -137,7 +137,7 @@ impl MarathonSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.servers.is_empty() {
             return refuse("marathon_sd: must contain at least one Marathon server");
         }
@@ -194,7 +194,7 @@ impl NomadSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.trim().is_empty() {
             return refuse("nomad SD configuration requires a server address");
         }

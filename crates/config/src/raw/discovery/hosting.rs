@@ -7,7 +7,7 @@ use super::{PORT, REFRESH, roles};
 use crate::go;
 use crate::secret::Secret;
 use crate::url::Url;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 roles!(OpenStackRole, "openstack.Role", "OpenStack SD role", "hypervisor" | "instance" | "loadbalancer");
 roles!(ScalewayRole, "scaleway.role", "role", "instance" | "baremetal");
@@ -45,7 +45,7 @@ impl OpenStackSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if !matches!(self.availability.as_str(), "public" | "internal" | "admin") {
             let text = format!("unknown availability {}, must be one of admin, internal or public", self.availability);
             return refuse_at("availability", text);
@@ -58,7 +58,7 @@ impl OpenStackSd {
 }
 
 /// Checks a secret that can be in the configuration or in a file.
-fn check_secret_key(key: &Secret, file: &str) -> Result<(), Refusal> {
+fn check_secret_key(key: &Secret, file: &str) -> Result<(), RecordRejection> {
     match (key.is_empty(), file.is_empty()) {
         (true, true) => refuse("one of secret_key & secret_key_file must be configured"),
         (false, false) => refuse("at most one of secret_key & secret_key_file must be configured"),
@@ -90,7 +90,7 @@ impl OutscaleSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.region.is_empty() {
             return refuse("outscale SD configuration requires a region");
         }
@@ -121,7 +121,7 @@ impl OvhCloudSd {
         OvhCloudSd { endpoint: "ovh-eu".to_owned(), refresh_interval: REFRESH, ..OvhCloudSd::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         let required = [
             (self.endpoint.is_empty(), "endpoint"),
             (self.application_key.is_empty(), "application key"),
@@ -169,7 +169,7 @@ impl ScalewaySd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
             return refuse("role missing (one of: instance, baremetal)");
         }
@@ -264,7 +264,7 @@ impl StackitSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.endpoint.is_empty() && self.region.is_empty() {
             return refuse("stackit_sd: endpoint and region missing");
         }
@@ -301,7 +301,7 @@ impl TritonSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if !matches!(self.role.as_str(), "container" | "cn") {
             return refuse_at("role", "triton SD configuration requires role to be 'container' or 'cn'");
         }

@@ -7,7 +7,7 @@ use super::super::text::checked_string;
 use super::prints_like;
 use crate::go;
 use crate::url::Url;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 checked_string! {
     pub(crate) struct KubernetesRole as "kubernetes.Role", |role| match role {
@@ -58,7 +58,7 @@ impl KubernetesSd {
         KubernetesSd { http_client: RawHttpClient::defaults(), ..KubernetesSd::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
             return refuse("role missing (one of: pod, service, endpoints, endpointslice, node, ingress)");
         }
@@ -87,7 +87,7 @@ impl KubernetesSd {
         self.check_selectors()
     }
 
-    fn check_selectors(&self) -> Result<(), Refusal> {
+    fn check_selectors(&self) -> Result<(), RecordRejection> {
         let role = self.role.0.as_str();
         let allowed: &[&str] = match role {
             "pod" => &["pod", "node"],
@@ -103,7 +103,7 @@ impl KubernetesSd {
         for selector in &self.selectors {
             let of = selector.role.0.as_str();
             if seen.contains(&of) {
-                return Err(Refusal::placed(selector.at, format!("duplicated selector role: {of}")));
+                return Err(RecordRejection::placed(selector.at, format!("duplicated selector role: {of}")));
             }
             seen.push(of);
             if allowed.is_empty() {
@@ -112,11 +112,11 @@ impl KubernetesSd {
             }
             if !allowed.contains(&of) {
                 let text = format!("{role} role supports only {} selectors", allowed.join(", "));
-                return Err(Refusal::placed(selector.at, text));
+                return Err(RecordRejection::placed(selector.at, text));
             }
             selectors::check_field(&selector.field)
                 .and_then(|()| selectors::check_label(&selector.label))
-                .map_err(|text| Refusal::placed(selector.at, text))?;
+                .map_err(|text| RecordRejection::placed(selector.at, text))?;
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use super::super::http_client::{RawBasicAuth, RawHttpClient};
 use super::check_http_url;
 use crate::secret::Secret;
 use crate::url::Url;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 record! {
     pub(crate) struct ConsulSd as "consul.SDConfig" in "consul.plain" [reset = ConsulSd::defaults, check = ConsulSd::check] {
@@ -46,7 +46,7 @@ impl ConsulSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.trim().is_empty() {
             return refuse("consul SD configuration requires a server address");
         }
@@ -84,7 +84,7 @@ impl DnsSd {
         DnsSd { refresh_interval: DurationMs::secs(30), kind: "SRV".to_owned(), ..DnsSd::default() }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.names.is_empty() {
             return refuse("DNS-SD config must contain at least one SRV record name");
         }
@@ -116,7 +116,7 @@ impl EurekaSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.is_empty() {
             return refuse("eureka_sd: empty or null eureka server");
         }
@@ -144,7 +144,7 @@ macro_rules! zookeeper_sd {
                 $name { timeout: DurationMs::secs(10), ..$name::default() }
             }
 
-            fn check(&mut self) -> Result<(), Refusal> {
+            fn check(&mut self) -> Result<(), RecordRejection> {
                 if self.servers.is_empty() {
                     return refuse(concat!($called, " SD config must contain at least one Zookeeper server"));
                 }
@@ -187,7 +187,7 @@ impl PuppetDbSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         check_http_url(&self.url)?;
         if self.query.is_empty() {
             return refuse("query missing");
@@ -219,7 +219,7 @@ impl UyuniSd {
         }
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.is_empty() {
             return refuse("Uyuni SD configuration requires server host");
         }

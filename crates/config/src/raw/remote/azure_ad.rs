@@ -3,7 +3,7 @@
 use crate::cloud_login::{AZURE_TOKEN_FILE, AzureAd, AzureCloud, AzureIdentity};
 use crate::scrape_config::given;
 use crate::secret::Secret;
-use crate::yaml::{Refusal, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, refuse, refuse_at};
 
 record! {
     pub(crate) struct RawAzureAd as "azuread.AzureADConfig" in "azuread.plain" [reset = RawAzureAd::default, check = RawAzureAd::check] {
@@ -79,7 +79,7 @@ impl RawAzureAd {
         Some(AzureAd { identity: managed.or(workload).or(application).or(sdk)?, cloud, scope: given(&self.scope) })
     }
 
-    fn check(&mut self) -> Result<(), Refusal> {
+    fn check(&mut self) -> Result<(), RecordRejection> {
         if self.cloud.is_empty() {
             "AzurePublic".clone_into(&mut self.cloud);
         }
@@ -111,7 +111,7 @@ impl RawAzureAd {
         Ok(())
     }
 
-    fn check_method(&mut self) -> Result<(), Refusal> {
+    fn check_method(&mut self) -> Result<(), RecordRejection> {
         if let Some(method) = &self.managed_identity
             && !method.client_id.is_empty()
         {
@@ -142,13 +142,13 @@ impl RawAzureAd {
     }
 }
 
-fn required(value: &str, name: &str) -> Result<(), Refusal> {
+fn required(value: &str, name: &str) -> Result<(), RecordRejection> {
     if value.is_empty() { refuse(format!("must provide an Azure {name} in the Azure AD config")) } else { Ok(()) }
 }
 
 /// Validates a UUID in the formats of Google's `uuid.Parse`: plain, with the prefix `urn:uuid:`, between any two
 /// characters, or without `-`.
-fn uuid(text: &str, name: &str) -> Result<(), Refusal> {
+fn uuid(text: &str, name: &str) -> Result<(), RecordRejection> {
     let refused = || refuse(format!("the provided Azure {name} is invalid"));
     let hex = |s: &[u8]| s.iter().all(u8::is_ascii_hexdigit);
     let bytes = text.as_bytes();

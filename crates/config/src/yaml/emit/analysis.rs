@@ -34,7 +34,7 @@ pub(super) fn is_printable(c: char) -> bool {
 }
 
 /// The styles in which a text can be printed.
-pub(super) struct Analysis {
+pub(super) struct ScalarStyles {
     pub(super) multiline: bool,
     pub(super) flow_plain: bool,
     pub(super) block_plain: bool,
@@ -42,10 +42,10 @@ pub(super) struct Analysis {
     pub(super) literal: bool,
 }
 
-impl Analysis {
-    pub(super) fn of(text: &str) -> Analysis {
+impl ScalarStyles {
+    pub(super) fn of(text: &str) -> ScalarStyles {
         let (Some(first), Some(last)) = (text.chars().next(), text.chars().next_back()) else {
-            return Analysis {
+            return ScalarStyles {
                 multiline: false,
                 flow_plain: false,
                 block_plain: true,
@@ -64,7 +64,7 @@ impl Analysis {
         let multiline = text.contains(is_break);
         let ragged = is_space(first) || is_break(first) || is_space(last) || is_break(last);
         let plain = !ragged && !multiline && !special;
-        Analysis {
+        ScalarStyles {
             multiline,
             flow_plain: plain && !in_flow,
             block_plain: plain && !in_block,
