@@ -13,7 +13,7 @@ use proto::v1::AdmitVoterRequest;
 use raft::{Bootstrap, Node};
 use tokio::sync::watch;
 
-use crate::founders::{self, Verdict};
+use crate::founders::{self, FoundingDecision};
 use crate::problems::vote_taken;
 
 /// Pause between attempts.
@@ -27,7 +27,7 @@ const PROBLEM_DURATION: DurationMs = DurationMs::secs(15);
 
 /// Whether a ruler is a voter. `/-/ready` shows the text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum AdmissionState {
     Member,
     /// The ruler is not a voter yet, for this reason.
     Waiting(String),
@@ -48,7 +48,7 @@ pub(crate) struct VoterAdmission {
 
 impl VoterAdmission {
     /// Runs until it is aborted.
-    pub(crate) async fn run(self, publish: watch::Sender<Admission>) {
+    pub(crate) async fn run(self, publish: watch::Sender<AdmissionState>) {
         let admit = async {
             self.join(&publish).await;
             self.notice_removal(&publish).await;
@@ -59,14 +59,14 @@ impl VoterAdmission {
     /// Detects that this voter was removed. A removed voter gets no more entries, so it has to poll the others. An
     /// all-in-one node continues without a vote. Any voter reports a problem if another one with its name has replaced
     /// it.
-    async fn notice_removal(&self, publish: &watch::Sender<Admission>) {
+    async fn notice_removal(&self, publish: &watch::Sender<AdmissionState>) {
         let own = self.node.peer();
         let problem = vote_taken(&own);
         loop {
             tokio::time::sleep(SEARCH_INTERVAL).await;
             if self.node.map_age().is_some_and(|age| age <= SEARCH_INTERVAL) {
                 self.health.resolve(problem.name.clone(), &problem.subject);
-                publish.send_replace(Admission::Member);
+                publish.send_replace(AdmissionState::Member);
                 continue;
             }
             let raft = self.node.metrics();
@@ -79,7 +79,7 @@ impl VoterAdmission {
                 continue;
             };
             if self.founders_min.is_some() {
-                publish.send_replace(Admission::NoVote);
+                publish.send_replace(AdmissionState::NoVote);
             }
             // This ruler does not request the vote: two running processes with one name would take it from each other.
             if had_vote && newest.voters.iter().any(|voter| voter.name == own.name) {
@@ -99,19 +99,19 @@ impl VoterAdmission {
     }
 
     /// Tries until this ruler is a voter, and then until the group knows its current address.
-    async fn join(&self, publish: &watch::Sender<Admission>) {
+    async fn join(&self, publish: &watch::Sender<AdmissionState>) {
         loop {
             match self.attempt().await {
-                Ok(Admission::Member) => break,
+                Ok(AdmissionState::Member) => break,
                 Ok(other) => {
                     publish.send_replace(other);
                     tokio::time::sleep(SEARCH_INTERVAL).await;
                 }
                 Err(reason) => {
-                    let waiting = Admission::Waiting(reason);
+                    let waiting = AdmissionState::Waiting(reason);
                     let before = publish.send_replace(waiting.clone());
                     if before != waiting
-                        && let Admission::Waiting(reason) = waiting
+                        && let AdmissionState::Waiting(reason) = waiting
                     {
                         tracing::info!(reason, "not a voter of the control plane yet");
                     }
@@ -119,7 +119,7 @@ impl VoterAdmission {
             }
             tokio::time::sleep(PAUSE).await;
         }
-        publish.send_replace(Admission::Member);
+        publish.send_replace(AdmissionState::Member);
         while self.has_new_address() {
             if let Err(reason) = self.admit().await {
                 tracing::debug!(reason, "the group does not know the new address yet");
@@ -129,21 +129,21 @@ impl VoterAdmission {
     }
 
     /// `Err` has the reason for which the ruler has to wait.
-    async fn attempt(&self) -> Result<Admission, String> {
+    async fn attempt(&self) -> Result<AdmissionState, String> {
         if let Some(founders_min) = self.founders_min.filter(|_| !self.node.metrics().initialized) {
             let replies = founders::ask(&self.dialer, &self.cluster, &self.listed).await;
             match founders::judge(&self.node.peer(), &self.listed, founders_min, &replies)? {
-                Verdict::Found => {}
-                Verdict::AskForVote => return self.ask_for_vote().await,
-                Verdict::NotListed => return Ok(Admission::NoVote),
+                FoundingDecision::Found => {}
+                FoundingDecision::AskForVote => return self.ask_for_vote().await,
+                FoundingDecision::NotListed => return Ok(AdmissionState::NoVote),
             }
         }
         match self.node.try_bootstrap(&self.cluster, &self.dialer, &self.listed).await {
             Ok(Bootstrap::Initialized) => {
                 tracing::info!(voters = ?self.listed, "initialised the control plane");
-                Ok(Admission::Member)
+                Ok(AdmissionState::Member)
             }
-            Ok(Bootstrap::AlreadyMember) => Ok(Admission::Member),
+            Ok(Bootstrap::AlreadyMember) => Ok(AdmissionState::Member),
             Ok(Bootstrap::NeedsAdmission) => self.ask_for_vote().await,
             Ok(Bootstrap::WaitFor(id)) => Err(format!("waiting for ruler {id} to initialise the control plane")),
             Ok(Bootstrap::Unknown { address, reason, refused: false }) => {
@@ -162,7 +162,7 @@ impl VoterAdmission {
         }
     }
 
-    async fn ask_for_vote(&self) -> Result<Admission, String> {
+    async fn ask_for_vote(&self) -> Result<AdmissionState, String> {
         self.admit().await.and_then(|()| Err("admitted; waiting for the log".into()))
     }
 

@@ -16,7 +16,7 @@ use raft::Peer;
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum FoundingDecision {
     /// All listed nodes are empty, and agree.
     Found,
     /// The cluster exists, and this node is listed or has the name of a voter.
@@ -65,14 +65,14 @@ pub(crate) fn judge(
     listed: &[String],
     founders_min: usize,
     replies: &[Result<StatusReply, String>],
-) -> Result<Verdict, String> {
+) -> Result<FoundingDecision, String> {
     let this = format!("this node, {} at {},", own.name, own.address);
     let answered = || listed.iter().zip(replies).filter_map(|(address, reply)| Some((address, reply.as_ref().ok()?)));
     let is_own = |reply: &StatusReply| reply.voter.as_ref().is_some_and(|voter| voter.id == own.id.0);
     if answered().any(|(_, reply)| reply.initialized) {
         let has_name = answered().flat_map(|(_, reply)| &reply.voters).any(|voter| voter.name == own.name);
         let is_listed = listed.contains(&own.address) || answered().any(|(_, reply)| is_own(reply));
-        return Ok(if has_name || is_listed { Verdict::AskForVote } else { Verdict::NotListed });
+        return Ok(if has_name || is_listed { FoundingDecision::AskForVote } else { FoundingDecision::NotListed });
     }
     for (address, reply) in answered().filter(|(_, reply)| !is_own(reply)) {
         let name = reply.voter.as_ref().map_or("", |voter| &voter.name);
@@ -108,7 +108,7 @@ pub(crate) fn judge(
     if !answered().any(|(_, reply)| is_own(reply)) {
         return Err(format!("{this} waits until the nodes of --cluster.control-plane have founded the cluster"));
     }
-    Ok(Verdict::Found)
+    Ok(FoundingDecision::Found)
 }
 
 #[cfg(test)]
@@ -131,7 +131,7 @@ mod tests {
     }
 
     /// The node `own` has the list `abc`, in which `a` and `c` are empty and agree.
-    fn check(own: char, of_b: Result<StatusReply, &str>, expected: Result<Verdict, &str>) {
+    fn check(own: char, of_b: Result<StatusReply, &str>, expected: Result<FoundingDecision, &str>) {
         let replies = [Ok(empty('a', "abc")), of_b.map_err(str::to_owned), Ok(empty('c', "cba"))];
         match (judge(&peer(own), &list("abc"), 3, &replies), expected) {
             (Err(found), Err(expected)) => assert!(found.contains(expected), "{found}"),
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn nodes_found_a_cluster_only_if_all_answer_and_agree() {
         let namesake = Voter { name: "a".into(), ..peer('b').into() };
-        check('a', Ok(empty('b', "abc")), Ok(Verdict::Found));
+        check('a', Ok(empty('b', "abc")), Ok(FoundingDecision::Found));
         check(
             'a',
             Ok(empty('b', "ab")),
@@ -162,8 +162,8 @@ mod tests {
     #[test]
     fn only_listed_nodes_and_namesakes_of_voters_ask_a_running_cluster_for_a_vote() {
         let running = StatusReply { initialized: true, voters: vec![peer('e').into()], ..empty('b', "bef") };
-        check('a', Ok(running.clone()), Ok(Verdict::AskForVote));
-        check('e', Ok(running.clone()), Ok(Verdict::AskForVote));
-        check('d', Ok(running), Ok(Verdict::NotListed));
+        check('a', Ok(running.clone()), Ok(FoundingDecision::AskForVote));
+        check('e', Ok(running.clone()), Ok(FoundingDecision::AskForVote));
+        check('d', Ok(running), Ok(FoundingDecision::NotListed));
     }
 }

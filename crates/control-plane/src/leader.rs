@@ -24,8 +24,8 @@ use crate::last_ruler::loses_last_ruler;
 use crate::load::LoadReports;
 use crate::reachability::Reachability;
 use crate::replication::ReplicationReports;
-use crate::restoration::{EarlierMaps, NotRestored, Report};
-use crate::room::NoRoom;
+use crate::restoration::{EarlierMaps, NodeMapReport, NotRestored};
+use crate::room::GroupCapacityError;
 use crate::waiting_nodes::WaitingNodes;
 
 /// The leader checks the cluster at this interval, and when the map changes.
@@ -85,7 +85,7 @@ pub(crate) enum DecisionError {
     #[error(transparent)]
     NotRestored(#[from] NotRestored),
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    NoRoom(#[from] GroupCapacityError),
     /// The node's binary cannot read all enabled features.
     #[error(
         "this cluster uses {unread}, which the program of {node} does not read: run a newer version of Narthex there"
@@ -403,7 +403,9 @@ impl Leader {
         }
         // An all-in-one node with a map is also a voter, and restoring needs a feature that waits for all voters.
         state.programs.on_report(from, program);
-        state.earlier_maps.on_report(from, Report { address: address.clone(), held, is_ingester, at: self.now() });
+        state
+            .earlier_maps
+            .on_report(from, NodeMapReport { address: address.clone(), held, is_ingester, at: self.now() });
         Err(DecisionError::Retry("the rulers are restoring the cluster map".into()))
     }
 

@@ -13,7 +13,7 @@ use tracing::warn;
 
 use crate::leader::{DecisionError, Leader};
 use crate::replication::ReplicationReports;
-use crate::room::NoRoom;
+use crate::room::GroupCapacityError;
 
 /// How long a rebalance waits for backlogs of `remote_write`. A destination that is gone or too slow must not keep the
 /// cluster from growing.
@@ -29,7 +29,7 @@ enum MovesWait {
     #[error(transparent)]
     Homes(#[from] HomesBlocked),
     #[error("partitions do not move: {0}")]
-    Room(#[from] NoRoom),
+    Room(#[from] GroupCapacityError),
     #[error("partitions do not move to group {group}: {member} has not reported the newest cluster map")]
     OutdatedMap { group: GroupId, member: Replica },
     #[error(
@@ -76,7 +76,7 @@ impl Leader {
             }
             Ok(())
         })?;
-        if let Err(full @ NoRoom::Full { .. }) = room {
+        if let Err(full @ GroupCapacityError::Full { .. }) = room {
             return Err(full.into());
         }
         self.propose(ClusterCommand::DrainGroup { group, drains: how.is_some() }).await.map(drop)

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
 
-use crate::admission::{Admission, VoterAdmission};
+use crate::admission::{AdmissionState, VoterAdmission};
 use crate::control::Control;
 use crate::leader::{ClusterSettings, Leader};
 use crate::redirects::Redirects;
@@ -148,7 +148,7 @@ impl ControlPlaneNode {
         let restoring = restoration::run(leader.clone(), dialer.clone(), config.cluster.clone());
         restoration::report_awaited(&leader, &process.health);
         crate::waiting_nodes::report(&leader, &process.health);
-        let (publish, admitted) = watch::channel(Admission::Waiting("starting".into()));
+        let (publish, admitted) = watch::channel(AdmissionState::Waiting("starting".into()));
         let founders_min = config.has_all_roles.then_some(usize::from(config.replication_factor));
         let admission = VoterAdmission {
             cluster: config.cluster,

@@ -49,7 +49,7 @@ pub(crate) enum Restoration {
 #[derive(Default)]
 pub(crate) struct EarlierMaps {
     /// The last report of each node, for at most as many nodes as a cluster can have.
-    reports: BTreeMap<Replica, Report>,
+    reports: BTreeMap<Replica, NodeMapReport>,
     /// When the most recently arrived ingester sent its first report.
     last_arrival: Duration,
     /// The newest map that was read, and its node.
@@ -58,7 +58,7 @@ pub(crate) struct EarlierMaps {
 }
 
 /// What a node has reported about its map.
-pub(crate) struct Report {
+pub(crate) struct NodeMapReport {
     pub(crate) address: Address,
     pub(crate) held: v1::HeldMap,
     pub(crate) is_ingester: bool,
@@ -66,7 +66,7 @@ pub(crate) struct Report {
 }
 
 impl EarlierMaps {
-    pub(crate) fn on_report(&mut self, from: &Replica, report: Report) {
+    pub(crate) fn on_report(&mut self, from: &Replica, report: NodeMapReport) {
         let is_new = !self.reports.contains_key(from);
         if is_new && self.reports.len() >= ClusterMap::NODES_MAX {
             return;
@@ -262,7 +262,7 @@ mod tests {
     fn report(maps: &mut EarlierMaps, name: &str, map: &ClusterMap, second: u64) {
         let held = v1::HeldMap { cluster_id: map.cluster().unwrap().to_string(), version: map.version().0 };
         let at = Duration::from_secs(second);
-        maps.on_report(&replica(name), Report { address: address(), held, is_ingester: name != "q", at });
+        maps.on_report(&replica(name), NodeMapReport { address: address(), held, is_ingester: name != "q", at });
     }
 
     fn check(maps: &mut EarlierMaps, second: u64, awaited: &str, is_due: bool) {

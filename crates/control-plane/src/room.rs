@@ -13,7 +13,7 @@ pub(crate) const SHARE_MAX: f64 = 0.8;
 const MIB: f64 = 1024.0 * 1024.0;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum NoRoom {
+pub(crate) enum GroupCapacityError {
     #[error(
         "the series of group {group} would take {:.0} of {:.0} MiB ({:.0} %), and above {:.0} % some may be refused. Give its \
          ingesters more memory, add a group, or drain with --force",
@@ -26,7 +26,7 @@ pub(crate) enum NoRoom {
 
 impl ReplicationReports {
     /// Checks all moves that are still to come, if `drained` is drained too.
-    pub(crate) fn check_room(&self, map: &ClusterMap, drained: Option<GroupId>) -> Result<(), NoRoom> {
+    pub(crate) fn check_room(&self, map: &ClusterMap, drained: Option<GroupId>) -> Result<(), GroupCapacityError> {
         let gains = planned_gains(map, drained);
         let gain = |group: GroupId| gains.get(&group).copied().unwrap_or(0);
         let drains = map.drains().map(|(group, _)| group).chain(drained);
@@ -38,7 +38,7 @@ impl ReplicationReports {
             }
             let mut involved = map.groups().iter().filter(|group| gain(group.id()) != 0);
             if let Some(group) = involved.find(|group| self.series_in(group).next().is_none()) {
-                return Err(NoRoom::Unknown(group.id()));
+                return Err(GroupCapacityError::Unknown(group.id()));
             }
         }
         // A move that relieves an even fuller group does no harm.
@@ -62,7 +62,7 @@ impl ReplicationReports {
                 let bytes = bytes + member.home_bytes as f64 + arriving_homes;
                 let bytes_max = member.bytes_max as f64;
                 if bytes > share_max * bytes_max {
-                    return Err(NoRoom::Full { group: group.id(), bytes, bytes_max });
+                    return Err(GroupCapacityError::Full { group: group.id(), bytes, bytes_max });
                 }
             }
         }

@@ -9,7 +9,7 @@ use raft::Node;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::admission::Admission;
+use crate::admission::AdmissionState;
 use crate::metrics::has_leader;
 use crate::redirects::Redirects;
 
@@ -20,7 +20,7 @@ const CONTACT_AGE_MAX: Duration = Duration::from_secs(3);
 pub struct VoterStatus {
     pub(crate) node: Arc<Node>,
     pub(crate) own: NodeId,
-    pub(crate) admission: watch::Receiver<Admission>,
+    pub(crate) admission: watch::Receiver<AdmissionState>,
     pub(crate) redirects: Arc<Redirects>,
     pub(crate) lease: Duration,
     pub(crate) evaluates_rules: bool,
@@ -39,7 +39,7 @@ impl VoterStatus {
     }
 
     pub(crate) fn works_without_vote(&self) -> bool {
-        *self.admission.borrow() == Admission::NoVote
+        *self.admission.borrow() == AdmissionState::NoVote
     }
 
     /// The number of nodes that look for the leader at this ruler. The ruler reports it with its heartbeats.
@@ -51,9 +51,9 @@ impl VoterStatus {
     /// Why this voter does not take part in decisions. Empty if it does, or need not.
     pub fn not_ready_reasons(&self) -> Vec<String> {
         match &*self.admission.borrow() {
-            Admission::Waiting(reason) => return vec![reason.clone()],
-            Admission::NoVote => return Vec::new(),
-            Admission::Member => {}
+            AdmissionState::Waiting(reason) => return vec![reason.clone()],
+            AdmissionState::NoVote => return Vec::new(),
+            AdmissionState::Member => {}
         }
         let raft = self.node.metrics();
         let mut found = Vec::new();
