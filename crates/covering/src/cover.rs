@@ -8,7 +8,7 @@ use cluster::{NodeId, Ring};
 use model::{DurationMs, TimestampMs};
 use tracing::warn;
 
-use crate::transport::{Confirmation, IN_FLIGHT, JobDigests};
+use crate::transport::{IN_FLIGHT, JobDigests, ScraperConfirmation};
 
 /// Scrapers cover a peer's targets within this time after its last confirmation.
 pub(crate) const COVERED_WITHIN: DurationMs = DurationMs::secs(3);
@@ -17,14 +17,14 @@ pub(crate) const COVERED_WITHIN: DurationMs = DurationMs::secs(3);
 #[derive(Debug)]
 pub(crate) struct Silence {
     pub(crate) peer: NodeId,
-    pub(crate) last: Confirmation,
+    pub(crate) last: ScraperConfirmation,
     /// Whether the scraper has started the loops for the peer's targets.
     is_applied: AtomicBool,
     has_missed_scrape: AtomicBool,
 }
 
 impl Silence {
-    pub(crate) fn new(peer: NodeId, last: Confirmation) -> Arc<Silence> {
+    pub(crate) fn new(peer: NodeId, last: ScraperConfirmation) -> Arc<Silence> {
         Arc::new(Silence { peer, last, is_applied: false.into(), has_missed_scrape: false.into() })
     }
 

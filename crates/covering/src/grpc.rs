@@ -17,7 +17,7 @@ use tonic::{Code, Request, Response, Status};
 use tracing::debug;
 
 use crate::node::Covering;
-use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
 use crate::unwritten::UnwrittenCounts;
 
 /// Timeout for the start of a response. A later report would be outdated.
@@ -26,14 +26,14 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
 /// Opens a connection for each call. Calls are rare or long, and must not queue behind other traffic.
-pub struct GrpcTransport {
+pub struct GrpcCoveringTransport {
     /// `--cluster.name`.
     pub cluster: String,
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub dialer: Dialer,
 }
 
-impl GrpcTransport {
+impl GrpcCoveringTransport {
     fn connect(&self, id: &NodeId) -> Option<(CoveringClient<Channel>, CoveringRequest)> {
         let address = self.map.borrow().node(id)?.address.clone();
         let channel = self.dialer.dial(address.as_str(), CALL_TIMEOUT).ok()?;
@@ -42,7 +42,7 @@ impl GrpcTransport {
     }
 }
 
-impl Transport for GrpcTransport {
+impl CoveringTransport for GrpcCoveringTransport {
     fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse> {
         let Some((mut client, recipient)) = self.connect(peer) else { return stream::empty().boxed() };
         let open = async move {
@@ -62,7 +62,12 @@ impl Transport for GrpcTransport {
         open.flatten_stream().boxed()
     }
 
-    fn report_silence(&self, recipient: &NodeId, silent: &NodeId, last: &Confirmation) -> BoxFuture<'static, ()> {
+    fn report_silence(
+        &self,
+        recipient: &NodeId,
+        silent: &NodeId,
+        last: &ScraperConfirmation,
+    ) -> BoxFuture<'static, ()> {
         let connected = self.connect(recipient);
         let silent_node = silent.to_string();
         let last_confirmation = Some(encode(last, &mut None));
@@ -153,19 +158,19 @@ impl covering_server::Covering for CoveringService {
 }
 
 /// Encodes a confirmation. Omits the jobs if they equal `sent_jobs`, and updates `sent_jobs`.
-fn encode(confirmation: &Confirmation, sent_jobs: &mut Option<JobDigests>) -> ScrapeConfirmation {
-    let Confirmation { process, at, jobs } = confirmation;
+fn encode(confirmation: &ScraperConfirmation, sent_jobs: &mut Option<JobDigests>) -> ScrapeConfirmation {
+    let ScraperConfirmation { process, at, jobs } = confirmation;
     let are_new = sent_jobs.replace(jobs.clone()).as_ref() != Some(jobs);
     let jobs = are_new.then(|| v1::JobDigests { digests: jobs.iter().copied().collect() });
     ScrapeConfirmation { process: *process, time_ms: at.0, jobs }
 }
 
 /// Decodes a confirmation. `jobs` holds the jobs of the previous message, and is updated.
-fn decode(message: ScrapeConfirmation, jobs: &mut JobDigests) -> Confirmation {
+fn decode(message: ScrapeConfirmation, jobs: &mut JobDigests) -> ScraperConfirmation {
     if let Some(new) = message.jobs {
         *jobs = Arc::new(new.digests.into_iter().collect());
     }
-    Confirmation { process: message.process, at: decode_time(message.time_ms), jobs: jobs.clone() }
+    ScraperConfirmation { process: message.process, at: decode_time(message.time_ms), jobs: jobs.clone() }
 }
 
 /// Clamps a received time, so that sums and differences of times cannot overflow.
@@ -180,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_stream_repeats_the_jobs_only_when_they_change() {
-        let without_jobs = Confirmation { jobs: JobDigests::default(), ..confirmation(1, 1000) };
+        let without_jobs = ScraperConfirmation { jobs: JobDigests::default(), ..confirmation(1, 1000) };
         let mut sent = None;
         let mut received = JobDigests::default();
         for (one, has_jobs) in [(confirmation(1, 0), true), (confirmation(1, 500), false), (without_jobs, true)] {

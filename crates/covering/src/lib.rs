@@ -21,8 +21,8 @@ mod verdict;
 mod watchers;
 
 pub use cover::{CatchUp, Cover, CoveredTarget};
-pub use grpc::{CoveringService, GrpcTransport};
+pub use grpc::{CoveringService, GrpcCoveringTransport};
 pub use node::{Covering, CoveringInputs};
-pub use transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+pub use transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
 pub use unwritten::{UnwrittenCounts, UnwrittenScrape, UnwrittenScrapes};
 pub use verdict::covered_since;

@@ -17,7 +17,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::cover::{COVERED_WITHIN, Cover, Silence};
 use crate::peers::{LISTED_AFTER_RETURN, Peers, SILENT_AFTER};
-use crate::transport::{Confirmation, CoveredPeers, JobDigests, Transport, WatchResponse};
+use crate::transport::{CoveredPeers, CoveringTransport, JobDigests, ScraperConfirmation, WatchResponse};
 use crate::unwritten::UnwrittenScrapes;
 use crate::verdict::covered_since;
 
@@ -35,7 +35,7 @@ pub struct CoveringInputs {
     /// Random for each start of the process.
     pub process: u64,
     pub map: Arc<dyn MapSource>,
-    pub transport: Arc<dyn Transport>,
+    pub transport: Arc<dyn CoveringTransport>,
     /// The clock that schedules scrapes.
     pub clock: Clock,
 }
@@ -61,7 +61,7 @@ struct Shared {
     /// Wakes `run` after a report.
     reported: Notify,
     jobs: Mutex<JobDigests>,
-    confirmation: watch::Sender<Option<Confirmation>>,
+    confirmation: watch::Sender<Option<ScraperConfirmation>>,
     cover: watch::Sender<Cover>,
     stopped: watch::Sender<bool>,
     pauses: Mutex<Pauses>,
@@ -153,7 +153,7 @@ impl Covering {
     }
 
     /// Serves [`Transport::watch`].
-    pub fn confirmations(&self) -> BoxStream<'static, Confirmation> {
+    pub fn confirmations(&self) -> BoxStream<'static, ScraperConfirmation> {
         let mut confirmations = self.0.confirmation.subscribe();
         confirmations.mark_changed();
         let all = stream::unfold(confirmations, async |mut confirmations| {
@@ -165,7 +165,7 @@ impl Covering {
     }
 
     /// Serves [`Transport::report_silence`].
-    pub fn on_report(&self, silent: &NodeId, last: Confirmation) {
+    pub fn on_report(&self, silent: &NodeId, last: ScraperConfirmation) {
         self.0.peers.lock().on_report(silent, last, Instant::now());
         self.0.reported.notify_one();
     }
@@ -247,7 +247,7 @@ impl Covering {
         let CoveringInputs { process, clock, .. } = &self.0.inputs;
         let is_live = self.0.peers.lock().is_live();
         let jobs = is_live.then(|| self.0.jobs.lock().clone());
-        self.0.confirmation.send_replace(jobs.map(|jobs| Confirmation { process: *process, at: clock(), jobs }));
+        self.0.confirmation.send_replace(jobs.map(|jobs| ScraperConfirmation { process: *process, at: clock(), jobs }));
     }
 
     fn stopped(&self) -> impl Future<Output = ()> + use<> {
@@ -257,7 +257,7 @@ impl Covering {
 }
 
 /// Opens the stream of a peer's confirmations again whenever it fails.
-fn watch_forever(transport: Arc<dyn Transport>, peer: NodeId) -> BoxStream<'static, WatchResponse> {
+fn watch_forever(transport: Arc<dyn CoveringTransport>, peer: NodeId) -> BoxStream<'static, WatchResponse> {
     let responses =
         stream::unfold((transport.watch(&peer), CONFIRMATION_INTERVAL), move |(mut responses, mut pause)| {
             let transport = transport.clone();

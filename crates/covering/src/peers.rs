@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::cover::{Cover, Silence};
-use crate::transport::{Confirmation, CoveredPeers, WatchResponse};
+use crate::transport::{CoveredPeers, ScraperConfirmation, WatchResponse};
 use crate::watchers::watched_by;
 
 /// A peer is silent if it has not confirmed for this long.
@@ -52,7 +52,7 @@ enum PeerState {
     /// The peer has not confirmed yet, or runs a version without covering.
     Unknown,
     Confirming {
-        last: Confirmation,
+        last: ScraperConfirmation,
         deadline: Instant,
     },
     Silent(SilentPeer),
@@ -126,7 +126,7 @@ impl Peers {
     }
 
     /// Takes the report of another watcher.
-    pub(crate) fn on_report(&mut self, id: &NodeId, last: Confirmation, now: Instant) {
+    pub(crate) fn on_report(&mut self, id: &NodeId, last: ScraperConfirmation, now: Instant) {
         let is_older = |silence: &Silence| silence.last.at < last.at;
         let is_news = match self.followed.get(id).map(|peer| &peer.state) {
             None | Some(PeerState::Unknown) => self.ended.get(id).is_none_or(|ended| is_older(&ended.silence)),
@@ -225,7 +225,7 @@ impl Peers {
         }
     }
 
-    fn begin_silence(&mut self, id: &NodeId, last: Confirmation, now: Instant) -> Arc<Silence> {
+    fn begin_silence(&mut self, id: &NodeId, last: ScraperConfirmation, now: Instant) -> Arc<Silence> {
         warn!(peer = %id, "a scraper is silent or has restarted; covering its targets");
         let silence = Silence::new(id.clone(), last);
         let new = Peer { state: PeerState::Unknown, followed_until: now };

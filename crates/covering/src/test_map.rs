@@ -7,7 +7,7 @@ use cluster::{
 };
 use model::TimestampMs;
 
-use crate::Confirmation;
+use crate::ScraperConfirmation;
 
 /// The digest of the only job.
 pub(crate) const JOB: u64 = 7;
@@ -16,8 +16,8 @@ pub(crate) fn node(name: &str) -> NodeId {
     NodeId::new(name).unwrap()
 }
 
-pub(crate) fn confirmation(process: u64, at_ms: i64) -> Confirmation {
-    Confirmation { process, at: TimestampMs(at_ms), jobs: Arc::new([JOB].into()) }
+pub(crate) fn confirmation(process: u64, at_ms: i64) -> ScraperConfirmation {
+    ScraperConfirmation { process, at: TimestampMs(at_ms), jobs: Arc::new([JOB].into()) }
 }
 
 pub(crate) struct TestMap(ReplicatedState);

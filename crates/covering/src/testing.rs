@@ -13,7 +13,9 @@ use model::Clock;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-use crate::{Confirmation, CoveredPeers, Covering, CoveringInputs, Transport, UnwrittenCounts, WatchResponse};
+use crate::{
+    CoveredPeers, Covering, CoveringInputs, CoveringTransport, ScraperConfirmation, UnwrittenCounts, WatchResponse,
+};
 
 /// Clones share the nodes.
 #[derive(Clone, Default)]
@@ -48,7 +50,7 @@ impl Network {
     }
 
     /// The transport of a node.
-    pub fn of(&self, caller: &NodeId) -> Arc<dyn Transport> {
+    pub fn of(&self, caller: &NodeId) -> Arc<dyn CoveringTransport> {
         Arc::new(Caller { network: self.clone(), id: caller.clone() })
     }
 }
@@ -68,7 +70,7 @@ impl Caller {
     }
 }
 
-impl Transport for Caller {
+impl CoveringTransport for Caller {
     fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse> {
         let opened = stream::once(self.clone().reach(peer.clone()));
         let confirmations = opened.flat_map(stream::iter).flat_map(|covering| covering.confirmations());
@@ -77,7 +79,12 @@ impl Transport for Caller {
         confirmations.then(move |one| caller.clone().reach(peer.clone()).map(|_| WatchResponse::Confirmed(one))).boxed()
     }
 
-    fn report_silence(&self, recipient: &NodeId, silent: &NodeId, last: &Confirmation) -> BoxFuture<'static, ()> {
+    fn report_silence(
+        &self,
+        recipient: &NodeId,
+        silent: &NodeId,
+        last: &ScraperConfirmation,
+    ) -> BoxFuture<'static, ()> {
         let reached = tokio::time::timeout(crate::grpc::CALL_TIMEOUT, self.clone().reach(recipient.clone()));
         let silent = silent.clone();
         let last = last.clone();

@@ -21,7 +21,7 @@ pub type CoveredPeers = BTreeMap<NodeId, TimestampMs>;
 
 /// A scraper's statement that it scrapes its share of the targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Confirmation {
+pub struct ScraperConfirmation {
     /// Random for each start, so that watchers notice a quick restart.
     pub process: u64,
     /// The time of the confirmation, by the clock that schedules the sender's scrapes.
@@ -31,18 +31,19 @@ pub struct Confirmation {
 
 #[derive(Clone, Debug)]
 pub enum WatchResponse {
-    Confirmed(Confirmation),
+    Confirmed(ScraperConfirmation),
     /// The peer runs a version without covering. It is alive, but its jobs are unknown.
     Unsupported,
 }
 
 /// Calls other scrapers.
-pub trait Transport: Send + Sync + 'static {
+pub trait CoveringTransport: Send + Sync + 'static {
     /// Streams the confirmations of `peer`. The stream ends when the connection fails.
     fn watch(&self, peer: &NodeId) -> BoxStream<'static, WatchResponse>;
 
     /// Ignores failures, because a recipient that misses the report does not count as having covered.
-    fn report_silence(&self, recipient: &NodeId, silent: &NodeId, last: &Confirmation) -> BoxFuture<'static, ()>;
+    fn report_silence(&self, recipient: &NodeId, silent: &NodeId, last: &ScraperConfirmation)
+    -> BoxFuture<'static, ()>;
 
     /// Returns nothing if the call fails.
     fn list_covered(&self, scraper: &NodeId) -> BoxFuture<'static, CoveredPeers>;

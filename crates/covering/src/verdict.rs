@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::TimestampMs;
 
-use crate::transport::{CoveredPeers, IN_FLIGHT, Transport};
+use crate::transport::{CoveredPeers, CoveringTransport, IN_FLIGHT};
 
 /// Timeout for the scrapers' responses. Rulers take over no rule group while they wait.
 const TIMEOUT: Duration = Duration::from_secs(1);
@@ -16,7 +16,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// The time from which the other scrapers have scraped each tick of the `failed` ones. `None` if they have not, or do
 /// not respond in time.
 pub async fn covered_since(
-    transport: &dyn Transport,
+    transport: &dyn CoveringTransport,
     map: &ClusterMap,
     failed: &BTreeSet<NodeId>,
 ) -> Option<TimestampMs> {
@@ -51,17 +51,17 @@ mod tests {
 
     use super::*;
     use crate::test_map::{TestMap, node};
-    use crate::transport::{Confirmation, WatchResponse};
+    use crate::transport::{ScraperConfirmation, WatchResponse};
 
     /// Each scraper with the peers that it has covered. Other scrapers hang.
     struct Lists(&'static [(&'static str, &'static str)]);
 
-    impl Transport for Lists {
+    impl CoveringTransport for Lists {
         fn watch(&self, _: &NodeId) -> BoxStream<'static, WatchResponse> {
             unreachable!("a verdict only lists")
         }
 
-        fn report_silence(&self, _: &NodeId, _: &NodeId, _: &Confirmation) -> BoxFuture<'static, ()> {
+        fn report_silence(&self, _: &NodeId, _: &NodeId, _: &ScraperConfirmation) -> BoxFuture<'static, ()> {
             unreachable!("a verdict only lists")
         }
 

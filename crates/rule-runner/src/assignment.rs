@@ -66,7 +66,7 @@ pub struct ClusterRuler {
     pub rule_groups: watch::Receiver<Arc<RuleGroups>>,
     pub control_plane: Arc<dyn ControlPlane>,
     /// Finds out whether the failure of a scraper was covered, and which scrapes are buffered.
-    pub scrapers: Arc<dyn covering::Transport>,
+    pub scrapers: Arc<dyn covering::CoveringTransport>,
     pub propose: Propose,
     pub clock: ClusterClock,
 }

@@ -31,7 +31,12 @@ pub(crate) struct Outages {
 
 impl Outages {
     /// Records an outage if scrapers have failed since the last [`Outages::observe`], unless the others have covered them.
-    pub(crate) async fn observe_failures(&self, map: &ClusterMap, scrapers: &dyn covering::Transport, runner: &Runner) {
+    pub(crate) async fn observe_failures(
+        &self,
+        map: &ClusterMap,
+        scrapers: &dyn covering::CoveringTransport,
+        runner: &Runner,
+    ) {
         let failed = BTreeSet::from_iter(failed_scrapers(map).filter(|id| self.scrapers.contains(*id)).cloned());
         if failed.is_empty() {
             return;

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, NodeId, live_scrapers};
-use covering::{Transport, UnwrittenCounts};
+use covering::{CoveringTransport, UnwrittenCounts};
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
 use model::TenantId;
@@ -69,7 +69,7 @@ impl ScrapeBuffers {
     }
 
     /// Polls the buffers of the scrapers. Never ends.
-    pub(crate) async fn poll(&self, map: &watch::Receiver<Arc<ClusterMap>>, scrapers: &dyn Transport) {
+    pub(crate) async fn poll(&self, map: &watch::Receiver<Arc<ClusterMap>>, scrapers: &dyn CoveringTransport) {
         let mut by_scraper = BTreeMap::<NodeId, UnwrittenCounts>::new();
         loop {
             let live = Vec::from_iter(live_scrapers(&map.borrow()).cloned());

@@ -67,7 +67,7 @@ impl Ruler {
         reach: Reach,
         clock: ClusterClock,
         summaries: Summaries,
-        scrapers: Arc<dyn covering::Transport>,
+        scrapers: Arc<dyn covering::CoveringTransport>,
     ) -> AlertState<'static> {
         let node = self.control_plane.node();
         AlertState::Cluster(ClusterRuler {

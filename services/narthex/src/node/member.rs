@@ -79,9 +79,9 @@ impl Member {
         self.ruler.as_ref().expect("the node is a ruler")
     }
 
-    pub(crate) fn covering_transport(&self) -> Arc<dyn covering::Transport> {
+    pub(crate) fn covering_transport(&self) -> Arc<dyn covering::CoveringTransport> {
         let dialer = self.dialer.on(self.membership.clone());
-        Arc::new(covering::GrpcTransport { cluster: self.own.cluster.clone(), map: self.held.map(), dialer })
+        Arc::new(covering::GrpcCoveringTransport { cluster: self.own.cluster.clone(), map: self.held.map(), dialer })
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use covering::testing::Network;
-use covering::{Confirmation, Cover, Covering};
+use covering::{Cover, Covering, ScraperConfirmation};
 use futures::StreamExt;
 use limits::{Memory, MemoryPlan};
 use model::{DurationMs, TenantId};
@@ -29,7 +29,7 @@ struct Pair {
     map: watch::Sender<Arc<cluster::ClusterMap>>,
     _server: TestServer,
     /// As a peer with the same configuration would send it.
-    confirmation: Confirmation,
+    confirmation: ScraperConfirmation,
 }
 
 impl Pair {
@@ -60,7 +60,7 @@ impl Pair {
     /// Reports the peer as silent for so long.
     fn report(&self, silence: DurationMs) {
         self.covering
-            .on_report(&node("peer"), Confirmation { at: clock::now() - silence, ..self.confirmation.clone() });
+            .on_report(&node("peer"), ScraperConfirmation { at: clock::now() - silence, ..self.confirmation.clone() });
     }
 
     fn covered_targets(&self) -> Vec<ActiveTarget> {
