@@ -25,8 +25,8 @@ pub(crate) const SCRAPE_INTERVAL: Duration = Duration::from_secs(8);
 const JOBS: &str = "[{job_name: narthex, file_sd_configs: [{files: [targets/nodes.json], refresh_interval: 5s}]}]";
 const RULES: &str = "groups: [{name: demo, rules: [{alert: TargetDown, expr: up == 0, for: 4s}]}]\n";
 
-pub(crate) struct Nodes {
-    pub(crate) all: Vec<Node>,
+pub(crate) struct DemoNodes {
+    pub(crate) all: Vec<DemoNode>,
     pub(crate) sandbox: Sandbox,
     program: PathBuf,
     first_address: SocketAddr,
@@ -35,7 +35,7 @@ pub(crate) struct Nodes {
     added: usize,
 }
 
-pub(crate) struct Node {
+pub(crate) struct DemoNode {
     pub(crate) name: String,
     pub(crate) http: SocketAddr,
     grpc: SocketAddr,
@@ -43,8 +43,8 @@ pub(crate) struct Node {
     is_paused: bool,
 }
 
-impl Nodes {
-    pub(crate) fn start_cluster(program: PathBuf, first_address: SocketAddr) -> Result<Nodes, Error> {
+impl DemoNodes {
+    pub(crate) fn start_cluster(program: PathBuf, first_address: SocketAddr) -> Result<DemoNodes, Error> {
         let sandbox = Sandbox::new().map_err(failed("create a temporary folder and start /bin/sh"))?;
         for folder in ["bucket", "targets"] {
             fs::create_dir(sandbox.path(folder)).map_err(failed("create a folder"))?;
@@ -56,7 +56,7 @@ impl Nodes {
         for (name, text) in [("prometheus.yml", config.as_str()), ("rules.yml", RULES), ("bucket.yml", &bucket)] {
             fs::write(sandbox.path(name), text).map_err(failed("write the configuration"))?;
         }
-        let mut nodes = Nodes { all: Vec::new(), sandbox, program, first_address, voters: Vec::new(), added: 0 };
+        let mut nodes = DemoNodes { all: Vec::new(), sandbox, program, first_address, voters: Vec::new(), added: 0 };
         for _ in 0..FIRST_NODES {
             nodes.add()?;
         }
@@ -79,7 +79,7 @@ impl Nodes {
         let http = self.free_address(0)?;
         let grpc = self.free_address(PORTS)?;
         self.added += 1;
-        self.all.push(Node { name: format!("node-{}", self.added), http, grpc, child: None, is_paused: false });
+        self.all.push(DemoNode { name: format!("node-{}", self.added), http, grpc, child: None, is_paused: false });
         self.write_targets(None)?;
         Ok(self.all.len() - 1)
     }
@@ -162,7 +162,7 @@ impl Nodes {
     }
 
     pub(crate) fn write_targets(&self, except: Option<&str>) -> Result<(), Error> {
-        let group = |node: &Node| json!({"targets": [node.http.to_string()], "labels": {"instance": node.name}});
+        let group = |node: &DemoNode| json!({"targets": [node.http.to_string()], "labels": {"instance": node.name}});
         let unfinished = self.sandbox.path("targets.unfinished");
         fs::write(
             &unfinished,
@@ -173,7 +173,7 @@ impl Nodes {
     }
 }
 
-impl Node {
+impl DemoNode {
     pub(crate) fn is_running(&self) -> bool {
         self.child.is_some() && !self.is_paused
     }
@@ -206,7 +206,7 @@ impl Node {
     }
 }
 
-impl Drop for Node {
+impl Drop for DemoNode {
     fn drop(&mut self) {
         self.kill();
     }

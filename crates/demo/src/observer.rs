@@ -6,7 +6,7 @@ use std::time::Duration;
 use httpclient::{Client, HeaderMap};
 use serde_json::Value;
 
-use crate::nodes::{GROUP_SIZE, Node, SCRAPE_INTERVAL};
+use crate::nodes::{DemoNode, GROUP_SIZE, SCRAPE_INTERVAL};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 const PAGE_BYTES_MAX: usize = 1 << 20;
@@ -44,7 +44,7 @@ impl Observer {
     }
 
     /// Returns a line for each change since the last call.
-    pub(crate) async fn observe(&mut self, nodes: &[Node]) -> Vec<String> {
+    pub(crate) async fn observe(&mut self, nodes: &[DemoNode]) -> Vec<String> {
         let mut repaired = 0;
         let mut rules = None;
         let mut statuses = Vec::new();
@@ -69,7 +69,7 @@ impl Observer {
         let mut changes = self.keep_changed(statements);
 
         self.is_repaired = group_count >= 2 && repaired >= group_count * GROUP_SIZE;
-        self.was_disturbed |= !changes.is_empty() || !self.is_repaired && !nodes.iter().all(Node::is_running);
+        self.was_disturbed |= !changes.is_empty() || !self.is_repaired && !nodes.iter().all(DemoNode::is_running);
         if self.is_repaired && std::mem::take(&mut self.was_disturbed) {
             changes.push("repaired".to_owned());
         }
@@ -88,7 +88,7 @@ impl Observer {
     }
 
     /// Counts the stored and the lost scrapes of the last `duration`.
-    pub(crate) async fn scrapes(&self, nodes: &[Node], duration: Duration) -> String {
+    pub(crate) async fn scrapes(&self, nodes: &[DemoNode], duration: Duration) -> String {
         let path = format!("query?query=up%5B{}s%5D", duration.min(COUNTED_TIME_MAX).as_secs().max(1));
         for node in nodes.iter().filter(|node| node.is_running()) {
             if let Some(data) = self.get_api(node, &path).await {
@@ -168,12 +168,12 @@ impl Observer {
         statements.into_iter().map(|(_, line)| line).collect()
     }
 
-    async fn get_api(&self, node: &Node, path: &str) -> Option<Value> {
+    async fn get_api(&self, node: &DemoNode, path: &str) -> Option<Value> {
         let answer: Value = serde_json::from_str(&self.get(node, &format!("/api/v1/{path}")).await?).ok()?;
         answer.get("data").filter(|_| answer["warnings"].is_null()).cloned()
     }
 
-    async fn get(&self, node: &Node, path: &str) -> Option<String> {
+    async fn get(&self, node: &DemoNode, path: &str) -> Option<String> {
         let exchange = async {
             let response = self.client.get(&format!("http://{}{path}", node.http), &HeaderMap::new()).await.ok()?;
             String::from_utf8(response.read(PAGE_BYTES_MAX, 0).await.ok()?).ok()

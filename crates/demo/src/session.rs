@@ -6,7 +6,7 @@ use canary::{Canary, CanaryVerdict, ServerUrls};
 use rand::seq::SliceRandom;
 use tokio::time::{sleep, timeout};
 
-use crate::nodes::{Node, Nodes};
+use crate::nodes::{DemoNode, DemoNodes};
 use crate::observer::Observer;
 use crate::screen::Screen;
 use crate::{Error, Options, failed};
@@ -30,7 +30,7 @@ const HELP: &str = "  kill N    ends node N with SIGKILL
   quit      prints the verdict and deletes everything";
 
 struct Session<'a> {
-    nodes: Nodes,
+    nodes: DemoNodes,
     observer: Observer,
     screen: &'a Screen,
     canary: &'a Canary,
@@ -41,7 +41,7 @@ struct Session<'a> {
 pub async fn run(options: Options, stop: impl Future) -> Result<CanaryVerdict, Error> {
     let mut stop = std::pin::pin!(stop);
     let screen = Screen::new();
-    let mut nodes = Nodes::start_cluster(options.program, options.address)?;
+    let mut nodes = DemoNodes::start_cluster(options.program, options.address)?;
     screen.event(&format!("starting {} nodes in {}", nodes.all.len(), nodes.sandbox.path("").display()));
     let mut observer = Observer::new(options.client);
     tokio::select! {
@@ -214,7 +214,7 @@ impl Session<'_> {
 
     /// Gives the canary all nodes, including broken ones, so that it has to fail over as any client does.
     fn update_servers(&self) {
-        let server = |node: &Node| ServerUrls {
+        let server = |node: &DemoNode| ServerUrls {
             write_url: format!("http://{}/api/v1/write", node.http),
             query_url: format!("http://{}/api/v1/query", node.http),
         };
@@ -222,7 +222,7 @@ impl Session<'_> {
     }
 }
 
-async fn until_repaired(nodes: &mut Nodes, observer: &mut Observer, report: impl Fn(&str)) -> Result<(), Error> {
+async fn until_repaired(nodes: &mut DemoNodes, observer: &mut Observer, report: impl Fn(&str)) -> Result<(), Error> {
     let began = Instant::now();
     while began.elapsed() < PATIENCE {
         sleep(POLL_INTERVAL).await;
