@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use discovery::{Contribution, MonitoringObject, Monitors, Refusal};
+use discovery::{Contribution, MonitorRejection, MonitoringObject, Monitors};
 use parking_lot::Mutex;
 use process::clock;
 use tokio::sync::watch;
@@ -23,7 +23,7 @@ pub(crate) struct RejectedObjects {
     /// The reasons as messages for API users.
     notices: Mutex<Vec<Notice>>,
     /// The rejections for which Kubernetes events are created.
-    current: watch::Sender<Vec<Refusal>>,
+    current: watch::Sender<Vec<MonitorRejection>>,
 }
 
 impl RejectedObjects {
@@ -32,9 +32,9 @@ impl RejectedObjects {
     }
 
     /// Replaces all rejections. Logs only the reasons that are new.
-    pub(crate) fn replace(&self, refused: Vec<Refusal>) {
+    pub(crate) fn replace(&self, refused: Vec<MonitorRejection>) {
         let mut notices = self.notices.lock();
-        let text = |Refusal { object, reason }: &Refusal| format!("{object} {reason}");
+        let text = |MonitorRejection { object, reason }: &MonitorRejection| format!("{object} {reason}");
         let notice = |text: String| match notices.iter().find(|notice| notice.text == text) {
             Some(notice) => notice.clone(),
             None => {

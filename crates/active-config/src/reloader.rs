@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use config::Config;
-use discovery::{MonitoringObject, Refusal};
+use discovery::{MonitorRejection, MonitoringObject};
 use futures::FutureExt;
 use futures::future::{BoxFuture, ready};
 use tokio::sync::watch;
@@ -18,7 +18,7 @@ pub type ReloadCommit<'a> = BoxFuture<'a, ReloadReport>;
 #[derive(Debug, Default)]
 pub struct ReloadReport {
     /// Monitoring objects without effect.
-    pub objects: Vec<Refusal>,
+    pub objects: Vec<MonitorRejection>,
     /// Entries of the reloader's block that do nothing.
     pub entries: Vec<ReloadCause>,
 }
@@ -38,7 +38,7 @@ pub trait Reloader: Send + Sync {
         &'a self,
         _config: &'a Config,
         _objects: &'a [MonitoringObject],
-    ) -> BoxFuture<'a, Vec<Refusal>> {
+    ) -> BoxFuture<'a, Vec<MonitorRejection>> {
         ready(Vec::new()).boxed()
     }
 }

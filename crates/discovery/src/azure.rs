@@ -18,9 +18,9 @@ use serde::de::DeserializeOwned;
 use crate::Dependencies;
 use crate::group::OriginTargets;
 use crate::label_names::{host_and_port, sanitized};
-use crate::listing::Listing;
+use crate::listing::TargetListing;
 use crate::query::{path, query, split_at_path};
-use crate::rest::{Fault, PAGES_MAX, RestClient, RestError};
+use crate::rest::{PAGES_MAX, RestClient, RestError, RestResponseError};
 use resources::{Interface, IpProperties, Machine, Page, ScaleSet};
 
 const COMPUTE_VERSION: &str = "2024-03-01";
@@ -68,9 +68,9 @@ impl Azure {
     }
 
     /// Fetches all targets.
-    pub(crate) async fn ask(&mut self) -> Result<Listing, AzureError> {
+    pub(crate) async fn ask(&mut self) -> Result<TargetListing, AzureError> {
         let api = self.api.as_ref().ok_or_else(|| AzureError::Environment(self.discovery.environment.clone()))?;
-        let mut listing = Listing::default();
+        let mut listing = TargetListing::default();
         let machines = api.machines(&self.discovery, &mut listing).await?;
         let ids: BTreeSet<&str> = machines.iter().flat_map(interface_ids).collect();
         self.interfaces.retain(|id, cached| {
@@ -159,7 +159,11 @@ struct ResourceManager {
 }
 
 impl ResourceManager {
-    async fn machines(&self, discovery: &AzureDiscovery, listing: &mut Listing) -> Result<Vec<Machine>, RestError> {
+    async fn machines(
+        &self,
+        discovery: &AzureDiscovery,
+        listing: &mut TargetListing,
+    ) -> Result<Vec<Machine>, RestError> {
         let mut scope = format!("subscriptions/{}", discovery.subscription_id);
         if !discovery.resource_group.is_empty() {
             scope = format!("{scope}/resourceGroups/{}", discovery.resource_group);
@@ -190,10 +194,10 @@ impl ResourceManager {
             // The token goes only to our endpoint, whichever host the link names.
             url = format!("{}{}", split_at_path(&self.url).0, split_at_path(&link).1);
             if !followed.insert(link) {
-                return Err(Fault::RepeatedPage.at(&url));
+                return Err(RestResponseError::RepeatedPage.at(&url));
             }
         }
-        Err(Fault::TooManyPages.at(&url))
+        Err(RestResponseError::TooManyPages.at(&url))
     }
 
     /// An interface that was deleted after its machine was listed is like that of a deallocated machine.
@@ -202,9 +206,9 @@ impl ResourceManager {
         let version = if is_of_scale_set { SCALE_SET_NETWORK_VERSION } else { NETWORK_VERSION };
         let url = self.url_of(id, &[("api-version", version), ("$expand", "IPConfigurations/PublicIPAddress")]);
         match self.client.get_json(&url).await {
-            Err(RestError::Response { fault: Fault::Status { status: StatusCode::NOT_FOUND, .. }, .. }) => {
-                Ok(Interface::default())
-            }
+            Err(RestError::Response {
+                fault: RestResponseError::Status { status: StatusCode::NOT_FOUND, .. }, ..
+            }) => Ok(Interface::default()),
             result => result,
         }
     }

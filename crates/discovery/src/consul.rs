@@ -66,7 +66,7 @@ pub(crate) struct Consul {
 }
 
 /// A response body, with the index of the Consul state that it shows.
-struct Answer<T> {
+struct ConsulResponse<T> {
     value: T,
     index: u64,
 }
@@ -138,7 +138,7 @@ impl Consul {
         if !self.discovery.datacenter.is_empty() {
             return Ok(self.discovery.datacenter.clone());
         }
-        let agent: Answer<Agent> = self.get("/v1/agent/self", &[]).await?;
+        let agent: ConsulResponse<Agent> = self.get("/v1/agent/self", &[]).await?;
         Ok(agent.value.config.datacenter)
     }
 
@@ -149,7 +149,7 @@ impl Consul {
         index: u64,
         filter: &str,
         tags: &[String],
-    ) -> Result<Answer<T>, ConsulError> {
+    ) -> Result<ConsulResponse<T>, ConsulError> {
         let node_meta = self.discovery.node_meta.iter().map(|(name, value)| format!("{name}:{value}"));
         let node_meta: Vec<String> = node_meta.collect();
         let index_text: String = index.to_string();
@@ -173,7 +173,7 @@ impl Consul {
         &self,
         path: &str,
         parameters: &[(&str, &str)],
-    ) -> Result<Answer<T>, ConsulError> {
+    ) -> Result<ConsulResponse<T>, ConsulError> {
         let ConsulDiscovery { token, datacenter, namespace, partition, .. } = &self.discovery;
         let own = [("dc", datacenter), ("ns", namespace), ("partition", partition)];
         let own = own.into_iter().filter(|(_, value)| !value.is_empty()).map(|(name, value)| (name, value.as_str()));
@@ -198,7 +198,7 @@ impl Consul {
             }
             let value = serde_json::from_slice(&body)?;
             self.problem.clear();
-            Ok(Answer { value, index })
+            Ok(ConsulResponse { value, index })
         };
         tokio::time::timeout(WAIT + ANSWER_TIMEOUT, asked).await.unwrap_or(Err(ConsulError::Timeout))
     }
@@ -242,7 +242,7 @@ impl Services {
             refresh.tick().await;
             let consul = &self.consul;
             let catalog = consul.next("/v1/catalog/services", index, &consul.discovery.filter, &[]).await;
-            let catalog: Answer<BTreeMap<String, Option<Vec<String>>>> = match catalog {
+            let catalog: ConsulResponse<BTreeMap<String, Option<Vec<String>>>> = match catalog {
                 Ok(catalog) => catalog,
                 Err(error) => {
                     self.consul.failed("read the services", &error);
@@ -302,7 +302,7 @@ impl Service {
         let mut index = 0;
         loop {
             refresh.tick().await;
-            let instances: Result<Answer<Vec<Instance>>, _> =
+            let instances: Result<ConsulResponse<Vec<Instance>>, _> =
                 self.consul.next(&address, index, health_filter, tags).await;
             match instances {
                 Ok(instances) if instances.index == index && index > 0 => {}

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Delays that protect servers and scrapers.
 #[derive(Clone, Copy, Debug)]
-pub struct Delays {
+pub struct DiscoveryDelays {
     /// Minimum time between two changes of Kubernetes targets or monitoring objects. Each wakes all jobs that use
     /// them. Source: `updatert` of `discovery/manager.go`.
     pub change_interval_min: Duration,
@@ -20,9 +20,9 @@ pub struct Delays {
     pub refresh_retry_min: Duration,
 }
 
-impl Default for Delays {
-    fn default() -> Delays {
-        Delays {
+impl Default for DiscoveryDelays {
+    fn default() -> DiscoveryDelays {
+        DiscoveryDelays {
             change_interval_min: Duration::from_secs(5),
             kubernetes_retry_min: Duration::from_millis(500),
             kubernetes_retry_max: Duration::from_secs(30),

@@ -8,12 +8,12 @@ use httpclient::{Client, EnvironmentProxy, UnsupportedOption};
 use process::task;
 use tokio::sync::watch;
 
-use crate::Delays;
+use crate::DiscoveryDelays;
 use crate::consul::ConsulEnvironment;
 use crate::dns::DnsServers;
 use crate::feed::{Feed, Feeds};
-use crate::group::Group;
-use crate::kubernetes::{Identity, ServiceAccount, Watches};
+use crate::group::DiscoveredGroup;
+use crate::kubernetes::{ClientIdentity, ServiceAccount, Watches};
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::Problems;
 
@@ -34,14 +34,14 @@ pub struct Dependencies {
     pub logins: cloud_login::LoginEnvironment,
     pub openstack: config::discovery::KeystoneLogin,
     pub consul: ConsulEnvironment,
-    pub delays: Delays,
+    pub delays: DiscoveryDelays,
     /// The memory budget for discovered target groups.
     pub budget: limits::Budget,
     /// The metrics that all discoveries share.
     pub metrics: DiscoveryMetrics,
     /// Names the job or the list of Alertmanagers in metrics.
     pub config: String,
-    pub shared: Shared,
+    pub shared: SharedDiscovery,
 }
 
 impl Dependencies {
@@ -56,8 +56,8 @@ impl Dependencies {
     }
 
     /// The settings that Kubernetes API clients need.
-    pub(crate) fn identity(&self) -> Identity {
-        Identity {
+    pub(crate) fn identity(&self) -> ClientIdentity {
+        ClientIdentity {
             environment: self.environment.clone(),
             user_agent: self.user_agent.clone(),
             service_account: self.service_account.clone(),
@@ -69,7 +69,7 @@ impl Dependencies {
 
 /// The state shared by all discoveries that have clones of the same [`Dependencies`].
 #[derive(Clone, Default)]
-pub struct Shared {
+pub struct SharedDiscovery {
     pub(crate) watches: Watches,
     pub(crate) feeds: Feeds,
     pub(crate) problems: Problems,
@@ -79,7 +79,7 @@ pub struct Shared {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TargetGroups {
     /// Ordered by mechanism and origin. A group keeps its address until it changes.
-    pub groups: Arc<Vec<Arc<Group>>>,
+    pub groups: Arc<Vec<Arc<DiscoveredGroup>>>,
     /// Whether every mechanism has looked for targets at least once. Until then, a missing target may still exist.
     pub is_complete: bool,
 }

@@ -15,7 +15,7 @@ use crate::group::OriginTargets;
 use crate::label_names::host_and_port;
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::ProblemSlot;
-use message::Record;
+use message::DnsRecord;
 pub(crate) use message::records_in;
 use resolver::Resolver;
 
@@ -69,27 +69,27 @@ pub(crate) async fn look_up(
     Ok(found.into_iter().flatten().collect())
 }
 
-fn target(name: &str, record: &Record, port: i64) -> Option<Labels> {
+fn target(name: &str, record: &DnsRecord, port: i64) -> Option<Labels> {
     let mut labels = LabelsBuilder::default();
     labels.set("__meta_dns_name", name);
     let address = match record {
-        Record::Address(address) => host_and_port(address, port),
-        Record::MailServer(server) => {
+        DnsRecord::Address(address) => host_and_port(address, port),
+        DnsRecord::MailServer(server) => {
             labels.set("__meta_dns_mx_record_target", server);
             host_and_port(server.trim_end_matches('.'), port)
         }
-        Record::NameServer(server) => {
+        DnsRecord::NameServer(server) => {
             labels.set("__meta_dns_ns_record_target", server);
             host_and_port(server.trim_end_matches('.'), port)
         }
-        Record::Service { target, port } => {
+        DnsRecord::Service { target, port } => {
             labels.set("__meta_dns_srv_record_target", target);
             labels.set("__meta_dns_srv_record_port", &port.to_string());
             host_and_port(target.trim_end_matches('.'), port)
         }
         // The addresses of an alias follow in other records.
-        Record::Alias => return None,
-        Record::Other(number) => {
+        DnsRecord::Alias => return None,
+        DnsRecord::Other(number) => {
             warn!(name, record_type = number, "a DNS record of another type is no target");
             return None;
         }

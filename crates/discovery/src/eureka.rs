@@ -10,7 +10,7 @@ use quick_xml::events::Event;
 use crate::Dependencies;
 use crate::group::OriginTargets;
 use crate::label_names::{host_and_port, sanitized};
-use crate::rest::{Fault, RestClient, RestError};
+use crate::rest::{RestClient, RestError, RestResponseError};
 
 const PREFIX: &str = "__meta_eureka_app_instance_";
 
@@ -46,11 +46,11 @@ impl Eureka {
     }
 }
 
-pub(crate) fn targets_in(body: &[u8]) -> Result<Vec<Labels>, Fault> {
+pub(crate) fn targets_in(body: &[u8]) -> Result<Vec<Labels>, RestResponseError> {
     let body = String::from_utf8_lossy(body);
     let document = Elements::parse(&body)?;
     // Another document, such as the login page of a proxy, must not count as an empty list.
-    let root = document.named("applications").next().ok_or(Fault::Element("applications"))?;
+    let root = document.named("applications").next().ok_or(RestResponseError::Element("applications"))?;
     let mut targets = Vec::new();
     for application in Elements::parse(root.content)?.named("application") {
         let application = Elements::parse(application.content)?;
@@ -62,7 +62,7 @@ pub(crate) fn targets_in(body: &[u8]) -> Result<Vec<Labels>, Fault> {
     Ok(targets)
 }
 
-fn target(application: &str, instance: &Elements<'_>) -> Result<Labels, Fault> {
+fn target(application: &str, instance: &Elements<'_>) -> Result<Labels, RestResponseError> {
     let mut labels = LabelsBuilder::default();
     let mut set = |name: &str, value: &str| {
         labels.set(&format!("{PREFIX}{name}"), value);
@@ -133,15 +133,15 @@ impl<'a> Elements<'a> {
         self.named(name).next().map_or("", |element| element.content)
     }
 
-    fn text(&self, name: &'static str) -> Result<String, Fault> {
+    fn text(&self, name: &'static str) -> Result<String, RestResponseError> {
         let mut reader = Reader::from_str(self.content(name));
         let mut text = String::new();
         loop {
-            match reader.read_event().map_err(|_| Fault::Element(name))? {
+            match reader.read_event().map_err(|_| RestResponseError::Element(name))? {
                 Event::Text(part) => text.push_str(&part),
                 Event::CData(part) => text.push_str(&part),
                 Event::GeneralRef(entity) => {
-                    text.push_str(&unescape(&format!("&{};", &*entity)).map_err(|_| Fault::Element(name))?);
+                    text.push_str(&unescape(&format!("&{};", &*entity)).map_err(|_| RestResponseError::Element(name))?);
                 }
                 Event::Eof => return Ok(text),
                 _ => {}
@@ -149,8 +149,8 @@ impl<'a> Elements<'a> {
         }
     }
 
-    fn number(&self, name: &'static str) -> Result<Option<i64>, Fault> {
+    fn number(&self, name: &'static str) -> Result<Option<i64>, RestResponseError> {
         let text = Some(self.content(name).trim()).filter(|text| !text.is_empty());
-        text.map(str::parse).transpose().map_err(|_| Fault::Element(name))
+        text.map(str::parse).transpose().map_err(|_| RestResponseError::Element(name))
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{debug, error, warn};
 
-use crate::group::{Group, OriginGroups, groups_of};
+use crate::group::{DiscoveredGroup, OriginGroups, groups_of};
 use crate::problems::ProblemSlot;
 use crate::publisher::Publisher;
 
@@ -47,7 +47,7 @@ pub(crate) enum ReadError {
 #[derive(Default)]
 struct Scan {
     /// Groups by file name.
-    files: BTreeMap<String, Result<Vec<Group>, ReadError>>,
+    files: BTreeMap<String, Result<Vec<DiscoveredGroup>, ReadError>>,
     /// Patterns that match no file, with the reason.
     without_files: BTreeMap<String, String>,
 }
@@ -242,7 +242,7 @@ fn why_no_files(pattern: &str) -> String {
     }
 }
 
-fn read(file: &str) -> Result<Vec<Group>, ReadError> {
+fn read(file: &str) -> Result<Vec<DiscoveredGroup>, ReadError> {
     let format = TargetFormat::of_file(file).ok_or(ReadError::Extension)?;
     let length = std::fs::metadata(file)?.len();
     if length > FILE_BYTES_MAX {
@@ -252,7 +252,7 @@ fn read(file: &str) -> Result<Vec<Group>, ReadError> {
 }
 
 /// Parses the groups in a file.
-pub(crate) fn groups_in(file: &str, text: &str, format: TargetFormat) -> Result<Vec<Group>, ReadError> {
+pub(crate) fn groups_in(file: &str, text: &str, format: TargetFormat) -> Result<Vec<DiscoveredGroup>, ReadError> {
     Ok(groups_of(file, parse_target_groups(text, format)?, Some((FILEPATH_LABEL, file))))
 }
 
@@ -264,9 +264,13 @@ mod tests {
     fn a_bad_file_keeps_its_groups_and_a_missing_one_loses_them() {
         let mut files = Files::default();
         let good = |target: &str| {
-            Ok(vec![Group { source: "x".into(), targets: vec![crate::target(target)], ..Group::default() }])
+            Ok(vec![DiscoveredGroup {
+                source: "x".into(),
+                targets: vec![crate::target(target)],
+                ..DiscoveredGroup::default()
+            }])
         };
-        let mut look = |read: Vec<(&str, Result<Vec<Group>, ReadError>)>| {
+        let mut look = |read: Vec<(&str, Result<Vec<DiscoveredGroup>, ReadError>)>| {
             let read = read.into_iter().map(|(file, groups)| (file.to_owned(), groups)).collect();
             let scan = Scan { files: read, ..Scan::default() };
             let updates = files.updates(scan, Cause::Refresh).into_iter();

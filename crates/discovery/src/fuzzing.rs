@@ -2,7 +2,7 @@
 
 use config::TargetFormat;
 
-use crate::{Group, azure, consul, dns, docker, ec2, eureka, file, gce, http, kubernetes, monitors, nomad};
+use crate::{DiscoveredGroup, azure, consul, dns, docker, ec2, eureka, file, gce, http, kubernetes, monitors, nomad};
 
 /// The first line of the input is the content type, the rest the body of the response.
 pub fn fuzz_http_answer(bytes: &[u8]) {
@@ -54,7 +54,7 @@ pub fn fuzz_dns(bytes: &[u8]) {
     }
 }
 
-fn check(origin: &str, label: &str, groups: &[Group]) {
+fn check(origin: &str, label: &str, groups: &[DiscoveredGroup]) {
     for (i, group) in groups.iter().enumerate() {
         assert_eq!(group.source, format!("{origin}:{i}"));
         assert_eq!(group.labels.get(label).map(String::as_str), Some(origin));

@@ -11,7 +11,7 @@ use crate::Dependencies;
 use crate::group::OriginTargets;
 use crate::label_names::{enclosed, host_and_port, sanitized};
 use crate::query::{path, query};
-use crate::rest::{Fault, PAGES_MAX, RestClient, RestError, camel_case};
+use crate::rest::{PAGES_MAX, RestClient, RestError, RestResponseError, camel_case};
 
 /// A page of instances. GCE omits `items` from an empty page, so `kind` is required: otherwise a proxy's JSON error
 /// would parse as an empty page.
@@ -83,10 +83,10 @@ impl Gce {
                 return Ok(vec![OriginTargets { origin: format!("GCE_{project}_{zone}"), targets }]);
             }
             if !followed.insert(page_token.clone()) {
-                return Err(Fault::RepeatedPage.at(&self.url));
+                return Err(RestResponseError::RepeatedPage.at(&self.url));
             }
         }
-        Err(Fault::TooManyPages.at(&self.url))
+        Err(RestResponseError::TooManyPages.at(&self.url))
     }
 }
 

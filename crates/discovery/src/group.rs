@@ -8,7 +8,7 @@ const ADDRESS: &str = "__address__";
 
 /// Targets with common labels.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Group {
+pub struct DiscoveredGroup {
     /// The origin of the group: an index, `file:index`, `URL:index` or `pod/namespace/name`.
     pub source: String,
     /// Labels that only one target has: `__address__` and others. They take precedence over those of the group.
@@ -17,13 +17,15 @@ pub struct Group {
     pub labels: BTreeMap<String, String>,
 }
 
-impl Group {
+impl DiscoveredGroup {
     /// Estimated memory.
     pub(crate) fn bytes(&self) -> usize {
         const ENTRY_BYTES: usize = 64;
         let targets = self.targets.iter().map(|target| target.as_packed().len());
         let labels = self.labels.iter().map(|(name, value)| name.len() + value.len());
-        size_of::<Group>() + self.source.len() + targets.chain(labels).map(|bytes| bytes + ENTRY_BYTES).sum::<usize>()
+        size_of::<DiscoveredGroup>()
+            + self.source.len()
+            + targets.chain(labels).map(|bytes| bytes + ENTRY_BYTES).sum::<usize>()
     }
 }
 
@@ -37,12 +39,12 @@ pub(crate) struct OriginTargets {
 /// The groups of an origin, such as a file, a URL or a pod. None if the origin no longer exists.
 pub(crate) struct OriginGroups {
     pub(crate) origin: String,
-    pub(crate) groups: Vec<Group>,
+    pub(crate) groups: Vec<DiscoveredGroup>,
 }
 
 impl From<OriginTargets> for OriginGroups {
     fn from(OriginTargets { origin, targets }: OriginTargets) -> OriginGroups {
-        let group = Group { source: origin.clone(), targets, ..Group::default() };
+        let group = DiscoveredGroup { source: origin.clone(), targets, ..DiscoveredGroup::default() };
         OriginGroups { origin, groups: if group.targets.is_empty() { Vec::new() } else { vec![group] } }
     }
 }
@@ -53,14 +55,18 @@ pub fn target(address: &str) -> Labels {
 }
 
 /// Converts parsed groups, and adds the label `meta` to each.
-pub(crate) fn groups_of(origin: &str, parsed: Vec<config::TargetGroup>, meta: Option<(&str, &str)>) -> Vec<Group> {
+pub(crate) fn groups_of(
+    origin: &str,
+    parsed: Vec<config::TargetGroup>,
+    meta: Option<(&str, &str)>,
+) -> Vec<DiscoveredGroup> {
     let groups = parsed.into_iter().enumerate().map(|(i, group)| {
         let mut labels = group.labels;
         if let Some((name, value)) = meta {
             labels.insert(name.to_owned(), value.to_owned());
         }
         let source = if origin.is_empty() { i.to_string() } else { format!("{origin}:{i}") };
-        Group { source, targets: group.targets.iter().map(|address| target(address)).collect(), labels }
+        DiscoveredGroup { source, targets: group.targets.iter().map(|address| target(address)).collect(), labels }
     });
     groups.collect()
 }

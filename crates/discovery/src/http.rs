@@ -6,8 +6,8 @@ use config::{HttpDiscovery, TargetFormat, TextError, parse_target_groups};
 use httpclient::header::{ACCEPT, ACCEPT_ENCODING};
 use httpclient::{BodyError, Client, FetchError, HeaderMap, HeaderName, HeaderValue, without_password};
 
-use crate::group::{Group, OriginGroups, groups_of};
-use crate::poll::{Failure, Poller};
+use crate::group::{DiscoveredGroup, OriginGroups, groups_of};
+use crate::poll::{Poller, RefreshFailure};
 use crate::rest::{PAUSE_MAX, retry_after};
 
 /// The label with the URL of the server.
@@ -17,7 +17,7 @@ const URL_LABEL: &str = "__meta_url";
 const BODY_BYTES_MAX: usize = 256 << 20;
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum AskError {
+pub(crate) enum HttpDiscoveryError {
     #[error(transparent)]
     Fetch(#[from] FetchError),
     #[error(transparent)]
@@ -40,12 +40,16 @@ pub(crate) async fn run(config: HttpDiscovery, client: Client, poller: Poller) {
     let timeout = poller.interval;
     let refresh = async move || {
         let answer = tokio::time::timeout(timeout, ask(&config.url, &client, &headers)).await;
-        match answer.unwrap_or(Err(AskError::Timeout)) {
+        match answer.unwrap_or(Err(HttpDiscoveryError::Timeout)) {
             Ok(groups) => Ok(vec![OriginGroups { origin: config.url.clone(), groups }]),
-            Err(error @ AskError::Fetch(_)) => Err(Failure::from(error)),
-            Err(error) => Err(Failure {
+            Err(error @ HttpDiscoveryError::Fetch(_)) => Err(RefreshFailure::from(error)),
+            Err(error) => Err(RefreshFailure {
                 message: format!("{}: {error}", without_password(&config.url)),
-                retry_after: if let AskError::Status { retry_after, .. } = error { retry_after } else { None },
+                retry_after: if let HttpDiscoveryError::Status { retry_after, .. } = error {
+                    retry_after
+                } else {
+                    None
+                },
             }),
         }
     };
@@ -62,22 +66,22 @@ fn headers(interval_seconds: f64) -> HeaderMap {
     headers
 }
 
-async fn ask(url: &str, client: &Client, headers: &HeaderMap) -> Result<Vec<Group>, AskError> {
+async fn ask(url: &str, client: &Client, headers: &HeaderMap) -> Result<Vec<DiscoveredGroup>, HttpDiscoveryError> {
     let response = client.get(url, headers).await?;
     if response.status().as_u16() != 200 {
         let is_busy = matches!(response.status().as_u16(), 429 | 503);
         let retry_after = retry_after(&response).filter(|_| is_busy).map(|delay| delay.min(PAUSE_MAX));
-        return Err(AskError::Status { text: response.status_text(), retry_after });
+        return Err(HttpDiscoveryError::Status { text: response.status_text(), retry_after });
     }
     if !is_json(response.content_type()) {
-        return Err(AskError::ContentType(response.content_type().to_owned()));
+        return Err(HttpDiscoveryError::ContentType(response.content_type().to_owned()));
     }
     groups_in(url, response.read(BODY_BYTES_MAX, 0).await?)
 }
 
 /// Parses the groups in a response.
-pub(crate) fn groups_in(url: &str, body: Vec<u8>) -> Result<Vec<Group>, AskError> {
-    let body = String::from_utf8(body).map_err(|_| AskError::NotUtf8)?;
+pub(crate) fn groups_in(url: &str, body: Vec<u8>) -> Result<Vec<DiscoveredGroup>, HttpDiscoveryError> {
+    let body = String::from_utf8(body).map_err(|_| HttpDiscoveryError::NotUtf8)?;
     Ok(groups_of(url, parse_target_groups(&body, TargetFormat::Json)?, Some((URL_LABEL, url))))
 }
 

@@ -28,19 +28,19 @@ use tokio::time::Instant;
 use tracing::{error, info};
 
 pub use api::ServiceAccount;
-pub(crate) use api::{Api, ApiError, Identity, Kind, Selection};
-pub(crate) use objects::{Body, Metadata, decode};
-pub(crate) use store::{Change, Objects, key};
+pub(crate) use api::{ClientIdentity, KubernetesApi, KubernetesError, ObjectSelection, ResourceKind};
+pub(crate) use objects::{Metadata, ObjectBody, decode};
+pub(crate) use store::{ObjectChange, Objects, key};
 pub(crate) use watch::{Watch, Watches};
 pub use zone::{ZoneError, zone_of_node};
 
-use crate::Delays;
+use crate::DiscoveryDelays;
 use crate::group::OriginTargets;
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::Problems;
 use crate::publisher::Publisher;
-use targets::{LookedUp, Lookup, kind_of, targets};
-use watch::Progress;
+use targets::{LookedUp, ObjectLookup, kind_of, targets};
+use watch::WatchProgress;
 
 /// How long to wait for more changes after the first, because one change by a user causes several events.
 const GATHER: Duration = Duration::from_millis(50);
@@ -48,8 +48,8 @@ const GATHER: Duration = Duration::from_millis(50);
 /// One entry of `kubernetes_sd_configs`.
 pub(crate) struct Kubernetes {
     discovery: KubernetesDiscovery,
-    identity: Identity,
-    api: Arc<Api>,
+    identity: ClientIdentity,
+    api: Arc<KubernetesApi>,
     watches: Watches,
     metrics: DiscoveryMetrics,
 }
@@ -58,7 +58,7 @@ impl Kubernetes {
     /// Rejects unsupported client settings. Opens no connection yet.
     pub(crate) fn new(
         discovery: KubernetesDiscovery,
-        identity: Identity,
+        identity: ClientIdentity,
         watches: Watches,
         metrics: DiscoveryMetrics,
     ) -> Result<Kubernetes, UnsupportedOption> {
@@ -106,9 +106,9 @@ impl Kubernetes {
 
 /// The watches and targets of a role in one namespace, or in all namespaces.
 struct Scope {
-    watches: BTreeMap<Kind, Arc<Watch>>,
+    watches: BTreeMap<ResourceKind, Arc<Watch>>,
     /// Kinds that need not be synced before targets are made. Without them, targets lack some labels.
-    optional: &'static [Kind],
+    optional: &'static [ResourceKind],
     /// The targets of each object, by its key.
     made: HashMap<Arc<str>, Made>,
 }
@@ -135,19 +135,20 @@ impl Scope {
             kinds.extend([selected(KubernetesRole::Node)]);
         }
         let others = [
-            (Kind::Namespaces, attach.namespace && has_namespace),
-            (Kind::ReplicaSets, attach.deployment && has_pods),
-            (Kind::Jobs, attach.cronjob && has_pods),
+            (ResourceKind::Namespaces, attach.namespace && has_namespace),
+            (ResourceKind::ReplicaSets, attach.deployment && has_pods),
+            (ResourceKind::Jobs, attach.cronjob && has_pods),
         ];
         let others = others.into_iter().filter(|(_, is_needed)| *is_needed);
         kinds.extend(others.map(|(kind, _)| (kind, KubernetesSelector::default())));
         let watches = kinds.into_iter().map(|(kind, selector)| {
-            let is_global = matches!(kind, Kind::Namespaces | Kind::Nodes);
+            let is_global = matches!(kind, ResourceKind::Namespaces | ResourceKind::Nodes);
             let namespace = namespace.clone().filter(|_| !is_global);
-            let selection = Selection { kind, namespace, selector };
+            let selection = ObjectSelection { kind, namespace, selector };
             (kind, kubernetes.watches.watch(&kubernetes.api, selection, &kubernetes.metrics))
         });
-        let optional: &[Kind] = if behind_services { &[Kind::Jobs, Kind::ReplicaSets] } else { &[] };
+        let optional: &[ResourceKind] =
+            if behind_services { &[ResourceKind::Jobs, ResourceKind::ReplicaSets] } else { &[] };
         Scope { watches: watches.collect(), optional, made: HashMap::new() }
     }
 
@@ -171,9 +172,9 @@ struct Targets {
 }
 
 impl Targets {
-    async fn run(&mut self, delays: Delays) {
+    async fn run(&mut self, delays: DiscoveryDelays) {
         let watches = self.scopes.iter().flat_map(|scope| scope.watches.values());
-        let mut changes: Vec<channel::Receiver<Progress>> = watches.map(|watch| watch.progress()).collect();
+        let mut changes: Vec<channel::Receiver<WatchProgress>> = watches.map(|watch| watch.progress()).collect();
         let mut next_change = Instant::now();
         loop {
             // Mark changes as seen before reading the objects, so that any later change wakes this loop.
@@ -203,7 +204,7 @@ impl Targets {
             if !scope.is_ready() {
                 continue;
             }
-            let stores: BTreeMap<Kind, Arc<Objects>> =
+            let stores: BTreeMap<ResourceKind, Arc<Objects>> =
                 scope.watches.iter().map(|(kind, watch)| (*kind, watch.objects())).collect();
             let objects = &stores[&kind];
             for (key, _) in scope.made.extract_if(|key, _| objects.get(key).is_none()) {
@@ -215,7 +216,7 @@ impl Targets {
                 if scope.made.get(key).is_some_and(|made| made.is_stored && made.is_current(entry.revision, &stores)) {
                     continue;
                 }
-                let mut lookup = Lookup::new(&stores, self.discovery.attach);
+                let mut lookup = ObjectLookup::new(&stores, self.discovery.attach);
                 let targets = targets(&entry.object, &mut lookup);
                 let is_stored = self.publisher.replace(OriginTargets { origin: format!("{role}/{key}"), targets });
                 scope
@@ -227,7 +228,7 @@ impl Targets {
 }
 
 impl Made {
-    fn is_current(&self, revision: u64, stores: &BTreeMap<Kind, Arc<Objects>>) -> bool {
+    fn is_current(&self, revision: u64, stores: &BTreeMap<ResourceKind, Arc<Objects>>) -> bool {
         self.revision == revision && self.looked_up.iter().all(|looked_up| looked_up.is_current(stores))
     }
 }
@@ -237,10 +238,17 @@ pub(crate) fn targets_in(json: &[u8], piece_bytes: usize) -> Option<Vec<Labels>>
     let mut splitter = list::ListSplitter::default();
     let mut found = Vec::new();
     let mut each = |item: &[u8]| {
-        let kinds = [Kind::Endpoints, Kind::EndpointSlices, Kind::Ingresses, Kind::Nodes, Kind::Pods, Kind::Services];
+        let kinds = [
+            ResourceKind::Endpoints,
+            ResourceKind::EndpointSlices,
+            ResourceKind::Ingresses,
+            ResourceKind::Nodes,
+            ResourceKind::Pods,
+            ResourceKind::Services,
+        ];
         for decoded in kinds.into_iter().filter_map(|kind| objects::decode(kind, item).ok()) {
             let stores = BTreeMap::new();
-            found.extend(targets(&decoded.object, &mut Lookup::new(&stores, AttachMetadata::default())));
+            found.extend(targets(&decoded.object, &mut ObjectLookup::new(&stores, AttachMetadata::default())));
         }
     };
     for piece in json.chunks(piece_bytes) {

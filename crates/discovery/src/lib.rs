@@ -37,10 +37,10 @@ mod rest;
 mod tests;
 
 pub use consul::ConsulEnvironment;
-pub use delays::Delays;
-pub use discovery::{Dependencies, Discovery, Shared, TargetGroups};
+pub use delays::DiscoveryDelays;
+pub use discovery::{Dependencies, Discovery, SharedDiscovery, TargetGroups};
 pub use dns::DnsServers;
-pub use group::{Group, target};
+pub use group::{DiscoveredGroup, target};
 pub use kubernetes::{ServiceAccount, ZoneError, zone_of_node};
 pub use metrics::DiscoveryMetrics;
-pub use monitors::{Contribution, EventError, MonitorSelection, MonitoringObject, Monitors, Refusal};
+pub use monitors::{Contribution, EventError, MonitorRejection, MonitorSelection, MonitoringObject, Monitors};

@@ -5,13 +5,13 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use crate::group::OriginTargets;
-use crate::rest::{Fault, RestError};
+use crate::rest::{RestError, RestResponseError};
 
 /// After this many server errors or timeouts in a row, the whole refresh fails. Each takes seconds.
 const OUTAGES_MAX: usize = 10;
 
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct TargetListing {
     pub(crate) found: Vec<OriginTargets>,
     /// These origins keep their targets, and so do those below them: `a/b` is below `a`. All others are gone.
     kept: BTreeSet<String>,
@@ -20,7 +20,7 @@ pub(crate) struct Listing {
     outages: usize,
 }
 
-impl Listing {
+impl TargetListing {
     /// Returns `None` if the request for an origin has failed, and `Err` if further requests would fail too.
     pub(crate) fn tolerate<T>(&mut self, origin: &str, result: Result<T, RestError>) -> Result<Option<T>, RestError> {
         let error = match result {
@@ -33,7 +33,8 @@ impl Listing {
         match &error {
             RestError::Login(_) => return Err(error),
             RestError::Response { fault, .. } if fault.is_rate_limit() => return Err(error),
-            RestError::Response { fault: Fault::Status { status, .. }, .. } if !status.is_server_error() => {}
+            RestError::Response { fault: RestResponseError::Status { status, .. }, .. }
+                if !status.is_server_error() => {}
             RestError::Response { .. } | RestError::Fetch(_) => self.outages += 1,
         }
         if self.outages == OUTAGES_MAX {

@@ -5,7 +5,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
-use crate::kubernetes::{Change, Kind};
+use crate::kubernetes::{ObjectChange, ResourceKind};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct EventLabels {
@@ -51,20 +51,20 @@ impl DiscoveryMetrics {
         self.refresh_failures.get_or_create(&RefreshLabels { mechanism, config: config.to_owned() }).clone()
     }
 
-    pub(crate) fn count_kubernetes_event(&self, kind: Kind, change: Change) {
+    pub(crate) fn count_kubernetes_event(&self, kind: ResourceKind, change: ObjectChange) {
         let role = match kind {
-            Kind::Endpoints => "endpoints",
-            Kind::EndpointSlices => "endpointslice",
-            Kind::Ingresses => "ingress",
-            Kind::Nodes => "node",
-            Kind::Pods => "pod",
-            Kind::Services => "service",
+            ResourceKind::Endpoints => "endpoints",
+            ResourceKind::EndpointSlices => "endpointslice",
+            ResourceKind::Ingresses => "ingress",
+            ResourceKind::Nodes => "node",
+            ResourceKind::Pods => "pod",
+            ResourceKind::Services => "service",
             _ => return,
         };
         let event = match change {
-            Change::Added => "add",
-            Change::Updated => "update",
-            Change::Deleted => "delete",
+            ObjectChange::Added => "add",
+            ObjectChange::Updated => "update",
+            ObjectChange::Deleted => "delete",
         };
         self.kubernetes_events.get_or_create(&EventLabels { role, event }).inc();
     }

@@ -23,27 +23,27 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::Dependencies;
-use crate::kubernetes::{Api, Body, Kind, Metadata, Selection, Watch, Watches, decode};
+use crate::kubernetes::{KubernetesApi, Metadata, ObjectBody, ObjectSelection, ResourceKind, Watch, Watches, decode};
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::ProblemSlot;
-pub use events::{EventError, Refusal};
-use local_access::{Process, local_access};
-use settings::{Asset, Assets, Problem};
+pub use events::{EventError, MonitorRejection};
+use local_access::{AmbientAccess, local_access};
+use settings::{Asset, Assets, MonitorError};
 
 /// How long to wait for more changes after the first, because a Helm chart installs many objects.
 const GATHER: Duration = Duration::from_millis(200);
 
 /// The kinds of objects, and their names.
-const KINDS: [(Kind, &str); 5] = [
-    (Kind::PodMonitors, "PodMonitor"),
-    (Kind::Probes, "Probe"),
-    (Kind::PrometheusRules, "PrometheusRule"),
-    (Kind::ScrapeConfigs, "ScrapeConfig"),
-    (Kind::ServiceMonitors, "ServiceMonitor"),
+const KINDS: [(ResourceKind, &str); 5] = [
+    (ResourceKind::PodMonitors, "PodMonitor"),
+    (ResourceKind::Probes, "Probe"),
+    (ResourceKind::PrometheusRules, "PrometheusRule"),
+    (ResourceKind::ScrapeConfigs, "ScrapeConfig"),
+    (ResourceKind::ServiceMonitors, "ServiceMonitor"),
 ];
 
 /// Each kind with its name and all of its objects.
-type Kinds = [(Kind, &'static str, Arc<Watch>); 5];
+type Kinds = [(ResourceKind, &'static str, Arc<Watch>); 5];
 
 /// Which objects are selected, and what they may do. The default selects all and allows everything.
 #[derive(Clone, Debug, Default)]
@@ -81,7 +81,7 @@ pub enum Contribution {
 pub struct Monitors {
     objects: watch::Receiver<Option<Arc<Vec<MonitoringObject>>>>,
     kinds: Kinds,
-    api: Arc<Api>,
+    api: Arc<KubernetesApi>,
     _problem: ProblemSlot,
     _task: task::Owned,
 }
@@ -99,18 +99,18 @@ impl Monitors {
         let metrics = dependencies.metrics.clone();
         let watch = |kind, label: &str| {
             let selector = KubernetesSelector { label: label.to_owned(), field: String::new() };
-            watches.watch(&api, Selection { kind, namespace: None, selector }, &metrics)
+            watches.watch(&api, ObjectSelection { kind, namespace: None, selector }, &metrics)
         };
         let kinds = KINDS.map(|(kind, name)| (kind, name, watch(kind, &selection.labels)));
         let namespaces = Some(&selection.namespace_labels).filter(|labels| !labels.is_empty());
-        let namespaces = namespaces.map(|labels| watch(Kind::Namespaces, labels));
+        let namespaces = namespaces.map(|labels| watch(ResourceKind::Namespaces, labels));
         let kubeconfig = match access {
             KubernetesAccess::Kubeconfig(file) => Some(file),
             _ => None,
         };
         let monitors = kinds.clone();
         let assets = BTreeMap::new();
-        let process = Process { kubeconfig, has_consul_token: dependencies.consul.has_token() };
+        let process = AmbientAccess { kubeconfig, has_consul_token: dependencies.consul.has_token() };
         let policy = Policy { process, file_namespaces: selection.file_namespaces.clone() };
         let mut follower =
             Follower { monitors, namespaces, assets, policy, api: api.clone(), watches, metrics, publish };
@@ -139,7 +139,7 @@ impl Monitors {
 /// What jobs get from the process, and which of them may use its files.
 #[derive(Default)]
 struct Policy {
-    process: Process,
+    process: AmbientAccess,
     file_namespaces: Option<Vec<String>>,
 }
 
@@ -156,7 +156,7 @@ struct Follower {
     /// The secrets and configuration maps to which objects refer.
     assets: BTreeMap<Asset, Arc<Watch>>,
     policy: Policy,
-    api: Arc<Api>,
+    api: Arc<KubernetesApi>,
     watches: Watches,
     metrics: DiscoveryMetrics,
     publish: watch::Sender<Option<Arc<Vec<MonitoringObject>>>>,
@@ -203,7 +203,7 @@ impl Follower {
         let mut all = Vec::new();
         for (kind, kind_name, watch) in &self.monitors {
             for (name, entry) in watch.objects().iter() {
-                let Body::Spec(spec) = &entry.object.body else { continue };
+                let ObjectBody::Spec(spec) = &entry.object.body else { continue };
                 let metadata = &entry.object.metadata;
                 if namespaces.as_ref().is_some_and(|selected| selected.get(&metadata.namespace).is_none()) {
                     continue;
@@ -222,7 +222,7 @@ impl Follower {
         self.assets.retain(|asset, _| asked.contains(asset));
         let before = self.assets.len();
         for asset in asked {
-            let selection = Selection {
+            let selection = ObjectSelection {
                 kind: asset.kind,
                 namespace: Some(asset.namespace.clone()),
                 // With this selector, an RBAC permission for the named object is enough.
@@ -236,20 +236,20 @@ impl Follower {
 }
 
 fn wanted(
-    kind: Kind,
+    kind: ResourceKind,
     metadata: &Metadata,
     spec: &Value,
     policy: &Policy,
     assets: &mut Assets,
-) -> Result<Contribution, Problem> {
-    if kind == Kind::PrometheusRules {
+) -> Result<Contribution, MonitorError> {
+    if kind == ResourceKind::PrometheusRules {
         return Ok(Contribution::Rules(as_yaml(&json!({"groups": rule_groups(spec)}))));
     }
     let jobs = jobs::jobs(kind, metadata, spec, policy.process.kubeconfig.as_deref(), assets)?;
     if !policy.allows_files(&metadata.namespace)
         && let Some(what) = jobs.iter().find_map(|job| local_access(job, &policy.process))
     {
-        return Err(Problem::LocalAccess { what, namespace: metadata.namespace.to_string() });
+        return Err(MonitorError::LocalAccess { what, namespace: metadata.namespace.to_string() });
     }
     Ok(Contribution::Jobs(Secret::new(as_yaml(&json!({"scrape_configs": jobs})))))
 }
@@ -288,7 +288,7 @@ fn rule_groups(spec: &Value) -> Vec<Map<String, Value>> {
 pub(crate) fn read(json: &[u8]) {
     for (kind, _) in KINDS {
         let Ok(decoded) = decode(kind, json) else { continue };
-        if let Body::Spec(spec) = &decoded.object.body {
+        if let ObjectBody::Spec(spec) = &decoded.object.body {
             let policy = Policy { file_namespaces: Some(Vec::new()), ..Policy::default() };
             drop(wanted(kind, &decoded.object.metadata, spec, &policy, &mut Assets::default()));
         }

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use crate::Dependencies;
 use crate::group::OriginTargets;
 use crate::label_names::{enclosed, host_and_port};
-use crate::listing::Listing;
+use crate::listing::TargetListing;
 use crate::query::{path, query, split_at_path};
 use crate::rest::{RestClient, RestError};
 
@@ -56,10 +56,10 @@ impl Nomad {
     }
 
     /// Fetches all targets.
-    pub(crate) async fn ask(&self) -> Result<Listing, RestError> {
+    pub(crate) async fn ask(&self) -> Result<TargetListing, RestError> {
         let namespaces: List<Namespace> =
             self.client.get_json(&self.url("services", &self.discovery.namespace)).await?;
-        let mut listing = Listing::default();
+        let mut listing = TargetListing::default();
         for Namespace { namespace, services } in namespaces.unwrap_or_default() {
             for service in services.unwrap_or_default() {
                 // Use the namespace of the service, because the configured one may be `*`.

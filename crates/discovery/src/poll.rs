@@ -12,32 +12,32 @@ use tracing::error;
 use crate::DiscoveryMetrics;
 use crate::feed::Subscribers;
 use crate::group::OriginGroups;
-use crate::listing::Listing;
+use crate::listing::TargetListing;
 use crate::problems::ProblemSlot;
 use crate::publisher::Publisher;
 
 /// Why a refresh has failed.
-pub(crate) struct Failure {
+pub(crate) struct RefreshFailure {
     pub(crate) message: String,
     /// The delay that the server has requested before a retry.
     pub(crate) retry_after: Option<Duration>,
 }
 
-impl<E: Display> From<E> for Failure {
-    fn from(error: E) -> Failure {
-        Failure { message: error.to_string(), retry_after: None }
+impl<E: Display> From<E> for RefreshFailure {
+    fn from(error: E) -> RefreshFailure {
+        RefreshFailure { message: error.to_string(), retry_after: None }
     }
 }
 
 /// The result of a refresh.
 pub(crate) trait Refreshed {
     /// `Err` if a part of the refresh has failed.
-    fn publish(self, publisher: &Publisher) -> Result<(), Failure>;
+    fn publish(self, publisher: &Publisher) -> Result<(), RefreshFailure>;
 }
 
 /// For a fixed set of origins. Those that are left out keep their targets.
 impl<T: Into<OriginGroups>> Refreshed for Vec<T> {
-    fn publish(self, publisher: &Publisher) -> Result<(), Failure> {
+    fn publish(self, publisher: &Publisher) -> Result<(), RefreshFailure> {
         for found in self {
             publisher.replace(found);
         }
@@ -45,8 +45,8 @@ impl<T: Into<OriginGroups>> Refreshed for Vec<T> {
     }
 }
 
-impl Refreshed for Listing {
-    fn publish(self, publisher: &Publisher) -> Result<(), Failure> {
+impl Refreshed for TargetListing {
+    fn publish(self, publisher: &Publisher) -> Result<(), RefreshFailure> {
         let found: HashSet<&String> = self.found.iter().map(|found| &found.origin).collect();
         for origin in publisher.origins() {
             if !found.contains(&origin) && !self.keeps(&origin) {
@@ -73,20 +73,20 @@ pub(crate) struct Poller {
 
 impl Poller {
     /// Never returns.
-    pub(crate) async fn run<T: Refreshed, E: Into<Failure>>(self, mut ask: impl AsyncFnMut() -> Result<T, E>) {
+    pub(crate) async fn run<T: Refreshed, E: Into<RefreshFailure>>(self, mut ask: impl AsyncFnMut() -> Result<T, E>) {
         let mut retry_delay = self.retry_delay_min;
         loop {
             let mut next = Instant::now() + self.interval;
             let answer = match task::survive("polled discovery", ask()).await {
                 Some(answer) => answer.map_err(Into::into),
-                None => Err(Failure::from("the refresh has panicked")),
+                None => Err(RefreshFailure::from("the refresh has panicked")),
             };
             match answer.and_then(|found| found.publish(&self.publisher)) {
                 Ok(()) => {
                     self.problem.clear();
                     retry_delay = self.retry_delay_min;
                 }
-                Err(Failure { message, retry_after }) => {
+                Err(RefreshFailure { message, retry_after }) => {
                     self.report(&message);
                     let now = Instant::now();
                     next = next.min(now + retry_delay).max(now + retry_after.unwrap_or_default());

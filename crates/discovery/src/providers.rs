@@ -26,7 +26,7 @@ use limits::Budget;
 use crate::Dependencies;
 use crate::ec2::{self, Ec2};
 use crate::group::OriginTargets;
-use crate::listing::Listing;
+use crate::listing::TargetListing;
 use crate::poll::Poller;
 use crate::rest::RestClient;
 use aws::Aws;
@@ -74,7 +74,7 @@ impl ProviderClient {
         })
     }
 
-    async fn ask(&self) -> Result<Listing> {
+    async fn ask(&self) -> Result<TargetListing> {
         let refresh = &Refresh::new(&self.client, &self.budget, self.discovery.port);
         match &self.discovery.provider {
             DiscoveryProvider::DigitalOceanDatabases => digitalocean::databases(refresh).await?,

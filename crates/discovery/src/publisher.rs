@@ -10,7 +10,7 @@ use tokio::sync::{Notify, watch};
 use tracing::warn;
 
 use crate::TargetGroups;
-use crate::group::{Group, OriginGroups};
+use crate::group::{DiscoveredGroup, OriginGroups};
 use crate::problems::ProblemSlot;
 
 /// Time to wait for more changes after the first, because a deployment changes several files at once. It is short
@@ -26,7 +26,7 @@ pub(crate) struct Publisher {
 
 #[derive(Default)]
 struct State {
-    by_origin: BTreeMap<String, Vec<Arc<Group>>>,
+    by_origin: BTreeMap<String, Vec<Arc<DiscoveredGroup>>>,
     reservation: Reservation,
     /// Origins whose newest groups did not fit into the budget.
     refused: BTreeSet<String>,
@@ -47,7 +47,9 @@ impl Publisher {
         let state = &mut *self.state.lock();
         let old = state.by_origin.get(&origin).map_or(&[][..], Vec::as_slice);
         let other_bytes = state.reservation.bytes() - old.iter().map(|group| group.bytes()).sum::<usize>();
-        if let Err(error) = state.reservation.resize(other_bytes + groups.iter().map(Group::bytes).sum::<usize>()) {
+        if let Err(error) =
+            state.reservation.resize(other_bytes + groups.iter().map(DiscoveredGroup::bytes).sum::<usize>())
+        {
             if state.refused.is_empty() {
                 warn!(%error, "new targets wait for memory");
             }
@@ -58,7 +60,7 @@ impl Publisher {
         if state.refused.remove(&origin) && state.refused.is_empty() {
             self.problem.clear();
         }
-        let reused = |(index, group): (usize, Group)| match old.get(index) {
+        let reused = |(index, group): (usize, DiscoveredGroup)| match old.get(index) {
             Some(same) if **same == group => same.clone(),
             _ => Arc::new(group),
         };
@@ -127,7 +129,10 @@ mod tests {
         let budget = Budget::default();
         let publisher = Publisher::new(&budget, Problems::default().slot(String::new()));
         let replace = |addresses: &[&str]| {
-            let group = |address: &&str| Group { targets: vec![crate::target(address)], ..Group::default() };
+            let group = |address: &&str| DiscoveredGroup {
+                targets: vec![crate::target(address)],
+                ..DiscoveredGroup::default()
+            };
             publisher.replace(OriginGroups { origin: "f".to_owned(), groups: addresses.iter().map(group).collect() });
             publisher.flush()
         };

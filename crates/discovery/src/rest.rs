@@ -52,12 +52,12 @@ pub(crate) enum RestError {
     #[error(transparent)]
     Fetch(#[from] FetchError),
     #[error("{method} {url:?}: {fault}")]
-    Response { method: &'static str, url: String, fault: Fault },
+    Response { method: &'static str, url: String, fault: RestResponseError },
 }
 
 /// What is wrong with a response.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Fault {
+pub(crate) enum RestResponseError {
     #[error("no response within {REQUEST_TIMEOUT:?}")]
     Timeout,
     #[error("not sent: the server has answered 429 or 5xx with a Retry-After that has not passed")]
@@ -80,38 +80,41 @@ pub(crate) enum Fault {
     RepeatedPage,
 }
 
-impl Fault {
+impl RestResponseError {
     pub(crate) fn is_rate_limit(&self) -> bool {
         // Amazon reports a rate limit with status 400.
-        matches!(self, Fault::Status { message, .. } if message.contains("ThrottlingException"))
-            || matches!(self, Fault::Paused | Fault::Status { status: StatusCode::TOO_MANY_REQUESTS, .. })
+        matches!(self, RestResponseError::Status { message, .. } if message.contains("ThrottlingException"))
+            || matches!(
+                self,
+                RestResponseError::Paused | RestResponseError::Status { status: StatusCode::TOO_MANY_REQUESTS, .. }
+            )
     }
 
     pub(crate) fn at(self, url: &str) -> RestError {
-        Request::get(url).error(self)
+        RestRequest::get(url).error(self)
     }
 }
 
-pub(crate) struct Request<'a> {
+pub(crate) struct RestRequest<'a> {
     pub(crate) url: &'a str,
     pub(crate) headers: HeaderMap,
     /// With a body, the method is `POST`. The request must be safe to repeat.
     pub(crate) body: Option<Bytes>,
 }
 
-impl Request<'_> {
-    pub(crate) fn get(url: &str) -> Request<'_> {
-        Request { url, headers: HeaderMap::new(), body: None }
+impl RestRequest<'_> {
+    pub(crate) fn get(url: &str) -> RestRequest<'_> {
+        RestRequest { url, headers: HeaderMap::new(), body: None }
     }
 
-    pub(crate) fn error(&self, fault: Fault) -> RestError {
+    pub(crate) fn error(&self, fault: RestResponseError) -> RestError {
         let method = if self.body.is_some() { "Post" } else { "Get" };
         RestError::Response { method, url: without_password(self.url), fault }
     }
 }
 
 /// A successful response.
-pub(crate) struct Reply {
+pub(crate) struct RestResponse {
     pub(crate) body: Vec<u8>,
     /// The header `X-Subject-Token`, in which OpenStack returns a token.
     pub(crate) subject_token: String,
@@ -141,24 +144,26 @@ impl RestClient {
 
     pub(crate) async fn get_json<T: DeserializeOwned>(&self, url: &str) -> Result<T, RestError> {
         let body = self.get(url, "application/json").await?;
-        serde_json::from_slice(&body).map_err(|error| Fault::from(error).at(url))
+        serde_json::from_slice(&body).map_err(|error| RestResponseError::from(error).at(url))
     }
 
     /// The body of a successful response.
     pub(crate) async fn get(&self, url: &str, media_type: &'static str) -> Result<Vec<u8>, RestError> {
         let headers = HeaderMap::from_iter([(ACCEPT, HeaderValue::from_static(media_type))]);
-        Ok(self.send(&Request { url, headers, body: None }).await?.body)
+        Ok(self.send(&RestRequest { url, headers, body: None }).await?.body)
     }
 
-    pub(crate) async fn send(&self, request: &Request<'_>) -> Result<Reply, RestError> {
+    pub(crate) async fn send(&self, request: &RestRequest<'_>) -> Result<RestResponse, RestError> {
         if self.paused_until.lock().is_some_and(|until| Instant::now() < until) {
-            return Err(request.error(Fault::Paused));
+            return Err(request.error(RestResponseError::Paused));
         }
         let mut retries = 0;
         loop {
             let result = tokio::time::timeout(REQUEST_TIMEOUT, self.send_once(request)).await;
-            let result = result.unwrap_or_else(|_| Err(request.error(Fault::Timeout)));
-            let Err(RestError::Response { fault: fault @ Fault::Status { status, retry_after, .. }, .. }) = &result
+            let result = result.unwrap_or_else(|_| Err(request.error(RestResponseError::Timeout)));
+            let Err(RestError::Response {
+                fault: fault @ RestResponseError::Status { status, retry_after, .. }, ..
+            }) = &result
             else {
                 return result;
             };
@@ -175,7 +180,7 @@ impl RestClient {
         }
     }
 
-    async fn send_once(&self, request: &Request<'_>) -> Result<Reply, RestError> {
+    async fn send_once(&self, request: &RestRequest<'_>) -> Result<RestResponse, RestError> {
         let url = request.url;
         let method = if request.body.is_some() { Method::POST } else { Method::GET };
         let body = request.body.clone().unwrap_or_default();
@@ -195,9 +200,9 @@ impl RestClient {
         let subject_token = response.header(&HeaderName::from_static("x-subject-token")).to_owned();
         let body = response.read(BODY_BYTES_MAX, 0).await.map_err(|error| request.error(error.into()))?;
         if status.is_success() {
-            return Ok(Reply { body, subject_token });
+            return Ok(RestResponse { body, subject_token });
         }
-        Err(request.error(Fault::Status { status, message: error_message(&body), retry_after }))
+        Err(request.error(RestResponseError::Status { status, message: error_message(&body), retry_after }))
     }
 }
 

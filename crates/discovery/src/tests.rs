@@ -12,12 +12,12 @@ use model::Labels;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
-use crate::{ConsulEnvironment, Delays, Dependencies, Discovery, DnsServers, TargetGroups};
+use crate::{ConsulEnvironment, Dependencies, Discovery, DiscoveryDelays, DnsServers, TargetGroups};
 use servers::{Http, play_dns};
 
 /// Dependencies with short delays.
 pub(crate) fn quick() -> Dependencies {
-    let delays = Delays {
+    let delays = DiscoveryDelays {
         change_interval_min: Duration::from_millis(50),
         kubernetes_retry_min: Duration::from_millis(20),
         kubernetes_retry_max: Duration::from_secs(1),

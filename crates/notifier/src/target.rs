@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use config::AlertmanagerConfig;
 use config::url::Url;
-use discovery::Group;
+use discovery::DiscoveredGroup;
 use model::LabelsBuilder;
 use relabel::{Rule, Verdict};
 use tracing::warn;
@@ -25,7 +25,7 @@ pub(crate) struct DiscoveredUrls {
 }
 
 /// Returns the Alertmanagers of all `groups`. A group with an invalid address is ignored completely.
-pub(crate) fn find(groups: &[Arc<Group>], config: &AlertmanagerConfig, rules: &[Rule]) -> DiscoveredUrls {
+pub(crate) fn find(groups: &[Arc<DiscoveredGroup>], config: &AlertmanagerConfig, rules: &[Rule]) -> DiscoveredUrls {
     let mut found = DiscoveredUrls::default();
     for group in groups {
         match of_group(group, config, rules) {
@@ -51,7 +51,7 @@ fn add_new(all: &mut Vec<String>, urls: Vec<String>) {
     }
 }
 
-fn of_group(group: &Group, config: &AlertmanagerConfig, rules: &[Rule]) -> Result<DiscoveredUrls, String> {
+fn of_group(group: &DiscoveredGroup, config: &AlertmanagerConfig, rules: &[Rule]) -> Result<DiscoveredUrls, String> {
     let mut found = DiscoveredUrls::default();
     for target in &group.targets {
         let mut labels = LabelsBuilder::default();

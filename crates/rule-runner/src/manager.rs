@@ -7,7 +7,7 @@ use active_config::{ActiveConfig, ReloadCause, ReloadCommit, ReloadReport, Reloa
 use cluster::{RuleGroups, StoredRules};
 use config::Config;
 use config::rule_files::UnknownKeys;
-use discovery::{MonitoringObject, Refusal};
+use discovery::{MonitorRejection, MonitoringObject};
 use disk::RealDisk;
 use evaluator::Evaluator;
 use futures::FutureExt;
@@ -223,7 +223,7 @@ impl Manager {
     }
 
     /// Evaluates the groups of all sources from now on. Returns why some monitoring objects are left out.
-    async fn load_groups(&self, configured: &mut ConfiguredRules) -> Vec<Refusal> {
+    async fn load_groups(&self, configured: &mut ConfiguredRules) -> Vec<MonitorRejection> {
         let sources = Arc::clone(&configured.sources);
         let stored = self.stored.borrow().clone();
         let tenants = self.tenants.current();
@@ -432,7 +432,11 @@ impl Reloader for Manager {
         self.check(config).map(move |checked| checked.map(commit)).boxed()
     }
 
-    fn apply_objects<'a>(&'a self, _: &'a Config, objects: &'a [MonitoringObject]) -> BoxFuture<'a, Vec<Refusal>> {
+    fn apply_objects<'a>(
+        &'a self,
+        _: &'a Config,
+        objects: &'a [MonitoringObject],
+    ) -> BoxFuture<'a, Vec<MonitorRejection>> {
         async move {
             let mut configured = self.configured.lock().await;
             let Some(configured) = configured.as_mut() else { return Vec::new() };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BinaryHeap, HashSet};
 use std::sync::Arc;
 
 use cluster::{RuleGroups, StoredRules};
-use discovery::{Contribution, MonitoringObject, Refusal};
+use discovery::{Contribution, MonitorRejection, MonitoringObject};
 use model::TenantId;
 use rules::{GroupDefinition, LoadOptions};
 use tenants::TenantsFile;
@@ -70,7 +70,11 @@ impl Sources {
     }
 
     /// All groups, and why some monitoring objects are left out. A group of a file hides a stored one of the same name.
-    pub(crate) fn merge(&self, stored: &StoredRules, loaded: &StoredGroups) -> (Vec<GroupDefinition>, Vec<Refusal>) {
+    pub(crate) fn merge(
+        &self,
+        stored: &StoredRules,
+        loaded: &StoredGroups,
+    ) -> (Vec<GroupDefinition>, Vec<MonitorRejection>) {
         let mut groups = Vec::from_iter(self.files.groups().cloned());
         let mut refused = Vec::new();
         for (object, text) in &self.objects {
@@ -78,7 +82,7 @@ impl Sources {
                 Ok(file) => groups.extend(file.groups),
                 Err(errors) => {
                     let reason = format!("makes no rules: {}", messages(&errors).join("; "));
-                    refused.push(Refusal { object: object.clone(), reason });
+                    refused.push(MonitorRejection { object: object.clone(), reason });
                 }
             }
         }

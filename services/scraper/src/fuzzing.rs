@@ -89,7 +89,7 @@ pub fn fuzz_targets(bytes: &[u8]) {
     let Ok(groups) = config::parse_target_groups(text, config::TargetFormat::Json) else { return };
     for group in groups.into_iter().take(16) {
         let targets = group.targets.iter().take(16).map(|address| discovery::target(address)).collect();
-        let group = discovery::Group { source: "x:0".to_owned(), targets, labels: group.labels };
+        let group = discovery::DiscoveredGroup { source: "x:0".to_owned(), targets, labels: group.labels };
         for found in &group.targets {
             if let Ok(Relabeling::Target(target)) = target::find(found, &group, &JOB.config, &JOB.relabel) {
                 assert!(target.url.contains("//") && target.labels.get("instance").is_some(), "{target:?}");

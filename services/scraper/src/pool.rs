@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 use std::time::Instant;
 
 use covering::{CatchUp, CoveredTarget};
-use discovery::{Discovery, Group, TargetGroups};
+use discovery::{DiscoveredGroup, Discovery, TargetGroups};
 use futures::FutureExt;
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
@@ -141,17 +141,18 @@ impl Pool {
 
     /// The groups from which to create targets. Until a new discovery mechanism has its first result, the targets of
     /// its predecessor stay.
-    pub(crate) fn groups_for(&self, known: &TargetGroups) -> Arc<Vec<Arc<Group>>> {
+    pub(crate) fn groups_for(&self, known: &TargetGroups) -> Arc<Vec<Arc<DiscoveredGroup>>> {
         if known.is_complete || self.relabelled.groups().is_empty() {
             return known.groups.clone();
         }
         // Index the groups by source, because there can be a group for each pod of a cluster.
-        let mut by_source: HashMap<&str, Vec<&Arc<Group>>> = HashMap::new();
+        let mut by_source: HashMap<&str, Vec<&Arc<DiscoveredGroup>>> = HashMap::new();
         for group in self.relabelled.groups() {
             by_source.entry(&group.source).or_default().push(group);
         }
-        let is_new =
-            |group: &Arc<Group>| by_source.get(group.source.as_str()).is_none_or(|same| !same.contains(&group));
+        let is_new = |group: &Arc<DiscoveredGroup>| {
+            by_source.get(group.source.as_str()).is_none_or(|same| !same.contains(&group))
+        };
         let mut all = self.relabelled.groups().to_vec();
         all.extend(known.groups.iter().filter(|group| is_new(group)).cloned());
         Arc::new(all)
@@ -159,7 +160,7 @@ impl Pool {
 
     /// Applies another configuration. Loops of targets that stay are restarted after their current scrape. They keep
     /// the memory of their bodies if it is still valid.
-    pub(crate) fn reload(&mut self, settings: Arc<JobSettings>, groups: Arc<Vec<Arc<Group>>>) -> Epoch {
+    pub(crate) fn reload(&mut self, settings: Arc<JobSettings>, groups: Arc<Vec<Arc<DiscoveredGroup>>>) -> Epoch {
         self.shared.metrics.pool_reloads.inc();
         self.settings = settings;
         self.relabelled = Relabelled::default();
@@ -178,7 +179,7 @@ impl Pool {
     }
 
     /// Starts loops for new targets in `groups` and ends the loops of removed ones.
-    fn sync(&mut self, groups: Arc<Vec<Arc<Group>>>, existing: ExistingLoops) {
+    fn sync(&mut self, groups: Arc<Vec<Arc<DiscoveredGroup>>>, existing: ExistingLoops) {
         let label = JobLabel { scrape_job: self.settings.config.job_name.clone() };
         self.shared.metrics.pool_syncs.get_or_create(&label).inc();
         let began = Instant::now();

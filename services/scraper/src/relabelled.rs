@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use discovery::Group;
+use discovery::DiscoveredGroup;
 use relabel::MetaFilter;
 use target_status::DroppedTarget;
 
@@ -13,7 +13,7 @@ use crate::target::{self, Relabeling, Target, TargetError};
 /// The relabelled targets of a job. Valid for one configuration of the job.
 #[derive(Default)]
 pub(crate) struct Relabelled {
-    groups: Arc<Vec<Arc<Group>>>,
+    groups: Arc<Vec<Arc<DiscoveredGroup>>>,
     /// In the order of the groups.
     kept: Vec<Kept>,
     found_count: usize,
@@ -27,7 +27,7 @@ struct Kept {
 }
 
 impl Relabelled {
-    pub(crate) fn groups(&self) -> &[Arc<Group>] {
+    pub(crate) fn groups(&self) -> &[Arc<DiscoveredGroup>] {
         &self.groups
     }
 
@@ -44,14 +44,14 @@ impl Relabelled {
     }
 
     /// The invalid targets, each with its group and its index there.
-    pub(crate) fn errors(&self) -> impl Iterator<Item = (&Group, usize, &TargetError)> {
+    pub(crate) fn errors(&self) -> impl Iterator<Item = (&DiscoveredGroup, usize, &TargetError)> {
         self.kept.iter().filter_map(|kept| {
             Some((&*self.groups[kept.group_index], kept.target_index, &**kept.result.as_ref().err()?))
         })
     }
 
     /// Replaces the groups. Returns false if only dropped targets have changed.
-    pub(crate) fn update(&mut self, groups: Arc<Vec<Arc<Group>>>, settings: &JobSettings) -> bool {
+    pub(crate) fn update(&mut self, groups: Arc<Vec<Arc<DiscoveredGroup>>>, settings: &JobSettings) -> bool {
         let old = std::mem::take(self);
         let old_count = old.kept.len();
         let mut new = Relabelled { groups: groups.clone(), kept: Vec::new(), found_count: old.found_count };
@@ -139,12 +139,12 @@ mod tests {
         JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1).unwrap()
     }
 
-    fn pod(name: &str, app: &str) -> Arc<Group> {
+    fn pod(name: &str, app: &str) -> Arc<DiscoveredGroup> {
         let labels = [("__meta_app".to_owned(), app.to_owned())].into();
-        Arc::new(Group { source: name.to_owned(), targets: vec![discovery::target(name)], labels })
+        Arc::new(DiscoveredGroup { source: name.to_owned(), targets: vec![discovery::target(name)], labels })
     }
 
-    fn relabelled(groups: &[Arc<Group>], settings: &JobSettings) -> Relabelled {
+    fn relabelled(groups: &[Arc<DiscoveredGroup>], settings: &JobSettings) -> Relabelled {
         let mut relabelled = Relabelled::default();
         relabelled.update(Arc::new(groups.to_vec()), settings);
         relabelled

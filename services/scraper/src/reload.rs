@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use active_config::{ReloadCause, ReloadCommit, ReloadReport, Reloader};
 use config::{Config, ScrapeConfig};
-use discovery::{Contribution, MonitoringObject, Refusal};
+use discovery::{Contribution, MonitorRejection, MonitoringObject};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 
@@ -30,7 +30,11 @@ impl Reloader for Scraper {
         .boxed()
     }
 
-    fn apply_objects<'a>(&'a self, config: &'a Config, objects: &'a [MonitoringObject]) -> BoxFuture<'a, Vec<Refusal>> {
+    fn apply_objects<'a>(
+        &'a self,
+        config: &'a Config,
+        objects: &'a [MonitoringObject],
+    ) -> BoxFuture<'a, Vec<MonitorRejection>> {
         async move {
             let monitored = MonitoredJobs::read(objects.iter(), config);
             let applied = self.apply_config_and(config, &monitored.jobs).await;
@@ -45,7 +49,7 @@ impl Reloader for Scraper {
 struct MonitoredJobs {
     jobs: Vec<ScrapeConfig>,
     /// Why some objects have no effect.
-    refused: Vec<Refusal>,
+    refused: Vec<MonitorRejection>,
     /// The object of each job, by the job's name.
     objects: HashMap<String, String>,
 }
@@ -76,7 +80,7 @@ impl MonitoredJobs {
     }
 
     /// All rejections, including those of jobs that could not start.
-    fn refusals(mut self, errors: &[JobError]) -> Vec<Refusal> {
+    fn refusals(mut self, errors: &[JobError]) -> Vec<MonitorRejection> {
         errors.iter().for_each(|error| self.refuse_job(error.job(), error));
         self.refused
     }
@@ -88,8 +92,8 @@ impl MonitoredJobs {
     }
 }
 
-fn no_job(object: &str, error: impl Display) -> Refusal {
-    Refusal { object: object.to_owned(), reason: format!("makes no job: {error}") }
+fn no_job(object: &str, error: impl Display) -> MonitorRejection {
+    MonitorRejection { object: object.to_owned(), reason: format!("makes no job: {error}") }
 }
 
 #[cfg(test)]

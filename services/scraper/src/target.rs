@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use config::{ScrapeConfig, TargetGroup};
-use discovery::Group;
+use discovery::DiscoveredGroup;
 use exposition::HistogramChoice;
 use model::{DurationMs, Labels, LabelsBuilder, ParseDurationError};
 use relabel::Rule;
@@ -133,7 +133,7 @@ pub(crate) struct DroppedAddress {
 }
 
 /// The labels of a target with those of its group.
-fn discovered(target: &Labels, group: &Group) -> Labels {
+fn discovered(target: &Labels, group: &DiscoveredGroup) -> Labels {
     if group.labels.is_empty() {
         return target.clone();
     }
@@ -180,7 +180,7 @@ fn set_if_absent(builder: &mut LabelsBuilder, name: &str, value: &str) {
 /// Applies the relabelling rules to one target of a group.
 pub(crate) fn find(
     target: &Labels,
-    group: &Group,
+    group: &DiscoveredGroup,
     job: &ScrapeConfig,
     rules: &[Rule],
 ) -> Result<Relabeling, TargetError> {
@@ -232,7 +232,7 @@ fn find_with(
 /// `rules` drop the target.
 pub fn relabel_target(
     target: &Labels,
-    group: &Group,
+    group: &DiscoveredGroup,
     job: &ScrapeConfig,
     rules: &[Rule],
 ) -> (Labels, Result<Labels, impl std::error::Error + use<>>) {
@@ -250,7 +250,7 @@ pub fn relabel_target(
 pub fn check_group(group: &TargetGroup, source: &str, job: &ScrapeConfig) -> Result<(), String> {
     let rules = relabel::compile(&job.relabel_configs)?;
     let targets = group.targets.iter().map(|address| discovery::target(address)).collect();
-    let group = Group { source: source.to_owned(), targets, labels: group.labels.clone() };
+    let group = DiscoveredGroup { source: source.to_owned(), targets, labels: group.labels.clone() };
     for (index, target) in group.targets.iter().enumerate() {
         find(target, &group, job, &rules).map_err(|e| format!("instance {index} in group {source}: {e}"))?;
     }

@@ -12,22 +12,22 @@ pub(crate) const UDP_BYTES_MAX: u16 = 4096;
 
 /// A query for the records of a name.
 #[derive(Clone, Debug)]
-pub(crate) struct Question {
+pub(crate) struct DnsQuery {
     id: u16,
     query: Query,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Answer {
+pub(crate) struct DnsResponse {
     /// Whether the response was truncated to fit into a packet. If so, `records` is empty.
     pub(crate) is_truncated: bool,
     pub(crate) code: ResponseCode,
-    pub(crate) records: Vec<Record>,
+    pub(crate) records: Vec<DnsRecord>,
 }
 
 /// A record. Names end with a dot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Record {
+pub(crate) enum DnsRecord {
     /// An address of either family, as Go prints it.
     Address(String),
     Alias,
@@ -40,19 +40,21 @@ pub(crate) enum Record {
     Other(u16),
 }
 
-impl Record {
+impl DnsRecord {
     /// The host name that the record points to.
     pub(crate) fn name(&self) -> Option<&str> {
         match self {
-            Record::MailServer(name) | Record::NameServer(name) | Record::Service { target: name, .. } => Some(name),
-            Record::Address(_) | Record::Alias | Record::Other(_) => None,
+            DnsRecord::MailServer(name) | DnsRecord::NameServer(name) | DnsRecord::Service { target: name, .. } => {
+                Some(name)
+            }
+            DnsRecord::Address(_) | DnsRecord::Alias | DnsRecord::Other(_) => None,
         }
     }
 }
 
-impl Question {
+impl DnsQuery {
     /// `name` ends with a dot. `None` if it cannot be a name.
-    pub(crate) fn new(id: u16, name: &str, record: DnsRecordType) -> Option<Question> {
+    pub(crate) fn new(id: u16, name: &str, record: DnsRecordType) -> Option<DnsQuery> {
         let labels = name.strip_suffix('.')?.split('.').filter(|_| name != ".").map(str::as_bytes);
         let record = match record {
             DnsRecordType::A => RecordType::A,
@@ -61,7 +63,7 @@ impl Question {
             DnsRecordType::Aaaa => RecordType::AAAA,
             DnsRecordType::Srv => RecordType::SRV,
         };
-        Some(Question { id, query: Query::query(Name::from_labels(labels).ok()?, record) })
+        Some(DnsQuery { id, query: Query::query(Name::from_labels(labels).ok()?, record) })
     }
 
     /// Encodes the query. `udp_bytes_max` allows UDP responses above 512 bytes.
@@ -76,39 +78,39 @@ impl Question {
     }
 
     /// Decodes a response. Returns `None` if it is malformed or belongs to another query.
-    pub(crate) fn answer(&self, bytes: &[u8]) -> Option<Answer> {
+    pub(crate) fn answer(&self, bytes: &[u8]) -> Option<DnsResponse> {
         let header = Header::from_bytes(bytes).ok()?.metadata;
         if (header.id, header.message_type, header.op_code) != (self.id, MessageType::Response, OpCode::Query) {
             return None;
         }
         // A truncated response may end within a record.
         if header.truncation {
-            return Some(Answer { is_truncated: true, code: header.response_code, records: Vec::new() });
+            return Some(DnsResponse { is_truncated: true, code: header.response_code, records: Vec::new() });
         }
         let message = Message::from_vec(bytes).ok()?;
         let code = message.metadata.response_code;
         // A server that rejects a query need not repeat the query in its response.
         let is_refusal = message.queries.is_empty() && !matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
         let is_ours = is_refusal || message.queries == [self.query.clone()];
-        is_ours.then(|| Answer { is_truncated: false, code, records: records(&message) })
+        is_ours.then(|| DnsResponse { is_truncated: false, code, records: records(&message) })
     }
 }
 
 /// The records of any message, for fuzzing.
-pub(crate) fn records_in(bytes: &[u8]) -> Vec<Record> {
+pub(crate) fn records_in(bytes: &[u8]) -> Vec<DnsRecord> {
     Message::from_vec(bytes).map(|message| records(&message)).unwrap_or_default()
 }
 
-fn records(message: &Message) -> Vec<Record> {
+fn records(message: &Message) -> Vec<DnsRecord> {
     let record = |data: &RData| match data {
-        RData::A(address) => Record::Address(address.0.to_string()),
+        RData::A(address) => DnsRecord::Address(address.0.to_string()),
         // Go prints mapped addresses as IPv4.
-        RData::AAAA(address) => Record::Address(address.0.to_canonical().to_string()),
-        RData::CNAME(_) => Record::Alias,
-        RData::MX(server) => Record::MailServer(text(&server.exchange)),
-        RData::NS(server) => Record::NameServer(text(&server.0)),
-        RData::SRV(service) => Record::Service { target: text(&service.target), port: service.port },
-        other => Record::Other(other.record_type().into()),
+        RData::AAAA(address) => DnsRecord::Address(address.0.to_canonical().to_string()),
+        RData::CNAME(_) => DnsRecord::Alias,
+        RData::MX(server) => DnsRecord::MailServer(text(&server.exchange)),
+        RData::NS(server) => DnsRecord::NameServer(text(&server.0)),
+        RData::SRV(service) => DnsRecord::Service { target: text(&service.target), port: service.port },
+        other => DnsRecord::Other(other.record_type().into()),
     };
     message.answers.iter().map(|answer| record(&answer.data)).collect()
 }
@@ -140,12 +142,12 @@ mod tests {
 
     #[test]
     fn queries_are_as_recorded() {
-        let query = Question::new(0x1234, "a.bc.", DnsRecordType::Srv).unwrap().encode(Some(UDP_BYTES_MAX)).unwrap();
+        let query = DnsQuery::new(0x1234, "a.bc.", DnsRecordType::Srv).unwrap().encode(Some(UDP_BYTES_MAX)).unwrap();
         let expected = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\x01\x01a\x02bc\0\0\x21\0\x01\0\0\x29\x10\0\0\0\0\0\0\0";
         assert_eq!(query, expected);
         for bad in ["a", "a..b.", &format!("{}.", "x".repeat(64)), &"abcdefghi.".repeat(26)] {
             assert_eq!(
-                Question::new(1, bad, DnsRecordType::A).and_then(|question| question.encode(None)),
+                DnsQuery::new(1, bad, DnsRecordType::A).and_then(|question| question.encode(None)),
                 None,
                 "{bad}"
             );
@@ -161,7 +163,7 @@ mod tests {
             (1, "a.c.", DnsRecordType::Ns, false),
             (1, "a.b.", DnsRecordType::A, false),
         ] {
-            let answer = Question::new(id, name, record).unwrap().answer(message);
+            let answer = DnsQuery::new(id, name, record).unwrap().answer(message);
             assert_eq!(answer.is_some(), expected, "{id} {name} {record:?}");
         }
     }
@@ -173,10 +175,10 @@ mod tests {
             message.extend(b"\xc0\x0c\0\x02\0\x01\0\0\0\0");
             message.extend(u16::try_from(name.len()).unwrap().to_be_bytes());
             message.extend(name);
-            Question::new(1, "a.b.", DnsRecordType::Ns).unwrap().answer(&message).map(|answer| answer.records)
+            DnsQuery::new(1, "a.b.", DnsRecordType::Ns).unwrap().answer(&message).map(|answer| answer.records)
         };
-        assert_eq!(answer(b"\x03x.y\xc0\x0e"), Some(vec![Record::NameServer("x\\.y.b.".to_owned())]));
-        assert_eq!(answer(b"\0"), Some(vec![Record::NameServer(".".to_owned())]));
+        assert_eq!(answer(b"\x03x.y\xc0\x0e"), Some(vec![DnsRecord::NameServer("x\\.y.b.".to_owned())]));
+        assert_eq!(answer(b"\0"), Some(vec![DnsRecord::NameServer(".".to_owned())]));
         // It points to itself.
         assert_eq!(answer(b"\x01x\xc0\x20"), None);
         assert_eq!(answer(b"\x09x"), None);

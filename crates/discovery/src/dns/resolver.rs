@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 use tracing::warn;
 
-use super::message::{Answer, Question, Record, UDP_BYTES_MAX};
+use super::message::{DnsQuery, DnsRecord, DnsResponse, UDP_BYTES_MAX};
 
 /// Timeout for the response of one server.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -75,11 +75,11 @@ impl Resolver {
     }
 
     /// The records of a name; none, if every server says that there is no such name.
-    pub(crate) async fn look_up(&self, name: &str, record: DnsRecordType) -> Result<Vec<Record>, LookupError> {
+    pub(crate) async fn look_up(&self, name: &str, record: DnsRecordType) -> Result<Vec<DnsRecord>, LookupError> {
         let mut is_known_missing = true;
         for full_name in self.names(name) {
             match self.ask_any(&full_name, record).await {
-                Some(Answer { code: ResponseCode::NoError, records, .. }) => return Ok(records),
+                Some(DnsResponse { code: ResponseCode::NoError, records, .. }) => return Ok(records),
                 Some(_) => {}
                 None => is_known_missing = false,
             }
@@ -88,7 +88,7 @@ impl Resolver {
     }
 
     /// Queries the servers in order. Returns the first response with the code NOERROR or NXDOMAIN.
-    async fn ask_any(&self, name: &str, record: DnsRecordType) -> Option<Answer> {
+    async fn ask_any(&self, name: &str, record: DnsRecordType) -> Option<DnsResponse> {
         for server in &self.servers {
             let server = SocketAddr::new(*server, self.port);
             match ask(server, name, record).await {
@@ -104,9 +104,9 @@ impl Resolver {
 }
 
 /// Queries one server, over TCP if the response is too long for UDP.
-async fn ask(server: SocketAddr, name: &str, record: DnsRecordType) -> Result<Answer, LookupError> {
+async fn ask(server: SocketAddr, name: &str, record: DnsRecordType) -> Result<DnsResponse, LookupError> {
     let no_name = || LookupError::Name(name.to_owned());
-    let question = Question::new(rand::random(), name, record).ok_or_else(no_name)?;
+    let question = DnsQuery::new(rand::random(), name, record).ok_or_else(no_name)?;
     let query = question.encode(Some(UDP_BYTES_MAX)).ok_or_else(no_name)?;
     let answer = tokio::time::timeout(ANSWER_TIMEOUT, by_udp(server, query, &question)).await;
     let answer = answer.map_err(|_| LookupError::Timeout)??;
@@ -119,7 +119,7 @@ async fn ask(server: SocketAddr, name: &str, record: DnsRecordType) -> Result<An
     answer.filter(|answer| !answer.is_truncated).ok_or(LookupError::Damaged)
 }
 
-async fn by_udp(server: SocketAddr, query: Vec<u8>, question: &Question) -> Result<Answer, LookupError> {
+async fn by_udp(server: SocketAddr, query: Vec<u8>, question: &DnsQuery) -> Result<DnsResponse, LookupError> {
     let local = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(local).await?;
     socket.connect(server).await?;

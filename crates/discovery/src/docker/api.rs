@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 
-pub(crate) type Texts = Option<BTreeMap<String, String>>;
+pub(crate) type DockerLabels = Option<BTreeMap<String, String>>;
 
 /// Declares structs whose JSON fields are named in `PascalCase` and may be absent.
 macro_rules! json {
@@ -22,7 +22,7 @@ json! {
         id: String,
         names: Option<Vec<String>>,
         ports: Option<Vec<ContainerPort>>,
-        labels: Texts,
+        labels: DockerLabels,
         host_config: HostConfig,
         network_settings: Option<NetworkSettings>,
     }
@@ -40,7 +40,7 @@ json! {
         #[serde(rename = "GlobalIPv6Address")] ipv6: String,
     }
 
-    Network { id: String, name: String, scope: String, internal: bool, ingress: bool, labels: Texts, }
+    Network { id: String, name: String, scope: String, internal: bool, ingress: bool, labels: DockerLabels, }
 
     Node {
         #[serde(rename = "ID")] id: String,
@@ -49,7 +49,7 @@ json! {
         status: NodeStatus,
         manager_status: Option<ManagerStatus>,
     }
-    NodeSpec { role: String, availability: String, labels: Texts, }
+    NodeSpec { role: String, availability: String, labels: DockerLabels, }
     NodeDescription { hostname: String, platform: Platform, engine: Engine, }
     Platform { architecture: String, #[serde(rename = "OS")] os: String, }
     Engine { engine_version: String, }
@@ -62,7 +62,7 @@ json! {
         endpoint: ServiceEndpoint,
         update_status: Option<UpdateStatus>,
     }
-    ServiceSpec { name: String, labels: Texts, mode: ServiceMode, task_template: TaskSpec, }
+    ServiceSpec { name: String, labels: DockerLabels, mode: ServiceMode, task_template: TaskSpec, }
     ServiceMode { global: Option<serde::de::IgnoredAny>, replicated: Option<serde::de::IgnoredAny>, }
     ServiceEndpoint {
         ports: Option<Vec<PublishedPort>>,
@@ -83,7 +83,7 @@ json! {
         networks_attachments: Option<Vec<Attachment>>,
     }
     TaskSpec { container_spec: Option<ContainerSpec>, }
-    ContainerSpec { image: String, hostname: String, labels: Texts, }
+    ContainerSpec { image: String, hostname: String, labels: DockerLabels, }
     TaskStatus { state: String, container_status: Option<TaskContainer>, port_status: PortStatus, }
     TaskContainer { #[serde(rename = "ContainerID")] id: String, }
     PortStatus { ports: Option<Vec<PublishedPort>>, }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 
 use model::{Labels, LabelsBuilder};
 
-use super::api::{Container, ContainerPort, Endpoint, Network, Node, PublishedPort, Service, Task, Texts};
+use super::api::{Container, ContainerPort, DockerLabels, Endpoint, Network, Node, PublishedPort, Service, Task};
 use crate::label_names::{host_and_port, sanitized};
 
 const ADDRESS: &str = "__address__";
@@ -16,7 +16,7 @@ type Pairs = Vec<(String, String)>;
 /// Labels by id.
 type ById = HashMap<String, Pairs>;
 
-fn texts(prefix: &str, texts: &Texts) -> Pairs {
+fn texts(prefix: &str, texts: &DockerLabels) -> Pairs {
     let texts = texts.iter().flatten();
     texts.map(|(name, value)| (format!("{prefix}_{}", sanitized(name)), value.clone())).collect()
 }

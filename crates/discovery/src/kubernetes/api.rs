@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 
 use super::connection::{Connection, KubeconfigError, Response};
 use super::list::SplitError;
-use crate::Delays;
+use crate::DiscoveryDelays;
 use crate::problems::Problems;
 use crate::query::query;
 
@@ -34,7 +34,7 @@ const MONITORING: &str = "monitoring.coreos.com";
 
 /// The kinds of objects that discovery reads, and events, which it creates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(crate) enum Kind {
+pub(crate) enum ResourceKind {
     ConfigMaps,
     Endpoints,
     EndpointSlices,
@@ -54,33 +54,33 @@ pub(crate) enum Kind {
     Services,
 }
 
-impl Kind {
+impl ResourceKind {
     /// The API group, empty for the core, and the name of the resource.
     fn resource(self) -> (&'static str, &'static str) {
         match self {
-            Kind::ConfigMaps => ("", "configmaps"),
-            Kind::Endpoints => ("", "endpoints"),
-            Kind::EndpointSlices => ("discovery.k8s.io", "endpointslices"),
-            Kind::Events => ("", "events"),
-            Kind::Ingresses => ("networking.k8s.io", "ingresses"),
-            Kind::Jobs => ("batch", "jobs"),
-            Kind::Namespaces => ("", "namespaces"),
-            Kind::Nodes => ("", "nodes"),
-            Kind::PodMonitors => (MONITORING, "podmonitors"),
-            Kind::Pods => ("", "pods"),
-            Kind::Probes => (MONITORING, "probes"),
-            Kind::PrometheusRules => (MONITORING, "prometheusrules"),
-            Kind::ReplicaSets => ("apps", "replicasets"),
-            Kind::ScrapeConfigs => (MONITORING, "scrapeconfigs"),
-            Kind::Secrets => ("", "secrets"),
-            Kind::ServiceMonitors => (MONITORING, "servicemonitors"),
-            Kind::Services => ("", "services"),
+            ResourceKind::ConfigMaps => ("", "configmaps"),
+            ResourceKind::Endpoints => ("", "endpoints"),
+            ResourceKind::EndpointSlices => ("discovery.k8s.io", "endpointslices"),
+            ResourceKind::Events => ("", "events"),
+            ResourceKind::Ingresses => ("networking.k8s.io", "ingresses"),
+            ResourceKind::Jobs => ("batch", "jobs"),
+            ResourceKind::Namespaces => ("", "namespaces"),
+            ResourceKind::Nodes => ("", "nodes"),
+            ResourceKind::PodMonitors => (MONITORING, "podmonitors"),
+            ResourceKind::Pods => ("", "pods"),
+            ResourceKind::Probes => (MONITORING, "probes"),
+            ResourceKind::PrometheusRules => (MONITORING, "prometheusrules"),
+            ResourceKind::ReplicaSets => ("apps", "replicasets"),
+            ResourceKind::ScrapeConfigs => (MONITORING, "scrapeconfigs"),
+            ResourceKind::Secrets => ("", "secrets"),
+            ResourceKind::ServiceMonitors => (MONITORING, "servicemonitors"),
+            ResourceKind::Services => ("", "services"),
         }
     }
 
     /// The API version in which this kind is read.
     fn version(self) -> &'static str {
-        if self == Kind::ScrapeConfigs { "v1alpha1" } else { "v1" }
+        if self == ResourceKind::ScrapeConfigs { "v1alpha1" } else { "v1" }
     }
 
     /// Group and version, as in the field `apiVersion`.
@@ -94,14 +94,14 @@ impl Kind {
 
 /// Which objects are listed and watched.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Selection {
-    pub(crate) kind: Kind,
+pub(crate) struct ObjectSelection {
+    pub(crate) kind: ResourceKind,
     /// `None` for all namespaces, and for objects without a namespace.
     pub(crate) namespace: Option<String>,
     pub(crate) selector: KubernetesSelector,
 }
 
-impl fmt::Display for Selection {
+impl fmt::Display for ObjectSelection {
     /// Formats a selection like `"pods" in all namespaces`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (group, resource) = self.kind.resource();
@@ -111,7 +111,7 @@ impl fmt::Display for Selection {
         }
         match (&self.namespace, self.kind) {
             (Some(namespace), _) => write!(f, " in namespace {namespace:?}"),
-            (None, Kind::Namespaces | Kind::Nodes) => Ok(()),
+            (None, ResourceKind::Namespaces | ResourceKind::Nodes) => Ok(()),
             (None, _) => f.write_str(" in all namespaces"),
         }
     }
@@ -136,7 +136,7 @@ impl Verb {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ApiError {
+pub(crate) enum KubernetesError {
     #[error("kubeconfig {file}: {source}")]
     Kubeconfig { file: String, source: Box<KubeconfigError> },
     #[error("kubeconfig {0}: its credential program does not end")]
@@ -176,28 +176,31 @@ pub(crate) enum ApiError {
     Status { status: u16, message: String },
 }
 
-impl ApiError {
+impl KubernetesError {
     /// Whether the server sent no response, or an incomplete one.
     pub(super) fn is_silence(&self) -> bool {
-        matches!(self, ApiError::Fetch(_) | ApiError::Body(_) | ApiError::Kube(_) | ApiError::Timeout)
+        matches!(
+            self,
+            KubernetesError::Fetch(_) | KubernetesError::Body(_) | KubernetesError::Kube(_) | KubernetesError::Timeout
+        )
     }
 
     /// An error as the API server describes it.
-    pub(super) fn of_status(status: Status, verb: Verb, selection: &Selection) -> ApiError {
+    pub(super) fn of_status(status: Status, verb: Verb, selection: &ObjectSelection) -> KubernetesError {
         let Status { code, message, reason, details, .. } = status;
         let too_new = |details: StatusDetails| details.causes.iter().any(|c| c.reason == "ResourceVersionTooLarge");
         match (code, reason.as_str()) {
-            (401, _) => ApiError::Unauthorized(message),
-            (403, _) => ApiError::Forbidden { right: format!("{} {selection}", verb.as_str()), message },
-            (404, _) if selection.kind.resource().0 == MONITORING => ApiError::Undefined,
-            (410, _) | (_, "Expired" | "Gone") => ApiError::Expired(message),
-            (504, _) if details.is_some_and(too_new) => ApiError::TooNew(message),
-            (status, _) => ApiError::Status { status, message },
+            (401, _) => KubernetesError::Unauthorized(message),
+            (403, _) => KubernetesError::Forbidden { right: format!("{} {selection}", verb.as_str()), message },
+            (404, _) if selection.kind.resource().0 == MONITORING => KubernetesError::Undefined,
+            (410, _) | (_, "Expired" | "Gone") => KubernetesError::Expired(message),
+            (504, _) if details.is_some_and(too_new) => KubernetesError::TooNew(message),
+            (status, _) => KubernetesError::Status { status, message },
         }
     }
 }
 
-impl Selection {
+impl ObjectSelection {
     fn path(&self) -> String {
         let (group, resource) = self.kind.resource();
         let root = if group.is_empty() { "api" } else { "apis" };
@@ -228,9 +231,9 @@ impl ServiceAccount {
         self.folder.join(name).to_string_lossy().into_owned()
     }
 
-    fn server(&self) -> Result<(String, HttpClientConfig), ApiError> {
+    fn server(&self) -> Result<(String, HttpClientConfig), KubernetesError> {
         if self.host.is_empty() || self.port.is_empty() {
-            return Err(ApiError::NotInPod);
+            return Err(KubernetesError::NotInPod);
         }
         let mut http_client = HttpClientConfig::parse("{}", "").expect("an empty mapping is a client with defaults");
         http_client.tls.ca = Some(ValueSource::File(self.file("ca.crt")));
@@ -251,18 +254,18 @@ impl ServiceAccount {
 
 /// The settings that Kubernetes API clients need from the process.
 #[derive(Clone, Default)]
-pub(crate) struct Identity {
+pub(crate) struct ClientIdentity {
     pub(crate) environment: EnvironmentProxy,
     pub(crate) user_agent: String,
     pub(crate) service_account: ServiceAccount,
-    pub(crate) delays: Delays,
+    pub(crate) delays: DiscoveryDelays,
     pub(crate) problems: Problems,
 }
 
 /// An API server with a client for it.
-pub(crate) struct Api {
+pub(crate) struct KubernetesApi {
     access: KubernetesAccess,
-    identity: Identity,
+    identity: ClientIdentity,
     /// Locked while the connection is made.
     connection: Mutex<ConnectionState>,
     /// Whether it has been logged that the server is unreachable.
@@ -276,22 +279,22 @@ enum ConnectionState {
     Ready(Arc<Connection>),
 }
 
-impl Api {
+impl KubernetesApi {
     /// Rejects unsupported client settings. Opens no connection and reads no file yet.
-    pub(crate) fn new(access: KubernetesAccess, identity: Identity) -> Result<Api, UnsupportedOption> {
+    pub(crate) fn new(access: KubernetesAccess, identity: ClientIdentity) -> Result<KubernetesApi, UnsupportedOption> {
         let connection = match &access {
             KubernetesAccess::Server { url, http_client } => Some(Connection::new(url, http_client, &identity)?),
             KubernetesAccess::Kubeconfig(_) | KubernetesAccess::ServiceAccount => None,
         };
         let connection = Mutex::new(connection.map(Arc::new).map_or(ConnectionState::Missing, ConnectionState::Ready));
-        Ok(Api { access, identity, connection, is_away: AtomicBool::new(false) })
+        Ok(KubernetesApi { access, identity, connection, is_away: AtomicBool::new(false) })
     }
 
     pub(crate) fn access(&self) -> &KubernetesAccess {
         &self.access
     }
 
-    pub(super) fn identity(&self) -> &Identity {
+    pub(super) fn identity(&self) -> &ClientIdentity {
         &self.identity
     }
 
@@ -299,9 +302,9 @@ impl Api {
     pub(crate) async fn get(
         &self,
         verb: Verb,
-        selection: &Selection,
+        selection: &ObjectSelection,
         parameters: &[(&str, &str)],
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response, KubernetesError> {
         let KubernetesSelector { label, field } = &selection.selector;
         let selectors = [("labelSelector", label.as_str()), ("fieldSelector", field.as_str())];
         let selectors = selectors.into_iter().filter(|(_, selector)| !selector.is_empty());
@@ -310,7 +313,7 @@ impl Api {
     }
 
     /// Creates an object of this kind and namespace.
-    pub(crate) async fn create(&self, selection: &Selection, object: &Value) -> Result<(), ApiError> {
+    pub(crate) async fn create(&self, selection: &ObjectSelection, object: &Value) -> Result<(), KubernetesError> {
         self.send(Method::POST, Verb::Create, selection, "", object.to_string().into()).await.map(drop)
     }
 
@@ -319,28 +322,28 @@ impl Api {
         &self,
         method: Method,
         verb: Verb,
-        selection: &Selection,
+        selection: &ObjectSelection,
         query: &str,
         body: Bytes,
-    ) -> Result<Response, ApiError> {
+    ) -> Result<Response, KubernetesError> {
         let connection = self.connection().await?;
         let request = hyper::Request::builder().method(method).uri(format!("{}{query}", selection.path()));
         let request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json").body(body)?;
         let response = tokio::time::timeout(ANSWER_TIMEOUT, connection.send(request));
-        let response = response.await.map_err(|_| ApiError::Timeout)??;
+        let response = response.await.map_err(|_| KubernetesError::Timeout)??;
         let code = response.status();
         if code.is_success() {
             return Ok(response);
         }
         let body = tokio::time::timeout(ANSWER_TIMEOUT, response.read(ERROR_BYTES_MAX));
-        let body = body.await.map_err(|_| ApiError::Timeout)??;
+        let body = body.await.map_err(|_| KubernetesError::Timeout)??;
         // The error response of a proxy has a different format.
         let mut status = Status { code: code.as_u16(), ..serde_json::from_slice(&body).unwrap_or_default() };
         if status.message.is_empty() {
             status.message = code.canonical_reason().unwrap_or_default().to_owned();
         }
-        let error = ApiError::of_status(status, verb, selection);
-        if let (ApiError::Unauthorized(_), KubernetesAccess::Kubeconfig(_)) = (&error, &self.access) {
+        let error = KubernetesError::of_status(status, verb, selection);
+        if let (KubernetesError::Unauthorized(_), KubernetesAccess::Kubeconfig(_)) = (&error, &self.access) {
             // The kubeconfig file or its credential plugin may have a new token.
             let mut state = self.connection.lock().await;
             if matches!(&*state, ConnectionState::Ready(current) if Arc::ptr_eq(current, &connection)) {
@@ -350,7 +353,7 @@ impl Api {
         Err(error)
     }
 
-    async fn connection(&self) -> Result<Arc<Connection>, ApiError> {
+    async fn connection(&self) -> Result<Arc<Connection>, KubernetesError> {
         let mut state = self.connection.lock().await;
         if let ConnectionState::Ready(connection) = &*state
             && !connection.is_expired()
@@ -369,7 +372,7 @@ impl Api {
         Ok(connection)
     }
 
-    async fn read_kubeconfig(&self, file: &str, state: &mut ConnectionState) -> Result<Connection, ApiError> {
+    async fn read_kubeconfig(&self, file: &str, state: &mut ConnectionState) -> Result<Connection, KubernetesError> {
         loop {
             let ConnectionState::Pending(task) = state else {
                 let file = file.to_owned();
@@ -379,10 +382,11 @@ impl Api {
                 continue;
             };
             let ended = tokio::time::timeout(ANSWER_TIMEOUT, task).await;
-            let ended = ended.map_err(|_| ApiError::ProgramTimeout(file.to_owned()))?;
+            let ended = ended.map_err(|_| KubernetesError::ProgramTimeout(file.to_owned()))?;
             *state = ConnectionState::Missing;
             let made = ended.unwrap_or(Err(KubeconfigError::Invalid("the credential")));
-            return made.map_err(|source| ApiError::Kubeconfig { file: file.to_owned(), source: Box::new(source) });
+            return made
+                .map_err(|source| KubernetesError::Kubeconfig { file: file.to_owned(), source: Box::new(source) });
         }
     }
 }
@@ -391,37 +395,47 @@ impl Api {
 mod tests {
     use super::*;
 
-    fn selection(kind: Kind, namespace: Option<&str>) -> Selection {
-        Selection { kind, namespace: namespace.map(str::to_owned), selector: KubernetesSelector::default() }
+    fn selection(kind: ResourceKind, namespace: Option<&str>) -> ObjectSelection {
+        ObjectSelection { kind, namespace: namespace.map(str::to_owned), selector: KubernetesSelector::default() }
     }
 
     #[test]
     fn missing_rights_name_verb_and_resource() {
         for (kind, namespace, verb, expected) in [
-            (Kind::Pods, None, Verb::List, r#"list "pods" in all namespaces"#),
-            (Kind::Nodes, None, Verb::Watch, r#"watch "nodes""#),
-            (Kind::Events, Some("a"), Verb::Create, r#"create "events" in namespace "a""#),
-            (Kind::ReplicaSets, Some("a"), Verb::List, r#"list "replicasets" of API group "apps" in namespace "a""#),
+            (ResourceKind::Pods, None, Verb::List, r#"list "pods" in all namespaces"#),
+            (ResourceKind::Nodes, None, Verb::Watch, r#"watch "nodes""#),
+            (ResourceKind::Events, Some("a"), Verb::Create, r#"create "events" in namespace "a""#),
+            (
+                ResourceKind::ReplicaSets,
+                Some("a"),
+                Verb::List,
+                r#"list "replicasets" of API group "apps" in namespace "a""#,
+            ),
         ] {
             let status = Status { code: 403, message: "no".to_owned(), ..Status::default() };
-            let error = ApiError::of_status(status, verb, &selection(kind, namespace)).to_string();
+            let error = KubernetesError::of_status(status, verb, &selection(kind, namespace)).to_string();
             assert!(error.contains(&format!("no right to {expected}.")), "{error}");
         }
     }
 
     #[test]
     fn a_missing_definition_is_named() {
-        for (kind, expected) in [(Kind::Probes, "Install the definitions"), (Kind::Pods, "HTTP status 404: no")] {
+        for (kind, expected) in
+            [(ResourceKind::Probes, "Install the definitions"), (ResourceKind::Pods, "HTTP status 404: no")]
+        {
             let status = Status { code: 404, message: "no".to_owned(), ..Status::default() };
-            let error = ApiError::of_status(status, Verb::List, &selection(kind, None)).to_string();
+            let error = KubernetesError::of_status(status, Verb::List, &selection(kind, None)).to_string();
             assert!(error.contains(expected), "{error}");
         }
     }
 
     #[test]
     fn paths_are_those_of_the_api() {
-        assert_eq!(selection(Kind::Pods, Some("a")).path(), "/api/v1/namespaces/a/pods");
-        assert_eq!(selection(Kind::EndpointSlices, None).path(), "/apis/discovery.k8s.io/v1/endpointslices");
-        assert_eq!(selection(Kind::ScrapeConfigs, None).path(), "/apis/monitoring.coreos.com/v1alpha1/scrapeconfigs");
+        assert_eq!(selection(ResourceKind::Pods, Some("a")).path(), "/api/v1/namespaces/a/pods");
+        assert_eq!(selection(ResourceKind::EndpointSlices, None).path(), "/apis/discovery.k8s.io/v1/endpointslices");
+        assert_eq!(
+            selection(ResourceKind::ScrapeConfigs, None).path(),
+            "/apis/monitoring.coreos.com/v1alpha1/scrapeconfigs"
+        );
     }
 }

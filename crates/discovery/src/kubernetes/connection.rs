@@ -18,7 +18,7 @@ use kube::client::Body;
 use kube::config::{AuthInfo, Cluster, ExecInteractiveMode, Kubeconfig};
 use secrecy::{ExposeSecret, SecretString};
 
-use super::api::{ApiError, Identity};
+use super::api::{ClientIdentity, KubernetesError};
 
 pub(super) enum Connection {
     Http { server: String, client: Box<Client> },
@@ -52,7 +52,7 @@ impl Connection {
     pub(super) fn new(
         url: &str,
         http_client: &HttpClientConfig,
-        identity: &Identity,
+        identity: &ClientIdentity,
     ) -> Result<Connection, UnsupportedOption> {
         let server = url.trim_end_matches('/');
         // As in client-go, a host without a scheme is reached without TLS.
@@ -63,7 +63,7 @@ impl Connection {
     }
 
     /// Blocks while it reads the file and runs its credential plugin. Must be called within a Tokio runtime.
-    pub(super) fn of_kubeconfig(file: &str, identity: &Identity) -> Result<Connection, KubeconfigError> {
+    pub(super) fn of_kubeconfig(file: &str, identity: &ClientIdentity) -> Result<Connection, KubeconfigError> {
         let kubeconfig = Kubeconfig::read_from(file)?;
         let (cluster, user) = current_context(&kubeconfig)?;
         if user.exec.is_none() && user.auth_provider.is_none() && user.impersonate.is_none() {
@@ -86,7 +86,7 @@ impl Connection {
     }
 
     /// Sends a request whose URI is a path with its query.
-    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response, ApiError> {
+    pub(super) async fn send(&self, request: Request<Bytes>) -> Result<Response, KubernetesError> {
         match self {
             Connection::Http { server, client } => {
                 let (head, body) = request.into_parts();
@@ -107,7 +107,7 @@ impl Response {
     }
 
     /// The next piece of the body; `None` at the end. Cancel-safe because a frame that was not returned stays in the body.
-    pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, ApiError> {
+    pub(super) async fn chunk(&mut self) -> Result<Option<Bytes>, KubernetesError> {
         match self {
             Response::Http(response) => Ok(response.chunk().await?),
             Response::Kube(response) => {
@@ -118,7 +118,7 @@ impl Response {
     }
 
     /// The body, or its start if it has more than `bytes_max`.
-    pub(super) async fn read(mut self, bytes_max: usize) -> Result<Vec<u8>, ApiError> {
+    pub(super) async fn read(mut self, bytes_max: usize) -> Result<Vec<u8>, KubernetesError> {
         let mut body = Vec::new();
         while body.len() < bytes_max
             && let Some(chunk) = self.chunk().await?

@@ -10,17 +10,17 @@ use config::Secret;
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use super::api::Kind;
+use super::api::ResourceKind;
 
 /// An object. Two versions of it are equal if they make the same labels.
 #[derive(Debug, PartialEq)]
 pub(crate) struct Object {
     pub(crate) metadata: Metadata,
-    pub(crate) body: Body,
+    pub(crate) body: ObjectBody,
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Body {
+pub(crate) enum ObjectBody {
     /// Only the metadata is of interest: namespaces, replica sets, jobs.
     Nothing,
     Endpoints(Endpoints),
@@ -31,20 +31,20 @@ pub(crate) enum Body {
     Service(Service),
     /// The unparsed `spec` field.
     Spec(Value),
-    Data(Data),
+    Data(SecretEntries),
 }
 
 /// The entries of a secret or a configuration map.
 #[derive(PartialEq)]
-pub(crate) struct Data(BTreeMap<Box<str>, Secret>);
+pub(crate) struct SecretEntries(BTreeMap<Box<str>, Secret>);
 
-impl Data {
+impl SecretEntries {
     pub(crate) fn get(&self, key: &str) -> Option<&Secret> {
         self.0.get(key)
     }
 }
 
-impl fmt::Debug for Data {
+impl fmt::Debug for SecretEntries {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_set().entries(self.0.keys()).finish()
     }
@@ -59,25 +59,29 @@ pub(crate) struct VersionedObject {
 }
 
 /// Decodes an object of a known kind.
-pub(crate) fn decode(kind: Kind, json: &[u8]) -> Result<VersionedObject, serde_json::Error> {
+pub(crate) fn decode(kind: ResourceKind, json: &[u8]) -> Result<VersionedObject, serde_json::Error> {
     fn body<'a, T: Deserialize<'a>>(json: &'a [u8]) -> Result<T, serde_json::Error> {
         serde_json::from_slice(json)
     }
     let WithMetadata { mut metadata } = body(json)?;
     let version = std::mem::take(&mut metadata.resource_version);
     let body = match kind {
-        Kind::Events | Kind::Jobs | Kind::Namespaces | Kind::ReplicaSets => Body::Nothing,
-        Kind::Endpoints => Body::Endpoints(body(json)?),
-        Kind::EndpointSlices => Body::EndpointSlice(body(json)?),
-        Kind::Ingresses => Body::Ingress(body(json)?),
-        Kind::Nodes => Body::Node(body(json)?),
-        Kind::Pods => Body::Pod(body(json)?),
-        Kind::Services => Body::Service(body(json)?),
-        Kind::PodMonitors | Kind::Probes | Kind::PrometheusRules | Kind::ScrapeConfigs | Kind::ServiceMonitors => {
-            Body::Spec(body::<WithSpec>(json)?.spec)
+        ResourceKind::Events | ResourceKind::Jobs | ResourceKind::Namespaces | ResourceKind::ReplicaSets => {
+            ObjectBody::Nothing
         }
-        Kind::ConfigMaps => Body::Data(data(body(json)?, |text| Some(text.to_owned()))),
-        Kind::Secrets => Body::Data(data(body(json)?, |text| {
+        ResourceKind::Endpoints => ObjectBody::Endpoints(body(json)?),
+        ResourceKind::EndpointSlices => ObjectBody::EndpointSlice(body(json)?),
+        ResourceKind::Ingresses => ObjectBody::Ingress(body(json)?),
+        ResourceKind::Nodes => ObjectBody::Node(body(json)?),
+        ResourceKind::Pods => ObjectBody::Pod(body(json)?),
+        ResourceKind::Services => ObjectBody::Service(body(json)?),
+        ResourceKind::PodMonitors
+        | ResourceKind::Probes
+        | ResourceKind::PrometheusRules
+        | ResourceKind::ScrapeConfigs
+        | ResourceKind::ServiceMonitors => ObjectBody::Spec(body::<WithSpec>(json)?.spec),
+        ResourceKind::ConfigMaps => ObjectBody::Data(data(body(json)?, |text| Some(text.to_owned()))),
+        ResourceKind::Secrets => ObjectBody::Data(data(body(json)?, |text| {
             // Values that are not UTF-8 are skipped, because a configuration cannot contain them.
             String::from_utf8(BASE64_STANDARD.decode(text).ok()?).ok()
         })),
@@ -85,9 +89,9 @@ pub(crate) fn decode(kind: Kind, json: &[u8]) -> Result<VersionedObject, serde_j
     Ok(VersionedObject { object: Object { metadata, body }, version })
 }
 
-fn data(entries: WithData, text: impl Fn(&str) -> Option<String>) -> Data {
+fn data(entries: WithData, text: impl Fn(&str) -> Option<String>) -> SecretEntries {
     let entries = entries.data.unwrap_or_default().into_iter();
-    Data(entries.filter_map(|(key, value)| Some((key, Secret::new(text(&value)?)))).collect())
+    SecretEntries(entries.filter_map(|(key, value)| Some((key, Secret::new(text(&value)?)))).collect())
 }
 
 /// A list. Go writes an empty one as null.
@@ -116,9 +120,9 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for List<T> {
 
 /// Labels or annotations, sorted by name.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Texts(Box<[(Box<str>, Box<str>)]>);
+pub(crate) struct MetadataPairs(Box<[(Box<str>, Box<str>)]>);
 
-impl Texts {
+impl MetadataPairs {
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         let at = self.0.binary_search_by(|(other, _)| (**other).cmp(name)).ok()?;
         Some(&self.0[at].1)
@@ -129,11 +133,11 @@ impl Texts {
     }
 }
 
-impl<'de> Deserialize<'de> for Texts {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Texts, D::Error> {
+impl<'de> Deserialize<'de> for MetadataPairs {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<MetadataPairs, D::Error> {
         let texts: Option<BTreeMap<Box<str>, Option<Box<str>>>> = Option::deserialize(deserializer)?;
         let texts = texts.unwrap_or_default().into_iter();
-        Ok(Texts(texts.map(|(name, value)| (name, value.unwrap_or_default())).collect()))
+        Ok(MetadataPairs(texts.map(|(name, value)| (name, value.unwrap_or_default())).collect()))
     }
 }
 
@@ -170,8 +174,8 @@ json! {
         namespace: Box<str>,
         uid: Box<str>,
         resource_version: Box<str>,
-        labels: Texts,
-        annotations: Texts,
+        labels: MetadataPairs,
+        annotations: MetadataPairs,
         owner_references: List<Owner>,
     }
     Owner { kind: Box<str>, name: Box<str>, controller: Option<bool>, }
@@ -194,7 +198,7 @@ json! {
         node_name: Option<Box<str>>,
         target_ref: Option<Reference>,
         zone: Box<str>,
-        deprecated_topology: Texts,
+        deprecated_topology: MetadataPairs,
     }
     EndpointConditions { ready: Option<bool>, serving: Option<bool>, terminating: Option<bool>, }
     SlicePort { name: Option<Box<str>>, port: Option<u16>, protocol: Option<Box<str>>, app_protocol: Option<Box<str>>, }
@@ -263,20 +267,20 @@ mod tests {
                 "status": {{"podIP": "10.0.0.1", "conditions":
                     [{{"type": "Ready", "status": "{ready}", "lastProbeTime": "{time}"}}]}}}}"#
             );
-            decode(Kind::Pods, json.as_bytes()).unwrap()
+            decode(ResourceKind::Pods, json.as_bytes()).unwrap()
         };
         let first = pod(1, true, "x");
         assert_eq!(&*first.version, "1");
         assert_eq!(first.object, pod(2, true, "y").object);
         assert_ne!(first.object, pod(2, false, "x").object);
-        let Body::Pod(pod) = first.object.body else { panic!("a pod") };
+        let ObjectBody::Pod(pod) = first.object.body else { panic!("a pod") };
         assert_eq!(&*pod.status.pod_ip, "10.0.0.1");
     }
 
     #[test]
     fn what_is_no_object_is_an_error() {
         for json in ["", "[]", "{}", r#"{"metadata": 1}"#, r#"{"metadata": {}, "spec": {"containers": 1}}"#] {
-            assert!(decode(Kind::Pods, json.as_bytes()).is_err(), "{json}");
+            assert!(decode(ResourceKind::Pods, json.as_bytes()).is_err(), "{json}");
         }
     }
 }

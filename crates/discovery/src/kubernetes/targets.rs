@@ -7,10 +7,10 @@ use config::{AttachMetadata, KubernetesRole};
 use model::{Labels, LabelsBuilder};
 use tracing::warn;
 
-use super::api::Kind;
+use super::api::ResourceKind;
 use super::objects::{
-    Body, Container, ContainerStatus, Endpoint, EndpointAddress, EndpointSlice, Endpoints, Ingress, Metadata, Node,
-    Object, Pod, Port, Service, SlicePort,
+    Container, ContainerStatus, Endpoint, EndpointAddress, EndpointSlice, Endpoints, Ingress, Metadata, Node, Object,
+    ObjectBody, Pod, Port, Service, SlicePort,
 };
 use super::store::{Objects, key};
 use crate::label_names::{host_and_port, sanitized};
@@ -23,21 +23,21 @@ const SERVICE_NAME: &str = "kubernetes.io/service-name";
 const OVER_CAPACITY: &str = "endpoints.kubernetes.io/over-capacity";
 
 /// The kind whose objects become a role's targets, and the name that its meta labels use.
-pub(crate) fn kind_of(role: KubernetesRole) -> (Kind, &'static str) {
+pub(crate) fn kind_of(role: KubernetesRole) -> (ResourceKind, &'static str) {
     match role {
-        KubernetesRole::Node => (Kind::Nodes, "node"),
-        KubernetesRole::Pod => (Kind::Pods, "pod"),
-        KubernetesRole::Service => (Kind::Services, "service"),
-        KubernetesRole::Endpoints => (Kind::Endpoints, "endpoints"),
-        KubernetesRole::EndpointSlice => (Kind::EndpointSlices, "endpointslice"),
-        KubernetesRole::Ingress => (Kind::Ingresses, "ingress"),
+        KubernetesRole::Node => (ResourceKind::Nodes, "node"),
+        KubernetesRole::Pod => (ResourceKind::Pods, "pod"),
+        KubernetesRole::Service => (ResourceKind::Services, "service"),
+        KubernetesRole::Endpoints => (ResourceKind::Endpoints, "endpoints"),
+        KubernetesRole::EndpointSlice => (ResourceKind::EndpointSlices, "endpointslice"),
+        KubernetesRole::Ingress => (ResourceKind::Ingresses, "ingress"),
     }
 }
 
 /// Objects by kind. It remembers which were looked up, because the targets must be made again when one of these
 /// changes.
-pub(crate) struct Lookup<'a> {
-    stores: &'a BTreeMap<Kind, Arc<Objects>>,
+pub(crate) struct ObjectLookup<'a> {
+    stores: &'a BTreeMap<ResourceKind, Arc<Objects>>,
     attach: AttachMetadata,
     pub(crate) looked_up: Vec<LookedUp>,
 }
@@ -45,7 +45,7 @@ pub(crate) struct Lookup<'a> {
 /// An object that was looked up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LookedUp {
-    kind: Kind,
+    kind: ResourceKind,
     key: Box<str>,
     /// 0 if the object did not exist.
     revision: u64,
@@ -53,22 +53,22 @@ pub(crate) struct LookedUp {
 
 impl LookedUp {
     /// Whether the object is still the same.
-    pub(crate) fn is_current(&self, stores: &BTreeMap<Kind, Arc<Objects>>) -> bool {
+    pub(crate) fn is_current(&self, stores: &BTreeMap<ResourceKind, Arc<Objects>>) -> bool {
         let entry = stores.get(&self.kind).and_then(|objects| objects.get(&self.key));
         entry.map_or(0, |entry| entry.revision) == self.revision
     }
 }
 
-impl<'a> Lookup<'a> {
-    pub(crate) fn new(stores: &'a BTreeMap<Kind, Arc<Objects>>, attach: AttachMetadata) -> Lookup<'a> {
-        Lookup { stores, attach, looked_up: Vec::new() }
+impl<'a> ObjectLookup<'a> {
+    pub(crate) fn new(stores: &'a BTreeMap<ResourceKind, Arc<Objects>>, attach: AttachMetadata) -> ObjectLookup<'a> {
+        ObjectLookup { stores, attach, looked_up: Vec::new() }
     }
 
-    fn has(&self, kind: Kind) -> bool {
+    fn has(&self, kind: ResourceKind) -> bool {
         self.stores.contains_key(&kind)
     }
 
-    fn get(&mut self, kind: Kind, namespace: &str, name: &str) -> Option<&'a Object> {
+    fn get(&mut self, kind: ResourceKind, namespace: &str, name: &str) -> Option<&'a Object> {
         let key = key(namespace, name);
         let entry = self.stores.get(&kind)?.get(&key);
         self.looked_up.push(LookedUp { kind, key: key.into(), revision: entry.map_or(0, |entry| entry.revision) });
@@ -76,29 +76,29 @@ impl<'a> Lookup<'a> {
     }
 
     fn pod(&mut self, namespace: &str, name: &str) -> Option<(&'a Metadata, &'a Pod)> {
-        match self.get(Kind::Pods, namespace, name)? {
-            Object { metadata, body: Body::Pod(pod) } => Some((metadata, pod)),
+        match self.get(ResourceKind::Pods, namespace, name)? {
+            Object { metadata, body: ObjectBody::Pod(pod) } => Some((metadata, pod)),
             _ => None,
         }
     }
 
     fn service(&mut self, namespace: &str, name: &str) -> Option<(&'a Metadata, &'a Service)> {
-        match self.get(Kind::Services, namespace, name)? {
-            Object { metadata, body: Body::Service(service) } => Some((metadata, service)),
+        match self.get(ResourceKind::Services, namespace, name)? {
+            Object { metadata, body: ObjectBody::Service(service) } => Some((metadata, service)),
             _ => None,
         }
     }
 
     /// Adds the labels of the namespace, if namespace metadata is attached.
     fn add_namespace(&mut self, labels: &mut LabelsBuilder, namespace: &str) {
-        if let Some(object) = self.get(Kind::Namespaces, "", namespace) {
+        if let Some(object) = self.get(ResourceKind::Namespaces, "", namespace) {
             add_texts(labels, "namespace", &object.metadata);
         }
     }
 
     /// Adds the labels of the node, if node metadata is attached. Returns whether the node is known.
     fn add_node(&mut self, labels: &mut LabelsBuilder, name: &str) -> bool {
-        let node = self.get(Kind::Nodes, "", name);
+        let node = self.get(ResourceKind::Nodes, "", name);
         if let Some(node) = node {
             add_metadata(labels, "node", &node.metadata);
         }
@@ -106,23 +106,23 @@ impl<'a> Lookup<'a> {
     }
 
     /// The name of the controller of a pod's controller, if that owner's kind is `owner_kind`.
-    fn owner_of(&mut self, kind: Kind, namespace: &str, name: &str, owner_kind: &str) -> Option<&'a str> {
+    fn owner_of(&mut self, kind: ResourceKind, namespace: &str, name: &str, owner_kind: &str) -> Option<&'a str> {
         let owner = self.get(kind, namespace, name)?.metadata.controller()?;
         (&*owner.kind == owner_kind).then_some(&*owner.name)
     }
 }
 
 /// The targets of an object: all their labels, `__address__` among them.
-pub(crate) fn targets(object: &Object, lookup: &mut Lookup<'_>) -> Vec<Labels> {
+pub(crate) fn targets(object: &Object, lookup: &mut ObjectLookup<'_>) -> Vec<Labels> {
     let Object { metadata, body } = object;
     match body {
-        Body::Nothing | Body::Spec(_) | Body::Data(_) => Vec::new(),
-        Body::Endpoints(endpoints) => endpoints_targets(metadata, endpoints, lookup),
-        Body::EndpointSlice(slice) => slice_targets(metadata, slice, lookup),
-        Body::Ingress(ingress) => ingress_targets(metadata, ingress, lookup),
-        Body::Node(node) => node_targets(metadata, node),
-        Body::Pod(pod) => pod_targets(metadata, pod, lookup),
-        Body::Service(service) => service_targets(metadata, service, lookup),
+        ObjectBody::Nothing | ObjectBody::Spec(_) | ObjectBody::Data(_) => Vec::new(),
+        ObjectBody::Endpoints(endpoints) => endpoints_targets(metadata, endpoints, lookup),
+        ObjectBody::EndpointSlice(slice) => slice_targets(metadata, slice, lookup),
+        ObjectBody::Ingress(ingress) => ingress_targets(metadata, ingress, lookup),
+        ObjectBody::Node(node) => node_targets(metadata, node),
+        ObjectBody::Pod(pod) => pod_targets(metadata, pod, lookup),
+        ObjectBody::Service(service) => service_targets(metadata, service, lookup),
     }
 }
 
@@ -150,7 +150,7 @@ fn add_texts(labels: &mut LabelsBuilder, of: &str, metadata: &Metadata) {
     }
 }
 
-fn pod_targets(metadata: &Metadata, pod: &Pod, lookup: &mut Lookup<'_>) -> Vec<Labels> {
+fn pod_targets(metadata: &Metadata, pod: &Pod, lookup: &mut ObjectLookup<'_>) -> Vec<Labels> {
     // A pod has no IP address while it starts, and after it was evicted.
     if pod.status.pod_ip.is_empty() {
         return Vec::new();
@@ -159,7 +159,7 @@ fn pod_targets(metadata: &Metadata, pod: &Pod, lookup: &mut Lookup<'_>) -> Vec<L
     add_pod(&mut common, metadata, pod, lookup);
     set(&mut common, "namespace", &metadata.namespace);
     // A selector of nodes filters pods.
-    if lookup.has(Kind::Nodes) && !lookup.add_node(&mut common, &pod.spec.node_name) {
+    if lookup.has(ResourceKind::Nodes) && !lookup.add_node(&mut common, &pod.spec.node_name) {
         return Vec::new();
     }
     lookup.add_namespace(&mut common, &metadata.namespace);
@@ -197,7 +197,7 @@ fn containers(pod: &Pod) -> impl Iterator<Item = (&Container, bool)> {
 }
 
 /// The labels of a pod without its containers.
-fn add_pod(labels: &mut LabelsBuilder, metadata: &Metadata, pod: &Pod, lookup: &mut Lookup<'_>) {
+fn add_pod(labels: &mut LabelsBuilder, metadata: &Metadata, pod: &Pod, lookup: &mut ObjectLookup<'_>) {
     let ready = pod.status.conditions.iter().find(|condition| &*condition.kind == "Ready");
     set(labels, "pod_ip", &pod.status.pod_ip);
     set(labels, "pod_ready", &ready.map_or("unknown".to_owned(), |ready| ready.status.to_lowercase()));
@@ -211,7 +211,7 @@ fn add_pod(labels: &mut LabelsBuilder, metadata: &Metadata, pod: &Pod, lookup: &
     set(labels, "pod_controller_name", &controller.name);
     match &*controller.kind {
         "ReplicaSet" if lookup.attach.deployment => {
-            let owner = lookup.owner_of(Kind::ReplicaSets, &metadata.namespace, &controller.name, "Deployment");
+            let owner = lookup.owner_of(ResourceKind::ReplicaSets, &metadata.namespace, &controller.name, "Deployment");
             set(labels, "pod_deployment_name", owner.unwrap_or_default());
         }
         "Job" => {
@@ -219,7 +219,7 @@ fn add_pod(labels: &mut LabelsBuilder, metadata: &Metadata, pod: &Pod, lookup: &
                 set(labels, "pod_job_name", &controller.name);
             }
             if lookup.attach.cronjob {
-                let owner = lookup.owner_of(Kind::Jobs, &metadata.namespace, &controller.name, "CronJob");
+                let owner = lookup.owner_of(ResourceKind::Jobs, &metadata.namespace, &controller.name, "CronJob");
                 set(labels, "pod_cronjob_name", owner.unwrap_or_default());
             }
         }
@@ -259,7 +259,7 @@ fn add_service(labels: &mut LabelsBuilder, metadata: &Metadata) {
     add_metadata(labels, "service", metadata);
 }
 
-fn service_targets(metadata: &Metadata, service: &Service, lookup: &mut Lookup<'_>) -> Vec<Labels> {
+fn service_targets(metadata: &Metadata, service: &Service, lookup: &mut ObjectLookup<'_>) -> Vec<Labels> {
     let mut common = LabelsBuilder::default();
     add_service(&mut common, metadata);
     lookup.add_namespace(&mut common, &metadata.namespace);
@@ -286,7 +286,7 @@ fn service_targets(metadata: &Metadata, service: &Service, lookup: &mut Lookup<'
     targets.collect()
 }
 
-fn ingress_targets(metadata: &Metadata, ingress: &Ingress, lookup: &mut Lookup<'_>) -> Vec<Labels> {
+fn ingress_targets(metadata: &Metadata, ingress: &Ingress, lookup: &mut ObjectLookup<'_>) -> Vec<Labels> {
     let mut common = LabelsBuilder::default();
     set(&mut common, "namespace", &metadata.namespace);
     set(&mut common, "ingress_class_name", ingress.spec.ingress_class_name.as_deref().unwrap_or_default());
@@ -331,7 +331,7 @@ impl<'a> Pods<'a> {
     }
 
     /// Targets for the ports of containers that no endpoint has.
-    fn other_ports(self, common: &LabelsBuilder, lookup: &mut Lookup<'_>) -> Vec<Labels> {
+    fn other_ports(self, common: &LabelsBuilder, lookup: &mut ObjectLookup<'_>) -> Vec<Labels> {
         let mut targets = Vec::new();
         for (metadata, pod, found) in self.0 {
             if pod.status.pod_ip.is_empty() {
@@ -361,7 +361,7 @@ fn add_container(labels: &mut LabelsBuilder, container: &Container, is_init: boo
     set_bool(labels, "pod_container_init", Some(is_init));
 }
 
-fn endpoints_targets(metadata: &Metadata, endpoints: &Endpoints, lookup: &mut Lookup<'_>) -> Vec<Labels> {
+fn endpoints_targets(metadata: &Metadata, endpoints: &Endpoints, lookup: &mut ObjectLookup<'_>) -> Vec<Labels> {
     if metadata.labels.get(OVER_CAPACITY) == Some("truncated") {
         warn!(
             namespace = %metadata.namespace, endpoints = %metadata.name,
@@ -394,7 +394,7 @@ fn endpoint<'a>(
     address: &EndpointAddress,
     is_ready: bool,
     port: &Port,
-    lookup: &mut Lookup<'a>,
+    lookup: &mut ObjectLookup<'a>,
     pods: &mut Pods<'a>,
 ) -> Labels {
     let mut labels = common.clone();
@@ -428,7 +428,7 @@ fn endpoint<'a>(
     labels.build()
 }
 
-fn slice_targets(metadata: &Metadata, slice: &EndpointSlice, lookup: &mut Lookup<'_>) -> Vec<Labels> {
+fn slice_targets(metadata: &Metadata, slice: &EndpointSlice, lookup: &mut ObjectLookup<'_>) -> Vec<Labels> {
     let mut common = LabelsBuilder::default();
     set(&mut common, "namespace", &metadata.namespace);
     set(&mut common, "endpointslice_address_type", &slice.address_type);
@@ -465,7 +465,7 @@ fn slice_endpoint<'a>(
     address: &str,
     endpoint: &Endpoint,
     port: &SlicePort,
-    lookup: &mut Lookup<'a>,
+    lookup: &mut ObjectLookup<'a>,
     pods: &mut Pods<'a>,
 ) -> Labels {
     let mut labels = common.clone();

@@ -20,11 +20,11 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use super::api::{Api, ApiError, Identity, Selection, Verb};
+use super::api::{ClientIdentity, KubernetesApi, KubernetesError, ObjectSelection, Verb};
 use super::list::{LineSplitter, ListMetadata, ListSplitter, SplitError};
 use super::objects::{VersionedObject, decode};
-use super::store::{Change, Objects};
-use crate::Delays;
+use super::store::{ObjectChange, Objects};
+use crate::DiscoveryDelays;
 use crate::metrics::DiscoveryMetrics;
 use crate::problems::ProblemSlot;
 
@@ -51,19 +51,19 @@ pub(crate) struct Watch {
 struct State {
     /// The lock is held only briefly.
     objects: Mutex<Arc<Objects>>,
-    progress: watch::Sender<Progress>,
+    progress: watch::Sender<WatchProgress>,
 }
 
 /// The sync state of a watch. Receivers are notified of every change of the objects.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Progress {
+pub(crate) struct WatchProgress {
     /// A list was read.
     pub(crate) is_synced: bool,
     /// An attempt has failed.
     pub(crate) has_failed: bool,
 }
 
-impl Progress {
+impl WatchProgress {
     /// Whether the watch has read its list or has failed at least once.
     pub(crate) fn has_looked(self) -> bool {
         self.is_synced || self.has_failed
@@ -71,7 +71,7 @@ impl Progress {
 }
 
 impl Watch {
-    fn start(api: Arc<Api>, selection: Selection, metrics: DiscoveryMetrics) -> Watch {
+    fn start(api: Arc<KubernetesApi>, selection: ObjectSelection, metrics: DiscoveryMetrics) -> Watch {
         let state = Arc::new(State { objects: Mutex::default(), progress: watch::Sender::default() });
         let problem = api.identity().problems.slot(format!("Kubernetes {selection}"));
         let mut reflector =
@@ -84,11 +84,11 @@ impl Watch {
         self.state.objects.lock().clone()
     }
 
-    pub(crate) fn now(&self) -> Progress {
+    pub(crate) fn now(&self) -> WatchProgress {
         *self.state.progress.borrow()
     }
 
-    pub(crate) fn progress(&self) -> watch::Receiver<Progress> {
+    pub(crate) fn progress(&self) -> watch::Receiver<WatchProgress> {
         self.state.progress.subscribe()
     }
 }
@@ -99,25 +99,34 @@ pub(crate) struct Watches(Arc<Mutex<InUse>>);
 
 #[derive(Default)]
 struct InUse {
-    apis: Vec<Weak<Api>>,
-    watches: Vec<(Weak<Api>, Selection, Weak<Watch>)>,
+    apis: Vec<Weak<KubernetesApi>>,
+    watches: Vec<(Weak<KubernetesApi>, ObjectSelection, Weak<Watch>)>,
 }
 
 impl Watches {
     /// Returns a client for an API server. Reuses an existing client that reaches the server in the same way.
-    pub(crate) fn api(&self, access: &KubernetesAccess, identity: &Identity) -> Result<Arc<Api>, UnsupportedOption> {
+    pub(crate) fn api(
+        &self,
+        access: &KubernetesAccess,
+        identity: &ClientIdentity,
+    ) -> Result<Arc<KubernetesApi>, UnsupportedOption> {
         let mut in_use = self.0.lock();
         in_use.apis.retain(|api| api.strong_count() > 0);
         if let Some(api) = in_use.apis.iter().filter_map(Weak::upgrade).find(|api| api.access() == access) {
             return Ok(api);
         }
-        let api = Arc::new(Api::new(access.clone(), identity.clone())?);
+        let api = Arc::new(KubernetesApi::new(access.clone(), identity.clone())?);
         in_use.apis.push(Arc::downgrade(&api));
         Ok(api)
     }
 
     /// Returns a watch. Reuses an existing watch with the same selection. Must be called within a Tokio runtime.
-    pub(crate) fn watch(&self, api: &Arc<Api>, selection: Selection, metrics: &DiscoveryMetrics) -> Arc<Watch> {
+    pub(crate) fn watch(
+        &self,
+        api: &Arc<KubernetesApi>,
+        selection: ObjectSelection,
+        metrics: &DiscoveryMetrics,
+    ) -> Arc<Watch> {
         let mut in_use = self.0.lock();
         in_use.watches.retain(|(_, _, watch)| watch.strong_count() > 0);
         let mut same = in_use.watches.iter().filter(|(of, s, _)| *s == selection && of.ptr_eq(&Arc::downgrade(api)));
@@ -149,12 +158,12 @@ enum Step {
 }
 
 struct Reflector {
-    api: Arc<Api>,
-    selection: Selection,
+    api: Arc<KubernetesApi>,
+    selection: ObjectSelection,
     metrics: DiscoveryMetrics,
     state: Arc<State>,
     /// The kind of error that was logged last, until it is over.
-    logged: Option<Discriminant<ApiError>>,
+    logged: Option<Discriminant<KubernetesError>>,
     problem: ProblemSlot,
 }
 
@@ -169,7 +178,7 @@ struct Event<'a> {
 impl Reflector {
     async fn run(&mut self) {
         let mut step = Step::List(Since::Cached);
-        let Delays { kubernetes_retry_min: delay_min, kubernetes_retry_max: delay_max, .. } =
+        let DiscoveryDelays { kubernetes_retry_min: delay_min, kubernetes_retry_max: delay_max, .. } =
             self.api.identity().delays;
         let mut delay = delay_min;
         loop {
@@ -179,7 +188,7 @@ impl Reflector {
                         step = Step::Watch(version);
                         continue;
                     }
-                    Err(ApiError::Expired(_) | ApiError::TooNew(_)) => Step::List(Since::Newest),
+                    Err(KubernetesError::Expired(_) | KubernetesError::TooNew(_)) => Step::List(Since::Newest),
                     Err(error) => {
                         self.failed(&error);
                         Step::List(since)
@@ -198,12 +207,13 @@ impl Reflector {
                             continue;
                         }
                         Ok(()) => Step::Watch(version),
-                        Err(ApiError::Expired(_)) => Step::List(Since::Version(version)),
+                        Err(KubernetesError::Expired(_)) => Step::List(Since::Version(version)),
                         Err(error) => {
                             self.failed(&error);
                             // Resume the watch, as client-go does. A list would add load to a server that is
                             // unreachable or overloaded.
-                            let resumes = error.is_silence() || matches!(error, ApiError::Status { status: 429, .. });
+                            let resumes =
+                                error.is_silence() || matches!(error, KubernetesError::Status { status: 429, .. });
                             if resumes { Step::Watch(version) } else { Step::List(Since::Version(version)) }
                         }
                     }
@@ -225,9 +235,9 @@ impl Reflector {
     }
 
     /// Logs an error when it begins, not at each attempt. All watches share one log line about an unreachable server.
-    fn failed(&mut self, error: &ApiError) {
+    fn failed(&mut self, error: &KubernetesError) {
         self.metrics.kubernetes_failures.inc();
-        if let ApiError::Undefined = error {
+        if let KubernetesError::Undefined = error {
             // Many clusters have only some of the definitions, and so no such objects.
             let description = format!("Kubernetes has no definition (CRD) for {}.", self.selection);
             let advice = "Install it if you want to use such objects.";
@@ -251,7 +261,7 @@ impl Reflector {
     }
 
     /// Reads all objects. Returns the version of the list.
-    async fn list(&self, since: &Since) -> Result<Box<str>, ApiError> {
+    async fn list(&self, since: &Since) -> Result<Box<str>, KubernetesError> {
         let mut objects = Vec::new();
         let mut page = Box::<str>::default();
         loop {
@@ -266,7 +276,7 @@ impl Reflector {
             let mut splitter = ListSplitter::default();
             loop {
                 let chunk = tokio::time::timeout(LIST_PAUSE_MAX, response.chunk()).await;
-                let Some(chunk) = chunk.map_err(|_| ApiError::Timeout)?? else { break };
+                let Some(chunk) = chunk.map_err(|_| KubernetesError::Timeout)?? else { break };
                 splitter.push(&chunk, &mut |item| objects.extend(self.decoded(item).map(|decoded| decoded.object)))?;
             }
             let ListMetadata { version, next_page } = splitter.finish()?;
@@ -279,7 +289,7 @@ impl Reflector {
     }
 
     /// Follows events until the API server ends the watch, which is usual, or the connection is silent.
-    async fn watch(&mut self, version: &mut Box<str>) -> Result<(), ApiError> {
+    async fn watch(&mut self, version: &mut Box<str>) -> Result<(), KubernetesError> {
         let seconds = (WATCH_SECONDS_MIN + rand::random_range(0..WATCH_SECONDS_MIN)).to_string();
         let parameters = [
             ("allowWatchBookmarks", "true"),
@@ -319,7 +329,7 @@ impl Reflector {
     }
 
     /// Decodes an event. Returns `None` if its type is unknown or its object cannot be decoded.
-    fn event(&self, line: &[u8]) -> Result<Option<(EventKind, VersionedObject)>, ApiError> {
+    fn event(&self, line: &[u8]) -> Result<Option<(EventKind, VersionedObject)>, KubernetesError> {
         let event: Event<'_> = serde_json::from_slice(line).map_err(SplitError::from)?;
         let kind = match event.kind {
             "ADDED" | "MODIFIED" => EventKind::Changed,
@@ -327,7 +337,7 @@ impl Reflector {
             "BOOKMARK" => EventKind::Bookmark,
             "ERROR" => {
                 let status: Status = serde_json::from_str(event.object.get()).map_err(SplitError::from)?;
-                return Err(ApiError::of_status(status, Verb::Watch, &self.selection));
+                return Err(KubernetesError::of_status(status, Verb::Watch, &self.selection));
             }
             _ => return Ok(None),
         };
@@ -344,7 +354,11 @@ impl Reflector {
         }
     }
 
-    fn change(&self, change: impl FnOnce(&mut Objects) -> Vec<Change>, progress: impl FnOnce(&mut Progress)) {
+    fn change(
+        &self,
+        change: impl FnOnce(&mut Objects) -> Vec<ObjectChange>,
+        progress: impl FnOnce(&mut WatchProgress),
+    ) {
         let changes = change(Arc::make_mut(&mut self.state.objects.lock()));
         for change in &changes {
             self.metrics.count_kubernetes_event(self.selection.kind, *change);

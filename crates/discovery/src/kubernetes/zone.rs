@@ -5,7 +5,7 @@ use serde::Deserialize;
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::api::{Api, ApiError, Kind, Selection, Verb};
+use super::api::{KubernetesApi, KubernetesError, ObjectSelection, ResourceKind, Verb};
 use super::objects::Metadata;
 use crate::Dependencies;
 
@@ -23,7 +23,7 @@ pub struct ZoneError(Problem);
 #[derive(Debug, thiserror::Error)]
 enum Problem {
     #[error(transparent)]
-    Api(#[from] ApiError),
+    Api(#[from] KubernetesError),
     #[error("the answer of the API server is no list of nodes: {0}")]
     Answer(#[from] serde_json::Error),
     #[error("Kubernetes has no node {0:?}")]
@@ -48,7 +48,7 @@ pub async fn zone_of_node(node: &str, dependencies: &Dependencies) -> Result<Str
 }
 
 async fn zone_of(access: KubernetesAccess, node: &str, dependencies: &Dependencies) -> Result<String, Problem> {
-    let api = Api::new(access, dependencies.identity()).map_err(ApiError::from)?;
+    let api = KubernetesApi::new(access, dependencies.identity()).map_err(KubernetesError::from)?;
     let until = Instant::now() + dependencies.delays.zone_timeout;
     let mut is_logged = false;
     loop {
@@ -64,9 +64,9 @@ async fn zone_of(access: KubernetesAccess, node: &str, dependencies: &Dependenci
     }
 }
 
-async fn ask(api: &Api, node: &str) -> Result<String, Problem> {
+async fn ask(api: &KubernetesApi, node: &str) -> Result<String, Problem> {
     let selector = KubernetesSelector { label: String::new(), field: format!("metadata.name={node}") };
-    let selection = Selection { kind: Kind::Nodes, namespace: None, selector };
+    let selection = ObjectSelection { kind: ResourceKind::Nodes, namespace: None, selector };
     let response = api.get(Verb::List, &selection, &[("resourceVersion", "0")]).await?;
     let body = response.read(NODE_BYTES_MAX).await?;
     let nodes: Nodes = serde_json::from_slice(&body)?;

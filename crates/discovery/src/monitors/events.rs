@@ -6,7 +6,7 @@ use model::TimestampMs;
 use serde_json::{Value, json};
 
 use super::Monitors;
-use crate::kubernetes::{ApiError, Kind, Metadata, Selection};
+use crate::kubernetes::{KubernetesError, Metadata, ObjectSelection, ResourceKind};
 
 /// Maximum number of objects that get an event at a time. The others appear only in the logs.
 const EVENTS_MAX: usize = 100;
@@ -19,7 +19,7 @@ const NAME_BYTES_MAX: usize = 230;
 
 /// Why a monitoring object has no effect.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Refusal {
+pub struct MonitorRejection {
     /// The name of the [`MonitoringObject`](super::MonitoringObject).
     pub object: String,
     /// The reason, such as `makes no job: …`.
@@ -29,15 +29,15 @@ pub struct Refusal {
 /// Why events were not created.
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-pub struct EventError(ApiError);
+pub struct EventError(KubernetesError);
 
 impl Monitors {
     /// Creates an event on each of these objects that has none with this reason yet. The caller must repeat this,
     /// because Kubernetes deletes events after an hour. All processes that reject an object create the same event, so
     /// that there is only one.
-    pub async fn create_events(&self, refused: &[Refusal], now: TimestampMs) -> Result<(), EventError> {
+    pub async fn create_events(&self, refused: &[MonitorRejection], now: TimestampMs) -> Result<(), EventError> {
         let mut result = Ok(());
-        for Refusal { object, reason } in refused.iter().take(EVENTS_MAX) {
+        for MonitorRejection { object, reason } in refused.iter().take(EVENTS_MAX) {
             let Some((kind_name, name)) = object.split_once(' ') else { continue };
             let Some((kind, _, watch)) = self.kinds.iter().find(|(_, name, _)| *name == kind_name) else { continue };
             let objects = watch.objects();
@@ -45,11 +45,12 @@ impl Monitors {
             let metadata = &entry.object.metadata;
             let event = event(*kind, kind_name, metadata, reason, now);
             let namespace = Some(metadata.namespace.to_string());
-            let events = Selection { kind: Kind::Events, namespace, selector: KubernetesSelector::default() };
+            let events =
+                ObjectSelection { kind: ResourceKind::Events, namespace, selector: KubernetesSelector::default() };
             match self.api.create(&events, &event).await {
-                Ok(()) | Err(ApiError::Status { status: 409, .. }) => {}
+                Ok(()) | Err(KubernetesError::Status { status: 409, .. }) => {}
                 // The service account may have the permission in other namespaces.
-                Err(error @ ApiError::Forbidden { .. }) => result = result.and(Err(EventError(error))),
+                Err(error @ KubernetesError::Forbidden { .. }) => result = result.and(Err(EventError(error))),
                 Err(error) => return Err(EventError(error)),
             }
         }
@@ -57,7 +58,7 @@ impl Monitors {
     }
 }
 
-fn event(kind: Kind, kind_name: &str, metadata: &Metadata, reason: &str, now: TimestampMs) -> Value {
+fn event(kind: ResourceKind, kind_name: &str, metadata: &Metadata, reason: &str, now: TimestampMs) -> Value {
     let Metadata { name, namespace, uid, .. } = metadata;
     let digest = digest(&SHA256, format!("{kind_name} {uid} {reason}").as_bytes());
     let id: String = digest.as_ref()[..8].iter().map(|byte| format!("{byte:02x}")).collect();

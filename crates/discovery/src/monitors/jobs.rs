@@ -3,8 +3,8 @@
 
 use serde_json::{Map, Value, json};
 
-use super::settings::{Assets, Problem, Reader, items, text};
-use crate::kubernetes::{Kind, Metadata};
+use super::settings::{Assets, MonitorError, MonitorReader, items, text};
+use crate::kubernetes::{Metadata, ResourceKind};
 use crate::label_names::sanitized;
 
 const POD: &str = "__meta_kubernetes_pod";
@@ -13,23 +13,27 @@ const INGRESS: &str = "__meta_kubernetes_ingress";
 
 /// The jobs of an object, as in `scrape_configs`. `kubeconfig` is a file that says how the API server is reached.
 pub(super) fn jobs(
-    kind: Kind,
+    kind: ResourceKind,
     metadata: &Metadata,
     spec: &Value,
     kubeconfig: Option<&str>,
     assets: &mut Assets,
-) -> Result<Vec<Value>, Problem> {
+) -> Result<Vec<Value>, MonitorError> {
     let scrape_class = text(&spec["scrapeClass"]);
     if !scrape_class.is_empty() {
-        return Err(Problem::ScrapeClass(scrape_class.to_owned()));
+        return Err(MonitorError::ScrapeClass(scrape_class.to_owned()));
     }
-    let reader = Reader { namespace: &metadata.namespace, assets };
+    let reader = MonitorReader { namespace: &metadata.namespace, assets };
     let mut monitor = Monitor { metadata, spec, kubeconfig, reader };
     let endpoints = |name: &str| items(&spec[name]).iter().enumerate();
     match kind {
-        Kind::ServiceMonitors => endpoints("endpoints").map(|(at, one)| monitor.service_endpoint(at, one)).collect(),
-        Kind::PodMonitors => endpoints("podMetricsEndpoints").map(|(at, one)| monitor.pod_endpoint(at, one)).collect(),
-        Kind::Probes => Ok(vec![monitor.probe()?]),
+        ResourceKind::ServiceMonitors => {
+            endpoints("endpoints").map(|(at, one)| monitor.service_endpoint(at, one)).collect()
+        }
+        ResourceKind::PodMonitors => {
+            endpoints("podMetricsEndpoints").map(|(at, one)| monitor.pod_endpoint(at, one)).collect()
+        }
+        ResourceKind::Probes => Ok(vec![monitor.probe()?]),
         _ => Ok(vec![monitor.scrape_config()?]),
     }
 }
@@ -38,11 +42,11 @@ struct Monitor<'a> {
     metadata: &'a Metadata,
     spec: &'a Value,
     kubeconfig: Option<&'a str>,
-    reader: Reader<'a>,
+    reader: MonitorReader<'a>,
 }
 
 impl Monitor<'_> {
-    fn service_endpoint(&mut self, number: usize, endpoint: &Value) -> Result<Value, Problem> {
+    fn service_endpoint(&mut self, number: usize, endpoint: &Value) -> Result<Value, MonitorError> {
         let spec = self.spec;
         let role = if spec["serviceDiscoveryRole"] == "EndpointSlice" { "endpointslice" } else { "endpoints" };
         let prefix = if role == "endpoints" { "__meta_kubernetes_endpoint" } else { "__meta_kubernetes_endpointslice" };
@@ -78,7 +82,7 @@ impl Monitor<'_> {
         finish(job, rules, endpoint, endpoint)
     }
 
-    fn pod_endpoint(&mut self, number: usize, endpoint: &Value) -> Result<Value, Problem> {
+    fn pod_endpoint(&mut self, number: usize, endpoint: &Value) -> Result<Value, MonitorError> {
         let spec = self.spec;
         let mut job = self.job_of_endpoint(&format!("podMonitor/{}/{number}", self.name()), endpoint)?;
         job.insert("kubernetes_sd_configs".to_owned(), self.kubernetes("pod", &["pod"]));
@@ -107,7 +111,7 @@ impl Monitor<'_> {
         finish(job, rules, endpoint, endpoint)
     }
 
-    fn probe(&mut self) -> Result<Value, Problem> {
+    fn probe(&mut self) -> Result<Value, MonitorError> {
         let spec = self.spec;
         let prober = &spec["prober"];
         let mut job = self.reader.settings_of_job(spec)?;
@@ -156,7 +160,7 @@ impl Monitor<'_> {
         finish(job, rules, &Value::Null, spec)
     }
 
-    fn scrape_config(&mut self) -> Result<Value, Problem> {
+    fn scrape_config(&mut self) -> Result<Value, MonitorError> {
         let mut job = self.reader.settings_of_job(self.spec)?;
         job.insert("job_name".to_owned(), json!(format!("scrapeConfig/{}", self.name())));
         for discovery in job.get_mut("kubernetes_sd_configs").and_then(Value::as_array_mut).into_iter().flatten() {
@@ -182,7 +186,7 @@ impl Monitor<'_> {
     }
 
     /// Settings of a monitor, and those of one of its endpoints.
-    fn job_of_endpoint(&mut self, name: &str, endpoint: &Value) -> Result<Map<String, Value>, Problem> {
+    fn job_of_endpoint(&mut self, name: &str, endpoint: &Value) -> Result<Map<String, Value>, MonitorError> {
         let mut job = self.reader.settings_of_job(self.spec)?;
         job.extend(self.reader.settings_of_job(endpoint)?);
         job.insert("job_name".to_owned(), json!(name));
@@ -227,7 +231,7 @@ fn finish(
     mut rules: Vec<Value>,
     relabelled: &Value,
     metrics_relabelled: &Value,
-) -> Result<Value, Problem> {
+) -> Result<Value, MonitorError> {
     rules.extend(relabelling(&relabelled["relabelings"]));
     job.insert("relabel_configs".to_owned(), json!(rules));
     job.insert("metric_relabel_configs".to_owned(), json!(relabelling(&metrics_relabelled["metricRelabelings"])));

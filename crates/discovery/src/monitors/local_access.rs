@@ -8,7 +8,7 @@ const WITH_OWN_KEYS: [&str; 5] = ["endpoint_params", "labels", "node_meta", "par
 
 /// The credentials of the process that jobs can use without naming them.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Process {
+pub(super) struct AmbientAccess {
     /// The file by which the jobs of all objects reach the API server.
     pub(super) kubeconfig: Option<String>,
     pub(super) has_consul_token: bool,
@@ -16,11 +16,11 @@ pub(super) struct Process {
 
 /// The first such setting of a job, for a message. The job is checked in its final form, so that no way of writing an
 /// object gets around the check.
-pub(super) fn local_access(job: &Value, process: &Process) -> Option<String> {
+pub(super) fn local_access(job: &Value, process: &AmbientAccess) -> Option<String> {
     find("", job, process)
 }
 
-fn find(parent: &str, value: &Value, process: &Process) -> Option<String> {
+fn find(parent: &str, value: &Value, process: &AmbientAccess) -> Option<String> {
     let settings = match value {
         Value::Array(items) => return items.iter().find_map(|item| find(parent, item, process)),
         Value::Object(settings) => settings,
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn files_sockets_and_credentials_of_the_process_are_found() {
-        let process = Process { kubeconfig: Some("/own".to_owned()), has_consul_token: true };
+        let process = AmbientAccess { kubeconfig: Some("/own".to_owned()), has_consul_token: true };
         for (job, expected) in [
             (json!({"bearer_token_file": "/a"}), r#"the local file "/a" (bearer_token_file)"#),
             (json!({"oauth2": {"tls_config": {"key_file": "/a"}}}), r#"the local file "/a" (key_file)"#),

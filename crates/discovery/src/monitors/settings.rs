@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 
-use crate::kubernetes::{Body, Kind, Objects, key};
+use crate::kubernetes::{ObjectBody, Objects, ResourceKind, key};
 
 /// Why an object makes no job.
 #[derive(Debug, PartialEq, thiserror::Error)]
-pub(super) enum Problem {
+pub(super) enum MonitorError {
     #[error("{kind} {name:?} in namespace {namespace:?} does not exist, or has no text in {key:?}")]
     Missing { kind: &'static str, namespace: String, name: String, key: String },
     #[error(
@@ -31,7 +31,7 @@ pub(super) enum Problem {
 /// A secret or a configuration map to which monitoring objects refer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Asset {
-    pub(super) kind: Kind,
+    pub(super) kind: ResourceKind,
     pub(super) namespace: String,
     pub(super) name: String,
 }
@@ -74,14 +74,14 @@ const HANDLED: [&str; 21] = [
 const WITH_OWN_KEYS: [&str; 4] = ["endpointParams", "labels", "nodeMeta", "params"];
 
 /// Reads the fields of an object in a namespace.
-pub(super) struct Reader<'a> {
+pub(super) struct MonitorReader<'a> {
     pub(super) namespace: &'a str,
     pub(super) assets: &'a mut Assets,
 }
 
-impl Reader<'_> {
+impl MonitorReader<'_> {
     /// The settings of a job that `fields` has.
-    pub(super) fn settings_of_job(&mut self, fields: &Value) -> Result<Map<String, Value>, Problem> {
+    pub(super) fn settings_of_job(&mut self, fields: &Value) -> Result<Map<String, Value>, MonitorError> {
         let Value::Object(fields) = fields else { return Ok(Map::new()) };
         self.settings(fields.iter().filter(|(name, _)| !HANDLED.contains(&name.as_str())))
     }
@@ -89,7 +89,7 @@ impl Reader<'_> {
     fn settings<'a>(
         &mut self,
         fields: impl Iterator<Item = (&'a String, &'a Value)>,
-    ) -> Result<Map<String, Value>, Problem> {
+    ) -> Result<Map<String, Value>, MonitorError> {
         let mut settings = Map::new();
         for (name, value) in fields {
             if let Some(value) = self.setting(name, value)? {
@@ -100,7 +100,7 @@ impl Reader<'_> {
     }
 
     /// Converts the value of a field. Returns `None` for a value that counts as unset.
-    fn setting(&mut self, name: &str, value: &Value) -> Result<Option<Value>, Problem> {
+    fn setting(&mut self, name: &str, value: &Value) -> Result<Option<Value>, MonitorError> {
         Ok(match value {
             Value::Null => None,
             Value::String(text) if text.is_empty() => None,
@@ -126,9 +126,9 @@ impl Reader<'_> {
                 Some(Value::Object(headers.collect::<Result<_, _>>()?))
             }
             Value::Object(fields) => match (fields.get("secret"), fields.get("configMap")) {
-                (Some(reference), _) => self.asset(Kind::Secrets, reference)?,
-                (None, Some(reference)) => self.asset(Kind::ConfigMaps, reference)?,
-                (None, None) if fields.contains_key("key") => self.asset(Kind::Secrets, value)?,
+                (Some(reference), _) => self.asset(ResourceKind::Secrets, reference)?,
+                (None, Some(reference)) => self.asset(ResourceKind::ConfigMaps, reference)?,
+                (None, None) if fields.contains_key("key") => self.asset(ResourceKind::Secrets, value)?,
                 (None, None) => {
                     let settings = self.settings(fields.iter())?;
                     if settings.is_empty() { None } else { Some(Value::Object(settings)) }
@@ -139,7 +139,7 @@ impl Reader<'_> {
     }
 
     /// The text to which `{"name": …, "key": …}` refers. Without a name, it refers to nothing.
-    fn asset(&mut self, kind: Kind, reference: &Value) -> Result<Option<Value>, Problem> {
+    fn asset(&mut self, kind: ResourceKind, reference: &Value) -> Result<Option<Value>, MonitorError> {
         let name = text(&reference["name"]);
         let entry = text(&reference["key"]);
         if name.is_empty() {
@@ -150,16 +150,17 @@ impl Reader<'_> {
         let objects = self.assets.known.get(&asset);
         let object = objects.and_then(|objects| objects.get(&key(self.namespace, name)));
         let found = object.and_then(|object| match &object.object.body {
-            Body::Data(data) => data.get(entry),
+            ObjectBody::Data(data) => data.get(entry),
             _ => None,
         });
-        let (kind, resource) = if kind == Kind::Secrets { ("Secret", "secrets") } else { ("ConfigMap", "configmaps") };
+        let (kind, resource) =
+            if kind == ResourceKind::Secrets { ("Secret", "secrets") } else { ("ConfigMap", "configmaps") };
         let is_unread = self.assets.unread.contains(&asset);
         let Asset { namespace, name, .. } = asset;
         match found {
             Some(found) => Ok(Some(json!(found.reveal()))),
-            None if is_unread => Err(Problem::Unread { kind, resource, namespace, name }),
-            None => Err(Problem::Missing { kind, namespace, name, key: entry.to_owned() }),
+            None if is_unread => Err(MonitorError::Unread { kind, resource, namespace, name }),
+            None => Err(MonitorError::Missing { kind, namespace, name, key: entry.to_owned() }),
         }
     }
 }
@@ -203,9 +204,9 @@ fn setting_name(field: &str) -> String {
 }
 
 /// A number as Kubernetes writes it: `1.1` or `1100m`.
-fn quantity(text: &str) -> Result<f64, Problem> {
+fn quantity(text: &str) -> Result<f64, MonitorError> {
     let (number, unit) = text.strip_suffix('m').map_or((text, 1.0), |thousandths| (thousandths, 1000.0));
-    let number: f64 = number.parse().map_err(|_| Problem::Wrong(format!("{text:?} is not a number")))?;
+    let number: f64 = number.parse().map_err(|_| MonitorError::Wrong(format!("{text:?} is not a number")))?;
     Ok(number / unit)
 }
 
@@ -238,12 +239,12 @@ mod tests {
     #[test]
     fn a_reference_to_nothing_is_an_error_that_names_it() {
         let mut assets = Assets::default();
-        let mut reader = Reader { namespace: "shop", assets: &mut assets };
+        let mut reader = MonitorReader { namespace: "shop", assets: &mut assets };
         let fields = json!({"basicAuth": {"password": {"name": "access", "key": "p"}}});
         let text = reader.settings_of_job(&fields).unwrap_err().to_string();
         assert!(text.contains("Secret \"access\" in namespace \"shop\""), "{text}");
         assert_eq!(assets.asked.len(), 1);
-        let mut reader = Reader { namespace: "shop", assets: &mut assets };
+        let mut reader = MonitorReader { namespace: "shop", assets: &mut assets };
         assert_eq!(reader.settings_of_job(&json!({"bearerTokenSecret": {"key": ""}})), Ok(Map::new()));
     }
 }

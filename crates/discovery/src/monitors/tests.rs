@@ -12,9 +12,9 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 
 use super::settings::{Asset, Assets};
-use super::{Contribution, KINDS, MonitorSelection, MonitoringObject, Monitors, Policy, Refusal, wanted};
+use super::{Contribution, KINDS, MonitorRejection, MonitorSelection, MonitoringObject, Monitors, Policy, wanted};
 use crate::kubernetes::tests::mock::{MockApi, Served};
-use crate::kubernetes::{Body, Kind, Metadata, Objects, decode};
+use crate::kubernetes::{Metadata, ObjectBody, Objects, ResourceKind, decode};
 use crate::tests::{quick, recorded};
 
 fn parsed(yaml: &str) -> Vec<ScrapeConfig> {
@@ -66,13 +66,14 @@ fn jobs_are_those_of_the_operator() {
         let mut assets = Assets::default();
         if let Some(secret) = &secret {
             let mut objects = Objects::default();
-            objects.insert(decode(Kind::Secrets, stored(secret.clone()).to_string().as_bytes()).unwrap().object);
-            let asset = Asset { kind: Kind::Secrets, namespace: "shop".to_owned(), name: "access".to_owned() };
+            objects
+                .insert(decode(ResourceKind::Secrets, stored(secret.clone()).to_string().as_bytes()).unwrap().object);
+            let asset = Asset { kind: ResourceKind::Secrets, namespace: "shop".to_owned(), name: "access".to_owned() };
             assets.known.insert(asset, Arc::new(objects));
         }
         let kind = KINDS.iter().find(|(_, name)| *name == kind_name).unwrap().0;
         let object = decode(kind, object.to_string().as_bytes()).unwrap().object;
-        let Body::Spec(spec) = &object.body else { panic!("{path:?}") };
+        let ObjectBody::Spec(spec) = &object.body else { panic!("{path:?}") };
         let made = wanted(kind, &object.metadata, spec, &Policy::default(), &mut assets);
         if prometheus["spec"].get("scrapeClasses").is_some() {
             assert!(made.unwrap_err().to_string().contains("scrapeClass"));
@@ -92,7 +93,7 @@ fn jobs_are_those_of_the_operator() {
     assert!(compared > 20, "{compared}");
 }
 
-fn contribution(kind: Kind, spec: &Value) -> Contribution {
+fn contribution(kind: ResourceKind, spec: &Value) -> Contribution {
     let metadata = Metadata { name: "a".into(), namespace: "shop".into(), ..Metadata::default() };
     wanted(kind, &metadata, spec, &Policy::default(), &mut Assets::default()).unwrap()
 }
@@ -114,7 +115,7 @@ fn a_scrape_config_has_the_mechanisms_of_providers() {
             "role": "Baremetal", "accessKey": "SCW00000000000000000", "secretKey": uuid, "projectID": uuid, "apiURL": "http://s",
         }],
     });
-    let Contribution::Jobs(yaml) = contribution(Kind::ScrapeConfigs, &spec) else { panic!("jobs") };
+    let Contribution::Jobs(yaml) = contribution(ResourceKind::ScrapeConfigs, &spec) else { panic!("jobs") };
     let names = Vec::from_iter(parsed(yaml.reveal())[0].service_discoveries.iter().map(|mechanism| mechanism.name()));
     assert_eq!(names.join(" "), "digitalocean hetzner lightsail linode openstack ovhcloud ovhcloud puppetdb scaleway");
 }
@@ -124,7 +125,7 @@ fn empty_fields_of_rules_are_left_out() {
     let rule =
         json!({"alert": "A", "record": "", "expr": "up", "for": "", "keep_firing_for": null, "labels": {"a": ""}});
     let spec = json!({"groups": [{"name": "g", "interval": "", "query_offset": "", "rules": [rule]}]});
-    let Contribution::Rules(text) = contribution(Kind::PrometheusRules, &spec) else { panic!("rules") };
+    let Contribution::Rules(text) = contribution(ResourceKind::PrometheusRules, &spec) else { panic!("rules") };
     let expected = json!({"groups": [{"name": "g", "rules": [{"alert": "A", "expr": "up", "labels": {"a": ""}}]}]});
     assert_eq!(serde_json::from_str::<Value>(&text).unwrap(), expected);
 }
@@ -134,7 +135,7 @@ fn empty_lists_and_control_characters_make_a_job() {
     let text = "a\u{7f}\u{85}\u{2028} \u{ffff}\u{1f600}";
     let rule = json!({"action": "labeldrop", "regex": "a", "sourceLabels": [], "modulus": 0});
     let spec = json!({"endpoints": [{"params": {"p": [text]}, "metricRelabelings": [rule]}]});
-    let Contribution::Jobs(yaml) = contribution(Kind::ServiceMonitors, &spec) else { panic!("jobs") };
+    let Contribution::Jobs(yaml) = contribution(ResourceKind::ServiceMonitors, &spec) else { panic!("jobs") };
     let job = parsed(yaml.reveal()).remove(0);
     assert_eq!(job.metric_relabel_configs.len(), 1);
     assert_eq!(job.params["p"], [text]);
@@ -211,7 +212,8 @@ async fn a_refused_object_gets_one_event_with_the_reason() {
     let monitors = start(&api, MonitorSelection::default());
     wait_for(&mut monitors.objects(), "the object", |known| known.len() == 1).await;
     let refused = |reason: &str| {
-        let refusal = |name: &str| Refusal { object: format!("ServiceMonitor shop/{name}"), reason: reason.to_owned() };
+        let refusal =
+            |name: &str| MonitorRejection { object: format!("ServiceMonitor shop/{name}"), reason: reason.to_owned() };
         [refusal("deleted"), refusal("web")]
     };
     // Several processes reject the object.

@@ -11,13 +11,13 @@ use super::fields::text;
 use super::refresh::{Refresh, Result, headers, take_items};
 use crate::ec2::{EC2_VERSION, filters, service_url};
 use crate::query::query;
-use crate::rest::{Fault, PAGES_MAX, Request};
+use crate::rest::{PAGES_MAX, RestRequest, RestResponseError};
 
 /// Large fields that make no label. Each service of ECS has up to 100 events.
 const UNUSED_FIELDS: [&str; 4] = ["attributes", "containers", "deployments", "events"];
 
 /// A service with Amazon's JSON protocol 1.1.
-pub(super) struct Service {
+pub(super) struct AwsService {
     pub(super) name: &'static str,
     /// What comes before the action in `X-Amz-Target`.
     pub(super) target: &'static str,
@@ -48,7 +48,7 @@ impl<'a> Aws<'a> {
     /// The items in the field `key` of all pages.
     pub(super) async fn list(
         &self,
-        service: &Service,
+        service: &AwsService,
         action: &str,
         mut input: Value,
         key: &str,
@@ -71,10 +71,10 @@ impl<'a> Aws<'a> {
             match text(&page[service.response_token]) {
                 "" => return Ok(all),
                 token if followed.insert(token.to_owned()) => input[service.request_token] = token.into(),
-                _ => return Err(request.error(Fault::RepeatedPage).into()),
+                _ => return Err(request.error(RestResponseError::RepeatedPage).into()),
             }
         }
-        Err(Fault::TooManyPages.at(&url).into())
+        Err(RestResponseError::TooManyPages.at(&url).into())
     }
 
     /// Describes resources of EC2, in one response for each hundred. Unlike a list of ids, a filter does not fail for a
@@ -105,8 +105,8 @@ impl<'a> Aws<'a> {
         url: &'u str,
         head: &[(&'static str, &str)],
         body: String,
-    ) -> Result<Request<'u>> {
+    ) -> Result<RestRequest<'u>> {
         let headers = self.credentials.sign_post(service, &self.region, url, headers(head)?, body.as_bytes()).await?;
-        Ok(Request { url, headers, body: Some(body.into()) })
+        Ok(RestRequest { url, headers, body: Some(body.into()) })
     }
 }

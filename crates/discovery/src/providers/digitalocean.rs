@@ -1,13 +1,15 @@
 //! `digitalocean_sd_configs`: droplets and database clusters of DigitalOcean's API v2.
 
 use super::fields::{Meta, find, items, text, texts};
-use super::refresh::{List, Paging, Refresh, Result};
+use super::refresh::{PagedList, Paging, Refresh, Result};
 
 const PARAMETERS: &[(&str, &str)] = &[("per_page", "100")];
 
 pub(super) async fn droplets(refresh: &Refresh<'_>) -> Result {
     let url = "https://api.digitalocean.com/v2/droplets";
-    for droplet in &refresh.list(List { url, parameters: PARAMETERS, key: "droplets", paging: Paging::Link }).await? {
+    for droplet in
+        &refresh.list(PagedList { url, parameters: PARAMETERS, key: "droplets", paging: Paging::Link }).await?
+    {
         if items(&droplet["networks"]["v4"]).is_empty() {
             continue;
         }
@@ -39,7 +41,7 @@ pub(super) async fn droplets(refresh: &Refresh<'_>) -> Result {
 pub(super) async fn databases(refresh: &Refresh<'_>) -> Result {
     let url = "https://api.digitalocean.com/v2/databases";
     for cluster in
-        &refresh.list(List { url, parameters: PARAMETERS, key: "databases", paging: Paging::Numbers }).await?
+        &refresh.list(PagedList { url, parameters: PARAMETERS, key: "databases", paging: Paging::Numbers }).await?
     {
         let mut meta = Meta::new("digitalocean_db");
         meta.copy(

@@ -6,12 +6,12 @@ use config::discovery::Ecs;
 use futures::{FutureExt, StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 
-use super::aws::{Aws, Service};
+use super::aws::{Aws, AwsService};
 use super::fields::{Index, Meta, find, text};
 use super::refresh::Result;
 use crate::ec2::answer::{Instance, Instances, Interfaces};
 
-const ECS: Service = Service {
+const ECS: AwsService = AwsService {
     name: "ecs",
     target: "AmazonEC2ContainerServiceV20141113",
     request_token: "nextToken",

@@ -1,8 +1,8 @@
 //! `hetzner_sd_configs`: servers of Hetzner's Cloud API and of its Robot web service.
 
 use super::fields::{Index, Meta, entries, items, scalar, text};
-use super::refresh::{List, Paging, Refresh, Result};
-use crate::rest::Request;
+use super::refresh::{PagedList, Paging, Refresh, Result};
+use crate::rest::RestRequest;
 
 /// What Prometheus shows for an address that a server lacks. Users' rules match it.
 const NO_ADDRESS: &str = "<nil>";
@@ -10,10 +10,11 @@ const NO_ADDRESS: &str = "<nil>";
 pub(super) async fn cloud(refresh: &Refresh<'_>, label_selector: &str) -> Result {
     let paging = Paging::Token { pointer: "/meta/pagination/next_page", parameter: "page" };
     let parameters = &[("per_page", "50"), ("label_selector", label_selector)];
-    let servers =
-        refresh.list(List { url: "https://api.hetzner.cloud/v1/servers", parameters, key: "servers", paging }).await?;
+    let servers = refresh
+        .list(PagedList { url: "https://api.hetzner.cloud/v1/servers", parameters, key: "servers", paging })
+        .await?;
     let parameters = &[("per_page", "50")];
-    let networks = List { url: "https://api.hetzner.cloud/v1/networks", parameters, key: "networks", paging };
+    let networks = PagedList { url: "https://api.hetzner.cloud/v1/networks", parameters, key: "networks", paging };
     let networks = Index::new(refresh.list(networks).await?, "/id");
     for server in &servers {
         let mut meta = Meta::new("hetzner");
@@ -58,7 +59,7 @@ pub(super) async fn cloud(refresh: &Refresh<'_>, label_selector: &str) -> Result
 }
 
 pub(super) async fn robot(refresh: &Refresh<'_>) -> Result {
-    for item in refresh.array(&Request::get("https://robot-ws.your-server.de/server")).await? {
+    for item in refresh.array(&RestRequest::get("https://robot-ws.your-server.de/server")).await? {
         let server = &item["server"];
         let mut meta = Meta::new("hetzner");
         meta.set("role", "robot");

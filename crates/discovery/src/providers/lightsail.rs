@@ -2,11 +2,11 @@
 
 use serde_json::json;
 
-use super::aws::{Aws, Service};
+use super::aws::{Aws, AwsService};
 use super::fields::Meta;
 use super::refresh::Result;
 
-const LIGHTSAIL: Service = Service {
+const LIGHTSAIL: AwsService = AwsService {
     name: "lightsail",
     target: "Lightsail_20161128",
     request_token: "pageToken",

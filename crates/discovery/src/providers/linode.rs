@@ -4,7 +4,7 @@ use httpclient::HeaderMap;
 use serde_json::{Value, json};
 
 use super::fields::{Index, Meta, integer, items, text, texts, without_prefix};
-use super::refresh::{List, Paging, Refresh, Result, headers};
+use super::refresh::{PagedList, Paging, Refresh, Result, headers};
 use crate::label_names::enclosed;
 
 pub(super) async fn instances(refresh: &Refresh<'_>, region: &str, separator: &str) -> Result {
@@ -64,6 +64,6 @@ async fn list(refresh: &Refresh<'_>, resource: &str, region: &str) -> Result<Vec
     let filter = json!({"region": region}).to_string();
     let headers = if region.is_empty() { HeaderMap::new() } else { headers(&[("x-filter", &filter)])? };
     let url = &format!("https://api.linode.com/v4/{resource}");
-    let list = List { url, parameters: &[("page_size", "500")], key: "data", paging: Paging::Numbers };
+    let list = PagedList { url, parameters: &[("page_size", "500")], key: "data", paging: Paging::Numbers };
     refresh.list_with(list, &headers).await
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::fields::{Index, Meta, entries, integer, items, text, texts};
 use super::keystone::Token;
-use super::refresh::{List, Paging, Refresh, Result};
+use super::refresh::{PagedList, Paging, Refresh, Result};
 use crate::label_names::host_and_port;
 
 pub(super) async fn targets(refresh: &Refresh<'_>, config: &OpenStack, of_environment: &KeystoneLogin) -> Result {
@@ -131,7 +131,7 @@ impl Cloud<'_> {
     async fn list(&mut self, service: &str, path: &str, key: &str, parameters: &[(&str, &str)]) -> Result<Vec<Value>> {
         // Some catalogs include the version.
         let url = &format!("{}/{path}", self.token.endpoint(service, self.config)?).replace("/v2.0/v2.0/", "/v2.0/");
-        let list = List { url, parameters, key, paging: Paging::Link };
+        let list = PagedList { url, parameters, key, paging: Paging::Link };
         match self.refresh.list_with(list, &self.token.headers).await {
             Err(error) if error.status() == Some(401) => {}
             result => return result,

@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::fields::{Meta, text, texts};
 use super::refresh::{Refresh, RefreshError, Result, headers};
-use crate::rest::Request;
+use crate::rest::RestRequest;
 
 const HOSTS: [(&str, &str); 7] = [
     ("ovh-eu", "eu.api.ovh.com"),
@@ -139,7 +139,7 @@ struct Signer<'a> {
 }
 
 impl Signer<'_> {
-    fn get<'u>(&self, url: &'u str) -> Result<Request<'u>> {
+    fn get<'u>(&self, url: &'u str) -> Result<RestRequest<'u>> {
         let OvhCloud { application_key, application_secret, consumer_key, .. } = self.config;
         let time = self.server_time_s.saturating_add(self.received.elapsed().as_secs()).to_string();
         let signed = [application_secret.reveal(), consumer_key.reveal(), "GET", url, "", &time].join("+");
@@ -151,7 +151,7 @@ impl Signer<'_> {
             ("x-ovh-timestamp", &time),
             ("x-ovh-signature", &format!("$1${hex}")),
         ])?;
-        Ok(Request { url, headers, body: None })
+        Ok(RestRequest { url, headers, body: None })
     }
 }
 

@@ -11,9 +11,9 @@ use serde_json::Value;
 use super::fields::{Meta, find, integer, scalar, text};
 use crate::group::OriginTargets;
 use crate::label_names::host_and_port;
-use crate::listing::Listing;
+use crate::listing::TargetListing;
 use crate::query::query;
-use crate::rest::{Fault, PAGES_MAX, Request, RestClient, RestError};
+use crate::rest::{PAGES_MAX, RestClient, RestError, RestRequest, RestResponseError};
 
 pub(super) type Result<T = (), E = RefreshError> = std::result::Result<T, E>;
 
@@ -33,7 +33,8 @@ pub(super) enum RefreshError {
 
 impl RefreshError {
     pub(super) fn status(&self) -> Option<u16> {
-        let RefreshError::Request(RestError::Response { fault: Fault::Status { status, .. }, .. }) = self else {
+        let RefreshError::Request(RestError::Response { fault: RestResponseError::Status { status, .. }, .. }) = self
+        else {
             return None;
         };
         Some(status.as_u16())
@@ -53,7 +54,7 @@ pub(super) enum Paging {
 
 /// A list of several pages.
 #[derive(Clone, Copy)]
-pub(super) struct List<'a> {
+pub(super) struct PagedList<'a> {
     pub(super) url: &'a str,
     /// Query parameters. Empty ones are left out.
     pub(super) parameters: &'a [(&'a str, &'a str)],
@@ -68,7 +69,7 @@ pub(super) struct Refresh<'a> {
     reservation: Mutex<Reservation>,
     /// The targets of the current origin.
     targets: Mutex<Vec<Labels>>,
-    pub(super) listing: Mutex<Listing>,
+    pub(super) listing: Mutex<TargetListing>,
 }
 
 impl<'a> Refresh<'a> {
@@ -110,16 +111,16 @@ impl<'a> Refresh<'a> {
         Ok(())
     }
 
-    pub(super) async fn json(&self, request: &Request<'_>) -> Result<Value> {
+    pub(super) async fn json(&self, request: &RestRequest<'_>) -> Result<Value> {
         self.parse(request, &self.client.send(request).await?.body)
     }
 
     /// The items of a response that is a list.
-    pub(super) async fn array(&self, request: &Request<'_>) -> Result<Vec<Value>> {
+    pub(super) async fn array(&self, request: &RestRequest<'_>) -> Result<Vec<Value>> {
         Ok(serde_json::from_value(self.json(request).await?).map_err(|error| request.error(error.into()))?)
     }
 
-    pub(super) fn parse(&self, request: &Request<'_>, body: &[u8]) -> Result<Value> {
+    pub(super) fn parse(&self, request: &RestRequest<'_>, body: &[u8]) -> Result<Value> {
         self.reservation.lock().grow(tree_bytes(body))?;
         Ok(serde_json::from_slice(body).map_err(|error| request.error(error.into()))?)
     }
@@ -131,17 +132,17 @@ impl<'a> Refresh<'a> {
         }
     }
 
-    pub(super) async fn list(&self, list: List<'_>) -> Result<Vec<Value>> {
+    pub(super) async fn list(&self, list: PagedList<'_>) -> Result<Vec<Value>> {
         self.list_with(list, &HeaderMap::new()).await
     }
 
-    pub(super) async fn list_with(&self, list: List<'_>, headers: &HeaderMap) -> Result<Vec<Value>> {
+    pub(super) async fn list_with(&self, list: PagedList<'_>, headers: &HeaderMap) -> Result<Vec<Value>> {
         let mut url = list.url_with("", "");
         let mut all = Vec::new();
         let mut followed = HashSet::new();
         let mut ids = HashSet::new();
         for number in 1..=PAGES_MAX {
-            let request = Request { url: &url, headers: headers.clone(), body: None };
+            let request = RestRequest { url: &url, headers: headers.clone(), body: None };
             let mut page = self.json(&request).await?;
             let mut items = take_items(&mut page, list.key).map_err(|fault| request.error(fault))?;
             let is_past_end = match list.paging {
@@ -159,15 +160,15 @@ impl<'a> Refresh<'a> {
             all.extend(items);
             let Some(next) = list.next_url(&page, number, all.len()) else { return Ok(all) };
             if !followed.insert(next.clone()) {
-                return Err(request.error(Fault::RepeatedPage).into());
+                return Err(request.error(RestResponseError::RepeatedPage).into());
             }
             url = next;
         }
-        Err(Fault::TooManyPages.at(list.url).into())
+        Err(RestResponseError::TooManyPages.at(list.url).into())
     }
 }
 
-impl List<'_> {
+impl PagedList<'_> {
     fn next_url(&self, page: &Value, number: usize, item_count: usize) -> Option<String> {
         match self.paging {
             Paging::Token { pointer, parameter } => {
@@ -198,11 +199,11 @@ impl List<'_> {
 }
 
 /// The field is required: otherwise a proxy's JSON error would be an empty page.
-pub(super) fn take_items(page: &mut Value, key: &str) -> Result<Vec<Value>, Fault> {
+pub(super) fn take_items(page: &mut Value, key: &str) -> Result<Vec<Value>, RestResponseError> {
     match page.get_mut(key).map(Value::take) {
         Some(Value::Array(items)) => Ok(items),
         Some(Value::Null) => Ok(Vec::new()),
-        _ => Err(Fault::NoList(key.to_owned())),
+        _ => Err(RestResponseError::NoList(key.to_owned())),
     }
 }
 
@@ -215,8 +216,12 @@ pub(super) fn headers(pairs: &[(&'static str, &str)]) -> Result<HeaderMap> {
     Ok(headers)
 }
 
-pub(super) fn post<'a>(url: &'a str, body: &Value) -> Result<Request<'a>> {
-    Ok(Request { url, headers: headers(&[("content-type", "application/json")])?, body: Some(body.to_string().into()) })
+pub(super) fn post<'a>(url: &'a str, body: &Value) -> Result<RestRequest<'a>> {
+    Ok(RestRequest {
+        url,
+        headers: headers(&[("content-type", "application/json")])?,
+        body: Some(body.to_string().into()),
+    })
 }
 
 /// Estimates the memory of parsed JSON.

@@ -4,7 +4,7 @@ use config::discovery::Scaleway;
 use serde_json::Value;
 
 use super::fields::{Index, Meta, find, items, text, without_prefix};
-use super::refresh::{List, Paging, Refresh, Result};
+use super::refresh::{PagedList, Paging, Refresh, Result};
 
 /// Maximum number of interfaces in one request. Keeps the URL short.
 const INTERFACES_MAX: usize = 50;
@@ -105,7 +105,7 @@ async fn private_addresses(refresh: &Refresh<'_>, config: &Scaleway, servers: &[
 }
 
 async fn list(refresh: &Refresh<'_>, base: &str, key: &str, parameters: &[(&str, &str)]) -> Result<Vec<Value>> {
-    refresh.list(List { url: &format!("{base}/{key}"), parameters, key, paging: Paging::Numbers }).await
+    refresh.list(PagedList { url: &format!("{base}/{key}"), parameters, key, paging: Paging::Numbers }).await
 }
 
 fn own_address(server: &Value) -> Option<&str> {

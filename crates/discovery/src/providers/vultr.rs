@@ -1,12 +1,14 @@
 //! `vultr_sd_configs`: instances of Vultr's API v2.
 
 use super::fields::{Meta, text};
-use super::refresh::{List, Paging, Refresh, Result};
+use super::refresh::{PagedList, Paging, Refresh, Result};
 
 pub(super) async fn instances(refresh: &Refresh<'_>) -> Result {
     let url = "https://api.vultr.com/v2/instances";
     let paging = Paging::Token { pointer: "/meta/links/next", parameter: "cursor" };
-    for instance in &refresh.list(List { url, parameters: &[("per_page", "100")], key: "instances", paging }).await? {
+    for instance in
+        &refresh.list(PagedList { url, parameters: &[("per_page", "100")], key: "instances", paging }).await?
+    {
         let mut meta = Meta::new("vultr_instance");
         meta.copy(
             instance,

@@ -161,7 +161,7 @@ impl Source {
             Mechanism::Discovery(mechanism, port) => {
                 // The mechanism gets its own problem registry, so that a failure can be distinguished from an empty
                 // result.
-                let shared = discovery::Shared::default();
+                let shared = discovery::SharedDiscovery::default();
                 let config = list.name.clone();
                 let dependencies = discovery::Dependencies { shared, config, ..dependencies.clone() };
                 let problems = health::Registry::default();

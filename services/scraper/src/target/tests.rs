@@ -8,7 +8,7 @@ fn job(lines: &str) -> ScrapeConfig {
 
 fn found(address: &str, labels: &[(&str, &str)], lines: &str) -> Result<Relabeling, TargetError> {
     let labels = labels.iter().map(|(n, v)| ((*n).to_owned(), (*v).to_owned())).collect();
-    let group = Group { source: "0".to_owned(), targets: Vec::new(), labels };
+    let group = DiscoveredGroup { source: "0".to_owned(), targets: Vec::new(), labels };
     let config = job(lines);
     let settings =
         crate::settings::JobSettings::new(&config, &crate::EnvironmentProxy::default(), "x", 1 << 20).unwrap();
@@ -135,7 +135,12 @@ fn the_shipped_job_scrapes_a_pod_once_for_each_address() {
             ];
             let labels = labels.map(|(name, value)| (format!("__meta_kubernetes_pod_{name}"), value.to_owned())).into();
             let address = if port.is_empty() { ip.to_owned() } else { format!("{ip}:{port}") };
-            match find(&discovery::target(&address), &Group { labels, ..Group::default() }, job, &rules) {
+            match find(
+                &discovery::target(&address),
+                &DiscoveredGroup { labels, ..DiscoveredGroup::default() },
+                job,
+                &rules,
+            ) {
                 Ok(Relabeling::Target(target)) => target.labels.to_string(),
                 other => panic!("{other:?}"),
             }
