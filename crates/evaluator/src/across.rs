@@ -91,7 +91,7 @@ pub struct AcrossTenants {
     tenants: Arc<[NamedTenant]>,
 }
 
-type Answer = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
+type LabelFuture = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
 
 impl AcrossTenants {
     pub fn new(store: Arc<dyn Queryable>, tenants: Vec<NamedTenant>) -> AcrossTenants {
@@ -103,9 +103,9 @@ impl AcrossTenants {
     fn texts(
         &self,
         query: LabelQuery,
-        ask: impl Fn(&dyn Queryable, LabelQuery) -> Answer + Send + Sync + 'static,
+        ask: impl Fn(&dyn Queryable, LabelQuery) -> LabelFuture + Send + Sync + 'static,
         shown: fn(&NamedTenant, Vec<String>) -> Vec<String>,
-    ) -> Answer {
+    ) -> LabelFuture {
         let store = self.store.clone();
         let of_tenant = move |tenant: NamedTenant| {
             let matcher_sets = tenant.stored_sets(&query.matcher_sets)?;
@@ -160,7 +160,7 @@ impl Queryable for AcrossTenants {
             .boxed()
     }
 
-    fn label_names(&self, query: LabelQuery) -> Answer {
+    fn label_names(&self, query: LabelQuery) -> LabelFuture {
         if let Err(error) = NamedTenant::check_limit(&self.tenants, &query.matcher_sets) {
             return ready(Err(error)).boxed();
         }
@@ -172,7 +172,7 @@ impl Queryable for AcrossTenants {
         self.texts(LabelQuery { limit: None, ..query }, |store, query| store.label_names(query), shown)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> Answer {
+    fn label_values(&self, name: &str, query: LabelQuery) -> LabelFuture {
         // Clients list the tenants in order to select some, so that list has no limit.
         if name != TENANT_LABEL
             && let Err(error) = NamedTenant::check_limit(&self.tenants, &query.matcher_sets)

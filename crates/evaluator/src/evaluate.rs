@@ -23,8 +23,8 @@ use tokio::time::Instant;
 
 use crate::inline::InlineBudget;
 use crate::metrics::QueryMetrics;
-use crate::{ActiveQueries, Progress, QueryLog, SharedReads, Step, Trace};
-pub use slot::{Job, Jobs, run_in_slot};
+use crate::{ActiveQueries, QueryLog, QueryProgress, QueryStep, SharedReads, Trace};
+pub use slot::{JobCounter, JobGuard, run_in_slot};
 use summaries::SummaryCache;
 
 /// How much of a query may run on the nodes that hold its series.
@@ -92,13 +92,13 @@ pub struct Evaluator {
     has_owner_limit: bool,
     running: FairSemaphore,
     /// Counts the query's jobs on the pool. Each query has its own counter.
-    jobs: Jobs,
+    jobs: JobCounter,
     inline: InlineBudget,
     metrics: QueryMetrics,
     active: Option<ActiveQueries>,
     memory: Budget,
     log: Option<Arc<QueryLog>>,
-    progress: Option<Progress>,
+    progress: Option<QueryProgress>,
     /// Time that the query has waited before it reached the evaluator.
     queued_for: Duration,
     pushdown: Pushdown,
@@ -201,7 +201,7 @@ impl Evaluator {
             tenants,
             across: None,
             has_owner_limit: false,
-            jobs: Jobs::default(),
+            jobs: JobCounter::default(),
             inline: InlineBudget::default(),
             metrics: QueryMetrics::default(),
             active: None,
@@ -244,7 +244,7 @@ impl Evaluator {
     }
 
     /// Returns a clone that counts what it reads in `progress`.
-    pub fn counting(&self, progress: Progress) -> Evaluator {
+    pub fn counting(&self, progress: QueryProgress) -> Evaluator {
         Evaluator { progress: Some(progress), ..self.clone() }
     }
 
@@ -398,7 +398,7 @@ impl Evaluator {
         let narrows_joins = matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always);
         let params = QueryParams { is_divisible, names_functions, shortcuts, narrows_joins, memory, ..params };
         let params = self.within_tenant_limits(tenant, params);
-        let of_query = Evaluator { jobs: Jobs::default(), inline: self.inline.for_next_query(), ..self.clone() };
+        let of_query = Evaluator { jobs: JobCounter::default(), inline: self.inline.for_next_query(), ..self.clone() };
         let outcome = of_query.evaluate_in_turn(tenant, expr, params.clone(), timeout).await;
         let outcome = outcome.map_err(|error| self.naming_tenant_limit(tenant, &params, error));
         self.log_query(tenant, &params, &outcome);
@@ -417,11 +417,11 @@ impl Evaluator {
         let _cancel = CancelOnDrop(interrupt.clone());
         let _counted = GaugeGuard::new(&self.metrics.queries);
         let text = Arc::clone(&params.text);
-        let received = self.begin(Step::Queue);
+        let received = self.begin(QueryStep::Queue);
         let deadline = received + timeout;
         let queued = tokio::time::timeout_at(deadline, self.take_slot(tenant, &text)).await;
         let slot = queued.map_err(|_| EvaluateError::TimedOut { stage: "query execution" })?;
-        let started = self.begin(Step::Plan);
+        let started = self.begin(QueryStep::Plan);
         let is_partitioned = params.step > DurationMs::ZERO && params.step <= PARTITIONED_STEP_MAX;
         let partition_series = is_partitioned.then_some(PARTITION_SERIES);
         let plan = self.plan(expr, QueryParams { partition_series, ..params });
@@ -430,7 +430,7 @@ impl Evaluator {
             return Err(EvaluateError::TimedOut { stage: "query execution" });
         };
         let plan = plan?;
-        let planned = self.begin(Step::Evaluation);
+        let planned = self.begin(QueryStep::Evaluation);
         if planned >= deadline {
             // The runtime's timer is less precise than this comparison.
             return Err(EvaluateError::TimedOut { stage: "query execution" });
@@ -465,7 +465,7 @@ impl Evaluator {
     }
 
     /// Records that a step begins, and returns the time.
-    fn begin(&self, step: Step) -> Instant {
+    fn begin(&self, step: QueryStep) -> Instant {
         if let Some(progress) = &self.progress {
             progress.steps.begin(step);
         }

@@ -11,9 +11,9 @@ use process::ComputePool;
 use promql_engine::{Leaf, LeafWorker, Plan, QueryError};
 use storage::{Missing, SelectRequest, Selection, Series, SeriesBatch, Shard};
 
-use crate::evaluate::Jobs;
+use crate::evaluate::JobCounter;
 use crate::inline::InlineBudget;
-use crate::{CpuTime, EvaluateError, Progress};
+use crate::{CpuTime, EvaluateError, QueryProgress};
 
 /// A batch of series is divided into jobs of about this estimated effort, so that queries take turns on the threads.
 /// The estimate is rather too high. One series is never divided.
@@ -21,9 +21,9 @@ const JOB_EFFORT_MAX_NS: usize = 100_000_000;
 
 pub(crate) struct Feeder {
     pub(crate) pool: ComputePool,
-    pub(crate) progress: Option<Progress>,
+    pub(crate) progress: Option<QueryProgress>,
     pub(crate) cpu: Option<CpuTime>,
-    pub(crate) jobs: Jobs,
+    pub(crate) jobs: JobCounter,
     pub(crate) inline: InlineBudget,
     /// Whether to drop series that find no match in their join. Only valid for a selection with all series of the leaf.
     pub(crate) narrows: bool,

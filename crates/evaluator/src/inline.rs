@@ -21,7 +21,7 @@ pub(crate) struct InlineBudget {
 }
 
 /// A permit to work on the calling thread. It must be held during the work.
-pub(crate) struct Turn<'a>(Option<&'a AtomicBool>);
+pub(crate) struct InlineTurn<'a>(Option<&'a AtomicBool>);
 
 impl InlineBudget {
     pub(crate) fn for_next_query(&self) -> InlineBudget {
@@ -29,20 +29,20 @@ impl InlineBudget {
     }
 
     /// `None` if the work belongs on the pool.
-    pub(crate) fn admit(&self, effort_ns: usize) -> Option<Turn<'_>> {
+    pub(crate) fn admit(&self, effort_ns: usize) -> Option<InlineTurn<'_>> {
         if effort_ns <= LITTLE_EFFORT_MAX_NS {
-            return Some(Turn(None));
+            return Some(InlineTurn(None));
         }
         let spent_ns = self.spent_ns.load(Ordering::Relaxed).saturating_add(effort_ns);
         if spent_ns > QUERY_EFFORT_MAX_NS || self.is_taken.swap(true, Ordering::Relaxed) {
             return None;
         }
         self.spent_ns.store(spent_ns, Ordering::Relaxed);
-        Some(Turn(Some(&self.is_taken)))
+        Some(InlineTurn(Some(&self.is_taken)))
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for InlineTurn<'_> {
     fn drop(&mut self) {
         if let Some(is_taken) = self.0 {
             is_taken.store(false, Ordering::Relaxed);

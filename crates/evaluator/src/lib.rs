@@ -24,14 +24,14 @@ mod trace;
 pub use across::{AcrossTenants, NamedTenant};
 pub use active::{ActiveQueries, ActiveQuery};
 pub use evaluate::{
-    CancelOnDrop, EvaluateError, Evaluator, Job, Jobs, Limits, Pushdown, QueryOutcome, Timings, run_in_slot,
+    CancelOnDrop, EvaluateError, Evaluator, JobCounter, JobGuard, Limits, Pushdown, QueryOutcome, Timings, run_in_slot,
 };
 pub use inquiry::Inquiry;
-pub use inquiry::changes::{Change, ChangeKind, Changes, ChangesQuery};
+pub use inquiry::changes::{ChangeKind, ChangesQuery, MetricChange, MetricChanges};
 pub use inquiry::why_empty::EmptyQuery;
-pub use progress::{CpuTime, Progress};
+pub use progress::{CpuTime, QueryProgress};
 pub use query_log::QueryLog;
 pub use shared_reads::SharedReads;
-pub use steps::{Step, Steps};
-pub use task::{PlannedTask, TaskRefusal};
-pub use trace::{Place, SliceTrace, TaskTrace, Trace};
+pub use steps::{QueryStep, StepTimer};
+pub use task::{PlannedTask, TaskRejection};
+pub use trace::{EvaluationPlace, SliceTrace, TaskTrace, Trace};

@@ -6,16 +6,16 @@ use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-use crate::Steps;
+use crate::StepTimer;
 
 /// Counts what a query has read. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub struct Progress {
+pub struct QueryProgress {
     series: Arc<AtomicU64>,
-    pub steps: Arc<Steps>,
+    pub steps: Arc<StepTimer>,
 }
 
-impl Progress {
+impl QueryProgress {
     /// A series counts each time that a selector reads it.
     pub fn series_read(&self) -> u64 {
         self.series.load(Ordering::Relaxed)

@@ -12,7 +12,7 @@ mod metrics;
 mod reads;
 mod running;
 
-pub use cache::{Options, Query, ResultCache, Reuse};
+pub use cache::{CacheQuery, Options, ResultCache, Reuse};
 
 #[cfg(test)]
 mod tests;

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 #[derive(Clone, Copy, Debug)]
-pub enum Step {
+pub enum QueryStep {
     /// Validating cached results, or waiting for an equal query.
     Cache,
     Queue,
@@ -18,18 +18,18 @@ pub enum Step {
 const NAMES: [&str; 4] = ["cache", "queue", "plan", "evaluation"];
 
 #[derive(Debug, Default)]
-pub struct Steps(Mutex<State>);
+pub struct StepTimer(Mutex<State>);
 
 #[derive(Debug, Default)]
 struct State {
-    current: Option<(Step, Instant)>,
+    current: Option<(QueryStep, Instant)>,
     span: Option<tracing::Span>,
     durations: [Duration; NAMES.len()],
 }
 
-impl Steps {
+impl StepTimer {
     /// Ends the current step and begins `step`.
-    pub fn begin(&self, step: Step) {
+    pub fn begin(&self, step: QueryStep) {
         self.end();
         let mut state = self.0.lock();
         state.current = Some((step, Instant::now()));

@@ -11,11 +11,11 @@ use storage::{ErrorClass, SelectRequest, Selection};
 
 use crate::evaluate::CancelOnDrop;
 use crate::feed::{Feeder, request_of};
-use crate::{CpuTime, EvaluateError, Progress};
+use crate::{CpuTime, EvaluateError, QueryProgress};
 
 /// Why a node does not complete a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TaskRefusal {
+pub enum TaskRejection {
     /// The node has no free thread or memory for the task now.
     Busy,
     /// This node cannot complete the task, but another node may.
@@ -24,11 +24,11 @@ pub enum TaskRefusal {
     Everywhere(String),
 }
 
-impl From<TaskError> for TaskRefusal {
-    fn from(error: TaskError) -> TaskRefusal {
+impl From<TaskError> for TaskRejection {
+    fn from(error: TaskError) -> TaskRejection {
         match error {
-            TaskError::Version => TaskRefusal::Here(error.to_string()),
-            _ => TaskRefusal::Everywhere(error.to_string()),
+            TaskError::Version => TaskRejection::Here(error.to_string()),
+            _ => TaskRejection::Everywhere(error.to_string()),
         }
     }
 }
@@ -47,9 +47,9 @@ impl PlannedTask {
         query: Bytes,
         pool: ComputePool,
         memory: Reservation,
-        progress: Progress,
+        progress: QueryProgress,
         cpu: CpuTime,
-    ) -> Result<PlannedTask, TaskRefusal> {
+    ) -> Result<PlannedTask, TaskRejection> {
         let feeder = Feeder {
             pool,
             progress: Some(progress),
@@ -72,30 +72,30 @@ impl PlannedTask {
 
     /// Returns the encoded result, and the descriptions of data that is lost for good. A task that lacks other data is
     /// declined, because the querier may reach what this node does not.
-    pub async fn evaluate(self, series: Selection) -> Result<(Bytes, Vec<String>), TaskRefusal> {
+    pub async fn evaluate(self, series: Selection) -> Result<(Bytes, Vec<String>), TaskRejection> {
         let (outcome, lost) = match self.feeder.feed(&self.plan, self.leaf, series).await {
             Ok(fed) => match fed.missing.temporary().into_iter().next() {
-                Some(missing) => return Err(TaskRefusal::Everywhere(missing)),
+                Some(missing) => return Err(TaskRejection::Everywhere(missing)),
                 None => (Ok(fed.workers), fed.missing.to_vec()),
             },
             Err(EvaluateError::Query(
                 QueryError::MemoryInUse { .. } | QueryError::MemoryExhausted | QueryError::TooMuchMemory { .. },
-            )) => return Err(TaskRefusal::Busy),
+            )) => return Err(TaskRejection::Busy),
             Err(EvaluateError::Query(error)) => (Err(error), Vec::new()),
             Err(EvaluateError::Select(error)) if error.class() != ErrorClass::Caller => {
-                return Err(TaskRefusal::Here(error.to_string()));
+                return Err(TaskRejection::Here(error.to_string()));
             }
-            Err(error) => return Err(TaskRefusal::Everywhere(error.to_string())),
+            Err(error) => return Err(TaskRejection::Everywhere(error.to_string())),
         };
         let plan = Arc::clone(&self.plan);
         let leaf = self.leaf;
         let encoded = self.feeder.pool.run(self.feeder.timed(move || plan.encode_result(leaf, outcome))).await;
         let state = encoded.ok_or_else(panicked)??;
-        self.plan.params().memory.grow_to(state.len() as u64).map_err(|_| TaskRefusal::Busy)?;
+        self.plan.params().memory.grow_to(state.len() as u64).map_err(|_| TaskRejection::Busy)?;
         Ok((state.into(), lost))
     }
 }
 
-fn panicked() -> TaskRefusal {
-    TaskRefusal::Everywhere(EvaluateError::Panicked.to_string())
+fn panicked() -> TaskRejection {
+    TaskRejection::Everywhere(EvaluateError::Panicked.to_string())
 }

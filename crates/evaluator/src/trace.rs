@@ -26,7 +26,7 @@ pub struct SliceTrace {
 #[derive(Clone, Debug)]
 pub struct TaskTrace {
     pub matchers: Vec<Matcher>,
-    pub place: Place,
+    pub place: EvaluationPlace,
     /// `None` if the selector was not divided.
     pub sources: Option<TaskSources>,
     pub series: usize,
@@ -38,7 +38,7 @@ pub struct TaskTrace {
 
 /// Where series were evaluated.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Place {
+pub enum EvaluationPlace {
     Node(String),
     Here { reason: String },
 }

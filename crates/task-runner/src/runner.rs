@@ -7,7 +7,7 @@ use std::time::Duration;
 use bucket::BytesRead;
 use bytes::Bytes;
 use cluster::{NodeId, Replica};
-use evaluator::{CpuTime, PlannedTask, Progress, TaskRefusal};
+use evaluator::{CpuTime, PlannedTask, QueryProgress, TaskRejection};
 use fanout::Cluster;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
@@ -58,7 +58,7 @@ struct Shared {
 #[derive(Default)]
 struct Usage {
     is_admitted: AtomicBool,
-    series: Progress,
+    series: QueryProgress,
     cpu: CpuTime,
     blocks: BytesRead,
     sources: Sources,
@@ -146,9 +146,9 @@ impl Shared {
                 let pieces = (0..state_bytes).step_by(PIECE_BYTES).map(piece);
                 return stream::iter(pieces.chain([TaskMessage::End { state_bytes, cost, lost }])).boxed();
             }
-            Err(TaskRefusal::Busy) => (&self.metrics.busy, TaskMessage::Refused("busy".to_owned())),
-            Err(TaskRefusal::Here(reason)) => (&self.metrics.declined, TaskMessage::Refused(reason)),
-            Err(TaskRefusal::Everywhere(reason)) => (&self.metrics.declined, TaskMessage::Failed(reason)),
+            Err(TaskRejection::Busy) => (&self.metrics.busy, TaskMessage::Refused("busy".to_owned())),
+            Err(TaskRejection::Here(reason)) => (&self.metrics.declined, TaskMessage::Refused(reason)),
+            Err(TaskRejection::Everywhere(reason)) => (&self.metrics.declined, TaskMessage::Failed(reason)),
         };
         counter.inc();
         stream::iter([message]).boxed()
@@ -159,9 +159,9 @@ impl Shared {
         request: TaskRequest,
         memory: Reservation,
         usage: &Usage,
-    ) -> Result<(Bytes, Vec<String>), TaskRefusal> {
+    ) -> Result<(Bytes, Vec<String>), TaskRejection> {
         let TaskRequest { tenant, query, partitions, input, deleted, series_max, is_rule, deadline } = request;
-        let _permit = self.admission.admit(&tenant, is_rule).await.ok_or(TaskRefusal::Busy)?;
+        let _permit = self.admission.admit(&tenant, is_rule).await.ok_or(TaskRejection::Busy)?;
         usage.is_admitted.store(true, Ordering::Relaxed);
         let task = PlannedTask::plan(query, self.pool.clone(), memory, usage.series.clone(), usage.cpu.clone()).await?;
         let select = |request| self.select(input, partitions, request, usage);
@@ -175,18 +175,18 @@ impl Shared {
         partitions: PartitionSet,
         request: SelectRequest,
         usage: &Usage,
-    ) -> Result<Selection, TaskRefusal> {
+    ) -> Result<Selection, TaskRejection> {
         match (&self.source, input) {
             (Source::Head { replica, member }, TaskInput::Head(head)) => {
                 let series = fanout::select_of_head(replica, &**member, head, partitions, request).await;
-                series.map_err(|unanswered| TaskRefusal::Here(unanswered.0))
+                series.map_err(|unanswered| TaskRejection::Here(unanswered.0))
             }
             (Source::Blocks { node, store, cluster }, TaskInput::Blocks { blocks, groups }) => {
                 let own = (node.clone(), store(usage.blocks.clone()));
                 Ok(cluster.select_of_task(own, blocks, groups, partitions, request, usage.sources.clone()))
             }
             (Source::Head { .. }, TaskInput::Blocks { .. }) | (Source::Blocks { .. }, TaskInput::Head(_)) => {
-                Err(TaskRefusal::Here("the task is for a node of another role".to_owned()))
+                Err(TaskRejection::Here("the task is for a node of another role".to_owned()))
             }
         }
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use cluster::{ClusterCommand, Deletion};
 use deletions::{Deletions, WithoutDeleted};
-use evaluator::{EvaluateError, Evaluator, Place, Pushdown, QueryOutcome, SharedReads, Trace};
+use evaluator::{EvaluateError, EvaluationPlace, Evaluator, Pushdown, QueryOutcome, SharedReads, Trace};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -48,8 +48,8 @@ async fn run(evaluator: &Evaluator, params: QueryParams) -> (Result<QueryOutcome
     let evaluator = evaluator.tracing(trace.clone());
     let outcome = evaluator.evaluate(&TenantId::anonymous(), &expr, params, Duration::from_secs(600)).await;
     let place = |task: evaluator::TaskTrace| match task.place {
-        Place::Node(node) => node.split('-').next().unwrap().to_owned(),
-        Place::Here { reason } => reason.rsplit(": ").next().unwrap().to_owned(),
+        EvaluationPlace::Node(node) => node.split('-').next().unwrap().to_owned(),
+        EvaluationPlace::Here { reason } => reason.rsplit(": ").next().unwrap().to_owned(),
     };
     (outcome, trace.slices().into_iter().map(|slice| slice.tasks.into_iter().map(place).collect()).collect())
 }

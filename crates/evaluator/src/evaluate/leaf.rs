@@ -10,11 +10,11 @@ use promql_engine::{Leaf, LeafWorker, Plan, QueryError, RESULT_BYTES_MAX, Reserv
 use storage::{DividedSelection, Missing, SelectError, Selection, Size, Task, TaskCost, TaskResult, Work};
 use tokio::time::Instant;
 
-use super::run::{Run, Stop};
+use super::run::{QueryRun, RunStop};
 use super::summaries::SummaryRun;
 use super::{EvaluateError, Evaluator, Pushdown};
 use crate::feed::{Feeder, bytes_of, request_of};
-use crate::{CpuTime, Place, TaskTrace};
+use crate::{CpuTime, EvaluationPlace, TaskTrace};
 
 /// Stores stop reading this long after the query's deadline. If they stopped earlier, their series would be reported as
 /// missing.
@@ -46,11 +46,11 @@ type DecodeResult = Result<usize, String>;
 impl Evaluator {
     pub(super) async fn evaluate_leaf(
         &self,
-        run: Run<'_>,
+        run: QueryRun<'_>,
         plan: &Arc<Plan>,
         leaf: usize,
         summaries: Option<&SummaryRun<'_>>,
-    ) -> Result<EvaluatedLeaf, Stop> {
+    ) -> Result<EvaluatedLeaf, RunStop> {
         let wanted = &plan.leaves()[leaf];
         let began = Instant::now();
         let deadline = Some((run.deadline + SELECT_GRACE).into_std());
@@ -80,7 +80,7 @@ impl Evaluator {
         if run.may_cut && (0..plan.leaves().len()).all(|leaf| plan.why_no_tasks(leaf).is_none()) {
             let slices = plan.slices_at(run.expr, leaf, &tasks.cuts);
             if !slices.is_empty() {
-                return Err(Stop::Cut { slices, large: wanted.matchers.clone() });
+                return Err(RunStop::Cut { slices, large: wanted.matchers.clone() });
             }
         }
         let mut evaluated = EvaluatedLeaf { missing: tasks.missing, ..EvaluatedLeaf::default() };
@@ -132,7 +132,7 @@ impl Evaluator {
         let cpu = feeder.cpu.as_ref().map_or(Duration::ZERO, CpuTime::get);
         let trace = |_| TaskTrace {
             matchers: plan.leaves()[leaf].matchers.clone(),
-            place: Place::Here { reason: reason.to_owned() },
+            place: EvaluationPlace::Here { reason: reason.to_owned() },
             sources: None,
             series: fed.workers.iter().map(LeafWorker::series_count).sum(),
             has_matched: fed.selected_series > 0,
@@ -181,7 +181,7 @@ impl Evaluator {
             if self.trace.is_some() {
                 let matchers = plan.leaves()[leaf].matchers.clone();
                 let sources = Some(tasks[at].sources());
-                let place = Place::Node(node);
+                let place = EvaluationPlace::Node(node);
                 let has_matched = series > 0;
                 evaluated.tasks.push(TaskTrace { matchers, place, sources, series, has_matched, duration, cost });
             }
@@ -239,7 +239,7 @@ impl Evaluator {
             let cpu = cpu.mul_f64(network_bytes as f64 / fed.chunk_bytes.max(1) as f64);
             evaluated.tasks.push(TaskTrace {
                 matchers: plan.leaves()[leaf].matchers.clone(),
-                place: Place::Here { reason },
+                place: EvaluationPlace::Here { reason },
                 sources: Some(task.sources()),
                 series,
                 has_matched: series > 0,

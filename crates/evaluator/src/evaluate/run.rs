@@ -23,7 +23,7 @@ const CONCURRENT_SLICES_MAX: usize = 4;
 
 /// A query while it runs.
 #[derive(Clone, Copy)]
-pub(super) struct Run<'a> {
+pub(super) struct QueryRun<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) expr: &'a Expr,
     pub(super) deadline: Instant,
@@ -36,7 +36,7 @@ pub(super) struct Run<'a> {
 }
 
 /// Why a run has no result.
-pub(super) enum Stop {
+pub(super) enum RunStop {
     Failed(EvaluateError),
     /// The sources of the selector `large` change between these slices.
     Cut {
@@ -45,17 +45,17 @@ pub(super) enum Stop {
     },
 }
 
-impl<E: Into<EvaluateError>> From<E> for Stop {
-    fn from(error: E) -> Stop {
-        Stop::Failed(error.into())
+impl<E: Into<EvaluateError>> From<E> for RunStop {
+    fn from(error: E) -> RunStop {
+        RunStop::Failed(error.into())
     }
 }
 
-impl Stop {
+impl RunStop {
     fn into_error(self) -> EvaluateError {
         match self {
-            Stop::Failed(error) => error,
-            Stop::Cut { .. } => unreachable!("a query is cut at most once"),
+            RunStop::Failed(error) => error,
+            RunStop::Cut { .. } => unreachable!("a query is cut at most once"),
         }
     }
 }
@@ -73,12 +73,12 @@ impl Evaluator {
     ) -> Result<RunOutput, EvaluateError> {
         let whole = plan.params().clone();
         let may_cut = matches!(self.pushdown, Pushdown::Sliced | Pushdown::Always);
-        let run = Run { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None };
+        let run = QueryRun { tenant, expr, deadline, may_cut, large: None, chunk_bytes: None };
         let (slices, large) = match self.run_in_slices(run, plan).await {
-            Err(Stop::Cut { slices, large }) => (slices, large),
-            done => return done.map_err(Stop::into_error),
+            Err(RunStop::Cut { slices, large }) => (slices, large),
+            done => return done.map_err(RunStop::into_error),
         };
-        let run = Run { may_cut: false, large: Some(&large), ..run };
+        let run = QueryRun { may_cut: false, large: Some(&large), ..run };
         match self.run_cut(run, &whole, slices).await {
             Ok(Some(done)) => return Ok(done),
             Err(error @ EvaluateError::Query(QueryError::TooManyBytes)) => return Err(error),
@@ -87,23 +87,23 @@ impl Evaluator {
             Err(error) => return Err(error),
         }
         let plan = self.plan(expr, whole).await?;
-        self.run_in_slices(run, plan).await.map_err(Stop::into_error)
+        self.run_in_slices(run, plan).await.map_err(RunStop::into_error)
     }
 
     /// Runs slices at the same time, and joins their results. `None` if that would not be the result of the whole query.
     async fn run_cut(
         &self,
-        run: Run<'_>,
+        run: QueryRun<'_>,
         whole: &QueryParams,
         slices: Vec<QueryParams>,
     ) -> Result<Option<RunOutput>, EvaluateError> {
         let chunk_bytes = AtomicU64::new(0);
-        let run = Run { chunk_bytes: Some(&chunk_bytes), ..run };
+        let run = QueryRun { chunk_bytes: Some(&chunk_bytes), ..run };
         let run_slice = |slice: QueryParams| async move {
             // A reservation counts the peak of one run, so concurrent runs cannot share it.
             let memory = whole.memory.sibling();
             let plan = self.plan(run.expr, QueryParams { memory: memory.clone(), ..slice }).await?;
-            let done = self.run_in_slices(run, plan).await.map_err(Stop::into_error)?;
+            let done = self.run_in_slices(run, plan).await.map_err(RunStop::into_error)?;
             Ok::<_, EvaluateError>((done, memory))
         };
         let mut running = futures::stream::iter(slices).map(run_slice).buffered(CONCURRENT_SLICES_MAX);
@@ -125,18 +125,18 @@ impl Evaluator {
     }
 
     /// Runs the plan. If the engine finds the query sparse, runs it in consecutive slices of time instead.
-    async fn run_in_slices(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
+    async fn run_in_slices(&self, run: QueryRun<'_>, plan: Arc<Plan>) -> Result<RunOutput, RunStop> {
         let whole = plan.params().clone();
         let mut slices = match self.run_with_retries(run, plan).await {
-            Err(Stop::Failed(EvaluateError::Query(QueryError::Sparse))) => Slices::new(whole),
+            Err(RunStop::Failed(EvaluateError::Query(QueryError::Sparse))) => Slices::new(whole),
             done => return done,
         };
-        let run = Run { may_cut: false, ..run };
+        let run = QueryRun { may_cut: false, ..run };
         let all_missing = Missing::new();
         while let Some(slice) = slices.next_slice() {
             let plan = self.plan(run.expr, slice.clone()).await?;
             match self.run_with_retries(run, plan).await {
-                Err(Stop::Failed(EvaluateError::Query(QueryError::Sparse))) => slices.divide(&slice),
+                Err(RunStop::Failed(EvaluateError::Query(QueryError::Sparse))) => slices.divide(&slice),
                 done => {
                     let (result, missing) = done?;
                     all_missing.add_all(&missing);
@@ -149,24 +149,24 @@ impl Evaluator {
 
     /// Runs the plan. Retries with other parameters if the engine requires that, and without corrupt blocks if the
     /// store found any.
-    async fn run_with_retries(&self, run: Run<'_>, mut plan: Arc<Plan>) -> Result<RunOutput, Stop> {
+    async fn run_with_retries(&self, run: QueryRun<'_>, mut plan: Arc<Plan>) -> Result<RunOutput, RunStop> {
         let mut attempts = 1;
         loop {
             let params = match self.run(run, Arc::clone(&plan)).await {
-                Err(Stop::Failed(EvaluateError::Select(SelectError::Unreadable { .. })))
+                Err(RunStop::Failed(EvaluateError::Select(SelectError::Unreadable { .. })))
                     if attempts < SelectError::UNREADABLE_ATTEMPTS_MAX =>
                 {
                     attempts += 1;
                     plan.params().clone()
                 }
-                Err(Stop::Failed(EvaluateError::Query(error))) => plan.replan_params(&error).ok_or(error)?,
+                Err(RunStop::Failed(EvaluateError::Query(error))) => plan.replan_params(&error).ok_or(error)?,
                 done => return done,
             };
             plan = self.plan(run.expr, params).await?;
         }
     }
 
-    async fn run(&self, run: Run<'_>, plan: Arc<Plan>) -> Result<RunOutput, Stop> {
+    async fn run(&self, run: QueryRun<'_>, plan: Arc<Plan>) -> Result<RunOutput, RunStop> {
         let summaries = self.prepare_summaries(run, &plan).await;
         let evaluate_leaf = |leaf| self.evaluate_leaf(run, &plan, leaf, summaries.as_ref());
         let leaves = futures::stream::iter(0..plan.leaves().len()).map(evaluate_leaf);

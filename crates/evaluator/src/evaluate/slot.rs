@@ -20,7 +20,7 @@ use crate::ActiveQuery;
 const WAIT_MAX: Duration = Duration::from_millis(100);
 
 /// A query's permit to run.
-pub(super) struct Slot {
+pub(super) struct QuerySlot {
     _entry: Option<ActiveQuery>,
     _permit: Permit,
     _busy: Busy,
@@ -28,15 +28,15 @@ pub(super) struct Slot {
 
 /// Counts the jobs of one query that run on the pool or wait for it. Clones share the count.
 #[derive(Clone, Default)]
-pub struct Jobs(Arc<AtomicUsize>);
+pub struct JobCounter(Arc<AtomicUsize>);
 
 /// Counts one job until it is dropped.
-pub struct Job<'a>(&'a AtomicUsize);
+pub struct JobGuard<'a>(&'a AtomicUsize);
 
-impl Jobs {
-    pub fn count(&self) -> Job<'_> {
+impl JobCounter {
+    pub fn count(&self) -> JobGuard<'_> {
         self.0.fetch_add(1, Ordering::Relaxed);
-        Job(&self.0)
+        JobGuard(&self.0)
     }
 
     fn are_done(&self) -> bool {
@@ -44,18 +44,18 @@ impl Jobs {
     }
 }
 
-impl Drop for Job<'_> {
+impl Drop for JobGuard<'_> {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 impl Evaluator {
-    pub(super) async fn take_slot(&self, tenant: &TenantId, text: &str) -> Slot {
+    pub(super) async fn take_slot(&self, tenant: &TenantId, text: &str) -> QuerySlot {
         let _busy = Busy::begin();
         let _permit = self.running.acquire(tenant, 1).await;
         let _entry = self.active.as_ref().and_then(|active| active.begin(text, process::clock::now()));
-        Slot { _entry, _permit, _busy }
+        QuerySlot { _entry, _permit, _busy }
     }
 }
 
@@ -64,7 +64,7 @@ impl Evaluator {
 pub async fn run_in_slot<S, F: Future<Output = S>, T>(
     mut slot: S,
     take_slot: impl Fn() -> F,
-    jobs: &Jobs,
+    jobs: &JobCounter,
     query: impl Future<Output = T>,
 ) -> T {
     let mut query = pin!(query);

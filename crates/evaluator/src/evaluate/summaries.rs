@@ -18,7 +18,7 @@ use storage::{Part, Queryable, Revision, RevisionRequest, SelectRequest, Selecti
 use tokio::time::Instant;
 
 use super::Evaluator;
-use super::run::Run;
+use super::run::QueryRun;
 
 /// Summaries end this long before the oldest sample that has just arrived, because the next may be a little older.
 const MARGIN: DurationMs = DurationMs::mins(2);
@@ -128,7 +128,7 @@ impl SummaryCache {
 
 impl Evaluator {
     /// Marks the leaves of the plan that use or record summaries. `None` if this evaluation does neither.
-    pub(super) async fn prepare_summaries(&self, run: Run<'_>, plan: &Plan) -> Option<SummaryRun<'_>> {
+    pub(super) async fn prepare_summaries(&self, run: QueryRun<'_>, plan: &Plan) -> Option<SummaryRun<'_>> {
         let cache = self.summaries.as_deref()?;
         let count = plan.leaves().len();
         (0..count).find_map(|leaf| plan.summary_lifetime(leaf))?;
@@ -222,7 +222,7 @@ impl Evaluator {
     }
 
     /// Fetches the revision for the time that the query reads and the time that its summaries cover.
-    async fn revision(&self, run: Run<'_>, plan: &Plan, known: &Entry) -> Option<Revision> {
+    async fn revision(&self, run: QueryRun<'_>, plan: &Plan, known: &Entry) -> Option<Revision> {
         let of_summaries = known.leaves.iter().filter_map(|leaf| match leaf {
             LeafEntry::Kept(summaries) => Some(summaries.range()),
             LeafEntry::Empty | LeafEntry::Declined(_) => None,

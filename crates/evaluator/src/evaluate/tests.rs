@@ -85,7 +85,7 @@ impl<F: Fn() -> Selection + Send + Sync + 'static> Queryable for FakeStore<F> {
 }
 
 /// As if another thread did larger work itself. Until it ends, all such work goes to the pool.
-fn take_turn(evaluator: &Evaluator) -> crate::inline::Turn<'_> {
+fn take_turn(evaluator: &Evaluator) -> crate::inline::InlineTurn<'_> {
     evaluator.inline.admit(1_000_000).unwrap()
 }
 

@@ -39,16 +39,16 @@ pub struct ChangesQuery {
 }
 
 #[derive(Default)]
-pub struct Changes {
+pub struct MetricChanges {
     /// Sorted with the most unusual change first.
-    pub rows: Vec<Change>,
+    pub rows: Vec<MetricChange>,
     /// Descriptions of the data that could not be read.
     pub missing: BTreeSet<String>,
     pub warnings: Vec<String>,
 }
 
 /// The most changed series of a metric.
-pub struct Change {
+pub struct MetricChange {
     pub metric: String,
     pub kind: ChangeKind,
     /// What was compared: `value`, `rate`, `mean` or `count`.
@@ -116,8 +116,8 @@ struct Listed {
 
 /// The outcome of one metric.
 #[derive(Default)]
-struct Judged {
-    change: Option<Change>,
+struct MetricAssessment {
+    change: Option<MetricChange>,
     has_baseline: bool,
     has_histograms: bool,
     missing: Vec<String>,
@@ -126,8 +126,8 @@ struct Judged {
 }
 
 impl Inquiry {
-    pub async fn changes(&self, query: ChangesQuery) -> Result<Changes, EvaluateError> {
-        let mut changes = Changes::default();
+    pub async fn changes(&self, query: ChangesQuery) -> Result<MetricChanges, EvaluateError> {
+        let mut changes = MetricChanges::default();
         let longest = Steps::new(query.start, query.end, DurationMs::ZERO);
         let metrics = self.list(&query, longest.first - longest.step, &mut changes).await?;
         if metrics.is_empty() {
@@ -180,7 +180,7 @@ impl Inquiry {
         &self,
         query: &ChangesQuery,
         since: TimestampMs,
-        changes: &mut Changes,
+        changes: &mut MetricChanges,
     ) -> Result<BTreeMap<String, Listed>, EvaluateError> {
         let mut batches = self.evaluator.store().select(SelectRequest {
             tenant: self.tenant.clone(),
@@ -237,7 +237,7 @@ impl Inquiry {
     }
 
     /// Scores a metric, and again as a native histogram if it is one. Only the samples show that.
-    async fn judge_metric(&self, curves: Curves) -> Result<Judged, EvaluateError> {
+    async fn judge_metric(&self, curves: Curves) -> Result<MetricAssessment, EvaluateError> {
         let judged = self.judge_curves(curves.clone()).await?;
         if !judged.has_histograms {
             return Ok(judged);
@@ -246,17 +246,17 @@ impl Inquiry {
         let of_mean = self.judge_curves(Curves { measure: Measure::NativeMean, ..curves }).await?;
         of_rate.missing.extend(of_mean.missing);
         let changes = of_rate.change.into_iter().chain(of_mean.change);
-        Ok(Judged { change: changes.max_by(|a, b| a.score.total_cmp(&b.score)), ..of_rate })
+        Ok(MetricAssessment { change: changes.max_by(|a, b| a.score.total_cmp(&b.score)), ..of_rate })
     }
 
-    async fn judge_curves(&self, curves: Curves) -> Result<Judged, EvaluateError> {
+    async fn judge_curves(&self, curves: Curves) -> Result<MetricAssessment, EvaluateError> {
         let steps = curves.steps;
         let times = QueryParams::range(steps.first, steps.time(steps.count - 1), steps.step);
         let outcome = match self.query(&curves.expr(&curves.matchers), times).await {
             Ok(outcome) => outcome,
             Err(EvaluateError::Query(error)) if !matches!(error, QueryError::TimedOut | QueryError::Canceled) => {
                 let failure = shortened(&format!("{} is left out: {error}", curves.metric)).into_owned();
-                return Ok(Judged { failure: Some(failure), ..Judged::default() });
+                return Ok(MetricAssessment { failure: Some(failure), ..MetricAssessment::default() });
             }
             Err(error) => return Err(error),
         };
@@ -264,13 +264,13 @@ impl Inquiry {
             // The whole outcome moves here, with its reservation.
             let outcome = outcome;
             let Value::Matrix(series) = &outcome.result.value else { unreachable!("a range query returns a matrix") };
-            Judged { missing: outcome.missing.clone(), ..judge::judge(&curves, series) }
+            MetricAssessment { missing: outcome.missing.clone(), ..judge::judge(&curves, series) }
         })
         .await
     }
 }
 
-impl Changes {
+impl MetricChanges {
     fn add_missing(&mut self, missing: Vec<String>) {
         if self.missing.len() < WARNINGS_MAX {
             self.missing.extend(missing);

@@ -8,7 +8,7 @@ use promql::ast::{Expr, ExprKind};
 use quick_cache::unsync::Cache;
 
 use crate::result_cache::Reuse;
-use crate::result_cache::entry::Key;
+use crate::result_cache::entry::ResultKey;
 
 /// Maximum number of queries whose verdict is remembered.
 const VERDICTS_MAX: usize = 16_384;
@@ -26,16 +26,16 @@ impl CachePolicy {
     }
 
     /// `None` for a query that has not been seen.
-    pub(crate) fn verdict(&self, key: &Key) -> Option<Option<Reuse>> {
+    pub(crate) fn verdict(&self, key: &ResultKey) -> Option<Option<Reuse>> {
         self.verdicts.lock().get(&self.hash(key)).copied()
     }
 
-    pub(crate) fn note(&self, key: &Key, verdict: Option<Reuse>) {
+    pub(crate) fn note(&self, key: &ResultKey, verdict: Option<Reuse>) {
         self.verdicts.lock().insert(self.hash(key), verdict);
     }
 
     /// The cost of a query does not depend on where its steps lie.
-    fn hash(&self, key: &Key) -> u64 {
+    fn hash(&self, key: &ResultKey) -> u64 {
         self.hasher.hash_one((&key.tenant, &key.text, key.step, key.steps_log2))
     }
 }

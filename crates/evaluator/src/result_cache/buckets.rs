@@ -9,8 +9,8 @@ use promql::{ParseOptions, parse_expr};
 use promql_engine::{self as engine, Interrupt, QueryError, QueryParams, QueryResult, Reservation, unparen};
 use storage::ErrorClass;
 
-use crate::result_cache::cache::{Evaluated, INLINE_BYTES_MAX, Reuse, Run, matrix};
-use crate::result_cache::entry::{Key, Usage, step_count};
+use crate::result_cache::cache::{CacheRun, Evaluated, INLINE_BYTES_MAX, Reuse, matrix};
+use crate::result_cache::entry::{LimitUsage, ResultKey, step_count};
 use crate::{EvaluateError, QueryOutcome, Timings};
 
 /// A query with more aggregations of buckets is cached as a whole. Each of them is validated by itself.
@@ -31,11 +31,12 @@ struct Aggregation {
     expr: Expr,
 }
 
-impl Run<'_> {
+impl CacheRun<'_> {
     /// `None` if the query must be evaluated in one piece.
     pub(super) async fn evaluate_over_buckets(&self) -> Result<Option<Evaluated>, EvaluateError> {
         let Some(aggregations) = self.aggregations().await? else { return Ok(None) };
-        let keys = Vec::from_iter(aggregations.iter().map(|one| Key { text: one.text.clone(), ..self.key.clone() }));
+        let keys =
+            Vec::from_iter(aggregations.iter().map(|one| ResultKey { text: one.text.clone(), ..self.key.clone() }));
         if keys.iter().any(|key| self.verdict(key) == Some(Some(Reuse::TooLarge))) {
             return Ok(None);
         }
@@ -82,10 +83,14 @@ impl Run<'_> {
         if self.expr.memory() <= INLINE_TREE_BYTES_MAX { Ok(parse_all()?) } else { self.on_pool(parse_all).await }
     }
 
-    async fn evaluate_part(&self, aggregation: &Aggregation, key: &Key) -> Result<(Pos, Evaluated), EvaluateError> {
+    async fn evaluate_part(
+        &self,
+        aggregation: &Aggregation,
+        key: &ResultKey,
+    ) -> Result<(Pos, Evaluated), EvaluateError> {
         let Aggregation { pos, text, expr } = aggregation;
         let params = QueryParams { text: text.clone(), interrupt: Interrupt::default(), ..self.params.clone() };
-        let run = Run { evaluator: self.evaluator.clone(), key: key.clone(), expr, params, ..*self };
+        let run = CacheRun { evaluator: self.evaluator.clone(), key: key.clone(), expr, params, ..*self };
         Ok((*pos, run.evaluate_whole().await?))
     }
 
@@ -100,7 +105,7 @@ impl Run<'_> {
             return Ok(None);
         }
         let memory = Reservation::new(&self.evaluator.memory_of(&self.key.tenant));
-        let mut usage = Usage::default();
+        let mut usage = LimitUsage::default();
         let mut timings = Timings::default();
         let mut missing = Vec::new();
         let mut missing_for_now = Vec::new();
@@ -108,7 +113,8 @@ impl Run<'_> {
         let mut buckets = Vec::new();
         let mut reservations = Vec::new();
         for (pos, Evaluated { mut outcome, usage: used, .. }) in parts {
-            usage = Usage { held_samples: usage.held_samples + used.held_samples, series: usage.series + used.series };
+            usage =
+                LimitUsage { held_samples: usage.held_samples + used.held_samples, series: usage.series + used.series };
             timings.queue += outcome.timings.queue;
             timings.preparation += outcome.timings.preparation;
             timings.evaluation += outcome.timings.evaluation;

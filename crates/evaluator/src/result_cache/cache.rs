@@ -15,9 +15,9 @@ use storage::{Revision, RevisionRequest};
 use tokio::time::{Instant, timeout_at};
 
 use crate::result_cache::admission::{CachePolicy, combines_series};
-use crate::result_cache::entry::{Entry, Key, Usage, is_storable, series_bytes};
+use crate::result_cache::entry::{CachedResult, LimitUsage, ResultKey, is_storable, series_bytes};
 use crate::result_cache::metrics::Metrics;
-use crate::result_cache::reads::Reads;
+use crate::result_cache::reads::QueryReads;
 use crate::result_cache::running::Running;
 
 /// One result takes at most the cache size divided by this number.
@@ -42,7 +42,7 @@ impl Default for Options {
 }
 
 /// The arguments of [`Evaluator::evaluate`].
-pub struct Query<'a> {
+pub struct CacheQuery<'a> {
     pub tenant: &'a TenantId,
     pub expr: &'a Expr,
     pub params: QueryParams,
@@ -93,7 +93,7 @@ impl Reuse {
 pub struct ResultCache {
     options: Options,
     /// Held for one look-up or insertion.
-    entries: Mutex<Cache<Key, SizedEntry, ByBytes>>,
+    entries: Mutex<Cache<ResultKey, SizedEntry, ByBytes>>,
     /// Reserves the weight of `entries`. It is resized under the lock of `entries`.
     memory: Mutex<limits::Reservation>,
     admission: CachePolicy,
@@ -102,15 +102,15 @@ pub struct ResultCache {
 }
 
 struct SizedEntry {
-    entry: Arc<Entry>,
+    entry: Arc<CachedResult>,
     bytes: u64,
 }
 
 #[derive(Clone)]
 struct ByBytes;
 
-impl quick_cache::Weighter<Key, SizedEntry> for ByBytes {
-    fn weight(&self, key: &Key, weighed: &SizedEntry) -> u64 {
+impl quick_cache::Weighter<ResultKey, SizedEntry> for ByBytes {
+    fn weight(&self, key: &ResultKey, weighed: &SizedEntry) -> u64 {
         key.text.len() as u64 + weighed.bytes
     }
 }
@@ -120,12 +120,12 @@ pub(super) struct Evaluated {
     pub(super) outcome: QueryOutcome,
     pub(super) reuse: Reuse,
     /// Includes the usage of reused steps.
-    pub(super) usage: Usage,
+    pub(super) usage: LimitUsage,
 }
 
 impl Evaluated {
     fn without_reuse(outcome: QueryOutcome, reason: Reuse) -> Evaluated {
-        Evaluated { usage: Usage::default().plus(&outcome.result.stats), outcome, reuse: reason }
+        Evaluated { usage: LimitUsage::default().plus(&outcome.result.stats), outcome, reuse: reason }
     }
 }
 
@@ -154,10 +154,10 @@ impl ResultCache {
     pub async fn evaluate(
         &self,
         evaluator: &Evaluator,
-        query: Query<'_>,
+        query: CacheQuery<'_>,
     ) -> Result<(QueryOutcome, Reuse), EvaluateError> {
-        let Query { tenant, expr, params, timeout } = query;
-        let Some(key) = Key::of(tenant, &params).filter(|_| self.options.bytes_max > 0) else {
+        let CacheQuery { tenant, expr, params, timeout } = query;
+        let Some(key) = ResultKey::of(tenant, &params).filter(|_| self.options.bytes_max > 0) else {
             let reuse = if self.options.bytes_max > 0 { Reuse::Small } else { Reuse::Off };
             return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, reuse));
         };
@@ -165,7 +165,7 @@ impl ResultCache {
         let params = evaluator.within_tenant_limits(tenant, params);
         let unlogged = evaluator.without_query_log();
         let deadline = Instant::now() + timeout;
-        let run = Run { cache: self, evaluator: unlogged, key, expr, params, deadline };
+        let run = CacheRun { cache: self, evaluator: unlogged, key, expr, params, deadline };
         let mut reuse = Reuse::Bypassed;
         let outcome = run.evaluate().await.map(|evaluated| {
             reuse = evaluated.reuse;
@@ -176,7 +176,7 @@ impl ResultCache {
         Ok((outcome?, reuse))
     }
 
-    fn insert(&self, key: &Key, entry: Entry) {
+    fn insert(&self, key: &ResultKey, entry: CachedResult) {
         let weighed = SizedEntry { bytes: entry.memory_bytes(), entry: Arc::new(entry) };
         let mut entries = self.entries.lock();
         let expected = entries.len() + usize::from(!entries.contains_key(key));
@@ -188,10 +188,10 @@ impl ResultCache {
 }
 
 /// One request.
-pub(super) struct Run<'a> {
+pub(super) struct CacheRun<'a> {
     pub(super) cache: &'a ResultCache,
     pub(super) evaluator: Evaluator,
-    pub(super) key: Key,
+    pub(super) key: ResultKey,
     pub(super) expr: &'a Expr,
     pub(super) params: QueryParams,
     pub(super) deadline: Instant,
@@ -206,7 +206,7 @@ impl Drop for CancelOnDrop<'_> {
     }
 }
 
-impl Run<'_> {
+impl CacheRun<'_> {
     async fn evaluate(&self) -> Outcome {
         let _cancel = CancelOnDrop(&self.params.interrupt);
         match Box::pin(self.evaluate_over_buckets()).await? {
@@ -245,14 +245,14 @@ impl Run<'_> {
         if !self.judge(&evaluated) {
             return Ok(Evaluated::without_reuse(evaluated, reason));
         }
-        Ok(Evaluated::without_reuse(self.store(evaluated, &reads, revision, Usage::default()).await?, reason))
+        Ok(Evaluated::without_reuse(self.store(evaluated, &reads, revision, LimitUsage::default()).await?, reason))
     }
 
-    pub(super) fn verdict(&self, key: &Key) -> Option<Option<Reuse>> {
+    pub(super) fn verdict(&self, key: &ResultKey) -> Option<Option<Reuse>> {
         self.cache.admission.verdict(key)
     }
 
-    pub(super) fn note(&self, key: &Key, verdict: Option<Reuse>) {
+    pub(super) fn note(&self, key: &ResultKey, verdict: Option<Reuse>) {
         self.cache.admission.note(key, verdict);
     }
 
@@ -260,7 +260,7 @@ impl Run<'_> {
         self.cache.options.bytes_max / ENTRY_SHARE_MAX
     }
 
-    pub(super) fn is_within_limits(&self, usage: Usage) -> bool {
+    pub(super) fn is_within_limits(&self, usage: LimitUsage) -> bool {
         let limits = self.params.limits;
         let series_max = limits.series_max.min(self.evaluator.limits().series_max as u64);
         usage.held_samples <= limits.samples_max && usage.series <= series_max
@@ -279,16 +279,16 @@ impl Run<'_> {
         self.uncached(Reuse::NotStepLocal).await
     }
 
-    async fn reads(&self) -> Result<Option<Reads>, EvaluateError> {
+    async fn reads(&self) -> Result<Option<QueryReads>, EvaluateError> {
         if engine::is_quick_to_plan(self.expr, &self.params) {
-            return Ok(Reads::of(self.expr, self.params.clone())?);
+            return Ok(QueryReads::of(self.expr, self.params.clone())?);
         }
         let expr = self.expr.clone();
         let params = self.params.clone();
-        self.on_pool(move || Reads::of(&expr, params)).await
+        self.on_pool(move || QueryReads::of(&expr, params)).await
     }
 
-    async fn revision(&self, reads: &Reads, entry: Option<&Entry>) -> Option<Revision> {
+    async fn revision(&self, reads: &QueryReads, entry: Option<&CachedResult>) -> Option<Revision> {
         let request = RevisionRequest {
             tenant: self.key.tenant.clone(),
             range: reads.range,
@@ -303,8 +303,8 @@ impl Run<'_> {
     /// has to run in one piece.
     async fn continued(
         &self,
-        entry: Arc<Entry>,
-        reads: &Reads,
+        entry: Arc<CachedResult>,
+        reads: &QueryReads,
         revision: &Revision,
     ) -> Result<Result<Evaluated, Reuse>, EvaluateError> {
         let reused = entry.reusable_steps(&self.params, reads, revision);
@@ -345,7 +345,7 @@ impl Run<'_> {
     }
 
     /// Continues an entry that has all steps. No series is selected: a store with missing data has no revision.
-    fn without_steps(&self, entry: &Entry) -> QueryOutcome {
+    fn without_steps(&self, entry: &CachedResult) -> QueryOutcome {
         let annotations = entry.infos.clone();
         QueryOutcome {
             result: QueryResult {
@@ -387,9 +387,9 @@ impl Run<'_> {
     async fn store(
         &self,
         evaluated: QueryOutcome,
-        reads: &Reads,
+        reads: &QueryReads,
         revision: Revision,
-        before: Usage,
+        before: LimitUsage,
     ) -> Result<QueryOutcome, EvaluateError> {
         let (series, evaluated) = if series_bytes(matrix(&evaluated)) <= INLINE_BYTES_MAX {
             (matrix(&evaluated).to_vec(), evaluated)
@@ -399,7 +399,7 @@ impl Run<'_> {
         let infos = evaluated.result.annotations.clone();
         let usage = before.plus(&evaluated.result.stats);
         let QueryParams { start, end, .. } = self.params;
-        self.cache.insert(&self.key, Entry { start, end, range: reads.range, revision, series, infos, usage });
+        self.cache.insert(&self.key, CachedResult { start, end, range: reads.range, revision, series, infos, usage });
         Ok(evaluated)
     }
 

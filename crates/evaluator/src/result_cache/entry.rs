@@ -7,7 +7,7 @@ use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use promql_engine::{self as engine, Annotations, QueryParams, QueryStats, RangeSeries, Severity};
 use storage::{Part, Revision};
 
-use crate::result_cache::reads::Reads;
+use crate::result_cache::reads::QueryReads;
 
 /// Minimum number of steps to evaluate, unless all are reused. With one step, the engine would order series as for an
 /// instant query.
@@ -20,7 +20,7 @@ const ENTRY_BYTES: usize = 512;
 
 /// Queries with equal keys have equal values at their common steps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Key {
+pub(crate) struct ResultKey {
     pub(crate) tenant: TenantId,
     /// The exact text, since annotations name positions in it.
     pub(crate) text: Arc<str>,
@@ -34,10 +34,10 @@ pub(crate) struct Key {
     pub(crate) options: engine::Options,
 }
 
-impl Key {
+impl ResultKey {
     /// `None` for an instant query, and for one with too few steps to reuse any.
-    pub(crate) fn of(tenant: &TenantId, params: &QueryParams) -> Option<Key> {
-        (params.step > DurationMs::ZERO && step_count(params) > EVALUATED_STEPS_MIN).then(|| Key {
+    pub(crate) fn of(tenant: &TenantId, params: &QueryParams) -> Option<ResultKey> {
+        (params.step > DurationMs::ZERO && step_count(params) > EVALUATED_STEPS_MIN).then(|| ResultKey {
             tenant: tenant.clone(),
             text: params.text.clone(),
             step: params.step,
@@ -55,7 +55,7 @@ pub(crate) fn step_count(params: &QueryParams) -> i64 {
 }
 
 /// A complete result without warnings.
-pub(crate) struct Entry {
+pub(crate) struct CachedResult {
     pub(crate) start: TimestampMs,
     pub(crate) end: TimestampMs,
     /// The time range of the samples that the result depends on.
@@ -64,26 +64,26 @@ pub(crate) struct Entry {
     pub(crate) revision: Revision,
     pub(crate) series: Vec<RangeSeries>,
     pub(crate) infos: Annotations,
-    pub(crate) usage: Usage,
+    pub(crate) usage: LimitUsage,
 }
 
 /// What counts against the limits of a query, summed over all evaluations since the query last ran in one piece. So it
 /// is more than the whole query would need.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Usage {
+pub(crate) struct LimitUsage {
     pub(crate) held_samples: u64,
     pub(crate) series: u64,
 }
 
-impl Usage {
-    pub(crate) fn plus(self, stats: &QueryStats) -> Usage {
-        Usage { held_samples: self.held_samples + stats.held_samples, series: self.series + stats.series }
+impl LimitUsage {
+    pub(crate) fn plus(self, stats: &QueryStats) -> LimitUsage {
+        LimitUsage { held_samples: self.held_samples + stats.held_samples, series: self.series + stats.series }
     }
 }
 
-impl Entry {
+impl CachedResult {
     /// How many steps from the start of a query are still valid. `revision` was requested with the marks of this entry.
-    pub(crate) fn reusable_steps(&self, params: &QueryParams, reads: &Reads, revision: &Revision) -> i64 {
+    pub(crate) fn reusable_steps(&self, params: &QueryParams, reads: &QueryReads, revision: &Revision) -> i64 {
         let common = TimeRange::new(self.range.mint.max(reads.range.mint), self.range.maxt.min(reads.range.maxt));
         let unchanged_before = revision.unchanged_before(&self.revision, common);
         let until = self.end.min(unchanged_before - reads.look_ahead - DurationMs(1));

@@ -4,7 +4,7 @@ use model::{DurationMs, Matcher, TimeRange};
 use promql::ast::Expr;
 use promql_engine::{self as engine, QueryError, QueryParams};
 
-pub(crate) struct Reads {
+pub(crate) struct QueryReads {
     /// The time range that all selectors read together.
     pub(crate) range: TimeRange,
     pub(crate) selectors: Vec<Vec<Matcher>>,
@@ -12,13 +12,13 @@ pub(crate) struct Reads {
     pub(crate) look_ahead: DurationMs,
 }
 
-impl Reads {
+impl QueryReads {
     /// `None` if the query is not step-local, or has no selector.
-    pub(crate) fn of(expr: &Expr, params: QueryParams) -> Result<Option<Reads>, QueryError> {
+    pub(crate) fn of(expr: &Expr, params: QueryParams) -> Result<Option<QueryReads>, QueryError> {
         let plan = engine::plan(expr, params)?;
         let ranges = plan.leaves().iter().map(|leaf| leaf.range);
         let range = ranges.reduce(|a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt)));
         let selectors = plan.leaves().iter().map(|leaf| leaf.matchers.clone()).collect();
-        Ok(range.zip(plan.look_ahead(expr)).map(|(range, look_ahead)| Reads { range, selectors, look_ahead }))
+        Ok(range.zip(plan.look_ahead(expr)).map(|(range, look_ahead)| QueryReads { range, selectors, look_ahead }))
     }
 }

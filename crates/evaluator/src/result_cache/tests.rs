@@ -22,7 +22,7 @@ use storage::{
     RevisionRequest, SelectError, SelectRequest, Selection, Series,
 };
 
-use crate::result_cache::{Options, Query, ResultCache, Reuse};
+use crate::result_cache::{CacheQuery, Options, ResultCache, Reuse};
 
 const MINUTE: i64 = 60_000;
 const ALL_QUERIES: Options = Options { bytes_max: 1 << 20, samples_min: 0 };
@@ -133,7 +133,8 @@ impl Dashboard {
     async fn ask(&self, text: &str, minute: i64) -> (String, Option<Reuse>) {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = self.params(text, minute);
-        let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
+        let query =
+            CacheQuery { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
         let outcome = self.cache.evaluate(&self.evaluator, query).await;
         let reuse = outcome.as_ref().ok().map(|(_, reuse)| *reuse);
         (shown(outcome.map(|(evaluated, _)| evaluated)), reuse)
@@ -257,7 +258,7 @@ async fn a_part_of_a_cached_range_has_no_infos_of_other_steps() {
     assert!(dashboard.ask(text, 100).await.0.contains("PromQL"));
     let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
     let params = QueryParams { start: TimestampMs(65 * MINUTE), ..dashboard.params(text, 100) };
-    let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
+    let query = CacheQuery { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
     let (evaluated, reuse) = dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap();
     assert_eq!((evaluated.infos(), reuse), (vec![], Reuse::Annotated));
 }
@@ -326,8 +327,12 @@ async fn a_result_is_reused_only_for_its_tenant_and_within_the_limit_that_it_has
     dashboard.refresh("x", 100).await;
     let expr = parse_expr("x", &ParseOptions::ALL).unwrap();
     let other = TenantId::new("other").unwrap();
-    let query =
-        Query { tenant: &other, expr: &expr, params: dashboard.params("x", 100), timeout: Duration::from_secs(600) };
+    let query = CacheQuery {
+        tenant: &other,
+        expr: &expr,
+        params: dashboard.params("x", 100),
+        timeout: Duration::from_secs(600),
+    };
     assert_eq!(dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap().1, Reuse::NotStored);
     assert_eq!(dashboard.refresh("x", 101).await, Some(Reuse::Steps(39)));
 
@@ -401,7 +406,8 @@ async fn a_refresh_keeps_the_rows_of_a_sum_only_if_the_whole_query_does() {
         dashboard.refresh("sum(x)", 100).await;
         let expr = parse_expr("sum(x)", &ParseOptions::ALL).unwrap();
         let params = dashboard.params("sum(x)", 102);
-        let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
+        let query =
+            CacheQuery { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
         let (refreshed, reuse) = dashboard.cache.evaluate(&dashboard.evaluator, query).await.unwrap();
         assert_eq!(reuse, Reuse::Steps(39));
         assert_eq!(refreshed.result.stats.held_samples >= 2 * series, are_kept, "{:?}", refreshed.result.stats);

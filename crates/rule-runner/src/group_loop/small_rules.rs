@@ -74,7 +74,7 @@ fn have_read_little(tasks: &[TaskTrace]) -> bool {
 mod tests {
     use std::time::Duration;
 
-    use evaluator::Place;
+    use evaluator::EvaluationPlace;
     use storage::TaskCost;
 
     use super::*;
@@ -86,7 +86,7 @@ mod tests {
         {
             let task = TaskTrace {
                 matchers: Vec::new(),
-                place: Place::Node(String::new()),
+                place: EvaluationPlace::Node(String::new()),
                 sources: None,
                 series,
                 has_matched: true,

@@ -6,7 +6,7 @@ mod gate;
 
 use std::collections::HashMap;
 
-use evaluator::{Jobs, run_in_slot};
+use evaluator::{JobCounter, run_in_slot};
 use limits::Cores;
 use model::TenantId;
 use parking_lot::Mutex;
@@ -26,12 +26,12 @@ const SINGLE_TENANT_WAITING_MAX: usize = 1000;
 
 tokio::task_local! {
     /// The request's jobs on the pool, while it runs within [`Api::in_turn`].
-    static JOBS: Jobs;
+    static JOBS: JobCounter;
 }
 
 /// The request keeps its permit while it has one of these jobs.
-pub(super) fn jobs_of_request() -> Jobs {
-    JOBS.try_with(Jobs::clone).unwrap_or_default()
+pub(super) fn jobs_of_request() -> JobCounter {
+    JOBS.try_with(JobCounter::clone).unwrap_or_default()
 }
 
 /// The queues and permits for reads. While multi-tenancy is off, only the gate applies.
@@ -170,7 +170,7 @@ impl Api {
         caller: &Caller,
         work: impl Future<Output = Result<T, ApiError>>,
     ) -> Result<T, ApiError> {
-        let jobs = Jobs::default();
+        let jobs = JobCounter::default();
         let acquire = || semaphore.acquire(caller.account(), 1);
         let in_turn = async { run_in_slot(acquire().await, acquire, &jobs, JOBS.scope(jobs.clone(), work)).await };
         let late = |_| ApiError::new(ErrorType::Timeout, "the request took longer than --query.timeout");

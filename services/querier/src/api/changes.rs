@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evaluator::{Change, ChangeKind, ChangesQuery, Progress};
+use evaluator::{ChangeKind, ChangesQuery, MetricChange, QueryProgress};
 use json::{put_labels, put_list, put_number, put_points, put_text, put_texts, put_timestamp, put_uint};
 use model::{DurationMs, TimestampMs};
 use promql_engine::QueryError;
@@ -39,7 +39,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
     blocked::check_selector(api, form, text).await?;
     let matchers = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?.remove(0);
     let view = View::of(api, form)?;
-    let progress = Progress::default();
+    let progress = QueryProgress::default();
     let evaluator = view.evaluator(&query::evaluator(api, form)?).counting(progress.clone());
     let inquiry = reasons::inquiry(api, form, &view, &evaluator, deadline)?;
     let find = async {
@@ -87,7 +87,7 @@ fn range(form: &Form) -> Result<(TimestampMs, TimestampMs), ApiError> {
     Ok((start, end))
 }
 
-fn put_change(out: &mut Vec<u8>, change: &Change) {
+fn put_change(out: &mut Vec<u8>, change: &MetricChange) {
     out.extend_from_slice(b"{\"metric\":");
     put_text(out, &change.metric);
     put_member(out, "kind", change.kind.as_str());

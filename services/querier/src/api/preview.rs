@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ::limits::shortened;
-use evaluator::{CancelOnDrop, EmptyQuery, EvaluateError, Evaluator, NamedTenant, Progress, QueryOutcome};
+use evaluator::{CancelOnDrop, EmptyQuery, EvaluateError, Evaluator, NamedTenant, QueryOutcome, QueryProgress};
 use futures::StreamExt;
 use json::{put_labels, put_list, put_number, put_text, put_tree, put_uint};
 use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs, date};
@@ -48,7 +48,7 @@ struct Run<'a> {
     first: TimestampMs,
     last: TimestampMs,
     deadline: Instant,
-    progress: Progress,
+    progress: QueryProgress,
     memory: Reservation,
     /// Stops the work on the pool when the request ends.
     interrupt: CancelOnDrop,
@@ -67,7 +67,7 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
     if group.is_federated() {
         view = view.federated(sources(api, form, &group)?);
     }
-    let progress = Progress::default();
+    let progress = QueryProgress::default();
     let evaluator = view.evaluator(&query::evaluator(api, form)?).counting(progress.clone());
     let mut run = Run {
         api,

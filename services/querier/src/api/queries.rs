@@ -11,7 +11,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::Duration;
 
-use evaluator::Progress;
+use evaluator::QueryProgress;
 use json::{put_list, put_number, put_text, put_uint};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use parking_lot::Mutex;
@@ -81,7 +81,7 @@ struct RunningQuery {
     execution: Execution,
     started_at: TimestampMs,
     started: Instant,
-    progress: Progress,
+    progress: QueryProgress,
     calls: CallTimes,
     cancel: Arc<Notify>,
 }
@@ -110,7 +110,7 @@ impl Queries {
         caller: &Caller,
         text: &str,
         execution: Execution,
-        progress: Progress,
+        progress: QueryProgress,
         evaluation: impl Future<Output = T>,
     ) -> Option<T> {
         let text = text[..text.floor_char_boundary(TEXT_BYTES_MAX)].into();
@@ -311,7 +311,13 @@ mod tests {
         };
         assert_eq!(
             tokio::join!(
-                queries.run(caller, "slow", Execution::default(), Progress::default(), std::future::pending::<()>()),
+                queries.run(
+                    caller,
+                    "slow",
+                    Execution::default(),
+                    QueryProgress::default(),
+                    std::future::pending::<()>()
+                ),
                 cancel
             )
             .0,
@@ -319,7 +325,10 @@ mod tests {
         );
         for n in 0..3 * TEXTS_MAX {
             let text = if n % 2 == 0 { "often".to_owned() } else { format!("q{n}") };
-            assert_eq!(queries.run(caller, &text, Execution::default(), Progress::default(), async {}).await, Some(()));
+            assert_eq!(
+                queries.run(caller, &text, Execution::default(), QueryProgress::default(), async {}).await,
+                Some(())
+            );
         }
         let found = listed(&queries, caller);
         assert_eq!((&found["running"], &found["frequent"][0]["count"]), (&json!([]), &json!(3 * TEXTS_MAX / 2)));
@@ -338,7 +347,7 @@ mod tests {
             let origin = Origin::of(&request.body(()).unwrap().into_parts().0);
             let execution = Execution { range: DurationMs::mins(60), step: DurationMs::secs(15), origin };
             let evaluation = tokio::time::sleep(Duration::from_secs(seconds));
-            queries.run(caller, text, execution, Progress::default(), evaluation).await;
+            queries.run(caller, text, execution, QueryProgress::default(), evaluation).await;
         };
         run("q", 2, &[("User-Agent", "Grafana/12"), ("X-Dashboard-Uid", "nodes"), ("X-Panel-Id", "4")]).await;
         run("q", 1, &[("User-Agent", "curl")]).await;
@@ -357,7 +366,13 @@ mod tests {
         let [a, b, both] = &[&["a"][..], &["b"], &["a", "b"]].map(|names| Caller::for_tests(names, false));
         let operator = &Caller::for_tests(&["anonymous"], true);
         let mut running = [a, both].map(|caller| {
-            Box::pin(queries.run(caller, "q", Execution::default(), Progress::default(), std::future::pending::<()>()))
+            Box::pin(queries.run(
+                caller,
+                "q",
+                Execution::default(),
+                QueryProgress::default(),
+                std::future::pending::<()>(),
+            ))
         });
         assert!(running.iter_mut().all(|query| query.now_or_never().is_none()));
         let check = |list: &str| {

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use evaluator::{EvaluateError, Evaluator, Pushdown, QueryOutcome, Step, Timings};
+use evaluator::{EvaluateError, Evaluator, Pushdown, QueryOutcome, QueryStep, Timings};
 use json::{put_labels, put_list, put_number, put_text, put_timestamp, put_tree, put_uint, put_value};
 use model::{DurationMs, ExemplarSeries, Matcher, TimestampMs};
 use promql::ast::{Expr, ExprKind};
@@ -135,13 +135,13 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let expr = super::usage::record(api, form, parse_query(api, form).await?, &params).await?;
     let tenant = form.caller.account();
     let text = params.text.clone();
-    let progress = evaluator::Progress::default();
+    let progress = evaluator::QueryProgress::default();
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
     let evaluation = async {
         let received = Instant::now();
-        progress.steps.begin(Step::Queue);
+        progress.steps.begin(QueryStep::Queue);
         let start = evaluator.count_as_waiting(api.admission.start_query(tenant));
         let Ok(ticket) = tokio::time::timeout(timeout, start).await else {
             let timed_out = || EvaluateError::TimedOut { stage: "query execution" };
@@ -149,9 +149,13 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
             return Err(ApiError::from(timed_out()));
         };
         let waited = received.elapsed();
-        progress.steps.begin(Step::Cache);
-        let query =
-            evaluator::result_cache::Query { tenant, expr: &expr, params, timeout: timeout.saturating_sub(waited) };
+        progress.steps.begin(QueryStep::Cache);
+        let query = evaluator::result_cache::CacheQuery {
+            tenant,
+            expr: &expr,
+            params,
+            timeout: timeout.saturating_sub(waited),
+        };
         let evaluator = evaluator.queued_for(waited);
         let (outcome, _) = ticket?.run(Box::pin(super::cached::evaluate(api, form, &evaluator, query))).await?;
         Ok(outcome)

@@ -4,7 +4,7 @@ use model::{Labels, TimestampMs};
 use promql::ast::AggregateOp;
 use promql_engine::RangeSeries;
 
-use super::{Change, ChangeKind, Curves, FEW_EVENTS, Judged, Measure, Steps};
+use super::{ChangeKind, Curves, FEW_EVENTS, Measure, MetricAssessment, MetricChange, Steps};
 use crate::inquiry::{aggregate, differing_labels, equalities, rounded};
 
 /// Minimum score of a reported change. Steady growth scores 0.2.
@@ -34,23 +34,23 @@ struct Excess {
     step: usize,
 }
 
-pub(super) fn judge(curves: &Curves, series: &[RangeSeries]) -> Judged {
+pub(super) fn judge(curves: &Curves, series: &[RangeSeries]) -> MetricAssessment {
     let steps = curves.steps;
     let all: Vec<Curve> = series.iter().map(|series| Curve::of(series, steps)).collect();
     let lives: Vec<Curve> = series.iter().map(|series| Curve::of_life(series, steps)).collect();
     let changes = of_values(curves, &all).into_iter().chain(of_presence(curves, &lives));
-    Judged {
+    MetricAssessment {
         change: changes.max_by(|a, b| a.score.total_cmp(&b.score)),
         has_baseline: all.iter().any(|curve| present(&curve.values[..steps.baseline]).len() >= BASELINE_VALUES_MIN),
         has_histograms: series.iter().any(|series| series.points.histograms().next().is_some()),
-        ..Judged::default()
+        ..MetricAssessment::default()
     }
 }
 
 /// Sorts the rows. One event changes many metrics, so a row absorbs the weaker rows that show the same event.
-pub(super) fn rank(mut changes: Vec<Change>) -> Vec<Change> {
+pub(super) fn rank(mut changes: Vec<MetricChange>) -> Vec<MetricChange> {
     changes.sort_by(|a, b| b.score.total_cmp(&a.score).then_with(|| a.metric.cmp(&b.metric)));
-    let mut rows: Vec<Change> = Vec::new();
+    let mut rows: Vec<MetricChange> = Vec::new();
     for change in changes {
         match rows.iter_mut().find(|row| is_same_event(row, &change)) {
             Some(row) => row.related.push(change.metric),
@@ -153,7 +153,7 @@ impl Curves {
 }
 
 /// The series that has risen or fallen most.
-fn of_values(curves: &Curves, all: &[Curve]) -> Option<Change> {
+fn of_values(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
     let steps = curves.steps;
     let excess_of = |curve: &Curve| {
         let mut values = curve.values.clone();
@@ -187,7 +187,7 @@ fn of_values(curves: &Curves, all: &[Curve]) -> Option<Change> {
         true => format!("{name} shows a restart."),
         false => format!("{subject} {} from {} to {}.", kind.as_str(), curves.shown(before), curves.shown(after)),
     };
-    Some(Change {
+    Some(MetricChange {
         metric: curves.metric.clone(),
         kind,
         of,
@@ -233,7 +233,7 @@ fn excess(values: &[f64], steps: Steps, noise: impl Fn(f64) -> f64) -> Option<Ex
 }
 
 /// Finds series that have begun or ended. Where such churn is usual, only the number of series is scored.
-fn of_presence(curves: &Curves, all: &[Curve]) -> Option<Change> {
+fn of_presence(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
     // A mean also has gaps wherever there are no observations.
     if curves.is_mean() {
         return None;
@@ -283,7 +283,7 @@ fn of_presence(curves: &Curves, all: &[Curve]) -> Option<Change> {
         matchers = equalities(&example.labels);
         counted.values = example.values.iter().map(|value| f64::from(!value.is_nan())).collect();
     }
-    Some(Change {
+    Some(MetricChange {
         metric: metric.clone(),
         kind,
         of: "count",
@@ -310,14 +310,14 @@ fn replaced_label(metric: &str, old: &Curve, new: &Curve) -> Option<String> {
 }
 
 /// Whether two changes show the same event. `a` must have the higher score.
-fn is_same_event(a: &Change, b: &Change) -> bool {
+fn is_same_event(a: &MetricChange, b: &MetricChange) -> bool {
     if a.of == "count" || b.of == "count" {
         // A rate begins and ends up to a step apart from a gauge.
         let step = a.points.windows(2).chain(b.points.windows(2)).map(|pair| (pair[1].0 - pair[0].0).0).min();
         return a.kind == b.kind && (a.at - b.at).0.abs() <= step.unwrap_or(0);
     }
     // A small change must not hide a large one of the same unit.
-    let size = |change: &Change| (change.after - change.before).abs();
+    let size = |change: &MetricChange| (change.after - change.before).abs();
     if a.of == b.of && a.metric.rsplit('_').next() == b.metric.rsplit('_').next() && size(b) > 4.0 * size(a) {
         return false;
     }
@@ -326,7 +326,7 @@ fn is_same_event(a: &Change, b: &Change) -> bool {
 }
 
 /// Pearson's coefficient at the steps that both have.
-fn correlation(a: &Change, b: &Change) -> f64 {
+fn correlation(a: &MetricChange, b: &MetricChange) -> f64 {
     let of_b = |at: &TimestampMs| b.points.binary_search_by_key(at, |(at, _)| *at).ok().map(|index| b.points[index].1);
     let pairs: Vec<(f64, f64)> = a.points.iter().filter_map(|(at, value)| Some((*value, of_b(at)?))).collect();
     let mean = |of: &dyn Fn(f64, f64) -> f64| pairs.iter().map(|(x, y)| of(*x, *y)).sum::<f64>() / pairs.len() as f64;

@@ -108,7 +108,8 @@ async fn a_quantile_that_fits_its_limit_in_slices_succeeds_although_its_buckets_
     let ask = async |text: &str| {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = QueryParams { start: TimestampMs(0), step: DurationMs::secs(1), ..dashboard.params(text, 80) };
-        let query = Query { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
+        let query =
+            CacheQuery { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
         dashboard.cache.evaluate(&dashboard.evaluator, query).await.map(|(_, reuse)| reuse).ok()
     };
     for expected in [Reuse::NotStored, Reuse::Steps(4801)] {

@@ -1,6 +1,6 @@
 //! How a query runs: its slices, and for each task its node, sources and cost.
 
-use evaluator::{Place, SliceTrace, TaskTrace, Trace};
+use evaluator::{EvaluationPlace, SliceTrace, TaskTrace, Trace};
 use model::{Matcher, TimestampMs};
 use promql::ast::Expr;
 use promql_engine::QueryParams;
@@ -27,7 +27,7 @@ pub(super) async fn execution(
     let view = View::of(api, form)?;
     let evaluator = view.evaluator(&query::evaluator(api, form)?).tracing(trace.clone());
     let timeout = deadline.saturating_duration_since(Instant::now());
-    let query = evaluator::result_cache::Query { tenant: view.tenant(), expr, params, timeout };
+    let query = evaluator::result_cache::CacheQuery { tenant: view.tenant(), expr, params, timeout };
     let (evaluated, reuse) = cached::evaluate(api, form, &evaluator, query).await?;
     let seconds = (evaluated.timings.preparation + evaluated.timings.evaluation).as_secs_f64();
     let slices = trace.slices();
@@ -55,8 +55,8 @@ fn slice_json(slice: &SliceTrace) -> Value {
 
 fn task_json(task: &TaskTrace) -> Value {
     let (node, reason) = match &task.place {
-        Place::Node(node) => (Some(node), None),
-        Place::Here { reason } => (None, Some(reason)),
+        EvaluationPlace::Node(node) => (Some(node), None),
+        EvaluationPlace::Here { reason } => (None, Some(reason)),
     };
     let sources = task.sources.clone().unwrap_or_default();
     let blocks: Vec<String> = sources.blocks.iter().map(|block| Ulid(*block).to_string()).collect();
