@@ -15,8 +15,8 @@ use role_api::{Answer, Barrier, ChangesRequest, Member, ReadScope, Reads, Vouche
 use storage::LogMark;
 use tokio::time::Instant;
 
-use crate::cluster::Shared;
-use crate::request::{Call, Replies, Request};
+use crate::cluster::FanoutState;
+use crate::request::{FanoutRequest, ReplicaCall, ReplicaReplies};
 
 /// An older barrier is not used, so that the last rules of a slow group see late samples, as in one process.
 const AGE_MAX: Duration = Duration::from_secs(1);
@@ -35,20 +35,26 @@ fn serves(barrier: &Barrier, entry: &Group, range: TimeRange) -> bool {
 
 /// Whether to read from this replica behind a barrier. A barrier on another node takes one more round trip, which only
 /// pays off for a rule group.
-pub(crate) fn pays(shared: &Shared, scope: &ReadScope, entry: &Group, range: TimeRange, replica: &ReplicaId) -> bool {
+pub(crate) fn pays(
+    shared: &FanoutState,
+    scope: &ReadScope,
+    entry: &Group,
+    range: TimeRange,
+    replica: &ReplicaId,
+) -> bool {
     scope.reads == Reads::OfRuleGroup
         || shared.members.own().as_ref() == Some(replica)
         || replica_behind_barrier(scope, entry, range).as_ref() == Some(replica)
 }
 
 /// Sends a request when the replica has passed the barrier of the scope, or a new one.
-pub(crate) fn send_behind<Q: Request>(
+pub(crate) fn send_behind<Q: FanoutRequest>(
     scope: &ReadScope,
     (replica, member): (&ReplicaId, Arc<dyn Member>),
     entry: Entry,
     request: Q,
-    call: Call,
-) -> Answer<(Replies, Q::Part)> {
+    call: ReplicaCall,
+) -> Answer<(ReplicaReplies, Q::Part)> {
     let range = request.range();
     let vouched = {
         let by_group = &mut scope.barriers.lock().by_group;
@@ -59,7 +65,7 @@ pub(crate) fn send_behind<Q: Request>(
     };
     async move {
         let Some(mut vouched) = vouched.await else {
-            return request.send_to_member(&*member, entry, Call::Alone).await;
+            return request.send_to_member(&*member, entry, ReplicaCall::Alone).await;
         };
         for (_, reply) in &mut vouched {
             reply.narrow_to(range);

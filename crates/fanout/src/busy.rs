@@ -9,7 +9,7 @@ use limits::Busy;
 use replication::has_quorum_up;
 use tokio::time::Instant;
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::stream::SeriesStream;
 
 /// A group that has not responded with a quorum for this long counts as hung instead of busy. The cluster map does not
@@ -27,7 +27,7 @@ pub(crate) struct GroupWaits {
 
 /// One pending read. Cancelled reads do not mark the group as hung, unless it is hung already.
 pub(crate) struct QuorumWait<'a> {
-    shared: &'a Shared,
+    shared: &'a FanoutState,
     group: GroupId,
     /// `None` until the read has ended.
     has_quorum: Option<bool>,
@@ -56,7 +56,7 @@ impl Drop for QuorumWait<'_> {
     }
 }
 
-impl Shared {
+impl FanoutState {
     pub(crate) fn begin_wait(&self, group: GroupId, began: Instant) -> QuorumWait<'_> {
         let mut by_group = self.group_waits.lock();
         let waits = by_group.entry(group).or_default();
@@ -91,8 +91,8 @@ impl Shared {
 }
 
 /// Wraps the stream of a replica of `group`, so that waiting for a batch marks the query as busy.
-pub(crate) fn stream_of_group(shared: Arc<Shared>, group: GroupId, series: SeriesStream) -> SeriesStream {
-    let next = move |(shared, mut series): (Arc<Shared>, SeriesStream)| async move {
+pub(crate) fn stream_of_group(shared: Arc<FanoutState>, group: GroupId, series: SeriesStream) -> SeriesStream {
+    let next = move |(shared, mut series): (Arc<FanoutState>, SeriesStream)| async move {
         let batch = shared.wait_for_group(group, series.next()).await?;
         Some((batch, (shared, series)))
     };

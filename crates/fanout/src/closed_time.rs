@@ -9,16 +9,16 @@ use replication::reader::Reader;
 use role_api::{Index, IndexEntry};
 use ulid::Ulid;
 
-use crate::cluster::Shared;
-use crate::request::Request;
+use crate::cluster::FanoutState;
+use crate::request::FanoutRequest;
 use crate::stores::StoreClients;
 
 /// Allowance for clock skew. A block's name has the time of its cut, by the clock of an ingester.
 const CLOCK_SKEW_MAX: DurationMs = DurationMs::mins(1);
 
 /// Raises the watermarks of `readers`, whose groups have no quorum. `index` is the listing that the query reads.
-pub(crate) async fn skip_closed_time<Q: Request>(
-    shared: &Shared,
+pub(crate) async fn skip_closed_time<Q: FanoutRequest>(
+    shared: &FanoutState,
     clients: &StoreClients,
     request: &Q,
     index: &Index,

@@ -21,13 +21,13 @@ use tokio::time::Instant;
 use crate::gather::gather;
 use crate::imports::RecentBlocks;
 use crate::placement::KnownOutlines;
-use crate::request::Labels;
+use crate::request::SelectLabels;
 use crate::small::SmallSelections;
 use crate::{Metrics, stream};
 
 /// Timeouts of reads.
 #[derive(Clone, Copy, Debug)]
-pub struct Timing {
+pub struct ReadTimeouts {
     /// If a replica or store has not started to respond after this time, others are queried, too. A node that usually
     /// takes long gets more time.
     pub hedge_after: Duration,
@@ -44,9 +44,9 @@ pub struct Timing {
     pub recent: DurationMs,
 }
 
-impl Default for Timing {
-    fn default() -> Timing {
-        Timing {
+impl Default for ReadTimeouts {
+    fn default() -> ReadTimeouts {
+        ReadTimeouts {
             hedge_after: Duration::from_millis(300),
             give_up_after: Duration::from_secs(30),
             silence_max: Duration::from_secs(30),
@@ -88,15 +88,15 @@ const STORE_POINTS: u32 = 128;
 /// selections, and facts about blocks. None of that is persisted, so a restarted node learns it again.
 #[derive(Clone)]
 pub struct Cluster {
-    shared: Arc<Shared>,
+    shared: Arc<FanoutState>,
 }
 
 /// State shared by all queries.
-pub(crate) struct Shared {
+pub(crate) struct FanoutState {
     map: watch::Receiver<Arc<ClusterMap>>,
     pub(crate) members: Arc<dyn Members>,
     pub(crate) stores: Arc<dyn Stores>,
-    pub(crate) timing: Timing,
+    pub(crate) timing: ReadTimeouts,
     pub(crate) clock: Clock,
     pub(crate) metrics: Metrics,
     /// This node, if it prefers the replicas in its zone.
@@ -134,14 +134,14 @@ impl Cluster {
         map: watch::Receiver<Arc<ClusterMap>>,
         members: Arc<dyn Members>,
         stores: Arc<dyn Stores>,
-        timing: Timing,
+        timing: ReadTimeouts,
         clock: Clock,
         metrics: Metrics,
     ) -> Cluster {
         let turn = AtomicUsize::new(0);
         let ring = Mutex::new(Arc::new(Ring::new([], STORE_POINTS)));
         let (missed_map, unresponsive, recent_blocks) = Default::default();
-        let shared = Shared {
+        let shared = FanoutState {
             started: Instant::now(),
             first_turn: clock().0.rem_euclid(1000) as usize,
             map,
@@ -172,7 +172,7 @@ impl Cluster {
         self.shared.prefers_zone_of.get_or_init(|| own);
     }
 
-    pub(crate) fn shared(&self) -> &Arc<Shared> {
+    pub(crate) fn shared(&self) -> &Arc<FanoutState> {
         &self.shared
     }
 
@@ -183,7 +183,7 @@ impl Cluster {
     ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
         let shared = self.shared.clone();
         async move {
-            let gathered = gather(&shared, &Labels(LabelRequest { name, query })).await;
+            let gathered = gather(&shared, &SelectLabels(LabelRequest { name, query })).await;
             let mut warnings: BTreeSet<String> = gathered.missing.iter().map(ToString::to_string).collect();
             warnings.extend(gathered.foreign.iter().map(ToString::to_string));
             let values: BTreeSet<String> = gathered.parts().flatten().collect();
@@ -229,7 +229,7 @@ pub(crate) fn is_down(map: &ClusterMap, node: &NodeId) -> bool {
     map.node(node).is_some_and(|node| node.state != NodeState::Up)
 }
 
-impl Shared {
+impl FanoutState {
     /// Whether a listing of the bucket can be taken as complete.
     pub(crate) fn is_recent(&self, index: &role_api::Index) -> bool {
         let is_after = |at: TimestampMs| index.age <= ((self.clock)() - at).max(DurationMs::ZERO).to_std();

@@ -19,19 +19,19 @@ use role_api::{Answer, Member, Store};
 use storage::{Cut, DividedSelection, Missing, PartitionSet, SelectRequest, Size, Task, Tasks};
 use tokio::sync::Notify;
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::few::select_if_few;
-use crate::gather::{AnswerSources, gather};
+use crate::gather::{ResponseSources, gather};
 use crate::missing::is_outage;
-use crate::placement::{Placement, day_of};
-use crate::request::{Call, Replies, Request};
+use crate::placement::{BlockPlacement, day_of};
+use crate::request::{FanoutRequest, ReplicaCall, ReplicaReplies};
 use crate::stream::{self, ChosenSources};
 use crate::task::{ClusterTask, DroppedRanges};
 
 /// If the sources are not known after this time, some group or store is silent. Tasks would wait for it once more.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn divide(shared: Arc<Shared>, request: SelectRequest, size: Size) -> DividedSelection {
+pub(crate) async fn divide(shared: Arc<FanoutState>, request: SelectRequest, size: Size) -> DividedSelection {
     if size == Size::Unknown && shared.node_with_all(request.range).is_some() {
         return DividedSelection::Whole { series: stream::select(shared, request), reason: "this node has all series" };
     }
@@ -65,7 +65,7 @@ struct Survey {
 /// A replica's report on its head. `None` for stores.
 type HeadReply = Option<(ReadReply, PartitionSet)>;
 
-impl Request for Survey {
+impl FanoutRequest for Survey {
     type Part = HeadReply;
 
     const READS_DATA: bool = false;
@@ -78,7 +78,7 @@ impl Request for Survey {
         self.range
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: Call) -> Answer<(Replies, HeadReply)> {
+    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: ReplicaCall) -> Answer<(ReplicaReplies, HeadReply)> {
         let answer = member.partitions(entry, self.tenant.clone(), self.range);
         let is_unknown = self.is_unknown.clone();
         async move {
@@ -102,7 +102,7 @@ impl Request for Survey {
 struct SourceSet {
     partitions: PartitionSet,
     groups: Vec<GroupId>,
-    blocks: Placement,
+    blocks: BlockPlacement,
 }
 
 /// Adds a source. No two of `all` share a partition.
@@ -120,7 +120,7 @@ fn join(all: &mut Vec<SourceSet>, mut source: SourceSet) {
     all.push(source);
 }
 
-fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSources<HeadReply>) -> Tasks {
+fn tasks_of(shared: &Arc<FanoutState>, request: &SelectRequest, gathered: ResponseSources<HeadReply>) -> Tasks {
     let missing = Missing::new();
     gathered.missing.iter().for_each(|data| data.add_to(&missing));
     if is_outage(shared, &request.tenant, &gathered.missing, &gathered.contents, request.range) {
@@ -168,7 +168,7 @@ fn tasks_of(shared: &Arc<Shared>, request: &SelectRequest, gathered: AnswerSourc
 
 /// Finds the times at which to cut a query into slices: between the blocks of different days, where only heads have the
 /// samples, and around partition moves. Cuts only affect speed, so the moves may come from the cluster map.
-fn cuts(map: &ClusterMap, request: &SelectRequest, gathered: &AnswerSources<HeadReply>) -> Vec<Cut> {
+fn cuts(map: &ClusterMap, request: &SelectRequest, gathered: &ResponseSources<HeadReply>) -> Vec<Cut> {
     let range = request.range;
     let mut days: BTreeMap<i64, TimestampMs> = BTreeMap::new();
     for outline in gathered.outlines.values() {

@@ -12,9 +12,9 @@ use role_api::{Answer, Member, Store};
 use storage::{Missing, SelectError, SelectRequest, Selection};
 use tokio::sync::Notify;
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::gather::gather;
-use crate::request::{Call, Replies, Request, Select};
+use crate::request::{FanoutRequest, ReplicaCall, ReplicaReplies, Select};
 use crate::stream::{SeriesStream, select_gathered};
 
 /// Up to this many series over [`FEW_RANGE`], fetching chunks costs less than the two further round trips of tasks. With a
@@ -33,7 +33,7 @@ const FEW_BYTES_MAX: usize = 16 << 20;
 const FIRST_BATCH_WAIT: Duration = Duration::from_millis(100);
 
 /// The whole selection. `None` if it is not small.
-pub(crate) async fn select_if_few(shared: &Arc<Shared>, request: &SelectRequest) -> Option<Selection> {
+pub(crate) async fn select_if_few(shared: &Arc<FanoutState>, request: &SelectRequest) -> Option<Selection> {
     let length = request.range.maxt.0.saturating_sub(request.range.mint.0).max(FEW_RANGE.0);
     let few = usize::try_from(FEW_SERIES as i64 * FEW_RANGE.0 / length).unwrap_or(0).max(FEW_SERIES_MIN);
     // Allow each group more than its even share, because few series are spread unevenly.
@@ -72,7 +72,7 @@ struct Probe {
     has_many: Arc<Notify>,
 }
 
-impl Request for Probe {
+impl FanoutRequest for Probe {
     type Part = SeriesStream;
 
     fn tenant(&self) -> &TenantId {
@@ -83,11 +83,16 @@ impl Request for Probe {
         self.select.range()
     }
 
-    fn first_call(&self, shared: &Shared) -> Call {
+    fn first_call(&self, shared: &FanoutState) -> ReplicaCall {
         self.select.first_call(shared)
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, call: Call) -> Answer<(Replies, SeriesStream)> {
+    fn send_to_member(
+        &self,
+        member: &dyn Member,
+        entry: Entry,
+        call: ReplicaCall,
+    ) -> Answer<(ReplicaReplies, SeriesStream)> {
         let answer = self.select.send_to_member(member, entry, call);
         let has_many = self.has_many.clone();
         async move {

@@ -13,16 +13,16 @@ use role_api::{Index, MapSummary, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
 use crate::closed_time::skip_closed_time;
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::imports::{ImportListing, list_blocks};
 use crate::members::{GroupReplies, query_group, query_new_group};
-use crate::missing::{MissingData, Reason};
-use crate::placement::{Outlines, Placement};
-use crate::request::Request;
-use crate::stores::{Failures, StoreClients, read_blocks};
+use crate::missing::{MissingData, MissingReason};
+use crate::placement::{BlockPlacement, Outlines};
+use crate::request::FanoutRequest;
+use crate::stores::{BlockFailures, StoreClients, read_blocks};
 
 /// The sources of a read's result.
-pub(crate) struct AnswerSources<P> {
+pub(crate) struct ResponseSources<P> {
     /// Data held by replicas.
     pub(crate) members: Vec<(GroupId, ReplicaId, P)>,
     /// Data in blocks, with the store that serves them.
@@ -36,7 +36,7 @@ pub(crate) struct AnswerSources<P> {
     pub(crate) index: BlockList,
     /// What is known about the requested blocks.
     pub(crate) outlines: Outlines,
-    pub(crate) placement: Placement,
+    pub(crate) placement: BlockPlacement,
 }
 
 /// The data that would be missing without a block: time ranges of groups, or of no group for imported blocks.
@@ -50,7 +50,7 @@ pub(crate) enum BlockList {
     Read(Arc<Index>),
 }
 
-impl<P> AnswerSources<P> {
+impl<P> ResponseSources<P> {
     pub(crate) fn parts(self) -> impl Iterator<Item = P> {
         self.members.into_iter().map(|(_, _, part)| part).chain(self.stores.into_iter().map(|(_, _, part)| part))
     }
@@ -59,11 +59,11 @@ impl<P> AnswerSources<P> {
 /// What is missing if no store can serve a block.
 pub(crate) fn without_block(contents: &BlockContents, block: BlockName) -> impl Iterator<Item = MissingData> + use<> {
     let spans = contents.get(&block).cloned().unwrap_or_default();
-    spans.into_iter().map(move |(group, range)| MissingData { group, range, reason: Reason::Block(block) })
+    spans.into_iter().map(move |(group, range)| MissingData { group, range, reason: MissingReason::Block(block) })
 }
 
 /// Queries all groups, and then the stores.
-pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSources<Q::Part> {
+pub(crate) async fn gather<Q: FanoutRequest>(shared: &FanoutState, request: &Q) -> ResponseSources<Q::Part> {
     let mut map = shared.map();
     let mut round = query_groups(shared, request, &map).await;
     // The age of the map proves nothing: it grows without a control plane, and a process that was paused reads old
@@ -96,7 +96,7 @@ pub(crate) async fn gather<Q: Request>(shared: &Shared, request: &Q) -> AnswerSo
     gathering.check_map(newer.as_deref());
     gathering.check_drained();
     gathering.check_index(open_since);
-    AnswerSources { foreign, ..gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await }
+    ResponseSources { foreign, ..gathering.finish(groups, ImportedBlocks::Include, &BTreeSet::new()).await }
 }
 
 fn group_ids(map: &ClusterMap, tenant: &TenantId) -> BTreeSet<GroupId> {
@@ -118,7 +118,7 @@ struct Round<P> {
     foreign: Vec<ForeignBlocks>,
 }
 
-async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap) -> Round<Q::Part> {
+async fn query_groups<Q: FanoutRequest>(shared: &FanoutState, request: &Q, map: &ClusterMap) -> Round<Q::Part> {
     let clients = StoreClients::live(shared);
     let range = request.range();
     // Only the listing has the blocks of drained groups.
@@ -150,14 +150,14 @@ async fn query_groups<Q: Request>(shared: &Shared, request: &Q, map: &ClusterMap
 }
 
 /// Queries one group again, the replicas in `avoid` last, and the blocks that it names unless they are in `streaming`.
-pub(crate) async fn gather_group<Q: Request>(
-    shared: &Shared,
+pub(crate) async fn gather_group<Q: FanoutRequest>(
+    shared: &FanoutState,
     request: &Q,
     group: GroupId,
     avoid: &[ReplicaId],
     index: BlockList,
     streaming: &BTreeSet<BlockName>,
-) -> AnswerSources<Q::Part> {
+) -> ResponseSources<Q::Part> {
     let map = shared.map();
     let answered = match map.group(group) {
         Some(entry) => vec![query_group(shared, Arc::new(entry.clone()), request, avoid).await],
@@ -168,7 +168,7 @@ pub(crate) async fn gather_group<Q: Request>(
     gathering.finish(answered, ImportedBlocks::Exclude, streaming).await
 }
 
-async fn read_index<Q: Request>(shared: &Shared, clients: &StoreClients, request: &Q) -> BlockList {
+async fn read_index<Q: FanoutRequest>(shared: &FanoutState, clients: &StoreClients, request: &Q) -> BlockList {
     match clients.index(shared, request.tenant(), request.range()).await {
         Some(index) => BlockList::Read(Arc::new(index)),
         None => BlockList::Unavailable,
@@ -183,8 +183,8 @@ enum ImportedBlocks {
 }
 
 /// A query while its sources are being collected.
-struct SourceCollector<'a, Q: Request> {
-    shared: &'a Shared,
+struct SourceCollector<'a, Q: FanoutRequest> {
+    shared: &'a FanoutState,
     request: &'a Q,
     map: &'a ClusterMap,
     clients: StoreClients,
@@ -192,8 +192,8 @@ struct SourceCollector<'a, Q: Request> {
     index: BlockList,
 }
 
-impl<Q: Request> SourceCollector<'_, Q> {
-    fn add_missing(&mut self, range: TimeRange, reason: Reason) {
+impl<Q: FanoutRequest> SourceCollector<'_, Q> {
+    fn add_missing(&mut self, range: TimeRange, reason: MissingReason) {
         self.missing.push(MissingData { group: None, range, reason });
     }
 
@@ -202,9 +202,9 @@ impl<Q: Request> SourceCollector<'_, Q> {
     fn check_map(&mut self, of_members: Option<&MapSummary>) {
         let range = self.request.range();
         if self.map.cluster().is_none() {
-            self.add_missing(range, Reason::Map);
+            self.add_missing(range, MissingReason::Map);
         } else if self.map.unplaced().next().is_some() {
-            self.add_missing(range, Reason::Placement);
+            self.add_missing(range, MissingReason::Placement);
         } else if let Some(newer) = of_members.filter(|newest| newest.version > self.map.version()) {
             let tenant = self.request.tenant();
             let asked = group_ids(self.map, tenant);
@@ -216,7 +216,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
             self.missing.extend(left_out.iter().map(|group| MissingData {
                 group: Some(*group),
                 range,
-                reason: Reason::OutdatedMap,
+                reason: MissingReason::OutdatedMap,
             }));
         }
     }
@@ -229,7 +229,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
             let holes = self.map.holes().of(group).iter().filter(|hole| hole.overlaps(&range));
             let missing = |hole: &TimeRange| {
                 let range = TimeRange::new(hole.mint.max(range.mint), hole.maxt.min(range.maxt));
-                MissingData { group: Some(group), range, reason: Reason::Hole }
+                MissingData { group: Some(group), range, reason: MissingReason::Hole }
             };
             self.missing.extend(holes.map(missing));
         }
@@ -245,7 +245,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
         };
         let range = self.request.range();
         if is_incomplete {
-            self.add_missing(TimeRange::new(range.mint, range.maxt.min(open_since)), Reason::Index);
+            self.add_missing(TimeRange::new(range.mint, range.maxt.min(open_since)), MissingReason::Index);
         }
     }
 
@@ -255,7 +255,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
         groups: Vec<GroupReplies<Q::Part>>,
         imported: ImportedBlocks,
         streaming: &BTreeSet<BlockName>,
-    ) -> AnswerSources<Q::Part> {
+    ) -> ResponseSources<Q::Part> {
         let mut members = Vec::new();
         let mut readers: Vec<Reader> = Vec::new();
         for group in groups {
@@ -277,15 +277,15 @@ impl<Q: Request> SourceCollector<'_, Q> {
         if let Some(own) = self.shared.node_with_all(self.request.range()).filter(|_| Q::READS_DATA) {
             self.clients.placement = to_read.iter().map(|block| (*block, own.clone())).collect();
         }
-        let served = read_blocks(self.shared, &self.clients, self.request, &to_read, &Failures::new()).await;
+        let served = read_blocks(self.shared, &self.clients, self.request, &to_read, &BlockFailures::new()).await;
         for block in wanted.difference(&served.unserved) {
             readers.iter_mut().for_each(|reader| reader.block_read(*block));
         }
         for reader in &readers {
             let holes = self.map.holes().of(reader.entry().id());
             for mut missing in reader.missing(holes).into_iter().map(MissingData::from) {
-                if missing.reason == Reason::Replicas && missing.group == failed_over {
-                    missing.reason = Reason::FailedOver;
+                if missing.reason == MissingReason::Replicas && missing.group == failed_over {
+                    missing.reason = MissingReason::FailedOver;
                 }
                 self.missing.push(missing);
             }
@@ -294,7 +294,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
         // The readers report the blocks of other groups.
         let is_drained = |group| is_drained_for(self.map, self.request.tenant(), group);
         self.missing.extend(of_imported.filter(|missing| missing.group.is_none_or(is_drained)));
-        AnswerSources {
+        ResponseSources {
             members,
             stores: served.parts,
             missing: self.missing,
@@ -378,7 +378,7 @@ impl<Q: Request> SourceCollector<'_, Q> {
                 && entry.range.overlaps(&range);
             let is_unreadable = entry.unreadable.is_some();
             if is_imported && is_unreadable {
-                self.add_missing(overlap(entry.range), Reason::Block(entry.block));
+                self.add_missing(overlap(entry.range), MissingReason::Block(entry.block));
             } else if is_imported {
                 wanted.insert(entry.block);
                 contents.entry(entry.block).or_default().push((group, overlap(entry.range)));

@@ -17,9 +17,9 @@ use storage::{ForeignBlocks, ImportedBlock, ImportedBlocks, Missing, SelectError
 use tokio::time::Instant;
 use ulid::Ulid;
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::gather::BlockList;
-use crate::missing::{MissingData, Reason};
+use crate::missing::{MissingData, MissingReason};
 use crate::stores::StoreClients;
 use crate::{Cluster, stream};
 
@@ -33,10 +33,10 @@ const TENANTS_MAX: usize = 16_384;
 
 /// The stores' last responses about the recent blocks of each tenant.
 #[derive(Default)]
-pub(crate) struct RecentBlocks(Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<Recent>>>>);
+pub(crate) struct RecentBlocks(Mutex<BTreeMap<TenantId, Arc<tokio::sync::Mutex<RecentImports>>>>);
 
 #[derive(Clone, Default)]
-pub(crate) struct Recent {
+pub(crate) struct RecentImports {
     /// The end of the newest block that no group has written.
     pub(crate) imported_until: Option<TimestampMs>,
     pub(crate) foreign: Vec<ForeignBlocks>,
@@ -44,7 +44,7 @@ pub(crate) struct Recent {
 }
 
 impl RecentBlocks {
-    async fn get(&self, shared: &Shared, tenant: &TenantId, since: TimestampMs) -> Recent {
+    async fn get(&self, shared: &FanoutState, tenant: &TenantId, since: TimestampMs) -> RecentImports {
         let of_tenant = {
             let mut all = self.0.lock();
             if all.len() >= TENANTS_MAX && !all.contains_key(tenant) {
@@ -78,7 +78,7 @@ pub(crate) struct ImportListing {
 
 /// Reads the list of blocks if `range` begins before `open_since`, a takeover, or the end of an imported block.
 pub(crate) async fn list_blocks(
-    shared: &Shared,
+    shared: &FanoutState,
     clients: &StoreClients,
     tenant: &TenantId,
     range: TimeRange,
@@ -87,7 +87,7 @@ pub(crate) async fn list_blocks(
     let mut open_since = shared.map().taken_over_at().map_or(open_since, |at| at.max(open_since));
     if open_since <= range.mint {
         let since = (shared.clock)() - shared.timing.recent;
-        let Recent { imported_until, mut foreign, .. } = shared.recent_blocks.get(shared, tenant, since).await;
+        let RecentImports { imported_until, mut foreign, .. } = shared.recent_blocks.get(shared, tenant, since).await;
         open_since = imported_until.map_or(open_since, |until| until.max(open_since));
         if open_since <= range.mint {
             foreign.retain(|blocks| blocks.range.overlaps(&range));
@@ -116,7 +116,10 @@ impl Cluster {
         let json = |IndexEntry { block, range, .. }| {
             format!(r#"{{"ulid":"{}","minTime":{},"maxTime":{}}}"#, Ulid(block), range.mint.0, range.maxt.0)
         };
-        (entries.into_iter().map(json).collect(), (!is_recent).then(|| Reason::Index.to_string()).into_iter().collect())
+        (
+            entries.into_iter().map(json).collect(),
+            (!is_recent).then(|| MissingReason::Index.to_string()).into_iter().collect(),
+        )
     }
 }
 
@@ -135,7 +138,7 @@ impl ImportedBlocks for Cluster {
                 BlockList::NotNeeded => {}
                 BlockList::Unavailable => {
                     let range = TimeRange::new(range.mint, range.maxt.min(open_since));
-                    missing.add(MissingData { group: None, range, reason: Reason::Index }.to_string());
+                    missing.add(MissingData { group: None, range, reason: MissingReason::Index }.to_string());
                 }
             }
             Vec::new()

@@ -10,7 +10,7 @@ use replication::latency::{Latencies, patience};
 use role_api::Answer;
 use tokio::time::Instant;
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 
 /// Records the latency of a call when it is dropped, because the slowest calls are cancelled once another node has
 /// responded.
@@ -21,7 +21,7 @@ struct Measurement {
     is_answered: bool,
 }
 
-impl Shared {
+impl FanoutState {
     pub(crate) fn measured<T: Send + 'static>(&self, node: &NodeId, call: Answer<T>) -> Answer<T> {
         let latencies = self.latencies.clone();
         let mut measurement = Measurement { latencies, node: node.clone(), began: Instant::now(), is_answered: false };

@@ -39,9 +39,9 @@ mod stream;
 mod task;
 mod task_calls;
 
-pub use crate::cluster::{Cluster, Timing};
+pub use crate::cluster::{Cluster, ReadTimeouts};
 pub use metrics::Metrics;
-pub use missing::{MissingData, Reason};
+pub use missing::{MissingData, MissingReason};
 pub use task::select_of_head;
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::barrier;
-use crate::cluster::Shared;
-use crate::request::{Call, Replies, Request};
+use crate::cluster::FanoutState;
+use crate::request::{FanoutRequest, ReplicaCall, ReplicaReplies};
 
 /// Pause between two attempts to read a new group.
 const NEW_GROUP_PAUSE: Duration = Duration::from_millis(200);
@@ -31,14 +31,14 @@ pub(crate) struct GroupReplies<P> {
     pub(crate) parts: Vec<(ReplicaId, P)>,
 }
 
-type Reply<P> = (ReplicaId, Result<(Replies, P), Unanswered>);
+type Reply<P> = (ReplicaId, Result<(ReplicaReplies, P), Unanswered>);
 
 /// The open requests to a group's replicas. Dropping it cancels them.
-struct Requests<'a, Q: Request> {
-    shared: &'a Shared,
+struct Requests<'a, Q: FanoutRequest> {
+    shared: &'a FanoutState,
     request: &'a Q,
     /// The call that requests a replica's own samples.
-    call: Call,
+    call: ReplicaCall,
     /// Set if the replica that responds for its group does so behind a barrier.
     scope: Option<Arc<ReadScope>>,
     calls: FuturesUnordered<BoxFuture<'static, Reply<Q::Part>>>,
@@ -48,7 +48,7 @@ struct Requests<'a, Q: Request> {
     asked_alone: Option<ReplicaId>,
 }
 
-impl<Q: Request> Requests<'_, Q> {
+impl<Q: FanoutRequest> Requests<'_, Q> {
     fn send(&mut self, asks: Vec<Ask>) {
         for ask in asks {
             let Ask::Replica { to, entry, alone } = ask else { continue };
@@ -60,7 +60,7 @@ impl<Q: Request> Requests<'_, Q> {
                 Some(member) => {
                     let call = match (&self.scope, alone) {
                         (_, false) => self.request.send_to_member(&*member, entry, self.call),
-                        (None, true) => self.request.send_to_member(&*member, entry, Call::Alone),
+                        (None, true) => self.request.send_to_member(&*member, entry, ReplicaCall::Alone),
                         (Some(scope), true) => {
                             barrier::send_behind(scope, (&to, member), entry, self.request.clone(), self.call)
                         }
@@ -95,8 +95,8 @@ impl<Q: Request> Requests<'_, Q> {
 /// Queries one replica that can respond for a quorum, or as many as form a quorum. Queries the others too if one of
 /// these is slow, fails, or responds only for itself. Starts again if the group has a newer generation. Returns when a
 /// quorum has responded, or at the timeout.
-pub(crate) async fn query_group<Q: Request>(
-    shared: &Shared,
+pub(crate) async fn query_group<Q: FanoutRequest>(
+    shared: &FanoutState,
     entry: Entry,
     request: &Q,
     avoid: &[ReplicaId],
@@ -117,8 +117,8 @@ pub(crate) async fn query_group<Q: Request>(
         preferred.first().is_some_and(|first| barrier::pays(shared, scope, &entry, request.range(), first))
     });
     let first_call = request.first_call(shared);
-    let is_alone = scope.is_some() || first_call == Call::Alone;
-    let call = if first_call == Call::Small { Call::Small } else { Call::Plain };
+    let is_alone = scope.is_some() || first_call == ReplicaCall::Alone;
+    let call = if first_call == ReplicaCall::Small { ReplicaCall::Small } else { ReplicaCall::Plain };
     let calls = FuturesUnordered::new();
     let mut requests = Requests { shared, request, call, scope, calls, asked: Vec::new(), asked_alone: None };
     requests.send(if is_alone { reader.begin_alone(&preferred) } else { reader.begin(&preferred) });
@@ -197,7 +197,11 @@ pub(crate) async fn query_group<Q: Request>(
 
 /// Queries a group that owns no partitions yet. Its members respond only once they have the cluster map that names
 /// them, so they get as much time as a query waits for a map.
-pub(crate) async fn query_new_group<Q: Request>(shared: &Shared, entry: Entry, request: &Q) -> GroupReplies<Q::Part> {
+pub(crate) async fn query_new_group<Q: FanoutRequest>(
+    shared: &FanoutState,
+    entry: Entry,
+    request: &Q,
+) -> GroupReplies<Q::Part> {
     let deadline = Instant::now() + shared.timing.map_wait;
     loop {
         let replies = query_group(shared, entry.clone(), request, &[]).await;

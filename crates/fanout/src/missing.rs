@@ -10,7 +10,7 @@ use replication::reader::{Cause, MissingRange};
 use role_api::IndexEntry;
 use ulid::Ulid;
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::gather::BlockContents;
 
 /// A group and time range whose samples may be missing from a result.
@@ -20,12 +20,12 @@ pub struct MissingData {
     pub group: Option<GroupId>,
     /// Lies within the time range of the query.
     pub range: TimeRange,
-    pub reason: Reason,
+    pub reason: MissingReason,
 }
 
 /// Why samples may be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
+pub enum MissingReason {
     /// No quorum of the replicas responded.
     Replicas,
     /// Like `Replicas`, for a group that has failed over, if its survivor has responded and the tenant writes to other
@@ -47,21 +47,21 @@ pub enum Reason {
     Placement,
 }
 
-impl fmt::Display for Reason {
+impl fmt::Display for MissingReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Reason::Replicas => f.write_str("no quorum of its replicas answered"),
-            Reason::FailedOver => {
+            MissingReason::Replicas => f.write_str("no quorum of its replicas answered"),
+            MissingReason::FailedOver => {
                 f.write_str("no quorum of its replicas answered; it has failed over, and its survivor has responded")
             }
-            Reason::Manifest => f.write_str("the manifest of a closed range could not be read"),
-            Reason::Block(IndexEntry::UNNAMED) => f.write_str("a block of an unknown tenant could not be read"),
-            Reason::Block(name) => write!(f, "block {} could not be read", Ulid(*name)),
-            Reason::Index => f.write_str("no store has a recent list of the blocks"),
-            Reason::Hole => f.write_str("acknowledged samples were lost"),
-            Reason::Map => f.write_str("the cluster map is not known yet"),
-            Reason::OutdatedMap => f.write_str("the cluster map of this node is outdated"),
-            Reason::Placement => f.write_str("some partitions have no owner in the cluster map"),
+            MissingReason::Manifest => f.write_str("the manifest of a closed range could not be read"),
+            MissingReason::Block(IndexEntry::UNNAMED) => f.write_str("a block of an unknown tenant could not be read"),
+            MissingReason::Block(name) => write!(f, "block {} could not be read", Ulid(*name)),
+            MissingReason::Index => f.write_str("no store has a recent list of the blocks"),
+            MissingReason::Hole => f.write_str("acknowledged samples were lost"),
+            MissingReason::Map => f.write_str("the cluster map is not known yet"),
+            MissingReason::OutdatedMap => f.write_str("the cluster map of this node is outdated"),
+            MissingReason::Placement => f.write_str("some partitions have no owner in the cluster map"),
         }
     }
 }
@@ -69,13 +69,13 @@ impl fmt::Display for Reason {
 impl MissingData {
     /// Whether a source could not be read at all.
     pub(crate) fn is_unavailable(&self) -> bool {
-        !matches!(self.reason, Reason::Hole | Reason::FailedOver)
+        !matches!(self.reason, MissingReason::Hole | MissingReason::FailedOver)
     }
 
     pub(crate) fn add_to(&self, all: &storage::Missing) {
         match self.reason {
-            Reason::Hole => all.add_permanent(self.to_string()),
-            Reason::FailedOver => all.add_failed_over(self.to_string()),
+            MissingReason::Hole => all.add_permanent(self.to_string()),
+            MissingReason::FailedOver => all.add_failed_over(self.to_string()),
             _ => all.add(self.to_string()),
         }
     }
@@ -83,14 +83,14 @@ impl MissingData {
 
 /// Whether nothing of `range` could be read. `blocks` are the blocks that were requested from stores.
 pub(crate) fn is_outage(
-    shared: &Shared,
+    shared: &FanoutState,
     tenant: &TenantId,
     missing: &[MissingData],
     blocks: &BlockContents,
     range: TimeRange,
 ) -> bool {
-    let lacks_block = missing.iter().any(|data| matches!(data.reason, Reason::Block(_)));
-    let has_failed = |block: &BlockName| missing.iter().any(|data| data.reason == Reason::Block(*block));
+    let lacks_block = missing.iter().any(|data| matches!(data.reason, MissingReason::Block(_)));
+    let has_failed = |block: &BlockName| missing.iter().any(|data| data.reason == MissingReason::Block(*block));
     // The time before and between old blocks is not missing, but nothing was read of it either.
     let is_old = range.maxt <= (shared.clock)() - shared.timing.recent;
     is_old && lacks_block && blocks.keys().all(has_failed) || covers_all_groups(missing, &shared.map(), tenant, range)
@@ -135,11 +135,11 @@ impl fmt::Display for MissingData {
 impl From<MissingRange> for MissingData {
     fn from(missing: MissingRange) -> MissingData {
         let reason = match missing.cause {
-            Cause::Replicas => Reason::Replicas,
-            Cause::Manifest => Reason::Manifest,
-            Cause::Block(name) => Reason::Block(name),
-            Cause::Index => Reason::Index,
-            Cause::Hole => Reason::Hole,
+            Cause::Replicas => MissingReason::Replicas,
+            Cause::Manifest => MissingReason::Manifest,
+            Cause::Block(name) => MissingReason::Block(name),
+            Cause::Index => MissingReason::Index,
+            Cause::Hole => MissingReason::Hole,
         };
         MissingData { group: Some(missing.group), range: missing.range, reason }
     }

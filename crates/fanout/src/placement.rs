@@ -14,7 +14,7 @@ use replication::manifest::BlockName;
 use role_api::BlockOutline;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::stores::StoreClients;
 
 /// Maximum number of cached outlines, of about 600 bytes each.
@@ -24,7 +24,7 @@ const OUTLINES_MAX: usize = 1 << 14;
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The first store for each block. Other blocks are placed by their name.
-pub(crate) type Placement = BTreeMap<BlockName, NodeId>;
+pub(crate) type BlockPlacement = BTreeMap<BlockName, NodeId>;
 
 pub(crate) type Outlines = BTreeMap<BlockName, Arc<BlockOutline>>;
 
@@ -34,7 +34,12 @@ pub(crate) struct KnownOutlines(Mutex<Outlines>);
 
 impl KnownOutlines {
     /// The outlines of those blocks that a store can describe.
-    pub(crate) async fn get(&self, shared: &Shared, clients: &StoreClients, blocks: &BTreeSet<BlockName>) -> Outlines {
+    pub(crate) async fn get(
+        &self,
+        shared: &FanoutState,
+        clients: &StoreClients,
+        blocks: &BTreeSet<BlockName>,
+    ) -> Outlines {
         let mut outlines: Outlines = {
             let known = self.0.lock();
             blocks.iter().filter_map(|block| Some((*block, known.get(block)?.clone()))).collect()
@@ -63,13 +68,13 @@ pub(crate) fn day_of(outline: &BlockOutline) -> i64 {
     outline.range.mint.0.div_euclid(DurationMs::hours(24).0)
 }
 
-pub(crate) fn place(ring: &Ring<NodeId>, tenant: &TenantId, outlines: &Outlines) -> Placement {
+pub(crate) fn place(ring: &Ring<NodeId>, tenant: &TenantId, outlines: &Outlines) -> BlockPlacement {
     let mut days: BTreeMap<i64, BTreeMap<u32, Vec<BlockName>>> = BTreeMap::new();
     for (block, outline) in outlines {
         let lowest = outline.partitions.lowest().unwrap_or(0);
         days.entry(day_of(outline)).or_default().entry(lowest).or_default().push(*block);
     }
-    let mut placement = Placement::new();
+    let mut placement = BlockPlacement::new();
     for (day, by_lowest) in days {
         let share = by_lowest.len().div_ceil(ring.owners().len().max(1));
         let mut taken: BTreeMap<&NodeId, usize> = BTreeMap::new();

@@ -10,15 +10,15 @@ use replication::replica::ReadReply;
 use role_api::{Answer, LabelRequest, Member, SelectReply, Store};
 use storage::{SelectError, SelectRequest, SeriesBatch};
 
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::dropped::without_dropped;
 
 /// The reply of a replica, and the replies of the peers for which it also responds.
-pub(crate) type Replies = (ReadReply, Vec<(ReplicaId, ReadReply)>);
+pub(crate) type ReplicaReplies = (ReadReply, Vec<(ReplicaId, ReadReply)>);
 
 /// What a call requests from a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Call {
+pub(crate) enum ReplicaCall {
     /// The replica's own samples.
     Plain,
     /// The replica's own samples, if the response is probably small.
@@ -28,7 +28,7 @@ pub(crate) enum Call {
 }
 
 /// A read request.
-pub(crate) trait Request: Clone + Send + Sync + 'static {
+pub(crate) trait FanoutRequest: Clone + Send + Sync + 'static {
     /// The data that one replica or store returns.
     type Part: Send + 'static;
 
@@ -41,8 +41,8 @@ pub(crate) trait Request: Clone + Send + Sync + 'static {
 
     /// The call for the first replicas. A replica that responds for its group sends a request to a peer, which pays off
     /// if responses are large.
-    fn first_call(&self, _shared: &Shared) -> Call {
-        Call::Plain
+    fn first_call(&self, _shared: &FanoutState) -> ReplicaCall {
+        ReplicaCall::Plain
     }
 
     /// Whether to query this replica before the others.
@@ -50,7 +50,12 @@ pub(crate) trait Request: Clone + Send + Sync + 'static {
         false
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, call: Call) -> Answer<(Replies, Self::Part)>;
+    fn send_to_member(
+        &self,
+        member: &dyn Member,
+        entry: Entry,
+        call: ReplicaCall,
+    ) -> Answer<(ReplicaReplies, Self::Part)>;
 
     /// Returns which of the blocks the store serves, and their data.
     fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)>;
@@ -62,9 +67,9 @@ pub(crate) struct Select(pub(crate) SelectRequest);
 
 /// Requests label names or values.
 #[derive(Clone, Debug)]
-pub(crate) struct Labels(pub(crate) LabelRequest);
+pub(crate) struct SelectLabels(pub(crate) LabelRequest);
 
-impl Request for Select {
+impl FanoutRequest for Select {
     type Part = BoxStream<'static, Result<SeriesBatch, SelectError>>;
 
     fn tenant(&self) -> &TenantId {
@@ -75,16 +80,21 @@ impl Request for Select {
         self.0.range
     }
 
-    fn first_call(&self, shared: &Shared) -> Call {
-        if shared.small.contains(&self.0) { Call::Small } else { Call::Alone }
+    fn first_call(&self, shared: &FanoutState) -> ReplicaCall {
+        if shared.small.contains(&self.0) { ReplicaCall::Small } else { ReplicaCall::Alone }
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, call: Call) -> Answer<(Replies, Self::Part)> {
+    fn send_to_member(
+        &self,
+        member: &dyn Member,
+        entry: Entry,
+        call: ReplicaCall,
+    ) -> Answer<(ReplicaReplies, Self::Part)> {
         let request = self.0.clone();
         let answer = match call {
-            Call::Plain => member.select(entry, request),
-            Call::Small => member.select_small(entry, request),
-            Call::Alone => member.select_alone(entry, request),
+            ReplicaCall::Plain => member.select(entry, request),
+            ReplicaCall::Small => member.select_small(entry, request),
+            ReplicaCall::Alone => member.select_alone(entry, request),
         };
         let samples = self.0.samples;
         let split = move |SelectReply { reply, vouched, series }| {
@@ -99,7 +109,7 @@ impl Request for Select {
     }
 }
 
-impl Request for Labels {
+impl FanoutRequest for SelectLabels {
     type Part = Vec<String>;
 
     fn tenant(&self) -> &TenantId {
@@ -110,7 +120,12 @@ impl Request for Labels {
         self.0.query.range
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: Call) -> Answer<(Replies, Self::Part)> {
+    fn send_to_member(
+        &self,
+        member: &dyn Member,
+        entry: Entry,
+        _: ReplicaCall,
+    ) -> Answer<(ReplicaReplies, Self::Part)> {
         member.labels(entry, self.0.clone()).map_ok(|labelled| ((labelled.reply, Vec::new()), labelled.values)).boxed()
     }
 

@@ -19,16 +19,16 @@ use storage::{Part, Revision, RevisionRequest};
 use tokio::sync::Notify;
 
 use crate::barrier;
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::gather::{BlockList, gather};
-use crate::request::{Call, Replies, Request};
+use crate::request::{FanoutRequest, ReplicaCall, ReplicaReplies};
 use crate::stores::StoreClients;
 
 /// If validation takes longer, the query runs without the cache. It is less than a read waits for a missing source.
 const VALIDATION_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// `None` if data is missing, or a replica cannot say what has changed.
-pub(crate) async fn revision(shared: Arc<Shared>, request: RevisionRequest) -> Option<Revision> {
+pub(crate) async fn revision(shared: Arc<FanoutState>, request: RevisionRequest) -> Option<Revision> {
     let RevisionRequest { tenant, range, since, .. } = request;
     let changes = Changes { request: ChangesRequest { tenant, range, since }, unsupported: Arc::default() };
     // Cancel-safe because they only read.
@@ -39,7 +39,7 @@ pub(crate) async fn revision(shared: Arc<Shared>, request: RevisionRequest) -> O
     }
 }
 
-async fn of_all_groups(shared: &Shared, changes: &Changes) -> Option<Revision> {
+async fn of_all_groups(shared: &FanoutState, changes: &Changes) -> Option<Revision> {
     let gathered = gather(shared, changes).await;
     if !gathered.missing.is_empty() || !gathered.foreign.is_empty() {
         return None;
@@ -110,7 +110,7 @@ struct Changes {
     unsupported: Arc<Notify>,
 }
 
-impl Request for Changes {
+impl FanoutRequest for Changes {
     /// Stores have no part.
     type Part = Option<(Entry, ChangesReply)>;
 
@@ -128,7 +128,12 @@ impl Request for Changes {
         self.request.since.iter().any(|mark| mark.replica == replica.incarnation.0)
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: Call) -> Answer<(Replies, Self::Part)> {
+    fn send_to_member(
+        &self,
+        member: &dyn Member,
+        entry: Entry,
+        _: ReplicaCall,
+    ) -> Answer<(ReplicaReplies, Self::Part)> {
         let answer = member.changes(entry.clone(), self.request.clone());
         let unsupported = self.unsupported.clone();
         async move {

@@ -18,15 +18,15 @@ use tokio::time::Instant;
 use tracing::debug;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::cluster::{Shared, is_down};
-use crate::placement::{Outlines, Placement, place};
-use crate::request::Request;
+use crate::cluster::{FanoutState, is_down};
+use crate::placement::{BlockPlacement, Outlines, place};
+use crate::request::FanoutRequest;
 
 /// How many stores are tried for one request: the two that should have the block, and two more.
 const TRIES_MAX: usize = 4;
 
 /// How often each store failed to serve a block during this query.
-pub(crate) type Failures = BTreeMap<BlockName, BTreeMap<NodeId, usize>>;
+pub(crate) type BlockFailures = BTreeMap<BlockName, BTreeMap<NodeId, usize>>;
 
 /// Clients of the stores.
 pub(crate) struct StoreClients {
@@ -39,11 +39,11 @@ pub(crate) struct StoreClients {
     slow: BTreeMap<NodeId, u32>,
     /// The stores of `slow` that are so slow that the cold cache of another store is better.
     very_slow: Vec<NodeId>,
-    pub(crate) placement: Placement,
+    pub(crate) placement: BlockPlacement,
 }
 
 impl StoreClients {
-    pub(crate) fn live(shared: &Shared) -> StoreClients {
+    pub(crate) fn live(shared: &FanoutState) -> StoreClients {
         let stores: BTreeMap<NodeId, Arc<dyn Store>> = shared.stores.stores().into_iter().collect();
         let map = shared.map();
         let ring = shared.ring(stores.keys().filter(|store| !is_down(&map, store)));
@@ -51,11 +51,11 @@ impl StoreClients {
         let slow = shared.slow(ring.owners().iter());
         let is_very_slow = |node: &&NodeId| shared.latencies.lock().estimate(node) >= Some(shared.timing.hedge_after);
         let very_slow = slow.keys().filter(is_very_slow).cloned().collect();
-        StoreClients { stores, ring, down, slow, very_slow, placement: Placement::new() }
+        StoreClients { stores, ring, down, slow, very_slow, placement: BlockPlacement::new() }
     }
 
     /// Clients for requests that can do without a response, and so must not wait for a store that is down.
-    pub(crate) fn only_up(shared: &Shared) -> StoreClients {
+    pub(crate) fn only_up(shared: &FanoutState) -> StoreClients {
         StoreClients { down: Vec::new(), ..StoreClients::live(shared) }
     }
 
@@ -75,7 +75,7 @@ impl StoreClients {
     }
 
     /// The stores to try for a block; those that failed to serve it come last.
-    pub(crate) fn order_of_block(&self, block: BlockName, failures: &Failures) -> VecDeque<NodeId> {
+    pub(crate) fn order_of_block(&self, block: BlockName, failures: &BlockFailures) -> VecDeque<NodeId> {
         let mut order: Vec<NodeId> = self.ring.walk(xxh3_64(&block.to_le_bytes())).chain(&self.down).cloned().collect();
         let is_up = |store: &&NodeId| self.stores.contains_key(*store) && !self.down.contains(store);
         if let Some(first) = self.placement.get(&block).filter(is_up) {
@@ -94,7 +94,7 @@ impl StoreClients {
     /// response that was not good.
     async fn first<T: Send + 'static>(
         &self,
-        shared: &Shared,
+        shared: &FanoutState,
         bytes: &[u8],
         call: impl Fn(&NodeId, &dyn Store) -> Answer<T>,
         is_good: impl Fn(&T) -> bool,
@@ -133,7 +133,7 @@ impl StoreClients {
     /// separately, so that a manifest in a hanging bucket does not hide the cached ones.
     pub(crate) async fn manifests(
         &self,
-        shared: &Shared,
+        shared: &FanoutState,
         tenant: &TenantId,
         names: Vec<String>,
     ) -> BTreeMap<String, ManifestReply> {
@@ -144,19 +144,23 @@ impl StoreClients {
     }
 
     /// Reads a manifest.
-    pub(crate) async fn manifest(&self, shared: &Shared, tenant: &TenantId, name: &str) -> Option<ManifestReply> {
+    pub(crate) async fn manifest(&self, shared: &FanoutState, tenant: &TenantId, name: &str) -> Option<ManifestReply> {
         let call = |_: &NodeId, store: &dyn Store| store.manifest(tenant.clone(), name.to_owned());
         self.first(shared, name.as_bytes(), call, |_| true).await.ok()
     }
 
     /// Describes those of the blocks that a store has listed.
-    pub(crate) async fn describe(&self, shared: &Shared, blocks: Vec<BlockName>) -> Vec<(BlockName, BlockOutline)> {
+    pub(crate) async fn describe(
+        &self,
+        shared: &FanoutState,
+        blocks: Vec<BlockName>,
+    ) -> Vec<(BlockName, BlockOutline)> {
         let key = blocks.first().copied().unwrap_or(0).to_le_bytes();
         self.first(shared, &key, |_, store| store.describe(blocks.clone()), |_| true).await.unwrap_or_default()
     }
 
     /// Lists the blocks in a range. Prefers a recent listing.
-    pub(crate) async fn index(&self, shared: &Shared, tenant: &TenantId, range: TimeRange) -> Option<Index> {
+    pub(crate) async fn index(&self, shared: &FanoutState, tenant: &TenantId, range: TimeRange) -> Option<Index> {
         let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
         let is_recent = |index: &Index| shared.is_recent(index);
         let index =
@@ -188,8 +192,8 @@ struct Call {
 type Reply<P> = (usize, Result<(Vec<BlockName>, P), Unanswered>);
 
 /// Requests blocks until each is served or all stores were tried.
-struct BlockRequests<'a, Q: Request> {
-    shared: &'a Shared,
+struct BlockRequests<'a, Q: FanoutRequest> {
+    shared: &'a FanoutState,
     request: &'a Q,
     clients: &'a StoreClients,
     /// Blocks that are not served yet, and the stores not tried for them yet.
@@ -199,7 +203,7 @@ struct BlockRequests<'a, Q: Request> {
     replies: FuturesUnordered<BoxFuture<'static, Reply<Q::Part>>>,
 }
 
-impl<Q: Request> BlockRequests<'_, Q> {
+impl<Q: FanoutRequest> BlockRequests<'_, Q> {
     /// Requests each block from its next store, with one request per store. Returns the number of requests.
     fn request_next(&mut self, blocks: impl IntoIterator<Item = BlockName>) -> usize {
         let mut by_store: BTreeMap<NodeId, Vec<BlockName>> = BTreeMap::new();
@@ -258,12 +262,12 @@ impl<Q: Request> BlockRequests<'_, Q> {
 
 /// Reads blocks: first from the stores that own them on the ring, from others if these fail, are slow or cannot read
 /// them.
-pub(crate) async fn read_blocks<Q: Request>(
-    shared: &Shared,
+pub(crate) async fn read_blocks<Q: FanoutRequest>(
+    shared: &FanoutState,
     clients: &StoreClients,
     request: &Q,
     blocks: &BTreeSet<BlockName>,
-    failures: &Failures,
+    failures: &BlockFailures,
 ) -> ServedBlocks<Q::Part> {
     let wanted = blocks.iter().map(|block| (*block, clients.order_of_block(*block, failures))).collect();
     let calls = BTreeMap::new();

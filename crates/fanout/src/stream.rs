@@ -12,13 +12,13 @@ use storage::{Merge, Missing, SelectError, SelectRequest, Selection, SeriesBatch
 use tracing::warn;
 
 use crate::busy::stream_of_group;
-use crate::cluster::Shared;
-use crate::gather::{AnswerSources, BlockContents, BlockList, gather, gather_group, without_block};
-use crate::missing::{MissingData, Reason, is_outage};
-use crate::placement::Placement;
-use crate::request::{Request, Select};
+use crate::cluster::FanoutState;
+use crate::gather::{BlockContents, BlockList, ResponseSources, gather, gather_group, without_block};
+use crate::missing::{MissingData, MissingReason, is_outage};
+use crate::placement::BlockPlacement;
+use crate::request::{FanoutRequest, Select};
 use crate::small;
-use crate::stores::{Failures, StoreClients, read_blocks};
+use crate::stores::{BlockFailures, StoreClients, read_blocks};
 
 pub(crate) type SeriesStream = BoxStream<'static, Result<SeriesBatch, SelectError>>;
 
@@ -33,8 +33,8 @@ enum Origin {
 }
 
 /// The state of a selection while its series are being returned.
-struct AnswerStream {
-    shared: Arc<Shared>,
+struct ResponseStream {
+    shared: Arc<FanoutState>,
     request: Select,
     missing: Missing,
     /// What this stream has added to `missing`.
@@ -47,8 +47,8 @@ struct AnswerStream {
     contents: BlockContents,
     /// Replicas whose streams broke, by group.
     broken: BTreeMap<GroupId, Vec<ReplicaId>>,
-    failures: Failures,
-    placement: Placement,
+    failures: BlockFailures,
+    placement: BlockPlacement,
     /// The store of this process.
     own: Option<(NodeId, Arc<dyn Store>)>,
 }
@@ -58,22 +58,22 @@ struct AnswerStream {
 pub(crate) struct ChosenSources {
     /// These groups are queried as for any selection, so that their heads and the blocks that they name are consistent.
     pub(crate) groups: Vec<GroupId>,
-    pub(crate) blocks: Placement,
+    pub(crate) blocks: BlockPlacement,
     pub(crate) contents: BlockContents,
     pub(crate) index: BlockList,
     pub(crate) own: Option<(NodeId, Arc<dyn Store>)>,
 }
 
 enum State {
-    Start(Arc<Shared>, Select, Missing),
+    Start(Arc<FanoutState>, Select, Missing),
     /// Starts a selection from only these blocks.
-    StartBlocks(Arc<Shared>, Select, Missing, Vec<BlockName>),
-    StartChosen(Box<AnswerStream>, Vec<GroupId>),
-    Streaming(Box<AnswerStream>),
+    StartBlocks(Arc<FanoutState>, Select, Missing, Vec<BlockName>),
+    StartChosen(Box<ResponseStream>, Vec<GroupId>),
+    Streaming(Box<ResponseStream>),
 }
 
 /// Starts when it is first polled. Dropping it cancels all requests.
-pub(crate) fn select(shared: Arc<Shared>, request: SelectRequest) -> Selection {
+pub(crate) fn select(shared: Arc<FanoutState>, request: SelectRequest) -> Selection {
     let missing = Missing::new();
     let start = State::Start(shared, Select(request), missing.clone());
     Selection::new(series(start), missing)
@@ -81,27 +81,27 @@ pub(crate) fn select(shared: Arc<Shared>, request: SelectRequest) -> Selection {
 
 /// Streams the series of sources that have begun to respond.
 pub(crate) fn select_gathered(
-    shared: Arc<Shared>,
+    shared: Arc<FanoutState>,
     request: SelectRequest,
-    gathered: AnswerSources<SeriesStream>,
+    gathered: ResponseSources<SeriesStream>,
 ) -> Selection {
     let missing = Missing::new();
-    let streaming = AnswerStream::of(shared, Select(request), missing.clone(), gathered);
+    let streaming = ResponseStream::of(shared, Select(request), missing.clone(), gathered);
     Selection::new(series(State::Streaming(Box::new(streaming))), missing)
 }
 
 /// The series of these sources alone.
-pub(crate) fn select_chosen(shared: Arc<Shared>, request: SelectRequest, chosen: ChosenSources) -> Selection {
+pub(crate) fn select_chosen(shared: Arc<FanoutState>, request: SelectRequest, chosen: ChosenSources) -> Selection {
     let missing = Missing::new();
     let ChosenSources { groups, blocks, contents, index, own } = chosen;
-    let streaming = AnswerStream::new(shared, Select(request), missing.clone(), index);
-    let streaming = Box::new(AnswerStream { placement: blocks, contents, own, ..streaming });
+    let streaming = ResponseStream::new(shared, Select(request), missing.clone(), index);
+    let streaming = Box::new(ResponseStream { placement: blocks, contents, own, ..streaming });
     Selection::new(series(State::StartChosen(streaming, groups)), missing)
 }
 
 /// The series of some blocks that no group has written.
 pub(crate) fn select_blocks(
-    shared: Arc<Shared>,
+    shared: Arc<FanoutState>,
     blocks: Vec<BlockName>,
     request: SelectRequest,
     missing: Missing,
@@ -112,9 +112,9 @@ pub(crate) fn select_blocks(
 fn series(start: State) -> SeriesStream {
     let series = futures::stream::unfold(Some(start), |state| async {
         let mut streaming = match state? {
-            State::Start(shared, request, missing) => Box::new(AnswerStream::begin(shared, request, missing).await),
+            State::Start(shared, request, missing) => Box::new(ResponseStream::begin(shared, request, missing).await),
             State::StartBlocks(shared, request, missing, blocks) => {
-                let mut streaming = Box::new(AnswerStream::new(shared, request, missing, BlockList::NotNeeded));
+                let mut streaming = Box::new(ResponseStream::new(shared, request, missing, BlockList::NotNeeded));
                 let range = streaming.request.range();
                 streaming.contents = blocks.iter().map(|block| (*block, vec![(None, range)])).collect();
                 streaming.add_blocks(&blocks.into_iter().collect()).await;
@@ -141,28 +141,28 @@ fn series(start: State) -> SeriesStream {
     series.boxed()
 }
 
-impl AnswerStream {
-    async fn begin(shared: Arc<Shared>, request: Select, missing: Missing) -> AnswerStream {
+impl ResponseStream {
+    async fn begin(shared: Arc<FanoutState>, request: Select, missing: Missing) -> ResponseStream {
         let gathered = gather(&shared, &request).await;
-        AnswerStream::of(shared, request, missing, gathered)
+        ResponseStream::of(shared, request, missing, gathered)
     }
 
     fn of(
-        shared: Arc<Shared>,
+        shared: Arc<FanoutState>,
         request: Select,
         missing: Missing,
-        gathered: AnswerSources<SeriesStream>,
-    ) -> AnswerStream {
+        gathered: ResponseSources<SeriesStream>,
+    ) -> ResponseStream {
         gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
         shared.small.forget(&request.0);
-        let mut streaming = AnswerStream::new(shared, request, missing, gathered.index.clone());
+        let mut streaming = ResponseStream::new(shared, request, missing, gathered.index.clone());
         streaming.weight_returned = Some(0);
         streaming.add_sources(gathered);
         streaming
     }
 
-    fn new(shared: Arc<Shared>, request: Select, missing: Missing, index: BlockList) -> AnswerStream {
-        AnswerStream {
+    fn new(shared: Arc<FanoutState>, request: Select, missing: Missing, index: BlockList) -> ResponseStream {
+        ResponseStream {
             shared,
             request,
             missing,
@@ -173,8 +173,8 @@ impl AnswerStream {
             index,
             contents: BlockContents::new(),
             broken: BTreeMap::new(),
-            failures: Failures::new(),
-            placement: Placement::new(),
+            failures: BlockFailures::new(),
+            placement: BlockPlacement::new(),
             own: None,
         }
     }
@@ -191,7 +191,7 @@ impl AnswerStream {
         self.report(unknown.into_iter().map(|group| MissingData {
             group: Some(group),
             range,
-            reason: Reason::OutdatedMap,
+            reason: MissingReason::OutdatedMap,
         }));
         // Bounded by the number of groups in the cluster.
         let mut asked = FuturesUnordered::new();
@@ -209,7 +209,7 @@ impl AnswerStream {
         answered.into_iter().for_each(|gathered| self.add_sources(gathered));
     }
 
-    fn add_sources(&mut self, gathered: AnswerSources<<Select as Request>::Part>) {
+    fn add_sources(&mut self, gathered: ResponseSources<<Select as FanoutRequest>::Part>) {
         for (group, replica, series) in gathered.members {
             let series = stream_of_group(self.shared.clone(), group, self.counted(&replica.node, series));
             self.merge.add(Origin::Member { group, replica }, series);
@@ -312,7 +312,7 @@ impl AnswerStream {
         broken.push(replica);
         if broken.len() > REPLACEMENTS_MAX {
             let range = self.request.range();
-            self.report([MissingData { group: Some(group), range, reason: Reason::Replicas }]);
+            self.report([MissingData { group: Some(group), range, reason: MissingReason::Replicas }]);
             return;
         }
         let avoid = broken.clone();

@@ -15,10 +15,10 @@ use role_api::{HeadInput, Member, SelectReply, Store, TaskInput, TaskNode, TaskR
 use storage::{PartitionSet, SelectRequest, Selection, Sources, Task, TaskResult, TaskSources, Work};
 
 use crate::Cluster;
-use crate::cluster::Shared;
+use crate::cluster::FanoutState;
 use crate::gather::BlockList;
-use crate::missing::{MissingData, Reason};
-use crate::stores::{Failures, StoreClients};
+use crate::missing::{MissingData, MissingReason};
+use crate::stores::{BlockFailures, StoreClients};
 use crate::stream::{ChosenSources, select_chosen};
 use crate::task_calls::first_result;
 
@@ -48,7 +48,7 @@ impl DroppedRanges {
 }
 
 pub(crate) struct ClusterTask {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<FanoutState>,
     pub(crate) request: SelectRequest,
     pub(crate) partitions: PartitionSet,
     pub(crate) sources: ChosenSources,
@@ -71,7 +71,7 @@ impl ClusterTask {
         if let Some(largest) = self.largest {
             let mut clients = StoreClients::live(shared);
             clients.placement = blocks.clone();
-            let stores = clients.order_of_block(largest, &Failures::new()).into_iter();
+            let stores = clients.order_of_block(largest, &BlockFailures::new()).into_iter();
             let nodes = stores.filter_map(|store| shared.stores.task_node(&store).map(|node| (store, node)));
             let input = TaskInput::Blocks { blocks: blocks.clone().into_iter().collect(), groups: groups.clone() };
             return Ok((input, nodes.take(NODES_MAX).collect()));
@@ -128,9 +128,9 @@ impl Task for ClusterTask {
     }
 }
 
-fn holes(shared: &Shared, group: GroupId, range: TimeRange) -> Vec<String> {
+fn holes(shared: &FanoutState, group: GroupId, range: TimeRange) -> Vec<String> {
     let within = |hole: &TimeRange| TimeRange::new(hole.mint.max(range.mint), hole.maxt.min(range.maxt));
-    let text = |range| MissingData { group: Some(group), range, reason: Reason::Hole }.to_string();
+    let text = |range| MissingData { group: Some(group), range, reason: MissingReason::Hole }.to_string();
     shared.map().holes().of(group).iter().filter(|hole| hole.overlaps(&range)).map(within).map(text).collect()
 }
 

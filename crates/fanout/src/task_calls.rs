@@ -14,8 +14,8 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::debug;
 
-use crate::Timing;
-use crate::cluster::Shared;
+use crate::ReadTimeouts;
+use crate::cluster::FanoutState;
 use crate::task::TaskNodes;
 
 /// If a task does not advance for this long, it is also sent to the next node.
@@ -24,7 +24,7 @@ const STALL: Duration = Duration::from_secs(2);
 /// Timeout for a silent node. Nodes report their progress several times a second.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 
-type HasRoom<'a> = &'a (dyn Fn(usize) -> bool + Send + Sync);
+type HasCapacity<'a> = &'a (dyn Fn(usize) -> bool + Send + Sync);
 
 /// Why a node has given no result.
 enum NoResult {
@@ -35,13 +35,13 @@ enum NoResult {
 
 /// The first complete result, or the reasons of all nodes.
 pub(crate) async fn first_result(
-    shared: &Shared,
+    shared: &FanoutState,
     nodes: TaskNodes,
     request: &TaskRequest,
-    has_room: HasRoom<'_>,
+    has_room: HasCapacity<'_>,
 ) -> Result<TaskResult, String> {
     let hedge_after = nodes.first().map_or(shared.timing.hedge_after, |(node, _)| shared.hedge_after(node));
-    let timing = Timing { hedge_after, ..shared.timing };
+    let timing = ReadTimeouts { hedge_after, ..shared.timing };
     let stalled = Notify::new();
     let mut reasons = Vec::new();
     let mut untried = nodes.into_iter();
@@ -74,8 +74,8 @@ pub(crate) async fn first_result(
 async fn call(
     node: NodeId,
     messages: BoxStream<'static, TaskMessage>,
-    timing: &Timing,
-    has_room: HasRoom<'_>,
+    timing: &ReadTimeouts,
+    has_room: HasCapacity<'_>,
     stalled: &Notify,
 ) -> (NodeId, Result<TaskResult, NoResult>) {
     let outcome = read(&node, messages, timing, has_room, stalled).await;
@@ -86,8 +86,8 @@ async fn call(
 async fn read(
     node: &NodeId,
     mut messages: BoxStream<'static, TaskMessage>,
-    timing: &Timing,
-    has_room: HasRoom<'_>,
+    timing: &ReadTimeouts,
+    has_room: HasCapacity<'_>,
     stalled: &Notify,
 ) -> Result<TaskResult, NoResult> {
     let mut state = Vec::new();
@@ -182,7 +182,7 @@ mod tests {
         let metrics = Metrics::default();
         let nobody = Arc::new(Nobody);
         let clock = Arc::new(|| TimestampMs(0));
-        let cluster = Cluster::new(map, nobody.clone(), nobody, Timing::default(), clock, metrics.clone());
+        let cluster = Cluster::new(map, nobody.clone(), nobody, ReadTimeouts::default(), clock, metrics.clone());
         let node = |name, node: Scripted| (NodeId::new(name).unwrap(), Arc::new(node) as Arc<dyn TaskNode>);
         let nodes = vec![node("a", first), node("b", Scripted(result(0..1, "second"), false))];
         let request = TaskRequest {

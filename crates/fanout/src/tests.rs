@@ -30,7 +30,7 @@ use storage::{LabelQuery, Queryable, SelectError, SelectRequest, Shard, Sources,
 use tokio::sync::watch;
 
 use self::fake_cluster::{BASE, BlockState, Fake, FakeCluster, Fault, HOUR, Held, NOW, RANGES, replica, start_of};
-use crate::{Cluster, Metrics, Timing};
+use crate::{Cluster, Metrics, ReadTimeouts};
 
 /// Which faults a fake cluster has.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -66,7 +66,7 @@ fn cluster(fake: &Fake, map: Arc<ClusterMap>) -> (Cluster, Metrics, watch::Sende
     let clock = Arc::new(|| TimestampMs(NOW));
     let members = Arc::new(fake.clone());
     let stores = Arc::new(fake.clone());
-    (Cluster::new(map, members, stores, Timing::default(), clock, metrics.clone()), metrics, sender)
+    (Cluster::new(map, members, stores, ReadTimeouts::default(), clock, metrics.clone()), metrics, sender)
 }
 
 fn request(range: TimeRange) -> SelectRequest {

@@ -20,7 +20,7 @@ use cluster::{
     ReplicatedState, Role, Roles, Zone, next_growth,
 };
 use evaluator::Evaluator;
-use fanout::{Cluster, Timing};
+use fanout::{Cluster, ReadTimeouts};
 use futures::stream::{self, BoxStream, StreamExt};
 use grpc::{Connections, IngesterService, Own, RefusedBatches, StoreService};
 use model::{ExemplarSeries, Labels, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -219,7 +219,8 @@ async fn serve_api(map: Arc<ClusterMap>) -> SocketAddr {
     let connections = Connections::new("c", Dialer::default(), map.clone(), grpc::Limits::default());
     let members = connections.clone();
     let stores = connections;
-    let cluster = Cluster::new(map, members, stores, Timing::default(), Arc::new(|| NOW), fanout::Metrics::default());
+    let cluster =
+        Cluster::new(map, members, stores, ReadTimeouts::default(), Arc::new(|| NOW), fanout::Metrics::default());
     let pool = ComputePool::start(2, 64).unwrap();
     let process = Arc::new(FakeProcess::default());
     let sources = ApiSources {

@@ -199,7 +199,7 @@ fn the_counts_match_a_model_server_that_loses_warns_and_recovers() {
 
 #[test]
 fn of_the_queriers_warnings_only_a_hole_reports_loss() {
-    use fanout::Reason::{Block, Hole, Index, Manifest, Map, OutdatedMap, Placement, Replicas};
+    use fanout::MissingReason::{Block, Hole, Index, Manifest, Map, OutdatedMap, Placement, Replicas};
     for reason in [Replicas, Manifest, Block(1), Index, Hole, Map, OutdatedMap, Placement] {
         assert_eq!(crate::reports_loss(&reason.to_string()), reason == Hole, "{reason}");
     }

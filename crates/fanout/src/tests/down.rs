@@ -28,7 +28,7 @@ async fn recent_queries_wait_for_no_member_or_store_that_is_down() {
     for _ in 0..3 {
         let began = Instant::now();
         let (_, warnings) = read(&cluster, request(RECENT)).await.unwrap();
-        assert!(warnings.is_empty() && began.elapsed() < Timing::default().hedge_after, "{warnings:?}");
+        assert!(warnings.is_empty() && began.elapsed() < ReadTimeouts::default().hedge_after, "{warnings:?}");
     }
 }
 

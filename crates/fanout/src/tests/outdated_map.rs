@@ -48,7 +48,7 @@ async fn a_newer_map_with_the_same_groups_is_waited_for_once_and_causes_no_warni
     for waits in [true, false] {
         let began = Instant::now();
         assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1, Vec::<String>::new());
-        assert_eq!(began.elapsed() >= Timing::default().map_wait, waits);
+        assert_eq!(began.elapsed() >= ReadTimeouts::default().map_wait, waits);
     }
 }
 

@@ -38,7 +38,7 @@ async fn the_blocks_of_a_dead_group_are_read_at_once_and_only_later_time_gets_a_
         let named = Vec::from_iter(warnings.iter().map(|warning| parse(warning)));
         assert_eq!(named, Vec::from_iter(unknown.map(|range| (Some(GroupId(0)), range))));
     }
-    assert!(began.elapsed() < Timing::default().hedge_after);
+    assert!(began.elapsed() < ReadTimeouts::default().hedge_after);
 }
 
 #[tokio::test(start_paused = true)]
@@ -79,7 +79,7 @@ async fn the_blocks_of_a_dead_group_are_read_within_a_long_window_too() {
     let series_count = fake_cluster.groups.values().map(|group| group.acked.len()).sum();
     let (_sender, map) = watch::channel(fake_cluster.map());
     let fake = Arc::new(fake(fake_cluster));
-    let timing = Timing { recent: model::DurationMs::hours(30 * 24), ..Timing::default() };
+    let timing = ReadTimeouts { recent: model::DurationMs::hours(30 * 24), ..ReadTimeouts::default() };
     let cluster = Cluster::new(map, fake.clone(), fake, timing, Arc::new(|| TimestampMs(NOW)), Metrics::default());
     let (found, warnings) =
         read(&cluster, request(TimeRange::new(start_of(0), start_of(CLOSED_RANGES)))).await.unwrap();

@@ -10,7 +10,7 @@ use cluster::{
     Roles,
 };
 use cluster::{ReplicatedState, Zone};
-use fanout::{Cluster, Timing};
+use fanout::{Cluster, ReadTimeouts};
 use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use harness::Random;
@@ -300,7 +300,8 @@ impl Fake {
         // No node is slow, however busy the machine is.
         let never = Duration::from_secs(600);
         let fake = Arc::new(self.clone());
-        let timing = Timing { hedge_after: never, give_up_after: never, silence_max: never, ..Timing::default() };
+        let timing =
+            ReadTimeouts { hedge_after: never, give_up_after: never, silence_max: never, ..ReadTimeouts::default() };
         let clock = Arc::new(|| TimestampMs(HOURS * HOUR));
         Cluster::new(self.map(), fake.clone(), fake, timing, clock, fanout::Metrics::default())
     }

@@ -6,7 +6,7 @@ use anyhow::Context;
 use bucket::{Binding, BindingAnnouncement, BucketMark, ManifestId, PageCache};
 use cluster::Role;
 use data_dir::SettledTime;
-use fanout::{Cluster, Timing};
+use fanout::{Cluster, ReadTimeouts};
 use grpc::UsageService;
 use limits::Purpose;
 use process::clock::SettledClock;
@@ -130,7 +130,8 @@ impl Node {
             Mode::Cluster(member) => {
                 let metrics = fanout::Metrics::default();
                 self.process.metrics.register(|registry| metrics.register(registry));
-                let cluster = self.cluster_reader(Timing { recent: config.window(), ..Timing::default() }, metrics);
+                let cluster =
+                    self.cluster_reader(ReadTimeouts { recent: config.window(), ..ReadTimeouts::default() }, metrics);
                 if flags.prefer_own_zone {
                     cluster.prefer_zone_of(member.own.replica.node.clone());
                 }
@@ -160,7 +161,7 @@ impl Node {
         Ok(self.shared.reads.insert((recent, reads)).clone())
     }
 
-    pub(crate) fn cluster_reader(&self, timing: Timing, metrics: fanout::Metrics) -> Cluster {
+    pub(crate) fn cluster_reader(&self, timing: ReadTimeouts, metrics: fanout::Metrics) -> Cluster {
         let nodes = self.member().connections.clone();
         Cluster::new(self.map.clone(), nodes.clone(), nodes, timing, self.process.clock.clone(), metrics)
     }

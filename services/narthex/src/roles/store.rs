@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use clap::Args;
 use cluster::Role;
-use fanout::Timing;
+use fanout::ReadTimeouts;
 use grpc::StoreService;
 use store::{BlockStore, Config, Limits, Metrics, listing_problem, not_ready_reason};
 
@@ -60,13 +60,15 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
         }
     });
     let listed = store.clone();
-    node.process.health.add_source(move || listing_problem(listed.pending_for(), Timing::default().index_age_max));
+    node.process
+        .health
+        .add_source(move || listing_problem(listed.pending_for(), ReadTimeouts::default().index_age_max));
     node.parts.services.add_service(StoreService::server(member.own.clone(), Arc::new(store.clone())));
     member.connections.set_own(&member.own.replica, |own| own.store = Some(Arc::new(store.clone())));
     node.run_tasks(task_source(node, &store), task_runner::Limits::of_store)?;
     // A node with all roles accepts writes without its bucket.
     if !node.has_all_roles() {
-        let reasons = move || Vec::from_iter(not_ready_reason(store.age(), Timing::default().index_age_max));
+        let reasons = move || Vec::from_iter(not_ready_reason(store.age(), ReadTimeouts::default().index_age_max));
         node.parts.not_ready_reasons.push(Box::new(reasons));
     }
     node.parts.await_at_stop(task);
@@ -79,6 +81,6 @@ fn task_source(node: &Node, store: &BlockStore) -> task_runner::Source {
     task_runner::Source::Blocks {
         node: node.member().own.replica.node.clone(),
         store: Box::new(move |bytes| Arc::new(store.counting(bytes))),
-        cluster: node.cluster_reader(Timing::default(), fanout::Metrics::default()),
+        cluster: node.cluster_reader(ReadTimeouts::default(), fanout::Metrics::default()),
     }
 }
