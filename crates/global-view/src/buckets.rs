@@ -29,8 +29,8 @@ use crate::{dedup, downsampled};
 use labels::Mapping;
 use listing::ForeignBlock;
 pub use metrics::BucketMetrics;
-use reading::{Reader, SourceBlock};
-use source::Source;
+use reading::{ForeignBlockReader, SourceBlock};
+use source::BucketSource;
 
 /// How long startup waits for the first listings. Until they are done, results have a warning.
 const START_TIMEOUT: Duration = Duration::from_secs(2);
@@ -47,8 +47,8 @@ pub enum OpenError {
 }
 
 pub struct ForeignBuckets {
-    sources: Vec<Arc<Source>>,
-    reader: Arc<Reader>,
+    sources: Vec<Arc<BucketSource>>,
+    reader: Arc<ForeignBlockReader>,
     metrics: BucketMetrics,
     /// The bucket file, if it lists no bucket and has no explicit `[]`.
     blank_file: Option<PathBuf>,
@@ -81,7 +81,7 @@ impl ForeignBuckets {
                 let name = if folder.is_empty() { config.name.clone() } else { format!("{}/{folder}", config.name) };
                 let bucket = ReadOnlyBucket::from_file(&store_file, &folder, variable);
                 let bucket = bucket.map_err(|e| OpenError::Bucket(name.clone(), e.into()))?;
-                sources.push(Arc::new(Source {
+                sources.push(Arc::new(BucketSource {
                     bucket: cache.into_iter().fold(bucket, ReadOnlyBucket::with_cache),
                     name,
                     mapping,
@@ -97,7 +97,7 @@ impl ForeignBuckets {
         Ok(ForeignBuckets {
             blank_file: is_blank(&text, sources.len()).then(|| file.to_owned()),
             sources,
-            reader: Arc::new(Reader::new(memory)),
+            reader: Arc::new(ForeignBlockReader::new(memory)),
             metrics: metrics.clone(),
             listing: Vec::new(),
         })

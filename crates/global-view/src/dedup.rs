@@ -16,7 +16,7 @@ use storage::chunks::{Charge, Sample, Writer, sample_bytes};
 use storage::values::Decoder;
 use storage::{Chunk, SampleUse, SelectError};
 
-use runs::Run;
+use runs::SampleRun;
 
 /// How far from a sample the merge looks to decide about it.
 const MARGIN: DurationMs = DurationMs::mins(5);
@@ -29,7 +29,7 @@ pub(crate) fn widened(range: TimeRange) -> TimeRange {
 }
 
 /// One replica's data of a series.
-pub(crate) struct Replica {
+pub(crate) struct ReplicaChunks {
     /// Sorted and non-overlapping.
     pub(crate) chunks: Vec<Chunk>,
     /// The time of its downsampled samples for each resolution, the finest first.
@@ -39,7 +39,7 @@ pub(crate) struct Replica {
 /// Merges replicas, the preferred one first. Those with downsampled history only fill the gaps of the others. The chunks
 /// of the result are sorted and do not overlap.
 pub(crate) fn merge(
-    mut replicas: Vec<Replica>,
+    mut replicas: Vec<ReplicaChunks>,
     used: Option<SampleUse>,
     charge: Charge<'_>,
 ) -> Result<Vec<Chunk>, SelectError> {
@@ -55,7 +55,7 @@ pub(crate) fn merge(
         counter::correct(&mut replicas, &runs, charge)?;
     }
     let mut writer = Writer::new(charge);
-    for Run { replica, samples } in runs {
+    for SampleRun { replica, samples } in runs {
         replicas[replica].write(samples, &mut writer)?;
     }
     writer.finish()
@@ -78,7 +78,7 @@ struct DecodedChunk {
 }
 
 impl DecodedReplica {
-    fn new(Replica { chunks, coarse }: Replica, charge: Charge<'_>) -> Result<DecodedReplica, SelectError> {
+    fn new(ReplicaChunks { chunks, coarse }: ReplicaChunks, charge: Charge<'_>) -> Result<DecodedReplica, SelectError> {
         let count: usize = chunks.iter().map(|chunk| usize::from(chunk.sample_count())).sum();
         charge(count * size_of::<Sample>())?;
         let mut samples: Vec<Sample> = Vec::with_capacity(count);

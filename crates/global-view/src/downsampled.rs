@@ -5,7 +5,7 @@ use storage::chunks::{Charge, Sample, Writer, sample_bytes};
 use storage::values::Decoder;
 use storage::{Aggregates, Chunk, ChunkEncoding, SampleUse, SelectError};
 
-use crate::dedup::Replica;
+use crate::dedup::ReplicaChunks;
 use crate::source::ReplicaPart;
 
 /// The resolutions that Thanos writes, the finest first.
@@ -128,16 +128,16 @@ pub(crate) fn join(
     fine_starts: &[i64],
     used: Option<SampleUse>,
     charge: Charge<'_>,
-) -> Result<Replica, SelectError> {
+) -> Result<ReplicaChunks, SelectError> {
     if coarse.is_empty() {
-        return Ok(Replica { chunks: raw, coarse: Vec::new() });
+        return Ok(ReplicaChunks { chunks: raw, coarse: Vec::new() });
     }
     let mut covered: Vec<(i64, i64)> = raw.iter().map(|chunk| (chunk.mint.0, chunk.maxt.0)).collect();
     covered.extend(deleted.iter().map(|range| (range.mint.0, range.maxt.0.saturating_sub(1))));
     let mut stops: Vec<i64> = covered.iter().map(|(first, _)| *first).collect();
     let mut points = uncovered(coarse, covered, charge)?;
     if points.is_empty() {
-        return Ok(Replica { chunks: raw, coarse: Vec::new() });
+        return Ok(ReplicaChunks { chunks: raw, coarse: Vec::new() });
     }
     let mut spans = Vec::new();
     for same in points.chunk_by(|a, b| a.resolution == b.resolution) {
@@ -166,7 +166,7 @@ pub(crate) fn join(
         }
     }
     raw.try_for_each(|chunk| output.push_chunk(chunk))?;
-    Ok(Replica { chunks: output.writer.finish()?, coarse: spans })
+    Ok(ReplicaChunks { chunks: output.writer.finish()?, coarse: spans })
 }
 
 /// The points whose window of time has no finer sample, sorted by resolution and time. Both ends of `covered` count.

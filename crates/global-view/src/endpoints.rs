@@ -31,9 +31,9 @@ use coverage::replaces;
 use endpoint::Endpoint;
 use metrics::CallMetrics;
 pub use oldest_block::{OldestBlock, follow_oldest_block};
-use remote::Remote;
+use remote::RemoteReadEndpoint;
 pub use source::{AddressError, check_address};
-use source::{Settings, Shared, Source};
+use source::{EndpointSource, SourceDependencies, SourceSettings};
 
 /// The settings from flags.
 #[derive(Clone, Debug, Default)]
@@ -88,8 +88,8 @@ pub struct Endpoints {
 
 #[derive(Default)]
 pub(crate) struct ConfiguredSources {
-    pub(crate) sources: Vec<Arc<Source>>,
-    pub(crate) remotes: Vec<Arc<Remote>>,
+    pub(crate) sources: Vec<Arc<EndpointSource>>,
+    pub(crate) remotes: Vec<Arc<RemoteReadEndpoint>>,
     /// The file lists no endpoint, and has no explicit `[]`.
     pub(crate) is_file_blank: bool,
     /// False until the first configuration.
@@ -98,15 +98,15 @@ pub(crate) struct ConfiguredSources {
 
 /// The endpoints that could have series for a selector.
 #[derive(Default)]
-pub(crate) struct Targets {
+pub(crate) struct EndpointTargets {
     /// Each list is a group or a single endpoint. Its members are tried in order until one responds.
     pub(crate) stores: Vec<Vec<Arc<Endpoint>>>,
-    pub(crate) remotes: Vec<(Arc<Remote>, TimeRange)>,
+    pub(crate) remotes: Vec<(Arc<RemoteReadEndpoint>, TimeRange)>,
     /// Warnings about sources whose endpoints are not known.
     pub(crate) unlisted: Vec<String>,
 }
 
-impl Targets {
+impl EndpointTargets {
     pub(crate) fn is_empty(&self) -> bool {
         self.stores.is_empty() && self.remotes.is_empty() && self.unlisted.is_empty()
     }
@@ -140,9 +140,9 @@ impl Endpoints {
         !self.configured.lock().sources.is_empty()
     }
 
-    fn targets(&self, range: TimeRange, of_remotes: TimeRange, matchers: &[Matcher]) -> Targets {
+    fn targets(&self, range: TimeRange, of_remotes: TimeRange, matchers: &[Matcher]) -> EndpointTargets {
         let configured = self.configured();
-        let mut targets = Targets::default();
+        let mut targets = EndpointTargets::default();
         let mut stores = configured.stores();
         stores.sort_by(|a, b| a.group.cmp(&b.group));
         let turn = self.turn.load(Ordering::Relaxed);
@@ -173,16 +173,16 @@ impl Endpoints {
         let mut next = ConfiguredSources { is_file_blank, is_loaded: true, ..ConfiguredSources::default() };
         let discovery = &self.dependencies.discovery;
         let replica_labels = self.dependencies.replica_labels.clone();
-        let shared = Shared { limits: self.options.limits, metrics: self.metrics.clone(), replica_labels };
+        let shared = SourceDependencies { limits: self.options.limits, metrics: self.metrics.clone(), replica_labels };
         for (name, entry) in entries {
-            for (name, settings) in Settings::of_entry(entry, &name)? {
+            for (name, settings) in SourceSettings::of_entry(entry, &name)? {
                 if next.sources.iter().any(|source| source.settings == settings) {
                     continue;
                 }
                 next.sources.push(match before.sources.iter().find(|source| source.settings == settings) {
                     Some(source) => source.clone(),
                     None => {
-                        let started = Source::start(name.clone(), settings, discovery, shared.clone());
+                        let started = EndpointSource::start(name.clone(), settings, discovery, shared.clone());
                         Arc::new(started.map_err(|e| format!("{name}: {e}"))?)
                     }
                 });
@@ -192,9 +192,11 @@ impl Endpoints {
         for entry in &config.remote_read {
             let labels =
                 if entry.filter_external_labels { config.global.external_labels.clone() } else { Labels::empty() };
-            let is_same = |remote: &&Arc<Remote>| remote.config == *entry && remote.external_labels == labels;
+            let is_same =
+                |remote: &&Arc<RemoteReadEndpoint>| remote.config == *entry && remote.external_labels == labels;
             let kept = before.remotes.iter().find(is_same).cloned();
-            let create = || Remote::new(entry.clone(), labels, config.mask.clone(), discovery, self.metrics.clone());
+            let create =
+                || RemoteReadEndpoint::new(entry.clone(), labels, config.mask.clone(), discovery, self.metrics.clone());
             match kept.map_or_else(|| create().map(Arc::new), Ok) {
                 Ok(remote) => next.remotes.push(remote),
                 Err(e) => report.entries.push(format!("remote_read from {}: {e}", entry.url).into()),
@@ -230,7 +232,8 @@ impl Endpoints {
 impl ConfiguredSources {
     /// All servers of StoreAPI. Forgets those that discovery has dropped and that others have replaced.
     pub(crate) fn stores(&self) -> Vec<Arc<Endpoint>> {
-        let of_source = |(at, source): (usize, &Arc<Source>)| source.list.endpoints().into_iter().map(move |e| (at, e));
+        let of_source =
+            |(at, source): (usize, &Arc<EndpointSource>)| source.list.endpoints().into_iter().map(move |e| (at, e));
         let listed: Vec<(usize, Arc<Endpoint>)> = self.sources.iter().enumerate().flat_map(of_source).collect();
         let mut stores = Vec::with_capacity(listed.len());
         for (at, endpoint) in &listed {

@@ -18,4 +18,4 @@ pub use endpoints::{
     AddressError, Dependencies, Endpoints, Limits, OldestBlock, Options, check_address, follow_oldest_block,
 };
 pub use replica_labels::ReplicaLabels;
-pub use view::{ExternalSources, GlobalView, Scope};
+pub use view::{ExternalSources, GlobalView, ViewScope};

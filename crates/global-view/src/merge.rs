@@ -11,26 +11,26 @@ use storage::chunks::{self, Charge};
 use storage::{Chunk, SampleUse, SelectError, SelectRequest, Selection, Series, SeriesBatch, WantedSamples};
 
 use crate::downsampled::CoarseChunk;
-use crate::source::{Context, Origin, ReplicaPart, ReplicatedSeries, blocking};
-use crate::{Scope, dedup, downsampled};
+use crate::source::{ChunkOrigin, ReplicaPart, ReplicatedSeries, ViewContext, blocking};
+use crate::{ViewScope, dedup, downsampled};
 
 /// A batch is complete with this many series, or bytes of chunks.
 const BATCH_SERIES: usize = 512;
 const BATCH_BYTES: usize = 4 << 20;
 
 /// What the merged series are for.
-pub(crate) struct Output {
+pub(crate) struct MergeOutput {
     /// The request as the view's caller made it.
     pub(crate) request: SelectRequest,
     pub(crate) used: Option<SampleUse>,
-    pub(crate) context: Context,
+    pub(crate) context: ViewContext,
 }
 
 /// The series of `own` must have no replica label. What is missing from `own` is added to the context's list.
 pub(crate) fn merge(
     collected: BTreeMap<SeriesId, ReplicatedSeries>,
     own: Selection,
-    output: Output,
+    output: MergeOutput,
 ) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
     let merger = Merger { collected, own: Some(own), read: VecDeque::new(), output: Arc::new(output), count: 0 };
     let next = |mut merger: Merger| async move { Ok(merger.next_batch().await?.map(|batch| (batch, merger))) };
@@ -43,7 +43,7 @@ struct Merger {
     own: Option<Selection>,
     /// Series of `own` that are not merged yet.
     read: VecDeque<Series>,
-    output: Arc<Output>,
+    output: Arc<MergeOutput>,
     /// Number of series returned so far.
     count: usize,
 }
@@ -109,7 +109,7 @@ impl Merger {
     }
 }
 
-impl Output {
+impl MergeOutput {
     /// Leaves out what only lies in the margin around the range.
     fn join_all(&self, unmerged: Vec<UnmergedSeries>) -> Result<SeriesBatch, SelectError> {
         let range = self.request.range;
@@ -148,7 +148,7 @@ impl Output {
         mut parts: Vec<ReplicaPart>,
         charge: Charge<'_>,
     ) -> Result<Vec<Chunk>, SelectError> {
-        let replica = (Labels::empty(), Origin::Own);
+        let replica = (Labels::empty(), ChunkOrigin::Own);
         parts.push(ReplicaPart { replica, chunks: own, coarse: Vec::new(), deleted: Vec::new() });
         parts.sort_by(|a, b| a.replica.cmp(&b.replica));
         parts.dedup_by(|next, kept| {
@@ -174,7 +174,7 @@ impl Output {
     fn note_downsampled(&self, spans: &[(model::DurationMs, TimeRange)]) {
         for (resolution, span) in spans {
             self.context.infos.lock().add_downsampled(*resolution, *span, self.request.range);
-            if self.context.scope == Scope::Served && span.overlaps(&self.request.range) {
+            if self.context.scope == ViewScope::Served && span.overlaps(&self.request.range) {
                 let text = format!("some samples are averages of history that is downsampled to {resolution}");
                 self.context.missing.add_permanent(text);
             }

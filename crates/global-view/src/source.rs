@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use promql_engine::{QueryError, Reservation};
 use storage::{Chunk, LabelQuery, Missing, Part, SampleUse, SelectError, SelectRequest, Sources};
 
-use crate::Scope;
+use crate::ViewScope;
 use crate::downsampled::CoarseChunk;
 
 /// Memory of a collected series besides its labels and parts.
@@ -21,30 +21,30 @@ const SERIES_BYTES: usize = 160;
 /// All endpoints, or all foreign buckets. They belong to the default tenant.
 pub(crate) trait ExternalSource: Send + Sync {
     /// Whether the source could have series of a selector, or would have a warning about them.
-    fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &Context) -> bool;
+    fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &ViewContext) -> bool;
 
     /// Gives the series of [`Collector::request`] to the collector, in any order and in any number of parts.
-    fn collect<'a>(&'a self, collector: &'a Arc<Collector>) -> BoxFuture<'a, Result<(), SelectError>>;
+    fn collect<'a>(&'a self, collector: &'a Arc<SeriesCollector>) -> BoxFuture<'a, Result<(), SelectError>>;
 
     /// The values of the label `name`, or the names of all labels, in any order.
     fn labels<'a>(
         &'a self,
         name: Option<&'a str>,
         query: &'a LabelQuery,
-        context: &'a Context,
+        context: &'a ViewContext,
     ) -> BoxFuture<'a, Result<Vec<String>, SelectError>>;
 
     /// What the source's series depend on, for selectors of which one matches. `None` if results must not be cached.
-    fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &Context) -> Option<Vec<Part>>;
+    fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &ViewContext) -> Option<Vec<Part>>;
 }
 
 /// The settings and the accounts of one call to the view. Clones share the accounts.
 #[derive(Clone)]
-pub(crate) struct Context {
+pub(crate) struct ViewContext {
     /// The labels that are removed from all series.
     pub(crate) replica_labels: Vec<String>,
-    pub(crate) scope: Scope,
-    pub(crate) memory: Memory,
+    pub(crate) scope: ViewScope,
+    pub(crate) memory: ViewMemory,
     pub(crate) missing: Missing,
     pub(crate) infos: Arc<Mutex<Infos>>,
     /// For `explain`.
@@ -53,27 +53,27 @@ pub(crate) struct Context {
 
 /// A part of the memory of queries. It is released when the last clone is dropped.
 #[derive(Clone)]
-pub(crate) struct Memory {
+pub(crate) struct ViewMemory {
     reservation: Reservation,
     kept_bytes: Arc<AtomicU64>,
     kept_bytes_max: u64,
 }
 
-impl Memory {
-    pub(crate) fn new(reservation: Reservation) -> Memory {
-        Memory { reservation, kept_bytes: Arc::default(), kept_bytes_max: u64::MAX }
+impl ViewMemory {
+    pub(crate) fn new(reservation: Reservation) -> ViewMemory {
+        ViewMemory { reservation, kept_bytes: Arc::default(), kept_bytes_max: u64::MAX }
     }
 
     /// Memory for a selector of a rule. Rules may take more than queries do, so the memory plan limits each of their
     /// selectors.
-    pub(crate) fn for_rule(budget: &Budget) -> Memory {
+    pub(crate) fn for_rule(budget: &Budget) -> ViewMemory {
         let kept_bytes_max = budget.memory().plan().rule_selector_bytes_max() as u64;
-        Memory { kept_bytes_max, ..Memory::new(Reservation::new(&budget.for_purpose(Purpose::Rules))) }
+        ViewMemory { kept_bytes_max, ..ViewMemory::new(Reservation::new(&budget.for_purpose(Purpose::Rules))) }
     }
 
     /// Another part of the same budget, which is released by itself.
-    pub(crate) fn sibling(&self) -> Memory {
-        Memory { kept_bytes_max: self.kept_bytes_max, ..Memory::new(self.reservation.sibling()) }
+    pub(crate) fn sibling(&self) -> ViewMemory {
+        ViewMemory { kept_bytes_max: self.kept_bytes_max, ..ViewMemory::new(self.reservation.sibling()) }
     }
 
     /// Adds bytes that stay until the end.
@@ -126,7 +126,7 @@ impl Infos {
 
 /// Where chunks come from. Each origin is a replica of its own. The order is that of preference.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Origin {
+pub(crate) enum ChunkOrigin {
     /// The cluster itself, and the entries of `remote_read`, which Prometheus merges by timestamp.
     Own,
     Bucket(Arc<str>),
@@ -143,7 +143,7 @@ pub(crate) struct SourceSeries {
 /// Some chunks that one replica has of a series.
 pub(crate) struct ReplicaPart {
     /// The replica labels and the origin. Replicas are preferred in this order.
-    pub(crate) replica: (Labels, Origin),
+    pub(crate) replica: (Labels, ChunkOrigin),
     pub(crate) chunks: Vec<Chunk>,
     pub(crate) coarse: Vec<CoarseChunk>,
     /// Deletions that `coarse` still contains.
@@ -157,20 +157,25 @@ pub(crate) struct ReplicatedSeries {
 }
 
 /// Collects the series of one selector under their final labels. Nothing depends on the order in which they come.
-pub(crate) struct Collector {
+pub(crate) struct SeriesCollector {
     /// Requests all labels, and either all samples or none. Its range is that of the query, without a margin.
     pub(crate) request: SelectRequest,
     pub(crate) used: Option<SampleUse>,
-    pub(crate) context: Context,
+    pub(crate) context: ViewContext,
     pub(crate) deleted: DeletedSeries,
     /// The lock is held while one series is added.
     pub(crate) series: Mutex<BTreeMap<SeriesId, ReplicatedSeries>>,
 }
 
-impl Collector {
+impl SeriesCollector {
     /// Adds a series of another system, without its deleted samples and without these replica labels. The caller has
     /// counted the bytes of its chunks.
-    pub(crate) fn add(&self, origin: Origin, series: SourceSeries, more_labels: &[String]) -> Result<(), SelectError> {
+    pub(crate) fn add(
+        &self,
+        origin: ChunkOrigin,
+        series: SourceSeries,
+        more_labels: &[String],
+    ) -> Result<(), SelectError> {
         let SourceSeries { labels: all, mut chunks, coarse } = series;
         let (labels, replica) = self.split(&all, more_labels);
         let mut deleted = self.deleted.ranges(&all);
@@ -197,7 +202,7 @@ impl Collector {
     pub(crate) fn add_own(&self, all: &Labels, chunks: Vec<Chunk>) -> Result<(), SelectError> {
         self.context.memory.keep(chunks.iter().map(|chunk| chunk.data.len()).sum())?;
         let (labels, replica) = self.split(all, &[]);
-        let replica = (replica, Origin::Own);
+        let replica = (replica, ChunkOrigin::Own);
         self.insert(labels, ReplicaPart { replica, chunks, coarse: Vec::new(), deleted: Vec::new() })
     }
 
@@ -251,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_selector_of_a_rule_takes_a_quarter_of_the_budget() {
-        let memory = Memory::for_rule(&Budget::new(Purpose::Queries, 400 << 20));
+        let memory = ViewMemory::for_rule(&Budget::new(Purpose::Queries, 400 << 20));
         assert!(memory.keep(100 << 20).is_ok());
         assert!(memory.keep(1).unwrap_err().to_string().contains("more than 100 MiB"));
     }

@@ -20,11 +20,11 @@ use storage::{
 };
 
 use crate::dedup::widened;
-use crate::merge::{Output, merge};
-use crate::source::{Collector, Context, ExternalSource, Infos, Memory, ReplicatedSeries};
+use crate::merge::{MergeOutput, merge};
+use crate::source::{ExternalSource, Infos, ReplicatedSeries, SeriesCollector, ViewContext, ViewMemory};
 use crate::{Endpoints, ForeignBuckets, ReplicaLabels, downsampled};
 
-type Answer = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
+type ViewLabelFuture = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
 
 /// What a process reads beside the cluster. The default is nothing.
 #[derive(Default)]
@@ -38,7 +38,7 @@ pub struct ExternalSources {
 
 /// Who reads a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Scope {
+pub enum ViewScope {
     /// A query or a rule: all sources, with replicas merged.
     Query,
     /// A query with `dedup=false`: no label is removed.
@@ -65,7 +65,7 @@ pub enum Scope {
 pub struct GlobalView {
     own: Arc<dyn Queryable>,
     external: Arc<ExternalSources>,
-    scope: Scope,
+    scope: ViewScope,
     account: Account,
 }
 
@@ -87,12 +87,12 @@ struct Query {
 /// The plan for a call that does not go straight to the cluster.
 struct Plan {
     sources: Vec<Arc<dyn ExternalSource>>,
-    context: Context,
+    context: ViewContext,
 }
 
 impl ExternalSources {
     /// A view for one request. What it collects counts in `memory`.
-    pub fn view(self: &Arc<Self>, own: Arc<dyn Queryable>, scope: Scope, memory: Budget) -> GlobalView {
+    pub fn view(self: &Arc<Self>, own: Arc<dyn Queryable>, scope: ViewScope, memory: Budget) -> GlobalView {
         let query = Query { memory, infos: Arc::default(), is_cached: AtomicBool::new(false) };
         GlobalView { own, external: self.clone(), scope, account: Account::Query(Arc::new(query)) }
     }
@@ -112,7 +112,7 @@ impl ExternalSources {
     /// A view for all evaluations of rules. What it collects counts in the budget of rules.
     pub fn view_for_rules(self: &Arc<Self>, own: Arc<dyn Queryable>, memory: Budget) -> Arc<dyn Queryable> {
         let account = Account::Rules(memory);
-        Arc::new(GlobalView { own, external: self.clone(), scope: Scope::Query, account })
+        Arc::new(GlobalView { own, external: self.clone(), scope: ViewScope::Query, account })
     }
 }
 
@@ -127,8 +127,8 @@ impl GlobalView {
 
     fn replica_labels(&self, tenant: &TenantId) -> Vec<String> {
         match self.scope {
-            Scope::Query | Scope::Federation => self.external.replica_labels.of(tenant),
-            Scope::Replicas | Scope::Served | Scope::ServedRaw => Vec::new(),
+            ViewScope::Query | ViewScope::Federation => self.external.replica_labels.of(tenant),
+            ViewScope::Replicas | ViewScope::Served | ViewScope::ServedRaw => Vec::new(),
         }
     }
 
@@ -141,7 +141,7 @@ impl GlobalView {
             sources.push(buckets.clone());
         }
         let is_cached = matches!(&self.account, Account::Query(query) if query.is_cached.load(Ordering::Relaxed));
-        let reads_endpoints = matches!(self.scope, Scope::Query | Scope::Replicas) && !is_cached;
+        let reads_endpoints = matches!(self.scope, ViewScope::Query | ViewScope::Replicas) && !is_cached;
         if let Some(endpoints) = self.external.endpoints.as_ref().filter(|all| reads_endpoints && !all.is_empty()) {
             sources.push(endpoints.clone());
         }
@@ -156,11 +156,11 @@ impl GlobalView {
             return None;
         }
         let (memory, infos) = match &self.account {
-            Account::Query(query) => (Memory::new(Reservation::new(&query.memory)), query.infos.clone()),
-            Account::Rules(memory) => (Memory::for_rule(&memory.of_tenant(tenant)), Arc::default()),
+            Account::Query(query) => (ViewMemory::new(Reservation::new(&query.memory)), query.infos.clone()),
+            Account::Rules(memory) => (ViewMemory::for_rule(&memory.of_tenant(tenant)), Arc::default()),
         };
         let context =
-            Context { replica_labels, scope: self.scope, memory, missing: Missing::new(), infos, sources: None };
+            ViewContext { replica_labels, scope: self.scope, memory, missing: Missing::new(), infos, sources: None };
         sources.retain(|source| selectors.iter().any(|matchers| source.matches(range, matchers, &context)));
         (!sources.is_empty() || !context.replica_labels.is_empty()).then_some(Plan { sources, context })
     }
@@ -180,7 +180,7 @@ impl GlobalView {
         let needs_no_samples = request.samples == WantedSamples::None
             && !deleted.iter().any(|deleted| deleted.range.overlaps(&request.range));
         let samples = if needs_no_samples { WantedSamples::None } else { WantedSamples::All };
-        let collector = Arc::new(Collector {
+        let collector = Arc::new(SeriesCollector {
             request: SelectRequest { samples, labels: WantedLabels::All, ..request.clone() },
             used: sample_use(request),
             context: plan.context.clone(),
@@ -194,7 +194,7 @@ impl GlobalView {
 
     /// Collects the cluster's own series that have a replica label. Removing the label changes their ids, so they
     /// cannot be streamed.
-    async fn collect_own_replicas(&self, collector: &Collector) -> Result<(), SelectError> {
+    async fn collect_own_replicas(&self, collector: &SeriesCollector) -> Result<(), SelectError> {
         let names = &collector.context.replica_labels;
         for (at, name) in names.iter().enumerate() {
             let mut request = for_merging(&collector.request);
@@ -213,7 +213,7 @@ impl GlobalView {
         &self,
         collected: BTreeMap<SeriesId, ReplicatedSeries>,
         request: SelectRequest,
-        context: Context,
+        context: ViewContext,
     ) -> Selection {
         let own = if collected.is_empty() { request.clone() } else { for_merging(&request) };
         let mut own = self.own.select(for_own(own));
@@ -225,11 +225,11 @@ impl GlobalView {
             });
         }
         let missing = context.missing.clone();
-        Selection::new(merge(collected, own, Output { used: sample_use(&request), request, context }), missing)
+        Selection::new(merge(collected, own, MergeOutput { used: sample_use(&request), request, context }), missing)
     }
 
     /// Adds the names or values of the sources to `own`.
-    fn labels(&self, name: Option<String>, mut query: LabelQuery, own: Answer) -> Answer {
+    fn labels(&self, name: Option<String>, mut query: LabelQuery, own: ViewLabelFuture) -> ViewLabelFuture {
         if query.matcher_sets.is_empty() {
             query.matcher_sets.push(Vec::new());
         }
@@ -338,12 +338,12 @@ impl Queryable for GlobalView {
         .boxed()
     }
 
-    fn label_names(&self, query: LabelQuery) -> Answer {
+    fn label_names(&self, query: LabelQuery) -> ViewLabelFuture {
         let own = self.own.label_names(query.clone());
         self.labels(None, query, own)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> Answer {
+    fn label_values(&self, name: &str, query: LabelQuery) -> ViewLabelFuture {
         let own = self.own.label_values(name, query.clone());
         self.labels(Some(name.to_owned()), query, own)
     }

@@ -11,27 +11,27 @@ use model::{DurationMs, Matcher, TimeRange};
 use parking_lot::Mutex;
 use storage::{LabelQuery, Part, SelectError, SelectRequest, SeriesBatch, Shard, WantedSamples};
 
-use super::reading::{Failure, SourceBlock};
+use super::reading::{BlockReadFailure, SourceBlock};
 use super::{ForeignBuckets, Margin, Plan};
-use crate::Scope;
+use crate::ViewScope;
 use crate::downsampled::{CoarseChunk, RESOLUTION_MAX};
-use crate::source::{Collector, Context, ExternalSource, Origin, SourceSeries};
+use crate::source::{ChunkOrigin, ExternalSource, SeriesCollector, SourceSeries, ViewContext};
 
 /// Series of a downsampled block that are read together. Each has some kilobytes for each day.
 const DOWNSAMPLED_BATCH_SERIES: usize = 256;
 
 impl ExternalSource for ForeignBuckets {
-    fn matches(&self, range: TimeRange, matchers: &[Matcher], _: &Context) -> bool {
+    fn matches(&self, range: TimeRange, matchers: &[Matcher], _: &ViewContext) -> bool {
         let Plan { blocks, warnings } = self.plan(range, &[matchers.to_vec()], Margin::Samples);
         !blocks.is_empty() || !warnings.is_empty()
     }
 
-    fn collect<'a>(&'a self, collector: &'a Arc<Collector>) -> BoxFuture<'a, Result<(), SelectError>> {
+    fn collect<'a>(&'a self, collector: &'a Arc<SeriesCollector>) -> BoxFuture<'a, Result<(), SelectError>> {
         async move {
             let request = &collector.request;
             let margin = if request.samples == WantedSamples::None { Margin::None } else { Margin::Samples };
             let mut plan = self.plan(request.range, std::slice::from_ref(&request.matchers), margin);
-            if collector.context.scope == Scope::ServedRaw {
+            if collector.context.scope == ViewScope::ServedRaw {
                 plan.blocks.retain(|located| located.block.resolution().is_none());
             }
             let reading = Reading { request: request.clone(), collector: Arc::downgrade(collector) };
@@ -45,7 +45,7 @@ impl ExternalSource for ForeignBuckets {
         &'a self,
         name: Option<&'a str>,
         query: &'a LabelQuery,
-        context: &'a Context,
+        context: &'a ViewContext,
     ) -> BoxFuture<'a, Result<Vec<String>, SelectError>> {
         async move {
             let plan = self.plan(query.range, &query.matcher_sets, Margin::None);
@@ -58,7 +58,7 @@ impl ExternalSource for ForeignBuckets {
                 for text in texts_of(located, block, name.as_deref(), &sets, replica_labels(located, &shared))? {
                     let bytes = 2 * size_of::<String>() + text.len();
                     if found.lock().insert(text) {
-                        shared.memory.keep(bytes).map_err(Failure::Query)?;
+                        shared.memory.keep(bytes).map_err(BlockReadFailure::Query)?;
                     }
                 }
                 Ok(())
@@ -69,7 +69,7 @@ impl ExternalSource for ForeignBuckets {
         .boxed()
     }
 
-    fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &Context) -> Option<Vec<Part>> {
+    fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &ViewContext) -> Option<Vec<Part>> {
         let plan = self.plan(range, selectors, Margin::Samples);
         let part = |SourceBlock { block, .. }: &SourceBlock| {
             let mut reach = block.meta.range();
@@ -90,8 +90,8 @@ impl ForeignBuckets {
     async fn read_all(
         &self,
         plan: Plan,
-        context: &Context,
-        read: impl Fn(&SourceBlock, &Block) -> Result<(), Failure> + Send + Sync + 'static,
+        context: &ViewContext,
+        read: impl Fn(&SourceBlock, &Block) -> Result<(), BlockReadFailure> + Send + Sync + 'static,
     ) -> Result<(), SelectError> {
         let unreadable = self.reader.clone().read_all(plan.blocks, read).await;
         if matches!(unreadable, Err(SelectError::Limit(_))) {
@@ -103,8 +103,8 @@ impl ForeignBuckets {
 }
 
 /// The labels that are removed only from the series of this bucket.
-fn replica_labels<'a>(located: &'a SourceBlock, context: &Context) -> &'a [String] {
-    if context.scope == Scope::Replicas { &[] } else { &located.source.replica_labels }
+fn replica_labels<'a>(located: &'a SourceBlock, context: &ViewContext) -> &'a [String] {
+    if context.scope == ViewScope::Replicas { &[] } else { &located.source.replica_labels }
 }
 
 /// The values of the label `name` in a block, or the names of its labels.
@@ -138,11 +138,11 @@ fn texts_of(
 struct Reading {
     request: SelectRequest,
     /// Threads stop when the query is dropped.
-    collector: Weak<Collector>,
+    collector: Weak<SeriesCollector>,
 }
 
 impl Reading {
-    fn read(&self, located: &SourceBlock, block: &Block) -> Result<(), Failure> {
+    fn read(&self, located: &SourceBlock, block: &Block) -> Result<(), BlockReadFailure> {
         let request = SelectRequest {
             range: located.range,
             matchers: located.block.labels.left_to_block(&self.request.matchers),
@@ -157,7 +157,7 @@ impl Reading {
         if let Some(resolution) = located.block.resolution().filter(|_| request.samples != WantedSamples::None) {
             for series in block.postings(&request.matchers)?.chunks(DOWNSAMPLED_BATCH_SERIES) {
                 let batch = block.read_downsampled(series, request.range)?;
-                self.add_downsampled(located, resolution, batch).map_err(Failure::Query)?;
+                self.add_downsampled(located, resolution, batch).map_err(BlockReadFailure::Query)?;
             }
             return Ok(());
         }
@@ -166,10 +166,10 @@ impl Reading {
             added = self.add_raw(located, batch);
             if added.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
-        added.map_err(Failure::Query)
+        added.map_err(BlockReadFailure::Query)
     }
 
-    fn collector(&self) -> Result<Arc<Collector>, SelectError> {
+    fn collector(&self) -> Result<Arc<SeriesCollector>, SelectError> {
         self.collector.upgrade().ok_or_else(|| SelectError::Unavailable("the query".to_owned()))
     }
 
@@ -202,11 +202,11 @@ impl Reading {
 }
 
 fn add(
-    collector: &Collector,
+    collector: &SeriesCollector,
     located: &SourceBlock,
     all: impl Iterator<Item = SourceSeries>,
 ) -> Result<(), SelectError> {
-    let origin = Origin::Bucket(located.source.name.as_str().into());
+    let origin = ChunkOrigin::Bucket(located.source.name.as_str().into());
     for series in all {
         let raw_bytes: usize = series.chunks.iter().map(|chunk| chunk.data.len()).sum();
         collector.context.memory.keep(raw_bytes + series.coarse.iter().map(CoarseChunk::bytes).sum::<usize>())?;

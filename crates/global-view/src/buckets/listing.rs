@@ -23,7 +23,7 @@ pub(crate) struct ForeignBlock {
 }
 
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct ForeignListing {
     /// The blocks that queries read. Downsampled ones are among them if some of their finer blocks are gone.
     pub(crate) read: Vec<Arc<ForeignBlock>>,
     /// Blocks whose `meta.json` cannot be read, with the reason. They may have any samples.
@@ -51,9 +51,13 @@ impl ForeignBlock {
     }
 }
 
-impl Listing {
+impl ForeignListing {
     /// `blocks` must exclude blocks with a deletion mark.
-    pub(crate) fn new(blocks: Vec<Arc<ForeignBlock>>, unknown: BTreeMap<Ulid, String>, mapping: &Mapping) -> Listing {
+    pub(crate) fn new(
+        blocks: Vec<Arc<ForeignBlock>>,
+        unknown: BTreeMap<Ulid, String>,
+        mapping: &Mapping,
+    ) -> ForeignListing {
         let empty = mapping.tenants.iter().filter(|tenant| !blocks.iter().any(|b| mapping.owns(tenant, &b.meta)));
         let empty_tenants = empty.map(|tenant| tenant.source.clone()).collect();
         let (mut downsampled, mut read): (Vec<_>, Vec<_>) = blocks.into_iter().partition(|b| is_downsampled(&b.meta));
@@ -69,6 +73,6 @@ impl Listing {
                 read.push(copy);
             }
         }
-        Listing { read, unknown, empty_tenants }
+        ForeignListing { read, unknown, empty_tenants }
     }
 }

@@ -14,7 +14,7 @@ use tracing::warn;
 use ulid::Ulid;
 
 use super::listing::ForeignBlock;
-use super::source::{Source, span};
+use super::source::{BucketSource, span};
 
 /// Maximum number of blocks that all queries read concurrently.
 const THREADS_MAX: usize = 64;
@@ -26,27 +26,27 @@ const OPEN_BLOCK_BYTES_MIN: u64 = 1 << 17;
 /// A block that a query reads.
 #[derive(Clone)]
 pub(crate) struct SourceBlock {
-    pub(crate) source: Arc<Source>,
+    pub(crate) source: Arc<BucketSource>,
     pub(crate) block: Arc<ForeignBlock>,
     /// The time to read.
     pub(crate) range: TimeRange,
 }
 
 /// Why reading a block has ended early.
-pub(crate) enum Failure {
+pub(crate) enum BlockReadFailure {
     /// The query continues without the block.
     Block(ReadError),
     /// The query fails.
     Query(SelectError),
 }
 
-impl From<ReadError> for Failure {
-    fn from(error: ReadError) -> Failure {
-        Failure::Block(error)
+impl From<ReadError> for BlockReadFailure {
+    fn from(error: ReadError) -> BlockReadFailure {
+        BlockReadFailure::Block(error)
     }
 }
 
-pub(crate) struct Reader {
+pub(crate) struct ForeignBlockReader {
     threads: BlockReaders,
     /// The open blocks, by source and name; the least useful are evicted. The lock is never held across I/O.
     open: Mutex<quick_cache::unsync::Cache<(String, Ulid), Arc<Block>, HeldBytes>>,
@@ -63,19 +63,19 @@ impl quick_cache::Weighter<(String, Ulid), Arc<Block>> for HeldBytes {
     }
 }
 
-impl Reader {
-    pub(crate) fn new(memory: &Memory) -> Reader {
+impl ForeignBlockReader {
+    pub(crate) fn new(memory: &Memory) -> ForeignBlockReader {
         let open_bytes_max = memory.plan().bytes_max(Purpose::ForeignBlocks) as u64;
         let open = quick_cache::unsync::Cache::with_weighter(open_bytes_max, HeldBytes);
         let memory = Mutex::new(memory.budget(Purpose::ForeignBlocks).reservation());
-        Reader { threads: BlockReaders::new(THREADS_MAX), open: Mutex::new(open), memory }
+        ForeignBlockReader { threads: BlockReaders::new(THREADS_MAX), open: Mutex::new(open), memory }
     }
 
     /// Runs `read` on each block. Returns one warning for each source with blocks that cannot be read.
     pub(crate) async fn read_all(
-        self: Arc<Reader>,
+        self: Arc<ForeignBlockReader>,
         blocks: Vec<SourceBlock>,
-        read: impl Fn(&SourceBlock, &Block) -> Result<(), Failure> + Send + Sync + 'static,
+        read: impl Fn(&SourceBlock, &Block) -> Result<(), BlockReadFailure> + Send + Sync + 'static,
     ) -> Result<Vec<String>, SelectError> {
         // After one block has used up its retries, the query does not wait for the others of that source.
         let read = Arc::new(read);
@@ -88,20 +88,21 @@ impl Reader {
                 if unreachable.lock().contains(&located.source.name) {
                     return (located, Ok(Some(String::new())));
                 }
-                let failed = match this.open(&located).map_err(Failure::Block).and_then(|block| read(&located, &block))
-                {
-                    Ok(()) => Ok(None),
-                    Err(Failure::Query(e)) => Err(e),
-                    Err(Failure::Block(e)) if e.is_limit() => {
-                        Err(e.into_select_error(&located.block.meta.ulid.to_string()))
-                    }
-                    Err(Failure::Block(e)) => {
-                        if may_pass(&e) {
-                            unreachable.lock().insert(located.source.name.clone());
+                let failed =
+                    match this.open(&located).map_err(BlockReadFailure::Block).and_then(|block| read(&located, &block))
+                    {
+                        Ok(()) => Ok(None),
+                        Err(BlockReadFailure::Query(e)) => Err(e),
+                        Err(BlockReadFailure::Block(e)) if e.is_limit() => {
+                            Err(e.into_select_error(&located.block.meta.ulid.to_string()))
                         }
-                        Ok(Some(this.note_failure(&located, &e)))
-                    }
-                };
+                        Err(BlockReadFailure::Block(e)) => {
+                            if may_pass(&e) {
+                                unreachable.lock().insert(located.source.name.clone());
+                            }
+                            Ok(Some(this.note_failure(&located, &e)))
+                        }
+                    };
                 if matches!(failed, Ok(None)) {
                     *located.block.damage.lock() = None;
                 }

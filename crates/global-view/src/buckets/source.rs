@@ -17,13 +17,13 @@ use ulid::Ulid;
 
 use super::BucketMetrics;
 use super::labels::Mapping;
-use super::listing::{ForeignBlock, Listing};
+use super::listing::{ForeignBlock, ForeignListing};
 use super::metrics::OfBucket;
 
 /// A block list stays valid for this many intervals if the listings after it fail.
 const LIST_INTERVALS_MAX: u32 = 3;
 
-pub(crate) struct Source {
+pub(crate) struct BucketSource {
     /// The name of the bucket, followed by the folder if there is one.
     pub(crate) name: String,
     pub(crate) bucket: ReadOnlyBucket,
@@ -32,7 +32,7 @@ pub(crate) struct Source {
     pub(crate) interval: Duration,
     pub(crate) metrics: BucketMetrics,
     /// The lock is held only briefly.
-    pub(crate) state: Mutex<State>,
+    pub(crate) state: Mutex<BucketSourceState>,
     /// Held during a refresh.
     pub(crate) known: tokio::sync::Mutex<KnownBlocks>,
     /// Triggers an early listing, because a block could not be read. The block may have been deleted.
@@ -40,9 +40,9 @@ pub(crate) struct Source {
 }
 
 #[derive(Default)]
-pub(crate) struct State {
+pub(crate) struct BucketSourceState {
     /// The last successful listing, with its time.
-    listed: Option<(Arc<Listing>, Instant)>,
+    listed: Option<(Arc<ForeignListing>, Instant)>,
     /// Why the last listing failed, if it did.
     error: Option<String>,
 }
@@ -54,7 +54,7 @@ pub(crate) struct KnownBlocks {
     marked: BTreeSet<Ulid>,
 }
 
-impl Source {
+impl BucketSource {
     pub(crate) fn label(&self) -> OfBucket {
         [("bucket", self.name.clone())]
     }
@@ -82,7 +82,7 @@ impl Source {
                 }
                 let count = i64::try_from(listing.read.len()).unwrap_or(i64::MAX);
                 self.metrics.blocks.get_or_create(&self.label()).set(count);
-                *state = State { listed: Some((Arc::new(listing), Instant::now())), error: None };
+                *state = BucketSourceState { listed: Some((Arc::new(listing), Instant::now())), error: None };
             }
             Err(e) => {
                 self.metrics.failed_listings.get_or_create(&self.label()).inc();
@@ -93,7 +93,7 @@ impl Source {
         }
     }
 
-    async fn list(&self) -> Result<Listing, bucket::Error> {
+    async fn list(&self) -> Result<ForeignListing, bucket::Error> {
         let mut known = self.known.lock().await;
         let mut listed = self.bucket.list().await?;
         let marked: BTreeSet<Ulid> = listed.iter().filter(|b| b.marked_for_deletion).map(|b| b.ulid).collect();
@@ -125,7 +125,7 @@ impl Source {
                 }
             }
         }
-        Ok(Listing::new(known.blocks.values().flatten().cloned().collect(), unknown, &self.mapping))
+        Ok(ForeignListing::new(known.blocks.values().flatten().cloned().collect(), unknown, &self.mapping))
     }
 
     /// Returns the readable blocks for which `is_wanted` holds. Adds warnings about those that are missing.
@@ -185,7 +185,7 @@ impl Source {
 }
 
 /// What is wrong with the blocks, and what to do about it.
-fn fault_of(listing: &Listing) -> Option<(String, &'static str)> {
+fn fault_of(listing: &ForeignListing) -> Option<(String, &'static str)> {
     let unknown = listing.unknown.iter().map(|(ulid, reason)| (*ulid, reason.clone()));
     let damaged = listing.read.iter().filter_map(|block| Some((block.meta.ulid, block.damage.lock().clone()?)));
     if let Some((ulid, reason)) = unknown.chain(damaged).next() {

@@ -16,7 +16,7 @@ use tempfile::TempDir;
 use ulid::Ulid;
 
 use crate::downsampled::tests::xor;
-use crate::{BucketMetrics, ExternalSources, ForeignBuckets, GlobalView, Scope};
+use crate::{BucketMetrics, ExternalSources, ForeignBuckets, GlobalView, ViewScope};
 
 const HOUR: TimeRange = TimeRange { mint: TimestampMs(0), maxt: TimestampMs(3_600_000) };
 
@@ -113,7 +113,7 @@ struct Store {
 impl Store {
     fn new(own: Arc<dyn Queryable>, buckets: Arc<ForeignBuckets>) -> Store {
         let external = Arc::new(ExternalSources { buckets: Some(buckets.clone()), ..ExternalSources::default() });
-        Store { view: external.view(own, Scope::Query, limits::Budget::default()), buckets }
+        Store { view: external.view(own, ViewScope::Query, limits::Budget::default()), buckets }
     }
 }
 
@@ -305,9 +305,9 @@ async fn downsampled_history_is_served_with_a_warning_but_not_to_a_client_that_r
         let view = external.view(Arc::new(Union::new(Vec::new())), scope, limits::Budget::default());
         Store { view, buckets: buckets.clone() }
     };
-    let warning = check_incomplete(&store(Scope::Served), "m", &[("site=eu", &[240]), ("site=us", &[1])]).await;
+    let warning = check_incomplete(&store(ViewScope::Served), "m", &[("site=eu", &[240]), ("site=us", &[1])]).await;
     assert_eq!(warning, "some samples are averages of history that is downsampled to 5m");
-    check(&store(Scope::ServedRaw), "m", &[("site=us", &[1])]).await;
+    check(&store(ViewScope::ServedRaw), "m", &[("site=us", &[1])]).await;
 }
 
 #[tokio::test]

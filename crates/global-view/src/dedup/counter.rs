@@ -10,7 +10,7 @@ use model::{CounterResetHint, DurationMs, FloatHistogram, SampleValue};
 use storage::SelectError;
 use storage::chunks::{Charge, sample_bytes};
 
-use super::runs::Run;
+use super::runs::SampleRun;
 use super::{DecodedReplica, MARGIN};
 
 /// How far a replica of the same counter may be behind another.
@@ -18,7 +18,11 @@ const LAG_MAX: DurationMs = DurationMs::mins(2);
 const _: () = assert!(2 * LAG_MAX.0 <= MARGIN.0, "the selected samples show whether a replica lags");
 
 /// Changes values of the runs, so that the merged series falls once for each reset.
-pub(super) fn correct(replicas: &mut [DecodedReplica], runs: &[Run], charge: Charge<'_>) -> Result<(), SelectError> {
+pub(super) fn correct(
+    replicas: &mut [DecodedReplica],
+    runs: &[SampleRun],
+    charge: Charge<'_>,
+) -> Result<(), SelectError> {
     if runs.windows(2).all(|pair| pair[0].replica == pair[1].replica) {
         return Ok(());
     }

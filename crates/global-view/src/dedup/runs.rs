@@ -14,14 +14,14 @@ const RUN_BYTES: usize = 96;
 
 /// Samples of one replica without a gap between them, or one staleness marker.
 #[derive(Clone)]
-pub(super) struct Run {
+pub(super) struct SampleRun {
     pub(super) replica: usize,
     /// Not empty.
     pub(super) samples: Range<usize>,
 }
 
 /// The runs of the merged series, in the order of time.
-pub(super) fn choose(replicas: &[DecodedReplica], charge: Charge<'_>) -> Result<Vec<Run>, SelectError> {
+pub(super) fn choose(replicas: &[DecodedReplica], charge: Charge<'_>) -> Result<Vec<SampleRun>, SelectError> {
     let intervals = Intervals::new(replicas);
     let mut choice = Choice { replicas, intervals, runs: BTreeMap::new(), markers: BTreeMap::new(), charge };
     for replica in 0..replicas.len() {
@@ -37,8 +37,8 @@ struct Choice<'a> {
     replicas: &'a [DecodedReplica],
     intervals: Intervals,
     /// `runs` and `markers` are keyed by their first timestamp.
-    runs: BTreeMap<i64, Run>,
-    markers: BTreeMap<i64, Run>,
+    runs: BTreeMap<i64, SampleRun>,
+    markers: BTreeMap<i64, SampleRun>,
     charge: Charge<'a>,
 }
 
@@ -55,7 +55,7 @@ impl Choice<'_> {
                 continue;
             }
             let end = start + count_until(after.map_or(i64::MAX, |run| self.first(run) - 1));
-            let between = Run { replica, samples: start..end };
+            let between = SampleRun { replica, samples: start..end };
             if let Some(gap) = self.gap(before, &between, after) {
                 self.fill(&gap, between)?;
             }
@@ -65,22 +65,27 @@ impl Choice<'_> {
     }
 
     /// The last run that begins at or before a time, and the next one.
-    fn around(&self, at: i64) -> [Option<&Run>; 2] {
+    fn around(&self, at: i64) -> [Option<&SampleRun>; 2] {
         let after = at.checked_add(1).and_then(|later| self.runs.range(later..).next());
         [self.runs.range(..=at).next_back(), after].map(|found| found.map(|(_, run)| run))
     }
 
-    fn first(&self, run: &Run) -> i64 {
+    fn first(&self, run: &SampleRun) -> i64 {
         self.replicas[run.replica].time(run.samples.start)
     }
 
-    fn last(&self, run: &Run) -> i64 {
+    fn last(&self, run: &SampleRun) -> i64 {
         self.replicas[run.replica].time(run.samples.end - 1)
     }
 
     /// The timestamps that `between` may add; `None` if nothing is missing there. A `before` or `after` of `None`
     /// stands for an end of the series.
-    fn gap(&self, before: Option<&Run>, between: &Run, after: Option<&Run>) -> Option<RangeInclusive<i64>> {
+    fn gap(
+        &self,
+        before: Option<&SampleRun>,
+        between: &SampleRun,
+        after: Option<&SampleRun>,
+    ) -> Option<RangeInclusive<i64>> {
         if let (Some(before), Some(after)) = (before, after) {
             let next = self.replicas[before.replica].samples.get(before.samples.end);
             let is_marked = next.is_some_and(|(at, value)| value.is_stale() && *at < self.first(after));
@@ -106,7 +111,11 @@ impl Choice<'_> {
         Some(first..=last)
     }
 
-    fn fill(&mut self, gap: &RangeInclusive<i64>, Run { replica, samples: between }: Run) -> Result<(), SelectError> {
+    fn fill(
+        &mut self,
+        gap: &RangeInclusive<i64>,
+        SampleRun { replica, samples: between }: SampleRun,
+    ) -> Result<(), SelectError> {
         let samples = &self.replicas[replica].samples;
         let mut start = between.start;
         while let Some((at, value)) = samples[..between.end].get(start).filter(|(at, _)| at <= gap.end()) {
@@ -114,7 +123,7 @@ impl Choice<'_> {
             if value.is_stale() {
                 // A marker adds no value, so it may be close to the sample before it.
                 (self.charge)(RUN_BYTES)?;
-                self.markers.entry(*at).or_insert(Run { replica, samples: start..end });
+                self.markers.entry(*at).or_insert(SampleRun { replica, samples: start..end });
             } else if gap.contains(at) {
                 let continues = |index: usize| {
                     let (at, value) = &samples[index];
@@ -122,7 +131,7 @@ impl Choice<'_> {
                 };
                 end = (end..between.end).find(|index| !continues(*index)).unwrap_or(between.end);
                 (self.charge)(RUN_BYTES)?;
-                self.runs.insert(*at, Run { replica, samples: start..end });
+                self.runs.insert(*at, SampleRun { replica, samples: start..end });
             }
             start = end;
         }
@@ -131,9 +140,9 @@ impl Choice<'_> {
 
     /// Whether a replica that fills the gap of a marker still has the series then. If it only has it again much later,
     /// the marker stays.
-    fn is_refuted(&self, at: i64, marker: &Run) -> bool {
+    fn is_refuted(&self, at: i64, marker: &SampleRun) -> bool {
         let [before, after] = self.around(at);
-        let is_alive = |run: &Run| {
+        let is_alive = |run: &SampleRun| {
             let replica = &self.replicas[run.replica];
             let index = replica.samples.partition_point(|(other, _)| *other < at);
             let Some((next, _)) = replica.samples.get(index).filter(|(_, value)| !value.is_stale()) else {

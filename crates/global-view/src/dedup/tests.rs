@@ -8,7 +8,7 @@ use super::*;
 type Samples = Vec<(i64, f64)>;
 
 fn merge_for(used: Option<SampleUse>, replicas: Vec<Vec<Chunk>>) -> Result<Vec<Chunk>, SelectError> {
-    let replica = |chunks| Replica { chunks, coarse: Vec::new() };
+    let replica = |chunks| ReplicaChunks { chunks, coarse: Vec::new() };
     super::merge(replicas.into_iter().map(replica).collect(), used, &|_| Ok(()))
 }
 

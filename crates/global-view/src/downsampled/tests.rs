@@ -3,7 +3,7 @@ use storage::chunks::{decode, encode};
 
 use super::*;
 use crate::dedup;
-use crate::source::Origin;
+use crate::source::ChunkOrigin;
 
 /// Parses `minute=value`.
 fn parse(text: &str) -> Vec<(i64, f64)> {
@@ -32,17 +32,17 @@ fn part(raw: &str, coarse: &[(i64, &str)], used: Option<SampleUse>) -> ReplicaPa
         CoarseChunk::new(all, DurationMs::mins(*minutes), used).unwrap()
     };
     let raw = encode(parse(raw).into_iter().map(|(at, value)| (at, SampleValue::Float(value))).collect());
-    let replica = (model::Labels::empty(), Origin::Own);
+    let replica = (model::Labels::empty(), ChunkOrigin::Own);
     ReplicaPart { replica, chunks: raw, coarse: coarse.iter().map(chunk).collect(), deleted: Vec::new() }
 }
 
-fn replica(raw: &str, coarse: &[(i64, &str)], deleted: &[TimeRange], used: Option<SampleUse>) -> Replica {
+fn replica(raw: &str, coarse: &[(i64, &str)], deleted: &[TimeRange], used: Option<SampleUse>) -> ReplicaChunks {
     let ReplicaPart { chunks, coarse, .. } = part(raw, coarse, used);
     join(chunks, coarse, deleted, &[], used, &|_| Ok(())).unwrap()
 }
 
 #[track_caller]
-fn check(replicas: Vec<Replica>, used: Option<SampleUse>, expected: &str) {
+fn check(replicas: Vec<ReplicaChunks>, used: Option<SampleUse>, expected: &str) {
     let merged = dedup::merge(replicas, used, &|_| Ok(())).unwrap();
     let samples = merged.iter().flat_map(|chunk| decode(chunk).unwrap());
     assert_eq!(Vec::from_iter(samples.map(|(at, value)| (at, float(&value).unwrap()))), parse(expected));

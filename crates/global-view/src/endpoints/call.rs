@@ -11,7 +11,7 @@ use read_protocol::{DecodeError, RawSeries};
 use storage::{Aggregates, SelectError};
 
 use super::metrics::CallMetrics;
-use crate::source::Memory;
+use crate::source::ViewMemory;
 
 /// Limit of the warnings that are kept of a response, and of the characters of each text from an endpoint.
 const WARNINGS_MAX: usize = 10;
@@ -34,7 +34,7 @@ pub(crate) enum CallError {
 }
 
 /// What an endpoint has returned.
-pub(crate) struct Reply {
+pub(crate) struct EndpointReply {
     pub(crate) series: Vec<RawSeries>,
     pub(crate) downsampled: Vec<(Labels, Vec<Aggregates>)>,
     /// Label names or values.
@@ -42,12 +42,19 @@ pub(crate) struct Reply {
     pub(crate) warnings: Vec<String>,
     /// The length of the body.
     pub(crate) bytes: usize,
-    pub(crate) memory: Memory,
+    pub(crate) memory: ViewMemory,
 }
 
-impl Reply {
-    pub(crate) fn new(memory: Memory) -> Reply {
-        Reply { series: Vec::new(), downsampled: Vec::new(), texts: Vec::new(), warnings: Vec::new(), bytes: 0, memory }
+impl EndpointReply {
+    pub(crate) fn new(memory: ViewMemory) -> EndpointReply {
+        EndpointReply {
+            series: Vec::new(),
+            downsampled: Vec::new(),
+            texts: Vec::new(),
+            warnings: Vec::new(),
+            bytes: 0,
+            memory,
+        }
     }
 
     /// Sends a request and reads the body of its response. Fails if nothing arrives for `silence_max`.
@@ -74,8 +81,8 @@ impl Reply {
     /// Runs `read` on a thread that may block.
     pub(crate) async fn decode(
         mut self,
-        read: impl FnOnce(&mut Reply) -> Result<(), CallError> + Send + 'static,
-    ) -> Result<Reply, CallError> {
+        read: impl FnOnce(&mut EndpointReply) -> Result<(), CallError> + Send + 'static,
+    ) -> Result<EndpointReply, CallError> {
         let decoded = tokio::task::spawn_blocking(move || read(&mut self).map(|()| self)).await;
         decoded.map_err(|e| CallError::Refused(format!("decode the response: {e}")))?
     }
@@ -116,7 +123,7 @@ pub(crate) fn clipped(text: &str) -> String {
 
 /// The totals of the calls that queries have made to an endpoint.
 #[derive(Clone, Default)]
-pub(crate) struct Totals {
+pub(crate) struct CallTotals {
     pub(crate) calls: u64,
     pub(crate) failures: u64,
     pub(crate) series: u64,
@@ -126,8 +133,8 @@ pub(crate) struct Totals {
 }
 
 /// Makes and counts the calls to an endpoint.
-pub(crate) struct Calls {
-    totals: Mutex<Totals>,
+pub(crate) struct CallTracker {
+    totals: Mutex<CallTotals>,
     metrics: CallMetrics,
     /// How long the last call waited before it timed out. The lock is held only briefly.
     silence: Mutex<Option<Duration>>,
@@ -138,20 +145,25 @@ pub(crate) struct Calls {
 /// How long other calls wait for the test of a silent endpoint.
 const TEST_WAIT_MAX: Duration = Duration::from_secs(2);
 
-impl Calls {
-    pub(crate) fn new(metrics: CallMetrics) -> Calls {
-        Calls { totals: Mutex::default(), metrics, silence: Mutex::default(), testing: tokio::sync::Mutex::default() }
+impl CallTracker {
+    pub(crate) fn new(metrics: CallMetrics) -> CallTracker {
+        CallTracker {
+            totals: Mutex::default(),
+            metrics,
+            silence: Mutex::default(),
+            testing: tokio::sync::Mutex::default(),
+        }
     }
 
-    pub(crate) fn totals(&self) -> Totals {
+    pub(crate) fn totals(&self) -> CallTotals {
         self.totals.lock().clone()
     }
 
     /// A broken response is discarded, and requested once more. After a silence, one call at a time waits for the
     /// endpoint. The others fail after `TEST_WAIT_MAX`, so that they do not hold up all queries and rules.
-    pub(crate) async fn run<F>(&self, attempt: impl Fn() -> F) -> Result<Reply, CallError>
+    pub(crate) async fn run<F>(&self, attempt: impl Fn() -> F) -> Result<EndpointReply, CallError>
     where
-        F: Future<Output = Result<Reply, CallError>>,
+        F: Future<Output = Result<EndpointReply, CallError>>,
     {
         let silence = *self.silence.lock();
         let mut _test = None;
@@ -168,7 +180,7 @@ impl Calls {
         }
     }
 
-    fn count(&self, result: Result<Reply, CallError>) -> Result<Reply, CallError> {
+    fn count(&self, result: Result<EndpointReply, CallError>) -> Result<EndpointReply, CallError> {
         *self.silence.lock() = if let Err(CallError::Silent(waited)) = &result { Some(*waited) } else { None };
         let mut totals = self.totals.lock();
         totals.calls += 1;
@@ -201,8 +213,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn after_a_silence_only_one_call_waits_until_the_endpoint_answers() {
-        let calls = Calls::new(CallMetrics::default());
-        let answer = || async { Ok(Reply::new(Memory::new(promql_engine::Reservation::default()))) };
+        let calls = CallTracker::new(CallMetrics::default());
+        let answer = || async { Ok(EndpointReply::new(ViewMemory::new(promql_engine::Reservation::default()))) };
         let hang = || calls.run(std::future::pending).boxed();
         calls.run(|| async { Err(CallError::Silent(Duration::from_secs(30))) }).now_or_never();
         let mut waiting = hang();

@@ -11,14 +11,14 @@ use read_protocol::remote_read::Query;
 use read_protocol::store_api::{Method, Request};
 use storage::{LabelQuery, Part, SampleUse, SelectError, Series, WantedSamples};
 
-use super::call::{CallError, Reply};
+use super::call::{CallError, EndpointReply};
 use super::coverage::Coverage;
 use super::endpoint::Endpoint;
-use super::history::History;
-use super::remote::Remote;
-use super::{Endpoints, Targets};
+use super::history::DownsampledReply;
+use super::remote::RemoteReadEndpoint;
+use super::{EndpointTargets, Endpoints};
 use crate::dedup::widened;
-use crate::source::{Collector, Context, ExternalSource, Origin, SourceSeries, blocking};
+use crate::source::{ChunkOrigin, ExternalSource, SeriesCollector, SourceSeries, ViewContext, blocking};
 
 /// Maximum number of concurrent calls of one selector, to StoreAPI servers and to `remote_read` entries each.
 const CONCURRENT_CALLS_MAX: usize = 256;
@@ -26,13 +26,13 @@ const CONCURRENT_CALLS_MAX: usize = 256;
 const RESPONSE_BATCH_SERIES: u32 = 64;
 
 impl ExternalSource for Endpoints {
-    fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &Context) -> bool {
+    fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &ViewContext) -> bool {
         !self.targets(widened(range), remote_range(range, context), matchers).is_empty()
     }
 
-    fn collect<'a>(&'a self, collector: &'a Arc<Collector>) -> BoxFuture<'a, Result<(), SelectError>> {
+    fn collect<'a>(&'a self, collector: &'a Arc<SeriesCollector>) -> BoxFuture<'a, Result<(), SelectError>> {
         async move {
-            let Collector { request, context, used, .. } = &**collector;
+            let SeriesCollector { request, context, used, .. } = &**collector;
             let skip_chunks = request.samples == WantedSamples::None;
             let needed = request.range;
             let [range, of_remotes] =
@@ -46,12 +46,12 @@ impl ExternalSource for Endpoints {
             let collector = collector.clone();
             blocking(move || {
                 for (endpoint, (reply, coarse)) in of_stores {
-                    let origin = Origin::Endpoint(endpoint.group.as_deref().unwrap_or(&endpoint.address).into());
+                    let origin = ChunkOrigin::Endpoint(endpoint.group.as_deref().unwrap_or(&endpoint.address).into());
                     let mut all = reply.series.into_iter().map(source_series).chain(coarse);
                     all.try_for_each(|series| collector.add(origin.clone(), series, &[]))?;
                 }
                 let mut all = of_remotes.into_iter().flat_map(|reply| reply.series).map(source_series);
-                all.try_for_each(|series| collector.add(Origin::Own, series, &[]))
+                all.try_for_each(|series| collector.add(ChunkOrigin::Own, series, &[]))
             })
             .await
         }
@@ -62,7 +62,7 @@ impl ExternalSource for Endpoints {
         &'a self,
         name: Option<&'a str>,
         query: &'a LabelQuery,
-        context: &'a Context,
+        context: &'a ViewContext,
     ) -> BoxFuture<'a, Result<Vec<String>, SelectError>> {
         async move {
             let method = if name.is_some() { Method::LabelValues } else { Method::LabelNames };
@@ -85,13 +85,13 @@ impl ExternalSource for Endpoints {
     }
 
     /// Always `None`, because an endpoint cannot report what has changed.
-    fn revision(&self, _: TimeRange, _: &[Vec<Matcher>], _: &Context) -> Option<Vec<Part>> {
+    fn revision(&self, _: TimeRange, _: &[Vec<Matcher>], _: &ViewContext) -> Option<Vec<Part>> {
         None
     }
 }
 
 /// Entries of `remote_read` are merged by timestamp, which needs no margin, unless their series have replica labels.
-fn remote_range(range: TimeRange, context: &Context) -> TimeRange {
+fn remote_range(range: TimeRange, context: &ViewContext) -> TimeRange {
     if context.replica_labels.is_empty() { range } else { widened(range) }
 }
 
@@ -105,18 +105,21 @@ struct Call<'a> {
     /// The range of the request without its margin.
     needed: TimeRange,
     used: Option<SampleUse>,
-    context: &'a Context,
+    context: &'a ViewContext,
 }
 
 enum Outcome {
-    Answered(Arc<Endpoint>, History),
+    Answered(Arc<Endpoint>, DownsampledReply),
     /// All members of a group have failed, or a single endpoint.
     Failed(Vec<(Arc<Endpoint>, CallError)>),
 }
 
 impl Call<'_> {
-    async fn ask_stores(&self, targets: &Targets) -> Result<Vec<(Arc<Endpoint>, History)>, SelectError> {
-        let Context { missing, infos, replica_labels, .. } = self.context;
+    async fn ask_stores(
+        &self,
+        targets: &EndpointTargets,
+    ) -> Result<Vec<(Arc<Endpoint>, DownsampledReply)>, SelectError> {
+        let ViewContext { missing, infos, replica_labels, .. } = self.context;
         let matchers = &self.request.matchers;
         targets.unlisted.iter().for_each(|warning| missing.add(warning.clone()));
         let calls: Vec<_> = targets.stores.iter().map(|members| self.ask_one_of(members).boxed()).collect();
@@ -177,17 +180,21 @@ impl Call<'_> {
         Ok(Outcome::Failed(failures))
     }
 
-    async fn ask_remotes(&self, targets: &Targets) -> Result<Vec<Reply>, SelectError> {
+    async fn ask_remotes(&self, targets: &EndpointTargets) -> Result<Vec<EndpointReply>, SelectError> {
         let request = &self.request;
         let query = |range| Query { range, matchers: request.matchers.clone(), is_labels_only: request.skip_chunks };
         let calls: Vec<_> =
             targets.remotes.iter().map(|(remote, range)| self.ask_remote(remote, query(*range)).boxed()).collect();
-        let replies: Vec<Option<Reply>> =
+        let replies: Vec<Option<EndpointReply>> =
             stream::iter(calls).buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await?;
         Ok(replies.into_iter().flatten().collect())
     }
 
-    async fn ask_remote(&self, remote: &Remote, query: Query) -> Result<Option<Reply>, SelectError> {
+    async fn ask_remote(
+        &self,
+        remote: &RemoteReadEndpoint,
+        query: Query,
+    ) -> Result<Option<EndpointReply>, SelectError> {
         match remote.read(query, &self.context.memory).await {
             Ok(reply) => {
                 self.count(&remote.name, &reply);
@@ -201,7 +208,7 @@ impl Call<'_> {
         Ok(None)
     }
 
-    fn count(&self, name: &str, reply: &Reply) {
+    fn count(&self, name: &str, reply: &EndpointReply) {
         if let Some(sources) = &self.context.sources {
             let counted = |series: &RawSeries| Series {
                 id: SeriesId(0),

@@ -16,10 +16,10 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use super::Limits;
-use super::call::{CallError, Calls, Reply, clipped, within};
+use super::call::{CallError, CallTracker, EndpointReply, clipped, within};
 use super::coverage::{Ring, TargetHistory};
 use crate::ReplicaLabels;
-use crate::source::Memory;
+use crate::source::ViewMemory;
 
 /// An announced end that is at most this old counts as open: the endpoint gets newer samples before the next `Info`
 /// call.
@@ -44,15 +44,15 @@ pub(crate) struct Endpoint {
     pub(crate) discovered: Instant,
     pub(crate) limits: Limits,
     pub(crate) replica_labels: ReplicaLabels,
-    pub(crate) calls: Calls,
+    pub(crate) calls: CallTracker,
     /// Never held with another lock.
     pub(crate) targets: Mutex<TargetHistory>,
     /// Never held with another lock.
-    pub(crate) state: Mutex<State>,
+    pub(crate) state: Mutex<EndpointState>,
 }
 
 #[derive(Clone, Default)]
-pub(crate) struct State {
+pub(crate) struct EndpointState {
     /// The last response to `Info`, and when it arrived.
     pub(crate) announced: Option<(Arc<EndpointScope>, TimestampMs)>,
     /// Why the last `Info` failed.
@@ -69,7 +69,7 @@ pub(crate) struct EndpointScope {
     pub(crate) range: TimeRange,
 }
 
-impl State {
+impl EndpointState {
     /// Why queries do not call the endpoint.
     pub(crate) fn failure(&self) -> Option<String> {
         self.dropped.map(|_| "discovery has dropped it".to_owned()).or_else(|| self.error.clone())
@@ -104,7 +104,7 @@ impl EndpointScope {
 }
 
 impl Endpoint {
-    pub(crate) fn state(&self) -> State {
+    pub(crate) fn state(&self) -> EndpointState {
         self.state.lock().clone()
     }
 
@@ -136,7 +136,7 @@ impl Endpoint {
     }
 
     async fn ask_for_announcement(&self) -> Result<EndpointScope, CallError> {
-        let mut reply = Reply::new(memory_of(INFO_BYTES_MAX));
+        let mut reply = EndpointReply::new(memory_of(INFO_BYTES_MAX));
         let body = match self.post(&mut reply, INFO_PATH, &[]).await {
             Err(CallError::Broken(_)) => self.post(&mut reply, INFO_PATH, &[]).await?,
             done => done?,
@@ -169,7 +169,7 @@ impl Endpoint {
         let range = TimeRange::new(TimestampMs(end.0.saturating_sub(TARGETS_TIME.0)), end);
         let request = Request::new(Method::Series, range, vec![Matcher::equal(METRIC_NAME, "up")]);
         let request = Request { skip_chunks: true, ..request };
-        let mut reply = Reply::new(memory_of(TARGETS_BYTES_MAX));
+        let mut reply = EndpointReply::new(memory_of(TARGETS_BYTES_MAX));
         let body = self.post(&mut reply, Method::Series.path(), &request.encode()).await;
         let pause = Duration::from_secs(reply.bytes as u64 / TARGETS_BYTES_PER_SECOND);
         let read = match body {
@@ -210,7 +210,7 @@ impl Endpoint {
     }
 
     /// An endpoint that is known to have failed gets no call, so that queries do not wait for it.
-    pub(crate) async fn call(&self, request: &Request, memory: &Memory) -> Result<Reply, CallError> {
+    pub(crate) async fn call(&self, request: &Request, memory: &ViewMemory) -> Result<EndpointReply, CallError> {
         if let Some(failure) = self.state().failure() {
             return Err(CallError::Refused(failure));
         }
@@ -222,9 +222,9 @@ impl Endpoint {
             if self.announced().is_some_and(|announced| announced.answers_before_it_is_ready()) {
                 self.ask_for_announcement().await?;
             }
-            let mut reply = Reply::new(memory.clone());
+            let mut reply = EndpointReply::new(memory.clone());
             let body = self.post(&mut reply, method.path(), message).await?;
-            let read = move |reply: &mut Reply| {
+            let read = move |reply: &mut EndpointReply| {
                 let add = |item| reply.add(item);
                 if is_raw {
                     store_api::read_response(method, &body, add)
@@ -238,7 +238,7 @@ impl Endpoint {
     }
 
     /// Returns the body of a call that has ended with the status OK.
-    async fn post(&self, reply: &mut Reply, path: &str, message: &[u8]) -> Result<Bytes, CallError> {
+    async fn post(&self, reply: &mut EndpointReply, path: &str, message: &[u8]) -> Result<Bytes, CallError> {
         let mut headers = HeaderMap::new();
         headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
@@ -263,8 +263,8 @@ impl Endpoint {
 }
 
 /// For a response that belongs to no query.
-fn memory_of(bytes_max: u64) -> Memory {
-    Memory::new(Reservation::new(&Budget::new(Purpose::Queries, bytes_max as usize)))
+fn memory_of(bytes_max: u64) -> ViewMemory {
+    ViewMemory::new(Reservation::new(&Budget::new(Purpose::Queries, bytes_max as usize)))
 }
 
 /// Its address, labels and time range.

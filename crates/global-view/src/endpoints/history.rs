@@ -9,24 +9,24 @@ use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs};
 use read_protocol::store_api::{Downsampling, Method, Request};
 use storage::SampleUse;
 
-use super::call::{CallError, Reply};
+use super::call::{CallError, EndpointReply};
 use super::endpoint::{Endpoint, EndpointScope};
 use crate::downsampled::{self, CoarseChunk, LOOKBACK, RESOLUTION_MAX, RESOLUTIONS};
-use crate::source::{Memory, SourceSeries};
+use crate::source::{SourceSeries, ViewMemory};
 
 /// Thanos downsamples only if it keeps raw blocks for this long.
 const RAW_RETENTION_MIN: DurationMs = DurationMs::hours(40);
 
 /// The reply to the request for raw chunks, and the series with downsampled chunks.
-pub(crate) type History = (Reply, Vec<SourceSeries>);
+pub(crate) type DownsampledReply = (EndpointReply, Vec<SourceSeries>);
 
 impl Endpoint {
     pub(crate) async fn read(
         &self,
         request: &Request,
         used: Option<SampleUse>,
-        memory: &Memory,
-    ) -> Result<History, CallError> {
+        memory: &ViewMemory,
+    ) -> Result<DownsampledReply, CallError> {
         let raw_from = process::clock::now() - RAW_RETENTION_MIN;
         let is_old = request.method == Method::Series && request.range.mint < raw_from;
         let Some(scope) = self.announced().filter(|scope| is_old && matches!(&*scope.component, "store" | "query"))
@@ -68,7 +68,7 @@ impl Endpoint {
 fn unread_until(
     scope: &EndpointScope,
     matchers: &[Matcher],
-    raw: &Reply,
+    raw: &EndpointReply,
     coarse: &[SourceSeries],
     until: TimestampMs,
 ) -> TimestampMs {

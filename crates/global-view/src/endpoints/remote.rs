@@ -9,33 +9,33 @@ use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, REQUEST_HEADERS, SAMP
 use read_protocol::store_api::Item;
 
 use super::OldestBlock;
-use super::call::{CallError, Calls, Reply, clipped, within};
+use super::call::{CallError, CallTracker, EndpointReply, clipped, within};
 use super::metrics::CallMetrics;
-use crate::source::Memory;
+use crate::source::ViewMemory;
 
 /// Without `read_recent`, an entry is queried for times up to this long after the start of the local storage.
 const START_MARGIN: DurationMs = DurationMs::hours(4);
 
-pub(crate) struct Remote {
+pub(crate) struct RemoteReadEndpoint {
     pub(crate) config: RemoteReadConfig,
     /// Empty without `filter_external_labels`.
     pub(crate) external_labels: Labels,
     /// The URL without its password.
     pub(crate) name: String,
-    pub(crate) calls: Calls,
+    pub(crate) calls: CallTracker,
     client: Client,
     headers: HeaderMap,
     mask: Mask,
 }
 
-impl Remote {
+impl RemoteReadEndpoint {
     pub(crate) fn new(
         config: RemoteReadConfig,
         external_labels: Labels,
         mask: Mask,
         dependencies: &discovery::Dependencies,
         metrics: CallMetrics,
-    ) -> Result<Remote, UnsupportedOption> {
+    ) -> Result<RemoteReadEndpoint, UnsupportedOption> {
         let client = Client::new(&config.http_client, &dependencies.environment, &dependencies.user_agent)?;
         let mut headers = HeaderMap::new();
         for (name, value) in
@@ -46,7 +46,15 @@ impl Remote {
             headers.insert(name, value);
         }
         let name = httpclient::without_password(&config.url.reveal());
-        Ok(Remote { config, external_labels, name, calls: Calls::new(metrics), client, headers, mask })
+        Ok(RemoteReadEndpoint {
+            config,
+            external_labels,
+            name,
+            calls: CallTracker::new(metrics),
+            client,
+            headers,
+            mask,
+        })
     }
 
     /// The part of `range` for which this entry is queried.
@@ -64,7 +72,7 @@ impl Remote {
         })
     }
 
-    pub(crate) async fn read(&self, mut query: Query, memory: &Memory) -> Result<Reply, CallError> {
+    pub(crate) async fn read(&self, mut query: Query, memory: &ViewMemory) -> Result<EndpointReply, CallError> {
         let mut added = Vec::new();
         for label in &self.external_labels {
             if query.matchers.iter().all(|matcher| matcher.name() != label.name) {
@@ -77,10 +85,15 @@ impl Remote {
         self.calls.run(|| self.read_once(request.clone(), added.clone(), memory)).await
     }
 
-    async fn read_once(&self, request: Bytes, added: Vec<String>, memory: &Memory) -> Result<Reply, CallError> {
+    async fn read_once(
+        &self,
+        request: Bytes,
+        added: Vec<String>,
+        memory: &ViewMemory,
+    ) -> Result<EndpointReply, CallError> {
         let url = self.config.url.reveal();
         let timeout = self.config.timeout.to_std();
-        let mut reply = Reply::new(memory.clone());
+        let mut reply = EndpointReply::new(memory.clone());
         let (response, body) =
             within(timeout, reply.post(&self.client, &url, &self.headers, request, timeout)).await??;
         if !response.status().is_success() {
@@ -97,7 +110,7 @@ impl Remote {
             return Err(CallError::Refused(format!("unsupported content type: {}", clipped(response.content_type()))));
         }
         let frame_bytes_max = usize::try_from(self.config.frame_bytes_max).unwrap_or(usize::MAX);
-        let read = move |reply: &mut Reply| {
+        let read = move |reply: &mut EndpointReply| {
             if has_samples {
                 reply.memory.keep(remote_read::decompressed_len(&body)?)?;
             }

@@ -14,7 +14,7 @@ use relabel::{Rule, Verdict};
 use tokio::time::Instant;
 
 use super::Limits;
-use super::call::Calls;
+use super::call::CallTracker;
 use super::coverage::Ring;
 use super::endpoint::Endpoint;
 use super::metrics::CallMetrics;
@@ -75,7 +75,7 @@ fn origin(address: &str, scheme: &str) -> String {
 
 /// What all sources of a process share.
 #[derive(Clone)]
-pub(crate) struct Shared {
+pub(crate) struct SourceDependencies {
     pub(crate) limits: Limits,
     pub(crate) metrics: CallMetrics,
     pub(crate) replica_labels: ReplicaLabels,
@@ -83,16 +83,19 @@ pub(crate) struct Shared {
 
 /// A reload keeps the sources whose settings are equal.
 #[derive(Clone, PartialEq)]
-pub(crate) struct Settings {
+pub(crate) struct SourceSettings {
     mechanism: Mechanism,
     /// The entry without its addresses and mechanisms.
     entry: EndpointConfig,
     ring: Option<Ring>,
 }
 
-impl Settings {
+impl SourceSettings {
     /// The sources of an entry, each with a name for messages.
-    pub(crate) fn of_entry(mut entry: EndpointConfig, name: &str) -> Result<Vec<(String, Settings)>, AddressError> {
+    pub(crate) fn of_entry(
+        mut entry: EndpointConfig,
+        name: &str,
+    ) -> Result<Vec<(String, SourceSettings)>, AddressError> {
         let addresses = std::mem::take(&mut entry.addresses);
         let mechanisms = std::mem::take(&mut entry.service_discoveries);
         let ring = (entry.missing_max > 0).then(|| Ring { name: name.to_owned(), missing_max: entry.missing_max });
@@ -100,9 +103,9 @@ impl Settings {
         for address in addresses {
             let mechanism = Mechanism::parse(&address)?;
             let entry = EndpointConfig { relabel_configs: Vec::new(), ..entry.clone() };
-            all.push((address, Settings { mechanism, entry, ring: ring.clone() }));
+            all.push((address, SourceSettings { mechanism, entry, ring: ring.clone() }));
         }
-        let settings = |mechanism| Settings {
+        let settings = |mechanism| SourceSettings {
             mechanism: Mechanism::Discovery(mechanism, None),
             entry: entry.clone(),
             ring: ring.clone(),
@@ -113,19 +116,19 @@ impl Settings {
 }
 
 /// Dropping it ends its tasks.
-pub(crate) struct Source {
-    pub(crate) settings: Settings,
-    pub(crate) list: Arc<List>,
+pub(crate) struct EndpointSource {
+    pub(crate) settings: SourceSettings,
+    pub(crate) list: Arc<SourceEndpoints>,
     _task: Option<task::Owned>,
 }
 
 /// What a source has found.
-pub(crate) struct List {
+pub(crate) struct SourceEndpoints {
     pub(crate) name: String,
     entry: EndpointConfig,
     ring: Option<Ring>,
     client: Arc<Client>,
-    shared: Shared,
+    shared: SourceDependencies,
     /// Taken before the lock of an endpoint.
     found: Mutex<EndpointList>,
 }
@@ -140,18 +143,19 @@ struct EndpointList {
     error: Option<String>,
 }
 
-impl Source {
+impl EndpointSource {
     /// Fixed addresses are known when this returns.
     pub(crate) fn start(
         name: String,
-        settings: Settings,
+        settings: SourceSettings,
         dependencies: &discovery::Dependencies,
-        shared: Shared,
-    ) -> Result<Source, active_config::ReloadCause> {
-        let Settings { mechanism, entry, ring } = settings.clone();
+        shared: SourceDependencies,
+    ) -> Result<EndpointSource, active_config::ReloadCause> {
+        let SourceSettings { mechanism, entry, ring } = settings.clone();
         let client = Client::new(&entry.http_client, &dependencies.environment, &dependencies.user_agent)?.for_grpc();
         let rules = relabel::compile(&entry.relabel_configs)?;
-        let list = Arc::new(List { name, entry, ring, client: Arc::new(client), shared, found: Mutex::default() });
+        let list =
+            Arc::new(SourceEndpoints { name, entry, ring, client: Arc::new(client), shared, found: Mutex::default() });
         let task = match mechanism {
             Mechanism::Address(address) => {
                 list.replace([address].into());
@@ -174,11 +178,11 @@ impl Source {
                 Some(task::spawn_owned("endpoints", follower.run()))
             }
         };
-        Ok(Source { settings, list, _task: task })
+        Ok(EndpointSource { settings, list, _task: task })
     }
 }
 
-impl List {
+impl SourceEndpoints {
     /// The endpoints, including those that discovery has dropped recently.
     pub(crate) fn endpoints(&self) -> Vec<Arc<Endpoint>> {
         let mut found = self.found.lock();
@@ -249,14 +253,14 @@ impl List {
             client: self.client.clone(),
             discovered: Instant::now(),
             limits: self.shared.limits,
-            calls: Calls::new(self.shared.metrics.clone()),
+            calls: CallTracker::new(self.shared.metrics.clone()),
             replica_labels: self.shared.replica_labels.clone(),
             targets: Mutex::default(),
             state: Mutex::default(),
         })
     }
 
-    async fn follow_host(self: Arc<List>, host: String) {
+    async fn follow_host(self: Arc<SourceEndpoints>, host: String) {
         loop {
             let addresses = tokio::net::lookup_host(&host).await;
             let error = addresses.map(|all| self.replace(all.map(|address| address.to_string()).collect())).err();
@@ -269,7 +273,7 @@ impl List {
 
 /// Keeps a list equal to what a mechanism finds.
 struct Follower {
-    list: Arc<List>,
+    list: Arc<SourceEndpoints>,
     discovery: Discovery,
     rules: Vec<Rule>,
     port: Option<u16>,

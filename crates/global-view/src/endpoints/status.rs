@@ -7,9 +7,9 @@ use model::{Labels, date};
 use serde_json::{Value, json};
 
 use super::Endpoints;
-use super::call::Totals;
+use super::call::CallTotals;
 use super::endpoint::Endpoint;
-use super::remote::Remote;
+use super::remote::RemoteReadEndpoint;
 
 impl Endpoints {
     /// The data of `/api/v1/stores`, in the form that Thanos has, and its warnings.
@@ -68,7 +68,8 @@ fn store_json(endpoint: &Endpoint) -> Value {
         (None, None, None) => "unknown",
     };
     let totals = endpoint.calls.totals();
-    let mut json = common_json(&endpoint.address, health, Totals { error: state.failure().or(totals.error), ..totals });
+    let mut json =
+        common_json(&endpoint.address, health, CallTotals { error: state.failure().or(totals.error), ..totals });
     json["group"] = json!(endpoint.group);
     if let Some((announced, at)) = &state.announced {
         let [mint, maxt] = announced.bounds().map(|bound| json!(bound.map(|at| at.0)));
@@ -78,7 +79,7 @@ fn store_json(endpoint: &Endpoint) -> Value {
     json
 }
 
-fn remote_json(remote: &Remote) -> Value {
+fn remote_json(remote: &RemoteReadEndpoint) -> Value {
     let totals = remote.calls.totals();
     let health = match totals.error {
         Some(_) => "down",
@@ -88,7 +89,7 @@ fn remote_json(remote: &Remote) -> Value {
     common_json(&remote.name, health, totals)
 }
 
-fn common_json(name: &str, health: &str, Totals { calls, failures, series, bytes, error }: Totals) -> Value {
+fn common_json(name: &str, health: &str, CallTotals { calls, failures, series, bytes, error }: CallTotals) -> Value {
     json!({
         "name": name, "health": health, "group": null, "lastCheck": date::NEVER, "lastError": error,
         "labelSets": [], "minTime": null, "maxTime": null,

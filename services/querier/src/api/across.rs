@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use evaluator::{AcrossTenants, Evaluator, NamedTenant};
 use futures::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, stream};
-use global_view::Scope;
+use global_view::ViewScope;
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange};
 use storage::Queryable;
 use tenant_access::Caller;
@@ -40,7 +40,7 @@ pub(crate) async fn exemplars(
     sets: Vec<Vec<Matcher>>,
 ) -> Result<Vec<ExemplarSeries>, ApiError> {
     let caller = &form.caller;
-    let is_merged = global::scope(form)? == Scope::Query;
+    let is_merged = global::scope(form)? == ViewScope::Query;
     let replica_labels = &api.options.external.replica_labels;
     let merged =
         |tenant: &TenantId, found| if is_merged { replica_labels.merge_exemplars(tenant, found) } else { found };

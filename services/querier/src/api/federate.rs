@@ -16,7 +16,7 @@ use chunkenc::HistogramSamples;
 use exposition::protobuf::{self, MessageEncoder};
 use exposition::{Encoder, Escaping, Family, Offer, Value, escape_name, negotiate, negotiate_protobuf};
 use futures::StreamExt;
-use global_view::Scope;
+use global_view::ViewScope;
 use model::{
     CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, MetricType, TimeRange, TimestampMs,
     is_legacy_metric_name,
@@ -141,7 +141,7 @@ async fn respond(
     let now = clock::now();
     let mut newest = Vec::new();
     let memory = api.reservation(&form.caller);
-    let view = View::in_scope(api, form, Scope::Federation)?;
+    let view = View::in_scope(api, form, ViewScope::Federation)?;
     let missing = Missing::new();
     for set in sets {
         newest.extend(select(api, &view, set, now, &memory, &missing).await?);

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use evaluator::{AcrossTenants, Evaluator, NamedTenant};
-use global_view::{GlobalView, Scope};
+use global_view::{GlobalView, ViewScope};
 use json::put_tree;
 use model::TenantId;
 use storage::Queryable;
@@ -28,7 +28,7 @@ impl View {
         View::in_scope(api, form, scope(form)?)
     }
 
-    pub(crate) fn in_scope(api: &Api, form: &Form, scope: Scope) -> Result<View, ApiError> {
+    pub(crate) fn in_scope(api: &Api, form: &Form, scope: ViewScope) -> Result<View, ApiError> {
         let global = global_view(api, &form.caller, scope);
         let store = across::store(api, &form.caller, Arc::new(global.clone()));
         let caller = form.caller.clone();
@@ -78,17 +78,17 @@ impl View {
 }
 
 /// The store for a caller's reads other than queries.
-pub(crate) fn store(api: &Api, caller: &Caller, scope: Scope) -> Arc<dyn Queryable> {
+pub(crate) fn store(api: &Api, caller: &Caller, scope: ViewScope) -> Arc<dyn Queryable> {
     across::store(api, caller, Arc::new(global_view(api, caller, scope)))
 }
 
-fn global_view(api: &Api, caller: &Caller, scope: Scope) -> GlobalView {
+fn global_view(api: &Api, caller: &Caller, scope: ViewScope) -> GlobalView {
     api.options.external.view(api.evaluator.store().clone(), scope, api.evaluator.memory_of(caller.account()))
 }
 
 /// The parameter `dedup`.
-pub(crate) fn scope(form: &Form) -> Result<Scope, ApiError> {
-    Ok(if is_on(form, "dedup")? { Scope::Query } else { Scope::Replicas })
+pub(crate) fn scope(form: &Form) -> Result<ViewScope, ApiError> {
+    Ok(if is_on(form, "dedup")? { ViewScope::Query } else { ViewScope::Replicas })
 }
 
 /// The error for a client that cannot take warnings.

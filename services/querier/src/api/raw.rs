@@ -6,7 +6,7 @@ use std::vec::IntoIter;
 use bytes::Bytes;
 use chunkenc::DecodeError;
 use futures::{Stream, StreamExt, stream};
-use global_view::Scope;
+use global_view::ViewScope;
 use model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange};
 use promql_engine::{QueryError, Reservation};
 use read_protocol::RawSeries;
@@ -72,8 +72,8 @@ impl<'a> RawReader<'a> {
             table.record_selector(self.caller.tenants(), &matchers, source, times);
         }
         let (store, shard) = match self.view {
-            RawView::Served => (global::store(self.api, self.caller, Scope::Served), Shard::ALL),
-            RawView::ServedRaw => (global::store(self.api, self.caller, Scope::ServedRaw), Shard::ALL),
+            RawView::Served => (global::store(self.api, self.caller, ViewScope::Served), Shard::ALL),
+            RawView::ServedRaw => (global::store(self.api, self.caller, ViewScope::ServedRaw), Shard::ALL),
             RawView::Stored(shard) => (across::store(self.api, self.caller, self.api.evaluator.store().clone()), shard),
         };
         let request = SelectRequest {

@@ -11,7 +11,7 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt, stream};
-use global_view::Scope;
+use global_view::ViewScope;
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use model::{Labels, LabelsBuilder, Matcher, TimeRange, TimestampMs};
@@ -262,7 +262,7 @@ impl StoreApi {
         self.api.options.usage.table().record_selector(caller.tenants(), &matchers, usage::Source::Lookup, times);
         let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
         let query = LabelQuery { tenant: caller.account().clone(), range: request.range, matcher_sets, limit: None };
-        let store = global::store(&self.api, caller, Scope::Served);
+        let store = global::store(&self.api, caller, ViewScope::Served);
         let announced = self.labels.get(&request.label);
         if !is_names && announced.is_none() {
             return Ok(store.label_values(&request.label, query).await?);

@@ -66,7 +66,7 @@ fn with_replicas() -> ExternalSources {
 }
 
 /// A view without series of its own.
-fn view(querier: &Querier, scope: Scope, memory: &Budget) -> GlobalView {
+fn view(querier: &Querier, scope: ViewScope, memory: &Budget) -> GlobalView {
     querier.external.view(Arc::new(Union::new(Vec::new())), scope, memory.clone())
 }
 
@@ -166,7 +166,7 @@ async fn collected_series_count_in_the_memory_of_queries_and_release_it() {
         let series = Vec::from_iter(series.iter().map(String::as_str));
         let (querier, _folder) = start(kind, &[], &series, ExternalSources::default()).await;
         let memory = Budget::new(Purpose::Queries, 2 << 20);
-        let view = view(&querier, Scope::Query, &memory);
+        let view = view(&querier, ViewScope::Query, &memory);
         assert!(matches!(count(&view, "anonymous", "large").await, Err(SelectError::Limit(_))), "{kind:?}");
         querier.until(|_| memory.used_bytes() == 0).await;
         assert_eq!(count(&view, "anonymous", "x").await.unwrap(), 1, "{kind:?}");
@@ -180,12 +180,12 @@ async fn sources_belong_to_the_default_tenant_and_replica_labels_to_the_tenant_t
     for kind in KINDS {
         let others = ExternalSources { replica_labels: replica_labels.clone(), ..ExternalSources::default() };
         let (querier, _folder) = start(kind, &[], &PAIR, others).await;
-        let alone = view(&querier, Scope::Query, &Budget::default());
+        let alone = view(&querier, ViewScope::Query, &Budget::default());
         for (tenant, expected) in [("anonymous", 2), ("a", 0), ("b", 0)] {
             assert_eq!(count(&alone, tenant, "x").await.unwrap(), expected, "{kind:?}: {tenant}");
         }
         assert!(is_cacheable(&alone, "b").await && !alone.depends_on_function(&TenantId::new("b").unwrap()));
-        let over_pair = querier.external.view(Arc::new(store(&PAIR)), Scope::Query, Budget::default());
+        let over_pair = querier.external.view(Arc::new(store(&PAIR)), ViewScope::Query, Budget::default());
         for (tenant, expected) in [("a", 1), ("b", 2)] {
             assert_eq!(count(&over_pair, tenant, "x").await.unwrap(), expected, "{kind:?}: {tenant}");
         }
@@ -197,8 +197,8 @@ async fn only_buckets_are_cached_federated_and_served() {
     for kind in KINDS {
         let (querier, _folder) = start(kind, &[], &PAIR, with_replicas()).await;
         let view = |scope| view(&querier, scope, &Budget::default());
-        assert_eq!(is_cacheable(&view(Scope::Query), "anonymous").await, kind == Kind::Bucket);
-        for (scope, expected) in [(Scope::Federation, 1), (Scope::Served, 2)] {
+        assert_eq!(is_cacheable(&view(ViewScope::Query), "anonymous").await, kind == Kind::Bucket);
+        for (scope, expected) in [(ViewScope::Federation, 1), (ViewScope::Served, 2)] {
             let expected = if kind == Kind::Bucket { expected } else { 0 };
             assert_eq!(count(&view(scope), "anonymous", "x").await.unwrap(), expected, "{kind:?}: {scope:?}");
         }

@@ -13,7 +13,7 @@ use axum::http::{HeaderMap, HeaderValue, Uri};
 use axum::response::IntoResponse;
 use bytes::Bytes;
 use futures::{FutureExt, StreamExt, stream};
-use global_view::{Dependencies, Endpoints, ExternalSources, Limits, Options, ReplicaLabels, Scope};
+use global_view::{Dependencies, Endpoints, ExternalSources, Limits, Options, ReplicaLabels, ViewScope};
 use http_body_util::StreamBody;
 use hyper::body::Frame;
 use model::{Labels, Matcher, TenantId, TimeRange, TimestampMs};
@@ -315,7 +315,8 @@ async fn an_endpoint_that_cannot_match_gets_no_call_and_lets_the_query_be_cached
         let range = TimeRange::new(TimestampMs(0), TimestampMs(1000));
         let selectors = vec![vec![Matcher::equal("region", region)]];
         let request = RevisionRequest { tenant: TenantId::anonymous(), range, selectors, since: Vec::new() };
-        let view = querier.external.view(Arc::new(storage::Union::new(Vec::new())), Scope::Query, Default::default());
+        let view =
+            querier.external.view(Arc::new(storage::Union::new(Vec::new())), ViewScope::Query, Default::default());
         assert_eq!(view.revision(&request).await.is_some(), is_cacheable);
     }
 }
