@@ -31,12 +31,12 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::map_header::NewestMap;
-use crate::message_stream::{self, Message, SeriesReader};
-use crate::record::{Record, decode, encode};
+use crate::message_stream::{self, SeriesReader, StreamMessage};
+use crate::record::{WireRecord, decode, encode};
 use crate::{Limits, MESSAGE_BYTES_MAX};
 
 /// The connection to one node.
-pub(crate) struct Link {
+pub(crate) struct NodeLink {
     pub(crate) channel: Channel,
     pub(crate) limits: Limits,
     to: Recipient,
@@ -98,7 +98,7 @@ impl From<DecodeError> for ReadError {
     }
 }
 
-impl Link {
+impl NodeLink {
     pub(crate) fn new(
         cluster: &Bytes,
         to: &Replica,
@@ -106,19 +106,24 @@ impl Link {
         channel: Channel,
         limits: Limits,
         newest_map: Arc<NewestMap>,
-    ) -> Link {
+    ) -> NodeLink {
         let node = Bytes::copy_from_slice(to.node.as_str().as_bytes());
         let name = format!("{} at {address}", to.node);
         let to = Recipient { cluster: cluster.clone(), node, incarnation: to.incarnation.0 };
-        Link { channel, limits, to, name, newest_map }
+        NodeLink { channel, limits, to, name, newest_map }
     }
 
     /// Builds a request with its timeout, from a value that is sent in a frame.
-    fn framed<R: Record>(&self, request: &R, timeout: Duration) -> Request<PeerRequest> {
+    fn framed<R: WireRecord>(&self, request: &R, timeout: Duration) -> Request<PeerRequest> {
         self.framed_with(request, RequestFields::default(), timeout)
     }
 
-    fn framed_with<R: Record>(&self, request: &R, fields: RequestFields, timeout: Duration) -> Request<PeerRequest> {
+    fn framed_with<R: WireRecord>(
+        &self,
+        request: &R,
+        fields: RequestFields,
+        timeout: Duration,
+    ) -> Request<PeerRequest> {
         let frame = Some(proto::seal(encode(request)));
         self.request(PeerRequest { to: Some(self.to.clone()), frame, fields: Some(fields) }, timeout)
     }
@@ -134,7 +139,7 @@ impl Link {
     }
 
     /// Calls a method whose response is a single message.
-    async fn unary<R: Record>(
+    async fn unary<R: WireRecord>(
         &self,
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
@@ -142,7 +147,7 @@ impl Link {
         Ok(self.unary_with_fields(timeout, call).await?.0)
     }
 
-    async fn unary_with_fields<R: Record>(
+    async fn unary_with_fields<R: WireRecord>(
         &self,
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
@@ -160,7 +165,7 @@ impl Link {
     }
 
     /// Like [`Link::unary`], for a method that earlier versions lack. Returns `None` for these.
-    async fn unary_if_known<R: Record>(
+    async fn unary_if_known<R: WireRecord>(
         &self,
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
@@ -176,7 +181,7 @@ impl Link {
     }
 
     /// Calls a method that responds to several requests at once. Returns no responses if the node lacks the method.
-    async fn many<R: Record>(
+    async fn many<R: WireRecord>(
         &self,
         method: &'static str,
         timeout: Duration,
@@ -197,8 +202,8 @@ impl Link {
     }
 
     /// Like [`Link::stream`], for a method that earlier versions lack. Returns `None` for these.
-    async fn stream_if_known<H: Record>(
-        self: Arc<Link>,
+    async fn stream_if_known<H: WireRecord>(
+        self: Arc<NodeLink>,
         timeout: Duration,
         call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
     ) -> Result<Option<(H, ResponseReader)>, Unanswered> {
@@ -213,8 +218,8 @@ impl Link {
     }
 
     /// Calls a method whose response is a stream. Returns its head and the rest.
-    async fn stream<H: Record>(
-        self: Arc<Link>,
+    async fn stream<H: WireRecord>(
+        self: Arc<NodeLink>,
         timeout: Duration,
         call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
     ) -> Result<(H, ResponseReader), Unanswered> {
@@ -230,14 +235,19 @@ impl Link {
     }
 
     /// Returns the head of a response and the rest.
-    async fn read_head<H: Record>(self: Arc<Link>, mut messages: Messages) -> Result<(H, ResponseReader), Unanswered> {
+    async fn read_head<H: WireRecord>(
+        self: Arc<NodeLink>,
+        mut messages: Messages,
+    ) -> Result<(H, ResponseReader), Unanswered> {
         let opened = async {
             let (head, fields) = messages.next_with_fields().await?;
             self.newest_map.record_fields(fields.as_ref());
             match message_stream::read(&head)? {
-                Message::Head(from) => Ok((message_stream::finished(from)?, messages, fields)),
-                Message::Fragment(_) | Message::Series(_) | Message::End(_) => Err(ReadError::Unexpected),
-                Message::Failed(error) => Err(ReadError::Failed(error)),
+                StreamMessage::Head(from) => Ok((message_stream::finished(from)?, messages, fields)),
+                StreamMessage::Fragment(_) | StreamMessage::Series(_) | StreamMessage::End(_) => {
+                    Err(ReadError::Unexpected)
+                }
+                StreamMessage::Failed(error) => Err(ReadError::Failed(error)),
             }
         };
         match opened.await {
@@ -275,7 +285,7 @@ impl Messages {
 
 /// A streamed response after its head.
 pub(crate) struct ResponseReader {
-    link: Arc<Link>,
+    link: Arc<NodeLink>,
     messages: Messages,
     /// Taken from the reply fields of the response's head.
     held_alerts: Vec<proto::v1::HeldAlerts>,
@@ -285,7 +295,7 @@ pub(crate) struct ResponseReader {
 
 impl ResponseReader {
     /// Returns all items. Fails if they exceed the limit.
-    pub(crate) async fn collect<T: Record>(mut self) -> Result<Vec<T>, Unanswered> {
+    pub(crate) async fn collect<T: WireRecord>(mut self) -> Result<Vec<T>, Unanswered> {
         let bytes_max = self.link.limits.collected_bytes_max;
         let messages = &mut self.messages;
         let read = async {
@@ -298,11 +308,11 @@ impl ResponseReader {
                     return Err(ReadError::TooLarge { bytes_max });
                 }
                 match message_stream::read(&message)? {
-                    Message::Fragment(from) => message_stream::items(from, &mut items)?,
-                    Message::End(count) if count == items.len() as u64 => return Ok(items),
-                    Message::End(_) => return Err(ReadError::Cut),
-                    Message::Failed(error) => return Err(ReadError::Failed(error)),
-                    Message::Head(_) | Message::Series(_) => return Err(ReadError::Unexpected),
+                    StreamMessage::Fragment(from) => message_stream::items(from, &mut items)?,
+                    StreamMessage::End(count) if count == items.len() as u64 => return Ok(items),
+                    StreamMessage::End(_) => return Err(ReadError::Cut),
+                    StreamMessage::Failed(error) => return Err(ReadError::Failed(error)),
+                    StreamMessage::Head(_) | StreamMessage::Series(_) => return Err(ReadError::Unexpected),
                 }
             }
         };
@@ -331,18 +341,18 @@ impl ResponseReader {
         loop {
             let message = self.messages.next().await?;
             match message_stream::read(&message)? {
-                Message::Series(from) => {
+                StreamMessage::Series(from) => {
                     let batch = reader.fragment(from)?;
                     if !batch.is_empty() {
                         return Ok(Some(batch));
                     }
                 }
-                Message::End(count) => {
+                StreamMessage::End(count) => {
                     reader.end(count)?;
                     return Ok(None);
                 }
-                Message::Failed(error) => return Err(ReadError::Failed(error)),
-                Message::Head(_) | Message::Fragment(_) => return Err(ReadError::Unexpected),
+                StreamMessage::Failed(error) => return Err(ReadError::Failed(error)),
+                StreamMessage::Head(_) | StreamMessage::Fragment(_) => return Err(ReadError::Unexpected),
             }
         }
     }

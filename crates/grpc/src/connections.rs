@@ -14,7 +14,7 @@ use role_api::{
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 
-use crate::client::{Link, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore, RemoteTaskNode, RemoteUsage};
+use crate::client::{NodeLink, RemoteMember, RemoteRuler, RemoteScraper, RemoteStore, RemoteTaskNode, RemoteUsage};
 use crate::map_header::NewestMap;
 use crate::{Limits, Traffic};
 
@@ -101,8 +101,8 @@ impl Connections {
         Some(pool.connect(self, &map, node)?.channel.clone())
     }
 
-    fn link(&self, replica: &Replica, address: &Address, channel: Channel) -> Arc<Link> {
-        Arc::new(Link::new(&self.cluster, replica, address, channel, self.limits, self.newest_map.clone()))
+    fn link(&self, replica: &Replica, address: &Address, channel: Channel) -> Arc<NodeLink> {
+        Arc::new(NodeLink::new(&self.cluster, replica, address, channel, self.limits, self.newest_map.clone()))
     }
 
     /// Live nodes with the role.
@@ -117,7 +117,7 @@ impl Connections {
         map: &ClusterMap,
         nodes: Vec<(NodeId, Incarnation)>,
         own: impl Fn(&OwnRoles) -> Option<Arc<T>>,
-        remote: impl Fn(Arc<Link>) -> Arc<T>,
+        remote: impl Fn(Arc<NodeLink>) -> Arc<T>,
     ) -> Vec<(NodeId, Arc<T>)> {
         let mut pool = self.pool.lock();
         pool.follow(map);

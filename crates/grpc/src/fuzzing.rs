@@ -14,13 +14,13 @@ use replication::{Entry, Position};
 use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, RulerStatus, SendingStatus, SnapshotReply};
 use storage::{SelectError, SelectRequest, WantedLabels};
 
-use crate::message_stream::{Message, SeriesMessages, SeriesReader, finished, items, read};
-use crate::record::{PushResponse, ReadReplies, Record, decode, encode};
+use crate::message_stream::{SeriesMessages, SeriesReader, StreamMessage, finished, items, read};
+use crate::record::{PushResponse, ReadReplies, WireRecord, decode, encode};
 
 pub use seeds::{answers, questions, streams};
 
 /// A decoded value must be encoded to the same bytes.
-fn one_encoding<R: Record>(bytes: &Bytes) {
+fn one_encoding<R: WireRecord>(bytes: &Bytes) {
     if let Ok(value) = decode::<R>(bytes) {
         assert_eq!(encode(&value), *bytes, "a message has one encoding");
     }
@@ -73,11 +73,11 @@ pub fn fuzz_answers(bytes: &[u8]) {
 /// Decodes the bytes as a message of a streamed response.
 #[doc(hidden)]
 pub fn fuzz_messages(bytes: &[u8]) {
-    fn read_stream<R: Record>(bytes: &Bytes) {
+    fn read_stream<R: WireRecord>(bytes: &Bytes) {
         match read(bytes) {
-            Ok(Message::Head(from)) => drop(finished::<R>(from)),
-            Ok(Message::Fragment(from)) => drop(items::<R>(from, &mut Vec::new())),
-            Ok(Message::Series(_) | Message::End(_) | Message::Failed(_)) | Err(_) => {}
+            Ok(StreamMessage::Head(from)) => drop(finished::<R>(from)),
+            Ok(StreamMessage::Fragment(from)) => drop(items::<R>(from, &mut Vec::new())),
+            Ok(StreamMessage::Series(_) | StreamMessage::End(_) | StreamMessage::Failed(_)) | Err(_) => {}
         }
     }
     let bytes = &Bytes::copy_from_slice(bytes);
@@ -93,14 +93,14 @@ pub fn fuzz_messages(bytes: &[u8]) {
     read_stream::<ReadReplies>(bytes);
     read_stream::<(ReadReply, storage::PartitionSet)>(bytes);
     read_stream::<(BlockName, role_api::BlockOutline)>(bytes);
-    if let Ok(Message::Series(from)) = read(bytes)
+    if let Ok(StreamMessage::Series(from)) = read(bytes)
         && let Ok(batch) = SeriesReader::default().fragment(from)
     {
         // Decoded series can be sent again.
         let fragments: Vec<Bytes> = SeriesMessages::new(batch.clone(), 0, Arc::new(WantedLabels::All)).collect();
         let mut reader = SeriesReader::default();
         let again = fragments.iter().flat_map(|fragment| match read(fragment) {
-            Ok(Message::Series(from)) => reader.fragment(from).expect("encoded fragments can be decoded"),
+            Ok(StreamMessage::Series(from)) => reader.fragment(from).expect("encoded fragments can be decoded"),
             _ => unreachable!("the fragments contain series"),
         });
         assert!(again.map(|series| series.chunks).eq(batch.into_iter().map(|series| series.chunks)));

@@ -33,7 +33,8 @@ mod windows_header;
 pub use connections::{Connections, OwnRoles};
 pub use metrics::Traffic;
 pub use service::{
-    IngesterService, Own, RefusedBatches, RulesService, ScraperService, StoreService, TasksService, UsageService,
+    IngesterService, RejectedBatches, RulesService, ScraperService, ServingNode, StoreService, TasksService,
+    UsageService,
 };
 
 use std::time::Duration;

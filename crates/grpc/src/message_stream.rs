@@ -12,7 +12,7 @@ use futures::{Stream, StreamExt};
 use model::SeriesId;
 use storage::{Chunk, SelectError, Series, SeriesBatch, WantedLabels};
 
-use crate::record::{Record, Source, VERSION, impossible, put_part};
+use crate::record::{RecordSource, VERSION, WireRecord, impossible, put_part};
 
 /// Length at which a fragment is sent.
 const FRAGMENT_BYTES: usize = 256 << 10;
@@ -39,14 +39,14 @@ fn begin(kind: u8) -> Encoder {
     out
 }
 
-fn message<R: Record>(kind: u8, value: &R) -> Bytes {
+fn message<R: WireRecord>(kind: u8, value: &R) -> Bytes {
     let mut out = begin(kind);
     value.put(&mut out);
     Bytes::from(out.finish())
 }
 
 /// Converts a head and available items to messages, one at a time on request.
-pub(crate) fn messages<H: Record, T: Record + Send + 'static>(
+pub(crate) fn messages<H: WireRecord, T: WireRecord + Send + 'static>(
     head: &H,
     items: Vec<T>,
 ) -> impl Stream<Item = Bytes> + Send + 'static {
@@ -65,7 +65,7 @@ pub(crate) fn messages<H: Record, T: Record + Send + 'static>(
 
 /// Converts a head and a stream of series to messages, one at a time on request. Series contain only the requested
 /// labels.
-pub(crate) fn series_messages<H: Record>(
+pub(crate) fn series_messages<H: WireRecord>(
     head: &H,
     series: BoxStream<'static, Result<SeriesBatch, SelectError>>,
     wanted: WantedLabels,
@@ -181,37 +181,37 @@ fn fitting(chunks: &[Chunk], room: usize) -> usize {
 }
 
 /// A message of a streamed response, with its type decoded.
-pub(crate) enum Message<'a> {
-    Head(Source<'a>),
-    Fragment(Source<'a>),
-    Series(Source<'a>),
+pub(crate) enum StreamMessage<'a> {
+    Head(RecordSource<'a>),
+    Fragment(RecordSource<'a>),
+    Series(RecordSource<'a>),
     /// The number of items.
     End(u64),
     Failed(SelectError),
 }
 
 /// Decodes the type of a message.
-pub(crate) fn read(bytes: &Bytes) -> Result<Message<'_>, DecodeError> {
-    let mut from = Source::new(bytes)?;
+pub(crate) fn read(bytes: &Bytes) -> Result<StreamMessage<'_>, DecodeError> {
+    let mut from = RecordSource::new(bytes)?;
     match from.decoder.u8()? {
-        kind::HEAD => Ok(Message::Head(from)),
-        kind::FRAGMENT => Ok(Message::Fragment(from)),
-        kind::SERIES => Ok(Message::Series(from)),
-        kind::END => finished(from).map(Message::End),
-        kind::FAILED => finished(from).map(Message::Failed),
+        kind::HEAD => Ok(StreamMessage::Head(from)),
+        kind::FRAGMENT => Ok(StreamMessage::Fragment(from)),
+        kind::SERIES => Ok(StreamMessage::Series(from)),
+        kind::END => finished(from).map(StreamMessage::End),
+        kind::FAILED => finished(from).map(StreamMessage::Failed),
         found => Err(impossible("a message's kind", found)),
     }
 }
 
 /// Decodes the only remaining value of a message.
-pub(crate) fn finished<R: Record>(mut from: Source<'_>) -> Result<R, DecodeError> {
+pub(crate) fn finished<R: WireRecord>(mut from: RecordSource<'_>) -> Result<R, DecodeError> {
     let value = R::get(&mut from)?;
     from.decoder.finish()?;
     Ok(value)
 }
 
 /// Decodes all remaining values of a message.
-pub(crate) fn items<R: Record>(mut from: Source<'_>, into: &mut Vec<R>) -> Result<(), DecodeError> {
+pub(crate) fn items<R: WireRecord>(mut from: RecordSource<'_>, into: &mut Vec<R>) -> Result<(), DecodeError> {
     while !from.decoder.is_at_end() {
         into.push(R::get(&mut from)?);
     }
@@ -231,7 +231,7 @@ pub(crate) struct SeriesReader {
 
 impl SeriesReader {
     /// Returns the series that are complete with this fragment.
-    pub(crate) fn fragment(&mut self, mut from: Source<'_>) -> Result<SeriesBatch, DecodeError> {
+    pub(crate) fn fragment(&mut self, mut from: RecordSource<'_>) -> Result<SeriesBatch, DecodeError> {
         let continues = from.decoder.bool("whether the last series continues")?;
         let mut batch: Vec<Series> = Vec::with_capacity(self.fragment_len + self.fragment_len / 8);
         if let Some(mut series) = self.partial.take() {

@@ -8,7 +8,7 @@ use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::{ConstCounter, Counter};
 use prometheus_client::registry::Registry;
 
-use crate::RefusedBatches;
+use crate::RejectedBatches;
 
 /// The calls of this process, and the batches that it exchanges with ingesters. Clones share the counts.
 #[derive(Clone, Debug, Default)]
@@ -42,7 +42,7 @@ impl Collector for Traffic {
     }
 }
 
-impl Collector for RefusedBatches {
+impl Collector for RejectedBatches {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let refused = ConstCounter::new(self.get());
         let help = "Batches refused unread: malformed, or with a definition whose labels are not those of its id";

@@ -33,26 +33,26 @@ const QUICK_BYTES_MAX: usize = 2000;
 pub(crate) const VERSION: u8 = 1;
 
 /// A value that can be part of a message.
-pub(crate) trait Record: Sized {
+pub(crate) trait WireRecord: Sized {
     /// Minimum length of an encoded value, at least 1. The length of a list is checked against it.
     const BYTES_MIN: usize;
 
     fn put(&self, out: &mut Encoder);
 
-    fn get(from: &mut Source<'_>) -> Result<Self, DecodeError>;
+    fn get(from: &mut RecordSource<'_>) -> Result<Self, DecodeError>;
 }
 
 /// A message while it is decoded.
-pub(crate) struct Source<'a> {
+pub(crate) struct RecordSource<'a> {
     pub(crate) decoder: Decoder<'a>,
     whole: &'a Bytes,
     /// Whether decoding fails for patterns that may be slow to compile.
     refuses_slow_patterns: bool,
 }
 
-impl<'a> Source<'a> {
-    pub(crate) fn new(whole: &'a Bytes) -> Result<Source<'a>, DecodeError> {
-        Ok(Source { decoder: Decoder::new(whole, "message", VERSION)?, whole, refuses_slow_patterns: false })
+impl<'a> RecordSource<'a> {
+    pub(crate) fn new(whole: &'a Bytes) -> Result<RecordSource<'a>, DecodeError> {
+        Ok(RecordSource { decoder: Decoder::new(whole, "message", VERSION)?, whole, refuses_slow_patterns: false })
     }
 
     pub(crate) fn text(&mut self, field: &'static str) -> Result<&'a str, DecodeError> {
@@ -67,21 +67,21 @@ impl<'a> Source<'a> {
 }
 
 /// Encodes a message that consists of one value.
-pub(crate) fn encode<R: Record>(value: &R) -> Bytes {
+pub(crate) fn encode<R: WireRecord>(value: &R) -> Bytes {
     let mut out = Encoder::new(VERSION);
     value.put(&mut out);
     Bytes::from(out.finish())
 }
 
 /// The inverse of [`encode`].
-pub(crate) fn decode<R: Record>(bytes: &Bytes) -> Result<R, DecodeError> {
-    finished(Source::new(bytes)?)
+pub(crate) fn decode<R: WireRecord>(bytes: &Bytes) -> Result<R, DecodeError> {
+    finished(RecordSource::new(bytes)?)
 }
 
 /// Like [`decode`], if that takes less time than waking another thread. `None` otherwise, and after an error.
-pub(crate) fn decode_if_quick<R: Record>(bytes: &Bytes) -> Option<R> {
-    let from = Source::new(bytes).ok().filter(|_| bytes.len() <= QUICK_BYTES_MAX)?;
-    finished(Source { refuses_slow_patterns: true, ..from }).ok()
+pub(crate) fn decode_if_quick<R: WireRecord>(bytes: &Bytes) -> Option<R> {
+    let from = RecordSource::new(bytes).ok().filter(|_| bytes.len() <= QUICK_BYTES_MAX)?;
+    finished(RecordSource { refuses_slow_patterns: true, ..from }).ok()
 }
 
 /// An error for an invalid value.
@@ -91,14 +91,14 @@ pub(crate) fn impossible(field: &'static str, found: impl Into<u64>) -> DecodeEr
 
 macro_rules! number {
     ($($type:ty, $bytes:expr, $call:ident);* $(;)?) => {$(
-        impl Record for $type {
+        impl WireRecord for $type {
             const BYTES_MIN: usize = $bytes;
 
             fn put(&self, out: &mut Encoder) {
                 out.$call(*self);
             }
 
-            fn get(from: &mut Source<'_>) -> Result<$type, DecodeError> {
+            fn get(from: &mut RecordSource<'_>) -> Result<$type, DecodeError> {
                 from.decoder.$call()
             }
         }
@@ -107,26 +107,26 @@ macro_rules! number {
 
 number! { u8, 1, u8; u32, 4, u32; u64, 8, u64; i64, 8, i64; u128, 16, u128 }
 
-impl Record for bool {
+impl WireRecord for bool {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
         out.bool(*self);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<bool, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<bool, DecodeError> {
         from.decoder.bool("flag")
     }
 }
 
-impl Record for usize {
+impl WireRecord for usize {
     const BYTES_MIN: usize = 8;
 
     fn put(&self, out: &mut Encoder) {
         out.u64(u64::try_from(*self).expect("usize has at most 64 bits here"));
     }
 
-    fn get(from: &mut Source<'_>) -> Result<usize, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<usize, DecodeError> {
         let found = from.decoder.u64()?;
         usize::try_from(found).map_err(|_| impossible("a size", found))
     }
@@ -135,7 +135,7 @@ impl Record for usize {
 /// Declares that a type is encoded like another one.
 macro_rules! like {
     ($($type:ty, $as:ty, $value:ident => $put:expr, $from:ident => $get:expr);* $(;)?) => {$(
-        impl Record for $type {
+        impl WireRecord for $type {
             const BYTES_MIN: usize = <$as>::BYTES_MIN;
 
             fn put(&self, out: &mut Encoder) {
@@ -143,7 +143,7 @@ macro_rules! like {
                 <$as>::put(&$put, out);
             }
 
-            fn get(from: &mut Source<'_>) -> Result<$type, DecodeError> {
+            fn get(from: &mut RecordSource<'_>) -> Result<$type, DecodeError> {
                 let $from = <$as>::get(from)?;
                 Ok($get)
             }
@@ -160,55 +160,55 @@ like! {
     Duration, u64, d => u64::try_from(d.as_millis()).unwrap_or(u64::MAX), n => Duration::from_millis(n);
 }
 
-impl Record for String {
+impl WireRecord for String {
     const BYTES_MIN: usize = 4;
 
     fn put(&self, out: &mut Encoder) {
         out.bytes(self.as_bytes());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<String, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<String, DecodeError> {
         from.text("text").map(str::to_owned)
     }
 }
 
-impl Record for Arc<str> {
+impl WireRecord for Arc<str> {
     const BYTES_MIN: usize = 4;
 
     fn put(&self, out: &mut Encoder) {
         out.bytes(self.as_bytes());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Arc<str>, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Arc<str>, DecodeError> {
         from.text("text").map(Arc::from)
     }
 }
 
-impl Record for Bytes {
+impl WireRecord for Bytes {
     const BYTES_MIN: usize = 4;
 
     fn put(&self, out: &mut Encoder) {
         out.bytes(self);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Bytes, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Bytes, DecodeError> {
         from.shared()
     }
 }
 
-impl Record for TenantId {
+impl WireRecord for TenantId {
     const BYTES_MIN: usize = 5;
 
     fn put(&self, out: &mut Encoder) {
         out.bytes(self.as_str().as_bytes());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<TenantId, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<TenantId, DecodeError> {
         TenantId::new(from.text("tenant")?).ok_or(DecodeError::Text { field: "tenant" })
     }
 }
 
-impl Record for Replica {
+impl WireRecord for Replica {
     const BYTES_MIN: usize = 11;
 
     fn put(&self, out: &mut Encoder) {
@@ -216,25 +216,25 @@ impl Record for Replica {
         out.u64(self.incarnation.0);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Replica, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Replica, DecodeError> {
         let node = NodeId::new(from.decoder.text("node id")?).ok_or(DecodeError::Text { field: "node id" })?;
         Ok(Replica { node, incarnation: Incarnation(from.decoder.u64()?) })
     }
 }
 
-impl Record for Arc<Group> {
+impl WireRecord for Arc<Group> {
     const BYTES_MIN: usize = 4;
 
     fn put(&self, out: &mut Encoder) {
         out.bytes(&self.encode());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Arc<Group>, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Arc<Group>, DecodeError> {
         Ok(Arc::new(Group::decode(from.decoder.bytes()?)?))
     }
 }
 
-impl<R: Record> Record for Option<R> {
+impl<R: WireRecord> WireRecord for Option<R> {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
@@ -244,12 +244,12 @@ impl<R: Record> Record for Option<R> {
         }
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Option<R>, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Option<R>, DecodeError> {
         if from.decoder.bool("presence")? { R::get(from).map(Some) } else { Ok(None) }
     }
 }
 
-impl<R: Record> Record for Vec<R> {
+impl<R: WireRecord> WireRecord for Vec<R> {
     const BYTES_MIN: usize = 4;
 
     fn put(&self, out: &mut Encoder) {
@@ -257,7 +257,7 @@ impl<R: Record> Record for Vec<R> {
         self.iter().for_each(|value| value.put(out));
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Vec<R>, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Vec<R>, DecodeError> {
         let count = from.decoder.count(R::BYTES_MIN)?;
         // The remaining bytes allow this many values, but these may take more memory than their encoding. So the list
         // grows as it is decoded.
@@ -270,7 +270,7 @@ impl<R: Record> Record for Vec<R> {
 }
 
 /// Keys are in ascending order.
-impl<K: Record + Ord, V: Record> Record for BTreeMap<K, V> {
+impl<K: WireRecord + Ord, V: WireRecord> WireRecord for BTreeMap<K, V> {
     const BYTES_MIN: usize = 4;
 
     fn put(&self, out: &mut Encoder) {
@@ -281,7 +281,7 @@ impl<K: Record + Ord, V: Record> Record for BTreeMap<K, V> {
         }
     }
 
-    fn get(from: &mut Source<'_>) -> Result<BTreeMap<K, V>, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<BTreeMap<K, V>, DecodeError> {
         let mut map = BTreeMap::new();
         for _ in 0..from.decoder.count(K::BYTES_MIN + V::BYTES_MIN)? {
             let key = K::get(from)?;
@@ -297,14 +297,14 @@ impl<K: Record + Ord, V: Record> Record for BTreeMap<K, V> {
 
 macro_rules! tuple {
     ($($name:ident $at:tt),+) => {
-        impl<$($name: Record),+> Record for ($($name,)+) {
+        impl<$($name: WireRecord),+> WireRecord for ($($name,)+) {
             const BYTES_MIN: usize = 0 $(+ $name::BYTES_MIN)+;
 
             fn put(&self, out: &mut Encoder) {
                 $(self.$at.put(out);)+
             }
 
-            fn get(from: &mut Source<'_>) -> Result<Self, DecodeError> {
+            fn get(from: &mut RecordSource<'_>) -> Result<Self, DecodeError> {
                 Ok(($($name::get(from)?,)+))
             }
         }

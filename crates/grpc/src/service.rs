@@ -7,7 +7,7 @@ mod store;
 mod tasks;
 mod usage;
 
-pub use ingester::{IngesterService, RefusedBatches};
+pub use ingester::{IngesterService, RejectedBatches};
 pub use ruler::RulesService;
 pub use scraper::ScraperService;
 pub use store::StoreService;
@@ -30,7 +30,7 @@ use tonic::metadata::MetadataMap;
 use tonic::{Extensions, Request, Response, Status};
 
 use crate::MESSAGE_BYTES_MAX;
-use crate::record::{Record, decode, decode_if_quick, encode};
+use crate::record::{WireRecord, decode, decode_if_quick, encode};
 
 /// Maximum number of concurrent calls, not counting pushes. Further calls are rejected.
 const CALLS_MAX: usize = 512;
@@ -39,14 +39,14 @@ pub(crate) const OVERHEAD_BYTES: usize = 1024;
 
 /// The serving node. Calls for any other are rejected.
 #[derive(Clone, Debug)]
-pub struct Own {
+pub struct ServingNode {
     /// `--cluster.name`.
     pub cluster: String,
     /// The node and the incarnation of its data directory.
     pub replica: Replica,
 }
 
-impl Own {
+impl ServingNode {
     fn check(&self, to: Option<&Recipient>) -> Result<(), Status> {
         let to = to.ok_or_else(|| Status::invalid_argument("the call has no recipient"))?;
         if to.cluster != self.cluster.as_bytes() {
@@ -63,8 +63,8 @@ impl Own {
 }
 
 /// Admits calls to a service.
-pub(crate) struct Gate {
-    own: Own,
+pub(crate) struct CallGate {
+    own: ServingNode,
     permits: Arc<Semaphore>,
 }
 
@@ -81,20 +81,20 @@ pub(crate) struct AdmittedCall {
 
 pub(crate) type ReplyStream = Pin<Box<dyn Stream<Item = Result<PeerReply, Status>> + Send>>;
 
-impl Gate {
-    pub(crate) fn new(own: Own) -> Gate {
-        Gate { own, permits: Arc::new(Semaphore::new(CALLS_MAX)) }
+impl CallGate {
+    pub(crate) fn new(own: ServingNode) -> CallGate {
+        CallGate { own, permits: Arc::new(Semaphore::new(CALLS_MAX)) }
     }
 
     /// Admits a call and decodes its request.
-    pub(crate) fn admit<R: Record>(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, R), Status> {
+    pub(crate) fn admit<R: WireRecord>(&self, request: Request<PeerRequest>) -> Result<(AdmittedCall, R), Status> {
         let (call, payload) = self.open(request)?;
         Ok((call, decode(&payload).map_err(unreadable)?))
     }
 
     /// Like [`Gate::admit`], for a request with matchers. Decoding compiles their regular expressions, which can take
     /// seconds, so all but simple requests are decoded on a thread that may block.
-    pub(crate) async fn admit_matchers<R: Record + Send + 'static>(
+    pub(crate) async fn admit_matchers<R: WireRecord + Send + 'static>(
         &self,
         request: Request<PeerRequest>,
     ) -> Result<(AdmittedCall, R), Status> {
@@ -124,7 +124,7 @@ impl Gate {
 
 impl AdmittedCall {
     /// Decodes slow regular expressions on another thread.
-    pub(crate) async fn decode_matchers<R: Record + Send + 'static>(
+    pub(crate) async fn decode_matchers<R: WireRecord + Send + 'static>(
         self,
         payload: Bytes,
     ) -> Result<(AdmittedCall, R), Status> {
@@ -142,12 +142,12 @@ impl AdmittedCall {
     }
 
     /// Returns a single message.
-    pub(crate) async fn unary<R: Record>(self, answer: Answer<R>) -> Result<Response<PeerReply>, Status> {
+    pub(crate) async fn unary<R: WireRecord>(self, answer: Answer<R>) -> Result<Response<PeerReply>, Status> {
         let answer = self.wait(answer).await?;
         self.respond(&answer)
     }
 
-    pub(crate) fn respond<R: Record>(self, answer: &R) -> Result<Response<PeerReply>, Status> {
+    pub(crate) fn respond<R: WireRecord>(self, answer: &R) -> Result<Response<PeerReply>, Status> {
         let payload = encode(answer);
         Ok(Response::from_parts(self.reply_headers, reply(payload, self.reply_fields)?, Extensions::new()))
     }
@@ -240,8 +240,10 @@ mod tests {
     #[test]
     fn only_long_requests_and_complex_patterns_are_decoded_on_another_thread() {
         let node = cluster::NodeId::new("n").unwrap();
-        let gate =
-            Gate::new(Own { cluster: "c".into(), replica: Replica { node, incarnation: cluster::Incarnation(1) } });
+        let gate = CallGate::new(ServingNode {
+            cluster: "c".into(),
+            replica: Replica { node, incarnation: cluster::Incarnation(1) },
+        });
         let runtime = tokio::runtime::Builder::new_current_thread().max_blocking_threads(1).build().unwrap();
         let _entered = runtime.enter();
         // The only thread that may block is busy until the test ends.

@@ -22,7 +22,7 @@ use cluster::{
 use evaluator::Evaluator;
 use fanout::{Cluster, ReadTimeouts};
 use futures::stream::{self, BoxStream, StreamExt};
-use grpc::{Connections, IngesterService, Own, RefusedBatches, StoreService};
+use grpc::{Connections, IngesterService, RejectedBatches, ServingNode, StoreService};
 use model::{ExemplarSeries, Labels, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use process::{ComputePool, Process};
 use proto::Dialer;
@@ -170,9 +170,9 @@ impl Store for Endless {
 /// Serves `node` as ingester and store with this name. Returns its address.
 async fn serve(name: &str, node: &Arc<Endless>) -> String {
     let replica = Replica { node: NodeId::new(name).unwrap(), incarnation: Incarnation(1) };
-    let own = Own { cluster: "c".to_owned(), replica };
+    let own = ServingNode { cluster: "c".to_owned(), replica };
     let mut routes = Routes::builder();
-    routes.add_service(IngesterService::server(own.clone(), node.clone(), None, RefusedBatches::default()));
+    routes.add_service(IngesterService::server(own.clone(), node.clone(), None, RejectedBatches::default()));
     routes.add_service(StoreService::server(own, node.clone()));
     let server = Server::bind("127.0.0.1:0", None, server::Limits::default()).await.unwrap();
     let address = server.address().unwrap().to_string();

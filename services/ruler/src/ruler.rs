@@ -9,7 +9,7 @@ use axum::Router;
 use cluster::{ClusterMap, NodeId, RuleGroupId, RuleGroupRecord, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError, VoterStatus};
 use futures::FutureExt;
-use grpc::{Own, RulesService};
+use grpc::{RulesService, ServingNode};
 use limits::{FairSemaphore, Purpose};
 use membership::{CallError, ClusterClock, Reach, Reporter, Summaries};
 use model::TenantId;
@@ -38,7 +38,7 @@ impl Ruler {
     /// Starts the voter, and adds its `services`. It evaluates no rules before [`Ruler::evaluate`].
     pub async fn start(
         config: Config,
-        own: Own,
+        own: ServingNode,
         services: &mut RoutesBuilder,
         process: &Process,
     ) -> Result<Ruler, StartError> {

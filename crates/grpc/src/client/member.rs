@@ -22,7 +22,7 @@ use storage::{PartitionSet, SelectRequest};
 use tokio::sync::watch;
 
 use super::shared_reads::{SharedReads, round_limits};
-use super::{Link, Messages, ReadError};
+use super::{Messages, NodeLink, ReadError};
 use crate::entries::{NamedEntry, SentEntry};
 use crate::narrowed_by;
 use crate::record::{PushResponse, ReadReplies, merge_neighbours};
@@ -35,9 +35,9 @@ use crate::{MESSAGE_BYTES_MAX, Traffic};
 pub(crate) struct RemoteMember(Arc<Remote>);
 
 struct Remote {
-    link: Arc<Link>,
+    link: Arc<NodeLink>,
     /// The connection for writes and calls between members. Waiting reads can take all streams of the other connection.
-    replication_link: Arc<Link>,
+    replication_link: Arc<NodeLink>,
     map: watch::Receiver<Arc<ClusterMap>>,
     traffic: Traffic,
     sent_entry: SentEntry,
@@ -47,8 +47,8 @@ struct Remote {
 
 impl RemoteMember {
     pub(crate) fn new(
-        link: Arc<Link>,
-        replication_link: Arc<Link>,
+        link: Arc<NodeLink>,
+        replication_link: Arc<NodeLink>,
         map: watch::Receiver<Arc<ClusterMap>>,
         traffic: Traffic,
     ) -> RemoteMember {
@@ -63,7 +63,7 @@ impl RemoteMember {
         }))
     }
 
-    fn link(&self) -> Arc<Link> {
+    fn link(&self) -> Arc<NodeLink> {
         self.0.link.clone()
     }
 }
@@ -71,7 +71,7 @@ impl RemoteMember {
 /// Counts of series and chunks, and the time range of their samples.
 type CardinalityHead = ((u64, u64), Option<(TimestampMs, TimestampMs)>);
 
-pub(super) fn client(link: &Link) -> IngesterClient<Channel> {
+pub(super) fn client(link: &NodeLink) -> IngesterClient<Channel> {
     IngesterClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 

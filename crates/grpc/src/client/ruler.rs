@@ -9,16 +9,16 @@ use proto::Channel;
 use proto::v1::rules_client::RulesClient;
 use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiResponse, Unanswered};
 
-use super::Link;
+use super::NodeLink;
 use crate::MESSAGE_BYTES_MAX;
 use crate::empty_selectors::{asking, decode_extended};
-use crate::record::{Record, decode};
+use crate::record::{WireRecord, decode};
 use crate::{deliveries, held_alerts, source_tenants};
 
 /// Calls the service `Rules` of one node.
-pub(crate) struct RemoteRuler(pub(crate) Arc<Link>);
+pub(crate) struct RemoteRuler(pub(crate) Arc<NodeLink>);
 
-fn client(link: &Link) -> RulesClient<Channel> {
+fn client(link: &NodeLink) -> RulesClient<Channel> {
     RulesClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 
@@ -85,6 +85,6 @@ impl EvaluatingNode for RemoteRuler {
     }
 }
 
-fn decode_pieces<R: Record>(link: &Link, pieces: &[Bytes]) -> Result<R, Unanswered> {
+fn decode_pieces<R: WireRecord>(link: &NodeLink, pieces: &[Bytes]) -> Result<R, Unanswered> {
     decode(&Bytes::from(pieces.concat())).map_err(|error| link.unanswered(&error))
 }

@@ -13,14 +13,14 @@ use target_status::{
     with_tenants,
 };
 
-use super::Link;
+use super::NodeLink;
 use crate::MESSAGE_BYTES_MAX;
 
 /// Calls the service `Scraper` of one node.
 #[derive(Clone)]
-pub(crate) struct RemoteScraper(pub(crate) Arc<Link>);
+pub(crate) struct RemoteScraper(pub(crate) Arc<NodeLink>);
 
-fn client(link: &Link) -> ScraperClient<Channel> {
+fn client(link: &NodeLink) -> ScraperClient<Channel> {
     ScraperClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 

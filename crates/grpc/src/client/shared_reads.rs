@@ -11,7 +11,7 @@ use replication::Entry;
 use role_api::{ChangesReply, ChangesRequest, ReadScope, Reads, RoundLimits, Rounds, Unanswered};
 use storage::SelectRequest;
 
-use super::Link;
+use super::NodeLink;
 use super::member::client;
 use crate::{MESSAGE_BYTES_MAX, SELECTIONS_MAX, narrowed_by};
 
@@ -47,7 +47,7 @@ impl SharedReads {
     /// The messages of the response. Empty if the selection needs a call of its own.
     pub(super) async fn select(
         &self,
-        link: Arc<Link>,
+        link: Arc<NodeLink>,
         limits: RoundLimits,
         entry: Entry,
         request: SelectRequest,
@@ -63,7 +63,7 @@ impl SharedReads {
     /// `None` if the request needs a call of its own.
     pub(super) async fn changes(
         &self,
-        link: Arc<Link>,
+        link: Arc<NodeLink>,
         limits: RoundLimits,
         entry: Entry,
         request: ChangesRequest,
@@ -81,14 +81,18 @@ impl SharedReads {
     }
 }
 
-async fn select_many(link: Arc<Link>, entry: Entry, requests: Vec<SelectRequest>) -> Responses<Vec<Bytes>> {
+async fn select_many(link: Arc<NodeLink>, entry: Entry, requests: Vec<SelectRequest>) -> Responses<Vec<Bytes>> {
     let timeout = requests.iter().map(|request| link.time_for(request)).max().unwrap_or_default();
     let fields = narrowed_by::fields(&requests);
     let request = link.framed_with(&(entry, requests), fields, timeout);
     link.many("SelectMany", timeout, client(&link).select_many(request)).await.map(Arc::new)
 }
 
-async fn changes_many(link: Arc<Link>, entry: Entry, requests: Vec<ChangesRequest>) -> Responses<Option<ChangesReply>> {
+async fn changes_many(
+    link: Arc<NodeLink>,
+    entry: Entry,
+    requests: Vec<ChangesRequest>,
+) -> Responses<Option<ChangesReply>> {
     let timeout = link.limits.short_timeout;
     let request = link.framed(&(entry, requests), timeout);
     link.many("ChangesMany", timeout, client(&link).changes_many(request)).await.map(Arc::new)

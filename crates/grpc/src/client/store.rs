@@ -13,15 +13,15 @@ use role_api::{Answer, BlockOutline, Index, LabelRequest, ManifestReply, Store, 
 use storage::SelectRequest;
 use tonic::Code;
 
-use super::Link;
+use super::NodeLink;
 use crate::narrowed_by;
 use crate::{MESSAGE_BYTES_MAX, windows_header};
 
 /// Calls the service `Store` of one node.
 #[derive(Clone)]
-pub(crate) struct RemoteStore(pub(crate) Arc<Link>);
+pub(crate) struct RemoteStore(pub(crate) Arc<NodeLink>);
 
-fn client(link: &Link) -> StoreClient<Channel> {
+fn client(link: &NodeLink) -> StoreClient<Channel> {
     StoreClient::new(link.channel.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX)
 }
 

@@ -9,12 +9,12 @@ use role_api::{TaskMessage, TaskNode, TaskRequest};
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{Link, Messages, ReadError};
+use super::{Messages, NodeLink, ReadError};
 use crate::MESSAGE_BYTES_MAX;
 use crate::record::decode;
 
 /// Calls the service `Tasks` of one node.
-pub(crate) struct RemoteTaskNode(pub(crate) Arc<Link>);
+pub(crate) struct RemoteTaskNode(pub(crate) Arc<NodeLink>);
 
 impl TaskNode for RemoteTaskNode {
     fn run(&self, request: TaskRequest) -> BoxStream<'static, TaskMessage> {

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use proto::v1::usage_client::UsageClient;
 use role_api::{Answer, UsageNode};
 
-use super::Link;
+use super::NodeLink;
 use crate::MESSAGE_BYTES_MAX;
 
 /// Calls the service `Usage` of one node.
-pub(crate) struct RemoteUsage(pub(crate) Arc<Link>);
+pub(crate) struct RemoteUsage(pub(crate) Arc<NodeLink>);
 
 impl UsageNode for RemoteUsage {
     fn exchange(&self, request: Bytes) -> Answer<Option<Bytes>> {

@@ -10,7 +10,7 @@ use replication::{BatchKey, Entry, PositionContent};
 use role_api::{ChangesReply, ChangesRequest, IndexEntry, ManifestReply, SnapshotReply};
 use storage::{ForeignBlocks, ForeignCause, HeadChanges, ImportedBlock, LogMark, SelectError};
 
-use super::{Record, Source, impossible};
+use super::{RecordSource, WireRecord, impossible};
 
 /// The response to a push.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) type ReadReplies = (ReadReply, Vec<(Replica, ReadReply)>);
 /// Declares the layout of an enum: a byte for the variant, then its fields.
 macro_rules! variants {
     ($type:ty, $field:literal, { $($code:literal => $($variant:ident)::+ $({ $($part:ident),* })? $(( $($item:ident),* ))?),* $(,)? }) => {
-        impl Record for $type {
+        impl WireRecord for $type {
             const BYTES_MIN: usize = 1;
 
             fn put(&self, out: &mut Encoder) {
@@ -42,9 +42,9 @@ macro_rules! variants {
                 }
             }
 
-            fn get(from: &mut Source<'_>) -> Result<$type, DecodeError> {
+            fn get(from: &mut RecordSource<'_>) -> Result<$type, DecodeError> {
                 Ok(match from.decoder.u8()? {
-                    $($code => $($variant)::+ $({ $($part: Record::get(from)?),* })? $(( $({ let $item = Record::get(from)?; $item }),* ))?,)*
+                    $($code => $($variant)::+ $({ $($part: WireRecord::get(from)?),* })? $(( $({ let $item = WireRecord::get(from)?; $item }),* ))?,)*
                     found => return Err(impossible($field, found)),
                 })
             }
@@ -125,15 +125,15 @@ variants!(MetricType, "a metric type", {
 /// Declares the layout of a struct: its fields in order.
 macro_rules! parts {
     ($type:ident, $bytes_min:expr, $($part:ident),+) => {
-        impl Record for $type {
+        impl WireRecord for $type {
             const BYTES_MIN: usize = $bytes_min;
 
             fn put(&self, out: &mut Encoder) {
                 $(self.$part.put(out);)+
             }
 
-            fn get(from: &mut Source<'_>) -> Result<$type, DecodeError> {
-                Ok($type { $($part: Record::get(from)?),+ })
+            fn get(from: &mut RecordSource<'_>) -> Result<$type, DecodeError> {
+                Ok($type { $($part: WireRecord::get(from)?),+ })
             }
         }
     };
@@ -154,7 +154,7 @@ parts!(IndexEntry, 34, block, origin, range, unreadable);
 parts!(ImportedBlock, 28, block, imported, spared_by);
 parts!(ForeignBlocks, 35, cause, range, block, path);
 
-impl Record for Exemplar {
+impl WireRecord for Exemplar {
     const BYTES_MIN: usize = 13;
 
     fn put(&self, out: &mut Encoder) {
@@ -163,10 +163,10 @@ impl Record for Exemplar {
         self.timestamp.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Exemplar, DecodeError> {
-        let labels: Labels = Record::get(from)?;
+    fn get(from: &mut RecordSource<'_>) -> Result<Exemplar, DecodeError> {
+        let labels: Labels = WireRecord::get(from)?;
         let bits = from.decoder.u64()?;
-        Ok(Exemplar { labels, value: f64::from_bits(bits), timestamp: Record::get(from)? })
+        Ok(Exemplar { labels, value: f64::from_bits(bits), timestamp: WireRecord::get(from)? })
     }
 }
 
@@ -199,7 +199,7 @@ pub(crate) fn merge_neighbours(pieces: Vec<ExemplarSeries>) -> Vec<ExemplarSerie
 }
 
 /// The page travels in `ReplyFields`.
-impl Record for Voucher {
+impl WireRecord for Voucher {
     const BYTES_MIN: usize = 2;
 
     fn put(&self, out: &mut Encoder) {
@@ -207,7 +207,7 @@ impl Record for Voucher {
         self.holds.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Voucher, DecodeError> {
-        Ok(Voucher { reply: Record::get(from)?, holds: Record::get(from)?, page: None })
+    fn get(from: &mut RecordSource<'_>) -> Result<Voucher, DecodeError> {
+        Ok(Voucher { reply: WireRecord::get(from)?, holds: WireRecord::get(from)?, page: None })
     }
 }

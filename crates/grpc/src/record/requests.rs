@@ -8,14 +8,14 @@ use storage::{LabelQuery, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::block_in_place;
 
-use super::{Record, Source, impossible};
+use super::{RecordSource, WireRecord, impossible};
 
 /// A pattern up to this size is compiled in less than a millisecond.
 const SMALL_PATTERN_BYTES: usize = 128 << 10;
 
 const INVALID_PATTERN: DecodeError = DecodeError::Text { field: "a regular expression" };
 
-impl Record for Matcher {
+impl WireRecord for Matcher {
     const BYTES_MIN: usize = 9;
 
     fn put(&self, out: &mut Encoder) {
@@ -29,7 +29,7 @@ impl Record for Matcher {
         out.bytes(self.value().as_bytes());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Matcher, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Matcher, DecodeError> {
         let matcher = get_matcher(from)?;
         if matcher.regexp().is_none() || matcher.memory() <= SMALL_PATTERN_BYTES {
             return Ok(matcher);
@@ -44,20 +44,20 @@ impl Record for Matcher {
 /// A matcher of a deletion. Each task carries them, so their patterns are compiled only if a label needs it.
 pub(super) struct StoredMatcher(pub(super) Matcher);
 
-impl Record for StoredMatcher {
+impl WireRecord for StoredMatcher {
     const BYTES_MIN: usize = Matcher::BYTES_MIN;
 
     fn put(&self, out: &mut Encoder) {
         self.0.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<StoredMatcher, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<StoredMatcher, DecodeError> {
         get_matcher(from).map(StoredMatcher)
     }
 }
 
 /// Parses the pattern without compiling it. The sender has accepted it.
-fn get_matcher(from: &mut Source<'_>) -> Result<Matcher, DecodeError> {
+fn get_matcher(from: &mut RecordSource<'_>) -> Result<Matcher, DecodeError> {
     let op = match from.decoder.u8()? {
         0 => MatchOp::Equal,
         1 => MatchOp::NotEqual,
@@ -75,7 +75,7 @@ fn get_matcher(from: &mut Source<'_>) -> Result<Matcher, DecodeError> {
     Matcher::stored(name, op, value).map_err(|_| INVALID_PATTERN)
 }
 
-impl Record for Shard {
+impl WireRecord for Shard {
     const BYTES_MIN: usize = 8;
 
     fn put(&self, out: &mut Encoder) {
@@ -83,7 +83,7 @@ impl Record for Shard {
         out.u32(self.count);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Shard, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Shard, DecodeError> {
         let index = from.decoder.u32()?;
         let count = from.decoder.u32()?;
         if !count.is_power_of_two() || index >= count {
@@ -93,7 +93,7 @@ impl Record for Shard {
     }
 }
 
-impl Record for WantedSamples {
+impl WireRecord for WantedSamples {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
@@ -104,7 +104,7 @@ impl Record for WantedSamples {
         });
     }
 
-    fn get(from: &mut Source<'_>) -> Result<WantedSamples, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<WantedSamples, DecodeError> {
         match from.decoder.u8()? {
             0 => Ok(WantedSamples::None),
             1 => Ok(WantedSamples::All),
@@ -114,7 +114,7 @@ impl Record for WantedSamples {
     }
 }
 
-impl Record for WantedLabels {
+impl WireRecord for WantedLabels {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
@@ -128,22 +128,22 @@ impl Record for WantedLabels {
         }
     }
 
-    fn get(from: &mut Source<'_>) -> Result<WantedLabels, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<WantedLabels, DecodeError> {
         match from.decoder.u8()? {
             0 => Ok(WantedLabels::All),
             1 => {
-                let names: Vec<String> = Record::get(from)?;
+                let names: Vec<String> = WireRecord::get(from)?;
                 if !names.is_sorted_by(|a, b| a < b) {
                     return Err(DecodeError::Rule { rule: "names of wanted labels are sorted and unique" });
                 }
-                Ok(WantedLabels::Named { names, whole: Record::get(from)? })
+                Ok(WantedLabels::Named { names, whole: WireRecord::get(from)? })
             }
             found => Err(impossible("wanted labels", found)),
         }
     }
 }
 
-impl Record for SelectRequest {
+impl WireRecord for SelectRequest {
     const BYTES_MIN: usize = TenantId::BYTES_MIN + TimeRange::BYTES_MIN + 4 + Shard::BYTES_MIN + 1 + 1 + 8;
 
     fn put(&self, out: &mut Encoder) {
@@ -156,15 +156,15 @@ impl Record for SelectRequest {
         self.series_max.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<SelectRequest, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<SelectRequest, DecodeError> {
         Ok(SelectRequest {
-            tenant: Record::get(from)?,
-            range: Record::get(from)?,
-            matchers: Record::get(from)?,
-            shard: Record::get(from)?,
-            samples: Record::get(from)?,
-            labels: Record::get(from)?,
-            series_max: Record::get(from)?,
+            tenant: WireRecord::get(from)?,
+            range: WireRecord::get(from)?,
+            matchers: WireRecord::get(from)?,
+            shard: WireRecord::get(from)?,
+            samples: WireRecord::get(from)?,
+            labels: WireRecord::get(from)?,
+            series_max: WireRecord::get(from)?,
             // The call itself has a timeout.
             deadline: None,
             sources: None,
@@ -173,7 +173,7 @@ impl Record for SelectRequest {
     }
 }
 
-impl Record for LabelRequest {
+impl WireRecord for LabelRequest {
     const BYTES_MIN: usize = 1 + TenantId::BYTES_MIN + TimeRange::BYTES_MIN + 4;
 
     fn put(&self, out: &mut Encoder) {
@@ -183,19 +183,19 @@ impl Record for LabelRequest {
         self.query.matcher_sets.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<LabelRequest, DecodeError> {
-        let name = Record::get(from)?;
+    fn get(from: &mut RecordSource<'_>) -> Result<LabelRequest, DecodeError> {
+        let name = WireRecord::get(from)?;
         let query = LabelQuery {
-            tenant: Record::get(from)?,
-            range: Record::get(from)?,
-            matcher_sets: Record::get(from)?,
+            tenant: WireRecord::get(from)?,
+            range: WireRecord::get(from)?,
+            matcher_sets: WireRecord::get(from)?,
             limit: None,
         };
         Ok(LabelRequest { name, query })
     }
 }
 
-impl Record for FetchRequest {
+impl WireRecord for FetchRequest {
     const BYTES_MIN: usize = 12;
 
     fn put(&self, out: &mut Encoder) {
@@ -204,7 +204,11 @@ impl Record for FetchRequest {
         self.define.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<FetchRequest, DecodeError> {
-        Ok(FetchRequest { group: Record::get(from)?, positions: Record::get(from)?, define: Record::get(from)? })
+    fn get(from: &mut RecordSource<'_>) -> Result<FetchRequest, DecodeError> {
+        Ok(FetchRequest {
+            group: WireRecord::get(from)?,
+            positions: WireRecord::get(from)?,
+            define: WireRecord::get(from)?,
+        })
     }
 }

@@ -12,20 +12,20 @@ use rule_status::{
     Timing,
 };
 
-use super::{Record, Source, impossible};
+use super::{RecordSource, WireRecord, impossible};
 
 /// Declares how the fields of a type are encoded, in this order. Those after a semicolon are not encoded.
 macro_rules! fields {
     ($($type:ty { $($field:ident: $as:ty),+ $(,)? $(; $($skipped:ident),+)? })*) => {$(
-        impl Record for $type {
-            const BYTES_MIN: usize = 0 $(+ <$as as Record>::BYTES_MIN)+;
+        impl WireRecord for $type {
+            const BYTES_MIN: usize = 0 $(+ <$as as WireRecord>::BYTES_MIN)+;
 
             fn put(&self, out: &mut Encoder) {
-                $(Record::put(&self.$field, out);)+
+                $(WireRecord::put(&self.$field, out);)+
             }
 
-            fn get(from: &mut Source<'_>) -> Result<$type, DecodeError> {
-                $(let $field = <$as as Record>::get(from)?;)+
+            fn get(from: &mut RecordSource<'_>) -> Result<$type, DecodeError> {
+                $(let $field = <$as as WireRecord>::get(from)?;)+
                 Ok(Self { $($field),+ $($(, $skipped: Default::default())+)? })
             }
         }
@@ -66,43 +66,43 @@ fields! {
     Timing { started: TimestampMs, seconds: f64 }
 }
 
-impl Record for f64 {
+impl WireRecord for f64 {
     const BYTES_MIN: usize = 8;
 
     fn put(&self, out: &mut Encoder) {
         out.u64(self.to_bits());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<f64, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<f64, DecodeError> {
         from.decoder.u64().map(f64::from_bits)
     }
 }
 
-impl Record for DurationMs {
+impl WireRecord for DurationMs {
     const BYTES_MIN: usize = 8;
 
     fn put(&self, out: &mut Encoder) {
         out.i64(self.0);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<DurationMs, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<DurationMs, DecodeError> {
         from.decoder.i64().map(DurationMs)
     }
 }
 
-impl Record for TimeNs {
+impl WireRecord for TimeNs {
     const BYTES_MIN: usize = 8;
 
     fn put(&self, out: &mut Encoder) {
         out.i64(self.0);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<TimeNs, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<TimeNs, DecodeError> {
         from.decoder.i64().map(TimeNs)
     }
 }
 
-impl Record for Health {
+impl WireRecord for Health {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
@@ -113,7 +113,7 @@ impl Record for Health {
         });
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Health, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Health, DecodeError> {
         match from.decoder.u8()? {
             0 => Ok(Health::Unknown),
             1 => Ok(Health::Good),
@@ -123,7 +123,7 @@ impl Record for Health {
     }
 }
 
-impl Record for AlertState {
+impl WireRecord for AlertState {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
@@ -134,7 +134,7 @@ impl Record for AlertState {
         });
     }
 
-    fn get(from: &mut Source<'_>) -> Result<AlertState, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<AlertState, DecodeError> {
         match from.decoder.u8()? {
             0 => Ok(AlertState::Inactive),
             1 => Ok(AlertState::Pending),
@@ -144,14 +144,14 @@ impl Record for AlertState {
     }
 }
 
-impl<R: Record> Record for Arc<R> {
+impl<R: WireRecord> WireRecord for Arc<R> {
     const BYTES_MIN: usize = R::BYTES_MIN;
 
     fn put(&self, out: &mut Encoder) {
         R::put(self, out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Arc<R>, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Arc<R>, DecodeError> {
         R::get(from).map(Arc::new)
     }
 }

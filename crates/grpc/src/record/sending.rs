@@ -4,7 +4,7 @@ use cluster::DecodeError;
 use cluster::codec::Encoder;
 use role_api::{SendingStatus, SentProgress};
 
-use super::{Record, Source};
+use super::{RecordSource, WireRecord};
 
 /// The numbers of shards travel beside the frame, whose layout is released.
 pub(crate) fn shards_of(status: &SendingStatus) -> Vec<u32> {
@@ -18,7 +18,7 @@ pub(crate) fn with_shards(mut status: SendingStatus, shards: &[u32]) -> SendingS
     status
 }
 
-impl Record for SendingStatus {
+impl WireRecord for SendingStatus {
     const BYTES_MIN: usize = 17;
 
     fn put(&self, out: &mut Encoder) {
@@ -28,17 +28,17 @@ impl Record for SendingStatus {
         self.entries.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<SendingStatus, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<SendingStatus, DecodeError> {
         Ok(SendingStatus {
-            member: Record::get(from)?,
-            steady_since: Record::get(from)?,
-            abstains: Record::get(from)?,
-            entries: Record::get(from)?,
+            member: WireRecord::get(from)?,
+            steady_since: WireRecord::get(from)?,
+            abstains: WireRecord::get(from)?,
+            entries: WireRecord::get(from)?,
         })
     }
 }
 
-impl Record for SentProgress {
+impl WireRecord for SentProgress {
     const BYTES_MIN: usize = 29;
 
     fn put(&self, out: &mut Encoder) {
@@ -50,14 +50,14 @@ impl Record for SentProgress {
         self.sent.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<SentProgress, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<SentProgress, DecodeError> {
         Ok(SentProgress {
-            name: Record::get(from)?,
-            url: Record::get(from)?,
-            index: Record::get(from)?,
-            since: Record::get(from)?,
-            is_in_copy: Record::get(from)?,
-            sent: Record::get(from)?,
+            name: WireRecord::get(from)?,
+            url: WireRecord::get(from)?,
+            index: WireRecord::get(from)?,
+            since: WireRecord::get(from)?,
+            is_in_copy: WireRecord::get(from)?,
+            sent: WireRecord::get(from)?,
             shards: 0,
         })
     }

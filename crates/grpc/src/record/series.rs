@@ -6,36 +6,36 @@ use cluster::codec::Encoder;
 use model::{Labels, PackedLabels, TimestampMs};
 use storage::{Chunk, ChunkEncoding, Series};
 
-use super::{Record, Source, impossible};
+use super::{RecordSource, WireRecord, impossible};
 
-impl Record for Labels {
+impl WireRecord for Labels {
     const BYTES_MIN: usize = 4;
 
     fn put(&self, out: &mut Encoder) {
         out.bytes(self.as_packed());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Labels, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Labels, DecodeError> {
         let packed = PackedLabels::check(from.decoder.bytes()?).ok_or(DecodeError::Text { field: "labels" })?;
         Ok(packed.to_labels())
     }
 }
 
-impl Record for ChunkEncoding {
+impl WireRecord for ChunkEncoding {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
         out.u8(self.number());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<ChunkEncoding, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<ChunkEncoding, DecodeError> {
         let number = from.decoder.u8()?;
         let own = || ChunkEncoding::OWN.iter().copied().find(|own| own.number() == number);
         ChunkEncoding::from_number(number).or_else(own).ok_or_else(|| impossible("a chunk's encoding", number))
     }
 }
 
-impl Record for Chunk {
+impl WireRecord for Chunk {
     const BYTES_MIN: usize = 1 + 8 + 8 + 4;
 
     fn put(&self, out: &mut Encoder) {
@@ -45,7 +45,7 @@ impl Record for Chunk {
         out.bytes(&self.data);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Chunk, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<Chunk, DecodeError> {
         let encoding = ChunkEncoding::get(from)?;
         let mint = TimestampMs::get(from)?;
         let maxt = TimestampMs::get(from)?;
@@ -64,14 +64,14 @@ pub(crate) fn put_part(series: &Series, labels: &[u8], chunks: &[Chunk], out: &m
     chunks.iter().for_each(|chunk| chunk.put(out));
 }
 
-impl Record for Series {
+impl WireRecord for Series {
     const BYTES_MIN: usize = 16 + 4 + 4;
 
     fn put(&self, out: &mut Encoder) {
         put_part(self, self.labels.as_packed(), &self.chunks, out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<Series, DecodeError> {
-        Ok(Series { id: Record::get(from)?, labels: Record::get(from)?, chunks: Record::get(from)? })
+    fn get(from: &mut RecordSource<'_>) -> Result<Series, DecodeError> {
+        Ok(Series { id: WireRecord::get(from)?, labels: WireRecord::get(from)?, chunks: WireRecord::get(from)? })
     }
 }

@@ -9,16 +9,16 @@ use role_api::{BlockOutline, HeadInput, TaskInput, TaskMessage, TaskRequest};
 use storage::{PARTITION_WORDS, PartitionSet, TaskCost};
 
 use super::requests::StoredMatcher;
-use super::{Record, Source, impossible};
+use super::{RecordSource, WireRecord, impossible};
 
-impl Record for PartitionSet {
+impl WireRecord for PartitionSet {
     const BYTES_MIN: usize = 8 * PARTITION_WORDS;
 
     fn put(&self, out: &mut Encoder) {
         self.0.iter().for_each(|word| out.u64(*word));
     }
 
-    fn get(from: &mut Source<'_>) -> Result<PartitionSet, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<PartitionSet, DecodeError> {
         let mut set = PartitionSet::default();
         for word in set.0.iter_mut() {
             *word = from.decoder.u64()?;
@@ -27,19 +27,19 @@ impl Record for PartitionSet {
     }
 }
 
-impl Record for NodeId {
+impl WireRecord for NodeId {
     const BYTES_MIN: usize = 3;
 
     fn put(&self, out: &mut Encoder) {
         out.text(self.as_str());
     }
 
-    fn get(from: &mut Source<'_>) -> Result<NodeId, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<NodeId, DecodeError> {
         NodeId::new(from.decoder.text("node id")?).ok_or(DecodeError::Text { field: "node id" })
     }
 }
 
-impl Record for BlockOutline {
+impl WireRecord for BlockOutline {
     const BYTES_MIN: usize = PartitionSet::BYTES_MIN + 16 + 8;
 
     fn put(&self, out: &mut Encoder) {
@@ -48,12 +48,16 @@ impl Record for BlockOutline {
         self.samples.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<BlockOutline, DecodeError> {
-        Ok(BlockOutline { partitions: Record::get(from)?, range: Record::get(from)?, samples: Record::get(from)? })
+    fn get(from: &mut RecordSource<'_>) -> Result<BlockOutline, DecodeError> {
+        Ok(BlockOutline {
+            partitions: WireRecord::get(from)?,
+            range: WireRecord::get(from)?,
+            samples: WireRecord::get(from)?,
+        })
     }
 }
 
-impl Record for TaskInput {
+impl WireRecord for TaskInput {
     const BYTES_MIN: usize = 9;
 
     fn put(&self, out: &mut Encoder) {
@@ -72,22 +76,22 @@ impl Record for TaskInput {
         }
     }
 
-    fn get(from: &mut Source<'_>) -> Result<TaskInput, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<TaskInput, DecodeError> {
         match from.decoder.u8()? {
-            0 => Record::get(from)
+            0 => WireRecord::get(from)
                 .map(|(entry, dropped, watermark)| TaskInput::Head(HeadInput { entry, dropped, watermark })),
-            1 => Record::get(from).map(|(blocks, groups)| TaskInput::Blocks { blocks, groups }),
+            1 => WireRecord::get(from).map(|(blocks, groups)| TaskInput::Blocks { blocks, groups }),
             found => Err(impossible("the input of a task", found)),
         }
     }
 }
 
-fn get_deleted(from: &mut Source<'_>) -> Result<Vec<(Vec<Matcher>, TimeRange)>, DecodeError> {
-    let deleted: Vec<(Vec<StoredMatcher>, TimeRange)> = Record::get(from)?;
+fn get_deleted(from: &mut RecordSource<'_>) -> Result<Vec<(Vec<Matcher>, TimeRange)>, DecodeError> {
+    let deleted: Vec<(Vec<StoredMatcher>, TimeRange)> = WireRecord::get(from)?;
     Ok(deleted.into_iter().map(|(matchers, range)| (matchers.into_iter().map(|m| m.0).collect(), range)).collect())
 }
 
-impl Record for TaskRequest {
+impl WireRecord for TaskRequest {
     const BYTES_MIN: usize = PartitionSet::BYTES_MIN;
 
     fn put(&self, out: &mut Encoder) {
@@ -100,22 +104,22 @@ impl Record for TaskRequest {
         self.is_rule.put(out);
     }
 
-    fn get(from: &mut Source<'_>) -> Result<TaskRequest, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<TaskRequest, DecodeError> {
         Ok(TaskRequest {
-            tenant: Record::get(from)?,
-            query: Record::get(from)?,
-            partitions: Record::get(from)?,
-            input: Record::get(from)?,
+            tenant: WireRecord::get(from)?,
+            query: WireRecord::get(from)?,
+            partitions: WireRecord::get(from)?,
+            input: WireRecord::get(from)?,
             deleted: get_deleted(from)?,
-            series_max: Record::get(from)?,
-            is_rule: Record::get(from)?,
+            series_max: WireRecord::get(from)?,
+            is_rule: WireRecord::get(from)?,
             // The call itself has a timeout.
             deadline: None,
         })
     }
 }
 
-impl Record for TaskCost {
+impl WireRecord for TaskCost {
     const BYTES_MIN: usize = 32;
 
     fn put(&self, out: &mut Encoder) {
@@ -123,17 +127,17 @@ impl Record for TaskCost {
         [cpu_us, self.bucket_bytes, self.cache_bytes, self.network_bytes].into_iter().for_each(|n| out.u64(n));
     }
 
-    fn get(from: &mut Source<'_>) -> Result<TaskCost, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<TaskCost, DecodeError> {
         Ok(TaskCost {
-            cpu: Duration::from_micros(Record::get(from)?),
-            bucket_bytes: Record::get(from)?,
-            cache_bytes: Record::get(from)?,
-            network_bytes: Record::get(from)?,
+            cpu: Duration::from_micros(WireRecord::get(from)?),
+            bucket_bytes: WireRecord::get(from)?,
+            cache_bytes: WireRecord::get(from)?,
+            network_bytes: WireRecord::get(from)?,
         })
     }
 }
 
-impl Record for TaskMessage {
+impl WireRecord for TaskMessage {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
@@ -146,13 +150,13 @@ impl Record for TaskMessage {
         }
     }
 
-    fn get(from: &mut Source<'_>) -> Result<TaskMessage, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<TaskMessage, DecodeError> {
         match from.decoder.u8()? {
-            0 => Record::get(from).map(TaskMessage::Progress),
-            1 => Record::get(from).map(TaskMessage::State),
-            2 => Record::get(from).map(|(state_bytes, cost, lost)| TaskMessage::End { state_bytes, cost, lost }),
-            3 => Record::get(from).map(TaskMessage::Refused),
-            4 => Record::get(from).map(TaskMessage::Failed),
+            0 => WireRecord::get(from).map(TaskMessage::Progress),
+            1 => WireRecord::get(from).map(TaskMessage::State),
+            2 => WireRecord::get(from).map(|(state_bytes, cost, lost)| TaskMessage::End { state_bytes, cost, lost }),
+            3 => WireRecord::get(from).map(TaskMessage::Refused),
+            4 => WireRecord::get(from).map(TaskMessage::Failed),
             found => Err(impossible("a message of a task", found)),
         }
     }
@@ -166,7 +170,7 @@ mod tests {
     use crate::fuzzing::{answers, questions};
     use crate::record::{decode, encode};
 
-    fn check<R: Record>(seeds: Vec<(&str, Bytes)>, name: &str, expected: &'static [u8]) {
+    fn check<R: WireRecord>(seeds: Vec<(&str, Bytes)>, name: &str, expected: &'static [u8]) {
         let expected = Bytes::from_static(expected);
         assert!(seeds.contains(&(name, expected.clone())), "{name}");
         assert_eq!(encode(&decode::<R>(&expected).unwrap()), expected, "{name}");

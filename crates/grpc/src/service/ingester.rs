@@ -20,7 +20,7 @@ use storage::SelectRequest;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tonic::{Request, Response, Status};
 
-use super::{AdmittedCall, Gate, OVERHEAD_BYTES, Own, ReplyStream, deadline, reply, within};
+use super::{AdmittedCall, CallGate, OVERHEAD_BYTES, ReplyStream, ServingNode, deadline, reply, within};
 use crate::entries::{EntryName, ReceivedEntries};
 use crate::message_stream::{messages, series_messages};
 use crate::record::{PushResponse, ReadReplies, encode, split_large};
@@ -40,24 +40,24 @@ const _: () = assert!(SELECTIONS_MAX * SMALL_RESPONSE_BYTES_MAX <= MESSAGE_BYTES
 
 /// Serves a [`Member`].
 pub struct IngesterService {
-    gate: Gate,
+    gate: CallGate,
     /// Admits calls between members, so that waiting reads do not cause them to be rejected.
-    replication_gate: Gate,
+    replication_gate: CallGate,
     /// Admits `PushMany` calls, which pile up while the disk hangs.
-    push_gate: Gate,
+    push_gate: CallGate,
     member: Arc<dyn Member>,
     known: ReceivedEntries,
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
     push_bytes: Semaphore,
-    refused: RefusedBatches,
+    refused: RejectedBatches,
 }
 
 /// Counts batches that were rejected before they reached the member: incomplete, of another version, or with a
 /// definition that does not match its id. Clones share the count.
 #[derive(Clone, Debug, Default)]
-pub struct RefusedBatches(Arc<AtomicU64>);
+pub struct RejectedBatches(Arc<AtomicU64>);
 
-impl RefusedBatches {
+impl RejectedBatches {
     /// The current count.
     pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
@@ -68,16 +68,16 @@ impl IngesterService {
     /// Creates the service of this node. With `map`, writers need not send generation entries that the node knows
     /// already, and readers notice if their map is outdated. Invalid batches are counted in `refused`.
     pub fn server(
-        own: Own,
+        own: ServingNode,
         member: Arc<dyn Member>,
         map: Option<watch::Receiver<Arc<ClusterMap>>>,
-        refused: RefusedBatches,
+        refused: RejectedBatches,
     ) -> IngesterServer<IngesterService> {
         let push_bytes = Semaphore::new(PUSH_BYTES_MAX);
         IngesterServer::new(IngesterService {
-            gate: Gate::new(own.clone()),
-            push_gate: Gate::new(own.clone()),
-            replication_gate: Gate::new(own),
+            gate: CallGate::new(own.clone()),
+            push_gate: CallGate::new(own.clone()),
+            replication_gate: CallGate::new(own),
             member,
             known: ReceivedEntries::new(map.clone()),
             map,

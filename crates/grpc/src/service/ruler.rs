@@ -9,7 +9,7 @@ use proto::v1::{PeerReply, PeerRequest};
 use role_api::{EvaluatingNode, RulerStatus, RulesApiRequest};
 use tonic::{Request, Response, Status};
 
-use super::{AdmittedCall, Gate, Own, ReplyStream, pieces};
+use super::{AdmittedCall, CallGate, ReplyStream, ServingNode, pieces};
 use crate::MESSAGE_BYTES_MAX;
 use crate::deliveries::{self, Deliveries};
 use crate::empty_selectors::Extras;
@@ -20,14 +20,14 @@ use crate::source_tenants;
 
 /// Serves an [`EvaluatingNode`].
 pub struct RulesService {
-    gate: Gate,
+    gate: CallGate,
     ruler: Arc<dyn EvaluatingNode>,
 }
 
 impl RulesService {
     /// Creates the service of this node.
-    pub fn server(own: Own, ruler: Arc<dyn EvaluatingNode>) -> RulesServer<RulesService> {
-        RulesServer::new(RulesService { gate: Gate::new(own), ruler })
+    pub fn server(own: ServingNode, ruler: Arc<dyn EvaluatingNode>) -> RulesServer<RulesService> {
+        RulesServer::new(RulesService { gate: CallGate::new(own), ruler })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

@@ -10,20 +10,20 @@ use role_api::{ScrapingNode, Unanswered};
 use target_status::{Question, answer, split_tenants};
 use tonic::{Request, Response, Status};
 
-use super::{Gate, Own, ReplyStream, pieces};
+use super::{CallGate, ReplyStream, ServingNode, pieces};
 use crate::MESSAGE_BYTES_MAX;
 use crate::message_stream::messages;
 
 /// Serves a [`ScrapingNode`].
 pub struct ScraperService {
-    gate: Gate,
+    gate: CallGate,
     scraper: Arc<dyn ScrapingNode>,
 }
 
 impl ScraperService {
     /// Creates the service of this node.
-    pub fn server(own: Own, scraper: Arc<dyn ScrapingNode>) -> ScraperServer<ScraperService> {
-        ScraperServer::new(ScraperService { gate: Gate::new(own), scraper })
+    pub fn server(own: ServingNode, scraper: Arc<dyn ScrapingNode>) -> ScraperServer<ScraperService> {
+        ScraperServer::new(ScraperService { gate: CallGate::new(own), scraper })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

@@ -11,7 +11,7 @@ use role_api::{Index, IndexEntry, LabelRequest, Store, StoreSeries};
 use storage::{ForeignBlocks, ForeignCause, SelectRequest};
 use tonic::{Request, Response, Status};
 
-use super::{Gate, Own, ReplyStream};
+use super::{CallGate, ReplyStream, ServingNode};
 use crate::message_stream::{messages, series_messages};
 use crate::{MESSAGE_BYTES_MAX, narrowed_by, windows_header};
 
@@ -22,14 +22,14 @@ const MANIFEST_READS_MAX: usize = 64;
 
 /// Serves a [`Store`].
 pub struct StoreService {
-    gate: Gate,
+    gate: CallGate,
     store: Arc<dyn Store>,
 }
 
 impl StoreService {
     /// Creates the service of this node.
-    pub fn server(own: Own, store: Arc<dyn Store>) -> StoreServer<StoreService> {
-        StoreServer::new(StoreService { gate: Gate::new(own), store })
+    pub fn server(own: ServingNode, store: Arc<dyn Store>) -> StoreServer<StoreService> {
+        StoreServer::new(StoreService { gate: CallGate::new(own), store })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

@@ -8,20 +8,20 @@ use proto::v1::tasks_server::{Tasks, TasksServer};
 use role_api::{TaskNode, TaskRequest};
 use tonic::{Request, Response, Status};
 
-use super::{Gate, Own, ReplyStream};
+use super::{CallGate, ReplyStream, ServingNode};
 use crate::MESSAGE_BYTES_MAX;
 use crate::record::encode;
 
 /// Serves a [`TaskNode`].
 pub struct TasksService {
-    gate: Gate,
+    gate: CallGate,
     node: Arc<dyn TaskNode>,
 }
 
 impl TasksService {
     /// Creates the service of this node.
-    pub fn server(own: Own, node: Arc<dyn TaskNode>) -> TasksServer<TasksService> {
-        TasksServer::new(TasksService { gate: Gate::new(own), node })
+    pub fn server(own: ServingNode, node: Arc<dyn TaskNode>) -> TasksServer<TasksService> {
+        TasksServer::new(TasksService { gate: CallGate::new(own), node })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

@@ -8,20 +8,20 @@ use proto::v1::usage_server::{Usage, UsageServer};
 use role_api::UsageNode;
 use tonic::{Request, Response, Status};
 
-use super::{Gate, Own, ReplyStream, pieces};
+use super::{CallGate, ReplyStream, ServingNode, pieces};
 use crate::MESSAGE_BYTES_MAX;
 use crate::message_stream::messages;
 
 /// Serves a [`UsageNode`].
 pub struct UsageService {
-    gate: Gate,
+    gate: CallGate,
     node: Arc<dyn UsageNode>,
 }
 
 impl UsageService {
     /// Creates the service of this node.
-    pub fn server(own: Own, node: Arc<dyn UsageNode>) -> UsageServer<UsageService> {
-        UsageServer::new(UsageService { gate: Gate::new(own), node })
+    pub fn server(own: ServingNode, node: Arc<dyn UsageNode>) -> UsageServer<UsageService> {
+        UsageServer::new(UsageService { gate: CallGate::new(own), node })
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }

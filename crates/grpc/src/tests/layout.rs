@@ -17,7 +17,7 @@ use super::support::{
     batch, comparable, exemplars, group_of_a, held, label_request, metadata, replica, select_request, series,
 };
 use crate::fuzzing::{fuzz_answers, fuzz_messages, fuzz_questions};
-use crate::message_stream::{Message, SeriesMessages, SeriesReader, messages, read, series_messages};
+use crate::message_stream::{SeriesMessages, SeriesReader, StreamMessage, messages, read, series_messages};
 use crate::record::{PushResponse, encode};
 
 /// Collects a stream that is always ready.
@@ -109,7 +109,7 @@ fn fragments_of(series: SeriesBatch) -> SeriesMessages {
 fn read_fragments(fragments: &[Bytes]) -> SeriesBatch {
     let mut reader = SeriesReader::default();
     let read = fragments.iter().flat_map(|fragment| match read(fragment) {
-        Ok(Message::Series(from)) => reader.fragment(from).unwrap(),
+        Ok(StreamMessage::Series(from)) => reader.fragment(from).unwrap(),
         _ => panic!("a fragment of series"),
     });
     read.collect()
@@ -138,7 +138,7 @@ fn check_fragments(chunk_bytes: &[&[usize]], fragments_expected: std::ops::Range
     let mut reader = SeriesReader::default();
     let mut all = Vec::new();
     for fragment in &fragments {
-        let Ok(Message::Series(from)) = read(fragment) else { panic!("a fragment of series") };
+        let Ok(StreamMessage::Series(from)) = read(fragment) else { panic!("a fragment of series") };
         all.extend(reader.fragment(from).unwrap());
     }
     reader.end(given.len() as u64).unwrap();
@@ -164,16 +164,16 @@ fn split_series_must_continue_with_the_same_id() {
     assert!(fragments.len() > 1);
     let other: Vec<Bytes> = fragments_of(series(2, &[&[10]])).collect();
     let mut reader = SeriesReader::default();
-    let Ok(Message::Series(from)) = read(&fragments[0]) else { panic!("a fragment of series") };
+    let Ok(StreamMessage::Series(from)) = read(&fragments[0]) else { panic!("a fragment of series") };
     assert!(reader.fragment(from).unwrap().is_empty(), "what goes on is held back");
     assert!(reader.end(1).is_err());
-    let Ok(Message::Series(from)) = read(&other[0]) else { panic!("a fragment of series") };
+    let Ok(StreamMessage::Series(from)) = read(&other[0]) else { panic!("a fragment of series") };
     assert!(reader.fragment(from).is_err());
     // The same for series in the wrong order.
     let mut reader = SeriesReader::default();
-    let Ok(Message::Series(from)) = read(&other[0]) else { panic!("a fragment of series") };
+    let Ok(StreamMessage::Series(from)) = read(&other[0]) else { panic!("a fragment of series") };
     reader.fragment(from).unwrap();
-    let Ok(Message::Series(from)) = read(&fragments[0]) else { panic!("a fragment of series") };
+    let Ok(StreamMessage::Series(from)) = read(&fragments[0]) else { panic!("a fragment of series") };
     assert!(reader.fragment(from).is_err());
 }
 

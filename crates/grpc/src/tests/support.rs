@@ -38,7 +38,7 @@ use tokio::runtime::Runtime;
 use tokio::sync::watch;
 use tonic::service::Routes;
 
-use crate::{Connections, IngesterService, Limits, Own, RefusedBatches, ScraperService, StoreService};
+use crate::{Connections, IngesterService, Limits, RejectedBatches, ScraperService, ServingNode, StoreService};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -466,7 +466,7 @@ impl ScrapingNode for Fake {
 /// A node with its own threads, which can be killed.
 pub(super) struct TestNode {
     pub(super) address: String,
-    pub(super) refused: RefusedBatches,
+    pub(super) refused: RejectedBatches,
     /// The methods that were called.
     pub(super) calls: Arc<Mutex<Vec<String>>>,
     /// Methods that it does not know, like an older version.
@@ -485,9 +485,9 @@ impl TestNode {
         map: Option<watch::Receiver<Arc<ClusterMap>>>,
     ) -> TestNode {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
-        let own = Own { cluster: "c".into(), replica: replica.clone() };
+        let own = ServingNode { cluster: "c".into(), replica: replica.clone() };
         let mut routes = Routes::builder();
-        let refused = RefusedBatches::default();
+        let refused = RejectedBatches::default();
         routes.add_service(IngesterService::server(own.clone(), fake.clone(), map, refused.clone()));
         routes.add_service(StoreService::server(own.clone(), fake.clone()));
         routes.add_service(ScraperService::server(own, fake.clone()));

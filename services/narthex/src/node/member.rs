@@ -14,7 +14,7 @@ use axum::Router;
 use axum::extract::Request;
 use axum::response::IntoResponse;
 use cluster::{JoiningNode, Replica, Roles};
-use grpc::{Connections, Own, TasksService};
+use grpc::{Connections, ServingNode, TasksService};
 use membership::{
     Caller, ClusterClock, Follower, Identity, JoinState, MapFile, MapService, MapSource, Presence, Reach, Reporter,
     RoleStatus, ShortcomingTimes, Summaries, log_changes,
@@ -49,7 +49,7 @@ const OUTAGE_MIN: Duration = Duration::from_secs(10);
 /// How a node reaches its cluster.
 pub(crate) struct Member {
     /// Cluster, name and incarnation of this node.
-    pub(crate) own: Own,
+    pub(crate) own: ServingNode,
     /// The cluster map with its age.
     pub(crate) held: Arc<dyn MapSource>,
     /// Whether the data directory had a cluster map when the node started. Then the node follows no other cluster.
@@ -177,7 +177,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let program = crate::environment::program();
     let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, program };
     let identity = Identity { cluster: cluster.cluster_name.clone(), joining, fallback_zone };
-    let own = Own { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
+    let own = ServingNode { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
 
     let mut services = Routes::builder();
     let mut ruler = None;
@@ -325,7 +325,7 @@ fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
         services.add_service(TasksService::server(member.own.clone(), tasks));
     }
     if let Some(config) = node.config.clone() {
-        let Own { cluster, replica } = member.own.clone();
+        let ServingNode { cluster, replica } = member.own.clone();
         let peers = ConfigPeers { cluster, own: replica.node, map: node.map.clone(), dialer: member.dialer.clone() };
         services.add_service(config.share_reloads(peers));
         node.parts.status.push(Box::new(move |status| config.report_files(&mut status.work)));

@@ -8,7 +8,7 @@ use clap::Args;
 use cluster::Role;
 use control_plane::VoterStatus;
 use futures::FutureExt;
-use grpc::{IngesterService, RefusedBatches};
+use grpc::{IngesterService, RejectedBatches};
 use ingester::NodeConfig;
 use proto::v1::{BoundBucket, IngesterStatus};
 use role_api::Unanswered;
@@ -70,7 +70,7 @@ pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Resul
     let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config, binding.clone())).await?);
     node.set_settled_time(ingester.time());
     node.reload(|reloaders| reloaders.with_channel("storage", reloaded));
-    let refused = RefusedBatches::default();
+    let refused = RejectedBatches::default();
     node.process.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
     let service = IngesterService::server(member.own.clone(), ingester.member(), Some(node.map.clone()), refused);
     node.parts.services.add_service(service);
