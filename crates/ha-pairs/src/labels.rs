@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// How a tenant's pairs are recognised, and when they fail over.
 #[derive(Clone, Copy, Debug)]
-pub struct Settings<'a> {
+pub struct PairSettings<'a> {
     /// The labels whose values together name a pair.
     pub cluster_labels: &'a [String],
     pub replica_label: &'a str,

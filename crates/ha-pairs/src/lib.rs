@@ -27,9 +27,9 @@ mod survey;
 mod tracker;
 
 pub use election::Election;
-pub use labels::Settings;
-pub use plan::{FilteredRequest, Plan};
+pub use labels::PairSettings;
+pub use plan::{DedupPlan, FilteredRequest};
 pub use report::{OwnerProgress, PairReport, REPLICAS_MAX, ReplicaReport};
 pub use sites::{DISCARDED_SITES_MAX, DiscardedSites, SITES_MAX, SitesReport};
-pub use survey::{Counts, Survey};
-pub use tracker::{Due, Failover, LabelCollision, Tracker, Wait};
+pub use survey::{RequestSurvey, SurveyCounts};
+pub use tracker::{Due, LabelCollision, PairFailover, Tracker, Wait};

@@ -8,36 +8,36 @@ use model::{Labels, Metadata, SampleValue, SeriesId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
 use crate::labels::{self, PairLabelMatch};
-use crate::survey::{Counts, SENDERS_MAX, Survey};
+use crate::survey::{RequestSurvey, SENDERS_MAX, SurveyCounts};
 
 /// Specifies which samples of one request are written.
 #[derive(Clone, Debug)]
-pub struct Plan {
-    pub(crate) senders: Arc<Senders>,
+pub struct DedupPlan {
+    pub(crate) senders: Arc<SenderIndex>,
     /// One rule per sender, indexed like the senders of the survey.
-    pub(crate) rules: Vec<Rule>,
-    pub(crate) pass: Pass,
+    pub(crate) rules: Vec<SenderRule>,
+    pub(crate) pass: DedupPass,
 }
 
 /// Recognises the senders of one request.
 #[derive(Debug)]
-pub(crate) struct Senders {
+pub(crate) struct SenderIndex {
     cluster_labels: Vec<String>,
     replica_label: String,
     places: HashMap<Vec<u8>, usize>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Pass {
+pub(crate) enum DedupPass {
     /// The request has just arrived. Metadata, series without a pair, and samples to reject are passed on.
-    First { accepted: TimeRange, counts: Counts, has_others: bool, drops: bool },
+    First { accepted: TimeRange, counts: SurveyCounts, has_others: bool, drops: bool },
     /// The request was held.
     Later,
 }
 
 /// Specifies which samples of one sender are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Rule {
+pub(crate) enum SenderRule {
     Drop,
     /// Writes all samples in `ranges`, except for staleness markers after `newest_marker`.
     Keep {
@@ -52,9 +52,9 @@ pub(crate) enum Rule {
     NoRoom,
 }
 
-impl Senders {
-    pub(crate) fn of(survey: &Survey<'_>) -> Arc<Senders> {
-        Arc::new(Senders {
+impl SenderIndex {
+    pub(crate) fn of(survey: &RequestSurvey<'_>) -> Arc<SenderIndex> {
+        Arc::new(SenderIndex {
             cluster_labels: survey.settings.cluster_labels.to_vec(),
             replica_label: survey.settings.replica_label.to_owned(),
             places: survey.places.clone(),
@@ -62,16 +62,17 @@ impl Senders {
     }
 }
 
-impl Plan {
+impl DedupPlan {
     fn writes_nothing(&self) -> bool {
-        !matches!(self.pass, Pass::First { has_others: true, .. }) && self.rules.iter().all(|rule| *rule == Rule::Drop)
+        !matches!(self.pass, DedupPass::First { has_others: true, .. })
+            && self.rules.iter().all(|rule| *rule == SenderRule::Drop)
     }
 
     /// The item counts of a request that has just arrived, if some of its items are dropped or held.
-    pub fn counts_if_dropping(&self) -> Option<Counts> {
+    pub fn counts_if_dropping(&self) -> Option<SurveyCounts> {
         match self.pass {
-            Pass::First { counts, drops: true, .. } => Some(counts),
-            Pass::First { .. } | Pass::Later => None,
+            DedupPass::First { counts, drops: true, .. } => Some(counts),
+            DedupPass::First { .. } | DedupPass::Later => None,
         }
     }
 }
@@ -80,7 +81,7 @@ impl Plan {
 pub struct FilteredRequest<'a, S> {
     pub source: &'a S,
     /// `None` leaves the request as it is.
-    pub plan: Option<&'a Plan>,
+    pub plan: Option<&'a DedupPlan>,
 }
 
 impl<S: SampleSource> SampleSource for FilteredRequest<'_, S> {
@@ -95,14 +96,14 @@ impl<S: SampleSource> SampleSource for FilteredRequest<'_, S> {
 }
 
 struct Filter<'a, A> {
-    plan: &'a Plan,
+    plan: &'a DedupPlan,
     appender: &'a mut A,
     /// The rule for the current series. `None` if the series belongs to no pair.
-    rule: Option<&'a Rule>,
+    rule: Option<&'a SenderRule>,
     packed: Vec<u8>,
     key: Vec<u8>,
     /// The last key, with its rule.
-    last: (Vec<u8>, Option<&'a Rule>),
+    last: (Vec<u8>, Option<&'a SenderRule>),
 }
 
 impl<A> Filter<'_, A> {
@@ -110,18 +111,18 @@ impl<A> Filter<'_, A> {
         let at = TimestampMs(at);
         match self.rule {
             None => true,
-            Some(Rule::Keep { ranges, newest_marker }) => {
+            Some(SenderRule::Keep { ranges, newest_marker }) => {
                 ranges.iter().any(|range| range.contains(at)) && !(is_marker && at > *newest_marker)
             }
-            Some(Rule::Markers { after }) => is_marker && at > *after,
-            Some(Rule::Drop | Rule::NoRoom) => false,
+            Some(SenderRule::Markers { after }) => is_marker && at > *after,
+            Some(SenderRule::Drop | SenderRule::NoRoom) => false,
         }
     }
 
     /// Whether the writer gets a sample, even if only to reject it.
     fn passes(&self, at: i64, is_marker: bool) -> bool {
         self.keeps(at, is_marker)
-            || matches!(self.plan.pass, Pass::First { accepted, .. } if !accepted.contains(TimestampMs(at)))
+            || matches!(self.plan.pass, DedupPass::First { accepted, .. } if !accepted.contains(TimestampMs(at)))
     }
 }
 
@@ -144,9 +145,9 @@ impl<A: Appender> Appender for Filter<'_, A> {
     ) -> Option<SeriesId> {
         self.packed.clear();
         write_packed(&mut self.packed);
-        let Plan { senders, rules, pass } = self.plan;
+        let DedupPlan { senders, rules, pass } = self.plan;
         let packed = &self.packed;
-        let is_first = matches!(pass, Pass::First { .. });
+        let is_first = matches!(pass, DedupPass::First { .. });
         let Some(found) = labels::find(packed, &senders.cluster_labels, &senders.replica_label) else {
             self.rule = None;
             return is_first.then(|| self.appender.packed_series(|out| out.extend_from_slice(packed), check, count))?;
@@ -158,15 +159,15 @@ impl<A: Appender> Appender for Filter<'_, A> {
         }
         self.rule = self.last.1;
         match self.rule {
-            Some(Rule::Keep { .. } | Rule::Markers { .. }) => {
+            Some(SenderRule::Keep { .. } | SenderRule::Markers { .. }) => {
                 let before = &packed[..found.replica_label.start];
                 let after = &packed[found.replica_label.end..];
                 let write = |out: &mut Vec<u8>| [before, after].iter().for_each(|part| out.extend_from_slice(part));
                 return self.appender.packed_series(write, check, count);
             }
-            Some(Rule::NoRoom) => self.appender.reject(RejectReason::HaPair, count, || no_room(&found)),
+            Some(SenderRule::NoRoom) => self.appender.reject(RejectReason::HaPair, count, || no_room(&found)),
             None if is_first => self.appender.reject(RejectReason::HaPair, count, || unusable(senders, &found)),
-            Some(Rule::Drop) | None => {}
+            Some(SenderRule::Drop) | None => {}
         }
         None
     }
@@ -198,13 +199,13 @@ impl<A: Appender> Appender for Filter<'_, A> {
     }
 
     fn metadata(&mut self, name: &str, metadata: &Metadata) {
-        if matches!(self.plan.pass, Pass::First { .. }) {
+        if matches!(self.plan.pass, DedupPass::First { .. }) {
             self.appender.metadata(name, metadata);
         }
     }
 
     fn reject(&mut self, reason: RejectReason, sample_count: u64, example: impl FnOnce() -> String) {
-        if matches!(self.plan.pass, Pass::First { .. }) {
+        if matches!(self.plan.pass, DedupPass::First { .. }) {
             self.appender.reject(reason, sample_count, example);
         }
     }
@@ -219,7 +220,7 @@ fn no_room(found: &PairLabelMatch<'_>) -> String {
 }
 
 /// Explains why [`Survey`] has created no sender for these labels.
-fn unusable(Senders { cluster_labels, replica_label, .. }: &Senders, found: &PairLabelMatch<'_>) -> String {
+fn unusable(SenderIndex { cluster_labels, replica_label, .. }: &SenderIndex, found: &PairLabelMatch<'_>) -> String {
     let has_value = found.cluster_values().any(|(_, value)| !value.is_empty());
     let present = found.cluster_values().filter(|(_, value)| !has_value || !value.is_empty());
     let mut values = present.chain([(replica_label, found.replica)]);

@@ -9,7 +9,7 @@ use cluster::{PairKey, PairName};
 use model::TimestampMs;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::labels::{self, Settings};
+use crate::labels::{self, PairSettings};
 
 /// Limit of the compared sites of a pair. All nodes keep the lowest hashes, so they leave out the same sites.
 pub const SITES_MAX: usize = 256;
@@ -53,7 +53,7 @@ impl SentSites {
     }
 
     /// Records the site of an `up` series.
-    pub(crate) fn add(&mut self, packed: &[u8], settings: &Settings<'_>) {
+    pub(crate) fn add(&mut self, packed: &[u8], settings: &PairSettings<'_>) {
         if self.names.is_empty() {
             self.label_names = xxh3_64(settings.site_labels.join(",").as_bytes());
         }

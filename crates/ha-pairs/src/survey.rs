@@ -7,7 +7,7 @@ use model::{DurationMs, Labels, Metadata, SampleValue, SeriesId, TimeRange, Time
 use storage::{Appender, RejectReason, SampleSource};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::labels::{self, PairLabelMatch, Settings};
+use crate::labels::{self, PairLabelMatch, PairSettings};
 use crate::sites::SentSites;
 
 /// Limit of replicas in one request. Protects memory; the series of further ones are rejected.
@@ -16,16 +16,16 @@ pub(crate) const SENDERS_MAX: usize = 2 * HaPairs::PAIRS_MAX;
 pub(crate) const CLOCK_TOLERANCE: DurationMs = DurationMs::secs(1);
 
 /// A summary of the senders and samples in a request.
-pub struct Survey<'a> {
-    pub(crate) settings: Settings<'a>,
+pub struct RequestSurvey<'a> {
+    pub(crate) settings: PairSettings<'a>,
     pub(crate) accepted: TimeRange,
     pub(crate) now: TimestampMs,
-    pub(crate) senders: Vec<Sender>,
+    pub(crate) senders: Vec<SurveyedSender>,
     /// Indexes into `senders`, by [`PairLabelMatch::write_key`].
     pub(crate) places: HashMap<Vec<u8>, usize>,
     /// Whether a series belongs to no sender, or is invalid.
     pub(crate) has_others: bool,
-    pub(crate) counts: Counts,
+    pub(crate) counts: SurveyCounts,
     /// The index of the current series' sender. `last_place` is the index for `last_key`.
     current: Option<usize>,
     last_place: usize,
@@ -38,7 +38,7 @@ pub struct Survey<'a> {
 
 /// Numbers of items in a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct SurveyCounts {
     pub samples: u64,
     /// Native histograms among the samples.
     pub histograms: u64,
@@ -46,7 +46,7 @@ pub struct Counts {
 }
 
 /// A summary of what one replica sends in a request, within the accepted time range.
-pub(crate) struct Sender {
+pub(crate) struct SurveyedSender {
     pub(crate) cluster: PairName,
     pub(crate) replica: PairName,
     /// See [`PairLabelMatch::former_pairs`].
@@ -55,27 +55,27 @@ pub(crate) struct Sender {
     pub(crate) value_hashes: Vec<u64>,
     pub(crate) sites: SentSites,
     /// The times of samples, staleness markers and exemplars.
-    pub(crate) all: Times,
+    pub(crate) all: SenderTimes,
     /// Samples that are not ahead of the clock, and those that are. Markers are in neither.
-    pub(crate) on_time: Times,
-    pub(crate) ahead: Times,
-    pub(crate) markers: Times,
+    pub(crate) on_time: SenderTimes,
+    pub(crate) ahead: SenderTimes,
+    pub(crate) markers: SenderTimes,
     /// Whether it also has samples outside of the accepted times.
     pub(crate) has_untimely: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Times {
+pub(crate) struct SenderTimes {
     pub(crate) count: u64,
     pub(crate) oldest: TimestampMs,
     pub(crate) newest: TimestampMs,
 }
 
-impl Times {
-    const NONE: Times = Times { count: 0, oldest: TimestampMs::MAX, newest: TimestampMs::MIN };
+impl SenderTimes {
+    const NONE: SenderTimes = SenderTimes { count: 0, oldest: TimestampMs::MAX, newest: TimestampMs::MIN };
 
     fn add(&mut self, at: TimestampMs) {
-        *self = Times { count: self.count + 1, oldest: self.oldest.min(at), newest: self.newest.max(at) };
+        *self = SenderTimes { count: self.count + 1, oldest: self.oldest.min(at), newest: self.newest.max(at) };
     }
 
     pub(crate) fn overlaps(&self, range: &TimeRange) -> bool {
@@ -83,28 +83,28 @@ impl Times {
     }
 }
 
-impl Sender {
+impl SurveyedSender {
     pub(crate) fn oldest_sample(&self) -> Option<TimestampMs> {
         (self.on_time.count + self.ahead.count > 0).then(|| self.on_time.oldest.min(self.ahead.oldest))
     }
 }
 
-impl<'a> Survey<'a> {
+impl<'a> RequestSurvey<'a> {
     /// `accepted` is the time range in which the writer accepts samples. `Err` describes what is malformed.
     pub fn of(
         source: &impl SampleSource,
-        settings: Settings<'a>,
+        settings: PairSettings<'a>,
         accepted: TimeRange,
         now: TimestampMs,
-    ) -> Result<Survey<'a>, String> {
-        let mut survey = Survey {
+    ) -> Result<RequestSurvey<'a>, String> {
+        let mut survey = RequestSurvey {
             settings,
             accepted,
             now,
             senders: Vec::new(),
             places: HashMap::new(),
             has_others: false,
-            counts: Counts::default(),
+            counts: SurveyCounts::default(),
             current: None,
             last_place: 0,
             is_new_up: false,
@@ -139,9 +139,9 @@ impl<'a> Survey<'a> {
         }
         let replica = labels::name_of(found.replica)?;
         let cluster = labels::pair_of(found.cluster_name()?, &replica);
-        let none = Times::NONE;
+        let none = SenderTimes::NONE;
         self.places.insert(self.key.clone(), self.senders.len());
-        self.senders.push(Sender {
+        self.senders.push(SurveyedSender {
             cluster,
             former_pairs: found.former_pairs(&replica),
             value_hashes: found.cluster_values().map(|(_, value)| xxh3_64(value)).collect(),
@@ -177,7 +177,7 @@ impl<'a> Survey<'a> {
     }
 }
 
-impl Appender for Survey<'_> {
+impl Appender for RequestSurvey<'_> {
     fn begin_unit(&mut self, _: usize) {}
 
     fn last_written_at(&mut self, _: Option<u64>) {}

@@ -11,13 +11,13 @@ use cluster::{ClusterMap, Feature, HaPair, HaPairs, MapVersion, PairKey, PairNam
 use limits::Budget;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 
-use crate::plan::{Pass, Plan, Rule, Senders};
+use crate::plan::{DedupPass, DedupPlan, SenderIndex, SenderRule};
 use crate::report::{OwnerProgress, PairReport};
 use crate::shared_waits::SharedWaits;
 use crate::sites::{DiscardedSites, SitesReport};
-use crate::survey::{Sender, Survey};
+use crate::survey::{RequestSurvey, SurveyedSender};
 pub use collisions::LabelCollision;
-use held::{Content, HeldRequest, Part};
+use held::{HeldContent, HeldPart, HeldRequest};
 use seen::{RETRY_WITHIN, SeenPair};
 
 /// Limit of a tenant's pairs that wait for their first owner. Further ones wait without being reported.
@@ -79,11 +79,11 @@ pub struct Due<R> {
     id: u64,
     pub tenant: TenantId,
     pub request: R,
-    pub plan: Plan,
+    pub plan: DedupPlan,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failover {
+pub struct PairFailover {
     pub key: PairKey,
     pub from: PairName,
     pub to: PairName,
@@ -92,8 +92,8 @@ pub struct Failover {
 
 /// The decision about one sender, if its request can be held.
 struct Verdict {
-    rule: Rule,
-    hold: Option<Content>,
+    rule: SenderRule,
+    hold: Option<HeldContent>,
 }
 
 impl<R: Clone> Tracker<R> {
@@ -118,7 +118,7 @@ impl<R: Clone> Tracker<R> {
     }
 
     /// Uses this map from now on, unless the tracker has a newer one. Returns the changes of owners.
-    pub fn follow(&mut self, map: &ClusterMap) -> Vec<Failover> {
+    pub fn follow(&mut self, map: &ClusterMap) -> Vec<PairFailover> {
         if map.version() <= self.version {
             return Vec::new();
         }
@@ -126,7 +126,7 @@ impl<R: Clone> Tracker<R> {
         let before = std::mem::replace(&mut self.pairs, map.pairs().clone());
         let changed = self.pairs.iter().filter_map(|(key, pair)| {
             let from = before.get(key).filter(|before| before.owner != pair.owner)?.owner.clone();
-            Some(Failover { key: key.clone(), from, to: pair.owner.clone(), since: pair.since })
+            Some(PairFailover { key: key.clone(), from, to: pair.owner.clone(), since: pair.since })
         });
         changed.collect()
     }
@@ -135,15 +135,15 @@ impl<R: Clone> Tracker<R> {
     pub fn admit(
         &mut self,
         tenant: &TenantId,
-        survey: &Survey<'_>,
+        survey: &RequestSurvey<'_>,
         bytes: usize,
         request: impl FnOnce() -> R,
-    ) -> Result<Plan, Wait> {
+    ) -> Result<DedupPlan, Wait> {
         if !self.is_enabled {
             return Err(Wait::Feature);
         }
         let now = survey.now;
-        let key_of = |sender: &Sender| PairKey { tenant: tenant.clone(), cluster: sender.cluster.clone() };
+        let key_of = |sender: &SurveyedSender| PairKey { tenant: tenant.clone(), cluster: sender.cluster.clone() };
         let keys: Vec<PairKey> = survey.senders.iter().map(key_of).collect();
         let senders = || keys.iter().zip(&survey.senders);
         self.find_collisions(&keys, survey);
@@ -162,12 +162,12 @@ impl<R: Clone> Tracker<R> {
         // A standby can wait, but the owner should not. So the last quarter of the budget is reserved for the owner's
         // staleness markers.
         let has_markers =
-            verdicts.iter().flatten().any(|verdict| matches!(verdict.hold, Some(Content::Markers { .. })));
+            verdicts.iter().flatten().any(|verdict| matches!(verdict.hold, Some(HeldContent::Markers { .. })));
         let spare_bytes = if has_markers { 0 } else { self.budget.bytes_max().unwrap_or(0).div_ceil(4) };
         let mut memory = self.budget.reservation();
         let has_room = memory.resize_leaving(bytes, spare_bytes).is_ok();
         let must_hold =
-            |verdict: &Verdict| matches!(verdict.hold, Some(Content::Standby { oldest_sample: Some(_), .. }));
+            |verdict: &Verdict| matches!(verdict.hold, Some(HeldContent::Standby { oldest_sample: Some(_), .. }));
         let verdicts =
             verdicts.and_then(|all| if has_room || !all.iter().any(must_hold) { Ok(all) } else { Err(Wait::Full) });
         let verdicts = verdicts.inspect_err(|wait| senders().for_each(|sender| self.on_wait(sender, wait, now)))?;
@@ -181,18 +181,18 @@ impl<R: Clone> Tracker<R> {
             }
             match (hold, &mut rule) {
                 (Some(content), _) if has_room => {
-                    parts.push(Part { place, key: key.clone(), replica: sender.replica.clone(), content });
+                    parts.push(HeldPart { place, key: key.clone(), replica: sender.replica.clone(), content });
                 }
-                (Some(Content::Markers { newest, .. }), Rule::Keep { newest_marker, .. }) => {
+                (Some(HeldContent::Markers { newest, .. }), SenderRule::Keep { newest_marker, .. }) => {
                     *newest_marker = TimestampMs::MAX;
                     self.seen.get_mut(key).into_iter().for_each(|seen| seen.on_markers_stored(&sender.replica, newest));
                 }
                 _ => {}
             }
-            drops |= rule != Rule::NoRoom && !keeps_all(&rule, sender);
+            drops |= rule != SenderRule::NoRoom && !keeps_all(&rule, sender);
             rules.push(rule);
         }
-        let senders = Senders::of(survey);
+        let senders = SenderIndex::of(survey);
         if !parts.is_empty() {
             let senders = senders.clone();
             let sender_count = rules.len();
@@ -202,12 +202,12 @@ impl<R: Clone> Tracker<R> {
             );
             self.next_id += 1;
         }
-        let Survey { accepted, counts, has_others, .. } = *survey;
-        Ok(Plan { senders, rules, pass: Pass::First { accepted, counts, has_others, drops } })
+        let RequestSurvey { accepted, counts, has_others, .. } = *survey;
+        Ok(DedupPlan { senders, rules, pass: DedupPass::First { accepted, counts, has_others, drops } })
     }
 
     /// Returns the progress of the sender's samples. `None` if they have to wait after a gap.
-    fn observe(&mut self, key: &PairKey, sender: &Sender, survey: &Survey<'_>) -> Option<TimestampMs> {
+    fn observe(&mut self, key: &PairKey, sender: &SurveyedSender, survey: &RequestSurvey<'_>) -> Option<TimestampMs> {
         if self.pairs.get(key).is_none() && self.awaits_former_owner(&key.tenant, sender, survey) {
             return Some(TimestampMs::MIN);
         }
@@ -246,7 +246,7 @@ impl<R: Clone> Tracker<R> {
 
     /// When `cluster_label` becomes a list, the former owner gets a timeout to claim the new pair. With another owner,
     /// distributors with the old and the new setting would each drop the replica that the others store.
-    fn awaits_former_owner(&mut self, tenant: &TenantId, sender: &Sender, survey: &Survey<'_>) -> bool {
+    fn awaits_former_owner(&mut self, tenant: &TenantId, sender: &SurveyedSender, survey: &RequestSurvey<'_>) -> bool {
         let pair_of = |name: &PairName| self.pairs.get(&PairKey { tenant: tenant.clone(), cluster: name.clone() });
         if sender.former_pairs.iter().find_map(pair_of).is_none_or(|former| former.owner == sender.replica) {
             return false;
@@ -258,16 +258,16 @@ impl<R: Clone> Tracker<R> {
     fn judge(
         &self,
         key: &PairKey,
-        sender: &Sender,
+        sender: &SurveyedSender,
         progress: Option<TimestampMs>,
-        survey: &Survey<'_>,
+        survey: &RequestSurvey<'_>,
     ) -> Result<Verdict, Wait> {
         let seen = self.seen.get(key);
         let cluster = || key.cluster.clone();
         let Some((pair, seen)) = self.pairs.get(key).zip(seen) else {
             return match sender.oldest_sample() {
                 None => Ok(Verdict { rule: keep(Vec::new(), sender), hold: None }),
-                Some(_) if !self.pairs.has_room(&key.tenant) => Ok(Verdict { rule: Rule::NoRoom, hold: None }),
+                Some(_) if !self.pairs.has_room(&key.tenant) => Ok(Verdict { rule: SenderRule::NoRoom, hold: None }),
                 Some(_) => {
                     let since = seen.map_or(TimestampMs::MIN, |seen| seen.first_request);
                     Err(Wait::NewPair { cluster: cluster(), since })
@@ -283,7 +283,7 @@ impl<R: Clone> Tracker<R> {
             return Ok(verdict);
         }
         let may_hold = seen.holds_instead_of_waiting(survey.now);
-        let as_standby = Content::Standby { times: sender.all, oldest_sample: sender.oldest_sample() };
+        let as_standby = HeldContent::Standby { times: sender.all, oldest_sample: sender.oldest_sample() };
         if pair.paused.is_some() {
             // The owner's samples are acknowledged only once they are stored.
             if is_owner || !may_hold || progress.is_none() {
@@ -296,11 +296,11 @@ impl<R: Clone> Tracker<R> {
         if is_owner {
             let after = owner_progress.max(pair.since - DurationMs(1));
             let newest = sender.markers.newest;
-            if let Rule::Keep { newest_marker, .. } = &mut verdict.rule
+            if let SenderRule::Keep { newest_marker, .. } = &mut verdict.rule
                 && newest.min(survey.now) > after
             {
                 *newest_marker = after;
-                verdict.hold = Some(Content::Markers { after, newest });
+                verdict.hold = Some(HeldContent::Markers { after, newest });
             }
         } else if progress > owner_progress + survey.settings.timeout && !may_hold {
             return Err(Wait::OwnerBehind { cluster: cluster(), owner: pair.owner.clone() });
@@ -310,7 +310,7 @@ impl<R: Clone> Tracker<R> {
         Ok(verdict)
     }
 
-    fn on_wait(&mut self, (key, sender): (&PairKey, &Sender), wait: &Wait, now: TimestampMs) {
+    fn on_wait(&mut self, (key, sender): (&PairKey, &SurveyedSender), wait: &Wait, now: TimestampMs) {
         let standby_of = self.pairs.get(key).filter(|pair| pair.owner != sender.replica);
         let (Some(pair), Some(seen), Some(oldest)) = (standby_of, self.seen.get_mut(key), sender.oldest_sample())
         else {
@@ -336,7 +336,7 @@ impl<R: Clone> Tracker<R> {
             let known = self.pairs.get(&part.key).zip(self.seen.get(&part.key));
             let owner_progress = known.map_or(TimestampMs::MIN, |(pair, seen)| seen.progress_of(&pair.owner));
             // A pause keeps requests that the owner has passed. They would hide a gap before the standby's next ones.
-            if let Content::Standby { oldest_sample: Some(oldest), times } = part.content
+            if let HeldContent::Standby { oldest_sample: Some(oldest), times } = part.content
                 && times.newest > owner_progress
             {
                 let known = of_pair.entry(&part.replica).or_insert((oldest, times.newest));
@@ -435,7 +435,7 @@ impl<R: Clone> Tracker<R> {
 
     pub fn on_written(&mut self, due: &Due<R>) {
         if let Some(held) = self.held.get_mut(&due.id) {
-            held.parts.retain(|part| due.plan.rules[part.place] == Rule::Drop);
+            held.parts.retain(|part| due.plan.rules[part.place] == SenderRule::Drop);
         }
     }
 }
@@ -451,15 +451,15 @@ fn empty_report(key: &PairKey, paused: Option<MapVersion>) -> PairReport {
 }
 
 /// Keeps these ranges. Without any, the sender's series reach the writer only if it has samples to reject.
-fn keep(ranges: Vec<TimeRange>, sender: &Sender) -> Rule {
+fn keep(ranges: Vec<TimeRange>, sender: &SurveyedSender) -> SenderRule {
     if ranges.is_empty() && !sender.has_untimely {
-        return Rule::Drop;
+        return SenderRule::Drop;
     }
-    Rule::Keep { ranges, newest_marker: TimestampMs::MAX }
+    SenderRule::Keep { ranges, newest_marker: TimestampMs::MAX }
 }
 
-fn keeps_all(rule: &Rule, sender: &Sender) -> bool {
-    let Rule::Keep { ranges, newest_marker } = rule else { return sender.all.count == 0 };
+fn keeps_all(rule: &SenderRule, sender: &SurveyedSender) -> bool {
+    let SenderRule::Keep { ranges, newest_marker } = rule else { return sender.all.count == 0 };
     let has_all = |range: &TimeRange| range.contains(sender.all.oldest) && range.contains(sender.all.newest);
     sender.all.count == 0 || (ranges.iter().any(has_all) && sender.markers.newest <= *newest_marker)
 }

@@ -6,7 +6,7 @@ mod status;
 
 use std::sync::{Arc, OnceLock};
 
-use ha_pairs::{Counts, FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
+use ha_pairs::{DedupPlan, FilteredRequest, PairSettings, RequestSurvey, SurveyCounts, Tracker, Wait};
 use model::{DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::Process;
@@ -51,14 +51,14 @@ pub(crate) struct PairRequest<'a> {
     message: Message,
     /// The tenant's settings and the compressed body. `None` if the tenant has no pairs.
     settings: Option<(&'a PairLabels, Vec<u8>)>,
-    plan: Option<Plan>,
+    plan: Option<DedupPlan>,
 }
 
 /// The result of a request.
 pub(crate) struct ReceiveOutcome {
     pub(crate) outcome: AppendOutcome,
     /// All items of the request, if some were dropped or held. The sender must take them as written.
-    accepted: Option<Counts>,
+    accepted: Option<SurveyCounts>,
     /// Whether items were dropped or held because their sender does not own its pair.
     pub(crate) is_standby: bool,
     /// See [`Stored::dropped_samples`].
@@ -72,15 +72,16 @@ impl ReceiveOutcome {
         if let (None, Some(dropped)) = (self.accepted, self.dropped_samples) {
             let samples = self.outcome.stored_samples + dropped;
             let histograms = sent.histograms.min(self.outcome.stored_histograms + dropped);
-            self.accepted = Some(Counts { samples, histograms, exemplars: sent.exemplars });
+            self.accepted = Some(SurveyCounts { samples, histograms, exemplars: sent.exemplars });
         }
     }
 
     /// The floats, histograms and exemplars that count as written.
     pub(crate) fn written(&self) -> [u64; 3] {
         let AppendOutcome { stored_samples, stored_histograms, stored_exemplars, .. } = self.outcome;
-        let stored = Counts { samples: stored_samples, histograms: stored_histograms, exemplars: stored_exemplars };
-        let Counts { samples, histograms, exemplars } = self.accepted.unwrap_or(stored);
+        let stored =
+            SurveyCounts { samples: stored_samples, histograms: stored_histograms, exemplars: stored_exemplars };
+        let SurveyCounts { samples, histograms, exemplars } = self.accepted.unwrap_or(stored);
         [samples.saturating_sub(histograms), histograms, exemplars]
     }
 }
@@ -114,14 +115,14 @@ impl<'a> PairRequest<'a> {
     ) -> Result<(), Refusal> {
         let Some((labels, body)) = self.settings.take() else { return Ok(()) };
         let pairs = &distributor.pairs;
-        let settings = Settings {
+        let settings = PairSettings {
             cluster_labels: &labels.cluster_labels,
             replica_label: &labels.replica_label,
             site_labels: pairs.site_labels.get().map(Vec::as_slice).unwrap_or_default(),
             timeout: labels.failover_timeout,
         };
         let accepted = distributor.accepted(now);
-        let survey = Survey::of(source, settings, accepted, now).map_err(AppendError::Malformed)?;
+        let survey = RequestSurvey::of(source, settings, accepted, now).map_err(AppendError::Malformed)?;
         if survey.is_without_pairs() {
             return Ok(());
         }
@@ -163,7 +164,7 @@ impl<'a> PairRequest<'a> {
             let samples = counts.samples.saturating_sub(rejected);
             let passed = outcome.stored_samples + dropped_samples.unwrap_or(0);
             distributor.pairs.metrics.dropped.inc_by(samples.saturating_sub(passed));
-            Counts { samples, histograms: counts.histograms.min(samples), ..counts }
+            SurveyCounts { samples, histograms: counts.histograms.min(samples), ..counts }
         });
         ReceiveOutcome { outcome, accepted, is_standby: accepted.is_some(), dropped_samples }
     }

@@ -13,7 +13,7 @@ use model::{DurationMs, TenantId, TimestampMs};
 
 use super::Tracker;
 use super::seen::SeenPair;
-use crate::survey::Survey;
+use crate::survey::RequestSurvey;
 
 /// The tracker holds samples instead of returning 503 for a timeout plus this margin, which a failover does not exceed.
 /// Without a leader, they are safer at the sender.
@@ -66,7 +66,7 @@ impl<R> Tracker<R> {
     }
 
     /// Records the collisions of a request. `keys` are those of its senders.
-    pub(super) fn find_collisions(&mut self, keys: &[PairKey], survey: &Survey<'_>) {
+    pub(super) fn find_collisions(&mut self, keys: &[PairKey], survey: &RequestSurvey<'_>) {
         let senders = || keys.iter().zip(&survey.senders);
         let mut without_up = Vec::new();
         for (key, sender) in senders() {

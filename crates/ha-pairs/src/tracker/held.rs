@@ -6,38 +6,38 @@ use cluster::{HaPair, PairKey, PairName};
 use model::{DurationMs, TimestampMs};
 
 use super::seen::SeenPair;
-use crate::plan::{Pass, Plan, Rule, Senders};
-use crate::survey::Times;
+use crate::plan::{DedupPass, DedupPlan, SenderIndex, SenderRule};
+use crate::survey::SenderTimes;
 
 pub(super) struct HeldRequest<R> {
     pub(super) request: R,
     pub(super) _memory: limits::Reservation,
     pub(super) arrived: TimestampMs,
-    pub(super) senders: Arc<Senders>,
+    pub(super) senders: Arc<SenderIndex>,
     pub(super) sender_count: usize,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<HeldPart>,
 }
 
 /// One sender's part of a held request.
-pub(super) struct Part {
+pub(super) struct HeldPart {
     pub(super) place: usize,
     pub(super) key: PairKey,
     pub(super) replica: PairName,
-    pub(super) content: Content,
+    pub(super) content: HeldContent,
 }
 
-pub(super) enum Content {
+pub(super) enum HeldContent {
     /// Samples of a standby. They are written if the standby comes to own them, and dropped when the owner has passed
     /// them.
-    Standby { times: Times, oldest_sample: Option<TimestampMs> },
+    Standby { times: SenderTimes, oldest_sample: Option<TimestampMs> },
     /// Staleness markers of the owner that are newer than all its samples. An owner that shuts down may end all of its
     /// series, which the standby continues.
     Markers { after: TimestampMs, newest: TimestampMs },
     /// The part is ready to be written with this rule.
-    Due(Rule),
+    Due(SenderRule),
 }
 
-impl Part {
+impl HeldPart {
     /// Decides whether the part is due. Returns false if it is not needed any more.
     pub(super) fn review(
         &mut self,
@@ -48,7 +48,7 @@ impl Part {
     ) -> bool {
         let owner_progress = seen.progress_of(&pair.owner);
         match self.content {
-            Content::Standby { times, .. } => {
+            HeldContent::Standby { times, .. } => {
                 let ranges: Vec<_> = pair.ranges_of(&self.replica).filter(|range| times.overlaps(range)).collect();
                 // Samples that the owner sends during a pause may come too late for the leader's decision.
                 let is_passed = pair.paused.is_none() && times.newest.min(arrived) <= owner_progress;
@@ -58,9 +58,9 @@ impl Part {
                 if ranges.is_empty() {
                     return false;
                 }
-                self.content = Content::Due(Rule::Keep { ranges, newest_marker: TimestampMs::MAX });
+                self.content = HeldContent::Due(SenderRule::Keep { ranges, newest_marker: TimestampMs::MAX });
             }
-            Content::Markers { after, newest } => {
+            HeldContent::Markers { after, newest } => {
                 let age = now - arrived;
                 let has_gone_on = owner_progress >= newest.min(arrived);
                 // An owner that continues only after a long silence has restarted.
@@ -70,10 +70,10 @@ impl Part {
                 // Without a failover by then, the series have ended at all replicas.
                 if pair.paused.is_none() && (has_gone_on || age > DurationMs(3 * seen.timeout.0)) {
                     seen.on_markers_stored(&self.replica, newest);
-                    self.content = Content::Due(Rule::Markers { after });
+                    self.content = HeldContent::Due(SenderRule::Markers { after });
                 }
             }
-            Content::Due(_) => {}
+            HeldContent::Due(_) => {}
         }
         true
     }
@@ -81,13 +81,13 @@ impl Part {
 
 impl<R> HeldRequest<R> {
     /// The plan that writes the parts which are due, if there are any.
-    pub(super) fn plan(&self) -> Option<Plan> {
+    pub(super) fn plan(&self) -> Option<DedupPlan> {
         let mut rules = None;
         for part in &self.parts {
-            if let Content::Due(rule) = &part.content {
-                rules.get_or_insert_with(|| vec![Rule::Drop; self.sender_count])[part.place] = rule.clone();
+            if let HeldContent::Due(rule) = &part.content {
+                rules.get_or_insert_with(|| vec![SenderRule::Drop; self.sender_count])[part.place] = rule.clone();
             }
         }
-        Some(Plan { senders: self.senders.clone(), rules: rules?, pass: Pass::Later })
+        Some(DedupPlan { senders: self.senders.clone(), rules: rules?, pass: DedupPass::Later })
     }
 }

@@ -8,7 +8,7 @@ use crate::election::GAP_WAIT;
 use crate::report::{REPLICAS_MAX, ReplicaReport};
 use crate::shared_waits::SharedWait;
 use crate::sites::SeenSites;
-use crate::survey::Sender;
+use crate::survey::SurveyedSender;
 
 /// A sender that had to wait, and has not tried again for this long, has gone elsewhere or is down.
 pub(super) const RETRY_WITHIN: DurationMs = DurationMs::mins(1);
@@ -102,7 +102,7 @@ impl SeenPair {
     /// Records the samples of a request, and returns their progress. `None` if they have to wait after a gap.
     pub(super) fn observe(
         &mut self,
-        sender: &Sender,
+        sender: &SurveyedSender,
         pair: Option<&HaPair>,
         shared: Option<&SharedWait>,
         companion_progress: Option<TimestampMs>,
@@ -221,7 +221,7 @@ impl SeenReplica {
         }
     }
 
-    fn observe(&mut self, sender: &Sender, period: DurationMs, now: TimestampMs) -> TimestampMs {
+    fn observe(&mut self, sender: &SurveyedSender, period: DurationMs, now: TimestampMs) -> TimestampMs {
         let [current, before] = &mut self.periods;
         if !(DurationMs::ZERO..period).contains(&(now - current.began)) {
             *before = std::mem::replace(current, Period { began: now, ..Period::default() });

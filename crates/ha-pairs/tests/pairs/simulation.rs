@@ -5,7 +5,7 @@ use std::ops::Range;
 use std::time::Duration;
 
 use cluster::{ClusterMap, ReplicatedState};
-use ha_pairs::{Election, OwnerProgress, PairReport, Plan, Tracker};
+use ha_pairs::{DedupPlan, Election, OwnerProgress, PairReport, Tracker};
 use harness::Random;
 use limits::{Budget, Purpose};
 use model::{SampleValue, TimestampMs, stale_nan};
@@ -159,7 +159,7 @@ impl World {
         self.store(&request, &plan);
     }
 
-    fn store(&mut self, request: &Request, plan: &Plan) {
+    fn store(&mut self, request: &Request, plan: &DedupPlan) {
         let replica = REPLICAS[usize::from(request.0[0].labels.get("__replica__") == Some("b"))];
         for Item { labels, at, value } in Written::of(request, plan).items {
             let (Some(series), Value::Sample(SampleValue::Float(value))) = (labels.metric_name(), value) else {

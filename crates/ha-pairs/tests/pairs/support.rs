@@ -2,7 +2,7 @@ use cluster::{
     Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Feature, HaPair, Incarnation, NodeId, PairKey, PairName,
     ReplicatedState, Role, Roles, Zone,
 };
-use ha_pairs::{FilteredRequest, Plan, Settings, Survey, Tracker, Wait};
+use ha_pairs::{DedupPlan, FilteredRequest, PairSettings, RequestSurvey, Tracker, Wait};
 use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs};
 use storage::{Appender, RejectReason, SampleSource};
 
@@ -56,7 +56,7 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    pub(crate) fn of(source: &Request, plan: &Plan) -> Written {
+    pub(crate) fn of(source: &Request, plan: &DedupPlan) -> Written {
         let mut written = Written::default();
         FilteredRequest { source, plan: Some(plan) }.walk(&mut written).expect("valid input");
         written
@@ -111,7 +111,7 @@ impl Appender for Written {
     }
 }
 
-pub(crate) fn admit(tracker: &mut Tracker<Request>, request: &Request, now: i64) -> Result<Plan, Wait> {
+pub(crate) fn admit(tracker: &mut Tracker<Request>, request: &Request, now: i64) -> Result<DedupPlan, Wait> {
     admit_by(&["cluster"], tracker, request, now)
 }
 
@@ -120,8 +120,8 @@ pub(crate) fn admit_by(
     tracker: &mut Tracker<Request>,
     request: &Request,
     now: i64,
-) -> Result<Plan, Wait> {
-    let settings = Settings {
+) -> Result<DedupPlan, Wait> {
+    let settings = PairSettings {
         cluster_labels: &Vec::from_iter(cluster_labels.iter().map(|label| (*label).to_owned())),
         replica_label: "__replica__",
         site_labels: &["cluster".to_owned()],
@@ -129,7 +129,7 @@ pub(crate) fn admit_by(
     };
     let now = TimestampMs(now);
     let accepted = TimeRange::new(now - DurationMs::hours(3), now + DurationMs::mins(10));
-    let survey = Survey::of(request, settings, accepted, now).expect("a valid request");
+    let survey = RequestSurvey::of(request, settings, accepted, now).expect("a valid request");
     tracker.admit(&TenantId::anonymous(), &survey, REQUEST_BYTES, || request.clone())
 }
 

@@ -7,7 +7,7 @@ use axum::Router;
 use cluster::{ClusterMap, Feature};
 use futures::StreamExt;
 use futures::future::BoxFuture;
-use ha_pairs::{DiscardedSites, Due, Failover, FilteredRequest, LabelCollision, OwnerProgress, PairReport};
+use ha_pairs::{DiscardedSites, Due, FilteredRequest, LabelCollision, OwnerProgress, PairFailover, PairReport};
 use health::{Problem, ProblemName};
 use model::{DurationMs, TenantId};
 use process::{clock, task};
@@ -88,7 +88,7 @@ impl Distributor {
         }
         pairs.followed.send_replace(());
         pairs.metrics.pairs.set(map.pairs().iter().len() as i64);
-        for Failover { key, from, to, since } in failovers {
+        for PairFailover { key, from, to, since } in failovers {
             let file = self.tenancy.tenants.current();
             let since = model::date::format(since);
             let tenant = file.name(&key.tenant);
