@@ -71,7 +71,7 @@ pub struct Head {
     pub(crate) metadata_budget: std::sync::OnceLock<Budget>,
     /// How often metadata was not stored because its tenant has too much.
     pub(crate) dropped_metadata: AtomicU64,
-    pub(crate) has_room: std::sync::OnceLock<crate::select::HasRoom>,
+    pub(crate) has_room: std::sync::OnceLock<crate::select::HeadCapacityCheck>,
     pub(crate) matches: crate::matches::MatchCache,
     pub(crate) recent_reads: storage::RecentReads,
 }

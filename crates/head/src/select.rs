@@ -56,7 +56,7 @@ const LIST_BYTES_FREE: usize = 1 << 20;
 const ENDED_SERIES_MARGIN: DurationMs = DurationMs::hours(1);
 
 /// Returns whether the process may allocate this many more bytes.
-pub(crate) type HasRoom = Box<dyn Fn(usize) -> bool + Send + Sync>;
+pub(crate) type HeadCapacityCheck = Box<dyn Fn(usize) -> bool + Send + Sync>;
 
 /// The order of series in a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -386,7 +386,7 @@ struct Texts<'a> {
     /// `found` has `limit` texts before this one, so it needs no later ones.
     cutoff: Option<String>,
     unchecked_bytes: usize,
-    has_room: Option<&'a HasRoom>,
+    has_room: Option<&'a HeadCapacityCheck>,
 }
 
 impl ValueSet for Texts<'_> {

@@ -16,7 +16,7 @@ const ZSTD_LEVEL: i32 = -1;
 /// Limits the memory that a frame can require. A frame that would shrink more is not compressed.
 const COMPRESSION_RATIO_MAX: usize = 256;
 
-pub(super) type Damage = &'static str;
+pub(super) type FrameCorruption = &'static str;
 
 pub(super) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
     out.extend_from_slice(&u32::try_from(bytes.len()).expect("far below 4 GiB").to_le_bytes());
@@ -144,7 +144,7 @@ impl<'a> Fields<'a> {
 }
 
 /// The length of the frame at `start` without length and checksum, its checksum, and its kind.
-pub(super) fn header_at(file: &dyn File, start: u64) -> Result<(u32, u32, u8), Damage> {
+pub(super) fn header_at(file: &dyn File, start: u64) -> Result<(u32, u32, u8), FrameCorruption> {
     let header = file.bytes(start, FRAME_HEADER_BYTES).map_err(|_| "it ends too early")?;
     let mut fields = Fields(&header);
     Ok((fields.u32().unwrap_or(0), fields.u32().unwrap_or(0), header[8] & !kind::COMPRESSED))
@@ -161,7 +161,7 @@ pub(super) fn frame_at<'a>(
     file: &dyn File,
     start: u64,
     buffers: &'a mut FrameBuffers,
-) -> Result<(u8, &'a [u8]), Damage> {
+) -> Result<(u8, &'a [u8]), FrameCorruption> {
     let (len, crc, kind) = header_at(file, start)?;
     let end = file.len().map_err(|_| "its length cannot be read")?;
     if len == 0 || start + 8 + u64::from(len) > end {

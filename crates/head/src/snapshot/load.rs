@@ -9,7 +9,7 @@ use chunkenc::XorState;
 use disk::{Disk, File};
 use parking_lot::{Mutex, RwLock};
 
-use super::frames::{Damage, Fields, FrameBuffers, frame_at, header_at};
+use super::frames::{Fields, FrameBuffers, FrameCorruption, frame_at, header_at};
 use super::index::read_index;
 use super::metadata::{read_exemplars, read_metadata};
 use super::partitions::read_partition;
@@ -89,7 +89,7 @@ fn load(
     chunks: &Path,
     snapshots: &SnapshotFiles,
     limits: Limits,
-) -> Result<Result<(Head, RecoveredState), Damage>, Error> {
+) -> Result<Result<(Head, RecoveredState), FrameCorruption>, Error> {
     let file = disk.open(path).map_err(Error::io("open", path))?;
     // The read also fails if the file is shorter than the magic.
     if !file.bytes(0, MAGIC_BYTES).is_ok_and(|start| is_of_known_version(&start)) {
@@ -127,7 +127,7 @@ fn load(
 }
 
 /// Reads and decodes the frames at `starts`, on one thread per core.
-fn load_frames(head: &Head, file: &dyn File, starts: &[u64], read_open: ReadOpen) -> Result<(), Damage> {
+fn load_frames(head: &Head, file: &dyn File, starts: &[u64], read_open: ReadOpen) -> Result<(), FrameCorruption> {
     let next = AtomicUsize::new(0);
     let load = || {
         let mut buffers = FrameBuffers::default();
@@ -152,7 +152,7 @@ struct Contents {
 }
 
 /// Checks that the last frame exists and has the correct count. Reads only headers before it.
-fn list_frames(file: &dyn File) -> Result<Contents, Damage> {
+fn list_frames(file: &dyn File) -> Result<Contents, FrameCorruption> {
     let end = file.len().map_err(|_| "its length cannot be read")?;
     let mut at = MAGIC_BYTES as u64;
     let mut starts = Vec::new();
