@@ -174,7 +174,7 @@ impl Binding {
     }
 
     /// Reports a wrong bucket, and the state of a move, as problems.
-    pub fn report_to(&self, health: &health::Registry) {
+    pub fn report_to(&self, health: &health::ProblemRegistry) {
         let binding = self.clone();
         health.add_source(move || {
             let state = binding.0.state.lock().clone();

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 use tokio::sync::watch;
 use tracing::warn;
 
@@ -16,7 +16,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(60);
 impl Bucket {
     /// Probes the bucket and reports its defects, until it supports everything that writers need.
     #[inline(never)]
-    pub fn report_defects(self, health: Registry) -> BoxFuture<'static, ()> {
+    pub fn report_defects(self, health: ProblemRegistry) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             // Nodes that start together must not delete each other's object.
             let name = RandomState::new().hash_one(());

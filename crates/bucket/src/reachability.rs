@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use ulid::Ulid;
@@ -18,7 +18,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 impl Bucket {
     /// Requests one object every few seconds, forever. `consequence` completes "The bucket cannot be used, so …".
-    pub async fn watch(self, consequence: &'static str, health: Registry) {
+    pub async fn watch(self, consequence: &'static str, health: ProblemRegistry) {
         let ask = || async {
             let probe = async {
                 self.has(Ulid::nil()).await?;
@@ -53,7 +53,7 @@ struct LastBucketResponse {
 async fn probe<F: Future<Output = Result<(), String>>>(
     ask: impl Fn() -> F,
     consequence: &'static str,
-    health: &Registry,
+    health: &ProblemRegistry,
 ) {
     let (last, shown) = watch::channel(LastBucketResponse { at: Instant::now(), error: None, failed_at: None });
     health.add_source(move || {
@@ -89,7 +89,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_bucket_that_hangs_is_a_problem_until_it_answers() {
-        let health = Registry::default();
+        let health = ProblemRegistry::default();
         let began = Instant::now();
         let ask = || async move {
             if (20..60).contains(&began.elapsed().as_secs()) { std::future::pending().await } else { Ok(()) }
@@ -108,7 +108,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_paused_process_does_not_blame_the_bucket() {
-        let health = Registry::default();
+        let health = ProblemRegistry::default();
         let mut probing = std::pin::pin!(probe(|| async { Ok(()) }, "nothing is read", &health));
         assert!(timeout(Duration::from_secs(1), &mut probing).await.is_err());
         sleep(Duration::from_secs(60)).await;

@@ -40,7 +40,7 @@ pub(crate) struct VoterAdmission {
     pub(crate) node: Arc<Node>,
     pub(crate) dialer: Dialer,
     pub(crate) caller: Caller,
-    pub(crate) health: health::Registry,
+    pub(crate) health: health::ProblemRegistry,
     pub(crate) listed: Vec<String>,
     /// For an all-in-one node: the minimum number of nodes that found a cluster.
     pub(crate) founders_min: Option<usize>,

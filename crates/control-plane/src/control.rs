@@ -6,7 +6,7 @@ use cluster::{
     Address, COMMAND_BYTES_MAX, ClusterCommand, Drain, Features, GroupId, HeartbeatOutcome, MapVersion, NodeBinary,
     NodeId, NodeState, RecoveryMode, Replica, Role, TenantsReport,
 };
-use health::Registry;
+use health::ProblemRegistry;
 use membership::wire::{self, Sender};
 use membership::{ProblemReports, encode_problems};
 use process::{clock, task};
@@ -40,7 +40,7 @@ pub(crate) struct Control {
     listed: Vec<String>,
     permits: Semaphore,
     clocks: NodeClocks,
-    health: Registry,
+    health: ProblemRegistry,
     problems: ProblemReports,
     tenants_files: Arc<TenantsFiles>,
     redirects: Arc<Redirects>,
@@ -53,7 +53,7 @@ impl Control {
         node: Arc<Node>,
         leader: Arc<Leader>,
         listed: &[String],
-        health: Registry,
+        health: ProblemRegistry,
         redirects: Arc<Redirects>,
         reset: Arc<Reset>,
     ) -> ControlPlaneServer<Control> {

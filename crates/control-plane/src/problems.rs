@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use cluster::{ClusterMap, NodeId, NodeState, Role};
-use health::{Advice, Problem, ProblemName, Registry};
+use health::{Advice, Problem, ProblemName, ProblemRegistry};
 use parking_lot::Mutex;
 use raft::{Node, Peer};
 
@@ -12,7 +12,7 @@ use crate::stalled_voters::StalledVoters;
 
 /// Reports a problem while the voter cannot write its Raft log, or writes it slowly. The leader also reports missing
 /// and stalled voters.
-pub fn report_problems(node: &Arc<Node>, health: &Registry) {
+pub fn report_problems(node: &Arc<Node>, health: &ProblemRegistry) {
     let weak = Arc::downgrade(node);
     let stalled = Mutex::new(StalledVoters::default());
     health.add_source(move || {

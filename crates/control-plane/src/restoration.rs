@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Address, ClusterCommand, ClusterMap, NodeId, Replica, names};
-use health::{Advice, Problem, ProblemName, Registry};
+use health::{Advice, Problem, ProblemName, ProblemRegistry};
 use membership::read_map;
 use proto::{Dialer, v1};
 
@@ -170,7 +170,7 @@ impl Leader {
 }
 
 /// Reports a problem while the leader waits for maps.
-pub(crate) fn report_awaited(leader: &Arc<Leader>, health: &Registry) {
+pub(crate) fn report_awaited(leader: &Arc<Leader>, health: &ProblemRegistry) {
     let leader = Arc::downgrade(leader);
     health.add_source(move || {
         let awaited = Some(leader.upgrade()?.awaited_for_restoration()).filter(|awaited| !awaited.is_empty())?;

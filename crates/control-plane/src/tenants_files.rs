@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{ClusterMap, Feature, NodeId, NodeState, TenantsReport};
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 use parking_lot::Mutex;
 
 /// A report counts for three heartbeats.
@@ -18,7 +18,7 @@ const NAMES_MAX: usize = 16;
 pub(crate) struct TenantsFiles(Mutex<BTreeMap<NodeId, (Instant, TenantsReport)>>);
 
 impl TenantsFiles {
-    pub(crate) fn reporting_to(health: &Registry) -> Arc<TenantsFiles> {
+    pub(crate) fn reporting_to(health: &ProblemRegistry) -> Arc<TenantsFiles> {
         let files = Arc::new(TenantsFiles::default());
         let reported = files.clone();
         health.add_source(move || reported.problem(Instant::now()));

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, NodeId, names};
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 
 use crate::leader::Leader;
 
@@ -35,7 +35,7 @@ impl WaitingNodes {
 }
 
 /// Reports a problem while nodes are waiting to be admitted.
-pub(crate) fn report(leader: &Arc<Leader>, health: &Registry) {
+pub(crate) fn report(leader: &Arc<Leader>, health: &ProblemRegistry) {
     let weak = Arc::downgrade(leader);
     health.add_source(move || {
         let nodes = Some(weak.upgrade()?.displaced_nodes()).filter(|nodes| !nodes.is_empty())?;

@@ -69,7 +69,7 @@ impl SettledTime {
 
     /// Reports a problem until the new time is accepted. After a start, downtime is indistinguishable from a clock
     /// jump.
-    pub fn report_to(&self, health: &health::Registry) {
+    pub fn report_to(&self, health: &health::ProblemRegistry) {
         let time = self.clone();
         health.add_source(move || {
             let description = format!("Blocks wait: {}.", time.message()?);
@@ -168,7 +168,7 @@ mod tests {
             message.starts_with("the process was stopped for 1d, or") && message.contains("another 30m"),
             "{message}"
         );
-        let health = health::Registry::default();
+        let health = health::ProblemRegistry::default();
         later.report_to(&health);
         assert_eq!(health.own(clock::now())[0].problem.name, "NarthexClockNotSettled");
         // Another start with the same wrong clock does not confirm it.

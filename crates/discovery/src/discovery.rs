@@ -46,7 +46,7 @@ pub struct Dependencies {
 
 impl Dependencies {
     /// Lists the problems of all discoveries that have clones of these dependencies. To be called once.
-    pub fn report_problems(&self, health: &health::Registry) {
+    pub fn report_problems(&self, health: &health::ProblemRegistry) {
         let problems = self.shared.problems.clone();
         health.add_source(move || problems.current());
     }

@@ -104,7 +104,7 @@ impl ForeignBuckets {
     }
 
     /// Reports the problems of the buckets to `health`.
-    pub fn report_to(&self, health: &health::Registry) {
+    pub fn report_to(&self, health: &health::ProblemRegistry) {
         if let Some(name) = self.blank_file.as_ref().map(|file| file.display().to_string()) {
             let description = format!("The foreign bucket file {name} lists no buckets.");
             let advice = "Restore the file and restart. If you want no buckets, write `buckets: []`.";

@@ -44,4 +44,4 @@ pub use list::{ListedProblem, Onsets, sort_and_fold};
 pub use name::ProblemName;
 pub use problem::{Facts, Problem, Severity};
 pub use ready::{not_ready_text, ready_text};
-pub use registry::Registry;
+pub use registry::ProblemRegistry;

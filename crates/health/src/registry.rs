@@ -17,7 +17,7 @@ type ClusterSource = Box<dyn Fn(TimestampMs) -> Vec<ListedProblem> + Send + Sync
 
 /// Collects the problems of a process from its components. Clones share it.
 #[derive(Clone, Default)]
-pub struct Registry(Arc<Shared>);
+pub struct ProblemRegistry(Arc<Shared>);
 
 /// No lock is held while another is taken, or while a source runs.
 #[derive(Default)]
@@ -44,7 +44,7 @@ impl Event {
     }
 }
 
-impl Registry {
+impl ProblemRegistry {
     /// Adds a function that returns the current problems of a component, as a `Vec` or an `Option`.
     pub fn add_source<P>(&self, source: impl Fn() -> P + Send + Sync + 'static)
     where
@@ -117,7 +117,7 @@ impl Registry {
     }
 }
 
-impl fmt::Debug for Registry {
+impl fmt::Debug for ProblemRegistry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Registry")
     }
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn problems_are_sorted_worst_first_and_keep_their_start() {
-        let registry = Registry::default();
+        let registry = ProblemRegistry::default();
         let fails = Arc::new(AtomicBool::new(false));
         let seen = fails.clone();
         registry.add_source(|| vec![Problem::info(ProblemName::from_name("A"), "", "", "")]);
@@ -155,7 +155,7 @@ mod tests {
 
     #[test]
     fn an_event_lasts_for_a_while_after_its_last_report() {
-        let registry = Registry::default();
+        let registry = ProblemRegistry::default();
         let report = |now| {
             registry.report(
                 Problem::warning(ProblemName::from_name("A"), "s", "", ""),
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn a_node_lists_the_problems_of_its_cluster_but_reports_only_its_own() {
-        let registry = Registry::default();
+        let registry = ProblemRegistry::default();
         registry.add_source(|| Some(Problem::warning(ProblemName::from_name("Own"), "", "", "")));
         let problem = Problem::critical(ProblemName::from_name("Other"), "", "", "");
         registry.join("a", move |since| {

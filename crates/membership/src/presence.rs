@@ -239,7 +239,7 @@ impl Presence {
     }
 
     /// Adds the problems of the cluster to `health`, and sends its own with each heartbeat. Later calls have no effect.
-    pub fn share(&self, health: &health::Registry, map: watch::Receiver<Arc<cluster::ClusterMap>>) {
+    pub fn share(&self, health: &health::ProblemRegistry, map: watch::Receiver<Arc<cluster::ClusterMap>>) {
         let own = &self.reporter.identity.joining.node;
         self.problems.get_or_init(|| ClusterProblems::new(health, own, map, self.clock.clone()));
     }

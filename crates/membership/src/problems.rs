@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, NodeId};
-use health::{Advice, Facts, ListedProblem, Onsets, Problem, ProblemName, Registry, Severity};
+use health::{Advice, Facts, ListedProblem, Onsets, Problem, ProblemName, ProblemRegistry, Severity};
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use proto::v1;
@@ -38,7 +38,7 @@ const PROBLEMS_MAX: usize = 256;
 
 /// What a node knows about the problems of its cluster.
 pub(crate) struct ClusterProblems {
-    registry: Registry,
+    registry: ProblemRegistry,
     view: Arc<View>,
     clock: ClusterClock,
 }
@@ -62,7 +62,7 @@ struct State {
 impl ClusterProblems {
     /// Adds the problems of the cluster to `registry`.
     pub(crate) fn new(
-        registry: &Registry,
+        registry: &ProblemRegistry,
         own: &NodeId,
         map: watch::Receiver<Arc<ClusterMap>>,
         clock: ClusterClock,

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, Group, Member, Node, NodeId, NodeState, Role};
-use health::{Problem, ProblemName, Registry, Severity};
+use health::{Problem, ProblemName, ProblemRegistry, Severity};
 use parking_lot::Mutex;
 use process::task;
 use proto::{Dialer, v1};
@@ -112,7 +112,7 @@ impl Reach {
         job: Job,
         map: watch::Receiver<Arc<ClusterMap>>,
         dialer: Dialer,
-        health: &Registry,
+        health: &ProblemRegistry,
     ) -> Reach {
         let reach = Reach::new(own, job, map);
         let listed = Arc::downgrade(&reach.0);

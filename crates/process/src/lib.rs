@@ -29,7 +29,7 @@ pub struct Process {
     /// The budgets, from which every component takes its own.
     pub memory: limits::Memory,
     /// The problems that the status shows.
-    pub health: health::Registry,
+    pub health: health::ProblemRegistry,
     pub load: Load,
     pub clock: Clock,
     pub timers: Timers,
@@ -49,7 +49,7 @@ impl Default for Process {
         Process {
             metrics: Metrics::default(),
             memory: limits::Memory::default(),
-            health: health::Registry::default(),
+            health: health::ProblemRegistry::default(),
             load: Load::default(),
             clock: Arc::new(clock::now),
             timers: Timers::default(),

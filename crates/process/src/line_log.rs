@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 use model::DurationMs;
 use tracing::warn;
 
@@ -18,7 +18,7 @@ const PROBLEM_LASTS: DurationMs = DurationMs::mins(10);
 pub struct LineLog {
     setting: &'static str,
     is_failing: AtomicBool,
-    health: OnceLock<Registry>,
+    health: OnceLock<ProblemRegistry>,
 }
 
 impl LineLog {
@@ -28,7 +28,7 @@ impl LineLog {
     }
 
     /// Lists failures as a problem. Later calls have no effect.
-    pub fn report_to(&self, health: &Registry) {
+    pub fn report_to(&self, health: &ProblemRegistry) {
         self.health.get_or_init(|| health.clone());
     }
 
@@ -66,7 +66,7 @@ mod tests {
     #[test]
     fn a_file_that_cannot_be_written_is_a_problem_until_it_can() {
         let folder = tempfile::tempdir().unwrap();
-        let health = Registry::default();
+        let health = ProblemRegistry::default();
         let log = LineLog::new("query_log_file");
         let file = folder.path().join("logs/queries");
         log.report_to(&health);

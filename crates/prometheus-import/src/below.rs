@@ -3,7 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 use tracing::warn;
 
 use crate::{Contents, blocks};
@@ -12,7 +12,7 @@ use crate::{Contents, blocks};
 const OWN_FOLDERS: [&str; 5] = ["bucket", "cut", "merging", "snapshots", "uploads"];
 
 /// Logs such a folder, and reports it as a problem until the process is started again.
-pub fn point_out_data_below(storage: &Path, health: &Registry) {
+pub fn point_out_data_below(storage: &Path, health: &ProblemRegistry) {
     let Some(folder) = data_below(storage) else { return };
     let what = format!("{} has the data of a Prometheus, which is not imported from there.", folder.display());
     let advice =

@@ -7,7 +7,7 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use health::{ListedProblem, Problem, ProblemName, Registry, Severity};
+use health::{ListedProblem, Problem, ProblemName, ProblemRegistry, Severity};
 use membership::ClusterClock;
 use model::{DurationMs, Labels, LabelsBuilder, TenantId, TimestampMs};
 use notifier::Notifier;
@@ -35,7 +35,7 @@ const VALIDITY: DurationMs = DurationMs::mins(4);
 /// Logs serious problems, and sends them to the Alertmanagers.
 #[derive(Clone)]
 pub(crate) struct ProblemAlerts {
-    pub(crate) health: Registry,
+    pub(crate) health: ProblemRegistry,
     /// `None` if the user wants no such alerts.
     pub(crate) notifier: Option<Arc<Notifier>>,
     pub(crate) clock: ClusterClock,

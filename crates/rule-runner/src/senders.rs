@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesOrdered;
-use health::{Problem, Registry};
+use health::{Problem, ProblemRegistry};
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use receivers::Receivers;
@@ -43,7 +43,7 @@ pub(crate) struct Senders {
 }
 
 impl Senders {
-    pub(crate) fn new(health: &Registry) -> Senders {
+    pub(crate) fn new(health: &ProblemRegistry) -> Senders {
         let problems = Arc::<Mutex<Vec<Weak<Problem>>>>::default();
         let listed = Arc::clone(&problems);
         health.add_source(move || {

@@ -68,7 +68,7 @@ pub struct Node {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub reporter: Reporter,
     pub rules: Arc<Manager>,
-    pub health: health::Registry,
+    pub health: health::ProblemRegistry,
 }
 
 /// The takeover of a directory, in progress or ended.

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster::{Feature, Features, TenantsReporter};
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 
 use crate::Access;
 use crate::access::Mode;
@@ -13,7 +13,7 @@ use crate::access::Mode;
 /// How long a write with an ignored header is reported as a problem.
 const IGNORED_HEADER_LASTS: Duration = Duration::from_secs(300);
 
-pub(crate) fn report(access: &Access, health: &Registry) {
+pub(crate) fn report(access: &Access, health: &ProblemRegistry) {
     let access = Arc::downgrade(&access.0);
     health.add_source(move || access.upgrade().map(|shared| problems(&Access(shared))).unwrap_or_default());
 }
@@ -21,7 +21,7 @@ pub(crate) fn report(access: &Access, health: &Registry) {
 impl Access {
     /// Lists a problem while tenants have tokens or a gateway, and a request without credentials is an operator's.
     /// Lists another while such a request can read the results of federated rules.
-    pub fn warn_of_open_routes(&self, health: &Registry, has_users: impl Fn() -> bool + Send + Sync + 'static) {
+    pub fn warn_of_open_routes(&self, health: &ProblemRegistry, has_users: impl Fn() -> bool + Send + Sync + 'static) {
         let has_users = Arc::new(has_users);
         let has_passwords = Arc::clone(&has_users);
         let tenants = self.tenants().clone();

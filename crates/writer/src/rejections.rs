@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 
-use health::{Advice, Problem, ProblemName, Registry};
+use health::{Advice, Problem, ProblemName, ProblemRegistry};
 use model::{DurationMs, Labels, Metadata, PackedLabels, SampleValue, SeriesId, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use storage::{Appender, RejectReason, Rejection, SampleSource};
@@ -19,7 +19,7 @@ const IMPORT_MARGIN: DurationMs = DurationMs::hours(1);
 
 #[derive(Default)]
 pub(crate) struct RejectionReports {
-    pub(crate) health: Registry,
+    pub(crate) health: ProblemRegistry,
     reported: Mutex<BTreeMap<RejectReason, TimestampMs>>,
     /// Each tenant's gap of rejected samples. Bounded by the number of reports within [`LISTED_FOR`].
     gaps: Mutex<BTreeMap<TenantId, RefusedGap>>,

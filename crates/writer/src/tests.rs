@@ -193,7 +193,7 @@ async fn a_series_wrongly_assumed_known_is_defined_on_request() {
 #[tokio::test]
 async fn samples_outside_the_window_are_rejected() {
     let (replica, writer) = writer();
-    let health = health::Registry::default();
+    let health = health::ProblemRegistry::default();
     let writer = writer.with_health(&health);
     let hour = 3_600_000;
     let minute = 60_000;

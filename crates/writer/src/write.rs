@@ -189,7 +189,7 @@ impl Writer {
 
     /// Reports samples that are rejected for their time to `health`.
     #[must_use]
-    pub fn with_health(mut self, health: &health::Registry) -> Writer {
+    pub fn with_health(mut self, health: &health::ProblemRegistry) -> Writer {
         self.rejections.health = health.clone();
         self
     }

@@ -59,7 +59,7 @@ impl RetentionAgreement {
         wanted: Box<dyn Fn() -> OwnRetention + Send + Sync>,
         map: watch::Receiver<Arc<ClusterMap>>,
         bucket: Bucket,
-        health: &health::Registry,
+        health: &health::ProblemRegistry,
     ) -> Arc<RetentionAgreement> {
         let agreement = Arc::new(RetentionAgreement { own, wanted, map, bucket, records: Mutex::default() });
         let listed = Arc::downgrade(&agreement);
@@ -281,7 +281,7 @@ mod tests {
         async fn started(&self, name: &str, days: i64) -> Arc<RetentionAgreement> {
             let wanted = OwnRetention { time: DurationMs::hours(24 * days), size: ByteSize(0), is_default: days == 15 };
             let bucket = Bucket::local(self.folder.path()).unwrap();
-            let health = health::Registry::default();
+            let health = health::ProblemRegistry::default();
             let agreement =
                 RetentionAgreement::new(id(name), Box::new(move || wanted), self.map.subscribe(), bucket, &health);
             agreement.start().await;

@@ -125,7 +125,7 @@ impl StateKeeper {
     }
 
     /// Reports an outdated state, and clusters that seem lost, as problems.
-    pub fn report_to(&self, health: &health::Registry) {
+    pub fn report_to(&self, health: &health::ProblemRegistry) {
         let status = self.status.clone();
         let clock = self.clock.clone();
         health.add_source(move || status.lock().problems(clock()));

@@ -15,7 +15,7 @@ impl Policy {
 
 impl Progress {
     /// Reports blocks that are not merged because they are corrupt, and retentions that get shorter or are not applied.
-    pub fn report_to(&self, health: &health::Registry) {
+    pub fn report_to(&self, health: &health::ProblemRegistry) {
         let progress = self.clone();
         health.add_source(move || progress.retention_problems());
         let progress = self.clone();

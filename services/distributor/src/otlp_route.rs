@@ -15,7 +15,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use config::OtlpConfig;
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 use model::{DurationMs, TenantId, TimestampMs};
 use otlp::{Deltas, Report, RequestError, Room, Settings, Totals};
 use parking_lot::Mutex;
@@ -63,7 +63,7 @@ pub(crate) struct OtlpReceiver {
     totals: Totals,
     warnings: Family<Category, Counter>,
     without_metadata: Counter,
-    health: Registry,
+    health: ProblemRegistry,
     /// When each tenant's rejection was logged, within the last [`LOG_INTERVAL`].
     logged: Mutex<HashMap<TenantId, TimestampMs>>,
 }

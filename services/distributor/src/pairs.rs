@@ -33,7 +33,7 @@ pub(crate) struct Pairs {
     /// Triggers a report before it is due.
     has_new_pair: Notify,
     metrics: PairMetrics,
-    health: health::Registry,
+    health: health::ProblemRegistry,
     /// Set by [`Distributor::serve_pairs`].
     site_labels: OnceLock<Vec<String>>,
 }

@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use config::RelabelConfig;
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 use limits::{Budget, Purpose};
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::{Mutex, RwLock};
@@ -28,7 +28,7 @@ const LISTED_FOR: DurationMs = DurationMs::mins(5);
 pub(crate) struct Relabelling {
     tenants: Tenants,
     budget: Budget,
-    health: Registry,
+    health: ProblemRegistry,
     /// Never held together with the lock of a tenant's results.
     in_use: Mutex<InUse>,
 }

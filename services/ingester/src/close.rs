@@ -116,7 +116,7 @@ pub struct Closer {
     discards: bool,
     /// Set if ranges are reopened after the clock was set back.
     wall_clock: Option<Clock>,
-    health: health::Registry,
+    health: health::ProblemRegistry,
     /// Held during a run, so that there is one at a time. The lock is asynchronous, because a run waits for the bucket.
     state: Mutex<CloseState>,
 }
@@ -175,7 +175,7 @@ impl Closer {
             closed: Arc::default(),
             discards: false,
             wall_clock: None,
-            health: health::Registry::default(),
+            health: health::ProblemRegistry::default(),
             state,
         }
     }
@@ -187,7 +187,7 @@ impl Closer {
     }
 
     #[must_use]
-    pub fn with_health(self, health: &health::Registry) -> Closer {
+    pub fn with_health(self, health: &health::ProblemRegistry) -> Closer {
         Closer { health: health.clone(), ..self }
     }
 

@@ -158,7 +158,7 @@ pub struct Ingester {
     pub(crate) owners: RwLock<Option<Owners>>,
     pub(crate) admission: SeriesLimiter,
     closed: Mutex<Option<ClosedRanges>>,
-    pub(crate) health: std::sync::OnceLock<health::Registry>,
+    pub(crate) health: std::sync::OnceLock<health::ProblemRegistry>,
 }
 
 #[derive(Default)]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::ClusterMap;
-use health::{Problem, ProblemName, Registry};
+use health::{Problem, ProblemName, ProblemRegistry};
 
 use crate::{BucketStatus, Ingester};
 
@@ -14,7 +14,7 @@ const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 impl Ingester {
     /// Reports problems for a WAL that accepts no samples, corrupt chunks and slow uploads. `log_bytes_max` is the
     /// limit of the WAL, if it has one.
-    pub(crate) fn report_to(self: &Arc<Ingester>, health: &Registry, log_bytes_max: Option<u64>) {
+    pub(crate) fn report_to(self: &Arc<Ingester>, health: &ProblemRegistry, log_bytes_max: Option<u64>) {
         self.health.get_or_init(|| health.clone());
         let ingester = Arc::downgrade(self);
         health.add_source(move || {
@@ -87,7 +87,7 @@ impl Ingester {
 
 impl BucketStatus {
     /// Reports a problem while the bucket cannot be used.
-    pub fn report_to(&self, health: &Registry) {
+    pub fn report_to(&self, health: &ProblemRegistry) {
         let status = self.clone();
         health.add_source(move || {
             let description = format!("Samples stay in memory: {}.", status.message()?);

@@ -41,7 +41,7 @@ pub(crate) enum ScrapeError {
 
 impl ScrapeError {
     /// `body` is the response as it was parsed.
-    pub(crate) fn details(&self, body: &[u8], health: &health::Registry) -> ScrapeDetails {
+    pub(crate) fn details(&self, body: &[u8], health: &health::ProblemRegistry) -> ScrapeDetails {
         let kind = self.kind(body);
         let line = match self {
             ScrapeError::Read(ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error)))

@@ -94,7 +94,7 @@ pub(crate) struct Shared {
     pub(crate) room: Room,
     /// A permit for each request that waits for a scrape.
     pub(crate) waiter_permits: Arc<Semaphore>,
-    pub(crate) health: health::Registry,
+    pub(crate) health: health::ProblemRegistry,
     pub(crate) failure_log: process::LineLog,
     pub(crate) shutdown: watch::Receiver<bool>,
 }

@@ -288,7 +288,7 @@ async fn a_node_with_a_wrong_bucket_does_not_name_itself_as_one_with_the_right_o
         let announced = announced.clone();
         let binding = Binding::open(&site.path(storage), move || Some(announced.clone())).unwrap();
         site.bucket("empty").with_binding(&binding).check_binding().await.unwrap_err();
-        let health = health::Registry::default();
+        let health = health::ProblemRegistry::default();
         binding.report_to(&health);
         assert_eq!(format!("{:?}", health.own(TimestampMs(0))).contains("which node a has"), is_named, "{storage}");
     }

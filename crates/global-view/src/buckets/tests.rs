@@ -376,7 +376,7 @@ fn a_blank_file_is_a_problem() {
     for (text, count) in [("", 1), ("# []\nbuckets:\n", 1), ("buckets: []", 0)] {
         setup.write("list.yml", text);
         let file = setup.0.path().join("list.yml");
-        let health = health::Registry::default();
+        let health = health::ProblemRegistry::default();
         ForeignBuckets::from_file(&file, &|_| None, None, &limits::Memory::default(), &BucketMetrics::default())
             .unwrap()
             .report_to(&health);

@@ -168,7 +168,7 @@ impl EndpointSource {
                 let shared = discovery::SharedDiscovery::default();
                 let config = list.name.clone();
                 let dependencies = discovery::Dependencies { shared, config, ..dependencies.clone() };
-                let problems = health::Registry::default();
+                let problems = health::ProblemRegistry::default();
                 dependencies.report_problems(&problems);
                 let reads_files = matches!(mechanism, ServiceDiscovery::File(_));
                 let discovery = Discovery::start(&[mechanism], &dependencies)?;
@@ -277,7 +277,7 @@ struct Follower {
     discovery: Discovery,
     rules: Vec<Rule>,
     port: Option<u16>,
-    problems: health::Registry,
+    problems: health::ProblemRegistry,
     reads_files: bool,
     /// The target groups from which the list was last built.
     seen: Option<TargetGroups>,

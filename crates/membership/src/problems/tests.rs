@@ -58,7 +58,7 @@ impl Cluster {
 
     fn node(&self, name: &str, clock: fn() -> TimestampMs) -> ClusterProblems {
         let (_, map) = watch::channel(Arc::new(self.0.map().clone()));
-        ClusterProblems::new(&Registry::default(), &id(name), map, ClusterClock::new(clock))
+        ClusterProblems::new(&ProblemRegistry::default(), &id(name), map, ClusterClock::new(clock))
     }
 }
 

@@ -216,7 +216,7 @@ async fn probes_find_a_node_that_serves_the_map() {
     let address = harness::free_address().unwrap();
     let (_publish, map) = watch::channel(Arc::new(crate::held::tests::map_at(2, &address)));
     let dialer = Dialer::default();
-    let reach = Reach::start("c", id("own"), Job::Voter, map, dialer.clone(), &Registry::default());
+    let reach = Reach::start("c", id("own"), Job::Voter, map, dialer.clone(), &ProblemRegistry::default());
     let wait_for_failures = async |count| {
         while reach.0.state.lock().failures.len() != count {
             tokio::time::sleep(Duration::from_millis(20)).await;

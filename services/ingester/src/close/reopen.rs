@@ -100,7 +100,7 @@ impl Closer {
 
 impl Ingester {
     /// Reports a problem while the current range is closed.
-    pub(crate) fn report_closed_present(self: &Arc<Ingester>, health: &health::Registry) {
+    pub(crate) fn report_closed_present(self: &Arc<Ingester>, health: &health::ProblemRegistry) {
         let ingester = Arc::downgrade(self);
         health.add_source(move || {
             let before = ingester.upgrade()?.shared.lock().core.durable().sealed_before;

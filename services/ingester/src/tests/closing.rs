@@ -801,7 +801,7 @@ async fn an_upload_that_hangs_is_a_problem_until_it_ends() {
     let closers = Closers::new().await;
     closers.group.settled().await;
     let node = closers.group.node(0);
-    let health = health::Registry::default();
+    let health = health::ProblemRegistry::default();
     node.report_to(&health, None);
     let is_listed = || health.own(node.now()).iter().any(|listed| listed.problem.name == "NarthexUploadSlow");
     closers.stores[0].put_delay_ms.store(3_600_000, Ordering::SeqCst);

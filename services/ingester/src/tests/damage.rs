@@ -15,7 +15,7 @@ async fn a_damaged_chunk_is_a_hole_with_a_warning_and_a_problem() {
     file.write_at(&[file.bytes(20, 1).unwrap()[0] ^ 1], 20).unwrap();
 
     let (after, _) = open(&disk);
-    let health = health::Registry::default();
+    let health = health::ProblemRegistry::default();
     after.report_to(&health, None);
     assert_eq!(read(&after).await.len(), 10 + 130);
     let mut selection = after.select(request());
@@ -44,7 +44,7 @@ async fn an_emptied_log_is_a_loss_even_without_a_snapshot() {
 
     let (after, writer) = open(&disk);
     assert_eq!(after.recovery().lost, [(1, 1)]);
-    let health = health::Registry::default();
+    let health = health::ProblemRegistry::default();
     after.report_to(&health, None);
     let listed = health.own(process::clock::now());
     assert!(format!("{listed:?}").contains("log/ was emptied"), "{listed:?}");

@@ -490,7 +490,7 @@ async fn members_notice_a_peer_whose_disk_is_full() {
     group.disks[2].set_capacity(Some(0));
     assert!(group.write(&[0, 1], &[(1, NOW, 1.0)]).await);
     until("the log fails", || group.node(2).status().log_failure.is_some()).await;
-    let health = health::Registry::default();
+    let health = health::ProblemRegistry::default();
     group.node(2).report_to(&health, None);
     assert_eq!(health.own(first.now())[0].problem.name, "NarthexLogFailing");
     group.set_clock(TimestampMs(NOW + 60_000));

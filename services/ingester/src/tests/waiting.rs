@@ -8,7 +8,7 @@ use super::*;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_log_thread_that_hangs_is_a_failure_until_it_goes_on() {
     let (ingester, _writer) = open(&SimDisk::new());
-    let health = health::Registry::default();
+    let health = health::ProblemRegistry::default();
     ingester.report_to(&health, None);
     let shared = ingester.shared.clone();
     let (release, released) = tokio::sync::oneshot::channel::<()>();

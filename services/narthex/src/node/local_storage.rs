@@ -320,7 +320,7 @@ fn writer_limits(window: DurationMs, memory: &limits::Memory) -> writer::Limits 
 }
 
 /// Reports the corrupt blocks that queries have found. They fail no rule, so nothing else would show them.
-fn report_damage(blocks: Arc<Blocks>, health: &health::Registry) {
+fn report_damage(blocks: Arc<Blocks>, health: &health::ProblemRegistry) {
     health.add_source(move || {
         blocks.damaged().into_iter().map(|(ulid, reason)| {
             let description = format!("Block {ulid} is corrupt, and queries and rules miss its samples: {reason}.");

@@ -7,7 +7,7 @@ use axum::Router;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use health::{Problem, Registry};
+use health::{Problem, ProblemRegistry};
 use process::{Process, clock};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -34,7 +34,7 @@ fn success(data: &Value) -> Response {
 }
 
 #[derive(Debug)]
-struct ProblemCounts(Registry);
+struct ProblemCounts(ProblemRegistry);
 
 impl Collector for ProblemCounts {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {

@@ -54,7 +54,7 @@ fn last_range(closers: &Closers) -> TimestampMs {
 
 /// Starts twice. Returns the number of samples in blocks, the holes and the names of the problems.
 async fn continue_copy(closers: &mut Closers, storage: &Path) -> (u64, Vec<TimeRange>, Vec<String>) {
-    let health = health::Registry::default();
+    let health = health::ProblemRegistry::default();
     let mut samples = 0;
     for _ in 0..2 {
         closers.restart(0);

@@ -38,7 +38,7 @@ pub(crate) struct Gate {
     /// Taken after the lock of `Admission`.
     state: Mutex<State>,
     metrics: GateMetrics,
-    health: health::Registry,
+    health: health::ProblemRegistry,
 }
 
 /// The query was removed from a full queue.
