@@ -21,12 +21,12 @@ pub use error::Error;
 pub use manifest::Vanished;
 pub use restoring::{ExistingGroups, RestoreOptions, restore};
 pub use saving::{save, verify};
-pub use server::Server;
+pub use server::BackupServer;
 pub use store::Backup;
 
 /// The result of a command for one tenant. A failure does not stop the work for other tenants.
 #[derive(Debug)]
-pub struct Report {
+pub struct BackupReport {
     /// The name of the tenant's folder in the backup.
     pub tenant: TenantId,
     /// A summary of the work done. It is also set after a failure.
@@ -35,9 +35,9 @@ pub struct Report {
     pub errors: Vec<Error>,
 }
 
-impl Report {
-    fn new(tenant: TenantId) -> Report {
-        Report { tenant, done: String::new(), warnings: Vec::new(), errors: Vec::new() }
+impl BackupReport {
+    fn new(tenant: TenantId) -> BackupReport {
+        BackupReport { tenant, done: String::new(), warnings: Vec::new(), errors: Vec::new() }
     }
 }
 

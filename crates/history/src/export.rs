@@ -10,7 +10,7 @@ mod text_file;
 
 use std::path::PathBuf;
 
-pub use run::{Counts, Export, Failure, Format, Summary};
+pub use run::{Export, ExportCounts, ExportFailure, ExportFormat, ExportSummary};
 
 #[derive(Debug, thiserror::Error)]
 pub enum Error {

@@ -15,7 +15,7 @@ mod run;
 mod server;
 mod text;
 
-pub use error::{Error, TextFault};
+pub use error::{Error, TextDefect};
 pub use naming::LabelFlag;
-pub use run::{Import, Source, Summary};
+pub use run::{HistoryImport, ImportSource, ImportTotals};
 pub use server::ServerSource;

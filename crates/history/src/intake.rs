@@ -18,13 +18,13 @@ mod twins;
 
 use std::time::Duration;
 
-pub use account::Account;
-pub(crate) use account::Reason;
-pub(crate) use batch::{Batch, Indexed, Part, PartBuilder, block_bytes, hash, overlapping};
-pub(crate) use destination::{Destination, KnownName, named};
-pub(crate) use plan::Plan;
-pub(crate) use retention::{Retention, SeriesRetentions, span};
-pub(crate) use stored::{EachSeries, Queries, Stored, nothing, probe};
+pub use account::IntakeAccount;
+pub(crate) use account::SkipReason;
+pub(crate) use batch::{Indexed, IntakeBatch, IntakeBlock, IntakeBlockBuilder, block_bytes, hash, overlapping};
+pub(crate) use destination::{IntakeDestination, KnownName, named};
+pub(crate) use plan::IntakePlan;
+pub(crate) use retention::{DestinationRetention, DestinationSeriesRetentions, span};
+pub(crate) use stored::{EachSeries, RemoteSampleReader, StoredSampleReader, nothing, probe};
 
 /// The flags that imports and restores share.
 #[derive(Clone, Copy, Debug, Default)]

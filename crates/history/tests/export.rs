@@ -10,7 +10,7 @@ use axum::extract::Query as Parameters;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
-use history::export::{Counts, Export, Format, Summary};
+use history::export::{Export, ExportCounts, ExportFormat, ExportSummary};
 use model::{FloatHistogram, Labels, SampleValue, TimeRange, TimestampMs};
 use parquet::file::reader::SerializedFileReader;
 use parquet::record::RowAccessor;
@@ -31,7 +31,7 @@ struct Store {
     asked: Vec<TimeRange>,
 }
 
-struct Rig {
+struct Harness {
     store: Arc<Mutex<Store>>,
     connection: Connection,
     export: Export,
@@ -71,8 +71,8 @@ impl Store {
     }
 }
 
-impl Rig {
-    fn new(format: Format, series: Vec<(Labels, Vec<Sample>)>) -> Rig {
+impl Harness {
+    fn new(format: ExportFormat, series: Vec<(Labels, Vec<Sample>)>) -> Harness {
         let store = Arc::new(Mutex::new(Store { series, ..Store::default() }));
         let served = store.clone();
         let router = axum::Router::new().fallback(async move |parameters: Parameters<_>, body: Bytes| {
@@ -96,10 +96,10 @@ impl Rig {
             now: TimestampMs(10 * DAY.0),
         };
         let connection = Connection::new(&url, client, Default::default()).unwrap();
-        Rig { store, connection, export, _folder: folder, _runtime: runtime }
+        Harness { store, connection, export, _folder: folder, _runtime: runtime }
     }
 
-    fn run(&self) -> Result<Summary, String> {
+    fn run(&self) -> Result<ExportSummary, String> {
         self.store.lock().unwrap().asked.clear();
         self.export.run(&self.connection, &mut Ulid::generate).map_err(|e| e.to_string())
     }
@@ -138,10 +138,10 @@ fn three_days() -> Vec<(Labels, Vec<Sample>)> {
 
 #[test]
 fn csv_has_columns_for_labels_and_no_formula() {
-    let mut rig = Rig::new(Format::Csv, awkward());
+    let mut rig = Harness::new(ExportFormat::Csv, awkward());
     rig.export.labels = vec!["name".to_owned()];
-    let counts = Counts { samples: 3, histograms_left_out: 1, stale_markers_left_out: 1 };
-    assert_eq!(rig.run(), Ok(Summary { days: 1, days_from_before: 0, counts }));
+    let counts = ExportCounts { samples: 3, histograms_left_out: 1, stale_markers_left_out: 1 };
+    assert_eq!(rig.run(), Ok(ExportSummary { days: 1, days_from_before: 0, counts }));
     assert_eq!(rig.files(), ["1970-01-01.csv"]);
     let expected = r#"name,labels,label_name,time,value
 a,{},"",1970-01-01T00:00:00.000Z,-0
@@ -154,7 +154,7 @@ b.c,"{""name"":""=1\u003b\""\n"",""x.y"":""\\""}","'=1;""
 
 #[test]
 fn openmetrics_quotes_names_and_says_what_it_lacks() {
-    let rig = Rig::new(Format::OpenMetrics, awkward());
+    let rig = Harness::new(ExportFormat::OpenMetrics, awkward());
     assert!(rig.run().unwrap().to_string().contains("left out: 1 samples of native histograms and 1 staleness"));
     let expected = r#"a -0 0
 a +Inf 1.0011
@@ -181,7 +181,7 @@ fn parquet_has_the_stored_bits() {
             }
         }
     }
-    let rig = Rig::new(Format::Parquet, all);
+    let rig = Harness::new(ExportFormat::Parquet, all);
     rig.run().unwrap();
     let file = fs::File::open(rig.export.folder.join("1970-01-01.parquet")).unwrap();
     let mut found = Vec::new();
@@ -202,10 +202,10 @@ fn parquet_has_the_stored_bits() {
 
 #[test]
 fn blocks_lose_nothing_and_a_newer_one_replaces_the_old() {
-    let mut rig = Rig::new(Format::Blocks, awkward());
+    let mut rig = Harness::new(ExportFormat::Blocks, awkward());
     rig.export.now = TimestampMs(DAY.0);
     for _ in 0..2 {
-        assert_eq!(rig.run().unwrap().counts, Counts { samples: 5, ..Counts::default() });
+        assert_eq!(rig.run().unwrap().counts, ExportCounts { samples: 5, ..ExportCounts::default() });
     }
     let [name] = rig.files().try_into().unwrap();
     let block = block::Block::open(Arc::new(block::LocalBlock::new(rig.export.folder.join(name)))).unwrap();
@@ -215,7 +215,7 @@ fn blocks_lose_nothing_and_a_newer_one_replaces_the_old() {
 #[test]
 fn a_limit_shrinks_slices_in_time_and_then_in_series() {
     let one = |n: i64| series(&[("__name__", "a"), ("n", &n.to_string())], (0..8).map(|at| (at * 900_000, 1.0)));
-    let mut rig = Rig::new(Format::OpenMetrics, (0..16).map(one).collect());
+    let mut rig = Harness::new(ExportFormat::OpenMetrics, (0..16).map(one).collect());
     rig.export.range.maxt = TimestampMs(7_200_000);
     rig.export.matches = vec!["{n=~'1.*'}".to_owned(), "a".to_owned()];
     rig.store.lock().unwrap().samples_max = Some(0);
@@ -227,7 +227,7 @@ fn a_limit_shrinks_slices_in_time_and_then_in_series() {
 
 #[test]
 fn a_source_that_fails_midway_leaves_whole_days_and_the_next_run_continues() {
-    let rig = Rig::new(Format::Csv, three_days());
+    let rig = Harness::new(ExportFormat::Csv, three_days());
     rig.store.lock().unwrap().fails_from = Some(DAY.0 * 3 / 2);
     let error = rig.run().unwrap_err();
     assert!(error.contains("ends early: the disk is broken\n2 samples of 1 day exported"), "{error}");
@@ -240,7 +240,7 @@ fn a_source_that_fails_midway_leaves_whole_days_and_the_next_run_continues() {
 
 #[test]
 fn a_range_that_has_moved_takes_nothing_from_a_day() {
-    let mut rig = Rig::new(Format::Csv, three_days());
+    let mut rig = Harness::new(ExportFormat::Csv, three_days());
     rig.export.range = TimeRange::new(TimestampMs(0), TimestampMs(10));
     assert_eq!(rig.run().unwrap().counts.samples, 1);
     rig.export.range = TimeRange::new(TimestampMs(5), TimestampMs(DAY.0));
@@ -249,7 +249,7 @@ fn a_range_that_has_moved_takes_nothing_from_a_day() {
 
 #[test]
 fn a_recent_day_is_read_again_but_never_shrinks() {
-    let mut rig = Rig::new(Format::Csv, three_days());
+    let mut rig = Harness::new(ExportFormat::Csv, three_days());
     rig.export.now = TimestampMs(3 * DAY.0);
     rig.run().unwrap();
     rig.store.lock().unwrap().series.push(series(&[("__name__", "late")], [(0, 1.0), (2 * DAY.0, 1.0)]));
@@ -263,21 +263,21 @@ fn a_recent_day_is_read_again_but_never_shrinks() {
 
 #[test]
 fn a_url_is_no_folder() {
-    let mut rig = Rig::new(Format::Csv, three_days());
+    let mut rig = Harness::new(ExportFormat::Csv, three_days());
     rig.export.folder.push("s3://bucket");
     assert_eq!(rig.run().unwrap_err(), "the destination is a URL; name a local folder");
 }
 
 #[test]
 fn an_export_without_samples_fails() {
-    let rig = Rig::new(Format::Parquet, Vec::new());
+    let rig = Harness::new(ExportFormat::Parquet, Vec::new());
     assert!(rig.run().unwrap_err().contains("has no samples between 1970-01-01T00:00:00Z and 1970-01-04"));
     assert_eq!(rig.files(), [""; 0]);
 }
 
 #[test]
 fn lost_data_fails_unless_it_is_allowed() {
-    let mut rig = Rig::new(Format::Csv, three_days());
+    let mut rig = Harness::new(ExportFormat::Csv, three_days());
     rig.store.lock().unwrap().gap = Some("group 1 is lost");
     assert_eq!(rig.run().unwrap_err(), "the server has lost data: group 1 is lost; --allow-gaps exports the rest");
     assert_eq!(rig.files(), [""; 0]);
@@ -287,7 +287,7 @@ fn lost_data_fails_unless_it_is_allowed() {
 
 #[test]
 fn other_files_other_exports_and_other_servers_are_refused() {
-    let mut rig = Rig::new(Format::Csv, three_days());
+    let mut rig = Harness::new(ExportFormat::Csv, three_days());
     let own = rig.export.folder.join("1970-01-01.csv");
     fs::write(&own, "mine").unwrap();
     assert!(rig.run().unwrap_err().contains("was not written by an export"));

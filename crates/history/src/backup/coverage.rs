@@ -14,7 +14,7 @@ use crate::backup::{Error, files};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Coverage {
+pub(crate) enum BackupCoverage {
     /// The other blocks have a sample for each series and time.
     Held,
     /// The other blocks lack only samples that the server has removed on purpose.
@@ -52,7 +52,7 @@ pub(crate) fn compare(
     meta: &BlockMeta,
     holders: &[&BlockMeta],
     deleted: &DeletedSeries,
-) -> Result<Coverage, CompareError> {
+) -> Result<BackupCoverage, CompareError> {
     let fetched = store.fetch(meta)?;
     let block = Block::open(files::source(&fetched.folder))?;
     // The series to check, by the hash of their labels, each with the time range that is not covered yet.
@@ -78,10 +78,10 @@ pub(crate) fn compare(
     }
     for (series, rest) in pending.into_values() {
         if comparison.first_lacking(series, rest, &[])?.is_some() {
-            return Ok(Coverage::Lacking);
+            return Ok(BackupCoverage::Lacking);
         }
     }
-    Ok(if comparison.has_deleted { Coverage::Removed } else { Coverage::Held })
+    Ok(if comparison.has_deleted { BackupCoverage::Removed } else { BackupCoverage::Held })
 }
 
 impl Comparison<'_> {

@@ -59,7 +59,7 @@ pub enum Error {
     DamagedOnServer {
         block: Ulid,
         #[source]
-        source: Box<Damage>,
+        source: Box<BackupCorruption>,
     },
     #[error(
         "block {block} of the backup is damaged; delete its folder, and the next backup copies what the server has"
@@ -67,7 +67,7 @@ pub enum Error {
     Damaged {
         block: Ulid,
         #[source]
-        source: Box<Damage>,
+        source: Box<BackupCorruption>,
     },
     #[error("the deletion {0} cannot be read, so the blocks that it concerns are not restored")]
     Deletion(String),
@@ -97,7 +97,7 @@ pub enum Error {
 
 /// What is wrong with the files of a block.
 #[derive(Debug, thiserror::Error)]
-pub enum Damage {
+pub enum BackupCorruption {
     #[error("{0} is missing, or has the wrong size")]
     File(String),
     #[error("its meta.json differs from the one that was listed")]

@@ -11,24 +11,24 @@ use block::{Block, BlockMeta, Directory, LocalDirectory, ThanosFile, ThanosMeta,
 use transfer::Scratch;
 
 use crate::backup::Error;
-use crate::backup::error::Damage;
+use crate::backup::error::BackupCorruption;
 
 /// Sizes in bytes, by the path within the block.
-pub(crate) type Files = BTreeMap<String, u64>;
+pub(crate) type BlockFileSizes = BTreeMap<String, u64>;
 
 /// Writes one file of a block.
-pub(crate) struct FileWriter {
+pub(crate) struct BackupFileWriter {
     path: PathBuf,
     file: File,
 }
 
-impl FileWriter {
+impl BackupFileWriter {
     /// `name` must be a [`bucket::is_block_file`].
-    pub(crate) fn create(block: &Path, name: &str) -> Result<FileWriter, Error> {
+    pub(crate) fn create(block: &Path, name: &str) -> Result<BackupFileWriter, Error> {
         assert!(bucket::is_block_file(name), "{name} is no file of a block");
         let path = block.join(name);
         let created = fs::create_dir_all(block.join("chunks")).and_then(|()| File::create(&path));
-        Ok(FileWriter { file: created.map_err(transfer::Error::file("create", &path))?, path })
+        Ok(BackupFileWriter { file: created.map_err(transfer::Error::file("create", &path))?, path })
     }
 
     pub(crate) fn write(&mut self, piece: &[u8]) -> Result<(), Error> {
@@ -49,14 +49,14 @@ pub(crate) fn scratch_in(parent: &Path) -> Result<Scratch, Error> {
 }
 
 /// The name of a file that is missing from `listed`, or has another size.
-pub(crate) fn first_missing<'a>(expected: &'a Files, listed: Option<&Files>) -> Option<&'a str> {
+pub(crate) fn first_missing<'a>(expected: &'a BlockFileSizes, listed: Option<&BlockFileSizes>) -> Option<&'a str> {
     let size = |name: &str| listed.and_then(|listed| listed.get(name));
     let differing = expected.iter().find(|(name, bytes)| size(name) != Some(*bytes)).map(|(name, _)| name.as_str());
     differing.or_else(|| ["meta.json", "index"].into_iter().find(|name| size(name).is_none()))
 }
 
 /// The files whose sizes a `meta.json` has. Prometheus writes none.
-pub(crate) fn of_meta(meta: &BlockMeta) -> Files {
+pub(crate) fn of_meta(meta: &BlockMeta) -> BlockFileSizes {
     let named = meta.thanos.iter().flat_map(|thanos| &thanos.files);
     let sized = named
         .filter(|file| file.size_bytes > 0 && file.rel_path != "meta.json" && bucket::is_block_file(&file.rel_path));
@@ -76,20 +76,20 @@ pub(crate) fn source(folder: &Path) -> Arc<dyn block::BlockSource> {
 }
 
 /// Reads every series and sample of the block in `folder`, and compares their checksums.
-pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &Files) -> Result<(), Damage> {
+pub(crate) fn check(folder: &Path, meta: &BlockMeta, files: &BlockFileSizes) -> Result<(), BackupCorruption> {
     for (name, bytes) in files {
         if fs::metadata(folder.join(name)).ok().map(|file| file.len()) != Some(*bytes) {
-            return Err(Damage::File(name.clone()));
+            return Err(BackupCorruption::File(name.clone()));
         }
     }
     if meta.stats.num_tombstones > 0 && !files.contains_key("tombstones") {
-        return Err(Damage::File("tombstones".to_owned()));
+        return Err(BackupCorruption::File("tombstones".to_owned()));
     }
     let source = source(folder);
     let found = Block::read_meta(&*source)?;
     if (found.ulid, found.range(), &found.stats, found.version) != (meta.ulid, meta.range(), &meta.stats, meta.version)
     {
-        return Err(Damage::Meta);
+        return Err(BackupCorruption::Meta);
     }
     let files = files.iter().map(|(name, bytes)| ThanosFile { rel_path: name.clone(), size_bytes: *bytes }).collect();
     let sized = BlockMeta { thanos: Some(ThanosMeta { files, ..ThanosMeta::default() }), ..meta.clone() };

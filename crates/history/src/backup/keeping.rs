@@ -6,10 +6,10 @@ use deletions::DeletedRange;
 use model::TimeRange;
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::backup::coverage::{self, Coverage};
-use crate::backup::manifest::{Kind, Manifest, SavedBlock};
+use crate::backup::coverage::{self, BackupCoverage};
+use crate::backup::manifest::{BackupBlockKind, BackupManifest, SavedBlock};
 use crate::backup::store::TenantBackup;
-use crate::backup::{Error, Server, Vanished};
+use crate::backup::{BackupServer, Error, Vanished};
 
 /// Maximum number of blocks that one run compares with others. Each comparison downloads them; later runs do the rest.
 const COMPARISONS_MAX: usize = 100;
@@ -25,28 +25,33 @@ struct Review<'a> {
 
 /// Drops the kept blocks whose samples other blocks hold, or that `vanished` allows to drop. Returns warnings.
 pub(crate) fn drop_unneeded(
-    manifest: &mut Manifest,
-    server: &Server,
+    manifest: &mut BackupManifest,
+    server: &BackupServer,
     store: &TenantBackup<'_>,
     vanished: Vanished,
 ) -> Result<Vec<String>, Error> {
-    let current =
-        manifest.blocks.iter().filter(|block| block.kind != Kind::Kept).map(|block| block.meta.clone()).collect();
+    let current = manifest
+        .blocks
+        .iter()
+        .filter(|block| block.kind != BackupBlockKind::Kept)
+        .map(|block| block.meta.clone())
+        .collect();
     let mut review = Review { store, current, deletions: &manifest.deletions, comparisons: 0, warnings: Vec::new() };
     let mut lost = Vec::new();
     // The recent samples of the last run come first.
     for index in (0..manifest.blocks.len()).rev() {
         let block = &mut manifest.blocks[index];
-        if block.kind != Kind::Kept || block.is_removal_recorded {
+        if block.kind != BackupBlockKind::Kept || block.is_removal_recorded {
             continue;
         }
-        let coverage = if is_emptied(server, &block.meta)? { Some(Coverage::Removed) } else { review.compare(block) };
+        let coverage =
+            if is_emptied(server, &block.meta)? { Some(BackupCoverage::Removed) } else { review.compare(block) };
         match (coverage, vanished) {
-            (Some(Coverage::Held), _) | (Some(Coverage::Removed), Vanished::Remove) => {
+            (Some(BackupCoverage::Held), _) | (Some(BackupCoverage::Removed), Vanished::Remove) => {
                 drop(manifest.blocks.remove(index))
             }
-            (Some(Coverage::Lacking), _) => lost.push(block.meta.range()),
-            (Some(Coverage::Removed), Vanished::Keep) | (None, _) => {}
+            (Some(BackupCoverage::Lacking), _) => lost.push(block.meta.range()),
+            (Some(BackupCoverage::Removed), Vanished::Keep) | (None, _) => {}
         }
     }
     if let Some(range) = lost.iter().copied().reduce(|a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt))) {
@@ -59,7 +64,7 @@ pub(crate) fn drop_unneeded(
     Ok(review.warnings)
 }
 
-fn is_emptied(server: &Server, meta: &BlockMeta) -> Result<bool, Error> {
+fn is_emptied(server: &BackupServer, meta: &BlockMeta) -> Result<bool, Error> {
     if server.is_emptied(meta.ulid)? {
         return Ok(true);
     }
@@ -74,12 +79,12 @@ fn is_emptied(server: &Server, meta: &BlockMeta) -> Result<bool, Error> {
 
 impl Review<'_> {
     /// Checks whether the current blocks cover `block`. `None` if this run cannot determine it.
-    fn compare(&mut self, block: &mut SavedBlock) -> Option<Coverage> {
+    fn compare(&mut self, block: &mut SavedBlock) -> Option<BackupCoverage> {
         let holders = Vec::from_iter(self.current.iter().filter(|meta| meta.range().overlaps(&block.meta.range())));
         let inputs: String =
             holders.iter().map(|meta| meta.ulid.to_string()).chain(block.deletions.iter().cloned()).collect();
         if inputs.is_empty() {
-            return Some(Coverage::Lacking);
+            return Some(BackupCoverage::Lacking);
         }
         let hash = xxh3_64(inputs.as_bytes());
         if let Some((_, coverage)) = block.compared.filter(|(before, _)| *before == hash) {

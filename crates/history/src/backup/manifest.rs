@@ -8,8 +8,8 @@ use model::{DurationMs, TimestampMs, date};
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
-use crate::backup::coverage::Coverage;
-use crate::backup::files::{self, Files};
+use crate::backup::coverage::BackupCoverage;
+use crate::backup::files::{self, BlockFileSizes};
 
 pub(crate) const VERSION: u32 = 1;
 /// Maximum number of absent rule groups: twice what a cluster can store. It bounds the manifest if groups are renamed
@@ -20,7 +20,7 @@ const EXPIRY_LAG_MAX: DurationMs = DurationMs::hours(24);
 
 /// The file `backup.json`.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Manifest {
+pub(crate) struct BackupManifest {
     pub(crate) version: u32,
     pub(crate) cluster: String,
     pub(crate) tenant: String,
@@ -43,16 +43,16 @@ pub(crate) struct Manifest {
 
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub(crate) struct SavedBlock {
-    pub(crate) kind: Kind,
+    pub(crate) kind: BackupBlockKind,
     pub(crate) meta: BlockMeta,
     /// The ids of the deletions whose samples may be in the block.
     pub(crate) deletions: BTreeSet<String>,
     /// The sizes of the block's files. Empty after a run of an earlier version.
     #[serde(default)]
-    pub(crate) files: Files,
+    pub(crate) files: BlockFileSizes,
     /// For a kept block: a hash of the blocks and deletions that it was last compared with, and the result.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) compared: Option<(u64, Coverage)>,
+    pub(crate) compared: Option<(u64, BackupCoverage)>,
     /// For a kept block: whether the server's listing shows that it has expired or was rewritten.
     #[serde(skip)]
     pub(crate) is_removal_recorded: bool,
@@ -68,7 +68,7 @@ pub(crate) struct AbsentGroup {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Kind {
+pub(crate) enum BackupBlockKind {
     /// A block of the server.
     Copy,
     /// Samples of at most one day that were in no block.
@@ -97,7 +97,7 @@ pub(crate) struct Restorable<'a> {
 }
 
 impl SavedBlock {
-    fn new(kind: Kind, meta: BlockMeta, deletions: BTreeSet<String>) -> SavedBlock {
+    fn new(kind: BackupBlockKind, meta: BlockMeta, deletions: BTreeSet<String>) -> SavedBlock {
         SavedBlock { kind, files: files::of_meta(&meta), meta, deletions, compared: None, is_removal_recorded: false }
     }
 }
@@ -114,9 +114,9 @@ impl AbsentGroup {
     }
 }
 
-impl Manifest {
-    pub(crate) fn empty(contents: &TenantContents) -> Manifest {
-        Manifest {
+impl BackupManifest {
+    pub(crate) fn empty(contents: &TenantContents) -> BackupManifest {
+        BackupManifest {
             version: VERSION,
             cluster: contents.cluster.clone(),
             tenant: contents.tenant.clone(),
@@ -134,12 +134,12 @@ impl Manifest {
     pub(crate) fn adopt(&mut self, meta: BlockMeta) {
         let concerning = self.deletions.iter().filter(|deletion| overlaps(&meta, deletion.mint, deletion.maxt));
         let deletions = concerning.map(|deletion| deletion.id.clone()).collect();
-        self.blocks.push(SavedBlock::new(Kind::Kept, meta, deletions));
+        self.blocks.push(SavedBlock::new(BackupBlockKind::Kept, meta, deletions));
     }
 
     /// The manifest after a run that has copied `contents`, and then the samples from its `complete_before` on as
     /// `recent`. It keeps each block about which the listing proves nothing; `keeping` looks at those more closely.
-    pub(crate) fn next(self, contents: TenantContents, recent: Vec<BlockMeta>, vanished: Vanished) -> Manifest {
+    pub(crate) fn next(self, contents: TenantContents, recent: Vec<BlockMeta>, vanished: Vanished) -> BackupManifest {
         let absent_rule_groups = self.absent_groups(&contents);
         let later: Vec<StoredDeletion> = self.later_deletions(&contents).into_iter().cloned().collect();
         let listed: BTreeSet<Ulid> = contents.blocks.iter().map(|block| block.meta.ulid).collect();
@@ -154,20 +154,20 @@ impl Manifest {
             let is_removal_recorded = is_replaced || has_expired(&contents, &block.meta);
             let is_dropped = is_replaced && is_whole || is_removal_recorded && vanished == Vanished::Remove;
             if !is_dropped {
-                blocks.push(SavedBlock { kind: Kind::Kept, is_removal_recorded, ..block });
+                blocks.push(SavedBlock { kind: BackupBlockKind::Kept, is_removal_recorded, ..block });
             }
         }
         for TenantBlock { meta, deletions } in contents.blocks {
-            blocks.push(SavedBlock::new(Kind::Copy, meta, deletions));
+            blocks.push(SavedBlock::new(BackupBlockKind::Copy, meta, deletions));
         }
         // Remote read has left out what was deleted.
-        blocks.extend(recent.into_iter().map(|meta| SavedBlock::new(Kind::Recent, meta, BTreeSet::new())));
+        blocks.extend(recent.into_iter().map(|meta| SavedBlock::new(BackupBlockKind::Recent, meta, BTreeSet::new())));
         blocks.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
         let retention = contents.retention.filter(|retention| !has_overdue(&blocks, retention, contents.time));
         let seen = self.deletions.into_iter().chain(contents.deletions.into_values().flatten());
         let deletions: BTreeMap<String, StoredDeletion> =
             seen.map(|deletion| (deletion.id.clone(), deletion)).collect();
-        Manifest {
+        BackupManifest {
             cluster: contents.cluster,
             time: Some(contents.time),
             blocks,

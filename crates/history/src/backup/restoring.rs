@@ -14,13 +14,13 @@ use deletions::{DeletedRange, DeletedSeries};
 use model::{DurationMs, Labels, TenantId, TimeRange, TimestampMs};
 use transfer::{Progress, UploadLimits};
 
-use crate::backup::manifest::{Manifest, Restorable, overlaps};
+use crate::backup::manifest::{BackupManifest, Restorable, overlaps};
 use crate::backup::store::TenantBackup;
 use crate::backup::stored_blocks::StoredBlocks;
-use crate::backup::{Backup, Error, Report, Server, files};
+use crate::backup::{Backup, BackupReport, BackupServer, Error, files};
 use crate::intake::{
-    self, Account, Batch, Destination, Indexed, KnownName, Part, Plan, Queries, Reason, Retention, SeriesRetentions,
-    Stored, span,
+    self, DestinationRetention, DestinationSeriesRetentions, Indexed, IntakeAccount, IntakeBatch, IntakeBlock,
+    IntakeDestination, IntakePlan, KnownName, RemoteSampleReader, SkipReason, StoredSampleReader, span,
 };
 
 #[derive(Clone, Debug)]
@@ -42,25 +42,25 @@ pub enum ExistingGroups {
 
 #[derive(Default)]
 struct Restored {
-    account: Account,
+    account: IntakeAccount,
     groups: usize,
     groups_skipped: usize,
 }
 
 /// One run for one tenant.
 struct Run<'a> {
-    server: &'a Server,
+    server: &'a BackupServer,
     options: &'a RestoreOptions,
     restored: Restored,
-    report: Report,
+    report: BackupReport,
 }
 
 /// Restores the selected tenants of `server`; all of the backup if none is selected.
 pub fn restore(
-    server: &mut Server,
+    server: &mut BackupServer,
     backup: &Backup,
     options: &RestoreOptions,
-    on_tenant: &mut dyn FnMut(Report),
+    on_tenant: &mut dyn FnMut(BackupReport),
 ) -> Result<(), Error> {
     let saved = backup.tenants()?;
     let pairs: Vec<(TenantId, TenantId)> = match (&options.from_tenant, &server.tenants[..]) {
@@ -80,7 +80,7 @@ pub fn restore(
             server.select(&to);
             None
         };
-        let mut run = Run { server, options, restored: Restored::default(), report: Report::new(from) };
+        let mut run = Run { server, options, restored: Restored::default(), report: BackupReport::new(from) };
         let error = refusal.or_else(|| run.run(backup).err());
         let Run { restored, mut report, .. } = run;
         report.errors.extend(error);
@@ -102,7 +102,7 @@ impl<'a> Run<'a> {
             let failed = self.restore_groups(&manifest, &contents).err();
             self.report.errors.extend(failed);
         }
-        let retention = Retention { limits, now: TimestampMs(contents.time) };
+        let retention = DestinationRetention { limits, now: TimestampMs(contents.time) };
         let mut blocks = manifest.restorable(&contents, self.options.undo_deletions_since);
         self.admit(&mut blocks, &manifest, retention);
         self.add_earlier_deletions(&mut blocks, &manifest, &contents)?;
@@ -110,14 +110,14 @@ impl<'a> Run<'a> {
     }
 
     /// Leaves out the blocks that have expired. That is an error unless the saved server would have lost them too.
-    fn admit(&mut self, blocks: &mut Vec<Restorable<'_>>, manifest: &Manifest, retention: Retention) {
+    fn admit(&mut self, blocks: &mut Vec<Restorable<'_>>, manifest: &BackupManifest, retention: DestinationRetention) {
         let is_accepted = self.options.intake.accepts_retention || keeps_as_long(retention.limits, manifest);
         let expired = Vec::from_iter(blocks.extract_if(.., |block| retention.expires(block.meta.range())));
         let mut losses = Vec::new();
         if let Some((range, time)) =
             span(expired.iter().map(|block| block.meta.range())).zip(retention.limits.retention)
         {
-            self.restored.account.skip(Reason::Expired, samples(&expired));
+            self.restored.account.skip(SkipReason::Expired, samples(&expired));
             losses.push(format!("the blocks {range} are older than the server's retention of {time}, and left out"));
         }
         let ranges = blocks.iter().map(|block| block.meta.range());
@@ -135,7 +135,7 @@ impl<'a> Run<'a> {
     fn add_earlier_deletions<'b>(
         &mut self,
         blocks: &mut [Restorable<'b>],
-        manifest: &Manifest,
+        manifest: &BackupManifest,
         contents: &'b TenantContents,
     ) -> Result<(), Error> {
         let saved = BTreeSet::from_iter(manifest.deletions.iter().map(|deletion| &deletion.id));
@@ -175,7 +175,7 @@ impl<'a> Run<'a> {
         store: &TenantBackup<'_>,
         blocks: Vec<Restorable<'_>>,
         contents: &TenantContents,
-        retention: Retention,
+        retention: DestinationRetention,
     ) -> Result<(), Error> {
         let scratch = files::scratch_in(&std::env::temp_dir())?;
         let scratch = scratch.path();
@@ -186,19 +186,26 @@ impl<'a> Run<'a> {
         let upload = |folder: &Path, meta: &BlockMeta, progress: &Progress| {
             transfer::upload(&server.blocks, folder, meta, Some(retention.now), progress)
         };
-        let mut destination =
-            Destination::new(stored, &upload, options, KnownName::Lost, retention, scratch, &mut restored.account);
-        destination.by_series = SeriesRetentions::of(&server.blocks)?;
+        let mut destination = IntakeDestination::new(
+            stored,
+            &upload,
+            options,
+            KnownName::Lost,
+            retention,
+            scratch,
+            &mut restored.account,
+        );
+        destination.by_series = DestinationSeriesRetentions::of(&server.blocks)?;
         let total = samples(&blocks);
         let batches = intake::overlapping(blocks, |block| block.meta.range());
 
-        let mut plan = Plan::default();
+        let mut plan = IntakePlan::default();
         let mut progress = Progress::new(&format!("plan for {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
             if !lacks(contents, *range) && destination.needs_plan(*range)? {
                 // The second pass names the blocks that cannot be read.
                 let blocks = blocks.iter().filter_map(|block| load(store, block, scratch).ok().flatten()).collect();
-                destination.plan(&Batch { range: *range, blocks }, &mut plan)?;
+                destination.plan(&IntakeBatch { range: *range, blocks }, &mut plan)?;
                 plan.check(&options)?;
             }
             progress.advance(samples(blocks), samples(blocks));
@@ -210,9 +217,10 @@ impl<'a> Run<'a> {
 
         progress = Progress::new(&format!("restore of {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
-            let batch = Batch { range: *range, blocks: load_all(store, blocks, scratch, destination.account, report) };
+            let batch =
+                IntakeBatch { range: *range, blocks: load_all(store, blocks, scratch, destination.account, report) };
             if lacks(contents, *range) {
-                destination.add_beside(batch, Batch { range: *range, blocks: Vec::new() }, &progress)?;
+                destination.add_beside(batch, IntakeBatch { range: *range, blocks: Vec::new() }, &progress)?;
             } else {
                 destination.add(batch, &progress)?;
             }
@@ -223,12 +231,12 @@ impl<'a> Run<'a> {
         if destination.account.failures > 0 { Err(intake::Error::Incomplete.into()) } else { Ok(()) }
     }
 
-    fn stored<'b>(&mut self, scratch: &'b Path, now: TimestampMs) -> Result<Box<dyn Stored + 'b>, Error>
+    fn stored<'b>(&mut self, scratch: &'b Path, now: TimestampMs) -> Result<Box<dyn StoredSampleReader + 'b>, Error>
     where
         'a: 'b,
     {
         match intake::probe(&self.server.queries, now) {
-            Ok(()) => Ok(Box::new(Queries::new(&self.server.queries))),
+            Ok(()) => Ok(Box::new(RemoteSampleReader::new(&self.server.queries))),
             Err(transfer::Error::Refused { status: 403, .. }) => {
                 let warning =
                     "without the right `read`, the server's samples that are in no block yet are not compared";
@@ -239,7 +247,7 @@ impl<'a> Run<'a> {
         }
     }
 
-    fn restore_groups(&mut self, manifest: &Manifest, contents: &TenantContents) -> Result<(), Error> {
+    fn restore_groups(&mut self, manifest: &BackupManifest, contents: &TenantContents) -> Result<(), Error> {
         let groups = manifest.restorable_groups(self.options.undo_deletions_since);
         for absent in &manifest.absent_rule_groups {
             if !groups.contains(&&absent.group) && find_group(contents, &absent.group).is_none() {
@@ -289,7 +297,7 @@ fn lacks(server: &TenantContents, range: TimeRange) -> bool {
 }
 
 /// Whether the retention is known to be no shorter than the one at the backup.
-fn keeps_as_long(limits: UploadLimits, manifest: &Manifest) -> bool {
+fn keeps_as_long(limits: UploadLimits, manifest: &BackupManifest) -> bool {
     let reaches =
         |own: Option<DurationMs>, saved_ms: Option<i64>| own.is_none_or(|own| own.0 >= saved_ms.unwrap_or(i64::MAX));
     manifest.retention.is_some_and(|saved| {
@@ -302,8 +310,8 @@ fn load_all(
     store: &TenantBackup<'_>,
     blocks: &[Restorable<'_>],
     scratch: &Path,
-    account: &mut Account,
-    report: &mut Report,
+    account: &mut IntakeAccount,
+    report: &mut BackupReport,
 ) -> Vec<Indexed> {
     let mut loaded: Vec<Indexed> = Vec::new();
     let mut readable = 0_u64;
@@ -315,14 +323,14 @@ fn load_all(
                 loaded.extend(rest);
             }
             Err(error) => {
-                account.skip(Reason::Failed, count);
+                account.skip(SkipReason::Failed, count);
                 let range = block.meta.range();
                 report.errors.push(Error::NotRestored { block: block.meta.ulid, range, source: Box::new(error) });
             }
         }
     }
     // An undone deletion may add samples of a block that does not count, because another one has replaced it.
-    account.skip(Reason::Deleted, readable.saturating_sub(loaded.iter().map(|block| block.samples).sum()));
+    account.skip(SkipReason::Deleted, readable.saturating_sub(loaded.iter().map(|block| block.samples).sum()));
     loaded
 }
 
@@ -330,7 +338,8 @@ fn load_all(
 fn load(store: &TenantBackup<'_>, block: &Restorable<'_>, scratch: &Path) -> Result<Option<Indexed>, Error> {
     let filter = Filter::new(block)?;
     let fetched = store.fetch(block.meta)?;
-    let mut part = Part { folder: fetched.folder.clone(), meta: block.uploaded_meta(), _guard: Rc::new(fetched) };
+    let mut part =
+        IntakeBlock { folder: fetched.folder.clone(), meta: block.uploaded_meta(), _guard: Rc::new(fetched) };
     let opened = Arc::new(part.open().map_err(intake::Error::Block)?);
     if filter.changes(&opened)? {
         let scratch = files::scratch_in(scratch)?;
@@ -345,7 +354,7 @@ fn load(store: &TenantBackup<'_>, block: &Restorable<'_>, scratch: &Path) -> Res
         };
         let Some(written) = merge.run()? else { return Ok(None) };
         let folder = scratch.path().join(block.name.to_string());
-        part = Part { folder, meta: part.meta.with_files_of(&written), _guard: Rc::new(scratch) };
+        part = IntakeBlock { folder, meta: part.meta.with_files_of(&written), _guard: Rc::new(scratch) };
     }
     Ok(Some(Indexed::open(part).map_err(intake::Error::Block)?))
 }
@@ -422,7 +431,7 @@ fn complement(mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
 
 impl fmt::Display for Restored {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Restored { account: Account { blocks_stored, stored, held, .. }, groups, groups_skipped } = self;
+        let Restored { account: IntakeAccount { blocks_stored, stored, held, .. }, groups, groups_skipped } = self;
         write!(f, "restored {blocks_stored} blocks ({stored} samples) and {groups} rule groups; ")?;
         write!(f, "{held} samples and {groups_skipped} rule groups were there before")
     }
@@ -444,7 +453,7 @@ mod tests {
             (r#"{"retention_ms": 9, "retention_min_ms": 6}"#, false),
         ] {
             let retention = serde_json::from_str(saved).unwrap();
-            let manifest = Manifest { retention, ..Manifest::empty(&TenantContents::default()) };
+            let manifest = BackupManifest { retention, ..BackupManifest::empty(&TenantContents::default()) };
             assert_eq!(keeps_as_long(limits, &manifest), expected, "{saved}");
         }
     }

@@ -9,11 +9,11 @@ use model::{DurationMs, TenantId, TimeRange, TimestampMs, date};
 use transfer::{BlockBuilder, Progress, Reader, View};
 use ulid::Ulid;
 
-use crate::backup::error::Damage;
-use crate::backup::files::Files;
-use crate::backup::manifest::{AbsentGroup, Kind, Manifest};
+use crate::backup::error::BackupCorruption;
+use crate::backup::files::BlockFileSizes;
+use crate::backup::manifest::{AbsentGroup, BackupBlockKind, BackupManifest};
 use crate::backup::store::TenantBackup;
-use crate::backup::{Backup, Error, Report, Server, Vanished, files, keeping};
+use crate::backup::{Backup, BackupReport, BackupServer, Error, Vanished, files, keeping};
 
 /// Maximum number of block listings per run. A run lists again if the server merges or deletes a block before it is
 /// copied.
@@ -35,17 +35,17 @@ struct Saved {
 
 /// One run for one tenant.
 struct Run<'a> {
-    server: &'a Server,
+    server: &'a BackupServer,
     store: TenantBackup<'a>,
     what: String,
     /// The files that the backup must have of the server's blocks.
-    expected: BTreeMap<Ulid, Files>,
+    expected: BTreeMap<Ulid, BlockFileSizes>,
     saved: &'a mut Saved,
-    report: &'a mut Report,
+    report: &'a mut BackupReport,
 }
 
 /// Brings the backup of each selected tenant of `server` up to date.
-pub fn save(server: &mut Server, backup: &Backup, vanished: Vanished, on_tenant: &mut dyn FnMut(Report)) {
+pub fn save(server: &mut BackupServer, backup: &Backup, vanished: Vanished, on_tenant: &mut dyn FnMut(BackupReport)) {
     let advice = "list it in the tenants file, with `enabled: true`";
     let mut warnings = match server.unlisted_tenants() {
         Ok(names) => {
@@ -55,7 +55,7 @@ pub fn save(server: &mut Server, backup: &Backup, vanished: Vanished, on_tenant:
     };
     for tenant in server.tenants.clone() {
         server.select(&tenant);
-        let mut report = Report::new(tenant);
+        let mut report = BackupReport::new(tenant);
         report.warnings.append(&mut warnings);
         let mut saved = Saved::default();
         // Request the contents first, so that a rejected request leaves no folder.
@@ -74,13 +74,17 @@ pub fn save(server: &mut Server, backup: &Backup, vanished: Vanished, on_tenant:
 }
 
 /// Reads all blocks of the backup, or those in the folder of one tenant.
-pub fn verify(backup: &Backup, only: Option<&[TenantId]>, on_tenant: &mut dyn FnMut(Report)) -> Result<(), Error> {
+pub fn verify(
+    backup: &Backup,
+    only: Option<&[TenantId]>,
+    on_tenant: &mut dyn FnMut(BackupReport),
+) -> Result<(), Error> {
     let saved = backup.tenants()?;
     if let Some(unknown) = only.into_iter().flatten().find(|tenant| !saved.contains(tenant)) {
         return Err(Error::NotSaved(unknown.clone()));
     }
     for tenant in only.unwrap_or(&saved) {
-        let mut report = Report::new(tenant.clone());
+        let mut report = BackupReport::new(tenant.clone());
         report.done = "nothing is checked".to_owned();
         match backup.complete(tenant) {
             Ok((store, manifest)) => verify_tenant(&store, &manifest, &mut report),
@@ -91,7 +95,7 @@ pub fn verify(backup: &Backup, only: Option<&[TenantId]>, on_tenant: &mut dyn Fn
     Ok(())
 }
 
-fn verify_tenant(store: &TenantBackup<'_>, manifest: &Manifest, report: &mut Report) {
+fn verify_tenant(store: &TenantBackup<'_>, manifest: &BackupManifest, report: &mut BackupReport) {
     let metas = manifest.blocks.iter().map(|block| &block.meta);
     let mut progress = Progress::new(&format!("check of {}", report.tenant), samples(metas.clone()), "samples");
     let mut intact = 0;
@@ -146,7 +150,7 @@ impl Run<'_> {
 
     /// Adds the complete blocks of interrupted runs to `last`, because the server may have lost them since. A block
     /// that cannot be read is taken out of `names`, so that it stays.
-    fn adopt_leftovers(&mut self, last: &mut Manifest, contents: &TenantContents, names: &mut BTreeSet<Ulid>) {
+    fn adopt_leftovers(&mut self, last: &mut BackupManifest, contents: &TenantContents, names: &mut BTreeSet<Ulid>) {
         let Some(dropped) = &last.dropped else { return };
         let mut known: BTreeSet<Ulid> = dropped.iter().filter_map(|name| name.parse().ok()).collect();
         known.extend(last.blocks.iter().map(|block| block.meta.ulid));
@@ -166,19 +170,19 @@ impl Run<'_> {
     }
 
     /// Compares the files of all blocks with a listing, and records them in `next`.
-    fn check_files(&mut self, next: &mut Manifest, last: &Manifest) -> Result<(), Error> {
+    fn check_files(&mut self, next: &mut BackupManifest, last: &BackupManifest) -> Result<(), Error> {
         let mut listing = self.store.files()?;
         for mut saved in std::mem::take(&mut next.blocks) {
             let block = saved.meta.ulid;
             let listed = listing.remove(&block);
             let expected = self.expected.remove(&block).unwrap_or_else(|| files::of_meta(&saved.meta));
             if let Some(name) = files::first_missing(&expected, listed.as_ref()) {
-                let error = Error::Damaged { block, source: Box::new(Damage::File(name.to_owned())) };
-                if saved.kind != Kind::Kept {
+                let error = Error::Damaged { block, source: Box::new(BackupCorruption::File(name.to_owned())) };
+                if saved.kind != BackupBlockKind::Kept {
                     return Err(error);
                 }
                 let range = saved.meta.range();
-                if last.blocks.iter().any(|old| old.meta.ulid == block && old.kind == Kind::Recent) {
+                if last.blocks.iter().any(|old| old.meta.ulid == block && old.kind == BackupBlockKind::Recent) {
                     self.report.warnings.push(format!("block {block}, {range}, has lost files; this run replaces it"));
                     continue;
                 }
@@ -221,13 +225,13 @@ impl Run<'_> {
 
     /// Returns the last manifest, or writes an empty one. A manifest must exist before the first block, because a run
     /// may remove any block of its folder.
-    fn last_manifest(&self, contents: &TenantContents) -> Result<Manifest, Error> {
+    fn last_manifest(&self, contents: &TenantContents) -> Result<BackupManifest, Error> {
         match self.store.manifest()? {
             Some(last) if contents.continues(&last.cluster) => Ok(last),
             Some(last) => Err(Error::OtherCluster { saved: last.cluster, server: contents.cluster.clone() }),
             None if !self.store.names()?.is_empty() => Err(Error::ForeignBlocks),
             None => {
-                let empty = Manifest::empty(contents);
+                let empty = BackupManifest::empty(contents);
                 self.store.set_manifest(&empty).map(|()| empty)
             }
         }
@@ -235,7 +239,7 @@ impl Run<'_> {
 
     /// Copies the server's blocks. Returns contents whose blocks are all in the backup. Corrupt blocks are reported and
     /// left out.
-    fn copy_blocks(&mut self, mut contents: TenantContents, last: &Manifest) -> Result<TenantContents, Error> {
+    fn copy_blocks(&mut self, mut contents: TenantContents, last: &BackupManifest) -> Result<TenantContents, Error> {
         for _ in 0..LISTINGS_MAX {
             match self.copy_missing(&mut contents, last) {
                 Err(Error::Transfer(transfer::Error::Refused { status: 404, .. })) => {}
@@ -250,7 +254,7 @@ impl Run<'_> {
         Err(Error::Changing)
     }
 
-    fn copy_missing(&mut self, contents: &mut TenantContents, last: &Manifest) -> Result<(), Error> {
+    fn copy_missing(&mut self, contents: &mut TenantContents, last: &BackupManifest) -> Result<(), Error> {
         let listing = self.store.files()?;
         let saved: BTreeMap<Ulid, &BlockMeta> = last.blocks.iter().map(|old| (old.meta.ulid, &old.meta)).collect();
         let mut missing = Vec::new();
@@ -266,7 +270,7 @@ impl Run<'_> {
                 Some(files) => files,
                 // The block comes from an interrupted run, or from an earlier version.
                 None if listed.is_some() => self.server.files(block)?,
-                None => Files::new(),
+                None => BlockFileSizes::new(),
             };
             if let Some(name) = files::first_missing(&expected, listed) {
                 if saved.contains_key(&block) {
@@ -360,12 +364,12 @@ pub(crate) fn samples<'a>(metas: impl Iterator<Item = &'a BlockMeta>) -> u64 {
     metas.map(|meta| meta.stats.num_samples).fold(0, u64::saturating_add)
 }
 
-fn describe(manifest: &Manifest) -> String {
+fn describe(manifest: &BackupManifest) -> String {
     let time = date::format(TimestampMs(manifest.time.unwrap_or(0)));
     let blocks = manifest.blocks.len();
     let groups = manifest.rule_groups.len();
     let text = format!("the backup of {time} has {blocks} blocks and {groups} rule groups");
-    match manifest.blocks.iter().filter(|block| block.kind == Kind::Kept).count() {
+    match manifest.blocks.iter().filter(|block| block.kind == BackupBlockKind::Kept).count() {
         0 => text,
         kept => format!("{text}; {kept} blocks are kept for samples that the server no longer has"),
     }

@@ -12,13 +12,13 @@ use transfer::{Connection, Progress, Response};
 use ulid::Ulid;
 
 use crate::backup::Error;
-use crate::backup::files::{FileWriter, Files};
+use crate::backup::files::{BackupFileWriter, BlockFileSizes};
 
 /// Maximum size of a response: enough for the `meta.json` of 100,000 blocks.
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
 /// `narthex all` or a cluster.
-pub struct Server {
+pub struct BackupServer {
     /// The connection for remote read and rule groups.
     pub(crate) queries: Connection,
     /// The connection for blocks.
@@ -32,7 +32,7 @@ pub struct Server {
 }
 
 #[derive(Deserialize)]
-struct Answer<T> {
+struct BackupApiResponse<T> {
     data: T,
 }
 
@@ -49,10 +49,10 @@ struct ListedTenant {
     name: String,
 }
 
-impl Server {
+impl BackupServer {
     /// Requests the tenants that the credentials may use. `only` selects one of them. In a cluster, `queries` leads to
     /// a querier and `blocks` to a compactor.
-    pub fn connect(queries: Connection, blocks: Connection, only: Option<&TenantId>) -> Result<Server, Error> {
+    pub fn connect(queries: Connection, blocks: Connection, only: Option<&TenantId>) -> Result<BackupServer, Error> {
         let list: TenantList = parse(queries.get("/api/v1/status/tenants")?)?;
         let names = list.tenants.iter().map(|tenant| tenant.name.as_str());
         let selected = names.filter(|name| only.is_none_or(|only| only.as_str() == *name));
@@ -69,7 +69,7 @@ impl Server {
             return Err(Error::TwoClusters);
         }
         let is_whole = list.operator && only.is_none();
-        Ok(Server { queries, blocks, has_tenants: list.enabled, default: list.default, tenants, is_whole })
+        Ok(BackupServer { queries, blocks, has_tenants: list.enabled, default: list.default, tenants, is_whole })
     }
 
     /// The stored names of the tenants that the credentials and flags select.
@@ -95,8 +95,8 @@ impl Server {
         }
     }
 
-    pub(crate) fn files(&self, block: Ulid) -> Result<Files, Error> {
-        let mut files: Files = parse(self.get(&format!("/api/v1/backup/blocks/{block}"))?)?;
+    pub(crate) fn files(&self, block: Ulid) -> Result<BlockFileSizes, Error> {
+        let mut files: BlockFileSizes = parse(self.get(&format!("/api/v1/backup/blocks/{block}"))?)?;
         files.retain(|name, _| bucket::is_block_file(name));
         Ok(files)
     }
@@ -138,7 +138,7 @@ impl Server {
         mut on_piece: impl FnMut(u64),
     ) -> Result<(), Error> {
         let mut response = self.get(&format!("/api/v1/backup/blocks/{block}/{name}"))?;
-        let mut file = FileWriter::create(folder, name)?;
+        let mut file = BackupFileWriter::create(folder, name)?;
         while let Some(piece) = response.chunk()? {
             file.write(&piece)?;
             on_piece(piece.len() as u64);
@@ -170,6 +170,6 @@ fn cluster_id(connection: &Connection) -> Result<serde_json::Value, Error> {
 
 fn parse<T: DeserializeOwned>(response: Response<'_>) -> Result<T, Error> {
     let url = response.url().to_owned();
-    let answer = serde_json::from_slice::<Answer<T>>(&response.read(ANSWER_BYTES_MAX)?);
+    let answer = serde_json::from_slice::<BackupApiResponse<T>>(&response.read(ANSWER_BYTES_MAX)?);
     answer.map(|answer| answer.data).map_err(|source| Error::Answer { url, source })
 }

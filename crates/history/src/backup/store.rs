@@ -13,8 +13,8 @@ use transfer::Scratch;
 use ulid::Ulid;
 
 use crate::backup::Error;
-use crate::backup::files::{self, FileWriter, Files};
-use crate::backup::manifest::{Manifest, VERSION};
+use crate::backup::files::{self, BackupFileWriter, BlockFileSizes};
+use crate::backup::manifest::{BackupManifest, VERSION};
 
 /// Name of the subfolder of a tenant for blocks that are being copied.
 const SCRATCH: &str = "scratch";
@@ -109,7 +109,7 @@ impl Backup {
     }
 
     /// The part of a tenant, with the manifest of its last complete run.
-    pub(crate) fn complete(&self, tenant: &TenantId) -> Result<(TenantBackup<'_>, Manifest), Error> {
+    pub(crate) fn complete(&self, tenant: &TenantId) -> Result<(TenantBackup<'_>, BackupManifest), Error> {
         let own = self.of(tenant)?;
         let manifest = own.manifest()?.filter(|manifest| manifest.time.is_some());
         Ok((own, manifest.ok_or_else(|| Error::NotSaved(tenant.clone()))?))
@@ -122,7 +122,7 @@ fn refuse_url(place: &Path) -> Result<(), Error> {
 }
 
 impl TenantBackup<'_> {
-    pub(crate) fn manifest(&self) -> Result<Option<Manifest>, Error> {
+    pub(crate) fn manifest(&self) -> Result<Option<BackupManifest>, Error> {
         #[derive(Deserialize)]
         struct Versioned {
             version: u32,
@@ -136,7 +136,7 @@ impl TenantBackup<'_> {
         }
     }
 
-    pub(crate) fn set_manifest(&self, manifest: &Manifest) -> Result<(), Error> {
+    pub(crate) fn set_manifest(&self, manifest: &BackupManifest) -> Result<(), Error> {
         Ok(self.runtime.block_on(self.bucket.set_backup_file(BackupFile::Manifest, manifest))?)
     }
 
@@ -158,7 +158,7 @@ impl TenantBackup<'_> {
     }
 
     /// Lists the files of all blocks.
-    pub(crate) fn files(&self) -> Result<BTreeMap<Ulid, Files>, Error> {
+    pub(crate) fn files(&self) -> Result<BTreeMap<Ulid, BlockFileSizes>, Error> {
         Ok(self.runtime.block_on(self.bucket.files_by_block())?)
     }
 
@@ -205,7 +205,7 @@ impl TenantBackup<'_> {
     async fn download(&self, block: Ulid, name: &str, folder: &Path) -> Result<(), Error> {
         // The check reports a file that is missing.
         let Some((_, mut pieces)) = self.bucket.block_file(block, name).await? else { return Ok(()) };
-        let mut file = FileWriter::create(folder, name)?;
+        let mut file = BackupFileWriter::create(folder, name)?;
         while let Some(piece) = pieces.try_next().await? {
             file.write(&piece)?;
         }

@@ -9,16 +9,16 @@ use deletions::DeletedRange;
 use model::TimeRange;
 use transfer::RawSeries;
 
-use crate::backup::{Error, Server, files};
-use crate::intake::{self, EachSeries, Stored};
+use crate::backup::{BackupServer, Error, files};
+use crate::intake::{self, EachSeries, StoredSampleReader};
 
 /// Downloads blocks by the routes of backups. It does not see the samples that are in no block yet.
 pub(crate) struct StoredBlocks<'a> {
-    pub(crate) server: &'a Server,
+    pub(crate) server: &'a BackupServer,
     pub(crate) scratch: &'a Path,
 }
 
-impl Stored for StoredBlocks<'_> {
+impl StoredSampleReader for StoredBlocks<'_> {
     fn may_have_samples(&mut self, range: TimeRange) -> Result<bool, intake::Error> {
         Ok(self.server.contents().map_err(unreadable)?.blocks.iter().any(|block| block.meta.range().overlaps(&range)))
     }

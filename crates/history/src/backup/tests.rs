@@ -152,7 +152,7 @@ impl Place {
     /// The number of copied blocks, and the errors.
     fn save(&self, vanished: Vanished) -> (usize, String) {
         let mut reports = Vec::new();
-        let mut server = Server::connect(self.connect(), self.connect(), None).unwrap();
+        let mut server = BackupServer::connect(self.connect(), self.connect(), None).unwrap();
         save(&mut server, &self.backup(), vanished, &mut |report| reports.push(report));
         count_and_errors(&reports[0], 1)
     }
@@ -169,7 +169,7 @@ impl Place {
     }
 }
 
-fn count_and_errors(report: &Report, word: usize) -> (usize, String) {
+fn count_and_errors(report: &BackupReport, word: usize) -> (usize, String) {
     let count = report.done.split(' ').nth(word).unwrap().parse().unwrap();
     (count, report.errors.iter().map(|error| storage::chain(error)).collect())
 }
@@ -237,9 +237,9 @@ fn the_bucket_of_a_new_server_is_no_destination() {
 #[test]
 fn a_querier_and_a_compactor_must_be_of_one_cluster() {
     let [querier, compactor] = [Place::new(), Place::new()];
-    assert!(Server::connect(querier.connect(), compactor.connect(), None).is_ok());
+    assert!(BackupServer::connect(querier.connect(), compactor.connect(), None).is_ok());
     compactor.mock.lock().unwrap().contents.cluster = "other".to_owned();
-    assert!(matches!(Server::connect(querier.connect(), compactor.connect(), None), Err(Error::TwoClusters)));
+    assert!(matches!(BackupServer::connect(querier.connect(), compactor.connect(), None), Err(Error::TwoClusters)));
 }
 
 #[test]

@@ -6,24 +6,24 @@ use chunkenc::{DecodeError, decode_xor};
 use model::{Labels, SampleValue};
 use storage::{Chunk, ChunkEncoding};
 
-use crate::export::Counts;
+use crate::export::ExportCounts;
 
 /// The floats of a chunk, without staleness markers.
 #[derive(Default)]
-pub(crate) struct Floats {
+pub(crate) struct ChunkFloats {
     pub(crate) times: Vec<i64>,
     pub(crate) values: Vec<f64>,
 }
 
 pub(crate) trait FloatFile {
     /// `floats` is not empty.
-    fn add(&mut self, labels: &Labels, floats: &Floats) -> io::Result<()>;
+    fn add(&mut self, labels: &Labels, floats: &ChunkFloats) -> io::Result<()>;
     /// Makes the file durable.
     fn finish(self: Box<Self>) -> io::Result<()>;
 }
 
-impl Floats {
-    pub(crate) fn decode(&mut self, chunk: &Chunk, counts: &mut Counts) -> Result<(), DecodeError> {
+impl ChunkFloats {
+    pub(crate) fn decode(&mut self, chunk: &Chunk, counts: &mut ExportCounts) -> Result<(), DecodeError> {
         self.times.clear();
         self.values.clear();
         if chunk.encoding == ChunkEncoding::Xor {
@@ -36,7 +36,7 @@ impl Floats {
         Ok(())
     }
 
-    fn decode_mixed(&mut self, chunk: &Chunk, counts: &mut Counts) -> Result<(), DecodeError> {
+    fn decode_mixed(&mut self, chunk: &Chunk, counts: &mut ExportCounts) -> Result<(), DecodeError> {
         self.times.clear();
         self.values.clear();
         for (at, value) in storage::chunks::decode(chunk)? {

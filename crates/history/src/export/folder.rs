@@ -8,13 +8,13 @@ use std::path::{Path, PathBuf};
 use model::{TimeRange, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::export::{Counts, Error};
+use crate::export::{Error, ExportCounts};
 
 /// The record and the scratch folder are hidden, so that tools that read the whole folder skip them.
 const RECORD: &str = ".narthex-export.json";
 const SCRATCH: &str = ".narthex-unfinished";
 
-pub(crate) struct Folder {
+pub(crate) struct ExportFolder {
     path: PathBuf,
     /// Holds the lock on the folder.
     handle: File,
@@ -35,7 +35,7 @@ pub(crate) struct Day {
     pub(crate) mint: i64,
     pub(crate) maxt: i64,
     pub(crate) is_final: bool,
-    pub(crate) counts: Counts,
+    pub(crate) counts: ExportCounts,
 }
 
 impl Day {
@@ -44,10 +44,10 @@ impl Day {
     }
 }
 
-impl Folder {
+impl ExportFolder {
     /// Opens and locks the folder. Rejects a folder with days of another `request`, or with unknown files that have
     /// `extension`.
-    pub(crate) fn open(path: &Path, request: String, extension: Option<&str>) -> Result<Folder, Error> {
+    pub(crate) fn open(path: &Path, request: String, extension: Option<&str>) -> Result<ExportFolder, Error> {
         let handle = fs::create_dir_all(path).and_then(|()| File::open(path)).map_err(failed("open", path))?;
         // Some file systems have no locks.
         if let Err(TryLockError::WouldBlock) = handle.try_lock() {
@@ -65,7 +65,7 @@ impl Folder {
                 return Err(Error::OtherFile(found));
             }
         }
-        let folder = Folder { path: path.to_owned(), handle, record: Record { request, ..record } };
+        let folder = ExportFolder { path: path.to_owned(), handle, record: Record { request, ..record } };
         folder.clear_scratch().map_err(failed("create", &folder.scratch()))?;
         Ok(folder)
     }
@@ -111,7 +111,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for ExportFolder {
     fn drop(&mut self) {
         // The next run removes any leftovers.
         fs::remove_dir_all(self.scratch()).ok();

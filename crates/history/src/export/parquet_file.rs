@@ -17,7 +17,7 @@ use parquet::file::writer::{SerializedFileWriter, SerializedRowGroupWriter};
 use parquet::schema::parser::parse_message_type;
 
 use self::texts::TextColumn;
-use crate::export::floats::{FloatFile, Floats};
+use crate::export::floats::{ChunkFloats, FloatFile};
 
 const SCHEMA: &str = "message samples {
     required binary name (STRING);
@@ -46,7 +46,7 @@ pub(crate) struct ParquetFile {
 struct RowGroup {
     /// Series with their numbers of rows.
     runs: Vec<(Labels, usize)>,
-    floats: Floats,
+    floats: ChunkFloats,
     labels: usize,
     series_bytes: usize,
 }
@@ -91,7 +91,7 @@ impl ParquetFile {
 }
 
 impl FloatFile for ParquetFile {
-    fn add(&mut self, labels: &Labels, floats: &Floats) -> io::Result<()> {
+    fn add(&mut self, labels: &Labels, floats: &ChunkFloats) -> io::Result<()> {
         let group = &mut self.group;
         let rows = floats.times.len();
         match group.runs.last_mut() {

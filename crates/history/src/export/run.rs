@@ -9,8 +9,8 @@ use transfer::{BlockBuilder, Connection, Progress, Reader, View};
 use ulid::Ulid;
 
 use crate::export::Error;
-use crate::export::floats::{FloatFile, Floats};
-use crate::export::folder::{Day, Folder};
+use crate::export::floats::{ChunkFloats, FloatFile};
+use crate::export::folder::{Day, ExportFolder};
 use crate::export::parquet_file::ParquetFile;
 use crate::export::text_file::TextFile;
 
@@ -18,7 +18,7 @@ use crate::export::text_file::TextFile;
 const SETTLED_AFTER: DurationMs = DurationMs::hours(3);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum ExportFormat {
     Parquet,
     Csv,
     OpenMetrics,
@@ -30,7 +30,7 @@ pub struct Export {
     /// Series selectors. An empty list selects all series.
     pub matches: Vec<String>,
     pub range: TimeRange,
-    pub format: Format,
+    pub format: ExportFormat,
     /// Labels that get a column of their own in CSV.
     pub labels: Vec<String>,
     pub folder: PathBuf,
@@ -43,14 +43,14 @@ pub struct Export {
 
 /// The days of the range that the folder has, also from earlier runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct ExportSummary {
     pub days: u64,
     pub days_from_before: u64,
-    pub counts: Counts,
+    pub counts: ExportCounts,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Counts {
+pub struct ExportCounts {
     pub samples: u64,
     pub histograms_left_out: u64,
     pub stale_markers_left_out: u64,
@@ -58,29 +58,33 @@ pub struct Counts {
 
 #[derive(Debug, thiserror::Error)]
 #[error("{}{}", storage::chain(.cause), continuation(.done))]
-pub struct Failure {
+pub struct ExportFailure {
     pub cause: Error,
-    pub done: Summary,
+    pub done: ExportSummary,
 }
 
-impl Format {
+impl ExportFormat {
     fn extension(self) -> Option<&'static str> {
         match self {
-            Format::Parquet => Some("parquet"),
-            Format::Csv => Some("csv"),
-            Format::OpenMetrics => Some("om"),
-            Format::Blocks => None,
+            ExportFormat::Parquet => Some("parquet"),
+            ExportFormat::Csv => Some("csv"),
+            ExportFormat::OpenMetrics => Some("om"),
+            ExportFormat::Blocks => None,
         }
     }
 }
 
 impl Export {
     /// `name` returns the name of each block.
-    pub fn run(&self, connection: &Connection, name: &mut dyn FnMut() -> Ulid) -> Result<Summary, Box<Failure>> {
-        let mut done = Summary::default();
+    pub fn run(
+        &self,
+        connection: &Connection,
+        name: &mut dyn FnMut() -> Ulid,
+    ) -> Result<ExportSummary, Box<ExportFailure>> {
+        let mut done = ExportSummary::default();
         match self.export_days(connection, name, &mut done) {
             Ok(()) => Ok(done),
-            Err(cause) => Err(Box::new(Failure { cause, done })),
+            Err(cause) => Err(Box::new(ExportFailure { cause, done })),
         }
     }
 
@@ -88,7 +92,7 @@ impl Export {
         &self,
         connection: &Connection,
         name: &mut dyn FnMut() -> Ulid,
-        done: &mut Summary,
+        done: &mut ExportSummary,
     ) -> Result<(), Error> {
         if self.range.mint >= self.range.maxt {
             return Err(Error::EmptyRange);
@@ -96,11 +100,11 @@ impl Export {
         if self.folder.to_string_lossy().contains("://") {
             return Err(Error::Url);
         }
-        if !self.labels.is_empty() && self.format != Format::Csv {
+        if !self.labels.is_empty() && self.format != ExportFormat::Csv {
             return Err(Error::LabelsWithoutCsv);
         }
         let mut reader = Reader::new(connection, View::Stored, promql::parse_selectors(&self.matches)?);
-        let mut folder = Folder::open(&self.folder, self.request(connection), self.format.extension())?;
+        let mut folder = ExportFolder::open(&self.folder, self.request(connection), self.format.extension())?;
         let mut progress = Progress::new("export", length(self.range), "samples");
         for wanted in transfer::days(self.range) {
             let date = date::format(wanted.mint)[.."2026-01-31".len()].to_owned();
@@ -143,7 +147,7 @@ impl Export {
             }
             done.add(counts);
         }
-        if done.counts == Counts::default() { Err(Error::NoSamples(self.range)) } else { Ok(()) }
+        if done.counts == ExportCounts::default() { Err(Error::NoSamples(self.range)) } else { Ok(()) }
     }
 
     /// Describes all settings that determine the content of a day.
@@ -162,16 +166,16 @@ impl Export {
         reader: &mut Reader<'_>,
         range: TimeRange,
         progress: &mut Progress,
-    ) -> Result<Counts, Error> {
+    ) -> Result<ExportCounts, Error> {
         let failed = |e| Error::from(transfer::Error::file("write", path)(e));
         let mut file: Box<dyn FloatFile> = match self.format {
-            Format::Parquet => Box::new(ParquetFile::create(path).map_err(failed)?),
-            Format::Csv => Box::new(TextFile::csv(path, &self.labels).map_err(failed)?),
-            Format::OpenMetrics => Box::new(TextFile::openmetrics(path).map_err(failed)?),
-            Format::Blocks => unreachable!("a block is no file"),
+            ExportFormat::Parquet => Box::new(ParquetFile::create(path).map_err(failed)?),
+            ExportFormat::Csv => Box::new(TextFile::csv(path, &self.labels).map_err(failed)?),
+            ExportFormat::OpenMetrics => Box::new(TextFile::openmetrics(path).map_err(failed)?),
+            ExportFormat::Blocks => unreachable!("a block is no file"),
         };
-        let mut counts = Counts::default();
-        let mut floats = Floats::default();
+        let mut counts = ExportCounts::default();
+        let mut floats = ChunkFloats::default();
         reader.read(range, progress, |series| {
             for chunk in &series.chunks {
                 floats.decode(chunk, &mut counts)?;
@@ -196,20 +200,20 @@ fn write_block(
     reader: &mut Reader<'_>,
     range: TimeRange,
     progress: &mut Progress,
-) -> Result<Counts, Error> {
+) -> Result<ExportCounts, Error> {
     let mut block = BlockBuilder::new(folder, name)?;
     let samples = reader.read(range, progress, |series| block.add(series))?;
     block.finish()?;
-    Ok(Counts { samples, ..Counts::default() })
+    Ok(ExportCounts { samples, ..ExportCounts::default() })
 }
 
-impl Summary {
-    fn add_earlier(&mut self, day: Counts) {
+impl ExportSummary {
+    fn add_earlier(&mut self, day: ExportCounts) {
         self.add(day);
         self.days_from_before += 1;
     }
 
-    fn add(&mut self, day: Counts) {
+    fn add(&mut self, day: ExportCounts) {
         self.days += u64::from(day.samples > 0);
         self.counts.samples += day.samples;
         self.counts.histograms_left_out += day.histograms_left_out;
@@ -217,9 +221,9 @@ impl Summary {
     }
 }
 
-impl fmt::Display for Summary {
+impl fmt::Display for ExportSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { samples, histograms_left_out, stale_markers_left_out } = self.counts;
+        let ExportCounts { samples, histograms_left_out, stale_markers_left_out } = self.counts;
         write!(f, "{samples} samples of {} {} exported", self.days, if self.days == 1 { "day" } else { "days" })?;
         if self.days_from_before > 0 {
             write!(f, ", {} of the days by an earlier run", self.days_from_before)?;
@@ -235,7 +239,7 @@ impl fmt::Display for Summary {
     }
 }
 
-fn continuation(done: &Summary) -> String {
+fn continuation(done: &ExportSummary) -> String {
     if done.days == 0 { String::new() } else { format!("\n{done}\nthe same command continues from there") }
 }
 

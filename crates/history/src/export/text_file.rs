@@ -6,7 +6,7 @@ use std::path::Path;
 
 use model::{Labels, METRIC_NAME, TimestampMs, date, is_legacy_label_name, is_legacy_metric_name};
 
-use crate::export::floats::{FloatFile, Floats};
+use crate::export::floats::{ChunkFloats, FloatFile};
 
 const BUFFER_BYTES: usize = 256 << 10;
 const CSV_COLUMNS: [&str; 4] = ["name", "labels", "time", "value"];
@@ -49,7 +49,7 @@ impl TextFile {
 }
 
 impl FloatFile for TextFile {
-    fn add(&mut self, labels: &Labels, floats: &Floats) -> io::Result<()> {
+    fn add(&mut self, labels: &Labels, floats: &ChunkFloats) -> io::Result<()> {
         if self.labels.as_ref() != Some(labels) {
             self.labels = Some(labels.clone());
             self.series = match &self.syntax {

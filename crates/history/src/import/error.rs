@@ -42,7 +42,7 @@ pub enum Error {
     #[error("{} does not have the columns and labels that `narthex tool export` writes", .0.display())]
     NoExport(PathBuf),
     #[error("{}, line {line}: {fault}", .path.display())]
-    Text { path: PathBuf, line: usize, fault: TextFault },
+    Text { path: PathBuf, line: usize, fault: TextDefect },
     #[error(
         "the blocks have different external labels, without which their series would mix: {0}, {1}. Import each with its \
          own --label=NAME=VALUE. If they are replicas, give --fill-gaps"
@@ -66,7 +66,7 @@ pub enum Error {
 }
 
 #[derive(Debug, thiserror::Error)]
-pub enum TextFault {
+pub enum TextDefect {
     #[error("{0}")]
     Syntax(#[from] exposition::ParseError),
     #[error("{0}")]

@@ -49,9 +49,9 @@ pub(crate) fn also_stored<'a>(connection: &Connection, external: &'a Labels) -> 
 
 /// Finds two series that arrive with the same labels, by their overlapping times.
 #[derive(Default)]
-pub(crate) struct Collisions(HashMap<Labels, TimestampMs>);
+pub(crate) struct LabelCollisions(HashMap<Labels, TimestampMs>);
 
-impl Collisions {
+impl LabelCollisions {
     pub(crate) fn check(&mut self, series: &RawSeries) -> Result<(), Error> {
         let Some((first, last)) = series.chunks.first().zip(series.chunks.last()) else { return Ok(()) };
         match self.0.insert(series.labels.clone(), last.maxt) {
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn parts_of_a_series_pass_and_two_series_with_equal_labels_do_not() {
-        let mut collisions = Collisions::default();
+        let mut collisions = LabelCollisions::default();
         let mut passes = |name: &str, times: [i64; 2]| {
             let chunks = storage::chunks::encode(times.map(|at| (at, model::SampleValue::Float(1.0))).into());
             collisions.check(&RawSeries { labels: Labels::from_pairs([("a", name)]).unwrap(), chunks }).is_ok()

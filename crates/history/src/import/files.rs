@@ -9,24 +9,24 @@ use storage::chunks::{Sample, encode};
 use transfer::{DAY, Progress, RawSeries};
 
 use crate::import::naming::Unmatched;
-use crate::import::run::{Loaded, Origin, Samples, length};
-use crate::import::{Error, TextFault, parquet, text};
-use crate::intake::{self, Batch, Part, PartBuilder, Reason, block_bytes};
+use crate::import::run::{ImportOrigin, Loaded, OriginSamples, length};
+use crate::import::{Error, TextDefect, parquet, text};
+use crate::intake::{self, IntakeBatch, IntakeBlock, IntakeBlockBuilder, SkipReason, block_bytes};
 
 /// How far in the future the server accepts samples.
 const AHEAD_MAX: DurationMs = DurationMs::mins(10);
 
 /// Sorts samples into one block.
-pub(crate) struct Sorter {
+pub(crate) struct BlockSorter {
     now: TimestampMs,
-    pub(super) builder: PartBuilder,
+    pub(super) builder: IntakeBlockBuilder,
     /// The numbers of samples, by the day since 1970.
     pub(super) days: BTreeMap<i64, u64>,
 }
 
 struct Sorted<'a> {
     block: Block,
-    _part: Part,
+    _part: IntakeBlock,
     days: BTreeMap<i64, u64>,
     scratch: &'a Path,
 }
@@ -54,8 +54,8 @@ pub(crate) fn of(from: &Path, mut warn: impl FnMut(&str)) -> Vec<PathBuf> {
 }
 
 /// Reads all files first, so an error in one ends the import before anything is stored.
-pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -> Result<Origin<'a>, Error> {
-    let mut sorter = Sorter::new(scratch, now)?;
+pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -> Result<ImportOrigin<'a>, Error> {
+    let mut sorter = BlockSorter::new(scratch, now)?;
     let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());
     let mut progress = Progress::new("read", paths.iter().map(size).sum(), "lines");
     for path in paths {
@@ -66,9 +66,9 @@ pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -
             text::read(path, &mut sorter, &mut progress)?;
         }
     }
-    let Sorter { builder, days, .. } = sorter;
+    let BlockSorter { builder, days, .. } = sorter;
     let part = builder.finish()?.ok_or(Error::NoSamples)?;
-    Ok(Origin {
+    Ok(ImportOrigin {
         external: Labels::empty(),
         write_rules: Vec::new(),
         unmatched: Unmatched::Remove,
@@ -81,18 +81,18 @@ pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -
     })
 }
 
-impl Sorter {
-    pub(crate) fn new(scratch: &Path, now: TimestampMs) -> Result<Sorter, Error> {
-        Ok(Sorter { now, builder: PartBuilder::new(scratch)?, days: BTreeMap::new() })
+impl BlockSorter {
+    pub(crate) fn new(scratch: &Path, now: TimestampMs) -> Result<BlockSorter, Error> {
+        Ok(BlockSorter { now, builder: IntakeBlockBuilder::new(scratch)?, days: BTreeMap::new() })
     }
 
     /// Checks and counts a sample that is going to be added.
-    pub(crate) fn admit(&mut self, at: TimestampMs) -> Result<(), TextFault> {
+    pub(crate) fn admit(&mut self, at: TimestampMs) -> Result<(), TextDefect> {
         if at.0 / 100 > self.now.0 {
-            return Err(TextFault::Milliseconds);
+            return Err(TextDefect::Milliseconds);
         }
         if at.0 < 0 || at > self.now + AHEAD_MAX {
-            return Err(TextFault::Time(at));
+            return Err(TextDefect::Time(at));
         }
         *self.days.entry(at.0 / DAY.0).or_default() += 1;
         Ok(())
@@ -103,9 +103,9 @@ impl Sorter {
     }
 }
 
-impl Samples for Sorted<'_> {
+impl OriginSamples for Sorted<'_> {
     fn load(&mut self, day: TimeRange, progress: &mut Progress) -> Result<Loaded, Error> {
-        let mut builder = PartBuilder::new(self.scratch)?;
+        let mut builder = IntakeBlockBuilder::new(self.scratch)?;
         let outside = [TimeRange::new(TimestampMs::MIN, day.mint), TimeRange::new(day.maxt, TimestampMs::MAX)];
         for series in self.block.postings(&[])? {
             let (labels, overlapping) = self.block.read_series_in(series, day)?;
@@ -116,8 +116,8 @@ impl Samples for Sorted<'_> {
             builder.add(RawSeries { labels, chunks })?;
         }
         progress.advance(length(day), builder.added);
-        let skipped = vec![(Reason::Duplicate, self.count(day) - builder.added)];
-        Ok(Loaded { batch: Batch::of(day, builder.finish()?)?, skipped })
+        let skipped = vec![(SkipReason::Duplicate, self.count(day) - builder.added)];
+        Ok(Loaded { batch: IntakeBatch::of(day, builder.finish()?)?, skipped })
     }
 
     fn count(&self, day: TimeRange) -> u64 {

@@ -12,11 +12,13 @@ use transfer::Progress;
 
 use crate::import::Error;
 use crate::import::naming::Unmatched;
-use crate::import::run::{Loaded, Origin, Samples, length, say};
-use crate::intake::{Account, Batch, Indexed, Part, Reason, Retention, block_bytes, overlapping};
+use crate::import::run::{ImportOrigin, Loaded, OriginSamples, length, say};
+use crate::intake::{
+    DestinationRetention, Indexed, IntakeAccount, IntakeBatch, IntakeBlock, SkipReason, block_bytes, overlapping,
+};
 
 struct Blocks {
-    batches: HashMap<TimeRange, Vec<Part>>,
+    batches: HashMap<TimeRange, Vec<IntakeBlock>>,
     failures: BTreeSet<String>,
 }
 
@@ -24,15 +26,15 @@ struct Blocks {
 pub(crate) fn open(
     from: &Path,
     scratch: &Path,
-    retention: Retention,
-    account: &mut Account,
-) -> Result<Vec<Origin<'static>>, Error> {
+    retention: DestinationRetention,
+    account: &mut IntakeAccount,
+) -> Result<Vec<ImportOrigin<'static>>, Error> {
     let found = Rc::new(find(from, scratch)?);
     for problem in &found.problems {
         account.failures += 1;
         say(&format!("FAILED: {problem}"));
     }
-    let mut origins: BTreeMap<Labels, Vec<Part>> = BTreeMap::new();
+    let mut origins: BTreeMap<Labels, Vec<IntakeBlock>> = BTreeMap::new();
     for folder in &found.folders {
         let mut meta = Block::read_meta(&LocalBlock::new(folder))?;
         let is_marked = folder != from && folder.join("deletion-mark.json").exists();
@@ -49,7 +51,11 @@ pub(crate) fn open(
                 external.set(&name, &value);
             }
         }
-        origins.entry(external.build()).or_default().push(Part { folder: folder.clone(), meta, _guard: found.clone() });
+        origins.entry(external.build()).or_default().push(IntakeBlock {
+            folder: folder.clone(),
+            meta,
+            _guard: found.clone(),
+        });
     }
     Ok(origins.into_iter().map(|(external, parts)| origin(external, parts, retention)).collect())
 }
@@ -68,24 +74,24 @@ fn find(from: &Path, scratch: &Path) -> Result<BlocksForUpload, Error> {
     })?)
 }
 
-fn origin(external: Labels, parts: Vec<Part>, retention: Retention) -> Origin<'static> {
+fn origin(external: Labels, parts: Vec<IntakeBlock>, retention: DestinationRetention) -> ImportOrigin<'static> {
     let bytes = parts.iter().map(|part| block_bytes(&part.folder)).sum();
     let (expired, kept): (Vec<_>, Vec<_>) = parts.into_iter().partition(|part| retention.expires(part.meta.range()));
     let batches = [expired, kept].map(|parts| overlapping(parts, |part| part.meta.range())).concat();
     let ranges = batches.iter().map(|(range, _)| *range).collect();
     let samples = Box::new(Blocks { batches: batches.into_iter().collect(), failures: BTreeSet::new() });
-    Origin { external, write_rules: Vec::new(), unmatched: Unmatched::Keep, ranges, bytes, samples }
+    ImportOrigin { external, write_rules: Vec::new(), unmatched: Unmatched::Keep, ranges, bytes, samples }
 }
 
-impl Samples for Blocks {
+impl OriginSamples for Blocks {
     fn load(&mut self, range: TimeRange, progress: &mut Progress) -> Result<Loaded, Error> {
-        let mut loaded = Loaded { batch: Batch { range, blocks: Vec::new() }, skipped: Vec::new() };
+        let mut loaded = Loaded { batch: IntakeBatch { range, blocks: Vec::new() }, skipped: Vec::new() };
         for part in &self.batches[&range] {
             match Indexed::open(part.clone()) {
                 Ok(block) => loaded.batch.blocks.push(block),
                 Err(error) => {
                     self.failures.insert(format!("block {}: {}", part.meta.ulid, chain(&error)));
-                    loaded.skipped.push((Reason::Failed, part.meta.stats.num_samples));
+                    loaded.skipped.push((SkipReason::Failed, part.meta.stats.num_samples));
                 }
             }
         }

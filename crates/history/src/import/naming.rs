@@ -9,8 +9,8 @@ use relabel::Rule;
 use transfer::RawSeries;
 
 use crate::import::Error;
-use crate::import::run::Origin;
-use crate::intake::{Batch, Indexed, PartBuilder, hash, named};
+use crate::import::run::ImportOrigin;
+use crate::intake::{Indexed, IntakeBatch, IntakeBlockBuilder, hash, named};
 
 /// The external labels by which Narthex, Mimir, Thanos and the Prometheus Operator usually tell replicas apart.
 const REPLICA_LABELS: [&str; 6] =
@@ -137,13 +137,13 @@ impl Naming {
     }
 
     /// Writes the blocks anew, unless no label changes.
-    pub(crate) fn apply(&self, batch: Batch, scratch: &Path) -> Result<Batch, Error> {
+    pub(crate) fn apply(&self, batch: IntakeBatch, scratch: &Path) -> Result<IntakeBatch, Error> {
         if self.added.is_empty() && self.removed.is_empty() && self.rules.is_empty() {
             return Ok(batch);
         }
         let mut blocks = Vec::new();
         for Indexed { block, part, .. } in batch.blocks {
-            let mut builder = PartBuilder::new(scratch)?;
+            let mut builder = IntakeBlockBuilder::new(scratch)?;
             let mut times: HashMap<u128, Vec<TimeRange>> = HashMap::new();
             for reference in block.postings(&[])? {
                 let (labels, chunks) = block.read_series(reference)?;
@@ -162,7 +162,7 @@ impl Naming {
             new.part.meta = named(part.meta.with_files_of(&new.part.meta), part.meta.ulid.0 ^ new.fingerprint);
             blocks.push(new);
         }
-        Ok(Batch { range: batch.range, blocks })
+        Ok(IntakeBatch { range: batch.range, blocks })
     }
 
     fn rename(&self, labels: &Labels) -> Labels {
@@ -181,7 +181,7 @@ impl Naming {
 }
 
 impl Votes {
-    pub(crate) fn new(origin: &Origin<'_>, flags: &[LabelFlag]) -> Votes {
+    pub(crate) fn new(origin: &ImportOrigin<'_>, flags: &[LabelFlag]) -> Votes {
         let external = &origin.external;
         let forms = [Labels::empty(), without_replica(external), external.clone()];
         let candidate = |kept: &Labels, rules: &[Rule]| Candidate {
@@ -199,7 +199,7 @@ impl Votes {
     }
 
     /// Makes the series of `batch` those that [`Votes::count`] looks for.
-    pub(crate) fn offer(&mut self, batch: &Batch) -> Result<(), Error> {
+    pub(crate) fn offer(&mut self, batch: &IntakeBatch) -> Result<(), Error> {
         Ok(batch.each_series(&mut |labels| {
             for candidate in &mut self.candidates {
                 let renamed = candidate.naming.rename(&labels);

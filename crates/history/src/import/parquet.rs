@@ -12,7 +12,7 @@ use parquet::file::reader::{FileReader, RowGroupReader, SerializedFileReader};
 use transfer::Progress;
 
 use crate::import::Error;
-use crate::import::files::Sorter;
+use crate::import::files::BlockSorter;
 
 /// Maximum number of rows that are decoded at a time.
 const ROWS_MAX: usize = 8192;
@@ -33,7 +33,7 @@ struct Column<T: DataType> {
 }
 
 /// `progress` counts rows.
-pub(crate) fn read(path: &Path, into: &mut Sorter, progress: &mut Progress) -> Result<(), Error> {
+pub(crate) fn read(path: &Path, into: &mut BlockSorter, progress: &mut Progress) -> Result<(), Error> {
     let unreadable = |source| Error::Parquet { path: path.to_owned(), source };
     let no_export = || Error::NoExport(path.to_owned());
     let file = File::open(path).map_err(transfer::Error::file("read", path))?;

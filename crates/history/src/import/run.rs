@@ -10,24 +10,24 @@ use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
 use transfer::{Connection, DAY, Progress, Reader, Scratch, View};
 
 use crate::import::naming::{Naming, Unmatched, Votes};
-use crate::import::server::Server;
+use crate::import::server::SourceServer;
 use crate::import::{Error, LabelFlag, ServerSource, external_labels, files, folder};
 use crate::intake::{
-    self, Account, Batch, Destination, KnownName, Options, Plan, Queries, Reason, Retention, SeriesRetentions, probe,
-    span,
+    self, DestinationRetention, DestinationSeriesRetentions, IntakeAccount, IntakeBatch, IntakeDestination, IntakePlan,
+    KnownName, Options, RemoteSampleReader, SkipReason, probe, span,
 };
 
 /// The series of this most recent period show which labels the server currently receives.
 const RECENT: DurationMs = DurationMs::mins(30);
 
-pub enum Source {
+pub enum ImportSource {
     /// A block, a folder of blocks, the data directory of a Prometheus, a file of OpenMetrics or Parquet, a folder of such
     /// files, or `-` for OpenMetrics on standard input.
     Path(PathBuf),
     Server(Box<ServerSource>),
 }
 
-pub struct Import<'a> {
+pub struct HistoryImport<'a> {
     /// The connection to `narthex all` or a compactor.
     pub uploads: &'a Connection,
     /// The connection to `narthex all` or a querier.
@@ -43,14 +43,14 @@ pub struct Import<'a> {
 
 /// What an import has done so far.
 #[derive(Debug, Default)]
-pub struct Summary {
-    pub account: Account,
+pub struct ImportTotals {
+    pub account: IntakeAccount,
     /// The flags that skip the confirmed days of a server.
     continuation: Option<String>,
 }
 
 /// The samples that have one set of external labels.
-pub(crate) struct Origin<'a> {
+pub(crate) struct ImportOrigin<'a> {
     /// The external labels. The series of `samples` do not have them.
     pub(crate) external: Labels,
     /// The `write_relabel_configs` of each of its destinations.
@@ -60,10 +60,10 @@ pub(crate) struct Origin<'a> {
     pub(crate) ranges: Vec<TimeRange>,
     /// The size of the blocks, or 0 if it is not known yet.
     pub(crate) bytes: u64,
-    pub(crate) samples: Box<dyn Samples + 'a>,
+    pub(crate) samples: Box<dyn OriginSamples + 'a>,
 }
 
-pub(crate) trait Samples {
+pub(crate) trait OriginSamples {
     /// Reads one of [`Origin::ranges`], perhaps not for the first time. `progress` advances by its milliseconds.
     fn load(&mut self, range: TimeRange, progress: &mut Progress) -> Result<Loaded, Error>;
 
@@ -75,34 +75,34 @@ pub(crate) trait Samples {
 }
 
 pub(crate) struct Loaded {
-    pub(crate) batch: Batch,
+    pub(crate) batch: IntakeBatch,
     /// Samples that are not in the batch.
-    pub(crate) skipped: Vec<(Reason, u64)>,
+    pub(crate) skipped: Vec<(SkipReason, u64)>,
 }
 
 struct Run<'a> {
-    import: &'a Import<'a>,
-    retention: Retention,
+    import: &'a HistoryImport<'a>,
+    retention: DestinationRetention,
     scratch: &'a Path,
-    destination: Destination<'a>,
+    destination: IntakeDestination<'a>,
     continuation: Option<String>,
 }
 
-impl Import<'_> {
+impl HistoryImport<'_> {
     /// Succeeds only if the server returns every sample that was not left out on purpose. `summary` is also valid after an
     /// error. Reports to standard error.
-    pub fn run(&self, source: &Source, summary: &mut Summary) -> Result<(), Error> {
+    pub fn run(&self, source: &ImportSource, summary: &mut ImportTotals) -> Result<(), Error> {
         let limits = transfer::upload_limits(self.uploads).map_err(|error| match error {
             transfer::Error::Refused { status: 404, .. } => Error::NoUploads(error),
             error => error.into(),
         })?;
-        let retention = Retention { limits, now: self.now };
+        let retention = DestinationRetention { limits, now: self.now };
         probe(self.queries, self.now).map_err(Error::NoComparison)?;
         let scratch = Scratch::new(self.temporary).map_err(transfer::Error::file("write to", self.temporary))?;
         let scratch = scratch.path();
         let origins = match source {
-            Source::Server(source) => vec![Server::open(source, scratch)?],
-            Source::Path(path) => match &files::of(path, say)[..] {
+            ImportSource::Server(source) => vec![SourceServer::open(source, scratch)?],
+            ImportSource::Path(path) => match &files::of(path, say)[..] {
                 [] => folder::open(path, scratch, retention, &mut summary.account)?,
                 paths => vec![files::open(paths, scratch, self.now)?],
             },
@@ -111,20 +111,21 @@ impl Import<'_> {
             transfer::upload(self.uploads, folder, meta, None, progress)
         };
         let known_name = if self.again { KnownName::Lost } else { KnownName::Deleted };
-        let stored = Box::new(Queries::new(self.queries));
+        let stored = Box::new(RemoteSampleReader::new(self.queries));
         let mut destination =
-            Destination::new(stored, &upload, self.options, known_name, retention, scratch, &mut summary.account);
+            IntakeDestination::new(stored, &upload, self.options, known_name, retention, scratch, &mut summary.account);
         destination.chosen = LabelFlag::added(self.labels);
-        destination.by_series = SeriesRetentions::of(self.uploads)?;
+        destination.by_series = DestinationSeriesRetentions::of(self.uploads)?;
         let mut run = Run { import: self, retention, scratch, destination, continuation: None };
         let imported = run.import(origins);
-        summary.continuation = run.continuation.filter(|_| imported.is_err() && matches!(source, Source::Server(_)));
+        summary.continuation =
+            run.continuation.filter(|_| imported.is_err() && matches!(source, ImportSource::Server(_)));
         imported
     }
 }
 
 impl Run<'_> {
-    fn import(&mut self, mut origins: Vec<Origin<'_>>) -> Result<(), Error> {
+    fn import(&mut self, mut origins: Vec<ImportOrigin<'_>>) -> Result<(), Error> {
         self.admit(&mut origins)?;
         let mut namings: Vec<Naming> = Vec::new();
         for origin in &mut origins {
@@ -151,7 +152,7 @@ impl Run<'_> {
     }
 
     /// Reports what the retention would delete, and leaves out the ranges that have expired.
-    fn admit(&mut self, origins: &mut [Origin<'_>]) -> Result<(), Error> {
+    fn admit(&mut self, origins: &mut [ImportOrigin<'_>]) -> Result<(), Error> {
         let ranges = Vec::from_iter(origins.iter().flat_map(|origin| &origin.ranges).copied());
         let whole = span(ranges.iter().copied()).ok_or(Error::NoSamples)?;
         let preview = self.retention.preview(&ranges, origins.iter().map(|origin| origin.bytes).sum());
@@ -167,20 +168,20 @@ impl Run<'_> {
             for range in origin.ranges.extract_if(.., |range| self.retention.expires(*range)) {
                 self.destination
                     .account
-                    .skip(Reason::Expired, if is_dry_run { 0 } else { origin.samples.count(range) });
+                    .skip(SkipReason::Expired, if is_dry_run { 0 } else { origin.samples.count(range) });
             }
         }
         Ok(())
     }
 
     /// Chooses the labels, and fails if the origin does not fit to the stored series.
-    fn plan(&mut self, origin: &mut Origin<'_>) -> Result<Naming, Error> {
+    fn plan(&mut self, origin: &mut ImportOrigin<'_>) -> Result<Naming, Error> {
         let (naming, continued) = self.choose_naming(origin)?;
         if let Some(line) = naming.describe() {
             say(&line);
         }
         let options = self.options_for(&naming);
-        let mut plan = Plan::default();
+        let mut plan = IntakePlan::default();
         let mut progress = progress_of("plan", &origin.ranges);
         for range in &origin.ranges {
             if !self.destination.needs_plan(*range)? {
@@ -208,7 +209,7 @@ impl Run<'_> {
 
     /// Looks for the newest series of the origin in the server: before, at and after the end of the origin's time, and
     /// now. If that finds none, it looks for a few at all times. Also returns one that the server has.
-    fn choose_naming(&mut self, origin: &mut Origin<'_>) -> Result<(Naming, Option<Labels>), Error> {
+    fn choose_naming(&mut self, origin: &mut ImportOrigin<'_>) -> Result<(Naming, Option<Labels>), Error> {
         let mut votes = Votes::new(origin, self.import.labels);
         let has_choice = !origin.external.is_empty() || !origin.write_rules.is_empty();
         for range in origin.ranges.iter().rev().filter(|_| has_choice) {
@@ -246,7 +247,7 @@ impl Run<'_> {
 
     /// Uploads the samples of an origin. Waits until the server returns them, because the next origin may be a replica
     /// of this one.
-    fn store(&mut self, origin: &mut Origin<'_>, naming: &Naming) -> Result<(), Error> {
+    fn store(&mut self, origin: &mut ImportOrigin<'_>, naming: &Naming) -> Result<(), Error> {
         self.destination.options = self.options_for(naming);
         let mut progress = progress_of("import", &origin.ranges);
         for range in &origin.ranges {
@@ -269,7 +270,7 @@ impl Run<'_> {
     }
 }
 
-impl fmt::Display for Summary {
+impl fmt::Display for ImportTotals {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.continuation {
             Some(flags) => write!(f, "{}\n{flags} skips the days that are done", self.account),

@@ -6,9 +6,9 @@ use model::{Labels, TimeRange, TimestampMs};
 use transfer::{Connection, Progress, RawSeries, Reader, View};
 
 use crate::import::naming::Unmatched;
-use crate::import::run::{Loaded, Origin, Samples, say};
+use crate::import::run::{ImportOrigin, Loaded, OriginSamples, say};
 use crate::import::{Error, external_labels};
-use crate::intake::{Batch, PartBuilder, Reason, nothing, probe};
+use crate::intake::{IntakeBatch, IntakeBlockBuilder, SkipReason, nothing, probe};
 
 /// A Prometheus, Mimir, Narthex or VictoriaMetrics.
 pub struct ServerSource {
@@ -21,7 +21,7 @@ pub struct ServerSource {
     pub keeps_external_labels: bool,
 }
 
-pub(crate) struct Server<'a> {
+pub(crate) struct SourceServer<'a> {
     reader: Reader<'a>,
     /// The external labels that the server adds to its responses.
     removed: Labels,
@@ -30,8 +30,8 @@ pub(crate) struct Server<'a> {
     scratch: &'a Path,
 }
 
-impl<'a> Server<'a> {
-    pub(crate) fn open(source: &'a ServerSource, scratch: &'a Path) -> Result<Origin<'a>, Error> {
+impl<'a> SourceServer<'a> {
+    pub(crate) fn open(source: &'a ServerSource, scratch: &'a Path) -> Result<ImportOrigin<'a>, Error> {
         let connection = &source.connection;
         let selectors = promql::parse_selectors(&source.selectors)?;
         let view = view_of(source)?;
@@ -58,18 +58,18 @@ impl<'a> Server<'a> {
             None => reader.first_day(end).map_err(|e| Error::NoStart(Box::new(e.into())))?.unwrap_or(end),
         };
         let ranges = transfer::days(TimeRange::new(start.min(end), end)).collect();
-        let samples = Box::new(Server { reader, removed, may_collide, scratch });
+        let samples = Box::new(SourceServer { reader, removed, may_collide, scratch });
         let write_rules =
             if source.keeps_external_labels { Vec::new() } else { external_labels::write_rules(connection) };
-        Ok(Origin { external, write_rules, unmatched: Unmatched::Remove, ranges, bytes: 0, samples })
+        Ok(ImportOrigin { external, write_rules, unmatched: Unmatched::Remove, ranges, bytes: 0, samples })
     }
 }
 
-impl Samples for Server<'_> {
+impl OriginSamples for SourceServer<'_> {
     fn load(&mut self, day: TimeRange, progress: &mut Progress) -> Result<Loaded, Error> {
-        let Server { reader, removed, may_collide, scratch } = self;
-        let mut builder = PartBuilder::new(scratch)?;
-        let mut collisions = external_labels::Collisions::default();
+        let SourceServer { reader, removed, may_collide, scratch } = self;
+        let mut builder = IntakeBlockBuilder::new(scratch)?;
+        let mut collisions = external_labels::LabelCollisions::default();
         let read = reader.read(day, progress, |series| -> Result<(), Error> {
             if *may_collide {
                 collisions.check(&series)?;
@@ -81,9 +81,9 @@ impl Samples for Server<'_> {
         for gap in reader.take_gaps() {
             progress.say(&format!("WARNING: the source says: {gap}"));
         }
-        let batch = Batch::of(day, builder.finish()?)?;
+        let batch = IntakeBatch::of(day, builder.finish()?)?;
         let kept: u64 = batch.blocks.iter().map(|block| block.samples).sum();
-        Ok(Loaded { batch, skipped: vec![(Reason::Duplicate, read - kept + reader.take_duplicates())] })
+        Ok(Loaded { batch, skipped: vec![(SkipReason::Duplicate, read - kept + reader.take_duplicates())] })
     }
 
     fn count(&self, _: TimeRange) -> u64 {

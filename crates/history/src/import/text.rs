@@ -11,8 +11,8 @@ use model::{Labels, SampleValue};
 use storage::chunks::Sample;
 use transfer::Progress;
 
-use crate::import::files::Sorter;
-use crate::import::{Error, TextFault};
+use crate::import::files::BlockSorter;
+use crate::import::{Error, TextDefect};
 
 /// Maximum size of the text that is parsed at once, and of a line. Its samples take a few times as much memory.
 const PIECE_BYTES: usize = 8 << 20;
@@ -28,11 +28,16 @@ struct Piece {
 }
 
 /// `-` is standard input. `progress` advances by bytes, and counts lines.
-pub(crate) fn read(path: &Path, into: &mut Sorter, progress: &mut Progress) -> Result<(), Error> {
+pub(crate) fn read(path: &Path, into: &mut BlockSorter, progress: &mut Progress) -> Result<(), Error> {
     read_in_pieces(path, PIECE_BYTES, into, progress)
 }
 
-fn read_in_pieces(path: &Path, piece_bytes: usize, into: &mut Sorter, progress: &mut Progress) -> Result<(), Error> {
+fn read_in_pieces(
+    path: &Path,
+    piece_bytes: usize,
+    into: &mut BlockSorter,
+    progress: &mut Progress,
+) -> Result<(), Error> {
     let mut file = open(path).map_err(transfer::Error::file("read", path))?;
     let at_line = |line, fault| Error::Text { path: path.to_owned(), line, fault };
     let mut piece = Piece::default();
@@ -45,11 +50,11 @@ fn read_in_pieces(path: &Path, piece_bytes: usize, into: &mut Sorter, progress: 
         let bytes = read.map_err(transfer::Error::file("read", path))?;
         progress.advance(bytes as u64, 1);
         if bytes == PIECE_BYTES {
-            return Err(at_line(number, TextFault::TooLong));
+            return Err(at_line(number, TextDefect::TooLong));
         }
         let mut line = buffer.trim_ascii_end();
         if number == 1 {
-            let text = str::from_utf8(line).map_err(|_| at_line(1, TextFault::NoText))?;
+            let text = str::from_utf8(line).map_err(|_| at_line(1, TextDefect::NoText))?;
             line = text.trim_start_matches('\u{feff}').as_bytes();
         }
         // Metadata is not imported, and an empty help or unit would need its trailing blank.
@@ -96,7 +101,7 @@ impl Piece {
 }
 
 /// Parses a piece. The line number in an error is relative to the piece.
-fn parse(piece: &[u8], sorter: &mut Sorter) -> Result<HashMap<Labels, Vec<Sample>>, (usize, TextFault)> {
+fn parse(piece: &[u8], sorter: &mut BlockSorter) -> Result<HashMap<Labels, Vec<Sample>>, (usize, TextDefect)> {
     let mut parsed: HashMap<Labels, Vec<Sample>> = HashMap::new();
     let mut parser = Parser::new(Format::OpenMetrics, piece);
     let mut scratch = LabelsScratch::new();
@@ -105,7 +110,7 @@ fn parse(piece: &[u8], sorter: &mut Sorter) -> Result<HashMap<Labels, Vec<Sample
     while let Some(entry) = parser.next().map_err(|e| (e.line, e.into()))? {
         line += 1;
         let Entry::Series(series) = entry else { continue };
-        let at = series.sample.timestamp.ok_or((line, TextFault::NoTime))?;
+        let at = series.sample.timestamp.ok_or((line, TextDefect::NoTime))?;
         sorter.admit(at).map_err(|fault| (line, fault))?;
         let labels = series.labels(&mut scratch).and_then(|()| scratch.to_labels());
         let samples = parsed.entry(labels.map_err(|e| (line, e.into()))?).or_default();
@@ -126,7 +131,7 @@ mod tests {
             let folder = tempfile::tempdir().unwrap();
             let path = folder.path().join("in");
             std::fs::write(&path, &text).unwrap();
-            let mut sorter = Sorter::new(folder.path(), TimestampMs(1_800_000_000_000)).unwrap();
+            let mut sorter = BlockSorter::new(folder.path(), TimestampMs(1_800_000_000_000)).unwrap();
             match (read_in_pieces(&path, piece_bytes, &mut sorter, &mut Progress::hidden()), expected) {
                 (Ok(()), Ok(expected)) => {
                     let stats = sorter.builder.finish().unwrap().unwrap().meta.stats;

@@ -5,12 +5,12 @@ use std::fmt;
 
 /// Sample counts of a command: `read` = `stored` + `held` + all that are left out.
 #[derive(Debug, Default)]
-pub struct Account {
+pub struct IntakeAccount {
     pub(crate) read: u64,
     pub(crate) stored: u64,
     /// Samples that the server already had.
     pub(crate) held: u64,
-    pub(crate) left_out: BTreeMap<Reason, u64>,
+    pub(crate) left_out: BTreeMap<SkipReason, u64>,
     /// How many of `stored` and `held` the server has returned.
     pub(crate) confirmed: u64,
     pub(crate) blocks_stored: u64,
@@ -19,7 +19,7 @@ pub struct Account {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Reason {
+pub(crate) enum SkipReason {
     Duplicate,
     OtherValue,
     Interleaved,
@@ -28,21 +28,21 @@ pub(crate) enum Reason {
     Failed,
 }
 
-impl Account {
+impl IntakeAccount {
     /// Whether the command has read any sample.
     pub fn has_begun(&self) -> bool {
         self.read > 0
     }
 
     /// Counts samples as left out that are already counted as read.
-    pub(crate) fn leave_out(&mut self, reason: Reason, samples: u64) {
+    pub(crate) fn leave_out(&mut self, reason: SkipReason, samples: u64) {
         if samples > 0 {
             *self.left_out.entry(reason).or_default() += samples;
         }
     }
 
     /// Counts samples as read and left out. It is for samples that are never compared with the server.
-    pub(crate) fn skip(&mut self, reason: Reason, samples: u64) {
+    pub(crate) fn skip(&mut self, reason: SkipReason, samples: u64) {
         self.read += samples;
         self.leave_out(reason, samples);
     }
@@ -51,21 +51,21 @@ impl Account {
     pub(crate) fn reasons(&self) -> impl Iterator<Item = String> {
         self.left_out.iter().map(|(reason, samples)| {
             let why = match reason {
-                Reason::Duplicate => "the source has several for their time, and the largest value stays",
-                Reason::OtherValue => "the server has another value at their time, which stays",
-                Reason::Interleaved => "they lie between stored samples, in no gap",
-                Reason::Expired => "the retention does not keep them",
-                Reason::Deleted => "they were deleted; --undo-deletions-since brings them back",
-                Reason::Failed => "they are damaged, or the server refuses them or does not return them",
+                SkipReason::Duplicate => "the source has several for their time, and the largest value stays",
+                SkipReason::OtherValue => "the server has another value at their time, which stays",
+                SkipReason::Interleaved => "they lie between stored samples, in no gap",
+                SkipReason::Expired => "the retention does not keep them",
+                SkipReason::Deleted => "they were deleted; --undo-deletions-since brings them back",
+                SkipReason::Failed => "they are damaged, or the server refuses them or does not return them",
             };
             format!("{samples} samples left out: {why}")
         })
     }
 }
 
-impl fmt::Display for Account {
+impl fmt::Display for IntakeAccount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Account { read, stored, held, confirmed, blocks_stored, .. } = self;
+        let IntakeAccount { read, stored, held, confirmed, blocks_stored, .. } = self;
         debug_assert_eq!(*read, stored + held + self.left_out.values().sum::<u64>());
         writeln!(f, "{blocks_stored} blocks with {stored} samples imported, {held} were there before")?;
         for line in self.reasons() {

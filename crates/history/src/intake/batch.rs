@@ -18,7 +18,7 @@ use super::Error;
 
 /// A block on the local disk.
 #[derive(Clone)]
-pub(crate) struct Part {
+pub(crate) struct IntakeBlock {
     pub(crate) folder: PathBuf,
     /// The `meta.json` to upload. A nil ULID is replaced with [`Indexed::fingerprint`].
     pub(crate) meta: BlockMeta,
@@ -27,7 +27,7 @@ pub(crate) struct Part {
 }
 
 /// Writes a temporary [`Part`].
-pub(crate) struct PartBuilder {
+pub(crate) struct IntakeBlockBuilder {
     builder: BlockBuilder,
     folder: TempDir,
     /// The number of samples so far, with those that share their series and time.
@@ -37,7 +37,7 @@ pub(crate) struct PartBuilder {
 /// An open block. Samples under its tombstones do not count.
 pub(crate) struct Indexed {
     pub(crate) block: Block,
-    pub(crate) part: Part,
+    pub(crate) part: IntakeBlock,
     /// The series by the [`hash`] of their labels.
     series: HashMap<u128, SeriesRef>,
     pub(crate) names: BTreeSet<String>,
@@ -48,15 +48,15 @@ pub(crate) struct Indexed {
 
 /// All blocks that one origin has in a time range. They are compared together, because a stored series or sample is
 /// foreign only if none of them has it.
-pub(crate) struct Batch {
+pub(crate) struct IntakeBatch {
     pub(crate) range: TimeRange,
     pub(crate) blocks: Vec<Indexed>,
 }
 
-impl PartBuilder {
-    pub(crate) fn new(scratch: &Path) -> Result<PartBuilder, transfer::Error> {
+impl IntakeBlockBuilder {
+    pub(crate) fn new(scratch: &Path) -> Result<IntakeBlockBuilder, transfer::Error> {
         let folder = tempfile::tempdir_in(scratch).map_err(transfer::Error::file("write to", scratch))?;
-        Ok(PartBuilder { builder: BlockBuilder::new(folder.path(), Ulid::nil())?, folder, added: 0 })
+        Ok(IntakeBlockBuilder { builder: BlockBuilder::new(folder.path(), Ulid::nil())?, folder, added: 0 })
     }
 
     pub(crate) fn add(&mut self, series: RawSeries) -> Result<(), transfer::Error> {
@@ -65,13 +65,13 @@ impl PartBuilder {
     }
 
     /// `None` without samples.
-    pub(crate) fn finish(self) -> Result<Option<Part>, transfer::Error> {
+    pub(crate) fn finish(self) -> Result<Option<IntakeBlock>, transfer::Error> {
         let folder = self.folder.path().join(Ulid::nil().to_string());
-        Ok(self.builder.finish()?.map(|meta| Part { folder, meta, _guard: Rc::new(self.folder) }))
+        Ok(self.builder.finish()?.map(|meta| IntakeBlock { folder, meta, _guard: Rc::new(self.folder) }))
     }
 }
 
-impl Part {
+impl IntakeBlock {
     pub(crate) fn open(&self) -> Result<Block, ReadError> {
         Block::open(Arc::new(LocalBlock::new(&self.folder)))
     }
@@ -79,7 +79,7 @@ impl Part {
 
 impl Indexed {
     /// Opens a block. Reads all of it, and so detects corruption.
-    pub(crate) fn open(part: Part) -> Result<Indexed, ReadError> {
+    pub(crate) fn open(part: IntakeBlock) -> Result<Indexed, ReadError> {
         let block = part.open()?;
         let mut series = HashMap::new();
         let mut names = BTreeSet::new();
@@ -100,9 +100,9 @@ impl Indexed {
     }
 }
 
-impl Batch {
-    pub(crate) fn of(range: TimeRange, part: Option<Part>) -> Result<Batch, ReadError> {
-        Ok(Batch { range, blocks: Vec::from_iter(part.map(Indexed::open).transpose()?) })
+impl IntakeBatch {
+    pub(crate) fn of(range: TimeRange, part: Option<IntakeBlock>) -> Result<IntakeBatch, ReadError> {
+        Ok(IntakeBatch { range, blocks: Vec::from_iter(part.map(Indexed::open).transpose()?) })
     }
 
     pub(crate) fn has(&self, labels: &Labels) -> bool {

@@ -11,7 +11,7 @@ const LOOKBACK: DurationMs = DurationMs::mins(5);
 
 /// Numbers of samples, by the result of their comparison.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct ComparisonCounts {
     pub(crate) missing: u64,
     pub(crate) held: u64,
     pub(crate) other_value: u64,
@@ -19,14 +19,14 @@ pub(crate) struct Counts {
 }
 
 #[derive(Default)]
-pub(super) struct Compared {
-    pub(super) counts: Counts,
+pub(super) struct ComparedSeries {
+    pub(super) counts: ComparisonCounts,
     pub(super) missing: Vec<Chunk>,
     pub(super) first_interleaved: Option<TimestampMs>,
 }
 
-impl Counts {
-    pub(super) fn add(&mut self, other: Counts) {
+impl ComparisonCounts {
+    pub(super) fn add(&mut self, other: ComparisonCounts) {
         self.missing += other.missing;
         self.held += other.held;
         self.other_value += other.other_value;
@@ -44,8 +44,8 @@ pub(super) fn compare(
     origin: &[Chunk],
     stored: &[Chunk],
     range: TimeRange,
-) -> Result<Compared, DecodeError> {
-    let mut compared = Compared::default();
+) -> Result<ComparedSeries, DecodeError> {
+    let mut compared = ComparedSeries::default();
     let mut undecided = Vec::new();
     for chunk in offered {
         let after = stored.partition_point(|other| other.maxt < chunk.mint);
@@ -103,7 +103,7 @@ impl StoredSeries {
     }
 
     /// Whether the server lacks the sample. Otherwise the sample is counted in `compared`.
-    fn lacks(&self, (at, value): &Sample, compared: &mut Compared) -> bool {
+    fn lacks(&self, (at, value): &Sample, compared: &mut ComparedSeries) -> bool {
         match self.samples.binary_search_by_key(at, |(at, _)| *at) {
             Ok(index) if is_same(&self.samples[index].1, value) => compared.counts.held += 1,
             Ok(_) => compared.counts.other_value += 1,
@@ -184,7 +184,7 @@ mod tests {
             ("1 1 1  2 2", " 2 2 2 2 2", "", [2, 0, 3]),
         ] {
             let compared = compare(chunks(offered), &chunks(offered), &chunks(stored), range).unwrap();
-            let counts = Counts { missing: sample_count(&chunks(missing)), held, other_value, interleaved };
+            let counts = ComparisonCounts { missing: sample_count(&chunks(missing)), held, other_value, interleaved };
             assert_eq!((compared.counts, compared.missing), (counts, chunks(missing)), "{stored:?} {offered:?}");
         }
     }

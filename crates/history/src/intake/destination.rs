@@ -10,10 +10,10 @@ use transfer::{Progress, Uploaded};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::compare::{Counts, compare};
+use super::compare::{ComparisonCounts, compare};
 use super::{
-    Account, Batch, EachSeries, Error, Indexed, Options, Part, PartBuilder, Plan, Reason, Retention, SeriesRetentions,
-    Stored, block_bytes,
+    DestinationRetention, DestinationSeriesRetentions, EachSeries, Error, Indexed, IntakeAccount, IntakeBatch,
+    IntakeBlock, IntakeBlockBuilder, IntakePlan, Options, SkipReason, StoredSampleReader, block_bytes,
 };
 
 /// Pause between two comparisons of a block that queries do not see yet.
@@ -24,7 +24,7 @@ const MARGIN: DurationMs = DurationMs::mins(30);
 const UNCONFIRMED_MAX: usize = 800;
 
 /// Sends the files of a folder as a block.
-pub(crate) type Upload<'a> = dyn Fn(&Path, &BlockMeta, &Progress) -> Result<Uploaded, transfer::Error> + 'a;
+pub(crate) type UploadFn<'a> = dyn Fn(&Path, &BlockMeta, &Progress) -> Result<Uploaded, transfer::Error> + 'a;
 
 /// What to assume if the server lacks samples of a block, but rejects its name as already known.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,16 +35,16 @@ pub(crate) enum KnownName {
     Lost,
 }
 
-pub(crate) struct Destination<'a> {
+pub(crate) struct IntakeDestination<'a> {
     pub(crate) options: Options,
     /// The labels that the user has added to keep the source apart from stored series.
     pub(crate) chosen: Labels,
-    pub(crate) by_series: SeriesRetentions,
-    pub(crate) account: &'a mut Account,
-    stored: Box<dyn Stored + 'a>,
-    upload: &'a Upload<'a>,
+    pub(crate) by_series: DestinationSeriesRetentions,
+    pub(crate) account: &'a mut IntakeAccount,
+    stored: Box<dyn StoredSampleReader + 'a>,
+    upload: &'a UploadFn<'a>,
     known_name: KnownName,
-    retention: Retention,
+    retention: DestinationRetention,
     scratch: &'a Path,
     /// Uploads that wait for their comparison, oldest first. Their disk usage is bounded by what is uploaded within the
     /// timeout of the comparison.
@@ -55,7 +55,7 @@ pub(crate) struct Destination<'a> {
 /// The blocks that were uploaded for a batch.
 struct Sent {
     range: TimeRange,
-    parts: Vec<(Part, Uploaded)>,
+    parts: Vec<(IntakeBlock, Uploaded)>,
     at: Instant,
 }
 
@@ -70,22 +70,22 @@ struct Shortfall {
     example: String,
 }
 
-impl<'a> Destination<'a> {
+impl<'a> IntakeDestination<'a> {
     pub(crate) fn new(
-        stored: Box<dyn Stored + 'a>,
-        upload: &'a Upload<'a>,
+        stored: Box<dyn StoredSampleReader + 'a>,
+        upload: &'a UploadFn<'a>,
         options: Options,
         known_name: KnownName,
-        retention: Retention,
+        retention: DestinationRetention,
         scratch: &'a Path,
-        account: &'a mut Account,
-    ) -> Destination<'a> {
+        account: &'a mut IntakeAccount,
+    ) -> IntakeDestination<'a> {
         let unconfirmed = VecDeque::new();
         let chosen = Labels::empty();
-        Destination {
+        IntakeDestination {
             options,
             chosen,
-            by_series: SeriesRetentions::default(),
+            by_series: DestinationSeriesRetentions::default(),
             account,
             stored,
             upload,
@@ -102,21 +102,26 @@ impl<'a> Destination<'a> {
         self.stored.may_have_samples(with_margin(range))
     }
 
-    pub(crate) fn plan(&mut self, batch: &Batch, plan: &mut Plan) -> Result<(), Error> {
+    pub(crate) fn plan(&mut self, batch: &IntakeBatch, plan: &mut IntakePlan) -> Result<(), Error> {
         let stored = self.download(batch, with_margin(batch.range))?;
         plan.add(batch, &stored, &self.chosen).map(drop)
     }
 
     /// Uploads what the server lacks of a batch. A block that the server rejects does not stop the others.
-    pub(crate) fn add(&mut self, batch: Batch, progress: &Progress) -> Result<(), Error> {
+    pub(crate) fn add(&mut self, batch: IntakeBatch, progress: &Progress) -> Result<(), Error> {
         let stored = self.download(&batch, with_margin(batch.range))?;
         self.add_beside(batch, stored, progress)
     }
 
     /// Like [`Destination::add`], for a caller that knows what the server has.
-    pub(crate) fn add_beside(&mut self, batch: Batch, stored: Batch, progress: &Progress) -> Result<(), Error> {
+    pub(crate) fn add_beside(
+        &mut self,
+        batch: IntakeBatch,
+        stored: IntakeBatch,
+        progress: &Progress,
+    ) -> Result<(), Error> {
         // The server may have got samples since the first pass.
-        let mut plan = Plan::default();
+        let mut plan = IntakePlan::default();
         let counts = plan.add(&batch, &stored, &self.chosen)?;
         plan.check(&self.options)?;
         let mut parts = Vec::new();
@@ -181,21 +186,21 @@ impl<'a> Destination<'a> {
         })
     }
 
-    fn download(&mut self, batch: &Batch, range: TimeRange) -> Result<Batch, Error> {
-        let mut builder = PartBuilder::new(self.scratch)?;
+    fn download(&mut self, batch: &IntakeBatch, range: TimeRange) -> Result<IntakeBatch, Error> {
+        let mut builder = IntakeBlockBuilder::new(self.scratch)?;
         let names = BTreeSet::from_iter(batch.blocks.iter().flat_map(|block| &block.names).map(String::as_str));
         self.read(&names, range, &mut |series| builder.add(series))?;
-        Ok(Batch::of(range, builder.finish()?)?)
+        Ok(IntakeBatch::of(range, builder.finish()?)?)
     }
 
     /// A part of a block has the name of the whole, so that the server knows it again after a deletion.
     fn missing_of(
         &self,
         block: &Indexed,
-        counts: Counts,
-        batch: &Batch,
-        stored: &Batch,
-    ) -> Result<Option<Part>, Error> {
+        counts: ComparisonCounts,
+        batch: &IntakeBatch,
+        stored: &IntakeBatch,
+    ) -> Result<Option<IntakeBlock>, Error> {
         if counts.missing == 0 {
             return Ok(None);
         }
@@ -204,14 +209,14 @@ impl<'a> Destination<'a> {
             meta = named(meta, block.fingerprint);
         }
         if counts.missing == block.samples {
-            return Ok(Some(Part { meta, ..block.part.clone() }));
+            return Ok(Some(IntakeBlock { meta, ..block.part.clone() }));
         }
-        let mut builder = PartBuilder::new(self.scratch)?;
-        Plan::default().add_block(block, batch, stored, &mut |series| builder.add(series))?;
-        Ok(builder.finish()?.map(|rest| Part { meta: meta.with_files_of(&rest.meta), ..rest }))
+        let mut builder = IntakeBlockBuilder::new(self.scratch)?;
+        IntakePlan::default().add_block(block, batch, stored, &mut |series| builder.add(series))?;
+        Ok(builder.finish()?.map(|rest| IntakeBlock { meta: meta.with_files_of(&rest.meta), ..rest }))
     }
 
-    fn upload(&mut self, part: &Part, progress: &Progress) -> Result<Uploaded, Error> {
+    fn upload(&mut self, part: &IntakeBlock, progress: &Progress) -> Result<Uploaded, Error> {
         let bytes = self.bytes_stored + block_bytes(&part.folder);
         if self.retention.is_exceeded_by(bytes) && !self.options.accepts_retention {
             return Err(Error::Retention);
@@ -228,23 +233,23 @@ impl<'a> Destination<'a> {
         Ok(uploaded)
     }
 
-    fn count(&mut self, block: &Indexed, counts: Counts, uploaded: Option<Uploaded>) {
+    fn count(&mut self, block: &Indexed, counts: ComparisonCounts, uploaded: Option<Uploaded>) {
         self.account.read += block.samples;
         self.account.held += counts.held;
         self.account.confirmed += counts.held;
-        self.account.leave_out(Reason::OtherValue, counts.other_value);
-        self.account.leave_out(Reason::Interleaved, counts.interleaved);
+        self.account.leave_out(SkipReason::OtherValue, counts.other_value);
+        self.account.leave_out(SkipReason::Interleaved, counts.interleaved);
         match uploaded {
             Some(Uploaded::Stored) => self.account.stored += counts.missing,
             Some(Uploaded::Held) => self.account.held += counts.missing,
-            None => self.account.leave_out(Reason::Failed, counts.missing),
+            None => self.account.leave_out(SkipReason::Failed, counts.missing),
         }
     }
 
     fn confirm_oldest(&mut self, progress: &Progress) -> Result<(), Error> {
         let Some(Sent { range, parts, at }) = self.unconfirmed.pop_front() else { return Ok(()) };
         let blocks = parts.iter().map(|(part, _)| Indexed::open(part.clone())).collect::<Result<_, _>>()?;
-        let batch = Batch { range, blocks };
+        let batch = IntakeBatch { range, blocks };
         let shortfalls = loop {
             let is_last = at.elapsed() >= self.options.compare_timeout;
             let found: Result<Vec<Shortfall>, Error> = self
@@ -265,7 +270,7 @@ impl<'a> Destination<'a> {
         Ok(())
     }
 
-    fn shortfall(&self, sent: &Indexed, stored: &Batch) -> Result<Shortfall, Error> {
+    fn shortfall(&self, sent: &Indexed, stored: &IntakeBatch) -> Result<Shortfall, Error> {
         let range = sent.part.meta.range();
         let mut short = Shortfall::default();
         for reference in sent.block.postings(&[])? {
@@ -294,11 +299,11 @@ impl<'a> Destination<'a> {
             Uploaded::Stored => (&mut self.account.stored, "They have expired, or no store has listed them yet"),
         };
         *counted -= samples + other_value;
-        self.account.leave_out(Reason::OtherValue, *other_value);
-        self.account.leave_out(Reason::Expired, *expired);
+        self.account.leave_out(SkipReason::OtherValue, *other_value);
+        self.account.leave_out(SkipReason::Expired, *expired);
         let missing = samples - expired;
         if missing > 0 {
-            self.account.leave_out(Reason::Failed, missing);
+            self.account.leave_out(SkipReason::Failed, missing);
             let range = block.part.meta.range();
             self.fail(&format!("{missing} samples {range} are missing, such as of {example}. {why}"), progress);
         }

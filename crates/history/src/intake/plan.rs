@@ -5,22 +5,22 @@ use std::fmt;
 use model::{Labels, date};
 use transfer::RawSeries;
 
-use super::compare::{Counts, compare};
+use super::compare::{ComparisonCounts, compare};
 use super::twins::{self, Twin};
-use super::{Batch, EachSeries, Error, Indexed, Options};
+use super::{EachSeries, Error, Indexed, IntakeBatch, Options};
 
 const EXAMPLES_MAX: usize = 3;
 
 #[derive(Default)]
-pub(crate) struct Plan {
-    pub(crate) counts: Counts,
+pub(crate) struct IntakePlan {
+    pub(crate) counts: ComparisonCounts,
     /// A series of the source that the server has too.
     pub(crate) continued: Option<Labels>,
     twins: Vec<Twin>,
     interleaved: Vec<String>,
 }
 
-impl Plan {
+impl IntakePlan {
     /// Fails if there are twins or interleaved samples that the options do not allow.
     pub(crate) fn check(&self, options: &Options) -> Result<(), Error> {
         if let Some(first) = self.twins.first().filter(|_| !options.allows_twins) {
@@ -34,7 +34,12 @@ impl Plan {
     }
 
     /// Returns the counts of each block.
-    pub(super) fn add(&mut self, batch: &Batch, stored: &Batch, chosen: &Labels) -> Result<Vec<Counts>, Error> {
+    pub(super) fn add(
+        &mut self,
+        batch: &IntakeBatch,
+        stored: &IntakeBatch,
+        chosen: &Labels,
+    ) -> Result<Vec<ComparisonCounts>, Error> {
         self.twins.extend(twins::find(batch, stored, chosen, EXAMPLES_MAX - self.twins.len())?);
         batch.blocks.iter().map(|block| self.add_block(block, batch, stored, &mut |_| Ok(()))).collect()
     }
@@ -43,11 +48,11 @@ impl Plan {
     pub(super) fn add_block(
         &mut self,
         block: &Indexed,
-        batch: &Batch,
-        stored: &Batch,
+        batch: &IntakeBatch,
+        stored: &IntakeBatch,
         on_missing: &mut EachSeries<'_>,
-    ) -> Result<Counts, Error> {
-        let mut counts = Counts::default();
+    ) -> Result<ComparisonCounts, Error> {
+        let mut counts = ComparisonCounts::default();
         for reference in block.block.postings(&[])? {
             let (labels, offered) = block.block.read_series(reference)?;
             let found = stored.chunks(&labels)?;
@@ -68,9 +73,9 @@ impl Plan {
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for IntakePlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Counts { missing, held, other_value, interleaved } = self.counts;
+        let ComparisonCounts { missing, held, other_value, interleaved } = self.counts;
         if self.continued.is_none() {
             return write!(f, "plan: the server has none of the series at these times");
         }

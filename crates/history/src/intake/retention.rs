@@ -7,7 +7,7 @@ use transfer::{Connection, UploadLimits};
 use super::Error;
 
 #[derive(Clone, Copy)]
-pub(crate) struct Retention {
+pub(crate) struct DestinationRetention {
     pub(crate) limits: UploadLimits,
     pub(crate) now: TimestampMs,
 }
@@ -15,23 +15,23 @@ pub(crate) struct Retention {
 /// The server's `retention_by_series`. The first entry that matches a series applies. Empty if the server is too old to
 /// list the entries.
 #[derive(Clone, Default)]
-pub(crate) struct SeriesRetentions(pub(super) Vec<(Vec<Matcher>, Option<DurationMs>)>);
+pub(crate) struct DestinationSeriesRetentions(pub(super) Vec<(Vec<Matcher>, Option<DurationMs>)>);
 
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Preview {
+pub(crate) struct RetentionPreview {
     /// The message for the user.
     pub(crate) text: String,
     pub(crate) deletes: bool,
 }
 
-impl SeriesRetentions {
-    pub(crate) fn of(uploads: &Connection) -> Result<SeriesRetentions, Error> {
+impl DestinationSeriesRetentions {
+    pub(crate) fn of(uploads: &Connection) -> Result<DestinationSeriesRetentions, Error> {
         let mut entries = Vec::new();
         for (selector, retention) in transfer::series_retentions(uploads)? {
             let parsed = promql::parse_selectors(Some(selector).filter(|text| !text.is_empty()));
             entries.push((parsed.map_err(Error::Selector)?.concat(), retention));
         }
-        Ok(SeriesRetentions(entries))
+        Ok(DestinationSeriesRetentions(entries))
     }
 
     /// Whether a series is known to stay in a block of this age.
@@ -41,7 +41,7 @@ impl SeriesRetentions {
     }
 }
 
-impl Retention {
+impl DestinationRetention {
     /// Whether a block with this range expires. A server counts back from its newest block, which is never later.
     pub(crate) fn expires(&self, block: TimeRange) -> bool {
         self.limits.retention.is_some_and(|retention| block.maxt <= self.now - retention)
@@ -57,7 +57,7 @@ impl Retention {
     }
 
     /// `bytes` is the size of the blocks, or 0 if it is not known yet.
-    pub(crate) fn preview(&self, blocks: &[TimeRange], bytes: u64) -> Preview {
+    pub(crate) fn preview(&self, blocks: &[TimeRange], bytes: u64) -> RetentionPreview {
         let expired = span(blocks.iter().copied().filter(|block| self.expires(*block)));
         let mut text = match (self.limits.retention, expired) {
             (None, _) if self.limits.retention_min.is_some() => "the server deletes no whole block by age".to_owned(),
@@ -76,7 +76,7 @@ impl Retention {
                 text += &format!("; the import alone has {}", size(bytes));
             }
         }
-        Preview { text, deletes: expired.or(thinned).is_some() || self.is_exceeded_by(bytes) }
+        RetentionPreview { text, deletes: expired.or(thinned).is_some() || self.is_exceeded_by(bytes) }
     }
 }
 
@@ -94,7 +94,7 @@ mod tests {
     #[test]
     fn blocks_that_lose_series_are_named_and_not_left_out() {
         let limits = UploadLimits { retention_min: Some(DAY), ..UploadLimits::default() };
-        let retention = Retention { limits, now: TimestampMs(3 * DAY.0) };
+        let retention = DestinationRetention { limits, now: TimestampMs(3 * DAY.0) };
         let block = TimeRange::new(TimestampMs(0), TimestampMs(DAY.0));
         let preview = retention.preview(&[block], 0);
         assert!(preview.deletes && preview.text.contains("may remove series") && !retention.expires(block));
@@ -106,7 +106,7 @@ mod tests {
         let days: Vec<_> = transfer::days(TimeRange::new(TimestampMs(0), now)).collect();
         let preview = |days_max: Option<i64>, retention_bytes, bytes| {
             let retention = days_max.map(|days| DurationMs(days * DAY.0));
-            Retention {
+            DestinationRetention {
                 limits: UploadLimits {
                     retention,
                     retention_min: retention,
@@ -118,7 +118,7 @@ mod tests {
             .preview(&days, bytes)
         };
         let text = "the retention of 1d would delete those between 1970-01-01T00:00:00Z and 1970-01-03T00:00:00Z";
-        assert_eq!(preview(Some(1), None, 0), Preview { text: text.to_owned(), deletes: true });
+        assert_eq!(preview(Some(1), None, 0), RetentionPreview { text: text.to_owned(), deletes: true });
         assert!(!preview(Some(3), None, 0).deletes);
         assert!(!preview(None, Some(1024), 1024).deletes);
         let too_large = preview(None, Some(1024), 2048);

@@ -12,7 +12,7 @@ const NAMES_MAX: usize = 1000;
 
 pub(crate) type EachSeries<'a> = dyn FnMut(RawSeries) -> Result<(), transfer::Error> + 'a;
 
-pub(crate) trait Stored {
+pub(crate) trait StoredSampleReader {
     /// Whether the server may have samples in `range`. Only `false` is certain.
     fn may_have_samples(&mut self, range: TimeRange) -> Result<bool, Error>;
 
@@ -21,7 +21,7 @@ pub(crate) trait Stored {
 }
 
 /// Reads stored samples through remote read.
-pub(crate) struct Queries<'a> {
+pub(crate) struct RemoteSampleReader<'a> {
     connection: &'a Connection,
     /// The reader is kept while batches have the same names, because it learns how much to request at once.
     reader: Reader<'a>,
@@ -29,13 +29,17 @@ pub(crate) struct Queries<'a> {
     pattern: String,
 }
 
-impl<'a> Queries<'a> {
-    pub(crate) fn new(connection: &'a Connection) -> Queries<'a> {
-        Queries { connection, reader: Reader::new(connection, View::Stored, Vec::new()), pattern: String::new() }
+impl<'a> RemoteSampleReader<'a> {
+    pub(crate) fn new(connection: &'a Connection) -> RemoteSampleReader<'a> {
+        RemoteSampleReader {
+            connection,
+            reader: Reader::new(connection, View::Stored, Vec::new()),
+            pattern: String::new(),
+        }
     }
 }
 
-impl Stored for Queries<'_> {
+impl StoredSampleReader for RemoteSampleReader<'_> {
     fn may_have_samples(&mut self, range: TimeRange) -> Result<bool, Error> {
         Ok(Reader::new(self.connection, View::Stored, Vec::new()).may_have_samples(range)?)
     }

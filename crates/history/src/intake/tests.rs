@@ -26,14 +26,14 @@ struct Server {
     values: RefCell<Values>,
     names: RefCell<BTreeSet<Ulid>>,
     limits: UploadLimits,
-    by_series: SeriesRetentions,
+    by_series: DestinationSeriesRetentions,
     /// A metric that vanishes from each uploaded block.
     removed: Option<&'static str>,
     /// What others write during an upload.
     arriving: Values,
 }
 
-impl Stored for &Server {
+impl StoredSampleReader for &Server {
     fn may_have_samples(&mut self, range: TimeRange) -> Result<bool, Error> {
         Ok(!within(&self.values.borrow(), range).is_empty())
     }
@@ -48,7 +48,7 @@ impl Server {
         if !self.names.borrow_mut().insert(meta.ulid) {
             return Uploaded::Held;
         }
-        let block = Part { folder: folder.to_owned(), meta: meta.clone(), _guard: Rc::new(()) }.open().unwrap();
+        let block = IntakeBlock { folder: folder.to_owned(), meta: meta.clone(), _guard: Rc::new(()) }.open().unwrap();
         let mut values = self.values.borrow_mut();
         values.extend(self.arriving.clone());
         for series in block.postings(&[]).unwrap() {
@@ -63,25 +63,32 @@ impl Server {
     }
 
     /// Both passes, as the commands make them. Each of `source` is a block in each batch.
-    fn take(&self, source: &[Values], options: Options, known_name: KnownName) -> Result<Account, Error> {
+    fn take(&self, source: &[Values], options: Options, known_name: KnownName) -> Result<IntakeAccount, Error> {
         // Blocks are flushed, which takes no time in memory.
         let scratch = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap();
         let batches = [0, SCRAPES * INTERVAL_MS].map(|from| {
             let range = TimeRange::new(TimestampMs(from), TimestampMs(from + SCRAPES * INTERVAL_MS));
             let block = |values| {
-                let mut builder = PartBuilder::new(scratch.path()).unwrap();
+                let mut builder = IntakeBlockBuilder::new(scratch.path()).unwrap();
                 within(values, range).into_iter().try_for_each(|series| builder.add(series)).unwrap();
                 builder.finish().unwrap().map(|part| Indexed::open(part).unwrap())
             };
-            Batch { range, blocks: source.iter().filter_map(block).collect() }
+            IntakeBatch { range, blocks: source.iter().filter_map(block).collect() }
         });
-        let mut account = Account::default();
+        let mut account = IntakeAccount::default();
         let upload = |folder: &Path, meta: &BlockMeta, _: &Progress| Ok(self.upload(folder, meta));
-        let retention = Retention { limits: self.limits, now: TimestampMs(1 << 40) };
-        let mut to =
-            Destination::new(Box::new(self), &upload, options, known_name, retention, scratch.path(), &mut account);
+        let retention = DestinationRetention { limits: self.limits, now: TimestampMs(1 << 40) };
+        let mut to = IntakeDestination::new(
+            Box::new(self),
+            &upload,
+            options,
+            known_name,
+            retention,
+            scratch.path(),
+            &mut account,
+        );
         to.by_series = self.by_series.clone();
-        let mut plan = Plan::default();
+        let mut plan = IntakePlan::default();
         for batch in &batches {
             if to.needs_plan(batch.range)? {
                 to.plan(batch, &mut plan)?;
@@ -183,12 +190,14 @@ fn what_the_server_has_had_comes_back_only_if_it_counts_as_lost() {
 #[test]
 fn a_series_that_vanishes_is_a_failure_unless_the_retention_explains_it() {
     let short = Some(DurationMs(1));
-    let only = |name: &str| SeriesRetentions(vec![(vec![Matcher::equal("__name__", name)], short), (Vec::new(), None)]);
+    let only = |name: &str| {
+        DestinationSeriesRetentions(vec![(vec![Matcher::equal("__name__", name)], short), (Vec::new(), None)])
+    };
     for (retention_min, by_series, reason, failures) in [
-        (None, SeriesRetentions::default(), Reason::Failed, 1),
-        (short, SeriesRetentions::default(), Reason::Expired, 0),
-        (short, only("a"), Reason::Failed, 1),
-        (short, only("b"), Reason::Expired, 0),
+        (None, DestinationSeriesRetentions::default(), SkipReason::Failed, 1),
+        (short, DestinationSeriesRetentions::default(), SkipReason::Expired, 0),
+        (short, only("a"), SkipReason::Failed, 1),
+        (short, only("b"), SkipReason::Expired, 0),
     ] {
         let limits = UploadLimits { retention_min, ..UploadLimits::default() };
         let server = Server { limits, by_series, removed: Some("b"), ..Server::default() };
@@ -202,5 +211,5 @@ fn another_value_that_the_server_returns_after_the_upload_is_not_confirmed() {
     let server = Server { arriving: Values::from([((series("a", ""), 0), 2.0)]), ..Server::default() };
     let account = server.take(&two_series(), Options::default(), KnownName::Deleted).unwrap();
     assert_eq!((account.stored, account.confirmed, account.failures), (1, 1, 0));
-    assert_eq!(account.left_out, [(Reason::OtherValue, 1)].into());
+    assert_eq!(account.left_out, [(SkipReason::OtherValue, 1)].into());
 }

@@ -7,7 +7,7 @@ use model::{DurationMs, Labels, TimeRange};
 use storage::Chunk;
 
 use super::compare::compare;
-use super::{Batch, Error, span};
+use super::{Error, IntakeBatch, span};
 
 /// Maximum number of sets of label names that are tried for a metric. Most metrics have one.
 const SHAPES_MAX: usize = 64;
@@ -29,7 +29,12 @@ impl Twin {
 
 /// Returns at most `count_max`. The user has added the labels `chosen` to keep origins apart, so a stored series without
 /// them is a twin only if it has the same samples.
-pub(super) fn find(offered: &Batch, stored: &Batch, chosen: &Labels, count_max: usize) -> Result<Vec<Twin>, Error> {
+pub(super) fn find(
+    offered: &IntakeBatch,
+    stored: &IntakeBatch,
+    chosen: &Labels,
+    count_max: usize,
+) -> Result<Vec<Twin>, Error> {
     let mut twins = Vec::new();
     let mut check = |twin: Twin| {
         if twins.len() == count_max {
@@ -56,7 +61,11 @@ pub(super) fn find(offered: &Batch, stored: &Batch, chosen: &Labels, count_max: 
 }
 
 /// Calls `each` with a series that only `fewer` has, and one with further labels that only `more` has.
-fn pairs(fewer: &Batch, more: &Batch, each: &mut dyn FnMut(Labels, Labels) -> Result<(), Error>) -> Result<(), Error> {
+fn pairs(
+    fewer: &IntakeBatch,
+    more: &IntakeBatch,
+    each: &mut dyn FnMut(Labels, Labels) -> Result<(), Error>,
+) -> Result<(), Error> {
     let mut shapes: HashMap<String, BTreeSet<Vec<String>>> = HashMap::new();
     fewer.each_series(&mut |labels| {
         if !more.has(&labels) {

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::Args;
-use history::backup::{Backup, ExistingGroups, Report, RestoreOptions, Server, Vanished};
+use history::backup::{Backup, BackupReport, BackupServer, ExistingGroups, RestoreOptions, Vanished};
 use model::{TenantId, TimestampMs};
 use transfer::AcceptedLoss;
 
@@ -121,12 +121,12 @@ impl CommonFlags {
         self.connection.tenant.as_deref().map(tenant).transpose()
     }
 
-    fn connect(&self, url: &str, loss: Option<AcceptedLoss>) -> anyhow::Result<Server> {
+    fn connect(&self, url: &str, loss: Option<AcceptedLoss>) -> anyhow::Result<BackupServer> {
         let mut blocks = self.connection.connect(self.compactor_url.as_deref().unwrap_or(url))?;
         if let Some(loss) = loss {
             blocks.accept_loss(loss);
         }
-        Ok(Server::connect(self.connection.connect(url)?, blocks, self.tenant()?.as_ref())?)
+        Ok(BackupServer::connect(self.connection.connect(url)?, blocks, self.tenant()?.as_ref())?)
     }
 }
 
@@ -138,11 +138,11 @@ fn install_tls() {
 /// Prints the reports of `work`, and fails with `failure` if one has an error.
 fn with_reports(
     failure: &'static str,
-    work: impl FnOnce(&mut dyn FnMut(Report)) -> anyhow::Result<()>,
+    work: impl FnOnce(&mut dyn FnMut(BackupReport)) -> anyhow::Result<()>,
 ) -> anyhow::Result<()> {
     let mut has_failed = false;
     // Ignore write errors: the work goes on even if nobody reads the output.
-    work(&mut |Report { tenant, done, warnings, errors }| {
+    work(&mut |BackupReport { tenant, done, warnings, errors }| {
         has_failed |= !errors.is_empty();
         for warning in warnings {
             writeln!(io::stderr(), "{tenant}: WARNING: {warning}").ok();

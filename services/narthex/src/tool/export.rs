@@ -5,7 +5,7 @@ use std::path::PathBuf;
 
 use anyhow::Context;
 use clap::{ArgGroup, Args, ValueEnum};
-use history::export::{Export, Format};
+use history::export::{Export, ExportFormat};
 use model::TimeRange;
 use process::clock;
 
@@ -60,10 +60,10 @@ impl ExportFlags {
             matches: self.matches.clone(),
             range: TimeRange { mint: start, maxt: end },
             format: match self.format {
-                FormatFlag::Parquet => Format::Parquet,
-                FormatFlag::Csv => Format::Csv,
-                FormatFlag::Openmetrics => Format::OpenMetrics,
-                FormatFlag::Blocks => Format::Blocks,
+                FormatFlag::Parquet => ExportFormat::Parquet,
+                FormatFlag::Csv => ExportFormat::Csv,
+                FormatFlag::Openmetrics => ExportFormat::OpenMetrics,
+                FormatFlag::Blocks => ExportFormat::Blocks,
             },
             labels: self.labels.clone(),
             folder: self.folder.clone(),

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use clap::Args;
 use cluster::ClusterId;
-use history::import::{Import, LabelFlag, ServerSource, Source, Summary};
+use history::import::{HistoryImport, ImportSource, ImportTotals, LabelFlag, ServerSource};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use prometheus_import::{BucketTarget, HeldBlocks, Progress};
 
@@ -180,7 +180,7 @@ impl ImportFlags {
         if self.intake.options().accepts_retention {
             uploads.accept_loss(transfer::AcceptedLoss::Any);
         }
-        let import = Import {
+        let import = HistoryImport {
             uploads: &uploads,
             queries: &self.connection.connect(url)?,
             temporary: &std::env::temp_dir(),
@@ -189,7 +189,7 @@ impl ImportFlags {
             labels: &flags.labels,
             again: self.again,
         };
-        let mut summary = Summary::default();
+        let mut summary = ImportTotals::default();
         let imported = import.run(&source, &mut summary);
         if summary.account.has_begun() {
             writeln!(io::stderr(), "{summary}").ok();
@@ -197,15 +197,15 @@ impl ImportFlags {
         Ok(imported?)
     }
 
-    fn source(&self, now: TimestampMs) -> anyhow::Result<Source> {
+    fn source(&self, now: TimestampMs) -> anyhow::Result<ImportSource> {
         let UploadFlags { selectors, start, end, keep_external_labels, .. } = &self.upload;
         let Some(url) = self.source_url() else {
             let selects = !selectors.is_empty() || start.is_some() || end.is_some() || *keep_external_labels;
             ensure!(!selects, "--match, --start, --end and --keep-external-labels need a URL in --from");
-            return Ok(Source::Path(self.from.clone()));
+            return Ok(ImportSource::Path(self.from.clone()));
         };
         let time = |text: &Option<String>| text.as_ref().map(|text| transfer::parse_time(text, now)).transpose();
-        Ok(Source::Server(Box::new(ServerSource {
+        Ok(ImportSource::Server(Box::new(ServerSource {
             connection: self.source.connect(url)?,
             selectors: selectors.clone(),
             start: time(start)?,

@@ -1,7 +1,7 @@
 use block::BlockStats;
 use bucket::sources;
 
-use super::Kind::{Copy, Kept, Recent};
+use super::BackupBlockKind::{Copy, Kept, Recent};
 use super::*;
 
 fn meta(name: u128, mint: i64, maxt: i64, sources: &[u128]) -> BlockMeta {
@@ -34,14 +34,14 @@ fn with_deletion(mut server: TenantContents, mint: i64, maxt: i64, requested: i6
 }
 
 /// Two blocks, and recent samples.
-fn first() -> Manifest {
+fn first() -> BackupManifest {
     let contents = server("a", 4, &[meta(1, 0, 2, &[]), meta(2, 2, 4, &[])]);
-    Manifest::empty(&contents).next(contents, vec![meta(3, 4, 6, &[])], Vanished::Keep)
+    BackupManifest::empty(&contents).next(contents, vec![meta(3, 4, 6, &[])], Vanished::Keep)
 }
 
 /// `pruned` are those of `kept` that only a run without `--prune` keeps.
 #[track_caller]
-fn check_next(contents: TenantContents, kept: &[(u128, Kind)], pruned: &[u128]) {
+fn check_next(contents: TenantContents, kept: &[(u128, BackupBlockKind)], pruned: &[u128]) {
     for vanished in [Vanished::Keep, Vanished::Remove] {
         let next = first().next(contents.clone(), Vec::new(), vanished);
         let mut found: Vec<_> = next.blocks.iter().map(|block| (block.meta.ulid.0, block.kind)).collect();
@@ -53,7 +53,12 @@ fn check_next(contents: TenantContents, kept: &[(u128, Kind)], pruned: &[u128]) 
 
 /// `expected` has each block with the number of deletions that are applied to it, or [`UNDONE`].
 #[track_caller]
-fn check_restore(backup: &Manifest, server: &TenantContents, undo_since: Option<i64>, expected: &[(u128, usize)]) {
+fn check_restore(
+    backup: &BackupManifest,
+    server: &TenantContents,
+    undo_since: Option<i64>,
+    expected: &[(u128, usize)],
+) {
     let restorable = backup.restorable(server, undo_since.map(TimestampMs));
     let mut found: Vec<_> = restorable.iter().map(summary).collect();
     found.sort_unstable();
@@ -131,7 +136,7 @@ fn samples_that_were_deleted_after_the_backup_come_back_only_if_the_user_asks() 
 #[test]
 fn a_past_deletion_leaves_history_alone_that_was_loaded_again() {
     let loaded_again = with_deletion(server("a", 4, &[meta(10, 0, 4, &[8, 9])]), 0, 4, 50);
-    let backup = Manifest::empty(&loaded_again).next(loaded_again, Vec::new(), Vanished::Keep);
+    let backup = BackupManifest::empty(&loaded_again).next(loaded_again, Vec::new(), Vanished::Keep);
     let expired = with_deletion(server("a", 4, &[]), 0, 4, 50);
     let backup = backup.next(expired.clone(), Vec::new(), Vanished::Keep);
     check_restore(&backup, &expired, None, &[(10, 0)]);
@@ -139,7 +144,7 @@ fn a_past_deletion_leaves_history_alone_that_was_loaded_again() {
 
 #[test]
 fn a_rule_group_that_the_server_lacks_stays_and_is_restored_on_request() {
-    let run = |last: Manifest, time: i64, names: &str| {
+    let run = |last: BackupManifest, time: i64, names: &str| {
         let group = |name: char| StoredRuleGroup {
             tenant: String::new(),
             namespace: String::new(),
