@@ -28,9 +28,9 @@ use crate::body::{BodyError, Inflate};
 use crate::connect::{CleanedStream, ConnectError, Connector, ReuseFlag, proxy_authorization};
 use crate::late_dials::LateDials;
 use crate::lookup::AwaitedNames;
-use crate::oauth2::Tokens;
+use crate::oauth2::OAuth2Tokens;
 use crate::proxy::{EnvironmentProxy, ProxyRule};
-use crate::tls::{Stamp, Tls, TlsError, is_too_old};
+use crate::tls::{Tls, TlsError, TlsFilesStamp, is_too_old};
 use crate::userinfo::{self, without_password};
 use crate::{redirect, socks};
 
@@ -120,7 +120,7 @@ pub enum FetchError {
 
 /// The step at which a request failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum FetchCause {
     Credentials,
     Lookup,
     ConnectionRefused,
@@ -134,25 +134,25 @@ pub enum Cause {
 }
 
 impl FetchError {
-    pub fn cause(&self) -> Cause {
+    pub fn cause(&self) -> FetchCause {
         match self {
-            FetchError::NoUrl(_) | FetchError::Url { .. } | FetchError::Redirects { .. } => Cause::Other,
-            FetchError::File { .. } | FetchError::Token(_) | FetchError::Header(_) => Cause::Credentials,
-            FetchError::Tls(_) => Cause::Tls,
+            FetchError::NoUrl(_) | FetchError::Url { .. } | FetchError::Redirects { .. } => FetchCause::Other,
+            FetchError::File { .. } | FetchError::Token(_) | FetchError::Header(_) => FetchCause::Credentials,
+            FetchError::Tls(_) => FetchCause::Tls,
             FetchError::Send { source, .. } => {
                 let mut chain = std::iter::successors(source.source(), |error| (*error).source());
-                chain.find_map(cause_of).unwrap_or(Cause::Connection)
+                chain.find_map(cause_of).unwrap_or(FetchCause::Connection)
             }
         }
     }
 }
 
-fn cause_of(error: &(dyn Error + 'static)) -> Option<Cause> {
+fn cause_of(error: &(dyn Error + 'static)) -> Option<FetchCause> {
     if let Some(error) = error.downcast_ref::<ConnectError>() {
         return Some(error.cause());
     }
     // With TLS 1.3, a server rejects the certificate of a client only after the handshake.
-    error.downcast_ref::<std::io::Error>()?.get_ref()?.is::<rustls::Error>().then_some(Cause::Tls)
+    error.downcast_ref::<std::io::Error>()?.get_ref()?.is::<rustls::Error>().then_some(FetchCause::Tls)
 }
 
 /// The text of the innermost error, or of the first [`ConnectError`].
@@ -180,9 +180,9 @@ pub struct Client {
     plain: HyperClient,
     /// For requests with TLS. It is created at the first request and again when a file has changed. The lock is held
     /// while it is created, which takes a few milliseconds, and never across an await.
-    with_tls: Mutex<Option<(Stamp, HyperClient)>>,
+    with_tls: Mutex<Option<(TlsFilesStamp, HyperClient)>>,
     /// For `oauth2`.
-    tokens: Option<Box<Tokens>>,
+    tokens: Option<Box<OAuth2Tokens>>,
     user_agent: HeaderValue,
     protocol: Protocol,
 }
@@ -212,7 +212,7 @@ impl Client {
         let connector = Connector { proxy: proxy.clone(), tls: None, socket: None, awaited: awaited.clone() };
         let plain = hyper_client(connector, Protocol::Negotiated);
         let tokens = match &config.authentication {
-            Some(Authentication::OAuth2(oauth2)) => Some(Box::new(Tokens::new(oauth2, environment, user_agent)?)),
+            Some(Authentication::OAuth2(oauth2)) => Some(Box::new(OAuth2Tokens::new(oauth2, environment, user_agent)?)),
             _ => None,
         };
         let user_agent =
@@ -363,7 +363,7 @@ impl Client {
         if uri.scheme_str() != Some("https") && !proxy_speaks_tls {
             return Ok(self.plain.clone());
         }
-        let stamp = Stamp::of(&self.config.tls);
+        let stamp = TlsFilesStamp::of(&self.config.tls);
         let mut made = self.with_tls.lock();
         if let Some((made_of, client)) = made.as_ref()
             && *made_of == stamp

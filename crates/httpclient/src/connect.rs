@@ -27,7 +27,7 @@ use crate::proxy::ProxyRule;
 use crate::status_line::StatusLine;
 use crate::tls::Tls;
 use crate::userinfo::basic;
-use crate::{Cause, address, lookup, socks};
+use crate::{FetchCause, address, lookup, socks};
 
 /// As in Go: time until the next address of a host is tried in parallel.
 const NEXT_ADDRESS_AFTER: Duration = Duration::from_millis(300);
@@ -74,23 +74,23 @@ pub(crate) enum ConnectError {
 }
 
 impl ConnectError {
-    pub(crate) fn cause(&self) -> Cause {
+    pub(crate) fn cause(&self) -> FetchCause {
         use io::ErrorKind::{ConnectionRefused, HostUnreachable, NetworkUnreachable, TimedOut};
         match self {
-            ConnectError::Lookup { .. } | ConnectError::NoAddress { .. } => Cause::Lookup,
-            ConnectError::Dial { kind: Some(ConnectionRefused), .. } => Cause::ConnectionRefused,
-            ConnectError::Dial { kind: Some(HostUnreachable | NetworkUnreachable), .. } => Cause::Unreachable,
-            ConnectError::Dial { kind: Some(TimedOut), .. } => Cause::Timeout,
-            ConnectError::Handshake(_) | ConnectError::ServerName(_) | ConnectError::NoTls => Cause::Tls,
+            ConnectError::Lookup { .. } | ConnectError::NoAddress { .. } => FetchCause::Lookup,
+            ConnectError::Dial { kind: Some(ConnectionRefused), .. } => FetchCause::ConnectionRefused,
+            ConnectError::Dial { kind: Some(HostUnreachable | NetworkUnreachable), .. } => FetchCause::Unreachable,
+            ConnectError::Dial { kind: Some(TimedOut), .. } => FetchCause::Timeout,
+            ConnectError::Handshake(_) | ConnectError::ServerName(_) | ConnectError::NoTls => FetchCause::Tls,
             ConnectError::DialProxy(_)
             | ConnectError::Proxy(_)
             | ConnectError::Socks(_)
             | ConnectError::ProxyRefused(_)
-            | ConnectError::ProxyHeader => Cause::Proxy,
+            | ConnectError::ProxyHeader => FetchCause::Proxy,
             ConnectError::NoHost
             | ConnectError::Port(_)
             | ConnectError::Dial { .. }
-            | ConnectError::DialSocket { .. } => Cause::Other,
+            | ConnectError::DialSocket { .. } => FetchCause::Other,
         }
     }
 }

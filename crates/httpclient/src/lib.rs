@@ -30,7 +30,7 @@ mod tls;
 mod userinfo;
 
 pub use body::{BodyError, Inflate};
-pub use client::{Cause, Client, FetchError, Response, UnsupportedOption};
+pub use client::{Client, FetchCause, FetchError, Response, UnsupportedOption};
 pub use hyper::Method;
 pub use hyper::header::{self, HeaderMap, HeaderName, HeaderValue};
 pub use p521::{SECP521R1, crypto_provider};

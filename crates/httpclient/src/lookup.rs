@@ -18,13 +18,13 @@ const LOOKUPS_MAX: usize = 256;
 pub(crate) static SYSTEM: Resolver = Resolver::new(|host| Ok((host, 0).to_socket_addrs()?.collect()));
 
 /// Addresses without a port.
-type Answer = Result<Vec<SocketAddr>, Arc<io::Error>>;
+type LookupResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
 pub(crate) struct Resolver {
     resolve: fn(&str) -> io::Result<Vec<SocketAddr>>,
     threads: Semaphore,
     /// Never held across an await.
-    pending: Mutex<BTreeMap<String, watch::Receiver<Option<Answer>>>>,
+    pending: Mutex<BTreeMap<String, watch::Receiver<Option<LookupResult>>>>,
 }
 
 /// The names that the dials of one client wait for, by the authority of their target. Clones share them.
@@ -55,7 +55,7 @@ impl Resolver {
         Resolver { resolve, threads: Semaphore::const_new(LOOKUPS_MAX), pending: Mutex::new(BTreeMap::new()) }
     }
 
-    pub(crate) async fn addresses(&'static self, host: &str) -> Answer {
+    pub(crate) async fn addresses(&'static self, host: &str) -> LookupResult {
         if let Ok(ip) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, 0)]);
         }
@@ -72,11 +72,11 @@ impl Resolver {
         }
     }
 
-    fn join(&self, host: &str) -> Option<watch::Receiver<Option<Answer>>> {
+    fn join(&self, host: &str) -> Option<watch::Receiver<Option<LookupResult>>> {
         self.pending.lock().get(host).filter(|answer| answer.has_changed().is_ok()).cloned()
     }
 
-    async fn start(&'static self, host: &str) -> watch::Receiver<Option<Answer>> {
+    async fn start(&'static self, host: &str) -> watch::Receiver<Option<LookupResult>> {
         let thread = self.threads.acquire().await.expect("it is never closed");
         // Another request may have started the look-up in the meantime.
         if let Some(answer) = self.join(host) {

@@ -27,7 +27,7 @@ const RESPONSE_BYTES_MAX: usize = 1 << 20;
 const TEXT_CHARS_MAX: usize = 300;
 
 /// The tokens of a client.
-pub(crate) struct Tokens {
+pub(crate) struct OAuth2Tokens {
     config: OAuth2,
     /// The client for requests to the OAuth server.
     client: Client,
@@ -52,12 +52,12 @@ enum Credentials {
     InBody,
 }
 
-impl Tokens {
+impl OAuth2Tokens {
     pub(crate) fn new(
         config: &OAuth2,
         environment: &EnvironmentProxy,
         user_agent: &str,
-    ) -> Result<Tokens, UnsupportedOption> {
+    ) -> Result<OAuth2Tokens, UnsupportedOption> {
         if config.grant_type == JWT_BEARER {
             return Err(UnsupportedOption::JwtBearer);
         }
@@ -70,7 +70,7 @@ impl Tokens {
             headers: BTreeMap::new(),
         };
         let client = Client::new(&http, environment, user_agent)?;
-        Ok(Tokens { config: config.clone(), client, current: Mutex::default(), renewed_at: Mutex::default() })
+        Ok(OAuth2Tokens { config: config.clone(), client, current: Mutex::default(), renewed_at: Mutex::default() })
     }
 
     /// The header `Authorization` with a valid token. Boxed, because a client can have tokens and tokens have a client.

@@ -47,10 +47,10 @@ pub(crate) struct Tls {
 
 /// Modification time and length of each file of a TLS configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Stamp(Vec<Option<(SystemTime, u64)>>);
+pub(crate) struct TlsFilesStamp(Vec<Option<(SystemTime, u64)>>);
 
-impl Stamp {
-    pub(crate) fn of(config: &TlsConfig) -> Stamp {
+impl TlsFilesStamp {
+    pub(crate) fn of(config: &TlsConfig) -> TlsFilesStamp {
         fn file<T>(source: &Option<ValueSource<T>>) -> Option<&str> {
             match source {
                 Some(ValueSource::File(file)) => Some(file),
@@ -59,7 +59,7 @@ impl Stamp {
         }
         let files = [file(&config.ca), file(&config.cert), file(&config.key)];
         let stamp = |file: &str| fs::metadata(file).ok().and_then(|m| Some((m.modified().ok()?, m.len())));
-        Stamp(files.into_iter().flatten().map(stamp).collect())
+        TlsFilesStamp(files.into_iter().flatten().map(stamp).collect())
     }
 }
 

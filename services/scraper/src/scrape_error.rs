@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use exposition::{LinesError, ParseErrorKind};
-use httpclient::{BodyError, Cause, FetchError};
+use httpclient::{BodyError, FetchCause, FetchError};
 use target_status::{ErrorKind, ScrapeDetails};
 
 use crate::body::ReadError;
@@ -90,15 +90,15 @@ impl ScrapeError {
 
 fn kind_of_fetch(error: &FetchError) -> ErrorKind {
     match error.cause() {
-        Cause::Credentials => ErrorKind::Credentials,
-        Cause::Lookup => ErrorKind::Lookup,
-        Cause::ConnectionRefused => ErrorKind::ConnectionRefused,
-        Cause::Unreachable => ErrorKind::Unreachable,
-        Cause::Timeout => ErrorKind::Timeout,
-        Cause::Proxy => ErrorKind::Proxy,
-        Cause::Tls => ErrorKind::Tls,
-        Cause::Connection => ErrorKind::Connection,
-        Cause::Other => ErrorKind::Other,
+        FetchCause::Credentials => ErrorKind::Credentials,
+        FetchCause::Lookup => ErrorKind::Lookup,
+        FetchCause::ConnectionRefused => ErrorKind::ConnectionRefused,
+        FetchCause::Unreachable => ErrorKind::Unreachable,
+        FetchCause::Timeout => ErrorKind::Timeout,
+        FetchCause::Proxy => ErrorKind::Proxy,
+        FetchCause::Tls => ErrorKind::Tls,
+        FetchCause::Connection => ErrorKind::Connection,
+        FetchCause::Other => ErrorKind::Other,
     }
 }
 
