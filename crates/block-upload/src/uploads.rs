@@ -139,7 +139,7 @@ impl Uploads {
         std::fs::create_dir_all(&options.folder)?;
         let storing = FairSemaphore::new(1, options.tenants.clone());
         let starting = FairSemaphore::new(STARTS_MAX, options.tenants.clone());
-        let bodies = process.memory.budget(limits::Purpose::ReadBodies);
+        let bodies = process.memory.budget(limits::MemoryPurpose::ReadBodies);
         let uploads = Arc::new(Uploads {
             options,
             entries: Mutex::default(),

@@ -275,12 +275,12 @@ impl Bucket {
 
     /// The memory for the blocks that queries read.
     pub fn query_memory(&self) -> block::ReadMemory {
-        block::ReadMemory::new(self.memory.budget(limits::Purpose::BlockReads))
+        block::ReadMemory::new(self.memory.budget(limits::MemoryPurpose::BlockReads))
     }
 
     /// The memory for all other reads of blocks.
     pub fn merge_memory(&self) -> block::ReadMemory {
-        block::ReadMemory::new(self.memory.budget(limits::Purpose::Merges))
+        block::ReadMemory::new(self.memory.budget(limits::MemoryPurpose::Merges))
     }
 
     /// The `source` of a block behind the page cache, if this bucket has one.

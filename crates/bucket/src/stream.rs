@@ -210,7 +210,7 @@ mod tests {
 
     #[test]
     fn the_more_streams_the_smaller_their_batches() {
-        let memory = ReadMemory::new(limits::Budget::new(limits::Purpose::BlockReads, 320 << 20));
+        let memory = ReadMemory::new(limits::Budget::new(limits::MemoryPurpose::BlockReads, 320 << 20));
         for (streams, expected) in [(1, 32 << 20), (32, 1 << 20), (4096, 64 << 10)] {
             let readers = BlockReaders::new(1);
             let _streams: Vec<Arc<()>> = (0..streams).map(|_| readers.expect_stream()).collect();

@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn a_stored_deletion_beyond_all_limits_hides_its_samples_and_leaves_no_room_for_new_ones() {
         let selector = format!("{{{}}}", r#"a=~"\\pL{100}","#.repeat(100));
-        let budget = Budget::new(limits::Purpose::Deletions, 16 << 20);
+        let budget = Budget::new(limits::MemoryPurpose::Deletions, 16 << 20);
         let deletions = Deletions::within(map_with(&[selector]), budget.clone());
         assert!(matches!(deletions.reserve(&request("m")), Err(RequestError::Memory(_))));
         assert_eq!(deletions.current().len(), 1);
@@ -269,7 +269,7 @@ mod tests {
     #[test]
     fn stored_deletions_beyond_the_budget_leave_room_for_other_tenants() {
         let selector = format!("{{{}}}", r#"a=~"\\pL{100}","#.repeat(100));
-        let budget = Budget::new(limits::Purpose::Deletions, 16 << 20);
+        let budget = Budget::new(limits::MemoryPurpose::Deletions, 16 << 20);
         budget.memory().share_among(limits::Sharing::new(|| true));
         let deletions = Deletions::within(map_with(&[selector]), budget);
         assert!(deletions.reserve(&request("m")).is_err());
@@ -278,7 +278,7 @@ mod tests {
 
     #[test]
     fn a_new_deletion_needs_small_patterns_and_room() {
-        let deletions = Deletions::within(map_with(&[]), Budget::new(limits::Purpose::Deletions, 3 << 20));
+        let deletions = Deletions::within(map_with(&[]), Budget::new(limits::MemoryPurpose::Deletions, 3 << 20));
         let reserve = |selector| deletions.reserve(&request(selector));
         assert!(matches!(reserve(r#"{a=~"\\pL{100}"}"#), Err(RequestError::PatternsTooLarge)));
         let _held = reserve(r#"{a=~".{1000}"}"#).unwrap();

@@ -9,7 +9,7 @@ mod tenancy;
 use std::sync::Arc;
 use std::time::Duration;
 
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, TenantId};
 use process::{ComputePool, Priority, Process};
 use prometheus_client::metrics::gauge::Gauge;
@@ -294,12 +294,12 @@ impl Evaluator {
     /// Gives the evaluator the precedence of rules. Rules have their own memory budget, which other queries cannot use
     /// up, and their own queue for tasks.
     pub fn with_precedence(self) -> Evaluator {
-        Evaluator { memory: self.memory.for_purpose(Purpose::Rules), ..self }
+        Evaluator { memory: self.memory.for_purpose(MemoryPurpose::Rules), ..self }
     }
 
     /// See [`crate::Inquiry`].
     pub(crate) fn for_inquiries(&self) -> Evaluator {
-        let memory = self.memory.for_purpose(Purpose::Queries);
+        let memory = self.memory.for_purpose(MemoryPurpose::Queries);
         Evaluator { memory, log: None, rule_usage: None, summaries: None, ..self.clone() }
             .with_priority(Priority::Queries)
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use deletions::DeletedSeries;
 use futures::future::BoxFuture;
-use limits::{Budget, Exceeded, Purpose};
+use limits::{Budget, Exceeded, MemoryPurpose};
 use model::{DurationMs, Labels, Matcher, SeriesId, TimeRange, date};
 use parking_lot::Mutex;
 use promql_engine::{QueryError, Reservation};
@@ -68,7 +68,7 @@ impl ViewMemory {
     /// selectors.
     pub(crate) fn for_rule(budget: &Budget) -> ViewMemory {
         let kept_bytes_max = budget.memory().plan().rule_selector_bytes_max() as u64;
-        ViewMemory { kept_bytes_max, ..ViewMemory::new(Reservation::new(&budget.for_purpose(Purpose::Rules))) }
+        ViewMemory { kept_bytes_max, ..ViewMemory::new(Reservation::new(&budget.for_purpose(MemoryPurpose::Rules))) }
     }
 
     /// Another part of the same budget, which is released by itself.
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn a_selector_of_a_rule_takes_a_quarter_of_the_budget() {
-        let memory = ViewMemory::for_rule(&Budget::new(Purpose::Queries, 400 << 20));
+        let memory = ViewMemory::for_rule(&Budget::new(MemoryPurpose::Queries, 400 << 20));
         assert!(memory.keep(100 << 20).is_ok());
         assert!(memory.keep(1).unwrap_err().to_string().contains("more than 100 MiB"));
     }

@@ -111,7 +111,7 @@ mod tests {
 
     #[test]
     fn a_full_budget_drops_the_oldest_exemplars() {
-        let budget = limits::Budget::new(limits::Purpose::Exemplars, 4 * STEP_BYTES);
+        let budget = limits::Budget::new(limits::MemoryPurpose::Exemplars, 4 * STEP_BYTES);
         let mut ring = ExemplarRing { reservation: budget.reservation(), ..ExemplarRing::default() };
         let labels = Labels::from_pairs([("a", "b".repeat(STEP_BYTES).as_str())]).unwrap();
         for at in 0..10 {

@@ -10,7 +10,7 @@ use std::ops::{Deref, DerefMut};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{PartitionId, SeriesId, TenantId};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -138,7 +138,7 @@ impl Tenant {
     /// Metadata and exemplars have no limit until this call. What is stored stays, even if it exceeds its budget.
     pub(crate) fn reserve_from(&self, metadata: &Budget) {
         self.metadata.lock().reservation.move_to(metadata);
-        self.exemplars.lock().reservation.move_to(&metadata.for_purpose(Purpose::Exemplars));
+        self.exemplars.lock().reservation.move_to(&metadata.for_purpose(MemoryPurpose::Exemplars));
     }
 
     /// Locks the index of a partition. `None` if there are fewer partitions.

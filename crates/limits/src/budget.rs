@@ -2,7 +2,7 @@
 
 use model::TenantId;
 
-use crate::{Memory, MemoryPlan, Purpose, Sharing, share};
+use crate::{Memory, MemoryPlan, MemoryPurpose, Sharing, share};
 
 /// A reservation queries the kernel each time that it passes a multiple of this size.
 pub(crate) const STEP_BYTES: usize = 1 << 20;
@@ -11,7 +11,7 @@ pub(crate) const STEP_BYTES: usize = 1 << 20;
 #[derive(Clone, Debug)]
 pub struct Budget {
     pub(crate) memory: Memory,
-    pub(crate) purpose: Purpose,
+    pub(crate) purpose: MemoryPurpose,
     pub(crate) tenant: Option<TenantId>,
 }
 
@@ -28,13 +28,13 @@ pub struct Reservation {
 pub enum Exceeded {
     /// The reservation would not fit even if it were the only one.
     #[error("more than the {} MiB that --memory.limit allows for {} is needed", limit_bytes >> 20, purpose.name())]
-    TooLarge { purpose: Purpose, limit_bytes: usize },
+    TooLarge { purpose: MemoryPurpose, limit_bytes: usize },
     /// Other reservations hold the budget, or the tenant's share of it.
     #[error("the {} MiB that --memory.limit allows for {} are in use", limit_bytes >> 20, purpose.name())]
-    InUse { purpose: Purpose, limit_bytes: usize },
+    InUse { purpose: MemoryPurpose, limit_bytes: usize },
     /// Other purposes hold the memory, or the kernel reports too much memory in use.
     #[error("the process has too little of --memory.limit left for {}", purpose.name())]
-    Process { purpose: Purpose },
+    Process { purpose: MemoryPurpose },
 }
 
 impl Exceeded {
@@ -47,13 +47,13 @@ impl Exceeded {
 impl Default for Budget {
     /// A budget without a limit.
     fn default() -> Budget {
-        Budget::new(Purpose::Queries, usize::MAX)
+        Budget::new(MemoryPurpose::Queries, usize::MAX)
     }
 }
 
 impl Budget {
     /// A budget that is no part of a process' memory. The roles get theirs from [`Memory::budget`].
-    pub fn new(purpose: Purpose, bytes_max: usize) -> Budget {
+    pub fn new(purpose: MemoryPurpose, bytes_max: usize) -> Budget {
         Memory::new(MemoryPlan::default().with_part(purpose, bytes_max)).budget(purpose)
     }
 
@@ -63,7 +63,7 @@ impl Budget {
     }
 
     /// The budget of the same process and tenant for another purpose.
-    pub fn for_purpose(&self, purpose: Purpose) -> Budget {
+    pub fn for_purpose(&self, purpose: MemoryPurpose) -> Budget {
         Budget { purpose, ..self.clone() }
     }
 
@@ -71,7 +71,7 @@ impl Budget {
         &self.memory
     }
 
-    pub fn purpose(&self) -> Purpose {
+    pub fn purpose(&self) -> MemoryPurpose {
         self.purpose
     }
 
@@ -238,12 +238,12 @@ impl Drop for Reservation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Role, Usage};
+    use crate::{BudgetUsage, MemoryRole};
 
     const MB: usize = 1_000_000;
 
     fn all_with_1000_mb(measure: fn() -> usize) -> Memory {
-        Memory::measured_by(MemoryPlan::new(Some(1_000_000_000), Role::All), measure)
+        Memory::measured_by(MemoryPlan::new(Some(1_000_000_000), MemoryRole::All), measure)
     }
 
     fn tenant(name: &str) -> TenantId {
@@ -252,7 +252,7 @@ mod tests {
 
     #[test]
     fn a_refusal_says_whether_waiting_helps_and_changes_nothing() {
-        let purpose = Purpose::Alerts;
+        let purpose = MemoryPurpose::Alerts;
         let budget = Budget::new(purpose, 100);
         let mut held = budget.reserve(60).unwrap();
         assert_eq!(held.grow(41), Err(Exceeded::TooLarge { purpose, limit_bytes: 100 }));
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn a_newcomer_finds_room_and_nobody_has_a_share_while_tenants_are_off() {
-        let budget = Budget::new(Purpose::Alerts, 64);
+        let budget = Budget::new(MemoryPurpose::Alerts, 64);
         assert!(budget.of_tenant(&tenant("a")).reserve(64).is_ok());
         budget.memory().share_among(Sharing::new(|| true));
         let fill = |name| {
@@ -277,7 +277,7 @@ mod tests {
         };
         let held = ["a", "b", "c"].map(fill);
         assert_eq!(held.each_ref().map(Reservation::bytes), [48, 12, 3]);
-        let own = Usage { name: "alerts", used_bytes: 12, limit_bytes: Some(48) };
+        let own = BudgetUsage { name: "alerts", used_bytes: 12, limit_bytes: Some(48) };
         assert!(budget.memory().usage_of(&tenant("b")).contains(&own));
     }
 
@@ -289,40 +289,41 @@ mod tests {
             while held.grow(MB).is_ok() {}
             held
         };
-        let first = [Purpose::Series, Purpose::Queries, Purpose::Patterns, Purpose::Deltas].map(fill);
+        let first =
+            [MemoryPurpose::Series, MemoryPurpose::Queries, MemoryPurpose::Patterns, MemoryPurpose::Deltas].map(fill);
         assert_eq!(first.each_ref().map(|held| held.bytes() / MB), [600, 250, 50, 0]);
-        let then = [Purpose::Rules, Purpose::Writes].map(fill);
+        let then = [MemoryPurpose::Rules, MemoryPurpose::Writes].map(fill);
         assert_eq!(then.each_ref().map(|held| held.bytes() / MB), [40, 60]);
         assert_eq!(memory.used_bytes(), 1000 * MB);
         drop((first, then));
-        assert_eq!([Purpose::Rules, Purpose::Writes].map(|purpose| fill(purpose).bytes() / MB), [250, 125]);
+        assert_eq!([MemoryPurpose::Rules, MemoryPurpose::Writes].map(|purpose| fill(purpose).bytes() / MB), [250, 125]);
     }
 
     #[test]
     fn what_is_stored_beyond_its_budget_does_not_stop_other_purposes() {
         let memory = all_with_1000_mb(|| 0);
-        let mut stored = memory.budget(Purpose::Deletions).reservation();
+        let mut stored = memory.budget(MemoryPurpose::Deletions).reservation();
         stored.force(5000 * MB);
-        assert!(memory.budget(Purpose::Queries).reserve(250 * MB).is_ok());
-        assert!(memory.budget(Purpose::Deletions).reserve(1).is_err());
+        assert!(memory.budget(MemoryPurpose::Queries).reserve(250 * MB).is_ok());
+        assert!(memory.budget(MemoryPurpose::Deletions).reserve(1).is_err());
     }
 
     #[test]
     fn metadata_is_not_lost_while_others_fill_the_process() {
         let memory = all_with_1000_mb(|| 999 * MB);
-        let mut rules = memory.budget(Purpose::Rules).reservation();
+        let mut rules = memory.budget(MemoryPurpose::Rules).reservation();
         rules.force(900 * MB);
-        assert!(memory.budget(Purpose::Metadata).reserve(60 * MB).is_ok());
+        assert!(memory.budget(MemoryPurpose::Metadata).reserve(60 * MB).is_ok());
     }
 
     #[test]
     fn the_kernels_count_stops_large_queries_first_and_never_the_part_of_rules() {
         let grows = |measure, purpose, bytes| all_with_1000_mb(measure).budget(purpose).reserve(bytes).is_ok();
-        assert!(grows(|| 800 * MB, Purpose::Queries, 2 * MB));
-        assert!(!grows(|| 801 * MB, Purpose::Queries, 2 * MB));
-        assert!(grows(|| 999 * MB, Purpose::Queries, MB));
-        assert!(grows(|| 900 * MB, Purpose::Rules, 250 * MB));
-        assert!(!grows(|| 901 * MB, Purpose::Rules, 41 * MB));
-        assert!(grows(|| 999 * MB, Purpose::Rules, 40 * MB));
+        assert!(grows(|| 800 * MB, MemoryPurpose::Queries, 2 * MB));
+        assert!(!grows(|| 801 * MB, MemoryPurpose::Queries, 2 * MB));
+        assert!(grows(|| 999 * MB, MemoryPurpose::Queries, MB));
+        assert!(grows(|| 900 * MB, MemoryPurpose::Rules, 250 * MB));
+        assert!(!grows(|| 901 * MB, MemoryPurpose::Rules, 41 * MB));
+        assert!(grows(|| 999 * MB, MemoryPurpose::Rules, 40 * MB));
     }
 }

@@ -74,11 +74,11 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
-    use crate::Purpose;
+    use crate::MemoryPurpose;
 
     #[tokio::test]
     async fn a_request_waits_for_the_bytes_of_another() {
-        let budget = Budget::new(Purpose::Writes, 100);
+        let budget = Budget::new(MemoryPurpose::Writes, 100);
         let fair = FairBudget::new(budget.clone(), Sharing::new(|| true));
         let [mut a, mut b] = ["a", "b"].map(|name| fair.reservation(&TenantId::new(name).unwrap()));
         fair.grow_to(&mut a, 1000, Duration::ZERO).await.unwrap();

@@ -6,39 +6,39 @@ use std::sync::{Arc, OnceLock};
 use model::TenantId;
 use parking_lot::Mutex;
 
-use crate::{Budget, Mark, MemoryPlan, Purpose, Sharing, share};
+use crate::{Budget, Mark, MemoryPlan, MemoryPurpose, Sharing, share};
 
 /// The budgets of a process. Clones share them. The default has no limit.
 #[derive(Clone, Debug)]
-pub struct Memory(pub(crate) Arc<Inner>);
+pub struct Memory(pub(crate) Arc<MemoryInner>);
 
 /// Use and limit of a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Usage {
+pub struct BudgetUsage {
     pub name: &'static str,
     pub used_bytes: usize,
     pub limit_bytes: Option<usize>,
 }
 
 #[derive(Debug)]
-pub(crate) struct Inner {
+pub(crate) struct MemoryInner {
     pub(crate) plan: MemoryPlan,
     measure: fn() -> usize,
     purge: OnceLock<fn()>,
     sharing: OnceLock<Sharing>,
     /// Locked for one decision. No other lock is taken under it.
-    pub(crate) ledger: Mutex<Ledger>,
+    pub(crate) ledger: Mutex<MemoryLedger>,
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Ledger {
+pub(crate) struct MemoryLedger {
     used_bytes: usize,
     peak_bytes: usize,
-    pub(crate) accounts: [Account; Purpose::ALL.len()],
+    pub(crate) accounts: [BudgetAccount; MemoryPurpose::ALL.len()],
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Account {
+pub(crate) struct BudgetAccount {
     pub(crate) used_bytes: usize,
     /// Reserved bytes by tenant. Tenants without a reservation have no entry.
     by_tenant: HashMap<TenantId, usize>,
@@ -59,7 +59,7 @@ impl Memory {
     /// Uses `measure` in place of the memory usage that the kernel reports.
     pub fn measured_by(plan: MemoryPlan, measure: fn() -> usize) -> Memory {
         let ledger = Mutex::default();
-        Memory(Arc::new(Inner { plan, measure, purge: OnceLock::new(), sharing: OnceLock::new(), ledger }))
+        Memory(Arc::new(MemoryInner { plan, measure, purge: OnceLock::new(), sharing: OnceLock::new(), ledger }))
     }
 
     /// Sets the allocator's function for [`Memory::purge`]. Only the first call counts.
@@ -86,7 +86,7 @@ impl Memory {
         &self.0.plan
     }
 
-    pub fn budget(&self, purpose: Purpose) -> Budget {
+    pub fn budget(&self, purpose: MemoryPurpose) -> Budget {
         Budget { memory: self.clone(), purpose, tenant: None }
     }
 
@@ -112,22 +112,23 @@ impl Memory {
     }
 
     /// The budget of the process, then those of the role's purposes.
-    pub fn usage(&self) -> Vec<Usage> {
-        let process = Usage { name: "process", used_bytes: self.used_bytes(), limit_bytes: self.0.plan.limit_bytes() };
+    pub fn usage(&self) -> Vec<BudgetUsage> {
+        let process =
+            BudgetUsage { name: "process", used_bytes: self.used_bytes(), limit_bytes: self.0.plan.limit_bytes() };
         std::iter::once(process).chain(self.usage_within(None)).collect()
     }
 
     /// A tenant's usage of each purpose, and the most that it can get. Neither reveals the usage of other tenants.
-    pub fn usage_of(&self, tenant: &TenantId) -> Vec<Usage> {
+    pub fn usage_of(&self, tenant: &TenantId) -> Vec<BudgetUsage> {
         self.usage_within(Some(tenant)).collect()
     }
 
-    fn usage_within(&self, tenant: Option<&TenantId>) -> impl Iterator<Item = Usage> {
-        let purposes = Purpose::ALL.into_iter().filter(move |purpose| tenant.is_none() || purpose.is_by_tenant());
+    fn usage_within(&self, tenant: Option<&TenantId>) -> impl Iterator<Item = BudgetUsage> {
+        let purposes = MemoryPurpose::ALL.into_iter().filter(move |purpose| tenant.is_none() || purpose.is_by_tenant());
         purposes.filter_map(move |purpose| {
             let budget = Budget { tenant: tenant.cloned(), ..self.budget(purpose) };
             let usage =
-                Usage { name: purpose.name(), used_bytes: budget.used_bytes(), limit_bytes: budget.bytes_max() };
+                BudgetUsage { name: purpose.name(), used_bytes: budget.used_bytes(), limit_bytes: budget.bytes_max() };
             (self.0.plan.has(purpose) || usage.used_bytes > 0).then_some(usage)
         })
     }
@@ -137,21 +138,21 @@ impl Memory {
     }
 }
 
-impl Ledger {
+impl MemoryLedger {
     /// The total that a purpose may hold, given the current usage of the other purposes.
-    pub(crate) fn room(&self, plan: &MemoryPlan, purpose: Purpose) -> usize {
+    pub(crate) fn room(&self, plan: &MemoryPlan, purpose: MemoryPurpose) -> usize {
         let part = plan.part(purpose);
         let Some(limit_bytes) = plan.limit_bytes().filter(|_| !part.is_guaranteed) else { return usize::MAX };
-        let others = Purpose::ALL.into_iter().filter(|other| *other != purpose);
+        let others = MemoryPurpose::ALL.into_iter().filter(|other| *other != purpose);
         // What is stored may exceed its budget many times, by estimates for patterns that are never compiled. That must not
         // stop all other purposes. If the memory is really used, the marks stop them.
-        let held = |other: Purpose| self.accounts[other as usize].used_bytes.min(plan.bytes_max(other));
+        let held = |other: MemoryPurpose| self.accounts[other as usize].used_bytes.min(plan.bytes_max(other));
         let taken = others.map(|other| held(other).max(plan.kept_bytes(other))).sum();
         limit_bytes.saturating_sub(taken).max(part.kept_bytes)
     }
 
     /// Books that a reservation of `before` bytes has become one of `after`.
-    pub(crate) fn book(&mut self, purpose: Purpose, tenant: Option<&TenantId>, before: usize, after: usize) {
+    pub(crate) fn book(&mut self, purpose: MemoryPurpose, tenant: Option<&TenantId>, before: usize, after: usize) {
         let account = &mut self.accounts[purpose as usize];
         account.used_bytes = account.used_bytes - before + after;
         self.used_bytes = self.used_bytes - before + after;
@@ -165,7 +166,7 @@ impl Ledger {
     }
 }
 
-impl Account {
+impl BudgetAccount {
     pub(crate) fn used_by(&self, tenant: &TenantId) -> usize {
         self.by_tenant.get(tenant).copied().unwrap_or(0)
     }

@@ -5,7 +5,7 @@ use crate::SHARE_FACTOR;
 const MIB: usize = 1 << 20;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Role {
+pub enum MemoryRole {
     #[default]
     All,
     Compactor,
@@ -19,7 +19,7 @@ pub enum Role {
 
 /// What memory is used for. Each purpose has a budget.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Purpose {
+pub enum MemoryPurpose {
     Series,
     Metadata,
     Exemplars,
@@ -87,14 +87,14 @@ pub enum Mark {
 /// leave that much free.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemoryPlan {
-    role: Role,
+    role: MemoryRole,
     limit_bytes: Option<usize>,
-    parts: [Part; Purpose::ALL.len()],
+    parts: [PurposePlan; MemoryPurpose::ALL.len()],
 }
 
 /// The plan for one purpose. `usize::MAX` is no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct PurposePlan {
     pub(crate) bytes_max: usize,
     pub(crate) reservation_bytes_max: usize,
     /// Bytes that no other purpose can take.
@@ -109,25 +109,29 @@ pub(crate) struct Part {
 impl Default for MemoryPlan {
     /// A plan without a limit.
     fn default() -> MemoryPlan {
-        MemoryPlan::new(None, Role::All)
+        MemoryPlan::new(None, MemoryRole::All)
     }
 }
 
 impl MemoryPlan {
-    pub fn new(limit_bytes: Option<u64>, role: Role) -> MemoryPlan {
+    pub fn new(limit_bytes: Option<u64>, role: MemoryRole) -> MemoryPlan {
         let limit_bytes = limit_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-        MemoryPlan { role, limit_bytes, parts: Purpose::ALL.map(|purpose| Part::of(purpose, limit_bytes, role)) }
+        MemoryPlan {
+            role,
+            limit_bytes,
+            parts: MemoryPurpose::ALL.map(|purpose| PurposePlan::of(purpose, limit_bytes, role)),
+        }
     }
 
     /// The same plan with another limit for one purpose.
-    pub fn with_part(mut self, purpose: Purpose, bytes_max: usize) -> MemoryPlan {
+    pub fn with_part(mut self, purpose: MemoryPurpose, bytes_max: usize) -> MemoryPlan {
         let part = &mut self.parts[purpose as usize];
         part.bytes_max = bytes_max;
         part.reservation_bytes_max = bytes_max;
         self
     }
 
-    pub fn role(&self) -> Role {
+    pub fn role(&self) -> MemoryRole {
         self.role
     }
 
@@ -136,43 +140,49 @@ impl MemoryPlan {
     }
 
     /// The limit of a purpose; `usize::MAX` if it has none.
-    pub fn bytes_max(&self, purpose: Purpose) -> usize {
+    pub fn bytes_max(&self, purpose: MemoryPurpose) -> usize {
         self.part(purpose).bytes_max
     }
 
     /// The bytes of a purpose that no other purpose can take.
-    pub fn kept_bytes(&self, purpose: Purpose) -> usize {
+    pub fn kept_bytes(&self, purpose: MemoryPurpose) -> usize {
         self.part(purpose).kept_bytes
     }
 
     /// Maximum size of the data that one selector of a rule may collect from other systems.
     pub fn rule_selector_bytes_max(&self) -> usize {
-        self.bytes_max(Purpose::Queries) / 4
+        self.bytes_max(MemoryPurpose::Queries) / 4
     }
 
     /// Whether the role uses memory for this purpose.
-    pub fn has(&self, purpose: Purpose) -> bool {
-        use Role::{All, Compactor, Distributor, Ingester, Querier, Ruler, Scraper, Store};
-        let roles: &[Role] = match purpose {
-            Purpose::Series
-            | Purpose::Metadata
-            | Purpose::Exemplars
-            | Purpose::Batches
-            | Purpose::NewestBatches
-            | Purpose::SeriesNumbers
-            | Purpose::Replay => &[Ingester],
-            Purpose::Writes | Purpose::HeldWrites | Purpose::Deltas | Purpose::RelabelledSeries => {
-                &[Distributor, Querier]
+    pub fn has(&self, purpose: MemoryPurpose) -> bool {
+        use MemoryRole::{All, Compactor, Distributor, Ingester, Querier, Ruler, Scraper, Store};
+        let roles: &[MemoryRole] = match purpose {
+            MemoryPurpose::Series
+            | MemoryPurpose::Metadata
+            | MemoryPurpose::Exemplars
+            | MemoryPurpose::Batches
+            | MemoryPurpose::NewestBatches
+            | MemoryPurpose::SeriesNumbers
+            | MemoryPurpose::Replay => &[Ingester],
+            MemoryPurpose::Writes
+            | MemoryPurpose::HeldWrites
+            | MemoryPurpose::Deltas
+            | MemoryPurpose::RelabelledSeries => &[Distributor, Querier],
+            MemoryPurpose::KnownSeries | MemoryPurpose::Definitions => &[Distributor, Querier, Ruler, Scraper],
+            MemoryPurpose::Scrapes | MemoryPurpose::ScrapeBuffer | MemoryPurpose::Discovery => &[Scraper],
+            MemoryPurpose::Queries => &[Ingester, Querier, Store],
+            MemoryPurpose::ReadBodies
+            | MemoryPurpose::Patterns
+            | MemoryPurpose::Summaries
+            | MemoryPurpose::ForeignBlocks => &[Querier, Ruler],
+            MemoryPurpose::CachedResults => &[Querier],
+            MemoryPurpose::BlockReads => &[Querier, Ruler, Store],
+            MemoryPurpose::Merges => &[Compactor],
+            MemoryPurpose::Rules | MemoryPurpose::Alerts | MemoryPurpose::QueuedAlerts | MemoryPurpose::StoredRules => {
+                &[Ruler]
             }
-            Purpose::KnownSeries | Purpose::Definitions => &[Distributor, Querier, Ruler, Scraper],
-            Purpose::Scrapes | Purpose::ScrapeBuffer | Purpose::Discovery => &[Scraper],
-            Purpose::Queries => &[Ingester, Querier, Store],
-            Purpose::ReadBodies | Purpose::Patterns | Purpose::Summaries | Purpose::ForeignBlocks => &[Querier, Ruler],
-            Purpose::CachedResults => &[Querier],
-            Purpose::BlockReads => &[Querier, Ruler, Store],
-            Purpose::Merges => &[Compactor],
-            Purpose::Rules | Purpose::Alerts | Purpose::QueuedAlerts | Purpose::StoredRules => &[Ruler],
-            Purpose::Deletions | Purpose::Usage => &[Querier, Ruler],
+            MemoryPurpose::Deletions | MemoryPurpose::Usage => &[Querier, Ruler],
         };
         self.role == All || roles.contains(&self.role)
     }
@@ -185,180 +195,194 @@ impl MemoryPlan {
         self.limit_bytes.map(|bytes| bytes / 100 * percent)
     }
 
-    pub(crate) fn part(&self, purpose: Purpose) -> &Part {
+    pub(crate) fn part(&self, purpose: MemoryPurpose) -> &PurposePlan {
         &self.parts[purpose as usize]
     }
 }
 
-impl Part {
-    fn of(purpose: Purpose, limit_bytes: Option<usize>, role: Role) -> Part {
-        let has_series = matches!(role, Role::All | Role::Ingester);
+impl PurposePlan {
+    fn of(purpose: MemoryPurpose, limit_bytes: Option<usize>, role: MemoryRole) -> PurposePlan {
+        let has_series = matches!(role, MemoryRole::All | MemoryRole::Ingester);
         let one_in = |parts: usize| limit_bytes.map_or(usize::MAX, |bytes| bytes / parts);
         let percent = |percent: usize| limit_bytes.map_or(usize::MAX, |bytes| bytes / 100 * percent);
         let queries = percent(if has_series { 25 } else { 70 });
         let writes = one_in(8).min(256 * MIB);
         let bytes_max = match purpose {
-            Purpose::Series => percent(60),
-            Purpose::Metadata | Purpose::Deletions => one_in(16).max(16 * MIB),
-            Purpose::Exemplars => one_in(8).max(32 * MIB),
-            Purpose::Batches => one_in(16).clamp(4 * MIB, 64 * MIB),
-            Purpose::NewestBatches => one_in(32).clamp(4 * MIB, 32 * MIB),
-            Purpose::SeriesNumbers => one_in(32),
-            Purpose::Replay => one_in(8).clamp(8 * MIB, 256 * MIB),
-            Purpose::Writes | Purpose::Deltas => writes,
-            Purpose::HeldWrites => writes / 2,
-            Purpose::RelabelledSeries => one_in(16).min(2048 * MIB),
-            Purpose::KnownSeries => one_in(10),
-            Purpose::Definitions => 64 * MIB,
-            Purpose::Scrapes => one_in(if has_series { 32 } else { 16 }).min(512 * MIB),
-            Purpose::ScrapeBuffer => limit_bytes.map_or(1024 * MIB, |_| one_in(if has_series { 16 } else { 4 })),
-            Purpose::Discovery => one_in(if has_series { 4 } else { 2 }),
-            Purpose::Queries | Purpose::BlockReads => queries,
-            Purpose::ReadBodies => one_in(8).clamp(32 * MIB, 512 * MIB),
-            Purpose::Patterns => one_in(8).max(64 * MIB),
-            Purpose::CachedResults | Purpose::Summaries => one_in(if has_series { 32 } else { 16 }).min(256 * MIB),
-            Purpose::ForeignBlocks => one_in(8).min(1024 * MIB),
-            Purpose::Merges => one_in(if has_series { 8 } else { 2 }).min(512 * MIB),
-            Purpose::Rules => percent(90),
-            Purpose::Alerts => one_in(if has_series { 4 } else { 2 }).max(32 * MIB),
-            Purpose::QueuedAlerts => one_in(16).max(32 * MIB),
-            Purpose::StoredRules => one_in(if has_series { 8 } else { 4 }).max(32 * MIB),
-            Purpose::Usage => one_in(64).clamp(4 * MIB, 32 * MIB),
+            MemoryPurpose::Series => percent(60),
+            MemoryPurpose::Metadata | MemoryPurpose::Deletions => one_in(16).max(16 * MIB),
+            MemoryPurpose::Exemplars => one_in(8).max(32 * MIB),
+            MemoryPurpose::Batches => one_in(16).clamp(4 * MIB, 64 * MIB),
+            MemoryPurpose::NewestBatches => one_in(32).clamp(4 * MIB, 32 * MIB),
+            MemoryPurpose::SeriesNumbers => one_in(32),
+            MemoryPurpose::Replay => one_in(8).clamp(8 * MIB, 256 * MIB),
+            MemoryPurpose::Writes | MemoryPurpose::Deltas => writes,
+            MemoryPurpose::HeldWrites => writes / 2,
+            MemoryPurpose::RelabelledSeries => one_in(16).min(2048 * MIB),
+            MemoryPurpose::KnownSeries => one_in(10),
+            MemoryPurpose::Definitions => 64 * MIB,
+            MemoryPurpose::Scrapes => one_in(if has_series { 32 } else { 16 }).min(512 * MIB),
+            MemoryPurpose::ScrapeBuffer => limit_bytes.map_or(1024 * MIB, |_| one_in(if has_series { 16 } else { 4 })),
+            MemoryPurpose::Discovery => one_in(if has_series { 4 } else { 2 }),
+            MemoryPurpose::Queries | MemoryPurpose::BlockReads => queries,
+            MemoryPurpose::ReadBodies => one_in(8).clamp(32 * MIB, 512 * MIB),
+            MemoryPurpose::Patterns => one_in(8).max(64 * MIB),
+            MemoryPurpose::CachedResults | MemoryPurpose::Summaries => {
+                one_in(if has_series { 32 } else { 16 }).min(256 * MIB)
+            }
+            MemoryPurpose::ForeignBlocks => one_in(8).min(1024 * MIB),
+            MemoryPurpose::Merges => one_in(if has_series { 8 } else { 2 }).min(512 * MIB),
+            MemoryPurpose::Rules => percent(90),
+            MemoryPurpose::Alerts => one_in(if has_series { 4 } else { 2 }).max(32 * MIB),
+            MemoryPurpose::QueuedAlerts => one_in(16).max(32 * MIB),
+            MemoryPurpose::StoredRules => one_in(if has_series { 8 } else { 4 }).max(32 * MIB),
+            MemoryPurpose::Usage => one_in(64).clamp(4 * MIB, 32 * MIB),
         };
         let kept_bytes = match purpose {
-            Purpose::Writes if matches!(role, Role::All | Role::Distributor | Role::Querier) => percent(6).min(writes),
-            Purpose::Rules if matches!(role, Role::All | Role::Ruler) => percent(4),
+            MemoryPurpose::Writes
+                if matches!(role, MemoryRole::All | MemoryRole::Distributor | MemoryRole::Querier) =>
+            {
+                percent(6).min(writes)
+            }
+            MemoryPurpose::Rules if matches!(role, MemoryRole::All | MemoryRole::Ruler) => percent(4),
             _ => 0,
         };
         // Batches and definitions finish writes that are admitted already. A scrape cannot be repeated, and
         // scrapers send metadata only once.
         let is_guaranteed = matches!(
             purpose,
-            Purpose::Series
-                | Purpose::Metadata
-                | Purpose::Batches
-                | Purpose::Definitions
-                | Purpose::Scrapes
-                | Purpose::Discovery
+            MemoryPurpose::Series
+                | MemoryPurpose::Metadata
+                | MemoryPurpose::Batches
+                | MemoryPurpose::Definitions
+                | MemoryPurpose::Scrapes
+                | MemoryPurpose::Discovery
         );
         // Queries are shed before rules and writes are.
         let mark = match purpose {
-            Purpose::Queries | Purpose::ReadBodies | Purpose::Patterns | Purpose::BlockReads if has_series => {
+            MemoryPurpose::Queries
+            | MemoryPurpose::ReadBodies
+            | MemoryPurpose::Patterns
+            | MemoryPurpose::BlockReads
+                if has_series =>
+            {
                 Some(Mark::High)
             }
-            Purpose::Queries | Purpose::ReadBodies | Purpose::Patterns | Purpose::BlockReads => Some(Mark::Full),
-            Purpose::Rules | Purpose::Alerts | Purpose::StoredRules => Some(Mark::Full),
+            MemoryPurpose::Queries
+            | MemoryPurpose::ReadBodies
+            | MemoryPurpose::Patterns
+            | MemoryPurpose::BlockReads => Some(Mark::Full),
+            MemoryPurpose::Rules | MemoryPurpose::Alerts | MemoryPurpose::StoredRules => Some(Mark::Full),
             _ => None,
         };
-        Part {
+        PurposePlan {
             bytes_max,
-            reservation_bytes_max: if purpose == Purpose::Rules { queries } else { bytes_max },
+            reservation_bytes_max: if purpose == MemoryPurpose::Rules { queries } else { bytes_max },
             kept_bytes: if limit_bytes.is_some() { kept_bytes } else { 0 },
             is_guaranteed,
             mark,
-            share_factor: if purpose == Purpose::Deltas { 4 } else { SHARE_FACTOR },
+            share_factor: if purpose == MemoryPurpose::Deltas { 4 } else { SHARE_FACTOR },
         }
     }
 }
 
-impl Purpose {
+impl MemoryPurpose {
     /// All purposes, in the order of their declaration.
-    pub const ALL: [Purpose; 30] = [
-        Purpose::Series,
-        Purpose::Metadata,
-        Purpose::Exemplars,
-        Purpose::Batches,
-        Purpose::NewestBatches,
-        Purpose::SeriesNumbers,
-        Purpose::Replay,
-        Purpose::Writes,
-        Purpose::HeldWrites,
-        Purpose::Deltas,
-        Purpose::RelabelledSeries,
-        Purpose::KnownSeries,
-        Purpose::Definitions,
-        Purpose::Scrapes,
-        Purpose::ScrapeBuffer,
-        Purpose::Discovery,
-        Purpose::Queries,
-        Purpose::ReadBodies,
-        Purpose::Patterns,
-        Purpose::CachedResults,
-        Purpose::Summaries,
-        Purpose::ForeignBlocks,
-        Purpose::BlockReads,
-        Purpose::Merges,
-        Purpose::Rules,
-        Purpose::Alerts,
-        Purpose::QueuedAlerts,
-        Purpose::StoredRules,
-        Purpose::Deletions,
-        Purpose::Usage,
+    pub const ALL: [MemoryPurpose; 30] = [
+        MemoryPurpose::Series,
+        MemoryPurpose::Metadata,
+        MemoryPurpose::Exemplars,
+        MemoryPurpose::Batches,
+        MemoryPurpose::NewestBatches,
+        MemoryPurpose::SeriesNumbers,
+        MemoryPurpose::Replay,
+        MemoryPurpose::Writes,
+        MemoryPurpose::HeldWrites,
+        MemoryPurpose::Deltas,
+        MemoryPurpose::RelabelledSeries,
+        MemoryPurpose::KnownSeries,
+        MemoryPurpose::Definitions,
+        MemoryPurpose::Scrapes,
+        MemoryPurpose::ScrapeBuffer,
+        MemoryPurpose::Discovery,
+        MemoryPurpose::Queries,
+        MemoryPurpose::ReadBodies,
+        MemoryPurpose::Patterns,
+        MemoryPurpose::CachedResults,
+        MemoryPurpose::Summaries,
+        MemoryPurpose::ForeignBlocks,
+        MemoryPurpose::BlockReads,
+        MemoryPurpose::Merges,
+        MemoryPurpose::Rules,
+        MemoryPurpose::Alerts,
+        MemoryPurpose::QueuedAlerts,
+        MemoryPurpose::StoredRules,
+        MemoryPurpose::Deletions,
+        MemoryPurpose::Usage,
     ];
 
     /// Whether its budget knows what each tenant holds, and holds tenants to shares. Ingesters do that for series.
     pub fn is_by_tenant(self) -> bool {
         matches!(
             self,
-            Purpose::Metadata
-                | Purpose::Exemplars
-                | Purpose::Writes
-                | Purpose::Deltas
-                | Purpose::RelabelledSeries
-                | Purpose::ScrapeBuffer
-                | Purpose::Queries
-                | Purpose::ReadBodies
-                | Purpose::Patterns
-                | Purpose::Rules
-                | Purpose::Alerts
-                | Purpose::QueuedAlerts
-                | Purpose::StoredRules
-                | Purpose::Deletions
-                | Purpose::Usage
+            MemoryPurpose::Metadata
+                | MemoryPurpose::Exemplars
+                | MemoryPurpose::Writes
+                | MemoryPurpose::Deltas
+                | MemoryPurpose::RelabelledSeries
+                | MemoryPurpose::ScrapeBuffer
+                | MemoryPurpose::Queries
+                | MemoryPurpose::ReadBodies
+                | MemoryPurpose::Patterns
+                | MemoryPurpose::Rules
+                | MemoryPurpose::Alerts
+                | MemoryPurpose::QueuedAlerts
+                | MemoryPurpose::StoredRules
+                | MemoryPurpose::Deletions
+                | MemoryPurpose::Usage
         )
     }
 
     /// The name of its budget in errors, metrics, the status and the manual.
     pub fn name(self) -> &'static str {
         match self {
-            Purpose::Series => "series",
-            Purpose::Metadata => "metadata",
-            Purpose::Exemplars => "exemplars",
-            Purpose::Batches => "batches",
-            Purpose::NewestBatches => "newest_batches",
-            Purpose::SeriesNumbers => "series_numbers",
-            Purpose::Replay => "replay",
-            Purpose::Writes => "writes",
-            Purpose::HeldWrites => "held_writes",
-            Purpose::Deltas => "deltas",
-            Purpose::RelabelledSeries => "relabelled_series",
-            Purpose::KnownSeries => "known_series",
-            Purpose::Definitions => "definitions",
-            Purpose::Scrapes => "scrapes",
-            Purpose::ScrapeBuffer => "scrape_buffer",
-            Purpose::Discovery => "discovery",
-            Purpose::Queries => "queries",
-            Purpose::ReadBodies => "read_bodies",
-            Purpose::Patterns => "patterns",
-            Purpose::CachedResults => "cached_results",
-            Purpose::Summaries => "summaries",
-            Purpose::ForeignBlocks => "foreign_blocks",
-            Purpose::BlockReads => "block_reads",
-            Purpose::Merges => "merges",
-            Purpose::Rules => "rules",
-            Purpose::Alerts => "alerts",
-            Purpose::QueuedAlerts => "queued_alerts",
-            Purpose::StoredRules => "stored_rules",
-            Purpose::Deletions => "deletions",
-            Purpose::Usage => "usage",
+            MemoryPurpose::Series => "series",
+            MemoryPurpose::Metadata => "metadata",
+            MemoryPurpose::Exemplars => "exemplars",
+            MemoryPurpose::Batches => "batches",
+            MemoryPurpose::NewestBatches => "newest_batches",
+            MemoryPurpose::SeriesNumbers => "series_numbers",
+            MemoryPurpose::Replay => "replay",
+            MemoryPurpose::Writes => "writes",
+            MemoryPurpose::HeldWrites => "held_writes",
+            MemoryPurpose::Deltas => "deltas",
+            MemoryPurpose::RelabelledSeries => "relabelled_series",
+            MemoryPurpose::KnownSeries => "known_series",
+            MemoryPurpose::Definitions => "definitions",
+            MemoryPurpose::Scrapes => "scrapes",
+            MemoryPurpose::ScrapeBuffer => "scrape_buffer",
+            MemoryPurpose::Discovery => "discovery",
+            MemoryPurpose::Queries => "queries",
+            MemoryPurpose::ReadBodies => "read_bodies",
+            MemoryPurpose::Patterns => "patterns",
+            MemoryPurpose::CachedResults => "cached_results",
+            MemoryPurpose::Summaries => "summaries",
+            MemoryPurpose::ForeignBlocks => "foreign_blocks",
+            MemoryPurpose::BlockReads => "block_reads",
+            MemoryPurpose::Merges => "merges",
+            MemoryPurpose::Rules => "rules",
+            MemoryPurpose::Alerts => "alerts",
+            MemoryPurpose::QueuedAlerts => "queued_alerts",
+            MemoryPurpose::StoredRules => "stored_rules",
+            MemoryPurpose::Deletions => "deletions",
+            MemoryPurpose::Usage => "usage",
         }
     }
 }
 
 const _: () = {
     let mut index = 0;
-    while index < Purpose::ALL.len() {
-        assert!(Purpose::ALL[index] as usize == index);
+    while index < MemoryPurpose::ALL.len() {
+        assert!(MemoryPurpose::ALL[index] as usize == index);
         index += 1;
     }
 };

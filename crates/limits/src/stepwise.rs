@@ -65,11 +65,11 @@ impl StepwiseReservation {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Purpose;
+    use crate::MemoryPurpose;
 
     #[test]
     fn a_full_budget_refuses_large_queries_but_no_small_ones() {
-        let budget = Budget::new(Purpose::Queries, 10 << 20);
+        let budget = Budget::new(MemoryPurpose::Queries, 10 << 20);
         let waiting_result = StepwiseReservation::new(&budget);
         waiting_result.keep(4 * STEP_BYTES).unwrap();
         waiting_result.grow_to(6 * STEP_BYTES).unwrap();

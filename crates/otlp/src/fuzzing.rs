@@ -42,7 +42,7 @@ fn check(choice: u8, message: &[u8], is_text: bool) -> Result<(), RequestError> 
     let settings =
         Settings { config: &config, deltas, type_and_unit_labels: bit(7), lookback: DurationMs::mins(5), accepted };
     let mut samples = translate(message, settings, &mut Room::new(&mut grow))?;
-    Totals::new(limits::Budget::new(limits::Purpose::Deltas, 1 << 20)).add(
+    Totals::new(limits::Budget::new(limits::MemoryPurpose::Deltas, 1 << 20)).add(
         &mut samples,
         &TenantId::anonymous(),
         accepted,

@@ -13,7 +13,7 @@ use evaluator::Evaluator;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use health::Problem;
-use limits::Purpose;
+use limits::MemoryPurpose;
 use membership::ClusterClock;
 use model::{DurationMs, TenantId};
 use notifier::{HttpTransport, Notifier, NotifierMetrics};
@@ -140,7 +140,7 @@ impl Manager {
         let notifier_metrics = NotifierMetrics::default();
         process.metrics.register(|r| notifier_metrics.register(r));
         let notifier = Notifier::new(notifier, Arc::new(transport), discovery, notifier_metrics);
-        let notifier = Arc::new(notifier.within(process.memory.budget(Purpose::QueuedAlerts)));
+        let notifier = Arc::new(notifier.within(process.memory.budget(MemoryPurpose::QueuedAlerts)));
         let sending = Arc::clone(&notifier);
         report_problems(process, &notifier);
         let problems = ProblemAlerts {
@@ -177,7 +177,7 @@ impl Manager {
         }
         let not_loaded = Mutex::default();
         let configured = tokio::sync::Mutex::default();
-        let stored_groups = Arc::new(StoredGroups::new(process.memory.budget(Purpose::StoredRules)));
+        let stored_groups = Arc::new(StoredGroups::new(process.memory.budget(MemoryPurpose::StoredRules)));
         let manager = Manager {
             runner,
             notifier,

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cluster::RuleGroupRecord;
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
 use process::{Process, task};
@@ -277,7 +277,7 @@ impl Runner {
             cpu: FairSemaphore::new(threads, dependencies.tenants.clone()),
             tenants: dependencies.tenants,
             rates: Rates::default(),
-            alerts_budget: process.memory.budget(Purpose::Alerts),
+            alerts_budget: process.memory.budget(MemoryPurpose::Alerts),
             settings,
             storage: dependencies.storage,
             send: dependencies.send,

@@ -149,7 +149,7 @@ pub(crate) fn truncate(groups: &mut Vec<GroupDefinition>, max: usize) -> BTreeMa
 #[cfg(test)]
 mod tests {
     use cluster::{ClusterCommand, ClusterId, Feature, NewRuleGroup, ReplicatedState};
-    use limits::{Budget, Purpose};
+    use limits::{Budget, MemoryPurpose};
     use model::DurationMs;
     use rules::load_group;
     use tenants::TenantConfig;
@@ -248,7 +248,7 @@ mod tests {
     #[test]
     fn a_stored_group_is_compiled_once_and_fails_while_its_memory_is_not_free() {
         let budget = Budget::new(
-            Purpose::StoredRules,
+            MemoryPurpose::StoredRules,
             load_group("n", &group("large"), &LoadOptions::default()).unwrap().0.memory() * 3 / 2,
         );
         let loaded = StoredGroups::new(budget.clone());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, Labels, TimestampMs};
 use template::ExternalUrl;
 
@@ -300,7 +300,7 @@ fn group_with(rule: &str) -> Group {
 
 #[test]
 fn alerts_are_reserved_until_they_are_forgotten() {
-    let budget = Budget::new(Purpose::Alerts, 2_500_000);
+    let budget = Budget::new(MemoryPurpose::Alerts, 2_500_000);
     let mut group = group_with(r#"{alert: A, expr: m, annotations: {a: '{{ printf "%100000s" "" }}'}}"#);
     assert_eq!(evaluate_within(&budget, &mut group, 0, 0..4), None);
     assert!(evaluate_within(&budget, &mut group, 1, 0..9).unwrap().contains("allows for alerts"));
@@ -318,7 +318,7 @@ fn alerts_are_reserved_until_they_are_forgotten() {
 
 #[test]
 fn recorded_labels_and_the_patterns_of_templates_are_reserved() {
-    let budget = Budget::new(Purpose::Alerts, 1_000_000);
+    let budget = Budget::new(MemoryPurpose::Alerts, 1_000_000);
     let mut group = group_with(&format!("{{record: r, expr: m, labels: {{a: {}}}}}", "x".repeat(50_000)));
     assert!(evaluate_within(&budget, &mut group, 0, 0..100).is_some());
     assert_eq!(evaluate_within(&budget, &mut group, 1, 0..10), None);

@@ -161,7 +161,7 @@ impl BodyReader {
 
 #[cfg(test)]
 mod tests {
-    use limits::Purpose;
+    use limits::MemoryPurpose;
 
     use super::*;
 
@@ -191,7 +191,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_body_holds_its_budget_until_it_is_dropped() {
-        let budget = Budget::new(Purpose::ReadBodies, MIB);
+        let budget = Budget::new(MemoryPurpose::ReadBodies, MIB);
         let read = |bytes: usize| read(Body::from(vec![0; bytes]), budget.clone());
         let held = read(MIB + FREE_BYTES).await.unwrap();
         assert!(matches!(read(MIB).await, Err(BodyError::Memory(Exceeded::InUse { .. }))));
@@ -203,7 +203,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_unfinished_body_gives_way_only_to_one_that_needs_its_memory() {
-        let budget = Budget::new(Purpose::ReadBodies, MIB);
+        let budget = Budget::new(MemoryPurpose::ReadBodies, MIB);
         let unfinished = |bytes: usize| Body::new(Unfinished(Some(vec![0; bytes].into())));
         let large = tokio::spawn(read(unfinished(MIB), budget.clone()));
         let small = tokio::spawn(read(unfinished(100), budget.clone()));

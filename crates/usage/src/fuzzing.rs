@@ -1,6 +1,6 @@
 //! The fuzz target.
 
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{TenantId, TimestampMs};
 
 use crate::{Peer, Question, Stored, Table};
@@ -9,7 +9,7 @@ use crate::{Peer, Question, Stored, Table};
 /// be sent on and reported.
 pub fn fuzz_exchange(bytes: &[u8]) {
     let now = TimestampMs(1_000_000);
-    let table = Table::new(Budget::new(Purpose::Usage, 4 << 10), now);
+    let table = Table::new(Budget::new(MemoryPurpose::Usage, 4 << 10), now);
     drop(table.answer(bytes));
     drop(Peer::default().on_response(&table, bytes));
     Table::default().answer(&Peer::default().request(&table)).expect("a node reads what another one writes");

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use batch::{Batch, BatchHeader};
 use cluster::{ClusterMap, GenerationNumber, GroupId, Replica as ReplicaId};
-use limits::{Budget, Purpose, Reservation};
+use limits::{Budget, MemoryPurpose, Reservation};
 use model::{DurationMs, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use process::task;
@@ -174,7 +174,7 @@ impl Outgoing {
             members,
             runtime,
             begun: Instant::now(),
-            definitions: limits.memory.budget(Purpose::Definitions),
+            definitions: limits.memory.budget(MemoryPurpose::Definitions),
             limits,
             routing: RwLock::new(Err(NoRouting::Empty)),
             new_owners: Notify::new(),

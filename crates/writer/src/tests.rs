@@ -105,7 +105,7 @@ async fn labels_are_sent_once_also_for_more_series_than_the_writer_remembers() {
     let long = Labels::from_pairs([("n", "x".repeat(300 << 10).as_str())]).unwrap();
     let outcome = write(&writer, Series([series(10, 4), vec![(long, vec![(NOW.0, 1.0)])]].concat())).await.unwrap();
     assert_eq!((outcome.stored_samples, outcome.rejections[0].reason), (10, RejectReason::InvalidLabels));
-    let memory = limits::Memory::new(limits::MemoryPlan::new(Some(4 << 30), limits::Role::All));
+    let memory = limits::Memory::new(limits::MemoryPlan::new(Some(4 << 30), limits::MemoryRole::All));
     assert!(Limits::within(&memory).known_series_max > 20_000_000);
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use batch::{BATCH_BYTES_MAX, Batch};
 use cluster::{ClusterMap, GroupId};
-use limits::{Memory, Purpose, Reservation};
+use limits::{Memory, MemoryPurpose, Reservation};
 use model::{Clock, DurationMs, SeriesId, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
@@ -94,7 +94,7 @@ impl Limits {
     /// The limits for a process with these budgets.
     pub fn within(memory: &Memory) -> Limits {
         let usual = Limits::default();
-        let known_bytes_max = memory.budget(Purpose::KnownSeries).bytes_max();
+        let known_bytes_max = memory.budget(MemoryPurpose::KnownSeries).bytes_max();
         let known_series_max = known_bytes_max.map_or(usual.known_series_max, |bytes| bytes / KNOWN_SERIES_BYTES);
         Limits { known_series_max, memory: memory.clone(), ..usual }
     }
@@ -107,7 +107,7 @@ impl Limits {
             in_flight.in_flight_bytes_max >= in_flight.replica_bytes_max,
             "the limit of one replica must fit into the limit of all"
         );
-        let definition_bytes_max = self.memory.plan().bytes_max(Purpose::Definitions);
+        let definition_bytes_max = self.memory.plan().bytes_max(MemoryPurpose::Definitions);
         assert!(definition_bytes_max >= BATCH_BYTES_MAX, "a batch must fit into the limit of definitions");
         assert!(self.coalesce.bytes_max <= BATCH_BYTES_MAX, "a combined batch must be a valid batch");
     }
@@ -163,7 +163,7 @@ impl Writer {
         let mut map = map;
         let first = map.borrow_and_update().clone();
         outgoing.follow(&first);
-        let known = limits.memory.budget(Purpose::KnownSeries).reservation();
+        let known = limits.memory.budget(MemoryPurpose::KnownSeries).reservation();
         let clock = task::spawn("writer", run_timer(Arc::downgrade(&outgoing), map, known)).abort_handle();
         let window_ms = AtomicI64::new(limits.window.0);
         Writer {

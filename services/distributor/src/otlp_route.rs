@@ -86,7 +86,7 @@ impl OtlpReceiver {
             let name = "prometheus_api_otlp_appended_samples_without_metadata";
             r.register(name, "Samples of OTLP without type, help and unit", without_metadata.clone());
         });
-        let totals = Totals::new(process.memory.budget(limits::Purpose::Deltas));
+        let totals = Totals::new(process.memory.budget(limits::MemoryPurpose::Deltas));
         let health = process.health.clone();
         OtlpReceiver {
             options,

@@ -89,7 +89,7 @@ impl ReceiveOutcome {
 impl Pairs {
     pub(crate) fn new(process: &Process) -> Pairs {
         Pairs {
-            tracker: Mutex::new(Tracker::new(process.memory.budget(limits::Purpose::HeldWrites))),
+            tracker: Mutex::new(Tracker::new(process.memory.budget(limits::MemoryPurpose::HeldWrites))),
             followed: watch::Sender::new(()),
             has_new_pair: Notify::new(),
             metrics: PairMetrics::new(&process.metrics),

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use config::RelabelConfig;
 use health::{Problem, ProblemName, ProblemRegistry};
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use process::Process;
@@ -61,7 +61,7 @@ impl TenantRules {
 
 impl Relabelling {
     pub(crate) fn new(tenants: Tenants, process: &Process) -> Relabelling {
-        let budget = process.memory.budget(Purpose::RelabelledSeries);
+        let budget = process.memory.budget(MemoryPurpose::RelabelledSeries);
         Relabelling { tenants, budget, health: process.health.clone(), in_use: Mutex::default() }
     }
 

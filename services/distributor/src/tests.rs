@@ -7,7 +7,7 @@ use axum::body::{Body, to_bytes};
 use axum::http::{Request, header};
 use batch::Batch;
 use futures::{FutureExt, StreamExt};
-use limits::{Memory, MemoryPlan, Purpose};
+use limits::{Memory, MemoryPlan, MemoryPurpose};
 use model::TimestampMs;
 use process::{Process, clock};
 use replication::Entry;
@@ -28,7 +28,7 @@ const LIMITS: Limits = Limits {
 };
 
 fn small_process() -> Process {
-    Process::new(Memory::new(MemoryPlan::default().with_part(Purpose::Writes, 6000)))
+    Process::new(Memory::new(MemoryPlan::default().with_part(MemoryPurpose::Writes, 6000)))
 }
 
 fn distributor(reply: PushReply) -> Arc<Distributor> {

@@ -10,7 +10,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use health::{Problem, ProblemName};
-use limits::{FairBudget, FairReservation, MemoryPlan, Purpose};
+use limits::{FairBudget, FairReservation, MemoryPlan, MemoryPurpose};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -79,7 +79,7 @@ impl Default for Limits {
 impl Limits {
     /// The limits with which one request fits into the budget of all.
     pub fn within(plan: &MemoryPlan) -> Limits {
-        let most = plan.bytes_max(Purpose::Writes);
+        let most = plan.bytes_max(MemoryPurpose::Writes);
         let usual = Limits::default();
         Limits {
             body_bytes_max: usual.body_bytes_max.min(most / 2),
@@ -213,7 +213,7 @@ impl Distributor {
             r.register(name, "Samples that were refused for good, by reason", rejected.clone());
         });
         let workers = Workers::new(writer.clone(), &limits, &tenancy.tenants);
-        let budget = FairBudget::new(process.memory.budget(Purpose::Writes), tenancy.tenants.clone());
+        let budget = FairBudget::new(process.memory.budget(MemoryPurpose::Writes), tenancy.tenants.clone());
         let listed = tenancy.clone();
         process.health.add_source(move || listed.writes.problems(&listed.tenants.current()));
         Arc::new(Distributor {

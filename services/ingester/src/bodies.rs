@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use batch::{BATCH_BYTES_MAX, Batch, BatchBuilder, BatchHeader};
 use head::Head;
-use limits::{Memory, Purpose, Reservation};
+use limits::{Memory, MemoryPurpose, Reservation};
 use model::{SeriesId, TenantId};
 use parking_lot::Mutex;
 use remote_write_sender::PeerPosition;
@@ -47,8 +47,8 @@ struct Newest {
 impl Bodies {
     /// `writer` must be random, so that two processes never give different batches the same name.
     pub(crate) fn new(log: Lookup, tables: TableFiles, memory: &Memory, writer: u64) -> Bodies {
-        let newest_bytes_max = memory.plan().bytes_max(Purpose::NewestBatches);
-        let memory = memory.budget(Purpose::NewestBatches).reservation();
+        let newest_bytes_max = memory.plan().bytes_max(MemoryPurpose::NewestBatches);
+        let memory = memory.budget(MemoryPurpose::NewestBatches).reservation();
         let newest = Mutex::new(Newest { batches: VecDeque::new(), memory });
         Bodies { newest, newest_bytes_max, log: Mutex::new(log), tables, writer, seq: AtomicU64::new(0) }
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 use batch::{Batch, CompactBatch, ParseError};
 use disk::{Disk, File};
 use hashbrown::HashTable;
-use limits::{Memory, Purpose, Reservation};
+use limits::{Memory, MemoryPurpose, Reservation};
 use model::SeriesId;
 use replication::Position;
 use storage::chain;
@@ -107,8 +107,8 @@ struct Table {
 
 impl TableWriter {
     pub(crate) fn new(files: TableFiles, memory: &Memory) -> TableWriter {
-        let series_max = (memory.plan().bytes_max(Purpose::SeriesNumbers) / SERIES_BYTES).min(u32::MAX as usize);
-        let memory = memory.budget(Purpose::SeriesNumbers).reservation();
+        let series_max = (memory.plan().bytes_max(MemoryPurpose::SeriesNumbers) / SERIES_BYTES).min(u32::MAX as usize);
+        let memory = memory.budget(MemoryPurpose::SeriesNumbers).reservation();
         TableWriter { files, table: None, paused_until: 0, series_max, memory }
     }
 

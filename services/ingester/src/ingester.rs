@@ -10,7 +10,7 @@ use batch::Batch;
 use cluster::{ClosedRanges, ClusterMap, DecodeError, GroupId, Replica as ReplicaId};
 use deletions::Deletions;
 use head::{Head, SnapshotFormat};
-use limits::Purpose;
+use limits::MemoryPurpose;
 use model::{Clock, DurationMs, TimeRange, TimestampMs};
 use parking_lot::{Condvar, Mutex, RwLock};
 use process::task;
@@ -195,7 +195,7 @@ impl Ingester {
     /// Opens the data directory and replays its WAL. Blocks the thread.
     pub fn open(config: Config) -> Result<Arc<Ingester>, OpenError> {
         let limits = replication::replica::Limits {
-            pending_bytes_max: config.memory.plan().bytes_max(Purpose::Batches),
+            pending_bytes_max: config.memory.plan().bytes_max(MemoryPurpose::Batches),
             ..replication::replica::Limits::default()
         };
         let shares = Shares::new(config.tenants.clone(), config.partition_count);
@@ -212,7 +212,7 @@ impl Ingester {
             group: Mutex::new(Group::new(opened.core, opened.effects, limits.waiting_max)),
             changes: crate::changes::Changes::new(),
             wake: Condvar::new(),
-            in_flight: config.memory.budget(Purpose::Batches),
+            in_flight: config.memory.budget(MemoryPurpose::Batches),
             logged_bytes: AtomicUsize::new(opened.recovery.replayed_bytes),
             snapshot_position: Mutex::new(0),
             unapplied: AtomicUsize::new(0),

@@ -12,7 +12,7 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
 use batch::Batch;
 use head::{ApplyOutcome, Head};
-use limits::Purpose;
+use limits::MemoryPurpose;
 use model::TimestampMs;
 use replication::replica::{Base, Effects, Limits, Recovery as CoreRecovery, Replica};
 use replication::{Record, Rules, State};
@@ -110,7 +110,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     let folder: &Path = &config.folder;
     let (head, from) = Head::open(config.disk.clone(), folder, head_limits)?;
     shares.limit(&head);
-    head.limit_memory(config.memory.budget(Purpose::Metadata));
+    head.limit_memory(config.memory.budget(MemoryPurpose::Metadata));
     let mut recovery = Recovery { snapshot: from.position, damaged_snapshots: from.damaged, ..Recovery::default() };
     let base = match &from.extra[..] {
         [] => None,
@@ -122,8 +122,8 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     // Includes the record at the snapshot's position, which shows whether the WAL still reaches that far.
     let read_from = if alone { from.position } else { from.position.min(from.covered) }.max(1);
     let worker_count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
-    let queue_max = queue_max(config.memory.plan().bytes_max(Purpose::Replay));
-    let mut reservation = config.memory.budget(Purpose::Replay).reservation();
+    let queue_max = queue_max(config.memory.plan().bytes_max(MemoryPurpose::Replay));
+    let mut reservation = config.memory.budget(MemoryPurpose::Replay).reservation();
     reservation.force(wal::READER_BYTES + queue_max * QUEUED_BYTES_MAX);
     let mut failure = None;
     // A member of a larger group learns from its peers that its WAL is gone.

@@ -19,7 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use batch::Batch;
 use head::{Head, NewSeries, Size, UsageKey};
-use limits::{Memory, Purpose, is_within_share};
+use limits::{Memory, MemoryPurpose, is_within_share};
 use model::{Labels, SeriesId, TenantId};
 use parking_lot::Mutex;
 use replication::replica::{NotNow, PushReply};
@@ -88,7 +88,7 @@ impl SeriesLimiter {
 
     fn bytes_max(&self) -> Option<u64> {
         let plan = self.memory.plan();
-        plan.limit_bytes().map(|_| plan.bytes_max(Purpose::Series) as u64)
+        plan.limit_bytes().map(|_| plan.bytes_max(MemoryPurpose::Series) as u64)
     }
 
     /// How often a series was rejected since the start, by tenant and limit.

@@ -46,7 +46,7 @@ mod usage;
 use std::sync::{Arc, Once};
 use std::time::Duration;
 
-use ::limits::{Budget, Purpose};
+use ::limits::{Budget, MemoryPurpose};
 use axum::Router;
 use axum::body::HttpBody;
 use axum::extract::Request;
@@ -260,7 +260,7 @@ impl Api {
         let tenants = evaluator.tenants().clone();
         let slots = Some(options.remote_read.concurrency_max).filter(|slots| *slots > 0);
         let remote_reads = FairSemaphore::new(slots.unwrap_or(usize::MAX), tenants.clone());
-        let pattern_bytes_max = sources.process.memory.plan().bytes_max(::limits::Purpose::Patterns);
+        let pattern_bytes_max = sources.process.memory.plan().bytes_max(::limits::MemoryPurpose::Patterns);
         let parser_count = admission::parser_count(evaluator.pool().threads(), pattern_bytes_max);
         let admission =
             Admission::new(&tenants, evaluator.limits().concurrency_max, parser_count, &options, &sources.process);
@@ -447,7 +447,7 @@ impl Api {
     }
 
     fn bodies(&self, caller: &Caller) -> Budget {
-        self.sources.process.memory.budget(Purpose::ReadBodies).of_tenant(caller.account())
+        self.sources.process.memory.budget(MemoryPurpose::ReadBodies).of_tenant(caller.account())
     }
 
     /// A memory reservation for a response that the evaluator does not build.

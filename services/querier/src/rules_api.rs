@@ -13,7 +13,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use futures::{StreamExt, stream};
-use limits::{Budget, Memory, Purpose};
+use limits::{Budget, Memory, MemoryPurpose};
 use model::TenantId;
 use role_api::{EvaluatingNodes, RulesApiRequest, RulesApiResponse};
 use server::BodyError;
@@ -43,7 +43,7 @@ pub struct ClusterRulesApi {
 
 impl ClusterRulesApi {
     pub fn new(rulers: Arc<dyn EvaluatingNodes>, memory: &Memory) -> Arc<ClusterRulesApi> {
-        let bodies = memory.budget(Purpose::ReadBodies);
+        let bodies = memory.budget(MemoryPurpose::ReadBodies);
         Arc::new(ClusterRulesApi { rulers, is_enabled: AtomicBool::new(false), bodies })
     }
 

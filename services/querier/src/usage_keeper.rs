@@ -9,7 +9,7 @@ use bytes::Bytes;
 use cluster::{NodeId, Role};
 use disk::RealDisk;
 use futures::{FutureExt, StreamExt, stream};
-use limits::{Memory, Purpose};
+use limits::{Memory, MemoryPurpose};
 use model::DurationMs;
 use parking_lot::Mutex;
 use process::clock;
@@ -48,7 +48,7 @@ struct Membership {
 impl UsageKeeper {
     /// Reads the table from `folder`, if the process has a data directory.
     pub fn open(folder: Option<&Path>, memory: &Memory) -> Arc<UsageKeeper> {
-        let table = Table::new(memory.budget(Purpose::Usage), clock::now());
+        let table = Table::new(memory.budget(MemoryPurpose::Usage), clock::now());
         if let Some(Err(error)) = folder.map(|folder| table.load(&RealDisk, folder)) {
             warn!(%error, "the usage of metrics is recorded anew");
         }

@@ -17,7 +17,7 @@ use chunkenc::XorEncoder;
 use evaluator::{Evaluator, Limits};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, Labels, SeriesId, TenantId, TimestampMs};
 use process::{ComputePool, Process};
 use promql::{ParseOptions, parse_expr};
@@ -390,8 +390,8 @@ async fn lists_and_federation_count_in_the_memory_of_queries_until_they_are_sent
         connection.read_exact(&mut line).await.unwrap();
         String::from_utf8_lossy(&line[9..]).into_owned()
     };
-    let small = Budget::new(Purpose::Queries, 50 << 20);
-    let large = Budget::new(Purpose::Queries, 70 << 20);
+    let small = Budget::new(MemoryPurpose::Queries, 50 << 20);
+    let large = Budget::new(MemoryPurpose::Queries, 70 << 20);
     let with_small = start_with(&small).await;
     let with_large = start_with(&large).await;
     for target in ["/api/v1/series?match[]=x", "/api/v1/labels", "/api/v1/label/n/values", "/federate?match[]=x"] {
@@ -409,7 +409,7 @@ async fn any_large_answer_counts_until_it_is_sent() {
     let help = "h".repeat(30 << 20);
     let metadata = model::Metadata { metric_type: model::MetricType::Gauge, help, unit: String::new() };
     let metadata = vec![querier::TargetMetadata { target: Labels::empty(), family: "x".to_owned(), metadata }];
-    let budget = Budget::new(Purpose::Queries, 50 << 20);
+    let budget = Budget::new(MemoryPurpose::Queries, 50 << 20);
     let evaluator = evaluator(Wide(1), Limits::default()).with_memory(budget.clone());
     let process = Arc::new(FakeProcess { metadata, ..FakeProcess::default() });
     let address = serve_process(evaluator, ApiOptions::default(), process).await;
@@ -429,7 +429,7 @@ async fn an_error_quotes_at_most_a_kibibyte_of_a_parameter() {
 
 #[tokio::test]
 async fn parsed_patterns_count_in_their_budget() {
-    let memory = Budget::new(Purpose::Patterns, 1 << 20).for_purpose(Purpose::Queries);
+    let memory = Budget::new(MemoryPurpose::Patterns, 1 << 20).for_purpose(MemoryPurpose::Queries);
     let address = serve(evaluator(Wide(1), Limits::default()).with_memory(memory), ApiOptions::default()).await;
     let selector = "x%7Ba=~%60%5CpL%7B100%7D%60%7D";
     for route in ["format_query?query", "series?match[]"] {

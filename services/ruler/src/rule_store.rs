@@ -209,7 +209,7 @@ fn invalid(errors: &[RuleFileError]) -> StoreError {
 
 #[cfg(test)]
 mod tests {
-    use limits::{Purpose, Sharing};
+    use limits::{MemoryPurpose, Sharing};
 
     use super::*;
 
@@ -238,7 +238,7 @@ mod tests {
             options: Box::new(LoadOptions::default),
             pool: ComputePool::start(2, 8).unwrap(),
             turns: FairSemaphore::new(1, Sharing::default()),
-            answers: Budget::new(Purpose::ReadBodies, answer_bytes_max),
+            answers: Budget::new(MemoryPurpose::ReadBodies, answer_bytes_max),
             tenants: Tenants::default(),
         }
     }

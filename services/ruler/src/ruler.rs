@@ -10,7 +10,7 @@ use cluster::{ClusterMap, NodeId, RuleGroupId, RuleGroupRecord, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError, VoterStatus};
 use futures::FutureExt;
 use grpc::{RulesService, ServingNode};
-use limits::{FairSemaphore, Purpose};
+use limits::{FairSemaphore, MemoryPurpose};
 use membership::{CallError, ClusterClock, Reach, Reporter, Summaries};
 use model::TenantId;
 use process::Process;
@@ -161,7 +161,7 @@ fn rules_api(
     let pool = rules.pool().clone();
     let tenants = rules.tenants().clone();
     let turns = FairSemaphore::new(pool.threads() / 2, tenants.clone());
-    let answers = rules.memory().budget(Purpose::ReadBodies);
+    let answers = rules.memory().budget(MemoryPurpose::ReadBodies);
     let options = Box::new(move || rules.load_options(&config.config()));
     rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool, turns, answers, tenants }))
 }

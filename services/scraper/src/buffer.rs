@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use covering::{UnwrittenScrape, UnwrittenScrapes};
 use health::{Problem, ProblemName};
-use limits::{Mark, Memory, Purpose, Reservation};
+use limits::{Mark, Memory, MemoryPurpose, Reservation};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use storage::{AppendError, Appender, SampleSource};
@@ -126,7 +126,7 @@ impl ScrapeBuffer {
             series: SeriesTable::default(),
             scrapes: BTreeMap::new(),
             scrape_bytes: 0,
-            reservation: self.memory.budget(Purpose::ScrapeBuffer).of_tenant(&scrape.tenant).reservation(),
+            reservation: self.memory.budget(MemoryPurpose::ScrapeBuffer).of_tenant(&scrape.tenant).reservation(),
             halved_at: None,
         });
         let samples = buffer.series.record(scrape);

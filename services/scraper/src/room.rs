@@ -2,7 +2,7 @@
 //! times their size until they are stored. So large bodies take turns, and grow only while the process has enough
 //! memory.
 
-use limits::{FairBudget, FairReservation, Mark, Memory, Purpose, Sharing};
+use limits::{FairBudget, FairReservation, Mark, Memory, MemoryPurpose, Sharing};
 use model::TenantId;
 use tokio::time::Instant;
 
@@ -37,7 +37,7 @@ impl Room {
         // The operator writes the jobs, so tenants have no shares.
         Room {
             memory: memory.clone(),
-            turns: FairBudget::new(memory.budget(Purpose::Scrapes), Sharing::default()),
+            turns: FairBudget::new(memory.budget(MemoryPurpose::Scrapes), Sharing::default()),
             covered_queue: tokio::sync::Mutex::default(),
         }
     }
@@ -108,7 +108,7 @@ pub(crate) async fn hold_turn<T>(
 mod tests {
     use std::time::Duration;
 
-    use limits::{MemoryPlan, Role};
+    use limits::{MemoryPlan, MemoryRole};
 
     use super::*;
 
@@ -116,7 +116,7 @@ mod tests {
 
     /// Of a process with 100 MiB, and so 3.125 MiB for bodies.
     fn room(measure: fn() -> usize) -> Room {
-        Room::new(&Memory::measured_by(MemoryPlan::new(Some(100 << 20), Role::All), measure))
+        Room::new(&Memory::measured_by(MemoryPlan::new(Some(100 << 20), MemoryRole::All), measure))
     }
 
     #[tokio::test]

@@ -8,7 +8,7 @@ use cluster::ClusterId;
 use config::{Config, ScrapeConfig};
 use covering::Covering;
 use discovery::{Discovery, TargetGroups};
-use limits::Purpose;
+use limits::MemoryPurpose;
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use process::{Process, task};
@@ -174,7 +174,7 @@ impl Scraper {
     ) -> std::io::Result<Scraper> {
         let (shutdown, watched) = watch::channel(false);
         let threads = Threads::start(limits.threads, &watched)?;
-        process_settings.discovery.budget = process.memory.budget(Purpose::Discovery);
+        process_settings.discovery.budget = process.memory.budget(MemoryPurpose::Discovery);
         process.metrics.register(|r| process_settings.discovery.metrics.register(r));
         process_settings.discovery.report_problems(&process.health);
         threads.report_to(&process.load);
@@ -194,7 +194,7 @@ impl Scraper {
             loops: Loops::default(),
             endings: Endings::default(),
             sync_permits: Semaphore::new(SYNCS_MAX),
-            dropped_bytes_max: process.memory.plan().bytes_max(Purpose::Discovery) / 8,
+            dropped_bytes_max: process.memory.plan().bytes_max(MemoryPurpose::Discovery) / 8,
             threads,
             share: Mutex::new(share),
             overlap: Overlap { propagation: limits.propagation, max: limits.handover_max },

@@ -1,7 +1,7 @@
 //! The memory budget for reading blocks. A read reserves its bytes before it fetches them. If memory is scarce, it
 //! takes fewer series or ranges at once. It never waits, because a merge of streams needs a batch of each stream.
 
-use limits::{Budget, Exceeded, Purpose, Reservation};
+use limits::{Budget, Exceeded, MemoryPurpose, Reservation};
 
 /// Memory for all reads together in a process without a memory limit.
 const UNLIMITED_BYTES: usize = 4 << 30;
@@ -33,7 +33,7 @@ impl ReadMemory {
 
     /// Queries leave half of the budget to single large series, for which no smaller batch exists.
     fn spare_bytes(&self) -> usize {
-        self.0.bytes_max().filter(|_| self.0.purpose() == Purpose::BlockReads).map_or(0, |bytes| bytes / 2)
+        self.0.bytes_max().filter(|_| self.0.purpose() == MemoryPurpose::BlockReads).map_or(0, |bytes| bytes / 2)
     }
 
     pub(super) fn allowance(&self, bytes_min: usize, bytes_max: usize) -> Allowance {

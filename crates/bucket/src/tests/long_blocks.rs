@@ -3,7 +3,7 @@
 use std::io;
 
 use block::{Block, BlockFile, BlockSource, Format, LocalBlock, RangeRead, ReadMemory, RowBuilder};
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 
 use super::*;
 use crate::remote::REQUESTS_MAX;
@@ -137,7 +137,7 @@ async fn a_cold_hour_takes_few_requests_in_a_row() {
     for format in Format::ALL {
         let block = LongBlock::usual(300, format);
         for cache_bytes in [0, 1 << 30] {
-            let budget = Budget::new(Purpose::BlockReads, 358 * MIB);
+            let budget = Budget::new(MemoryPurpose::BlockReads, 358 * MIB);
             let (samples, counts) = block.read(SelectRequest { range, ..everything(300) }, &budget, cache_bytes).await;
             assert!(samples.unwrap() >= 300 * SAMPLES_PER_HOUR);
             assert!(counts.requests <= 45 && counts.in_a_row <= 10, "{format}, {cache_bytes}: {counts:?}");
@@ -145,7 +145,7 @@ async fn a_cold_hour_takes_few_requests_in_a_row() {
         }
         // Here the size of a round decides. Over Parquet pages, the size of a batch does.
         if format == Format::Prometheus {
-            let small = Budget::new(Purpose::BlockReads, 16 * MIB);
+            let small = Budget::new(MemoryPurpose::BlockReads, 16 * MIB);
             let (_, counts) = block.read(SelectRequest { range, ..everything(300) }, &small, 1 << 30).await;
             assert!(counts.in_a_row <= 12, "with little memory: {counts:?}");
         }
@@ -159,7 +159,7 @@ async fn a_query_that_is_larger_than_memory_streams_even_while_others_fill_the_b
         for (cache_bytes, others_bytes, own_bytes_max) in
             [(0, 0, 9 * MIB), (1 << 30, 0, 9 * MIB), (0, 16 * MIB, 2 * MIB)]
         {
-            let budget = Budget::new(Purpose::BlockReads, 16 * MIB);
+            let budget = Budget::new(MemoryPurpose::BlockReads, 16 * MIB);
             let _others = budget.reserve(others_bytes).unwrap();
             let (samples, counts) = block.read(everything(200), &budget, cache_bytes).await;
             assert_eq!(samples.unwrap(), 200 * HOURS * SAMPLES_PER_HOUR);
@@ -173,7 +173,7 @@ async fn a_query_that_is_larger_than_memory_streams_even_while_others_fill_the_b
 #[tokio::test]
 async fn chunks_that_are_larger_than_the_index_suggests_stay_within_the_budget() {
     let small_then_large = [chunks(1, 1).remove(0), chunks(2, 10_000).remove(1)];
-    let budget = Budget::new(Purpose::BlockReads, 8 * MIB);
+    let budget = Budget::new(MemoryPurpose::BlockReads, 8 * MIB);
     let (samples, _) =
         LongBlock::write(150, &small_then_large, Format::Prometheus).read(everything(150), &budget, 0).await;
     assert_eq!(samples.unwrap(), 150 * 10_001);
@@ -184,7 +184,8 @@ async fn chunks_that_are_larger_than_the_index_suggests_stay_within_the_budget()
 async fn too_many_series_and_too_large_a_series_are_refused_before_any_chunk_is_fetched() {
     let block = LongBlock::write(2, &chunks(HOURS, 2000), Format::Prometheus);
     for (series_max, expected) in [(1, "more than 1 series"), (2, "more than the 2 MiB that --memory.limit allows")] {
-        let (samples, counts) = block.read(everything(series_max), &Budget::new(Purpose::BlockReads, 2 * MIB), 0).await;
+        let (samples, counts) =
+            block.read(everything(series_max), &Budget::new(MemoryPurpose::BlockReads, 2 * MIB), 0).await;
         let error = samples.unwrap_err().to_string();
         assert!(error.contains(expected) && counts.bytes < 20_000, "{error}: {counts:?}");
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicUsize;
 use std::sync::atomic::Ordering::Relaxed;
 
 use block::{BlockFile, BlockSource, RangeRead, ReadMemory};
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 
 use super::*;
 
@@ -50,7 +50,7 @@ fn a_merge_of_16_blocks_reads_them_side_by_side_within_its_memory() {
         clock.store(ends.max().unwrap_or(began), Relaxed);
     };
     // The series take more than this.
-    let budget = Budget::new(Purpose::Merges, 4 << 20);
+    let budget = Budget::new(MemoryPurpose::Merges, 4 << 20);
     let open_remote = |local: &Arc<Block>| {
         let source = Remote(LocalBlock::new(folder.join(local.meta().ulid.to_string())), clock.clone());
         let block = Block::open_known(Arc::new(source), Arc::new(local.meta().clone())).unwrap();
@@ -77,7 +77,7 @@ fn the_check_of_a_whole_block_reserves_what_it_reads() {
     let names = Vec::from_iter((0..1000).map(|n| format!("{n:04}")));
     let series = Vec::from_iter(names.iter().map(|name| (name.as_str(), vec![(0, float(1.0))])));
     let ulid = write(folder.path(), 0, &series).meta().ulid;
-    let budget = Budget::new(Purpose::Merges, 256 << 10);
+    let budget = Budget::new(MemoryPurpose::Merges, 256 << 10);
     let block = Block::open(Arc::new(LocalBlock::new(folder.path().join(ulid.to_string())))).unwrap();
     let checked = AtomicUsize::new(0);
     let progress = |series: u64| {

@@ -211,7 +211,7 @@ async fn what_an_earlier_discovery_found_stays_until_the_server_says_otherwise()
 #[tokio::test]
 async fn pods_beyond_the_budget_are_a_problem_and_follow_when_there_is_room() {
     let api = MockApi::start(two_pods()).await;
-    let budget = limits::Budget::new(limits::Purpose::Discovery, 1 << 20);
+    let budget = limits::Budget::new(limits::MemoryPurpose::Discovery, 1 << 20);
     let discovery = start(&json!({"role": "pod"}), &api.url(), &Dependencies { budget: budget.clone(), ..quick() });
     let mut known = discovery.known();
     wait_for(&mut known, "at first", |known| addresses(known).len() == 2).await;

@@ -174,7 +174,7 @@ async fn a_refresh_interval_of_zero_is_the_default() {
 #[tokio::test]
 async fn responses_count_in_the_budget() {
     let mut mock = Mock::start("puppetdb", &[]).await;
-    mock.dependencies.budget = limits::Budget::new(limits::Purpose::Discovery, 100_000);
+    mock.dependencies.budget = limits::Budget::new(limits::MemoryPurpose::Discovery, 100_000);
     mock.server.prefer(mock.changed("", json!({"body": [{"unused": vec![json!({"a": 0}); 200]}]})));
     let _discovery = mock.discover(json!({}));
     mock.until("a problem", || mock.problem().contains("--memory.limit")).await;
@@ -184,7 +184,7 @@ async fn responses_count_in_the_budget() {
 #[tokio::test]
 async fn unused_fields_of_ecs_do_not_fill_the_budget() {
     let mut mock = Mock::start("ecs", &[]).await;
-    mock.dependencies.budget = limits::Budget::new(limits::Purpose::Discovery, 1_000_000);
+    mock.dependencies.budget = limits::Budget::new(limits::MemoryPurpose::Discovery, 1_000_000);
     for (key, field) in [("tasks", "containers"), ("services", "events")] {
         let mut exchanges = mock.case["exchanges"].as_array().unwrap().iter();
         let mut exchange = exchanges.find(|one| one["body"][key].is_array()).unwrap().clone();

@@ -106,7 +106,7 @@ impl Evaluator {
 
     fn feeder(&self) -> Feeder {
         // Rules are traced only for their selectors, and reading the CPU clock is a system call.
-        let is_timed = self.trace.is_some() && self.memory.purpose() != limits::Purpose::Rules;
+        let is_timed = self.trace.is_some() && self.memory.purpose() != limits::MemoryPurpose::Rules;
         let cpu = is_timed.then(CpuTime::default);
         Feeder {
             pool: self.pool.clone(),
@@ -199,7 +199,7 @@ impl Evaluator {
         let result = task.run(Work {
             query,
             deleted: Vec::new(),
-            is_rule: self.memory.purpose() == limits::Purpose::Rules,
+            is_rule: self.memory.purpose() == limits::MemoryPurpose::Rules,
             has_room,
         });
         async move { Response { result: result.await, duration: began.elapsed(), _memory: memory } }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
-use limits::{Budget, Memory, Purpose, Reservation};
+use limits::{Budget, Memory, MemoryPurpose, Reservation};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use promql_engine::{Leaf, Plan, QueryStats, Summaries};
@@ -99,7 +99,7 @@ pub(super) struct SummaryRun<'a> {
 impl SummaryCache {
     pub(super) fn new(memory: &Memory) -> SummaryCache {
         let entries = Mutex::new(Entries { by_query: HashMap::new(), swept: Instant::now() });
-        SummaryCache { memory: memory.budget(Purpose::Summaries), entries }
+        SummaryCache { memory: memory.budget(MemoryPurpose::Summaries), entries }
     }
 
     fn insert(&self, key: Key, entry: Entry, idle_max: Duration) {
@@ -133,7 +133,7 @@ impl Evaluator {
         let count = plan.leaves().len();
         (0..count).find_map(|leaf| plan.summary_lifetime(leaf))?;
         let params = plan.params();
-        let is_rule = self.memory.purpose() == Purpose::Rules;
+        let is_rule = self.memory.purpose() == MemoryPurpose::Rules;
         let key = Key { tenant: run.tenant.clone(), text: Arc::clone(&params.text), step_ms: params.step.0, is_rule };
         let known = cache.entries.lock().by_query.get(&key).map(|stored| Arc::clone(&stored.entry));
         let at = params.end;

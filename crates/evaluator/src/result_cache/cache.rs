@@ -134,7 +134,7 @@ type Outcome = Result<Evaluated, EvaluateError>;
 impl ResultCache {
     pub fn new(options: Options, memory: &limits::Memory) -> ResultCache {
         let entries = Mutex::new(Cache::with_weighter(options.bytes_max, ByBytes));
-        let memory = Mutex::new(memory.budget(limits::Purpose::CachedResults).reservation());
+        let memory = Mutex::new(memory.budget(limits::MemoryPurpose::CachedResults).reservation());
         ResultCache {
             options,
             entries,

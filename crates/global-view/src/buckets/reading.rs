@@ -6,7 +6,7 @@ use std::sync::Arc;
 use block::{Block, ReadError};
 use bucket::{BlockReaders, may_pass};
 use futures::StreamExt;
-use limits::{Memory, Purpose, Reservation};
+use limits::{Memory, MemoryPurpose, Reservation};
 use model::TimeRange;
 use parking_lot::Mutex;
 use storage::{SelectError, chain};
@@ -65,9 +65,9 @@ impl quick_cache::Weighter<(String, Ulid), Arc<Block>> for HeldBytes {
 
 impl ForeignBlockReader {
     pub(crate) fn new(memory: &Memory) -> ForeignBlockReader {
-        let open_bytes_max = memory.plan().bytes_max(Purpose::ForeignBlocks) as u64;
+        let open_bytes_max = memory.plan().bytes_max(MemoryPurpose::ForeignBlocks) as u64;
         let open = quick_cache::unsync::Cache::with_weighter(open_bytes_max, HeldBytes);
-        let memory = Mutex::new(memory.budget(Purpose::ForeignBlocks).reservation());
+        let memory = Mutex::new(memory.budget(MemoryPurpose::ForeignBlocks).reservation());
         ForeignBlockReader { threads: BlockReaders::new(THREADS_MAX), open: Mutex::new(open), memory }
     }
 
@@ -126,7 +126,7 @@ impl ForeignBlockReader {
         if let Some(open) = self.open.lock().get(&key) {
             return Ok(open.clone());
         }
-        let memory = block::ReadMemory::new(self.memory.lock().budget().for_purpose(Purpose::BlockReads));
+        let memory = block::ReadMemory::new(self.memory.lock().budget().for_purpose(MemoryPurpose::BlockReads));
         let open = Arc::new(Block::open_known(source.bucket.source(key.1), block.meta.clone())?.with_memory(memory));
         let mut all = self.open.lock();
         all.insert(key, open.clone());

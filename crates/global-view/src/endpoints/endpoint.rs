@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, header};
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, TimestampMs, date};
 use parking_lot::Mutex;
 use promql_engine::Reservation;
@@ -264,7 +264,7 @@ impl Endpoint {
 
 /// For a response that belongs to no query.
 fn memory_of(bytes_max: u64) -> ViewMemory {
-    ViewMemory::new(Reservation::new(&Budget::new(Purpose::Queries, bytes_max as usize)))
+    ViewMemory::new(Reservation::new(&Budget::new(MemoryPurpose::Queries, bytes_max as usize)))
 }
 
 /// Its address, labels and time range.

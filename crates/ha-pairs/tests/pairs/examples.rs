@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use cluster::{ClusterCommand, PairChange, PairKey, PairStep, ReplicatedState};
 use ha_pairs::{Election, Tracker, Wait};
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{Histogram, Labels, SampleValue, TenantId, TimestampMs, stale_nan};
 
 use crate::support::{
@@ -34,7 +34,7 @@ fn labelled(labels: &[(&str, &str)], at: i64) -> Item {
 impl World {
     /// At second 100, with `a` as the owner and its sample at that time.
     fn new(requests_held_max: usize) -> World {
-        let tracker = Tracker::new(Budget::new(Purpose::HeldWrites, requests_held_max * REQUEST_BYTES * 3 / 2));
+        let tracker = Tracker::new(Budget::new(MemoryPurpose::HeldWrites, requests_held_max * REQUEST_BYTES * 3 / 2));
         let mut world =
             World { state: cluster_of(1), election: Election::default(), tracker, now: 99, stored: Vec::new() };
         assert_eq!(world.send(&[of("a", 99)]), Err(Wait::Feature));
@@ -113,7 +113,7 @@ impl World {
     /// Distributor and leader start again at this second.
     fn restart(&mut self, second: i64) {
         (self.election, self.tracker, self.now) =
-            (Election::default(), Tracker::new(Budget::new(Purpose::HeldWrites, 10 * REQUEST_BYTES)), second);
+            (Election::default(), Tracker::new(Budget::new(MemoryPurpose::HeldWrites, 10 * REQUEST_BYTES)), second);
         self.tracker.follow(self.state.map());
     }
 
@@ -302,7 +302,7 @@ fn an_owner_that_returns_too_late_for_the_decision_costs_no_held_sample() {
 fn after_a_restart_the_standby_waits_until_it_takes_over_from_its_first_sample() {
     let mut world = World::new(10);
     (world.election, world.tracker) =
-        (Election::default(), Tracker::new(Budget::new(Purpose::HeldWrites, REQUEST_BYTES)));
+        (Election::default(), Tracker::new(Budget::new(MemoryPurpose::HeldWrites, REQUEST_BYTES)));
     world.tracker.follow(world.state.map());
     let stored_at = (105..200).find(|second| world.send_at(*second, &[of("b", 102)]).is_ok());
     assert_eq!((stored_at, world.stored), (Some(132), vec!["b@102".to_owned()]));
@@ -399,7 +399,7 @@ fn a_standby_that_lagged_before_a_restart_is_not_stored_beside_the_owner() {
 #[test]
 fn the_owner_does_not_wait_at_a_distributor_that_it_seldom_reaches() {
     let mut world = World::in_sync();
-    let mut seldom = Tracker::new(Budget::new(Purpose::HeldWrites, REQUEST_BYTES));
+    let mut seldom = Tracker::new(Budget::new(MemoryPurpose::HeldWrites, REQUEST_BYTES));
     seldom.follow(world.state.map());
     assert!(admit(&mut seldom, &Request(vec![of("a", 200)]), 200_000).is_err());
     for second in (210..=300).step_by(10) {

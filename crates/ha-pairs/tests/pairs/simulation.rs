@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, ReplicatedState};
 use ha_pairs::{DedupPlan, Election, OwnerProgress, PairReport, Tracker};
 use harness::Random;
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use model::{SampleValue, TimestampMs, stale_nan};
 
 use crate::support::{
@@ -242,7 +242,7 @@ fn simulate(fault: Fault, seed: u64) {
     let held_bytes_max = random.pick(&[4, 1000]) * REQUEST_BYTES;
     let start_trackers = |state: &ReplicatedState| {
         let mut trackers: Vec<_> =
-            (0..DISTRIBUTORS).map(|_| Tracker::new(Budget::new(Purpose::HeldWrites, held_bytes_max))).collect();
+            (0..DISTRIBUTORS).map(|_| Tracker::new(Budget::new(MemoryPurpose::HeldWrites, held_bytes_max))).collect();
         trackers.iter_mut().for_each(|tracker| drop(tracker.follow(state.map())));
         trackers
     };

@@ -221,7 +221,7 @@ fn metadata_stays_within_its_budget_and_what_is_stored_already_stays() {
         head.family(&tenant, name).map(|stored| stored.help.len())
     };
     assert_eq!(send("old", 20_000), Some(20_000));
-    let budget = limits::Budget::new(limits::Purpose::Metadata, 10_000);
+    let budget = limits::Budget::new(limits::MemoryPurpose::Metadata, 10_000);
     head.limit_memory(budget.clone());
     assert!(budget.of_tenant(&tenant).used_bytes() > 20_000);
     assert_eq!(send("new", 1), None);

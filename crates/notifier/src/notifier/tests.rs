@@ -82,7 +82,7 @@ async fn each_request_has_the_alerts_of_one_tenant_and_names_it() {
 #[tokio::test(start_paused = true)]
 async fn old_alerts_for_an_alertmanager_that_hangs_stay_within_their_budget() {
     let requests = Requests::default();
-    let budget = Budget::new(limits::Purpose::QueuedAlerts, 5_000_000);
+    let budget = Budget::new(limits::MemoryPurpose::QueuedAlerts, 5_000_000);
     let options = Options { batch_size: 1, ..Options::default() };
     let transport = Arc::new(requests.clone());
     let notifier = Notifier::new(options, transport, discovery::Dependencies::default(), NotifierMetrics::default());

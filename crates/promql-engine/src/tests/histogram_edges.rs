@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ::limits::{Memory, MemoryPlan, Purpose};
+use ::limits::{Memory, MemoryPlan, MemoryPurpose};
 use harness::Random;
 use model::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, DurationMs, Histogram, SampleValue, Span, stale_nan};
 use promql::{ParseOptions, parse_expr};
@@ -230,7 +230,8 @@ fn omitted_histograms_change_no_answer() {
 #[test]
 fn summaries_of_histograms_change_no_answer() {
     let mut random = Random::new(harness::seed("summaries of histograms"));
-    let memory = Memory::new(MemoryPlan::default().with_part(Purpose::Summaries, 1 << 24)).budget(Purpose::Summaries);
+    let memory = Memory::new(MemoryPlan::default().with_part(MemoryPurpose::Summaries, 1 << 24))
+        .budget(MemoryPurpose::Summaries);
     let mut with_omitted = 0;
     for _ in 0..400 {
         let storage = storage_of(random_chunks(&mut random));

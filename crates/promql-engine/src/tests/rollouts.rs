@@ -1,6 +1,6 @@
 //! Short-lived series, and series with equal chunks, take less work and give the same bits as on the plain path.
 
-use ::limits::{Budget, Purpose};
+use ::limits::{Budget, MemoryPurpose};
 use harness::Random;
 use promql::{ParseOptions, parse_expr};
 
@@ -129,7 +129,7 @@ fn shared_rows_take_at_most_half_of_the_memory_and_return_it() {
     let storage = counters(1000, 1000, |n| n as f64);
     let expr = parse_expr("sum(rate(x_bucket[1m]))", &ParseOptions::ALL).unwrap();
     for (budget_mib, expected_mib) in [(100, 7), (6, 3), (1, 0)] {
-        let budget = Budget::new(Purpose::Queries, budget_mib << 20);
+        let budget = Budget::new(MemoryPurpose::Queries, budget_mib << 20);
         let params = QueryParams::range(TimestampMs(0), TimestampMs(1000 * INTERVAL_MS), DurationMs(INTERVAL_MS));
         let planned = plan(&expr, QueryParams { memory: Reservation::new(&budget), ..params }).unwrap();
         let workers = push_all(&planned, &storage).unwrap();
@@ -150,7 +150,7 @@ fn a_query_over_many_ended_pods_is_sliced_only_if_its_columns_are_much_for_its_m
         (4096, 50_000_000, 4000, true),
     ] {
         let params = QueryParams {
-            memory: Reservation::new(&Budget::new(Purpose::Queries, budget_mib << 20)),
+            memory: Reservation::new(&Budget::new(MemoryPurpose::Queries, budget_mib << 20)),
             limits: Limits { samples_max, ..Limits::default() },
             is_divisible: true,
             ..QueryParams::range(TimestampMs(0), TimestampMs(steps * INTERVAL_MS), DurationMs(INTERVAL_MS))

@@ -1,5 +1,5 @@
 use harness::Random;
-use limits::{Budget, Purpose};
+use limits::{Budget, MemoryPurpose};
 use promql_engine::{Value, promqltest};
 
 use super::*;
@@ -156,7 +156,7 @@ fn alerts_and_annotations_count_in_the_memory_of_queries() {
     let long = "{a: '{{ printf \"%100000v\" $value }}'}";
     for texts in [format!("labels: {long}"), format!("annotations: {long}")] {
         let group = definition(&format!("{{name: g, rules: [{{alert: A, expr: m % 2 > 0, {texts}}}]}}"));
-        let budget = Budget::new(Purpose::Queries, 2 << 20);
+        let budget = Budget::new(MemoryPurpose::Queries, 2 << 20);
         let options = PreviewOptions { memory: Reservation::new(&budget), ..options(1000) };
         let refused = preview(&group, "load 1m\n  m 0+1x200", &[200], options);
         assert!(matches!(refused, Err(PreviewError::Memory(_))), "{texts}");

@@ -1,7 +1,7 @@
 use std::path::Path;
 
 use disk::{Disk, SimDisk};
-use limits::Purpose;
+use limits::MemoryPurpose;
 
 use super::*;
 use crate::{FileError, Peer};
@@ -119,7 +119,7 @@ fn a_node_of_an_earlier_version_moves_the_date_on_all_nodes() {
 
 #[test]
 fn a_full_table_drops_the_oldest_uses_and_moves_the_date_of_that_tenant() {
-    let budget = Budget::new(Purpose::Usage, 10_000);
+    let budget = Budget::new(MemoryPurpose::Usage, 10_000);
     let table = Table::new(budget.clone(), TimestampMs(1));
     query(&table, "b", "kept", 2);
     for n in 100..200 {
@@ -135,7 +135,7 @@ fn a_full_table_drops_the_oldest_uses_and_moves_the_date_of_that_tenant() {
     exchange(&mut Peer::default(), &other, &table);
     assert_eq!(since(&other, "a"), (dropped_until, Reason::TableFull));
 
-    let without_room = Table::new(Budget::new(Purpose::Usage, 1), TimestampMs(1));
+    let without_room = Table::new(Budget::new(MemoryPurpose::Usage, 1), TimestampMs(1));
     query(&without_room, "a", "x", 7);
     assert_eq!(since(&without_room, "a"), (7, Reason::TableFull));
 }

@@ -194,7 +194,7 @@ async fn many_definitions_are_split_into_batches() {
     assert!(without_samples >= 3, "40 x 60 KB in batches of at most 1 MiB: {without_samples}");
     fixture.nodes.check_equal_bytes();
     // Above the limit for definitions, the write fails, and the caller retries it.
-    let plan = limits::MemoryPlan::default().with_part(limits::Purpose::Definitions, 1 << 20);
+    let plan = limits::MemoryPlan::default().with_part(limits::MemoryPurpose::Definitions, 1 << 20);
     let fixture = Fixture::new(1, 3, Limits::within(&limits::Memory::new(plan)));
     fixture.write(&all(0)).await.unwrap();
     settle().await;

@@ -11,7 +11,7 @@ use axum::http::header;
 use batch::{Batch, SectionColumn};
 use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
-use limits::{Memory, MemoryPlan, Purpose};
+use limits::{Memory, MemoryPlan, MemoryPurpose};
 use model::{Labels, SampleValue, SeriesId};
 use serde_json::{Value, json};
 use tower::ServiceExt;
@@ -87,7 +87,7 @@ impl Server {
     }
 
     fn with_totals_of(bytes_max: usize, flags: &str) -> Server {
-        Server::planned(flags, "", Limits::default(), MemoryPlan::default().with_part(Purpose::Deltas, bytes_max))
+        Server::planned(flags, "", Limits::default(), MemoryPlan::default().with_part(MemoryPurpose::Deltas, bytes_max))
     }
 
     fn planned(flags: &str, config: &str, limits: Limits, plan: MemoryPlan) -> Server {

@@ -48,7 +48,8 @@ impl Server {
             ACCEPTED
         };
         let writer = Arc::new(replying(take, writer::Limits::default()));
-        let process = Process::new(Memory::new(MemoryPlan::default().with_part(Purpose::RelabelledSeries, bytes_max)));
+        let process =
+            Process::new(Memory::new(MemoryPlan::default().with_part(MemoryPurpose::RelabelledSeries, bytes_max)));
         let tenancy = Tenancy::default();
         tenancy.tenants.set(with_rules(rules));
         let distributor = Distributor::with_options(writer, Limits::default(), Options::default(), tenancy, &process);
@@ -92,7 +93,7 @@ impl Server {
     }
 
     fn remembered_bytes(&self) -> usize {
-        self.process.memory.budget(Purpose::RelabelledSeries).used_bytes()
+        self.process.memory.budget(MemoryPurpose::RelabelledSeries).used_bytes()
     }
 }
 

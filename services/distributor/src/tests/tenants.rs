@@ -114,7 +114,7 @@ async fn a_tenant_that_floods_leaves_a_permit_to_others() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_leaves_a_quarter_of_the_memory_to_others_and_may_send_any_request() {
-    let budget = limits::FairBudget::new(limits::Budget::new(Purpose::Writes, 1000), two_tenants(None));
+    let budget = limits::FairBudget::new(limits::Budget::new(MemoryPurpose::Writes, 1000), two_tenants(None));
     let [mut large, mut second, mut other] =
         ["a", "a", "b"].map(|name| budget.reservation(&TenantId::new(name).unwrap()));
     assert!(

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use batch::Batch;
 use deletions::Deletions;
-use limits::{Mark, Memory, Purpose};
+use limits::{Mark, Memory, MemoryPurpose};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -100,7 +100,7 @@ impl Ingester {
         }
         // Series are admitted by the rules of this module. Their budget only shows other purposes how much memory they
         // hold.
-        let mut series = memory.budget(Purpose::Series).reservation();
+        let mut series = memory.budget(MemoryPurpose::Series).reservation();
         let mut has_dropped_metadata = false;
         let mut had_room = Instant::now();
         let mut running_purge = None;

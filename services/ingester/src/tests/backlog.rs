@@ -67,7 +67,7 @@ async fn a_member_without_a_quorum_keeps_ranges_open_within_its_memory() {
         group.node(0).observe_outage(now, &Memory::default()).await;
     }
     assert!(!seals(&group, 0).await);
-    let full = Memory::measured_by(MemoryPlan::new(Some(1 << 30), limits::Role::Ingester), || 1 << 30);
+    let full = Memory::measured_by(MemoryPlan::new(Some(1 << 30), limits::MemoryRole::Ingester), || 1 << 30);
     group.node(0).observe_outage(NOW, &full).await;
     assert!(seals(&group, 0).await);
 }

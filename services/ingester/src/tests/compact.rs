@@ -1,7 +1,7 @@
 //! The compact form of the WAL, and its tables of ids.
 
 use batch::{Batch, BatchBuilder, BatchHeader, CompactBatch};
-use limits::{Memory, MemoryPlan, Purpose};
+use limits::{Memory, MemoryPlan, MemoryPurpose};
 use model::{PartitionId, SeriesId};
 use replication::replica::{Effects, ListReply};
 use role_api::{FetchRequest, Member};
@@ -206,7 +206,7 @@ async fn peers_get_the_same_batches_from_the_log_and_no_more_of_them_are_kept() 
     let mut group = TestGroup::configured(|config| Config {
         log: wal::Limits { segment_bytes: 4096 },
         log_bytes_max: 400_000,
-        ..with_part(Purpose::NewestBatches, 0, config)
+        ..with_part(MemoryPurpose::NewestBatches, 0, config)
     });
     group.node(0).limit_log_for_peers();
     // In the plain form, 300,000 bytes are kept: 60 scrapes.
@@ -253,8 +253,8 @@ fn encode(memory: &Memory, head_series: usize, batches: &[std::ops::Range<u128>]
         let (table, compact) = writer.encode(position, &batch, head_series).unwrap();
         let read = TableReader::new(&files).complete(table, CompactBatch::read(&compact).unwrap());
         assert_eq!(read.unwrap().unwrap().bytes(), batch.bytes());
-        let used = memory.budget(Purpose::SeriesNumbers).used_bytes();
-        assert!((1..=memory.plan().bytes_max(Purpose::SeriesNumbers)).contains(&used));
+        let used = memory.budget(MemoryPurpose::SeriesNumbers).used_bytes();
+        assert!((1..=memory.plan().bytes_max(MemoryPurpose::SeriesNumbers)).contains(&used));
         (table, compact.len() / batch.sample_count())
     });
     encoded.collect()
@@ -275,7 +275,7 @@ fn a_new_table_begins_some_time_after_one_has_failed() {
 
 #[test]
 fn series_beyond_the_memory_of_a_table_keep_their_ids() {
-    let memory = Memory::new(MemoryPlan::default().with_part(Purpose::SeriesNumbers, 32 * 1000));
+    let memory = Memory::new(MemoryPlan::default().with_part(MemoryPurpose::SeriesNumbers, 32 * 1000));
     assert_eq!(encode(&memory, 2000, &[0..2000, 0..2000, 0..1000, 1000..2000]), [(1, 16), (1, 8), (1, 0), (1, 16)]);
 }
 

@@ -326,8 +326,8 @@ async fn damaged_directories_of_larger_groups_are_rejected() {
 async fn batches_are_fetched_from_memory_and_from_the_log() {
     for newest_bytes_max in [0, 2_000, 32 << 20] {
         let configure: fn(Config) -> Config = match newest_bytes_max {
-            0 => |config| with_part(limits::Purpose::NewestBatches, 0, config),
-            2_000 => |config| with_part(limits::Purpose::NewestBatches, 2_000, config),
+            0 => |config| with_part(limits::MemoryPurpose::NewestBatches, 0, config),
+            2_000 => |config| with_part(limits::MemoryPurpose::NewestBatches, 2_000, config),
             _ => |config| config,
         };
         let mut group = TestGroup::configured(configure);

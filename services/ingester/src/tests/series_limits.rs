@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use deletions::{DeletedRange, Deletions};
-use limits::{Memory, MemoryPlan, Purpose, Role};
+use limits::{Memory, MemoryPlan, MemoryPurpose, MemoryRole};
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::replica::{NotNow, PushReply};
@@ -27,7 +27,7 @@ fn samples_of(numbers: std::ops::Range<u32>, at: i64) -> Vec<(u32, i64, f64)> {
 /// The third member has this much memory: less than this process takes, and for series 60 % of it.
 fn third_has(memory_bytes: u64, config: Config) -> Config {
     let memory_bytes = (config.replica == id(2)).then_some(memory_bytes);
-    Config { memory: Memory::new(MemoryPlan::new(memory_bytes, Role::Ingester)), ..config }
+    Config { memory: Memory::new(MemoryPlan::new(memory_bytes, MemoryRole::Ingester)), ..config }
 }
 
 fn problems(group: &TestGroup, n: usize) -> Vec<String> {
@@ -200,7 +200,7 @@ async fn a_member_with_less_memory_than_its_peers_stays_behind_until_series_are_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_batch_beyond_the_bytes_in_flight_is_refused() {
-    let mut group = TestGroup::configured(|config| with_part(Purpose::Batches, 2000, config));
+    let mut group = TestGroup::configured(|config| with_part(MemoryPurpose::Batches, 2000, config));
     let batch = group.batch(true, &samples_of(0..100, NOW));
     assert_eq!(group.push(&[0], &batch).await, [PushReply::Full { limit_bytes: 2000 }]);
     assert!(group.write(&[0], &samples_of(0..1, NOW)).await);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use batch::{Batch, BatchBuilder, BatchHeader};
 use cluster::GroupId;
 use disk::SimDisk;
-use limits::{Memory, MemoryPlan, Purpose, Role};
+use limits::{Memory, MemoryPlan, MemoryPurpose, MemoryRole};
 use model::{Labels, SeriesId, TenantId};
 use replication::replica::{NotNow, PushReply};
 use writer::testing::ControlPlaneModel;
@@ -25,7 +25,7 @@ struct Substitute {
 
 impl Substitute {
     fn new(series_max: Option<u64>) -> Substitute {
-        let plan = MemoryPlan::new(Some(1 << 30), Role::Ingester).with_part(Purpose::Series, BYTES_MAX);
+        let plan = MemoryPlan::new(Some(1 << 30), MemoryRole::Ingester).with_part(MemoryPurpose::Series, BYTES_MAX);
         let memory = Memory::measured_by(plan, || 0);
         let config = Config { disk: Arc::new(SimDisk::new()), series_max, memory, ..Config::new("/data".into()) };
         let ingester = Ingester::open(config).unwrap();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use batch::{Batch, BatchBuilder, BatchHeader};
 use disk::SimDisk;
-use limits::{Memory, MemoryPlan, Role};
+use limits::{Memory, MemoryPlan, MemoryRole};
 use model::{Labels, Metadata, MetricType, SeriesId, TenantId};
 use replication::replica::PushReply;
 use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
@@ -84,7 +84,7 @@ async fn max_series_stops_the_largest_metric_of_its_tenant_and_follows_reloads()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_largest_tenant_leaves_memory_to_others_however_many_jobs_it_has() {
-    let memory = Memory::new(MemoryPlan::new(Some(1_000_000), Role::Ingester));
+    let memory = Memory::new(MemoryPlan::new(Some(1_000_000), MemoryRole::Ingester));
     let ingester = open(&Tenants::new(file(None)), memory);
     for job in 0..100 {
         write(&ingester, "anonymous", &format!("j{job:02}"), 0..10).await;
@@ -104,7 +104,7 @@ async fn series_stop_before_their_budget_while_the_memory_stays_high() {
     use std::time::Duration;
 
     static MEASURED: AtomicUsize = AtomicUsize::new(850_000);
-    let plan = MemoryPlan::new(Some(1_000_000), Role::Ingester);
+    let plan = MemoryPlan::new(Some(1_000_000), MemoryRole::Ingester);
     let ingester = open(&Tenants::default(), Memory::measured_by(plan, || MEASURED.load(Ordering::Relaxed)));
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     let deletions = deletions::Deletions::new(tokio::sync::watch::channel(Arc::default()).1);
@@ -134,7 +134,7 @@ async fn only_memory_that_a_purge_does_not_free_stops_writes() {
     static USED: AtomicUsize = AtomicUsize::new(0);
     static FREED: AtomicUsize = AtomicUsize::new(0);
     let measure = || USED.load(Ordering::Relaxed) + FREED.load(Ordering::Relaxed);
-    let memory = Memory::measured_by(MemoryPlan::new(Some(1_000_000), Role::Ingester), measure);
+    let memory = Memory::measured_by(MemoryPlan::new(Some(1_000_000), MemoryRole::Ingester), measure);
     let ingester = open(&Tenants::default(), memory.with_purge(|| FREED.store(0, Ordering::Relaxed)));
     let (_stop, stopped) = tokio::sync::watch::channel(false);
     let deletions = deletions::Deletions::new(tokio::sync::watch::channel(Arc::default()).1);

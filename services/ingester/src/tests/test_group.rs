@@ -492,6 +492,6 @@ pub(super) fn needed(reply: &PushReply) -> BTreeSet<SeriesId> {
     }
 }
 
-pub(super) fn with_part(purpose: limits::Purpose, bytes_max: usize, config: Config) -> Config {
+pub(super) fn with_part(purpose: limits::MemoryPurpose, bytes_max: usize, config: Config) -> Config {
     Config { memory: limits::Memory::new(limits::MemoryPlan::default().with_part(purpose, bytes_max)), ..config }
 }

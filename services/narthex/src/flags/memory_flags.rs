@@ -2,7 +2,7 @@
 
 use clap::Args;
 use config::ByteSize;
-use limits::{Memory, MemoryPlan, Role};
+use limits::{Memory, MemoryPlan, MemoryRole};
 
 use super::byte_size;
 
@@ -23,11 +23,11 @@ fn memory_size(text: &str) -> Result<ByteSize, String> {
 
 impl MemoryFlags {
     /// The budgets of a process of this role.
-    pub(crate) fn open(&self, role: Role) -> Memory {
+    pub(crate) fn open(&self, role: MemoryRole) -> Memory {
         Memory::new(self.plan(role)).with_purge(crate::allocator::purge)
     }
 
-    pub(crate) fn plan(&self, role: Role) -> MemoryPlan {
+    pub(crate) fn plan(&self, role: MemoryRole) -> MemoryPlan {
         MemoryPlan::new(self.memory_limit.map_or_else(limits::system_limit, ByteSize::as_limit), role)
     }
 }

@@ -9,7 +9,7 @@ use anyhow::Context;
 use clap::Args;
 use config::ByteSize;
 use evaluator::{ActiveQueries, Evaluator, QueryLog};
-use limits::{Memory, Purpose, Role};
+use limits::{Memory, MemoryPurpose, MemoryRole};
 use model::DurationMs;
 use process::ComputePool;
 use promql_engine::{self as engine, features};
@@ -62,17 +62,17 @@ pub(crate) struct ApiFlags {
 
 impl ApiFlags {
     /// The budgets of a process that serves the API. `--query.cache-size` replaces the plan's part for the cache.
-    pub(crate) fn memory(&self, flags: &MemoryFlags, role: Role) -> Memory {
+    pub(crate) fn memory(&self, flags: &MemoryFlags, role: MemoryRole) -> Memory {
         let plan = flags.plan(role);
         let plan = match self.cache_size {
-            Some(size) => plan.with_part(Purpose::CachedResults, size.as_limit().unwrap_or(0) as usize),
+            Some(size) => plan.with_part(MemoryPurpose::CachedResults, size.as_limit().unwrap_or(0) as usize),
             None => plan,
         };
         Memory::new(plan).with_purge(crate::allocator::purge)
     }
 
     pub(crate) fn cache(&self, memory: &Memory) -> evaluator::result_cache::Options {
-        let bytes_max = memory.plan().bytes_max(Purpose::CachedResults) as u64;
+        let bytes_max = memory.plan().bytes_max(MemoryPurpose::CachedResults) as u64;
         evaluator::result_cache::Options { bytes_max, samples_min: self.cache_min_samples }
     }
 
@@ -153,7 +153,7 @@ impl QueryFlags {
         let active_config = active_config.clone();
         let log = QueryLog::new(move || active_config.config().global.query_log_file.as_ref().map(Into::into));
         let evaluator = Evaluator::new(store, pool, limits)
-            .with_memory(memory.budget(Purpose::Queries))
+            .with_memory(memory.budget(MemoryPurpose::Queries))
             .with_query_log(log)
             .with_summaries(memory);
         let opened = std::fs::create_dir_all(folder).and_then(|()| ActiveQueries::open(folder, limits.concurrency_max));

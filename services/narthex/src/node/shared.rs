@@ -8,7 +8,7 @@ use cluster::Role;
 use data_dir::SettledTime;
 use fanout::{Cluster, ReadTimeouts};
 use grpc::UsageService;
-use limits::Purpose;
+use limits::MemoryPurpose;
 use process::clock::SettledClock;
 use process::task;
 use querier::UsageKeeper;
@@ -219,7 +219,7 @@ impl Node {
     /// Runs the tasks of queriers over `source`. An ingester is added before a store.
     pub(crate) fn run_tasks(&mut self, source: Source, limits: fn(usize) -> task_runner::Limits) -> anyhow::Result<()> {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let memory = self.process.memory.budget(Purpose::Queries);
+        let memory = self.process.memory.budget(MemoryPurpose::Queries);
         let metrics = self.shared.task_metrics.clone();
         let runner = Runner::start(source, limits(cores), memory, self.access.tenants().clone(), metrics.clone());
         let runner = Arc::new(runner.context("start threads for tasks")?);

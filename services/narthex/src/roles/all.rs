@@ -32,7 +32,7 @@ fn setup(flags: &AllFlags, cluster: ClusterFlags, storage: StorageFlags, values:
         roles: Roles::ALL,
         flags: NodeFlags { web: flags.web.clone(), cluster, storage, tenants: flags.tenants.clone(), log: flags.log },
         values,
-        memory: flags.api.memory(&flags.query.memory, limits::Role::All),
+        memory: flags.api.memory(&flags.query.memory, limits::MemoryRole::All),
         config: None,
         voter: Some(flags.voter.clone()),
     };

@@ -104,7 +104,7 @@ struct Inputs {
 }
 
 pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Compactor, &flags.node, values, flags.memory.open(limits::Role::Compactor));
+    let setup = Setup::of(Role::Compactor, &flags.node, values, flags.memory.open(limits::MemoryRole::Compactor));
     node::run(setup, async |node| add(node, flags))
 }
 

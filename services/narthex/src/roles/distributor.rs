@@ -35,7 +35,7 @@ pub(crate) struct DistributorFlags {
 }
 
 pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Distributor, &flags.node, values, flags.memory.open(limits::Role::Distributor));
+    let setup = Setup::of(Role::Distributor, &flags.node, values, flags.memory.open(limits::MemoryRole::Distributor));
     let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
     let lookback = querier::ApiOptions::default().lookback;
     node::run(setup, async |node| {

@@ -58,8 +58,12 @@ pub(crate) struct QuerierFlags {
 }
 
 pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup =
-        Setup::of(Role::Querier, &flags.node, values, flags.api.memory(&flags.query.memory, limits::Role::Querier));
+    let setup = Setup::of(
+        Role::Querier,
+        &flags.node,
+        values,
+        flags.api.memory(&flags.query.memory, limits::MemoryRole::Querier),
+    );
     let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
     node::run(setup, async |node| add(node, flags).await)
 }

@@ -66,7 +66,7 @@ impl ReadPath {
     /// Waits a moment for the first listings of foreign buckets.
     pub(crate) async fn open(inputs: ReadInputs<'_>) -> anyhow::Result<ReadPath> {
         let ReadInputs { own, mut buckets, flags, folder, active_config, tenants, process } = inputs;
-        let deletions = Deletions::within(own.map, process.memory.budget(limits::Purpose::Deletions));
+        let deletions = Deletions::within(own.map, process.memory.budget(limits::MemoryPurpose::Deletions));
         let store = Arc::new(WithoutDeleted::new(own.store, own.imports, deletions.clone()));
         let evaluator = flags.evaluator(store, folder, active_config, &process.memory)?.with_tenants(tenants.clone());
         let replica_labels = ReplicaLabels { common: flags.endpoints.replica_labels.clone(), tenants: tenants.clone() };

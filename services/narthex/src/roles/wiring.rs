@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use active_config::{ActiveConfig, Reloaders};
 use cluster::ClusterMap;
-use limits::{Memory, Purpose};
+use limits::{Memory, MemoryPurpose};
 use process::Process;
 use remote_write_sender::HttpTransport;
 use scraper::ProcessSettings;
@@ -59,7 +59,7 @@ pub(crate) fn expect_scraper(map: watch::Receiver<Arc<ClusterMap>>, process: &Pr
 /// Half of the cores scrape. One thread reads about 800,000 samples per second; the other cores store and query them.
 pub(crate) fn scraper_limits(memory: &Memory) -> scraper::Limits {
     let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2));
-    let body_bytes_max = memory.plan().bytes_max(Purpose::Scrapes);
+    let body_bytes_max = memory.plan().bytes_max(MemoryPurpose::Scrapes);
     scraper::Limits { threads, body_bytes_max, ..scraper::Limits::default() }
 }
 

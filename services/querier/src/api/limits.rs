@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use json::{put_list, put_text, put_uint};
-use limits::{Memory, Usage};
+use limits::{BudgetUsage, Memory};
 use model::{TenantId, date};
 use role_api::{RefusedMetric, TenantStatus};
 use tenants::TenantsFile;
@@ -110,7 +110,7 @@ fn put_tenant(out: &mut Vec<u8>, status: &TenantStatus, file: &TenantsFile, memo
     out.push(b'}');
 }
 
-fn put_budgets(out: &mut Vec<u8>, budgets: &[Usage]) {
+fn put_budgets(out: &mut Vec<u8>, budgets: &[BudgetUsage]) {
     out.extend_from_slice(b",\"budgets\":");
     put_list(out, b"[]", budgets, |out, usage| {
         out.extend_from_slice(b"{\"name\":");

@@ -2,7 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 
-use ::limits::{Budget, Exceeded, Purpose, Reservation};
+use ::limits::{Budget, Exceeded, MemoryPurpose, Reservation};
 use model::Matcher;
 use tenant_access::Caller;
 
@@ -73,7 +73,7 @@ impl Api {
     }
 
     fn parser_budget(&self, caller: &Caller) -> Budget {
-        self.sources.process.memory.budget(Purpose::Patterns).of_tenant(caller.account())
+        self.sources.process.memory.budget(MemoryPurpose::Patterns).of_tenant(caller.account())
     }
 
     /// Like [`Api::parse_reserved`], for parameters of `form`, which keeps the reservation.

@@ -4,7 +4,7 @@ use block::{LocalDirectory, Origin, SymbolsBuilder, WriterLimits};
 use cluster::{ClusterCommand, ClusterId, Deletion, Feature, ReplicatedState};
 use futures::TryStreamExt;
 use global_view::{BucketMetrics, ForeignBuckets, GlobalView};
-use limits::{Budget, Memory, Purpose};
+use limits::{Budget, Memory, MemoryPurpose};
 use storage::{SelectError, SelectRequest, Shard, Union, WantedLabels, WantedSamples};
 use tempfile::TempDir;
 use tenants::Tenants;
@@ -165,7 +165,7 @@ async fn collected_series_count_in_the_memory_of_queries_and_release_it() {
     for kind in KINDS {
         let series = Vec::from_iter(series.iter().map(String::as_str));
         let (querier, _folder) = start(kind, &[], &series, ExternalSources::default()).await;
-        let memory = Budget::new(Purpose::Queries, 2 << 20);
+        let memory = Budget::new(MemoryPurpose::Queries, 2 << 20);
         let view = view(&querier, ViewScope::Query, &memory);
         assert!(matches!(count(&view, "anonymous", "large").await, Err(SelectError::Limit(_))), "{kind:?}");
         querier.until(|_| memory.used_bytes() == 0).await;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
-use limits::{Memory, MemoryPlan, Purpose, Role};
+use limits::{Memory, MemoryPlan, MemoryPurpose, MemoryRole};
 use process::Process;
 use replication::replica::{NotNow, PushReply};
 
@@ -49,7 +49,7 @@ fn stored(fixture: &ScraperFixture, name: &str) -> Vec<Option<f64>> {
 }
 
 fn buffer_bytes(memory: &Memory) -> usize {
-    memory.usage().iter().find(|usage| usage.name == Purpose::ScrapeBuffer.name()).unwrap().used_bytes
+    memory.usage().iter().find(|usage| usage.name == MemoryPurpose::ScrapeBuffer.name()).unwrap().used_bytes
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -69,12 +69,12 @@ async fn an_outage_loses_no_scrape_and_no_staleness_marker() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_scraper_of_4_gib_buffers_five_minutes_of_a_million_series() {
     let server = counting_server().await;
-    let memory = Memory::measured_by(MemoryPlan::new(Some(4 << 30), Role::Scraper), || 0);
+    let memory = Memory::measured_by(MemoryPlan::new(Some(4 << 30), MemoryRole::Scraper), || 0);
     let fixture = start_outage(&server, memory.clone()).await;
     until("five minutes of scrapes at 15 s", || fixture.metric(BUFFERED) >= 20).await;
     // Real series have longer labels.
     let bytes_per_series = buffer_bytes(&memory) / SERIES + 400;
-    assert!(bytes_per_series * 1_000_000 < memory.plan().bytes_max(Purpose::ScrapeBuffer), "{bytes_per_series}");
+    assert!(bytes_per_series * 1_000_000 < memory.plan().bytes_max(MemoryPurpose::ScrapeBuffer), "{bytes_per_series}");
     end_outage(&fixture).await;
     assert_eq!(buffer_bytes(&memory), 0);
 }
@@ -83,7 +83,7 @@ async fn a_scraper_of_4_gib_buffers_five_minutes_of_a_million_series() {
 async fn a_full_buffer_drops_the_oldest_scrapes_and_reports_them() {
     const BYTES_MAX: usize = 285_000;
     let server = counting_server().await;
-    let memory = Memory::new(MemoryPlan::default().with_part(Purpose::ScrapeBuffer, BYTES_MAX));
+    let memory = Memory::new(MemoryPlan::default().with_part(MemoryPurpose::ScrapeBuffer, BYTES_MAX));
     let fixture = start_outage(&server, memory.clone()).await;
     until("lost scrapes", || fixture.metric(DROPPED) >= 3).await;
     let buffered = fixture.metric(BUFFERED);
@@ -102,7 +102,7 @@ async fn a_full_buffer_drops_the_oldest_scrapes_and_reports_them() {
 async fn the_buffer_stops_growing_before_scrapes_find_no_memory() {
     static USED_BYTES: AtomicUsize = AtomicUsize::new(0);
     let server = counting_server().await;
-    let plan = MemoryPlan::new(Some(1000 << 20), Role::Scraper);
+    let plan = MemoryPlan::new(Some(1000 << 20), MemoryRole::Scraper);
     let fixture = start_outage(&server, Memory::measured_by(plan, || USED_BYTES.load(Ordering::SeqCst))).await;
     until("buffered scrapes", || fixture.metric(BUFFERED) >= 3).await;
     USED_BYTES.store(770 << 20, Ordering::SeqCst);
@@ -125,7 +125,7 @@ async fn scrapes_that_overloaded_ingesters_reject_are_not_buffered() {
 async fn a_spike_of_memory_costs_half_of_the_buffer() {
     static USED_BYTES: AtomicUsize = AtomicUsize::new(0);
     let server = counting_server().await;
-    let plan = MemoryPlan::new(Some(1000 << 20), Role::Scraper);
+    let plan = MemoryPlan::new(Some(1000 << 20), MemoryRole::Scraper);
     let fixture = start_outage(&server, Memory::measured_by(plan, || USED_BYTES.load(Ordering::SeqCst))).await;
     until("buffered scrapes", || fixture.metric(BUFFERED) >= 8).await;
     USED_BYTES.store(900 << 20, Ordering::SeqCst);

@@ -39,7 +39,7 @@ impl Pair {
         let covering = Network::default().add(&node("me"), 1, map.subscribe(), Arc::new(clock::now));
         let sharing = ShareInputs { me: node("me"), map: map.subscribe(), covering: covering.clone() };
         let fixture = ScraperFixture::with(|writer, settings, process| {
-            let memory = Memory::measured_by(MemoryPlan::new(Some(100 << 20), limits::Role::All), memory_in_use);
+            let memory = Memory::measured_by(MemoryPlan::new(Some(100 << 20), limits::MemoryRole::All), memory_in_use);
             let process = Process { memory, ..process.clone() };
             Scraper::of_cluster(writer, settings, Limits::default(), &process, sharing).unwrap()
         });

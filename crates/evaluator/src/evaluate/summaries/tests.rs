@@ -124,7 +124,7 @@ struct Rules {
 impl Rules {
     fn new(bytes_max: usize) -> Rules {
         let store = Arc::new(Store::default());
-        let memory = Memory::new(MemoryPlan::default().with_part(Purpose::Summaries, bytes_max));
+        let memory = Memory::new(MemoryPlan::default().with_part(MemoryPurpose::Summaries, bytes_max));
         let evaluator = Evaluator::new(store.clone(), ComputePool::start(1, 16).unwrap(), crate::Limits::default());
         Rules { store, evaluator: evaluator.with_summaries(&memory).with_summary_samples_min(0), memory }
     }
@@ -148,7 +148,7 @@ impl Rules {
     }
 
     fn used_bytes(&self) -> usize {
-        self.memory.budget(Purpose::Summaries).used_bytes()
+        self.memory.budget(MemoryPurpose::Summaries).used_bytes()
     }
 
     /// Compares the result with that of the plain path. Returns the number of decoded samples.

@@ -1,6 +1,6 @@
 //! A window of a week, whose old ranges may hold 984 references to chunks.
 
-use limits::{Memory, MemoryPlan, Purpose, Role};
+use limits::{Memory, MemoryPlan, MemoryPurpose, MemoryRole};
 use replication::replica::{PushReply, SealReply};
 use role_api::Member;
 
@@ -12,7 +12,7 @@ const SERIES: u32 = 100;
 const RANGES: i64 = 5;
 
 fn week(config: Config) -> Config {
-    let plan = MemoryPlan::new(Some(105_000), Role::Ingester).with_part(Purpose::Series, 1 << 30);
+    let plan = MemoryPlan::new(Some(105_000), MemoryRole::Ingester).with_part(MemoryPurpose::Series, 1 << 30);
     // The process is out of memory, as in a storm of queries.
     let memory = Memory::measured_by(plan, || 1 << 30);
     Config { window: Arc::new(|| DurationMs::hours(7 * 24)), memory, ..config }
