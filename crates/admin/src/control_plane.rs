@@ -5,7 +5,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use membership::{CallError, Caller};
+use membership::{CallError, LeaderCaller};
 use proto::v1::control_plane_client::ControlPlaneClient;
 use proto::v1::{StatusReply, StatusRequest};
 use proto::{Channel, Dialer, SMALL_BYTES_MAX};
@@ -19,7 +19,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct AdminClient {
     pub(crate) cluster: String,
     pub(crate) dialer: Dialer,
-    pub(crate) caller: Caller,
+    pub(crate) caller: LeaderCaller,
     pub(crate) timeout: Duration,
     pub(crate) addresses: Vec<String>,
 }
@@ -35,7 +35,7 @@ impl AdminClient {
     pub fn new(cluster: &str, addresses: &[String], dialer: Dialer, timeout: Duration) -> AdminClient {
         // Without a cluster map, the caller uses these addresses and the leader that they name.
         let (_, map) = watch::channel(Arc::default());
-        let caller = Caller::new(dialer.clone(), addresses, map);
+        let caller = LeaderCaller::new(dialer.clone(), addresses, map);
         AdminClient { cluster: cluster.to_owned(), dialer, caller, timeout, addresses: addresses.to_vec() }
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cluster::{BinaryVersion, ClusterMap, Feature, Group, Node, NodeId, NodeState, Replica, Role, Roles};
 use membership::{
-    Follower, Machine, MapSource as _, add_compactors, add_machines, add_replication, decode_problems, machines,
-    map_as_json, problems_as_json,
+    AllInOneNode, MapFollower, MapSource as _, add_compactors, add_machines, add_replication, decode_problems,
+    machines, map_as_json, problems_as_json,
 };
 use process::clock;
 use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
@@ -55,7 +55,7 @@ impl AdminClient {
         // The ruler that has just responded comes first, because a hung ruler can use up the timeout.
         let addresses = [vec![address], self.addresses.clone()].concat();
         let own = NodeId::new("admin").expect("a short name");
-        let follower = Follower::start(&self.cluster, own, &addresses, self.dialer.clone(), None, clock::now).await;
+        let follower = MapFollower::start(&self.cluster, own, &addresses, self.dialer.clone(), None, clock::now).await;
         let held = follower.held();
         let mut map = held.map();
         let is_new =
@@ -163,7 +163,7 @@ fn load(replication: &Replication) -> String {
 
 /// A paragraph with a row for each all-in-one node. Empty if there is none.
 fn equal_nodes(snapshot: &ClusterSnapshot) -> String {
-    let row = |machine: Machine<'_>| {
+    let row = |machine: AllInOneNode<'_>| {
         let disk = machine.summary.filter(|summary| summary.disk_bytes > 0);
         let gibibytes = |bytes: u64| bytes as f64 / f64::from(1 << 30);
         let cells = [

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::NodeBinary;
 use membership::wire::program_message;
-use membership::{CallError, Caller};
+use membership::{CallError, LeaderCaller};
 use model::DurationMs;
 use proto::Dialer;
 use proto::v1::AdmitVoterRequest;
@@ -39,7 +39,7 @@ pub(crate) struct VoterAdmission {
     pub(crate) cluster: String,
     pub(crate) node: Arc<Node>,
     pub(crate) dialer: Dialer,
-    pub(crate) caller: Caller,
+    pub(crate) caller: LeaderCaller,
     pub(crate) health: health::ProblemRegistry,
     pub(crate) listed: Vec<String>,
     /// For an all-in-one node: the minimum number of nodes that found a cluster.

@@ -7,7 +7,7 @@ use cluster::{
     NodeId, NodeState, RecoveryMode, Replica, Role, TenantsReport,
 };
 use health::ProblemRegistry;
-use membership::wire::{self, Sender};
+use membership::wire::{self, RequestSender};
 use membership::{ProblemReports, encode_problems};
 use process::{clock, task};
 use proto::v1::control_plane_server::{ControlPlane, ControlPlaneServer};
@@ -257,7 +257,7 @@ impl ControlPlane for Control {
     async fn leave(&self, request: Request<LeaveRequest>) -> Result<Response<LeaveReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
-        let Sender { replica, .. } = wire::sender(request.node)?;
+        let RequestSender { replica, .. } = wire::sender(request.node)?;
         let left = ClusterCommand::SetNodeState {
             node: replica.node.clone(),
             incarnation: replica.incarnation,
@@ -270,7 +270,7 @@ impl ControlPlane for Control {
     async fn report(&self, request: Request<ReportRequest>) -> Result<Response<ReportReply>, Status> {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
-        let Sender { replica, .. } = wire::sender(request.node)?;
+        let RequestSender { replica, .. } = wire::sender(request.node)?;
         let bytes = proto::open(request.command, COMMAND_BYTES_MAX)?;
         let command = self.leader.without_held_deletions(wire::decode_report(&replica, &bytes)?);
         let refused = self.leader.propose(command).await.map_err(|why| refusal_status(&replica, &why))?;

@@ -11,7 +11,7 @@ use cluster::{
     Feature, Features, GroupId, HeartbeatOutcome, JoinRejection, JoiningNode, Learner, LeaseTimes, Leases, MapVersion,
     NodeBinary, NodeId, NodeState, NotRecovered, PendingFeature, ReplacementObstacle, Replica, Roles, RuleGroupId,
 };
-use membership::wire::Sender;
+use membership::wire::RequestSender;
 use model::DurationMs;
 use parking_lot::Mutex;
 use process::task;
@@ -734,8 +734,8 @@ impl Leader {
     }
 
     /// Handles a heartbeat.
-    pub(crate) fn on_heartbeat(&self, sender: &Sender) -> Result<HeartbeatOutcome, DecisionError> {
-        let Sender { replica, address, program } = sender;
+    pub(crate) fn on_heartbeat(&self, sender: &RequestSender) -> Result<HeartbeatOutcome, DecisionError> {
+        let RequestSender { replica, address, program } = sender;
         let metrics = self.node.metrics();
         // A node without a majority is no leader. The next leader would not know the heartbeats that it receives.
         if !metrics.is_leader || self.node.map_age().is_none_or(|age| age >= self.times.lease) {

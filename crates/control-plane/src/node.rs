@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Address, ClusterMap, LeaseTimes, NodeId};
-use membership::{Caller, MapSource};
+use membership::{LeaderCaller, MapSource};
 use model::DurationMs;
 use process::{Process, task};
 use proto::Dialer;
@@ -144,7 +144,7 @@ impl ControlPlaneNode {
 
         // These tasks run on the Raft node's threads, so that a heavy query cannot delay elections or heartbeats.
         let threads = node.threads();
-        let caller = Caller::new(dialer.clone(), &listed, node.map());
+        let caller = LeaderCaller::new(dialer.clone(), &listed, node.map());
         let restoring = restoration::run(leader.clone(), dialer.clone(), config.cluster.clone());
         restoration::report_awaited(&leader, &process.health);
         crate::waiting_nodes::report(&leader, &process.health);

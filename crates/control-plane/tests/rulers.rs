@@ -12,7 +12,8 @@ use cluster::{
 use control_plane::{Config, ControlPlaneNode};
 use harness::free_address;
 use membership::{
-    CallError, Caller, ClusterClock, Follower, Identity, JoinState, MapService, MapSource as _, Presence, RoleStatus,
+    CallError, ClusterClock, JoinState, LeaderCaller, MapFollower, MapService, MapSource as _, NodeIdentity, Presence,
+    RoleStatus,
 };
 use model::{DurationMs, TimestampMs};
 use process::Process;
@@ -87,11 +88,11 @@ impl Rulers {
         services.add_service(MapService::server("c", voter.map_source(), stopped.clone()));
         let server = Server::bind(&self.addresses[i], None, Limits::default()).await.unwrap();
         let listener = tokio::spawn(server.serve(services.routes().into_axum_router(), stopped));
-        let caller = Caller::new(Dialer::default(), &self.addresses, voter.node().map());
+        let caller = LeaderCaller::new(Dialer::default(), &self.addresses, voter.node().map());
         let status = voter.status().clone();
         let status =
             Arc::new(move || RoleStatus { redirected_nodes: status.redirected_nodes(), ..RoleStatus::default() });
-        let identity = Identity { cluster: "c".into(), joining, fallback_zone: None };
+        let identity = NodeIdentity { cluster: "c".into(), joining, fallback_zone: None };
         let presence = Presence::start_with_status(identity, caller, status, ClusterClock::new(process::clock::now));
         self.running[i] = Some(Ruler { voter, presence, stop, listener });
     }
@@ -151,7 +152,7 @@ impl Rulers {
 /// A node of another role, which is only a member of the cluster.
 struct Member {
     presence: Presence,
-    follower: Follower,
+    follower: MapFollower,
 }
 
 fn clock() -> TimestampMs {
@@ -171,13 +172,13 @@ fn ingester(name: &str, zone: &str, address: &str, incarnation: u64) -> JoiningN
 
 async fn member(rulers: &Rulers, cluster: &str, name: &str, zone: &str, address: &str, incarnation: u64) -> Member {
     let joining = ingester(name, zone, address, incarnation);
-    start_member(rulers, Identity { cluster: cluster.into(), joining, fallback_zone: None }).await
+    start_member(rulers, NodeIdentity { cluster: cluster.into(), joining, fallback_zone: None }).await
 }
 
-async fn start_member(rulers: &Rulers, identity: Identity) -> Member {
+async fn start_member(rulers: &Rulers, identity: NodeIdentity) -> Member {
     let node = identity.joining.node.clone();
-    let follower = Follower::start(&identity.cluster, node, &rulers.addresses, Dialer::default(), None, clock).await;
-    let caller = Caller::new(Dialer::default(), &rulers.addresses, follower.held().map());
+    let follower = MapFollower::start(&identity.cluster, node, &rulers.addresses, Dialer::default(), None, clock).await;
+    let caller = LeaderCaller::new(Dialer::default(), &rulers.addresses, follower.held().map());
     let presence = Presence::start(identity, caller);
     Member { presence, follower }
 }
@@ -232,7 +233,7 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
 
     // A member whose zone label has changed joins with its recorded zone.
     let joining = ingester("b", "z9", "b:1", 1);
-    let relabelled = Identity { cluster: "c".into(), joining, fallback_zone: Zone::new("z1") };
+    let relabelled = NodeIdentity { cluster: "c".into(), joining, fallback_zone: Zone::new("z1") };
     start_member(&rulers, relabelled).await.wait_for_standing(&JoinState::Joined).await;
 
     // The leader stops. The others elect a new one, and the map and the states of the members do not change.
@@ -408,7 +409,7 @@ async fn a_ruler_without_its_disk_waits_for_a_majority_until_an_operator_ends_th
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 
-    let caller = Caller::new(Dialer::default(), &rulers.addresses, left.follower.held().map());
+    let caller = LeaderCaller::new(Dialer::default(), &rulers.addresses, left.follower.held().map());
     let restore = async |force| loop {
         let request = || RestoreMapRequest { cluster: "c".into(), force };
         match caller.call(|mut client| async move { client.restore_map(request()).await }).await {

@@ -55,7 +55,7 @@ pub(crate) enum SlowLeader {
 
 /// Finds and calls the leader of the control plane. Clones share what they know.
 #[derive(Clone)]
-pub struct Caller {
+pub struct LeaderCaller {
     dialer: Dialer,
     configured: Arc<[String]>,
     map: watch::Receiver<Arc<ClusterMap>>,
@@ -69,10 +69,10 @@ pub struct Caller {
     unresponsive: Arc<Mutex<BTreeSet<String>>>,
 }
 
-impl Caller {
+impl LeaderCaller {
     /// Finds rulers at these addresses, and in the map once there is one.
-    pub fn new(dialer: Dialer, control_plane: &[String], map: watch::Receiver<Arc<ClusterMap>>) -> Caller {
-        Caller {
+    pub fn new(dialer: Dialer, control_plane: &[String], map: watch::Receiver<Arc<ClusterMap>>) -> LeaderCaller {
+        LeaderCaller {
             dialer,
             configured: control_plane.into(),
             map,
@@ -247,7 +247,7 @@ mod tests {
     async fn a_ruler_that_hangs_is_skipped_and_asked_last_the_next_time() {
         let (_, map) = watch::channel(Arc::default());
         let rulers = ["a:1", "b:1", "c:1"].map(str::to_owned);
-        let caller = Caller::new(Dialer::default(), &rulers, map);
+        let caller = LeaderCaller::new(Dialer::default(), &rulers, map);
         // The number of calls that hang before one responds, the leader that this finds, and the order of the next
         // call.
         for (hanging, leader, expected) in
@@ -275,7 +275,7 @@ mod tests {
     async fn a_slow_leader_is_asked_again_if_others_name_it() {
         for (slow_leader, asked) in [(SlowLeader::Skip, 3), (SlowLeader::RetryLast, 4)] {
             let (_, map) = watch::channel(Arc::default());
-            let caller = Caller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
+            let caller = LeaderCaller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
             let mut calls = 0;
             let answer = caller.call_within(Duration::from_millis(5), slow_leader, |_| {
                 calls += 1;
@@ -298,7 +298,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_late_answer_of_the_leader_counts() {
         let (_, map) = watch::channel(Arc::default());
-        let caller = Caller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
+        let caller = LeaderCaller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
         for (seconds, is_answered) in [(1, true), (3, true), (3, true), (5, false), (3, true)] {
             let mut calls = 0;
             let answer = caller.call_within(Duration::from_secs(2), SlowLeader::KeepOpen, |_| {
@@ -320,7 +320,7 @@ mod tests {
     async fn the_search_for_a_leader_reuses_its_connections_for_a_while() {
         let incoming = TcpIncoming::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let (_, map) = watch::channel(Arc::default());
-        let caller = Caller::new(Dialer::default(), &[incoming.local_addr().unwrap().to_string()], map);
+        let caller = LeaderCaller::new(Dialer::default(), &[incoming.local_addr().unwrap().to_string()], map);
         let accepted = AtomicUsize::new(0);
         let incoming = incoming.inspect(|_| _ = accepted.fetch_add(1, Ordering::Relaxed));
         let search = async {

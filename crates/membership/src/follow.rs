@@ -33,7 +33,7 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 const PEERS_MAX: usize = 64;
 
 /// Follows the map until it is dropped.
-pub struct Follower {
+pub struct MapFollower {
     follow_task: Arc<FollowTask>,
     tasks: Vec<task::Owned>,
 }
@@ -70,7 +70,7 @@ enum WatchError {
     Adopt(#[from] AdoptError),
 }
 
-impl Follower {
+impl MapFollower {
     /// Starts to follow the map, from the copy on disk if there is one. A corrupt copy is logged and ignored. `clock`
     /// is the wall clock, for the age of the copy. The node `own` does not follow itself.
     #[inline(never)]
@@ -81,7 +81,7 @@ impl Follower {
         dialer: Dialer,
         file: Option<MapFile>,
         clock: fn() -> TimestampMs,
-    ) -> BoxFuture<'a, Follower> {
+    ) -> BoxFuture<'a, MapFollower> {
         Box::pin(async move {
             let held = Arc::new(HeldMap::default());
             if let Some(file) = file.clone() {
@@ -91,7 +91,7 @@ impl Follower {
             let control_plane = control_plane.to_vec();
             let file = file.map(tokio::sync::Mutex::new);
             let follow_task = Arc::new(FollowTask { cluster, own, control_plane, dialer, held, file, clock });
-            Follower { tasks: vec![task::spawn_owned("cluster map", Arc::clone(&follow_task).run())], follow_task }
+            MapFollower { tasks: vec![task::spawn_owned("cluster map", Arc::clone(&follow_task).run())], follow_task }
         })
     }
 

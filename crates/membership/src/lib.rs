@@ -26,22 +26,24 @@ mod upgrade;
 pub mod wire;
 mod zone;
 
-pub use caller::{CallError, Caller, RETRY_INTERVAL};
+pub use caller::{CallError, LeaderCaller, RETRY_INTERVAL};
 pub use changes::{ShortcomingTimes, log_changes};
 pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
-pub use follow::{Follower, ReadMapError, read_map};
+pub use follow::{MapFollower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
-pub use machines::{Machine, add_machines, machines};
+pub use machines::{AllInOneNode, add_machines, machines};
 pub use map_file::{MapFile, MapFileError};
 pub use pairs::{decode_pair_reports, encode_pairs_reply};
-pub use presence::{Identity, JoinState, Presence, Reporter, RoleStatus, StatusSource, Summaries, TenantsSource};
+pub use presence::{
+    JoinState, NodeIdentity, NodeSummaries, Presence, Reporter, RoleStatus, StatusSource, TenantsSource,
+};
 pub use problems::{
     ProblemReports, decode_problems, encode_problems, flags_notice, flags_problem, groups_without_quorum,
     problems_as_json, problems_of, promise_in_force, scraper_missing,
 };
-pub use reach::{Job, Reach, probe_nodes};
+pub use reach::{NodeFunction, NodeReachability, probe_nodes};
 pub use serve::{MAP_BYTES_MAX, MapService};
-pub use status_json::{Own, add_compactors, add_replication, add_status, home_share, map_as_json};
+pub use status_json::{LocalNode, add_compactors, add_replication, add_status, home_share, map_as_json};
 pub use stored_rules::stored_rules_page;
 pub use upgrade::upgrade;
 pub use zone::corrected_zone;

@@ -4,7 +4,7 @@ use cluster::{BinaryVersion, ClusterMap, Node, NodeId, NodeState, Roles};
 use proto::v1::NodeSummary;
 use serde_json::{Value, json};
 
-pub struct Machine<'a> {
+pub struct AllInOneNode<'a> {
     pub name: &'a NodeId,
     pub node: &'a Node,
     /// `up`, `stopping`, `stopped`, `down`, `lost` or `replaced`.
@@ -14,7 +14,7 @@ pub struct Machine<'a> {
     pub summary: Option<&'a NodeSummary>,
 }
 
-impl Machine<'_> {
+impl AllInOneNode<'_> {
     /// The beginning of the digest of the node's files. It is equal on nodes that have loaded the same files.
     pub fn configuration(&self) -> Option<String> {
         self.summary.map(|summary| format!("{:08x}", summary.files_digest >> 32))
@@ -37,7 +37,7 @@ impl Machine<'_> {
 }
 
 /// The all-in-one nodes that have not left, by name.
-pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl Iterator<Item = Machine<'a>> {
+pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl Iterator<Item = AllInOneNode<'a>> {
     let equal = map.nodes().filter(|(_, node)| node.is_equal() && node.state != NodeState::Left);
     equal.map(|(name, node)| {
         let state = match node.state {
@@ -47,7 +47,7 @@ pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl I
             NodeState::Up | NodeState::Down | NodeState::Lost | NodeState::Left => node.state.as_str(),
         };
         let summary = summaries.iter().find(|summary| summary.node == name.as_str() && node.state == NodeState::Up);
-        Machine { name, node, state, version: map.version_of(name), summary }
+        AllInOneNode { name, node, state, version: map.version_of(name), summary }
     })
 }
 

@@ -14,11 +14,11 @@ use proto::v1::{
 };
 use tokio::sync::watch;
 
-use crate::caller::{CallError, Caller, SlowLeader};
+use crate::caller::{CallError, LeaderCaller, SlowLeader};
 use crate::clock::ClusterClock;
 use crate::problems::{self, ClusterProblems};
-use crate::reach::Reach;
-use crate::wire::{self, Sender};
+use crate::reach::NodeReachability;
+use crate::wire::{self, RequestSender};
 
 /// A lease is longer than three intervals, so one heartbeat may be lost.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
@@ -37,7 +37,7 @@ const _: () = assert!(3 * ANSWER_TIMEOUT.as_millis() < CALL_TIMEOUT.as_millis(),
 
 /// Identifies a node and its cluster.
 #[derive(Clone, Debug)]
-pub struct Identity {
+pub struct NodeIdentity {
     /// `--cluster.name`.
     pub cluster: String,
     pub joining: JoiningNode,
@@ -46,10 +46,10 @@ pub struct Identity {
     pub fallback_zone: Option<Zone>,
 }
 
-impl Identity {
-    pub(crate) fn sender(&self) -> Sender {
+impl NodeIdentity {
+    pub(crate) fn sender(&self) -> RequestSender {
         let JoiningNode { node, incarnation, address, program, .. } = self.joining.clone();
-        Sender { replica: Replica { node, incarnation }, address, program }
+        RequestSender { replica: Replica { node, incarnation }, address, program }
     }
 }
 
@@ -68,13 +68,13 @@ pub enum JoinState {
 /// Sends the reports that only this node can make.
 #[derive(Clone)]
 pub struct Reporter {
-    pub(crate) identity: Identity,
-    pub(crate) caller: Caller,
+    pub(crate) identity: NodeIdentity,
+    pub(crate) caller: LeaderCaller,
 }
 
 impl Reporter {
     /// A reporter for this node, which need not have joined yet.
-    pub fn new(identity: Identity, caller: Caller) -> Reporter {
+    pub fn new(identity: NodeIdentity, caller: LeaderCaller) -> Reporter {
         Reporter { identity, caller }
     }
 
@@ -135,7 +135,7 @@ pub struct RoleStatus {
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;
 
 /// See [`Presence::summaries`]. Set when the node begins to join.
-pub type Summaries = Arc<OnceLock<watch::Receiver<Vec<NodeSummary>>>>;
+pub type NodeSummaries = Arc<OnceLock<watch::Receiver<Vec<NodeSummary>>>>;
 
 pub type TenantsSource = Arc<dyn TenantsReporter>;
 
@@ -149,7 +149,7 @@ struct News {
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
     tenants: Arc<OnceLock<TenantsSource>>,
-    reach: Arc<OnceLock<Reach>>,
+    reach: Arc<OnceLock<NodeReachability>>,
 }
 
 /// Keeps a node in the cluster. Dropping it stops the heartbeats.
@@ -173,13 +173,13 @@ pub struct Presence {
     clock: ClusterClock,
     problems: Arc<OnceLock<ClusterProblems>>,
     tenants: Arc<OnceLock<TenantsSource>>,
-    reach: Arc<OnceLock<Reach>>,
+    reach: Arc<OnceLock<NodeReachability>>,
     task: task::Owned,
 }
 
 impl Presence {
     /// Starts to join. Joining and heartbeats continue until this is dropped.
-    pub fn start(identity: Identity, caller: Caller) -> Presence {
+    pub fn start(identity: NodeIdentity, caller: LeaderCaller) -> Presence {
         Presence::start_with_status(
             identity,
             caller,
@@ -190,8 +190,8 @@ impl Presence {
 
     /// Like [`Presence::start`], for a role that reports its status. The replies set `clock`.
     pub fn start_with_status(
-        identity: Identity,
-        caller: Caller,
+        identity: NodeIdentity,
+        caller: LeaderCaller,
         status: StatusSource,
         clock: ClusterClock,
     ) -> Presence {
@@ -250,7 +250,7 @@ impl Presence {
     }
 
     /// Reports what the node cannot reach with each heartbeat, and passes the replies on. Later calls have no effect.
-    pub fn report_reach(&self, reach: Reach) {
+    pub fn report_reach(&self, reach: NodeReachability) {
         self.reach.get_or_init(|| reach);
     }
 
@@ -296,7 +296,7 @@ impl Presence {
     pub fn leave(self, timeout: Duration) -> BoxFuture<'static, Result<(), CallError>> {
         Box::pin(async move {
             drop(self.task);
-            let Identity { cluster, .. } = self.reporter.identity.clone();
+            let NodeIdentity { cluster, .. } = self.reporter.identity.clone();
             let request = LeaveRequest { cluster, node: Some(wire::node_message(&self.reporter.identity.sender())) };
             let left = self.reporter.caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
                 let request = request.clone();
@@ -336,9 +336,9 @@ enum Join {
 }
 
 async fn run(
-    mut identity: Identity,
+    mut identity: NodeIdentity,
     roles: watch::Receiver<Roles>,
-    caller: Caller,
+    caller: LeaderCaller,
     status: StatusSource,
     publish: watch::Sender<JoinState>,
     news: News,
@@ -355,9 +355,9 @@ async fn run(
 
 /// Retries the join until it succeeds.
 async fn join(
-    identity: &Identity,
+    identity: &NodeIdentity,
     kind: Join,
-    caller: &Caller,
+    caller: &LeaderCaller,
     status: &StatusSource,
     publish: &watch::Sender<JoinState>,
     news: &News,
@@ -390,9 +390,9 @@ async fn join(
 }
 
 async fn try_join(
-    identity: &Identity,
+    identity: &NodeIdentity,
     kind: Join,
-    caller: &Caller,
+    caller: &LeaderCaller,
     status: &StatusSource,
 ) -> Result<JoinReply, CallError> {
     let ingester = status().ingester;
@@ -409,7 +409,7 @@ async fn try_join(
     Ok(reply)
 }
 
-async fn send_join(caller: &Caller, request: &JoinRequest) -> Result<JoinReply, CallError> {
+async fn send_join(caller: &LeaderCaller, request: &JoinRequest) -> Result<JoinReply, CallError> {
     let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
         let request = request.clone();
         async move { client.join(request).await }
@@ -426,8 +426,8 @@ fn tenants_news(files: Option<proto::v1::TenantsFiles>) -> TenantsNews {
 
 /// Sends heartbeats. Returns when the node has to join again.
 async fn heartbeat(
-    identity: &Identity,
-    caller: &Caller,
+    identity: &NodeIdentity,
+    caller: &LeaderCaller,
     status: &StatusSource,
     publish: &watch::Sender<JoinState>,
     news: &News,
@@ -463,7 +463,7 @@ async fn heartbeat(
             problems,
             wanted_features: tenants.wanted.bits() | wanted.bits(),
             tenants_checksum: tenants.checksum,
-            reach: news.reach.get().and_then(Reach::report),
+            reach: news.reach.get().and_then(NodeReachability::report),
             redirected_nodes,
             flags,
             work: Some(problems::work::clipped(work)),

@@ -32,7 +32,7 @@ const NAMES_MAX: usize = 8;
 
 /// What a node does, and so which nodes it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Job {
+pub enum NodeFunction {
     Of(Role),
     /// A ruler that evaluates no rules.
     Voter,
@@ -40,47 +40,49 @@ pub enum Job {
     All,
 }
 
-impl Job {
+impl NodeFunction {
     fn role(self) -> Role {
         match self {
-            Job::Of(role) => role,
-            Job::Voter => Role::Ruler,
-            Job::All => Role::Querier,
+            NodeFunction::Of(role) => role,
+            NodeFunction::Voter => Role::Ruler,
+            NodeFunction::All => Role::Querier,
         }
     }
 
     /// What messages call such a node.
     pub fn name(self) -> &'static str {
-        if self == Job::All { "node" } else { self.role().as_str() }
+        if self == NodeFunction::All { "node" } else { self.role().as_str() }
     }
 
     /// The roles that such a node needs. Every node needs all rulers, because each may lead. Ingesters learn about
     /// their peers when they pull.
     fn needs(self) -> &'static [Role] {
         match self {
-            Job::Voter | Job::Of(Role::Ingester | Role::Compactor) => &[Role::Ruler],
-            Job::Of(Role::Distributor | Role::Scraper) => &[Role::Ruler, Role::Ingester],
-            Job::Of(Role::Ruler | Role::Store) => &[Role::Ruler, Role::Ingester, Role::Store],
-            Job::All | Job::Of(Role::Querier) => &[Role::Ruler, Role::Ingester, Role::Store, Role::Scraper],
+            NodeFunction::Voter | NodeFunction::Of(Role::Ingester | Role::Compactor) => &[Role::Ruler],
+            NodeFunction::Of(Role::Distributor | Role::Scraper) => &[Role::Ruler, Role::Ingester],
+            NodeFunction::Of(Role::Ruler | Role::Store) => &[Role::Ruler, Role::Ingester, Role::Store],
+            NodeFunction::All | NodeFunction::Of(Role::Querier) => {
+                &[Role::Ruler, Role::Ingester, Role::Store, Role::Scraper]
+            }
         }
     }
 
     fn serves_users(self) -> bool {
-        matches!(self, Job::All | Job::Of(Role::Distributor | Role::Querier))
+        matches!(self, NodeFunction::All | NodeFunction::Of(Role::Distributor | Role::Querier))
     }
 
     fn can_stand_by(self) -> bool {
-        self.serves_users() || matches!(self, Job::Of(Role::Scraper | Role::Ruler))
+        self.serves_users() || matches!(self, NodeFunction::Of(Role::Scraper | Role::Ruler))
     }
 }
 
 /// What a node knows about its connections. Clones share it, and the probes end with the last one.
 #[derive(Clone)]
-pub struct Reach(Arc<Shared>);
+pub struct NodeReachability(Arc<Shared>);
 
 struct Shared {
     own: NodeId,
-    job: Job,
+    job: NodeFunction,
     map: watch::Receiver<Arc<ClusterMap>>,
     /// No other lock is taken while it is held.
     state: Mutex<State>,
@@ -104,25 +106,25 @@ struct Failures {
     first_while_up: Option<Instant>,
 }
 
-impl Reach {
+impl NodeReachability {
     /// Starts to probe, and lists unreachable nodes in `health`. Must be called within a Tokio runtime.
     pub fn start(
         cluster: &str,
         own: NodeId,
-        job: Job,
+        job: NodeFunction,
         map: watch::Receiver<Arc<ClusterMap>>,
         dialer: Dialer,
         health: &ProblemRegistry,
-    ) -> Reach {
-        let reach = Reach::new(own, job, map);
+    ) -> NodeReachability {
+        let reach = NodeReachability::new(own, job, map);
         let listed = Arc::downgrade(&reach.0);
-        health.add_source(move || Reach(listed.upgrade()?).problem());
+        health.add_source(move || NodeReachability(listed.upgrade()?).problem());
         drop(task::spawn("probes", probe::run(Arc::downgrade(&reach.0), cluster.to_owned(), dialer)));
         reach
     }
 
-    fn new(own: NodeId, job: Job, map: watch::Receiver<Arc<ClusterMap>>) -> Reach {
-        Reach(Arc::new(Shared { own, job, map, state: Mutex::default() }))
+    fn new(own: NodeId, job: NodeFunction, map: watch::Receiver<Arc<ClusterMap>>) -> NodeReachability {
+        NodeReachability(Arc::new(Shared { own, job, map, state: Mutex::default() }))
     }
 
     /// Whether this node or a ruler leaves its work to others, which reach more.
@@ -221,7 +223,8 @@ impl Reach {
         };
         let groups = map.groups_in_use().filter(|group| !map.has_failed_over(group.id())).filter(lacks_quorum).count();
         let mut stores = self.probed(map).filter(|(_, node)| node.roles.contains(Role::Store)).peekable();
-        let lacks_stores = self.0.job != Job::All && stores.peek().is_some() && !stores.any(|(id, _)| reaches(id));
+        let lacks_stores =
+            self.0.job != NodeFunction::All && stores.peek().is_some() && !stores.any(|(id, _)| reaches(id));
         v1::Reach { lacking_groups: u32::try_from(groups).unwrap_or(u32::MAX), lacks_stores, ..v1::Reach::default() }
     }
 

@@ -16,13 +16,13 @@ use crate::upgrade::features_as_json;
 
 /// The node that serves the status.
 #[derive(Clone, Debug)]
-pub struct Own {
+pub struct LocalNode {
     pub node: NodeId,
     pub roles: Roles,
 }
 
 /// Adds the node that serves the status, and each shortcoming as an object.
-pub fn add_status(data: &mut Value, map: &ClusterMap, noticed: &ShortcomingTimes, now: TimestampMs, own: &Own) {
+pub fn add_status(data: &mut Value, map: &ClusterMap, noticed: &ShortcomingTimes, now: TimestampMs, own: &LocalNode) {
     let problem = |shortcoming: &Shortcoming| {
         let since = noticed.age(shortcoming).map(|age| now.0 as f64 / 1000.0 - age.as_secs_f64());
         json!({
@@ -311,7 +311,7 @@ mod tests {
 
     #[test]
     fn the_status_names_the_node_and_each_problem_as_an_object() {
-        let own = Own { node: NodeId::new("q").unwrap(), roles: Roles::one(Role::Querier) };
+        let own = LocalNode { node: NodeId::new("q").unwrap(), roles: Roles::one(Role::Querier) };
         let map = crate::held::tests::map(3);
         let mut status = map_as_json(&map, None, None);
         add_status(&mut status, &map, &ShortcomingTimes::default(), TimestampMs(0), &own);

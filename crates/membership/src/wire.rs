@@ -18,7 +18,7 @@ pub fn check_cluster(own: &str, asked: &str) -> Result<(), Status> {
 
 /// The node that sent a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sender {
+pub struct RequestSender {
     /// The node with its data directory.
     pub replica: Replica,
     pub address: Address,
@@ -29,12 +29,12 @@ fn invalid(what: &str) -> Status {
     Status::invalid_argument(format!("{what} is missing or invalid"))
 }
 
-pub fn sender(node: Option<v1::Node>) -> Result<Sender, Status> {
+pub fn sender(node: Option<v1::Node>) -> Result<RequestSender, Status> {
     let node = node.ok_or_else(|| invalid("the node"))?;
     let id = NodeId::new(&node.name).ok_or_else(|| invalid("the node id"))?;
     let address = Address::new(&node.address).ok_or_else(|| invalid("the node's address"))?;
     let replica = Replica { node: id, incarnation: Incarnation(node.incarnation) };
-    Ok(Sender { replica, address, program: program(node.program) })
+    Ok(RequestSender { replica, address, program: program(node.program) })
 }
 
 /// Decodes the description of a node's or voter's binary. Older binaries send none.
@@ -51,7 +51,7 @@ pub fn program_message(program: &NodeBinary) -> v1::Program {
     v1::Program { version, features: program.reads.bits() }
 }
 
-pub fn node_message(sender: &Sender) -> v1::Node {
+pub fn node_message(sender: &RequestSender) -> v1::Node {
     v1::Node {
         name: sender.replica.node.as_str().to_owned(),
         incarnation: sender.replica.incarnation.0,
@@ -62,7 +62,7 @@ pub fn node_message(sender: &Sender) -> v1::Node {
 
 /// Decodes a request to join. The caller has checked the cluster's name.
 pub fn joining(request: v1::JoinRequest) -> Result<JoiningNode, Status> {
-    let Sender { replica, address, program } = sender(request.node)?;
+    let RequestSender { replica, address, program } = sender(request.node)?;
     let zone = Zone::new(&request.zone).ok_or_else(|| invalid("the zone"))?;
     let roles = request.roles.iter().map(|name| Role::from_name(name).ok_or_else(|| invalid("a role")));
     let roles = Roles::of(roles.collect::<Result<Vec<_>, _>>()?).ok_or_else(|| invalid("the list of roles"))?;
@@ -73,7 +73,7 @@ pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
     let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
     v1::JoinRequest {
         cluster: cluster.to_owned(),
-        node: Some(node_message(&Sender {
+        node: Some(node_message(&RequestSender {
             replica,
             address: joining.address.clone(),
             program: joining.program.clone(),

@@ -21,7 +21,7 @@ use data_dir::DataDir;
 use futures::future::BoxFuture;
 use ingester::ReplayProgress;
 use limits::Memory;
-use membership::{Job, RoleStatus};
+use membership::{NodeFunction, RoleStatus};
 use process::Process;
 use rule_runner::Manager;
 use scraper::Scraper;
@@ -82,11 +82,11 @@ impl Setup {
         if self.roles == Roles::ALL { "all" } else { self.job().name() }
     }
 
-    fn job(&self) -> Job {
+    fn job(&self) -> NodeFunction {
         match Vec::from_iter(self.roles.iter())[..] {
-            [Role::Ruler] if self.config.is_none() => Job::Voter,
-            [role] => Job::Of(role),
-            _ => Job::All,
+            [Role::Ruler] if self.config.is_none() => NodeFunction::Voter,
+            [role] => NodeFunction::Of(role),
+            _ => NodeFunction::All,
         }
     }
 }

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 
 use cluster::{Address, Incarnation, JoiningNode, NodeBinary, NodeId, Role, Roles, Zone};
 use harness::free_address;
-use membership::{Caller, Follower, Identity, MapFile, MapSource as _, Presence};
+use membership::{LeaderCaller, MapFile, MapFollower, MapSource as _, NodeIdentity, Presence};
 use proto::{ClientTls, Dialer};
 use serde_json::Value;
 use tempfile::TempDir;
@@ -132,18 +132,18 @@ fn joining(name: &str) -> JoiningNode {
     }
 }
 
-async fn follow(rulers: &Rulers, dialer: &Dialer, file: &Path) -> Follower {
+async fn follow(rulers: &Rulers, dialer: &Dialer, file: &Path) -> MapFollower {
     let own = NodeId::new("q").unwrap();
     let file = MapFile::of(file);
-    Follower::start("c", own, &rulers.grpc, dialer.clone(), Some(file), process::clock::now).await
+    MapFollower::start("c", own, &rulers.grpc, dialer.clone(), Some(file), process::clock::now).await
 }
 
-fn join(rulers: &Rulers, dialer: &Dialer, follower: &Follower, name: &str) -> Presence {
-    let caller = Caller::new(dialer.clone(), &rulers.grpc, follower.held().map());
-    Presence::start(Identity { cluster: "c".into(), joining: joining(name), fallback_zone: None }, caller)
+fn join(rulers: &Rulers, dialer: &Dialer, follower: &MapFollower, name: &str) -> Presence {
+    let caller = LeaderCaller::new(dialer.clone(), &rulers.grpc, follower.held().map());
+    Presence::start(NodeIdentity { cluster: "c".into(), joining: joining(name), fallback_zone: None }, caller)
 }
 
-async fn wait_for_node(follower: &Follower, name: &str) {
+async fn wait_for_node(follower: &MapFollower, name: &str) {
     let id = NodeId::new(name).unwrap();
     let mut map = follower.held().map();
     let joined = tokio::time::timeout(TIMEOUT, map.wait_for(|map| map.node(&id).is_some())).await;

@@ -11,7 +11,7 @@ use control_plane::{Config, ControlPlaneNode, StartError, VoterStatus};
 use futures::FutureExt;
 use grpc::{RulesService, ServingNode};
 use limits::{FairSemaphore, MemoryPurpose};
-use membership::{CallError, ClusterClock, Reach, Reporter, Summaries};
+use membership::{CallError, ClusterClock, NodeReachability, NodeSummaries, Reporter};
 use model::TenantId;
 use process::Process;
 use role_api::EvaluatingNode;
@@ -64,9 +64,9 @@ impl Ruler {
         &self,
         map: watch::Receiver<Arc<ClusterMap>>,
         reporter: Reporter,
-        reach: Reach,
+        reach: NodeReachability,
         clock: ClusterClock,
-        summaries: Summaries,
+        summaries: NodeSummaries,
         scrapers: Arc<dyn covering::CoveringTransport>,
     ) -> AlertState<'static> {
         let node = self.control_plane.node();
@@ -107,8 +107,8 @@ impl Ruler {
 struct Voter {
     node: Arc<raft::Node>,
     status: VoterStatus,
-    reach: Reach,
-    summaries: Summaries,
+    reach: NodeReachability,
+    summaries: NodeSummaries,
 }
 
 impl ControlPlane for Voter {

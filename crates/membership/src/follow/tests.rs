@@ -40,12 +40,12 @@ fn clock() -> TimestampMs {
     TimestampMs(1_000_000)
 }
 
-async fn follow(peers: &[&str], file: Option<MapFile>) -> Follower {
+async fn follow(peers: &[&str], file: Option<MapFile>) -> MapFollower {
     let peers: Vec<String> = peers.iter().map(|p| (*p).to_owned()).collect();
-    Follower::start("c", NodeId::new("me").unwrap(), &peers, Dialer::default(), file, clock).await
+    MapFollower::start("c", NodeId::new("me").unwrap(), &peers, Dialer::default(), file, clock).await
 }
 
-async fn wait_for_version(follower: &Follower, version: u64) {
+async fn wait_for_version(follower: &MapFollower, version: u64) {
     let mut map = follower.held().map();
     let reached = map.wait_for(|map| map.version() == MapVersion(version));
     tokio::time::timeout(PATIENCE, reached).await.expect("the map comes in time").unwrap();

@@ -194,7 +194,7 @@ fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
     // An all-in-one node is listed once. The map does not show whether it votes, so the leader reports that.
     let is_listed =
         |id: &&NodeId| role == Role::Ingester || map.node(id).is_some_and(|node| !node.roles.contains(Role::Ingester));
-    match Outage::of(role).filter(|_| !is_up) {
+    match RoleOutage::of(role).filter(|_| !is_up) {
         Some(outage) => Vec::from_iter(outage.problem(map, role, &failed)),
         None => failed.into_iter().filter(is_listed).map(|node| node_down(role, node)).collect(),
     }
@@ -221,7 +221,7 @@ fn node_down(role: Role, node: &NodeId) -> Problem {
 }
 
 /// What it means if no node of a role is up.
-struct Outage {
+struct RoleOutage {
     effect: &'static str,
     /// Severity if a node has failed.
     failed: Severity,
@@ -231,11 +231,11 @@ struct Outage {
     is_expected: bool,
 }
 
-impl Outage {
+impl RoleOutage {
     /// `None` for the roles that have a quorum.
-    fn of(role: Role) -> Option<Outage> {
+    fn of(role: Role) -> Option<RoleOutage> {
         use Severity::{Critical, Info, Warning};
-        let outage = |effect, failed, left, is_expected| Some(Outage { effect, failed, left, is_expected });
+        let outage = |effect, failed, left, is_expected| Some(RoleOutage { effect, failed, left, is_expected });
         match role {
             Role::Ruler | Role::Ingester => None,
             Role::Scraper => outage("no target is scraped", Critical, Info, false),

@@ -39,13 +39,13 @@ pub(crate) fn clipped(mut work: Work) -> Work {
 pub(super) struct WorkReports {
     pub(super) nodes: BTreeMap<NodeId, Work>,
     /// The current shortfall of each job that has one.
-    pub(super) shortfalls: BTreeMap<String, Shortfall>,
+    pub(super) shortfalls: BTreeMap<String, ScrapeShortfall>,
 }
 
 /// A time in which scrapers have known more targets of a job than they scraped together. Their reports differ in age, so
 /// with churn that is normal. Targets are only missing if the fewest known exceed the most scraped.
 #[derive(Clone, Copy)]
-pub(super) struct Shortfall {
+pub(super) struct ScrapeShortfall {
     since: TimestampMs,
     known_min: u32,
     scraped_max: u32,
@@ -132,7 +132,7 @@ impl WorkReports {
         for (name, reports) in by_job {
             let known = reports.values().map(|job| job.known).max().unwrap_or(0);
             let scraped = reports.values().fold(0, |sum: u32, job| sum.saturating_add(job.scraped));
-            let Some(shortfall) = Shortfall::next(before.get(name), known, scraped, now) else { continue };
+            let Some(shortfall) = ScrapeShortfall::next(before.get(name), known, scraped, now) else { continue };
             self.shortfalls.insert(name.clone(), shortfall);
             let refresh_ms = reports.values().map(|job| job.refresh_ms).max().unwrap_or(0);
             if now - shortfall.since >= ROLLOUT_TIME.max(DurationMs(refresh_ms.saturating_mul(2))) {
@@ -152,15 +152,15 @@ impl WorkReports {
     }
 }
 
-impl Shortfall {
+impl ScrapeShortfall {
     /// Continues or starts a shortfall with new counts. `None` if all targets are scraped.
-    fn next(before: Option<&Shortfall>, known: u32, scraped: u32, now: TimestampMs) -> Option<Shortfall> {
-        let continued = before.map(|before| Shortfall {
+    fn next(before: Option<&ScrapeShortfall>, known: u32, scraped: u32, now: TimestampMs) -> Option<ScrapeShortfall> {
+        let continued = before.map(|before| ScrapeShortfall {
             since: before.since.min(now),
             known_min: before.known_min.min(known),
             scraped_max: before.scraped_max.max(scraped),
         });
-        let new = Shortfall { since: now, known_min: known, scraped_max: scraped };
+        let new = ScrapeShortfall { since: now, known_min: known, scraped_max: scraped };
         continued.into_iter().chain([new]).find(|shortfall| shortfall.known_min > shortfall.scraped_max)
     }
 }

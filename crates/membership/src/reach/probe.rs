@@ -15,7 +15,7 @@ use proto::{Channel, Contact, Dialer, SMALL_BYTES_MAX};
 use tokio::time::Instant;
 use tonic::Code;
 
-use super::{Reach, Shared, UNREACHABLE_AFTER};
+use super::{NodeReachability, Shared, UNREACHABLE_AFTER};
 
 /// The least time from one round of probes to the next, and the timeout of each probe.
 pub(super) const INTERVAL: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
     let mut next = Instant::now();
     loop {
         tokio::time::sleep_until(next).await;
-        let Some(reach) = shared.upgrade().map(Reach) else { return };
+        let Some(reach) = shared.upgrade().map(NodeReachability) else { return };
         let map = reach.map();
         let began = Instant::now();
         let due = match reach.next(&map, |node| dialer.contact(node.address.as_str()), began) {
@@ -81,7 +81,7 @@ pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
     }
 }
 
-impl Reach {
+impl NodeReachability {
     /// Chooses the nodes of the next round: all suspects, and those that have been quiet for longest.
     pub(super) fn next<'a>(
         &'a self,

@@ -47,7 +47,7 @@ fn map(nodes: &str, down: &str) -> watch::Receiver<Arc<ClusterMap>> {
     watch::channel(Arc::new(state.map().clone())).1
 }
 
-fn probe_rounds(reach: &Reach, cut: &str, rounds: u32) {
+fn probe_rounds(reach: &NodeReachability, cut: &str, rounds: u32) {
     let map = reach.map();
     for round in 0..rounds {
         let probed = reach.probed(&map).map(|(id, _)| id.clone());
@@ -60,17 +60,17 @@ fn probe_rounds(reach: &Reach, cut: &str, rounds: u32) {
 }
 
 /// The node `own` after it has long been cut off from the nodes in `cut`.
-fn cut_off(own: &str, cut: &str, down: &str) -> Reach {
-    let reach = Reach::new(id(own), Job::Of(role(own)), map(NODES, down));
+fn cut_off(own: &str, cut: &str, down: &str) -> NodeReachability {
+    let reach = NodeReachability::new(id(own), NodeFunction::Of(role(own)), map(NODES, down));
     probe_rounds(&reach, cut, LONG);
     reach
 }
 
-fn stand_by(reach: &Reach) {
+fn stand_by(reach: &NodeReachability) {
     reach.on_reply(Some(v1::Standby { nodes: vec![reach.0.own.to_string()], loses_scrapes: false }));
 }
 
-fn listed(reach: &Reach) -> String {
+fn listed(reach: &NodeReachability) -> String {
     let text = |problem: Problem| format!("{}: {}", problem.severity.as_str(), problem.description);
     reach.problem().map(text).unwrap_or_default().replace(" at h:1", "")
 }
@@ -105,14 +105,14 @@ fn every_role_names_the_nodes_that_it_needs_and_cannot_reach() {
 #[test]
 fn a_problem_names_eight_nodes_and_counts_the_others() {
     let stores = stores(10);
-    let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores, ""));
+    let reach = NodeReachability::new(id("store"), NodeFunction::Of(Role::Store), map(&stores, ""));
     probe_rounds(&reach, &stores, LONG);
     assert!(listed(&reach).ends_with("store6, store7, and 2 more."), "{}", listed(&reach));
 }
 
 #[test]
 fn the_leader_learns_early_what_is_lacking_and_one_answer_ends_it() {
-    let reach = Reach::new(id("scraper1"), Job::Of(Role::Scraper), map(NODES, ""));
+    let reach = NodeReachability::new(id("scraper1"), NodeFunction::Of(Role::Scraper), map(NODES, ""));
     let lacking_after = |cut, rounds| {
         probe_rounds(&reach, cut, rounds);
         reach.report().map(|report| report.lacking_groups)
@@ -146,7 +146,7 @@ async fn a_querier_is_not_ready_only_if_another_does_better() {
 /// Runs the probes of `reach` for some seconds. Nodes in `cut` never respond, and those in `busy` get other calls.
 /// Returns the number of probes.
 async fn run_probes(
-    reach: &Reach,
+    reach: &NodeReachability,
     contacts: &mut BTreeMap<Zone, Contact>,
     cut: &str,
     busy: &str,
@@ -188,7 +188,7 @@ fn stores(count: usize) -> String {
 #[tokio::test(start_paused = true)]
 async fn a_node_sends_a_bounded_number_of_probes_and_none_where_calls_are_answered() {
     for (nodes, busy, expected) in [(9, 0, 117), (9, 6, 39), (9, 9, 0), (100, 0, 480), (200, 0, 480)] {
-        let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores(nodes), ""));
+        let reach = NodeReachability::new(id("store"), NodeFunction::Of(Role::Store), map(&stores(nodes), ""));
         let probes = run_probes(&reach, &mut BTreeMap::new(), "", &stores(busy), 60).await;
         assert_eq!(probes, expected, "in a minute, with {nodes} other nodes of which {busy} are busy");
     }
@@ -199,7 +199,7 @@ async fn a_broken_link_is_listed_later_than_a_lease_ends_and_within_sixteen_seco
     // Any link of a small cluster; in a large one a link with work, and a node that is cut off from all.
     for (nodes, cut, busy) in [(16, "store7", ""), (200, "store77", "store77"), (200, &*stores(200), "")] {
         for phase in 0..5 {
-            let reach = Reach::new(id("store"), Job::Of(Role::Store), map(&stores(nodes), ""));
+            let reach = NodeReachability::new(id("store"), NodeFunction::Of(Role::Store), map(&stores(nodes), ""));
             let contacts = &mut BTreeMap::new();
             run_probes(&reach, contacts, "", busy, 30 + phase).await;
             let mut later = run_probes(&reach, contacts, cut, busy, 10).await;
@@ -216,7 +216,8 @@ async fn probes_find_a_node_that_serves_the_map() {
     let address = harness::free_address().unwrap();
     let (_publish, map) = watch::channel(Arc::new(crate::held::tests::map_at(2, &address)));
     let dialer = Dialer::default();
-    let reach = Reach::start("c", id("own"), Job::Voter, map, dialer.clone(), &ProblemRegistry::default());
+    let reach =
+        NodeReachability::start("c", id("own"), NodeFunction::Voter, map, dialer.clone(), &ProblemRegistry::default());
     let wait_for_failures = async |count| {
         while reach.0.state.lock().failures.len() != count {
             tokio::time::sleep(Duration::from_millis(20)).await;

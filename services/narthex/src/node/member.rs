@@ -16,8 +16,8 @@ use axum::response::IntoResponse;
 use cluster::{JoiningNode, Replica, Roles};
 use grpc::{Connections, ServingNode, TasksService};
 use membership::{
-    Caller, ClusterClock, Follower, Identity, JoinState, MapFile, MapService, MapSource, Presence, Reach, Reporter,
-    RoleStatus, ShortcomingTimes, Summaries, log_changes,
+    ClusterClock, JoinState, LeaderCaller, MapFile, MapFollower, MapService, MapSource, NodeIdentity, NodeReachability,
+    NodeSummaries, Presence, Reporter, RoleStatus, ShortcomingTimes, log_changes,
 };
 use model::DurationMs;
 use process::{clock, task};
@@ -61,14 +61,14 @@ pub(crate) struct Member {
     pub(crate) membership: Handle,
     /// Sends commands to the control plane.
     pub(crate) reporter: Reporter,
-    pub(crate) reach: Reach,
+    pub(crate) reach: NodeReachability,
     pub(crate) clock: ClusterClock,
     /// The voter of a ruler, which runs already.
     pub(crate) ruler: Option<Ruler>,
     /// The leader's last report on the ingesters. Set when the node begins to join.
     pub(crate) replication: Arc<OnceLock<watch::Receiver<Option<proto::v1::Replication>>>>,
     pub(crate) compactors: CompactorReports,
-    pub(crate) summaries: Summaries,
+    pub(crate) summaries: NodeSummaries,
     /// Becomes true when a node that stops must no longer wait for others to take its targets.
     pub(crate) skips_handover: watch::Sender<bool>,
 }
@@ -147,9 +147,9 @@ struct Host {
     /// The gRPC services of the roles, once they are added.
     grpc: Arc<OnceLock<Router>>,
     /// `None` for a ruler, which has the map of its voter.
-    follower: Option<Follower>,
-    identity: Identity,
-    caller: Caller,
+    follower: Option<MapFollower>,
+    identity: NodeIdentity,
+    caller: LeaderCaller,
     noticed: ShortcomingTimes,
 }
 
@@ -176,7 +176,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let fallback_zone = recorded_zone.filter(|recorded| cluster.zone.is_none() && **recorded != zone).cloned();
     let program = crate::environment::program();
     let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, program };
-    let identity = Identity { cluster: cluster.cluster_name.clone(), joining, fallback_zone };
+    let identity = NodeIdentity { cluster: cluster.cluster_name.clone(), joining, fallback_zone };
     let own = ServingNode { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
 
     let mut services = Routes::builder();
@@ -195,7 +195,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
             let own_name = name.clone();
             let listed = cluster.control_plane.clone();
             let dialer = membership_dialer.clone();
-            let start = async move { Follower::start(&of, own_name, &listed, dialer, file, clock::now).await };
+            let start = async move { MapFollower::start(&of, own_name, &listed, dialer, file, clock::now).await };
             let mut follower = task::spawn_short_on(&membership, start).await?;
             if let Some(voter) = voter {
                 let _membership = membership.enter();
@@ -219,7 +219,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     }
     let reach = {
         let _membership = membership.enter();
-        Reach::start(&own.cluster, name, setup.job(), held.map(), dialer.clone(), &process.health)
+        NodeReachability::start(&own.cluster, name, setup.job(), held.map(), dialer.clone(), &process.health)
     };
     let router = match ruler.as_ref().filter(|_| *roles == RULER) {
         Some(ruler) => ruler.with_links_to_querier(basics.http.router()),
@@ -227,7 +227,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     };
     running.serve_http(http, router);
 
-    let caller = Caller::new(membership_dialer, &cluster.control_plane, held.map());
+    let caller = LeaderCaller::new(membership_dialer, &cluster.control_plane, held.map());
     let connections = Connections::new(&own.cluster, dialer.clone(), held.map(), grpc::Limits::default());
     process.metrics.register(|registry| connections.traffic().register(registry));
     let member = Member {
@@ -250,7 +250,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     Ok((node, Host { running, grpc, follower, identity, caller, noticed }))
 }
 
-fn admin_flags(setup: &Setup, identity: &Identity) -> overview::AdminFlags {
+fn admin_flags(setup: &Setup, identity: &NodeIdentity) -> overview::AdminFlags {
     let flags = &setup.flags.cluster;
     let mut control_plane = flags.control_plane.clone();
     // A single ruler needs no list.
@@ -267,7 +267,7 @@ fn admin_flags(setup: &Setup, identity: &Identity) -> overview::AdminFlags {
 fn voter_config(
     setup: &Setup,
     flags: &VoterFlags,
-    identity: &Identity,
+    identity: &NodeIdentity,
     dialer: Dialer,
     tenants: tenants::Tenants,
 ) -> control_plane::Config {

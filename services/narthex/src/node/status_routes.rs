@@ -10,8 +10,8 @@ use axum::routing::get;
 use cluster::{ClusterMap, Replica, Role, Roles};
 use control_plane::VoterStatus;
 use membership::{
-    JoinState, MapSource, Own, Reach, ShortcomingTimes, add_compactors, add_machines, add_replication, add_status,
-    map_as_json, promise_in_force,
+    JoinState, LocalNode, MapSource, NodeReachability, ShortcomingTimes, add_compactors, add_machines, add_replication,
+    add_status, map_as_json, promise_in_force,
 };
 use overview::{AdminFlags, Observation, Overview};
 use process::{Process, clock};
@@ -38,7 +38,7 @@ pub(super) struct StatusRoutes {
     pub(super) process: Process,
     pub(super) access: Access,
     pub(super) admin_flags: AdminFlags,
-    pub(super) reach: Reach,
+    pub(super) reach: NodeReachability,
     pub(super) voter: Option<VoterStatus>,
     pub(super) not_ready_reasons: Vec<StatusLines>,
     pub(super) notes: Vec<StatusLines>,
@@ -135,7 +135,7 @@ async fn metrics(State(node): State<Arc<StatusRoutes>>, request: HeaderMap) -> R
 }
 
 async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
-    let own = Own { node: node.own.node.clone(), roles: node.roles };
+    let own = LocalNode { node: node.own.node.clone(), roles: node.roles };
     let map = node.held.map().borrow().clone();
     let mut data = map_as_json(&map, node.held.age(), node.upgrade.borrow().as_ref());
     add_status(&mut data, &map, &node.noticed, clock::now(), &own);

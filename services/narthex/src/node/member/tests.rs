@@ -194,7 +194,7 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
         // Other nodes can follow the cluster map through this one.
         let own = NodeId::new("f").unwrap();
         let peers = [grpc];
-        let follower = Follower::start("c", own, &peers, proto::Dialer::default(), None, clock::now).await;
+        let follower = MapFollower::start("c", own, &peers, proto::Dialer::default(), None, clock::now).await;
         let mut map = follower.held().map();
         let name = NodeId::new("n").unwrap();
         let has_node = map.wait_for(|map| map.node(&name).is_some());
