@@ -6,7 +6,7 @@ use std::hint::black_box;
 use batch::{Batch, BatchBuilder, BatchHeader, SectionColumn};
 use bytes::Bytes;
 use chunkenc::{CounterReset, HistogramBuilder, XorEncoder, decode_xor};
-use exposition::{Format, Line, Outcome, Parser, ScrapeCache, Staleness};
+use exposition::{ExpositionFormat, Line, Outcome, Parser, ScrapeCache, Staleness};
 use model::{DurationMs, Histogram, Labels, PartitionId, SeriesId, Span, TenantId, TimestampMs};
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{QueryParams, plan};
@@ -317,7 +317,7 @@ fn cached_body(rounds: u64) {
 
 /// Parses a body like the scraper. Returns the number of new lines.
 fn scrape(cache: &mut ScrapeCache<u64>, exposition: &str) -> u64 {
-    let mut parser = Parser::new(Format::Text, exposition.as_bytes());
+    let mut parser = Parser::new(ExpositionFormat::Text, exposition.as_bytes());
     let mut sum = 0.0;
     let mut new = 0;
     loop {

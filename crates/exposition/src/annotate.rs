@@ -5,7 +5,7 @@
 use model::{METRIC_NAME, MetricType, TimestampMs};
 
 use crate::Escaping;
-use crate::Format;
+use crate::ExpositionFormat;
 use crate::encode::Encoder;
 use crate::entry::{Entry, Series};
 use crate::labels::LabelsScratch;
@@ -25,8 +25,8 @@ pub struct Annotations {
 }
 
 /// Rewrites the lines of a body in `format`.
-pub fn annotate(format: Format, mut lines: Lines, annotations: Annotations) -> Lines {
-    let starts_from = annotations.starts_from.filter(|_| format == Format::OpenMetrics);
+pub fn annotate(format: ExpositionFormat, mut lines: Lines, annotations: Annotations) -> Lines {
+    let starts_from = annotations.starts_from.filter(|_| format == ExpositionFormat::OpenMetrics);
     if !annotations.type_and_unit && starts_from.is_none() {
         return lines;
     }
@@ -76,12 +76,12 @@ impl AddedLabels {
         [("__type__", metric_type), ("__unit__", self.unit.as_str())].into_iter().filter(|(_, value)| !value.is_empty())
     }
 
-    fn update(&mut self, format: Format, entry: &Entry<'_>) {
+    fn update(&mut self, format: ExpositionFormat, entry: &Entry<'_>) {
         match entry {
             Entry::Type { metric_type, .. } => {
                 self.metric_type = *metric_type;
                 // As Prometheus: in OpenMetrics, a unit holds until the next one, also for other families.
-                if format != Format::OpenMetrics {
+                if format != ExpositionFormat::OpenMetrics {
                     self.unit.clear();
                 }
             }
@@ -96,7 +96,7 @@ impl AddedLabels {
 }
 
 impl<'a> Rewrite<'a> {
-    fn body(&mut self, format: Format, body: &'a [u8]) -> Result<(), LinesError> {
+    fn body(&mut self, format: ExpositionFormat, body: &'a [u8]) -> Result<(), LinesError> {
         let mut parser = Parser::new(format, body);
         while let Some(entry) = parser.next_entry()? {
             let line = parser.entry_bytes();
@@ -189,7 +189,7 @@ mod tests {
     const STARTS: Annotations = Annotations { type_and_unit: false, starts_from: Some(TimestampMs(2000)) };
 
     /// Each series with its start.
-    fn series(format: Format, lines: &Lines) -> Vec<String> {
+    fn series(format: ExpositionFormat, lines: &Lines) -> Vec<String> {
         assert_eq!(lines.error, None);
         let mut parser = Parser::new(format, &lines.text);
         let mut labels = LabelsScratch::new();
@@ -203,7 +203,7 @@ mod tests {
         all
     }
 
-    fn check(format: Format, annotations: Annotations, body: &str, expected: &[&str]) {
+    fn check(format: ExpositionFormat, annotations: Annotations, body: &str, expected: &[&str]) {
         assert_eq!(series(format, &annotate(format, Lines::of_text(body.into()), annotations)), expected);
     }
 
@@ -219,9 +219,14 @@ mod tests {
             r#"{__name__="c.d", __type__="counter", a="1"} 0"#,
             r#"{__name__="c", __type__="counter", __unit__="y"} 0"#,
         ];
-        check(Format::Text, LABELS, body, &expected);
+        check(ExpositionFormat::Text, LABELS, body, &expected);
         let body = "# TYPE g_bytes gauge\n# UNIT g_bytes bytes\ng_bytes 1 # {t=\"x\"} 1\n# EOF\n";
-        check(Format::OpenMetrics, LABELS, body, &[r#"{__name__="g_bytes", __type__="gauge", __unit__="bytes"} 0"#]);
+        check(
+            ExpositionFormat::OpenMetrics,
+            LABELS,
+            body,
+            &[r#"{__name__="g_bytes", __type__="gauge", __unit__="bytes"} 0"#],
+        );
     }
 
     #[test]
@@ -237,11 +242,11 @@ mod tests {
             r#"{__name__="h_bucket", le="+Inf"} 3000"#,
             r#"{__name__="h_count"} 3000"#,
         ];
-        check(Format::OpenMetrics, STARTS, body, &expected);
+        check(ExpositionFormat::OpenMetrics, STARTS, body, &expected);
 
-        let converted = with_custom_buckets(Format::OpenMetrics, body.as_bytes(), ClassicLines::Drop);
-        let lines = annotate(Format::OpenMetrics, converted, STARTS);
-        assert_eq!(series(Format::OpenMetrics, &lines)[4..], [r#"{__name__="h"} 3000"#]);
+        let converted = with_custom_buckets(ExpositionFormat::OpenMetrics, body.as_bytes(), ClassicLines::Drop);
+        let lines = annotate(ExpositionFormat::OpenMetrics, converted, STARTS);
+        assert_eq!(series(ExpositionFormat::OpenMetrics, &lines)[4..], [r#"{__name__="h"} 3000"#]);
         assert_eq!(lines.histograms[0].line, 4);
     }
 }

@@ -6,7 +6,7 @@
 
 use model::{Exemplar, MetricType, SampleValue, TimestampMs};
 
-use crate::Format;
+use crate::ExpositionFormat;
 use crate::custom_buckets::ClassicHistogram;
 use crate::entry::{Entry, Series};
 use crate::labels::LabelsScratch;
@@ -22,7 +22,7 @@ pub enum ClassicLines {
 }
 
 /// Rewrites a body of text or OpenMetrics. Native histograms replace the classic ones, or come after them.
-pub fn with_custom_buckets(format: Format, body: &[u8], classic: ClassicLines) -> Lines {
+pub fn with_custom_buckets(format: ExpositionFormat, body: &[u8], classic: ClassicLines) -> Lines {
     let out = LinesWriter::new(format, LINES_BYTES_MAX);
     let mut conversion = Conversion { out, classic, family: Vec::new(), open: None, scratch: LabelsScratch::new() };
     let outcome = conversion.body(format, body);
@@ -71,7 +71,7 @@ fn group(labels: &LabelsScratch) -> impl Iterator<Item = (&str, &str)> {
 }
 
 impl Conversion {
-    fn body(&mut self, format: Format, body: &[u8]) -> Result<(), LinesError> {
+    fn body(&mut self, format: ExpositionFormat, body: &[u8]) -> Result<(), LinesError> {
         let mut parser = Parser::new(format, body);
         while let Some(entry) = parser.next_entry()? {
             let text = parser.entry_bytes();

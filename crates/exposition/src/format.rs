@@ -3,7 +3,7 @@
 use std::fmt::{self, Write};
 
 use crate::media_type::{self, MediaTypeError};
-use crate::{Escaping, Format, ScrapeProtocol};
+use crate::{Escaping, ExpositionFormat, ScrapeProtocol};
 use model::quote::Quoted;
 
 /// The `Accept` header of a scrape: the protocols in descending preference, then anything. `protocols` must not
@@ -28,7 +28,7 @@ pub fn accept_header(protocols: &[ScrapeProtocol], escaping: Escaping) -> String
 /// The format chosen for a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FormatChoice {
-    pub format: Format,
+    pub format: ExpositionFormat,
     /// Why the fallback was chosen, if it was. Prometheus logs this as debug.
     pub problem: Option<ContentTypeError>,
 }
@@ -39,7 +39,7 @@ pub struct ContentTypeError {
     /// The header from the target.
     pub content_type: String,
     /// The format used instead.
-    pub fallback: Option<Format>,
+    pub fallback: Option<ExpositionFormat>,
     pub kind: ContentTypeProblem,
 }
 
@@ -57,7 +57,7 @@ pub enum ContentTypeProblem {
 impl fmt::Display for ContentTypeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let sent = Quoted(self.content_type.as_bytes());
-        let fallback = self.fallback.map(Format::media_type);
+        let fallback = self.fallback.map(ExpositionFormat::media_type);
         match (self.kind, fallback) {
             (ContentTypeProblem::Blank, None) => f.write_str(
                 "non-compliant scrape target sending blank Content-Type and no fallback_scrape_protocol specified for target",
@@ -93,7 +93,7 @@ pub fn format_for(content_type: &str, fallback: Option<ScrapeProtocol>) -> Resul
         _ if content_type.is_empty() => ContentTypeProblem::Blank,
         Err(why) => ContentTypeProblem::Unparsable(why),
         Ok(media_type) => {
-            let known = [Format::Text, Format::OpenMetrics, Format::Protobuf].into_iter();
+            let known = [ExpositionFormat::Text, ExpositionFormat::OpenMetrics, ExpositionFormat::Protobuf].into_iter();
             match known.into_iter().find(|f| f.media_type() == media_type) {
                 Some(format) => return Ok(FormatChoice { format, problem: None }),
                 None => ContentTypeProblem::Unsupported,

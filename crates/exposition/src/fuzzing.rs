@@ -1,15 +1,15 @@
 //! Entry points for fuzzing. They must not panic for any input.
 
 use crate::{
-    ClassicLines, Entry, Escaping, Format, HistogramChoice, LabelsScratch, Line, Lines, Offer, Outcome, Parser,
-    ScrapeCache, ScrapeProtocol, Staleness, format_float, format_for, format_openmetrics_float, negotiate,
+    ClassicLines, Entry, Escaping, ExpositionFormat, HistogramChoice, LabelsScratch, Line, Lines, Offer, Outcome,
+    Parser, ScrapeCache, ScrapeProtocol, Staleness, format_float, format_for, format_openmetrics_float, negotiate,
     parse_go_float, parse_value, with_custom_buckets,
 };
 
 /// Parses `body` in both formats, including labels and exemplars.
 pub fn fuzz_parser(body: &[u8]) {
     let mut scratch = LabelsScratch::new();
-    for format in [Format::Text, Format::OpenMetrics] {
+    for format in [ExpositionFormat::Text, ExpositionFormat::OpenMetrics] {
         let mut parser = Parser::new(format, body);
         while let Ok(Some(entry)) = parser.next() {
             if let Entry::Series(series) = entry {
@@ -27,12 +27,12 @@ pub fn fuzz_messages(bytes: &[u8]) {
     let Some((first, body)) = bytes.split_first() else { return };
     let choice =
         HistogramChoice { native: first & 1 > 0, classic_too: first & 2 > 0, to_custom_buckets: first & 4 > 0 };
-    check_lines(&crate::protobuf::lines(body, choice), Format::Protobuf);
+    check_lines(&crate::protobuf::lines(body, choice), ExpositionFormat::Protobuf);
 }
 
 /// Fuzzes the conversion of classic histograms, and then that of types, units and start times.
 pub fn fuzz_conversion(body: &[u8]) {
-    for format in [Format::Text, Format::OpenMetrics] {
+    for format in [ExpositionFormat::Text, ExpositionFormat::OpenMetrics] {
         let error = plain(format, body).1;
         for classic in [ClassicLines::Keep, ClassicLines::Drop] {
             let lines = with_custom_buckets(format, body, classic);
@@ -48,7 +48,7 @@ pub fn fuzz_conversion(body: &[u8]) {
     }
 }
 
-fn check_lines(lines: &Lines, format: Format) {
+fn check_lines(lines: &Lines, format: ExpositionFormat) {
     let (samples, error) = plain(format, &lines.text);
     assert_eq!(error, None, "{:?}", String::from_utf8_lossy(&lines.text));
     let is_line = |line: u64| line < samples.len() as u64;
@@ -60,7 +60,7 @@ fn check_lines(lines: &Lines, format: Format) {
 
 /// Scrapes `first`, then `second`, twice each, with one cache. The result must equal that of the parser.
 pub fn fuzz_cache(first: &[u8], second: &[u8]) {
-    for format in [Format::Text, Format::OpenMetrics] {
+    for format in [ExpositionFormat::Text, ExpositionFormat::OpenMetrics] {
         let mut cache = ScrapeCache::new(Staleness::WithoutTimestamp);
         for body in [first, second, second, first] {
             let expected = plain(format, body);
@@ -108,7 +108,7 @@ pub fn fuzz_number(text: &[u8]) {
 
 type Samples = (Vec<(Vec<u8>, u64, Option<i64>)>, Option<String>);
 
-fn scrape(cache: &mut ScrapeCache<Vec<u8>>, format: Format, body: &[u8]) -> Samples {
+fn scrape(cache: &mut ScrapeCache<Vec<u8>>, format: ExpositionFormat, body: &[u8]) -> Samples {
     let mut samples = Vec::new();
     let mut parser = Parser::new(format, body);
     let error = loop {
@@ -130,7 +130,7 @@ fn scrape(cache: &mut ScrapeCache<Vec<u8>>, format: Format, body: &[u8]) -> Samp
     (samples, error)
 }
 
-fn plain(format: Format, body: &[u8]) -> Samples {
+fn plain(format: ExpositionFormat, body: &[u8]) -> Samples {
     let mut samples = Vec::new();
     let mut parser = Parser::new(format, body);
     loop {

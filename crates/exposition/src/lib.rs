@@ -46,7 +46,7 @@ pub use labels::{LabelsError, LabelsScratch};
 pub use lines::{HistogramChoice, LINES_BYTES_MAX, LineHistogram, Lines, LinesError};
 pub use media_type::MediaTypeError;
 pub use model::scrape_protocol::{
-    DEFAULT_SCRAPE_PROTOCOLS, Escaping, Format, PROTO_FIRST_SCRAPE_PROTOCOLS, ScrapeProtocol,
+    DEFAULT_SCRAPE_PROTOCOLS, Escaping, ExpositionFormat, PROTO_FIRST_SCRAPE_PROTOCOLS, ScrapeProtocol,
 };
 pub use negotiate::{Offer, ResponseFormat, negotiate, negotiate_protobuf};
 pub use number::{format_float, format_openmetrics_float, parse_go_float, parse_value};

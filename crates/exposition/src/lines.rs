@@ -7,7 +7,7 @@
 use model::{Exemplar, MetricType, SampleValue, TimestampMs};
 
 use crate::Escaping;
-use crate::Format;
+use crate::ExpositionFormat;
 use crate::encode::Encoder;
 use crate::error::ParseError;
 use crate::negotiate::ResponseFormat;
@@ -31,8 +31,8 @@ pub struct HistogramChoice {
 
 impl HistogramChoice {
     /// Whether a body of this format must be converted.
-    pub fn changes(self, format: Format) -> bool {
-        format == Format::Protobuf || self.to_custom_buckets
+    pub fn changes(self, format: ExpositionFormat) -> bool {
+        format == ExpositionFormat::Protobuf || self.to_custom_buckets
     }
 }
 
@@ -95,10 +95,10 @@ pub(crate) struct LinesWriter {
 
 impl LinesWriter {
     /// Creates a writer of lines in `format`.
-    pub(crate) fn new(format: Format, bytes_max: usize) -> LinesWriter {
+    pub(crate) fn new(format: ExpositionFormat, bytes_max: usize) -> LinesWriter {
         let response_format = match format {
-            Format::Text | Format::Protobuf => ResponseFormat::Text,
-            Format::OpenMetrics => ResponseFormat::OpenMetrics1_0_0,
+            ExpositionFormat::Text | ExpositionFormat::Protobuf => ResponseFormat::Text,
+            ExpositionFormat::OpenMetrics => ResponseFormat::OpenMetrics1_0_0,
         };
         LinesWriter {
             encoder: Encoder::new(response_format, Escaping::AllowUtf8),

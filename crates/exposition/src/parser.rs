@@ -3,7 +3,7 @@
 
 use model::{MetricType, TimestampMs};
 
-use crate::Format;
+use crate::ExpositionFormat;
 use crate::entry::{Entry, ExemplarText, Sample, Series};
 use crate::error::{FloatError, ParseError, ParseErrorKind, Token};
 use crate::labels::LabelsError;
@@ -41,11 +41,11 @@ pub struct Parser<'a> {
 
 impl<'a> Parser<'a> {
     /// Creates a parser. A protobuf body must have been converted by [`protobuf::lines`](crate::protobuf::lines).
-    pub fn new(format: Format, body: &'a [u8]) -> Parser<'a> {
+    pub fn new(format: ExpositionFormat, body: &'a [u8]) -> Parser<'a> {
         let (dialect, words) = match format {
-            Format::Text => (Dialect::Text, Words::Text),
-            Format::OpenMetrics => (Dialect::OpenMetrics, Words::Text),
-            Format::Protobuf => (Dialect::Text, Words::OfMessages),
+            ExpositionFormat::Text => (Dialect::Text, Words::Text),
+            ExpositionFormat::OpenMetrics => (Dialect::OpenMetrics, Words::Text),
+            ExpositionFormat::Protobuf => (Dialect::Text, Words::OfMessages),
         };
         let cursor = Cursor::new(body, dialect);
         Parser {

@@ -9,7 +9,7 @@ mod message;
 use model::{CounterResetHint, FloatHistogram, Histogram, MetricType, SampleValue, TimestampMs};
 use protowire::{Content, Fields, Malformed, delimited};
 
-use crate::Format;
+use crate::ExpositionFormat;
 use crate::custom_buckets::{ClassicHistogram, CustomBucketsError};
 use crate::lines::{HistogramChoice, LINES_BYTES_MAX, Lines, LinesError, LinesWriter};
 use crate::number::format_openmetrics_float;
@@ -73,7 +73,7 @@ pub fn lines(body: &[u8], choice: HistogramChoice) -> Lines {
 
 /// Like [`lines`], with a limit on the length of the lines.
 pub fn lines_within(body: &[u8], choice: HistogramChoice, bytes_max: usize) -> Lines {
-    let mut out = LinesWriter::new(Format::Protobuf, bytes_max);
+    let mut out = LinesWriter::new(ExpositionFormat::Protobuf, bytes_max);
     let mut scratch = Scratch::default();
     let outcome = families(body, choice, &mut scratch, &mut out);
     out.finish(outcome)

@@ -4,7 +4,7 @@ use std::fmt;
 
 /// The formats that a parser distinguishes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Format {
+pub enum ExpositionFormat {
     /// Prometheus text, of any version.
     Text,
     /// OpenMetrics, of any version.
@@ -13,18 +13,18 @@ pub enum Format {
     Protobuf,
 }
 
-impl Format {
+impl ExpositionFormat {
     /// The media type, without parameters.
     pub fn media_type(self) -> &'static str {
         match self {
-            Format::Text => "text/plain",
-            Format::OpenMetrics => "application/openmetrics-text",
-            Format::Protobuf => "application/vnd.google.protobuf",
+            ExpositionFormat::Text => "text/plain",
+            ExpositionFormat::OpenMetrics => "application/openmetrics-text",
+            ExpositionFormat::Protobuf => "application/vnd.google.protobuf",
         }
     }
 }
 
-impl fmt::Display for Format {
+impl fmt::Display for ExpositionFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.media_type())
     }
@@ -68,11 +68,13 @@ impl ScrapeProtocol {
     }
 
     /// The format of its bodies.
-    pub fn format(self) -> Format {
+    pub fn format(self) -> ExpositionFormat {
         match self {
-            ScrapeProtocol::PrometheusProto => Format::Protobuf,
-            ScrapeProtocol::PrometheusText0_0_4 | ScrapeProtocol::PrometheusText1_0_0 => Format::Text,
-            ScrapeProtocol::OpenMetricsText0_0_1 | ScrapeProtocol::OpenMetricsText1_0_0 => Format::OpenMetrics,
+            ScrapeProtocol::PrometheusProto => ExpositionFormat::Protobuf,
+            ScrapeProtocol::PrometheusText0_0_4 | ScrapeProtocol::PrometheusText1_0_0 => ExpositionFormat::Text,
+            ScrapeProtocol::OpenMetricsText0_0_1 | ScrapeProtocol::OpenMetricsText1_0_0 => {
+                ExpositionFormat::OpenMetrics
+            }
         }
     }
 

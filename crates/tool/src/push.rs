@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
 
-use exposition::{Entry, Format, LabelsScratch, Parser};
+use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use model::{Labels, LabelsBuilder, Metadata, SampleValue, TimestampMs};
 use remote_write::{SentItem, SentValue, compress, encode_metadata, encode_v1, encode_v2};
 use transfer::Endpoint;
@@ -130,7 +130,7 @@ impl Push {
 
     fn parse(&self, mut text: Vec<u8>) -> Result<(Vec<SentItem>, BTreeMap<String, Metadata>), PushError> {
         text.push(b'\n');
-        let mut parser = Parser::new(Format::Text, &text);
+        let mut parser = Parser::new(ExpositionFormat::Text, &text);
         let mut scratch = LabelsScratch::new();
         let mut items = Vec::new();
         let mut metadata = BTreeMap::<String, Metadata>::new();

@@ -6,8 +6,8 @@ use std::hash::{Hash, Hasher};
 use std::iter::Peekable;
 
 use exposition::{
-    Annotations, ClassicLines, Entry, Format, LabelsError, LabelsScratch, Line, LineHistogram, Lines, LinesError,
-    Outcome, ParseError, Parser, ScrapeCache, Series, Slot,
+    Annotations, ClassicLines, Entry, ExpositionFormat, LabelsError, LabelsScratch, Line, LineHistogram, Lines,
+    LinesError, Outcome, ParseError, Parser, ScrapeCache, Series, Slot,
 };
 use exposition::{Sample, Staleness};
 use model::{
@@ -38,7 +38,7 @@ pub(crate) enum KnownLine {
 /// How the text of a series was parsed. The labels depend on it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LineType {
-    pub(crate) format: Format,
+    pub(crate) format: ExpositionFormat,
     pub(crate) metric_type: MetricType,
 }
 
@@ -290,12 +290,12 @@ impl LineExtras {
 }
 
 /// Converts the body to text lines, which can be remembered.
-fn as_lines(body: Vec<u8>, format: Format, context: &Context<'_>) -> Lines {
+fn as_lines(body: Vec<u8>, format: ExpositionFormat, context: &Context<'_>) -> Lines {
     let choice = context.histograms.choice;
     let lines = match format {
         _ if !choice.changes(format) => Lines::of_text(body),
-        Format::Protobuf => exposition::protobuf::lines(&body, choice),
-        Format::Text | Format::OpenMetrics => {
+        ExpositionFormat::Protobuf => exposition::protobuf::lines(&body, choice),
+        ExpositionFormat::Text | ExpositionFormat::OpenMetrics => {
             let classic = if choice.classic_too { ClassicLines::Keep } else { ClassicLines::Drop };
             exposition::with_custom_buckets(format, &body, classic)
         }
@@ -316,7 +316,7 @@ pub(crate) fn read(
     memory: &mut Memory,
     context: Context<'_>,
     body: Vec<u8>,
-    format: Format,
+    format: ExpositionFormat,
     counts: &mut Counts,
 ) -> (Vec<u8>, Rows, Result<(), ReadError>) {
     let features = context.rules.job.config.features;
@@ -386,7 +386,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn read(&mut self, body: &[u8], format: Format) -> Result<(), ReadError> {
+    fn read(&mut self, body: &[u8], format: ExpositionFormat) -> Result<(), ReadError> {
         let mut parser = Parser::new(format, body);
         loop {
             let pushed = match self.memory.cache.next(&mut parser)? {

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 use std::hash::BuildHasher;
 
-use exposition::{Entry, Format, Parser, ScrapeCache};
+use exposition::{Entry, ExpositionFormat, Parser, ScrapeCache};
 use foldhash::fast::RandomState;
 use model::Metadata;
 
@@ -13,7 +13,7 @@ use crate::body::KnownLine;
 /// The metadata of one target.
 #[derive(Default)]
 pub(crate) struct Families {
-    format: Option<Format>,
+    format: Option<ExpositionFormat>,
     count: usize,
     is_written: bool,
     /// Hashes of the written metadata. They take nine bytes per family, much less than the help texts.
@@ -44,7 +44,11 @@ impl Families {
     }
 
     /// The families whose metadata has changed since it was written.
-    pub(crate) fn changes(&mut self, cache: &ScrapeCache<KnownLine>, format: Format) -> Vec<(String, Metadata)> {
+    pub(crate) fn changes(
+        &mut self,
+        cache: &ScrapeCache<KnownLine>,
+        format: ExpositionFormat,
+    ) -> Vec<(String, Metadata)> {
         self.format = Some(format);
         self.is_written = true;
         let all = read(cache, format);
@@ -58,7 +62,7 @@ impl Families {
     }
 }
 
-fn read(cache: &ScrapeCache<KnownLine>, format: Format) -> BTreeMap<String, Metadata> {
+fn read(cache: &ScrapeCache<KnownLine>, format: ExpositionFormat) -> BTreeMap<String, Metadata> {
     let mut families: BTreeMap<String, Metadata> = BTreeMap::new();
     for line in cache.metadata_lines() {
         let mut parser = Parser::new(format, line);

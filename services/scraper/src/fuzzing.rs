@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use exposition::{Format, HistogramChoice};
+use exposition::{ExpositionFormat, HistogramChoice};
 use model::{Labels, SeriesId, TenantId, TimestampMs};
 use target_status::RefusalReason;
 use writer::AcceptedRange;
@@ -37,7 +37,7 @@ pub fn fuzz_bodies(bytes: &[u8]) {
     let target_labels = Labels::from_pairs([("instance", "i"), ("job", "j")]).expect("two names");
     let rules = SampleRules { job, target_labels };
     let first = bytes.first().copied().unwrap_or_default();
-    let format = if first % 2 == 1 { Format::OpenMetrics } else { Format::Text };
+    let format = if first % 2 == 1 { ExpositionFormat::OpenMetrics } else { ExpositionFormat::Text };
     let choice = HistogramChoice { to_custom_buckets: first & 4 > 0, classic_too: first & 8 > 0, native: true };
     let has_types = bytes.windows(4).any(|w| w == b"TYPE");
     let mut memory = Memory::new(&rules);
@@ -60,8 +60,8 @@ pub fn fuzz_messages(bytes: &[u8]) {
     let choice =
         HistogramChoice { to_custom_buckets: first & 1 > 0, classic_too: first & 2 > 0, native: first & 4 > 0 };
     let mut memory = Memory::new(&rules);
-    let first = read(&mut memory, &rules, body, Format::Protobuf, choice);
-    let second = read(&mut memory, &rules, body, Format::Protobuf, choice);
+    let first = read(&mut memory, &rules, body, ExpositionFormat::Protobuf, choice);
+    let second = read(&mut memory, &rules, body, ExpositionFormat::Protobuf, choice);
     assert_eq!(first, second);
 }
 
@@ -102,7 +102,13 @@ pub fn fuzz_targets(bytes: &[u8]) {
 /// The samples of a body, its counts, and its error.
 type BodyResult = (Vec<(SeriesId, i64, String)>, [u64; 3], Option<String>);
 
-fn read(memory: &mut Memory, rules: &SampleRules, body: &[u8], format: Format, choice: HistogramChoice) -> BodyResult {
+fn read(
+    memory: &mut Memory,
+    rules: &SampleRules,
+    body: &[u8],
+    format: ExpositionFormat,
+    choice: HistogramChoice,
+) -> BodyResult {
     let context = Context {
         rules,
         tenant: &TenantId::anonymous(),

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use exposition::{Entry, Format, LabelsScratch, Parser};
+use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use foldhash::fast::RandomState;
 use model::{METRIC_NAME, MetricType, TimestampMs};
 
@@ -21,7 +21,7 @@ const FORGOTTEN_BITS: usize = 1 << 20;
 #[derive(Default)]
 pub(crate) struct NewCounters {
     /// The scrape just before this one, if it was good.
-    previous: Option<(TimestampMs, Format)>,
+    previous: Option<(TimestampMs, ExpositionFormat)>,
     /// The last sample of each series, by 64 bits of its id.
     seen: HashMap<u64, Seen, RandomState>,
     /// The series that relabelling dropped, or that a rejected body had, by the hash of their exposed labels.
@@ -40,7 +40,7 @@ struct Seen {
 /// A body whose rows are to be written.
 pub(crate) struct GoodBody<'a> {
     pub(crate) text: &'a [u8],
-    pub(crate) format: Format,
+    pub(crate) format: ExpositionFormat,
     /// The start times that the body gives, by the number of their sample line from 0, in order.
     pub(crate) starts: &'a [(u64, TimestampMs)],
     pub(crate) context: Context<'a>,
@@ -68,7 +68,7 @@ impl NewCounters {
     }
 
     /// Remembers the series of a rejected body, up to its first syntax error.
-    pub(crate) fn record_refused(&mut self, text: &[u8], format: Format) {
+    pub(crate) fn record_refused(&mut self, text: &[u8], format: ExpositionFormat) {
         let mut parser = Parser::new(format, text);
         let mut exposed = LabelsScratch::new();
         while let Ok(Some(entry)) = parser.next() {

@@ -485,7 +485,7 @@ impl ScrapeLoop {
         response: ScrapeResponse,
         at: TimestampMs,
         counts: &mut Counts,
-    ) -> (Vec<u8>, Rows, Option<exposition::Format>, Option<ScrapeError>) {
+    ) -> (Vec<u8>, Rows, Option<exposition::ExpositionFormat>, Option<ScrapeError>) {
         let choice = match exposition::format_for(&response.content_type, self.rules.job.fallback) {
             Ok(choice) => choice,
             Err(e) => {

@@ -4,7 +4,7 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::OnceLock;
 
-use exposition::{Entry, Format, LabelsScratch, Parser};
+use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use model::{Labels, MetricType, SeriesId, TenantId, TimestampMs, stale_nan};
 use storage::Appender;
 use writer::histogram_bytes_max;
@@ -22,7 +22,7 @@ pub(crate) struct Scrape {
     pub(crate) rules: SampleRules,
     /// The body, which is kept until its samples are written. Labels can be parsed from it again.
     pub(crate) body: Vec<u8>,
-    pub(crate) format: Option<Format>,
+    pub(crate) format: Option<ExpositionFormat>,
     pub(crate) rows: Rows,
     /// The report series, their time, and their values in the same order.
     pub(crate) report: (std::sync::Arc<ReportSeries>, i64, Vec<f64>),

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::parser::tests::conformance;
-use crate::{Format, LabelsScratch};
+use crate::{ExpositionFormat, LabelsScratch};
 use harness::Random;
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +22,7 @@ impl Target {
     }
 
     /// Scrapes a body and returns the vanished series. An invalid body is a failed scrape.
-    fn scrape(&mut self, format: Format, body: &str) -> Vec<String> {
+    fn scrape(&mut self, format: ExpositionFormat, body: &str) -> Vec<String> {
         (self.new_lines, self.repeated) = (0, 0);
         self.metadata.clear();
         let mut parser = Parser::new(format, body.as_bytes());
@@ -51,7 +51,7 @@ impl Target {
 fn check(staleness: Staleness, scrapes: &[(&str, &[&str])]) {
     let mut target = Target::new(staleness);
     for (body, vanished) in scrapes {
-        assert_eq!(target.scrape(Format::Text, body), *vanished, "{body:?} of {scrapes:?}");
+        assert_eq!(target.scrape(ExpositionFormat::Text, body), *vanished, "{body:?} of {scrapes:?}");
     }
 }
 
@@ -89,9 +89,9 @@ fn a_body_that_does_not_parse_has_the_series_before_the_error() {
 #[test]
 fn a_series_whose_sample_is_rejected_has_vanished() {
     let mut target = Target::new(Staleness::All);
-    target.scrape(Format::Text, "a 1\nb 1\n");
+    target.scrape(ExpositionFormat::Text, "a 1\nb 1\n");
     for expected in [&[r#"{__name__="b"}"#][..], &[]] {
-        let mut parser = Parser::new(Format::Text, b"a 2\nb 2\n");
+        let mut parser = Parser::new(ExpositionFormat::Text, b"a 2\nb 2\n");
         while let Some(line) = target.cache.next(&mut parser).unwrap() {
             if let Line::Known { slot, .. } = line
                 && *target.cache.get(slot) == r#"{__name__="b"}"#
@@ -103,7 +103,7 @@ fn a_series_whose_sample_is_rejected_has_vanished() {
         target.cache.finish(Outcome::Failed, |labels| vanished.push(labels.clone()));
         assert_eq!(vanished, expected);
     }
-    assert_eq!(target.scrape(Format::Text, ""), [r#"{"a"}"#]);
+    assert_eq!(target.scrape(ExpositionFormat::Text, ""), [r#"{"a"}"#]);
 }
 
 #[test]
@@ -134,9 +134,9 @@ fn series_with_another_text_have_not_vanished() {
 fn unchanged_lines_are_known_and_repetitions_reported() {
     let mut target = Target::new(Staleness::WithoutTimestamp);
     let body = |v: u32| format!("# TYPE a gauge\n# HELP a x\na 1\na{{b=\"c\"}} {v}\n\n# note\nb {v}\nb {v}\n");
-    assert!(target.scrape(Format::Text, &body(1)).is_empty());
+    assert!(target.scrape(ExpositionFormat::Text, &body(1)).is_empty());
     assert_eq!((target.new_lines, target.metadata.len(), target.repeated), (3, 3, 1));
-    assert!(target.scrape(Format::Text, &body(2)).is_empty());
+    assert!(target.scrape(ExpositionFormat::Text, &body(2)).is_empty());
     assert_eq!((target.new_lines, target.repeated), (0, 1));
     // The blank line ends the prediction of the comment after it.
     assert_eq!(target.metadata.len(), 1);
@@ -147,10 +147,10 @@ fn unchanged_lines_are_known_and_repetitions_reported() {
 #[test]
 fn a_predicted_type_line_still_sets_the_type() {
     let mut target = Target::new(Staleness::All);
-    target.scrape(Format::Text, "# TYPE h histogram\nh{le=\"1\"} 1\n");
-    target.scrape(Format::Text, "# TYPE h histogram\nh{le=\"1\"} 1\nh{le=\"2\"} 1\n");
+    target.scrape(ExpositionFormat::Text, "# TYPE h histogram\nh{le=\"1\"} 1\n");
+    target.scrape(ExpositionFormat::Text, "# TYPE h histogram\nh{le=\"1\"} 1\nh{le=\"2\"} 1\n");
     assert_eq!(target.metadata.len(), 0);
-    assert_eq!(target.scrape(Format::Text, ""), [r#"{"h", le="1.0"}"#, r#"{"h", le="2.0"}"#]);
+    assert_eq!(target.scrape(ExpositionFormat::Text, ""), [r#"{"h", le="1.0"}"#, r#"{"h", le="2.0"}"#]);
 }
 
 #[test]
@@ -170,8 +170,8 @@ fn names_with_a_common_prefix_are_distinguished() {
 #[test]
 fn another_format_makes_lines_new_but_ends_no_series() {
     let mut target = Target::new(Staleness::All);
-    target.scrape(Format::Text, "a 1\nb 1\n");
-    assert_eq!(target.scrape(Format::OpenMetrics, "a 1\n# EOF\n"), [r#"{"b"}"#]);
+    target.scrape(ExpositionFormat::Text, "a 1\nb 1\n");
+    assert_eq!(target.scrape(ExpositionFormat::OpenMetrics, "a 1\n# EOF\n"), [r#"{"b"}"#]);
     assert_eq!(target.new_lines, 1);
     assert_eq!(target.cache.len(), 1);
 }
@@ -181,7 +181,7 @@ fn failed_scrapes_grow_the_cache_up_to_a_limit() {
     let mut target = Target::new(Staleness::All);
     for round in 0..200 {
         let lines: String = (0..100).map(|i| format!("a{{round=\"{round}\",i=\"{i}\"}} 1\n")).collect();
-        target.scrape(Format::Text, &(lines + "}"));
+        target.scrape(ExpositionFormat::Text, &(lines + "}"));
         assert!(target.cache.len() <= FAILED_SLOTS_EXTRA, "{}", target.cache.len());
     }
     assert!(target.cache.size_bytes() < 500_000, "{}", target.cache.size_bytes());
@@ -192,7 +192,7 @@ fn the_cache_does_not_grow_with_churn() {
     let mut target = Target::new(Staleness::All);
     for round in 0..300 {
         let lines: String = (0..100).map(|i| format!("a{{i=\"{i}\",round=\"{}\"}} 1\n", round / (i + 1))).collect();
-        target.scrape(Format::Text, &lines);
+        target.scrape(ExpositionFormat::Text, &lines);
         assert_eq!(target.cache.len(), 100);
     }
     assert!(target.cache.size_bytes() < 50_000, "{}", target.cache.size_bytes());
@@ -205,7 +205,7 @@ struct Naive {
 }
 
 impl Naive {
-    fn scrape(&mut self, format: Format, body: &str) -> BTreeSet<String> {
+    fn scrape(&mut self, format: ExpositionFormat, body: &str) -> BTreeSet<String> {
         let mut parser = Parser::new(format, body.as_bytes());
         let mut seen = BTreeSet::new();
         let mut scratch = LabelsScratch::new();
@@ -257,8 +257,8 @@ fn cached_bodies_give_the_same_samples_as_the_parser() {
         let mut before = lines.concat();
         for round in 0..30 {
             let body = lines.concat();
-            let vanished: BTreeSet<String> = target.scrape(Format::Text, &body).into_iter().collect();
-            assert_eq!(vanished, naive.scrape(Format::Text, &body), "seed {seed} round {round}\n{body}");
+            let vanished: BTreeSet<String> = target.scrape(ExpositionFormat::Text, &body).into_iter().collect();
+            assert_eq!(vanished, naive.scrape(ExpositionFormat::Text, &body), "seed {seed} round {round}\n{body}");
             crate::fuzzing::fuzz_cache(before.as_bytes(), body.as_bytes());
             before = body;
             edit(&mut lines, &mut random, &mut fresh);
@@ -271,9 +271,9 @@ fn lines_of_real_bodies_are_predicted() {
     let Some(body) = conformance("textparse/alltypes.237mfs.prom.txt") else { return };
     let body = String::from_utf8(body).unwrap();
     let mut target = Target::new(Staleness::WithoutTimestamp);
-    target.scrape(Format::Text, &body);
+    target.scrape(ExpositionFormat::Text, &body);
     assert_eq!((target.new_lines, target.metadata.len()), (1857, 475));
-    target.scrape(Format::Text, &body);
+    target.scrape(ExpositionFormat::Text, &body);
     assert_eq!((target.new_lines, target.metadata.len()), (0, 0));
     assert_eq!(target.cache.len(), 1857 + 475);
     let texts: BTreeMap<usize, usize> = target.cache.slots.iter().map(|s| (index(s.offset), index(s.length))).collect();

@@ -1,7 +1,7 @@
 use super::*;
 
 #[track_caller]
-fn check(format: Format, body: &str, classic: ClassicLines, text: &str, beside: &[&str]) {
+fn check(format: ExpositionFormat, body: &str, classic: ClassicLines, text: &str, beside: &[&str]) {
     let got = with_custom_buckets(format, body.as_bytes(), classic);
     assert_eq!(got.error, None);
     assert_eq!(String::from_utf8_lossy(&got.text), text);
@@ -40,7 +40,7 @@ g_bucket{le=\"1\"} 1
 #[test]
 fn classic_histograms_become_native_ones() {
     check(
-        Format::Text,
+        ExpositionFormat::Text,
         TEXT,
         ClassicLines::Drop,
         "# HELP h Some.\n# TYPE h histogram\nh{a=\"1\"} 0\nh{a=\"2\"} 0\n# TYPE g gauge\ng 1 17\ng_bucket{le=\"1\"} 1\n",
@@ -54,7 +54,7 @@ fn classic_lines_may_stay_before_them() {
         .replace("h_bucket{a=\"2\"", "h{a=\"1\"} 0\nh_bucket{a=\"2\"")
         .replace("# TYPE g", "h{a=\"2\"} 0\n# TYPE g");
     check(
-        Format::Text,
+        ExpositionFormat::Text,
         TEXT,
         ClassicLines::Keep,
         &kept,
@@ -76,7 +76,7 @@ c_total 1 # {t=\"x\"} 1
 ";
     let text = "# TYPE h histogram\nh 0 12.25\nh_created 1\n# TYPE c counter\nc_total 1 # {t=\"x\"} 1\n# EOF\n";
     let beside = ["0 Some(12250) 2 2.5 [1.0] [1, 0]", r#"0 {t="dated"} 0.5 Some(3500)"#];
-    check(Format::OpenMetrics, body, ClassicLines::Drop, text, &beside);
+    check(ExpositionFormat::OpenMetrics, body, ClassicLines::Drop, text, &beside);
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn lines_of_other_metrics_are_unchanged() {
         "h_bucket{le=\"1\"} 1\nh_count 1\n",
         "\"\n",
     ] {
-        let got = with_custom_buckets(Format::Text, body.as_bytes(), ClassicLines::Drop);
+        let got = with_custom_buckets(ExpositionFormat::Text, body.as_bytes(), ClassicLines::Drop);
         if got.error.is_none() {
             assert_eq!((String::from_utf8_lossy(&got.text).as_ref(), got.histograms), (body, vec![]));
         }
@@ -99,12 +99,12 @@ fn lines_of_other_metrics_are_unchanged() {
 #[test]
 fn histograms_that_cannot_be_converted_are_omitted() {
     let body = "# TYPE h histogram\nh_bucket{le=\"1\"} 3\nh_bucket{le=\"+Inf\"} 2\nh_count 2\ng 1\n";
-    check(Format::Text, body, ClassicLines::Drop, "# TYPE h histogram\ng 1\n", &[]);
+    check(ExpositionFormat::Text, body, ClassicLines::Drop, "# TYPE h histogram\ng 1\n", &[]);
 }
 
 #[test]
 fn bodies_keep_the_lines_before_an_error() {
-    let got = with_custom_buckets(Format::Text, b"g 1\nbad bad\n", ClassicLines::Drop);
+    let got = with_custom_buckets(ExpositionFormat::Text, b"g 1\nbad bad\n", ClassicLines::Drop);
     assert_eq!(got.text, b"g 1\n");
     assert!(matches!(got.error, Some(LinesError::Parse(e)) if e.line == 2));
 }

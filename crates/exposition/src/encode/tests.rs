@@ -1,7 +1,7 @@
 //! Compares bodies with the output of `expfmt` of prometheus/common v0.70.1, and parses them.
 
 use super::*;
-use crate::{Entry, Format, LabelsScratch, Parser};
+use crate::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use proptest::prelude::*;
 
 fn body(response_format: ResponseFormat, escaping: Escaping) -> String {
@@ -155,7 +155,7 @@ fn any_written() -> impl Strategy<Value = Written> {
 proptest! {
     #[test]
     fn written_bodies_parse_to_the_same_content(samples in proptest::collection::vec(any_written(), 0..6), help in "[^\\p{C}]{0,9}[\\\\\"\nn]{0,3}") {
-        for (response_format, format) in [(ResponseFormat::Text, Format::Text), (ResponseFormat::OpenMetrics1_0_0, Format::OpenMetrics)] {
+        for (response_format, format) in [(ResponseFormat::Text, ExpositionFormat::Text), (ResponseFormat::OpenMetrics1_0_0, ExpositionFormat::OpenMetrics)] {
             let mut e = Encoder::new(response_format, Escaping::AllowUtf8);
             for s in &samples {
                 e.family(&Family { name: &s.name, metric_type: MetricType::Gauge, help: Some(&help), unit: None });
@@ -167,13 +167,13 @@ proptest! {
                     timestamp: None,
                 });
                 // The text parser rejects times before the epoch, like Prometheus'.
-                let at = s.seconds.filter(|t| format == Format::OpenMetrics || *t >= 0).map(|t| TimestampMs(t * 1000));
+                let at = s.seconds.filter(|t| format == ExpositionFormat::OpenMetrics || *t >= 0).map(|t| TimestampMs(t * 1000));
                 e.sample(&s.name, labels, Value::Float(s.value), at, exemplar.as_ref());
             }
             let body = e.finish();
             let mut parser = Parser::new(format, &body);
             // The text parser skips a help text of blanks, like Prometheus'.
-            let blank = format == Format::Text && help.bytes().all(|b| b == b' ');
+            let blank = format == ExpositionFormat::Text && help.bytes().all(|b| b == b' ');
             let help = if blank { "" } else { &help };
             for s in &samples {
                 check_sample(s, help, format, &mut parser);
@@ -183,7 +183,7 @@ proptest! {
     }
 }
 
-fn check_sample(s: &Written, expected_help: &str, format: Format, parser: &mut Parser<'_>) {
+fn check_sample(s: &Written, expected_help: &str, format: ExpositionFormat, parser: &mut Parser<'_>) {
     let help = parser.next().unwrap();
     assert!(matches!(&help, Some(Entry::Help { text, .. }) if text == expected_help), "{help:?} {expected_help:?}");
     assert!(matches!(parser.next(), Ok(Some(Entry::Type { metric_type: MetricType::Gauge, .. }))));
@@ -197,9 +197,9 @@ fn check_sample(s: &Written, expected_help: &str, format: Format, parser: &mut P
     read.sort_unstable();
     assert_eq!(read, expected);
     assert!(series.sample.value == s.value || s.value.is_nan() && series.sample.value.is_nan());
-    let at = s.seconds.filter(|t| format == Format::OpenMetrics || *t >= 0).map(|t| TimestampMs(t * 1000));
+    let at = s.seconds.filter(|t| format == ExpositionFormat::OpenMetrics || *t >= 0).map(|t| TimestampMs(t * 1000));
     assert_eq!(series.sample.timestamp, at);
     let exemplar = parser.exemplar().map(|e| e.to_exemplar(&mut scratch).unwrap());
-    let expected = s.exemplar.as_ref().filter(|_| format == Format::OpenMetrics);
+    let expected = s.exemplar.as_ref().filter(|_| format == ExpositionFormat::OpenMetrics);
     assert_eq!(exemplar.map(|e| (e.labels.get("id").unwrap().to_owned(), e.value)).as_ref(), expected);
 }

@@ -1,10 +1,10 @@
 //! Parses labels of series texts.
 
 use super::*;
-use crate::{Entry, Format, Parser};
+use crate::{Entry, ExpositionFormat, Parser};
 
 fn labels(body: &str) -> Result<String, LabelsError> {
-    let mut parser = Parser::new(Format::Text, body.as_bytes());
+    let mut parser = Parser::new(ExpositionFormat::Text, body.as_bytes());
     let Ok(Some(Entry::Series(series))) = parser.next() else { panic!("{body}") };
     let mut scratch = LabelsScratch::new();
     series.labels(&mut scratch)?;
@@ -32,7 +32,7 @@ fn invalid_label_sets_are_rejected() {
     assert_eq!(labels(r#"foo{b="",b="",a="1",a="2"} 1"#), Err(LabelsError::Duplicate("a".into())));
     assert_eq!(labels(r#"foo{__name__="bar"} 1"#), Err(LabelsError::Duplicate("__name__".into())));
     assert_eq!(labels(r#"foo{""="bar"} 1"#), Err(LabelsError::EmptyName));
-    let mut parser = Parser::new(Format::Text, b"{\"\xff\"} 1\n");
+    let mut parser = Parser::new(ExpositionFormat::Text, b"{\"\xff\"} 1\n");
     let Ok(Some(Entry::Series(series))) = parser.next() else { panic!("the parser does not look into names") };
     let mut scratch = LabelsScratch::new();
     assert_eq!(series.labels(&mut scratch), Err(LabelsError::NameNotUtf8(b"\xff"[..].into())));
@@ -41,7 +41,7 @@ fn invalid_label_sets_are_rejected() {
 #[test]
 fn labels_can_be_parsed_from_remembered_texts() {
     let body = b"# TYPE h histogram\nh{le=\"1\"} 1\n";
-    let mut parser = Parser::new(Format::Text, body);
+    let mut parser = Parser::new(ExpositionFormat::Text, body);
     while parser.next().unwrap().is_some() {}
     let mut scratch = LabelsScratch::new();
     parser.labels_of(b"h{le=\"2\"}", &mut scratch).unwrap();

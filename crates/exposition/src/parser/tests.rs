@@ -55,7 +55,7 @@ fn show_exemplar(exemplar: &ExemplarText<'_>) -> String {
     format!(" # {} {}{at}", braces(&scratch), float(exemplar.value))
 }
 
-fn read(format: Format, body: &[u8]) -> Vec<String> {
+fn read(format: ExpositionFormat, body: &[u8]) -> Vec<String> {
     let mut parser = Parser::new(format, body);
     let mut out = Vec::new();
     loop {
@@ -77,7 +77,7 @@ fn read(format: Format, body: &[u8]) -> Vec<String> {
 #[test]
 fn verdicts_and_texts_are_those_of_prometheus() {
     for (dialect, body, expected) in VERDICTS {
-        let format = if *dialect == 't' { Format::Text } else { Format::OpenMetrics };
+        let format = if *dialect == 't' { ExpositionFormat::Text } else { ExpositionFormat::OpenMetrics };
         assert_eq!(read(format, body).join("; "), *expected, "{dialect} {}", Quoted(body));
     }
     assert_eq!(VERDICTS.len(), 339);
@@ -86,10 +86,10 @@ fn verdicts_and_texts_are_those_of_prometheus() {
 #[test]
 fn errors_say_where() {
     for (format, body, line, offset) in [
-        (Format::Text, &b"foo 1\n\n# HELP foo\nbar{a=b} 1\n"[..], 4, 24),
-        (Format::Text, b"foo", 1, 3),
-        (Format::OpenMetrics, b"foo 1\nbar 2\n", 3, 12),
-        (Format::OpenMetrics, b"foo 1\n\n# EOF\n", 2, 6),
+        (ExpositionFormat::Text, &b"foo 1\n\n# HELP foo\nbar{a=b} 1\n"[..], 4, 24),
+        (ExpositionFormat::Text, b"foo", 1, 3),
+        (ExpositionFormat::OpenMetrics, b"foo 1\nbar 2\n", 3, 12),
+        (ExpositionFormat::OpenMetrics, b"foo 1\n\n# EOF\n", 2, 6),
     ] {
         let mut parser = Parser::new(format, body);
         let error = loop {
@@ -119,13 +119,13 @@ fn lines_of_messages_have_units_and_gauge_histograms() {
     };
     let unit = format!("{:?}", Entry::Unit { family: b"h", unit: b"seconds" });
     let metric_type = format!("{:?}", Entry::Type { family: b"h", metric_type: MetricType::GaugeHistogram });
-    assert_eq!(entries(Format::Protobuf), [unit, metric_type]);
-    let text = entries(Format::Text);
+    assert_eq!(entries(ExpositionFormat::Protobuf), [unit, metric_type]);
+    let text = entries(ExpositionFormat::Text);
     assert!(text[0].starts_with("Comment") && text[1] == r#"invalid metric type "gaugehistogram""#, "{text:?}");
 }
 
 /// Checks the number of series, of those with an exemplar, and of `HELP`, `TYPE` and other entries.
-fn check_body(path: &str, format: Format, expected: [usize; 5]) {
+fn check_body(path: &str, format: ExpositionFormat, expected: [usize; 5]) {
     let Some(body) = conformance(path) else { return };
     let mut parser = Parser::new(format, &body);
     let mut scratch = LabelsScratch::new();
@@ -151,16 +151,16 @@ fn check_body(path: &str, format: Format, expected: [usize; 5]) {
 
 #[test]
 fn real_bodies_parse_whole() {
-    check_body("textparse/1histogram.om.txt", Format::OpenMetrics, [42, 0, 1, 1, 0]);
-    check_body("textparse/alltypes.5mfs.om.txt", Format::OpenMetrics, [53, 6, 5, 5, 0]);
+    check_body("textparse/1histogram.om.txt", ExpositionFormat::OpenMetrics, [42, 0, 1, 1, 0]);
+    check_body("textparse/alltypes.5mfs.om.txt", ExpositionFormat::OpenMetrics, [53, 6, 5, 5, 0]);
     // Both end with `# EOF`, which is a comment in this format.
-    check_body("textparse/alltypes.237mfs.prom.txt", Format::Text, [1857, 0, 237, 237, 1]);
-    check_body("textparse/alltypes.237mfs.nometa.prom.txt", Format::Text, [1857, 0, 0, 0, 1]);
+    check_body("textparse/alltypes.237mfs.prom.txt", ExpositionFormat::Text, [1857, 0, 237, 237, 1]);
+    check_body("textparse/alltypes.237mfs.nometa.prom.txt", ExpositionFormat::Text, [1857, 0, 0, 0, 1]);
 }
 
 /// Parses `m INPUT`, or `m 1 INPUT` for a timestamp, as a body.
-fn one_line(format: Format, line: &str) -> Result<Sample, String> {
-    let end = if format == Format::OpenMetrics { "# EOF\n" } else { "" };
+fn one_line(format: ExpositionFormat, line: &str) -> Result<Sample, String> {
+    let end = if format == ExpositionFormat::OpenMetrics { "# EOF\n" } else { "" };
     let body = format!("{line}\n{end}");
     let mut parser = Parser::new(format, body.as_bytes());
     match parser.next() {
@@ -177,7 +177,7 @@ fn numbers_and_times_parse_as_in_prometheus() {
     for line in String::from_utf8(cases).unwrap().lines() {
         let case: serde_json::Value = serde_json::from_str(line).unwrap();
         let op = case["op"].as_str().unwrap();
-        let format = if op.ends_with("_text") { Format::Text } else { Format::OpenMetrics };
+        let format = if op.ends_with("_text") { ExpositionFormat::Text } else { ExpositionFormat::OpenMetrics };
         let (count, body) = match op {
             "exposition_text" | "exposition_openmetrics" => (0, "m {}"),
             "timestamp_text" | "timestamp_openmetrics" => (1, "m 1 {}"),
@@ -201,7 +201,7 @@ fn numbers_and_times_parse_as_in_prometheus() {
     assert_eq!(counts, [282, 44, 34]);
 }
 
-fn check_le(format: Format, input: &str, expected: &str) {
+fn check_le(format: ExpositionFormat, input: &str, expected: &str) {
     let body = format!("# TYPE h histogram\nh{{le=\"{input}\"}} 1\n# EOF\n");
     let mut parser = Parser::new(format, body.as_bytes());
     assert!(matches!(parser.next(), Ok(Some(Entry::Type { .. }))));

@@ -241,7 +241,7 @@ fn converted_lines_have_the_content_of_the_messages() {
     let body =
         delimited_family("g", 1, &[metric(&[label("l", value), label("quote\"d", "x"), gauge, vec![6 << 3, 0x85, 7]])]);
     let got = lines(&body, NATIVE);
-    let mut parser = Parser::new(Format::Protobuf, &got.text);
+    let mut parser = Parser::new(ExpositionFormat::Protobuf, &got.text);
     let mut scratch = crate::LabelsScratch::new();
     assert!(matches!(parser.next(), Ok(Some(Entry::Type { .. }))));
     let Ok(Some(Entry::Series(series))) = parser.next() else { panic!("a series") };

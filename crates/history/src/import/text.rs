@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 
-use exposition::{Entry, Format, LabelsScratch, Parser};
+use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use flate2::bufread::MultiGzDecoder;
 use model::{Labels, SampleValue};
 use storage::chunks::Sample;
@@ -103,7 +103,7 @@ impl Piece {
 /// Parses a piece. The line number in an error is relative to the piece.
 fn parse(piece: &[u8], sorter: &mut BlockSorter) -> Result<HashMap<Labels, Vec<Sample>>, (usize, TextDefect)> {
     let mut parsed: HashMap<Labels, Vec<Sample>> = HashMap::new();
-    let mut parser = Parser::new(Format::OpenMetrics, piece);
+    let mut parser = Parser::new(ExpositionFormat::OpenMetrics, piece);
     let mut scratch = LabelsScratch::new();
     // OpenMetrics has an entry in each line.
     let mut line = 0;

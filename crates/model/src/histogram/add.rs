@@ -31,7 +31,7 @@ impl FloatHistogram {
     }
 
     fn combine(&mut self, other: &FloatHistogram, negative: bool) -> Result<CombineOutcome, MixedSchemas> {
-        let mut parts: Parts<f64> = Parts::of(self);
+        let mut parts: HistogramParts<f64> = HistogramParts::of(self);
         let combined = parts.combine(other, negative)?;
         *self = parts.map(|v| *v);
         Ok(combined)
@@ -40,7 +40,7 @@ impl FloatHistogram {
 
 /// A histogram whose counts have any type.
 #[derive(Clone, Debug)]
-pub(super) struct Parts<C> {
+pub(super) struct HistogramParts<C> {
     pub(super) hint: CounterResetHint,
     pub(super) schema: i32,
     pub(super) zero_threshold: f64,
@@ -52,9 +52,9 @@ pub(super) struct Parts<C> {
     pub(super) custom_values: Vec<f64>,
 }
 
-impl<C: Cell> Parts<C> {
-    pub(super) fn of(h: &FloatHistogram) -> Parts<C> {
-        Parts {
+impl<C: Cell> HistogramParts<C> {
+    pub(super) fn of(h: &FloatHistogram) -> HistogramParts<C> {
+        HistogramParts {
             hint: h.counter_reset_hint,
             schema: h.schema,
             zero_threshold: h.zero_threshold,
@@ -210,7 +210,7 @@ impl<C: Cell> Parts<C> {
         for _ in 0..rounds {
             if self.zero_threshold > threshold {
                 // Computed from the original buckets, so this includes the count of earlier rounds.
-                (count, threshold) = Parts::<f64>::of(other).widened_zero(self.zero_threshold);
+                (count, threshold) = HistogramParts::<f64>::of(other).widened_zero(self.zero_threshold);
             }
             if threshold > self.zero_threshold {
                 (self.zero, self.zero_threshold) = self.widened_zero(threshold);

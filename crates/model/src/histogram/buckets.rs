@@ -1,6 +1,6 @@
 //! Iterates over buckets with their bounds.
 
-use super::side::{self, Place};
+use super::side::{self, BucketPosition};
 use super::{FloatHistogram, Span, bounds};
 use crate::go_math::log2;
 
@@ -91,13 +91,13 @@ impl FloatHistogram {
     /// Positive buckets starting at zero, ignoring the zero bucket.
     pub fn positive(&self) -> impl Iterator<Item = Bucket> + '_ {
         let all = side::places(&self.positive_spans).zip(&self.positive_buckets);
-        all.map(|(Place { index, .. }, count)| self.positive_bucket(index, *count))
+        all.map(|(BucketPosition { index, .. }, count)| self.positive_bucket(index, *count))
     }
 
     /// Negative buckets starting at zero, ignoring the zero bucket.
     pub fn negative(&self) -> impl Iterator<Item = Bucket> + '_ {
         let all = side::places(&self.negative_spans).zip(&self.negative_buckets);
-        all.map(|(Place { index, .. }, count)| self.negative_bucket(index, *count))
+        all.map(|(BucketPosition { index, .. }, count)| self.negative_bucket(index, *count))
     }
 
     /// The zero bucket.

@@ -2,7 +2,7 @@
 //!
 //! Source: Prometheus `util/kahansum`, and `KahanAdd` of `model/histogram/float_histogram.go`.
 
-use super::add::{CombineOutcome, MixedSchemas, Parts};
+use super::add::{CombineOutcome, HistogramParts, MixedSchemas};
 use super::side::Cell;
 use super::{CounterResetHint, FloatHistogram};
 
@@ -48,13 +48,13 @@ impl Cell for CompensatedCount {
 /// A sum of histograms.
 #[derive(Clone, Debug)]
 pub struct HistogramSum {
-    parts: Parts<CompensatedCount>,
+    parts: HistogramParts<CompensatedCount>,
 }
 
 impl HistogramSum {
     /// The sum of a single histogram.
     pub fn new(first: &FloatHistogram) -> HistogramSum {
-        HistogramSum { parts: Parts::of(first) }
+        HistogramSum { parts: HistogramParts::of(first) }
     }
 
     /// Adds a histogram. An error leaves the sum unchanged.
@@ -105,7 +105,7 @@ impl HistogramSum {
 
     /// The inverse of [`HistogramSum::to_terms`]. The layout is that of `sums`.
     pub fn of_terms(sums: &FloatHistogram, lost: &FloatHistogram) -> HistogramSum {
-        let mut parts: Parts<CompensatedCount> = Parts::of(sums);
+        let mut parts: HistogramParts<CompensatedCount> = HistogramParts::of(sums);
         (parts.zero.c, parts.count.c, parts.sum.c) = (lost.zero_count, lost.count, lost.sum);
         parts.positive.cells.iter_mut().zip(&lost.positive_buckets).for_each(|(cell, c)| cell.c = *c);
         parts.negative.cells.iter_mut().zip(&lost.negative_buckets).for_each(|(cell, c)| cell.c = *c);

@@ -2,7 +2,7 @@
 //!
 //! Source: `DetectReset` of Prometheus `model/histogram/float_histogram.go`.
 
-use super::add::{Parts, common_bounds, place_in};
+use super::add::{HistogramParts, common_bounds, place_in};
 use super::side::{coarser, indexed};
 use super::{CounterResetHint, FloatHistogram, Span, bounds};
 
@@ -33,7 +33,7 @@ impl FloatHistogram {
         if self.is_custom() {
             return self.lost_any(previous, |h| (&h.positive_spans, &h.positive_buckets));
         }
-        let (zero, threshold) = Parts::<f64>::of(previous).widened_zero(self.zero_threshold);
+        let (zero, threshold) = HistogramParts::<f64>::of(previous).widened_zero(self.zero_threshold);
         threshold != self.zero_threshold
             || self.zero_count < zero
             || self.lost_any(previous, |h| (&h.positive_spans, &h.positive_buckets))

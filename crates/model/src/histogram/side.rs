@@ -40,7 +40,7 @@ impl Cell for i64 {
 
 /// The position of a bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct BucketPosition {
     pub(super) index: i32,
     /// Whether a new span starts here.
     starts: bool,
@@ -48,12 +48,12 @@ pub(super) struct Place {
 
 /// The positions of all buckets, in order. Corrupt spans may claim a huge number, so callers take only as many as there
 /// are counts.
-pub(super) fn places(spans: &[Span]) -> impl Iterator<Item = Place> + '_ {
+pub(super) fn places(spans: &[Span]) -> impl Iterator<Item = BucketPosition> + '_ {
     let mut next = 0i32;
     spans.iter().flat_map(move |span| {
         let first = next.wrapping_add(span.offset);
         next = first.wrapping_add_unsigned(span.length);
-        (0..span.length).map(move |i| Place { index: first.wrapping_add_unsigned(i), starts: i == 0 })
+        (0..span.length).map(move |i| BucketPosition { index: first.wrapping_add_unsigned(i), starts: i == 0 })
     })
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use block::{LocalDirectory, Origin, SymbolsBuilder, Writer, WriterLimits};
-use exposition::{Entry, Format, LabelsScratch, Parser};
+use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use model::{DurationMs, Labels, LabelsBuilder, SampleValue, TimeRange, TimestampMs};
 use storage::Chunk;
 use storage::values;
@@ -91,7 +91,7 @@ fn read(text: &[u8], creation: &Creation) -> Result<BTreeMap<i64, BySeries>, Str
     let range_ms = range_ms(creation.block_duration_max);
     let next = |what: String| format!("getting min and max timestamp: {what}");
     let mut blocks: BTreeMap<i64, BySeries> = BTreeMap::new();
-    let mut parser = Parser::new(Format::OpenMetrics, text);
+    let mut parser = Parser::new(ExpositionFormat::OpenMetrics, text);
     let mut scratch = LabelsScratch::new();
     let mut progress = Progress::new("reading samples", text.iter().filter(|b| **b == b'\n').count() as u64);
     while let Some(entry) = parser.next().map_err(|e| next(format!("next: {e} (line {})", e.line)))? {

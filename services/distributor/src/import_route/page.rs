@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::hash::BuildHasher;
 
 use exposition::{
-    Entry, Format, HistogramChoice, LabelsError, LabelsScratch, LineHistogram, LinesError, Parser, Series,
+    Entry, ExpositionFormat, HistogramChoice, LabelsError, LabelsScratch, LineHistogram, LinesError, Parser, Series,
 };
 use model::{Exemplar, Labels, LabelsBuilder, Metadata, TimeRange, TimestampMs, date};
 use storage::{Appender, SampleSource};
@@ -22,7 +22,7 @@ const PROTOBUF_EXPANSION: usize = 64;
 
 pub(super) struct Page {
     text: String,
-    format: Format,
+    format: ExpositionFormat,
     /// The histograms and exemplars that a protobuf body has beside its lines, by the number of the sample.
     histograms: Vec<LineHistogram>,
     exemplars: Vec<(u64, Exemplar)>,
@@ -42,11 +42,11 @@ impl Page {
     /// Takes a text as editors and shells write it. Without a known content type, `# EOF` marks OpenMetrics.
     pub(super) fn new(
         body: Vec<u8>,
-        announced: Option<Format>,
+        announced: Option<ExpositionFormat>,
         labels: Vec<(String, String)>,
         at: TimestampMs,
     ) -> Result<Page, String> {
-        if announced == Some(Format::Protobuf) {
+        if announced == Some(ExpositionFormat::Protobuf) {
             return Page::from_protobuf(&body, labels, at);
         }
         let sent = config::text_of(body).map_err(|e| e.to_string())?;
@@ -70,7 +70,11 @@ impl Page {
         }
         text.truncate(text.trim_end().len());
         let announced = announced.filter(|_| !text.is_empty());
-        let format = announced.unwrap_or(if text.ends_with("\n# EOF") { Format::OpenMetrics } else { Format::Text });
+        let format = announced.unwrap_or(if text.ends_with("\n# EOF") {
+            ExpositionFormat::OpenMetrics
+        } else {
+            ExpositionFormat::Text
+        });
         text.push('\n');
         Ok(Page { text, format, histograms: Vec::new(), exemplars: Vec::new(), labels, at })
     }
@@ -90,7 +94,7 @@ impl Page {
         let text = String::from_utf8(lines.text).map_err(|e| e.to_string())?;
         Ok(Page {
             text,
-            format: Format::Protobuf,
+            format: ExpositionFormat::Protobuf,
             histograms: lines.histograms,
             exemplars: lines.exemplars,
             labels,
@@ -99,8 +103,8 @@ impl Page {
     }
 
     /// The memory that [`Page::new`] takes beside copies of the body.
-    pub(super) fn decoding_bytes(body: &[u8], announced: Option<Format>) -> usize {
-        if announced == Some(Format::Protobuf) {
+    pub(super) fn decoding_bytes(body: &[u8], announced: Option<ExpositionFormat>) -> usize {
+        if announced == Some(ExpositionFormat::Protobuf) {
             PROTOBUF_EXPANSION * body.len() + 2 * lines_bytes_max(body)
         } else {
             0
@@ -133,7 +137,7 @@ impl Page {
                 .map_err(|e| bad_line(self.line_of(&series), e))?;
             let at = series.sample.timestamp.unwrap_or(self.at);
             if !accepted.contains(at) {
-                let unit = if self.format == Format::OpenMetrics {
+                let unit = if self.format == ExpositionFormat::OpenMetrics {
                     "OpenMetrics has seconds"
                 } else {
                     "timestamps are in milliseconds"

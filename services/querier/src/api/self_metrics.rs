@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use exposition::{Entry, Format, LabelsScratch, Parser};
+use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use model::MetricType;
 use regexp::Regexp;
 use serde_json::{Value, json};
@@ -34,7 +34,7 @@ struct Family {
 /// Converts our own page of OpenMetrics, in which `HELP` precedes `TYPE`. Families without metrics are left out.
 fn families(page: &str, filter: &Regexp) -> Result<Value, ApiError> {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
-    let mut parser = Parser::new(Format::OpenMetrics, page.as_bytes());
+    let mut parser = Parser::new(ExpositionFormat::OpenMetrics, page.as_bytes());
     let mut labels = LabelsScratch::new();
     let mut help = String::new();
     let mut name = String::new();

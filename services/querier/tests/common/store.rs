@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use chunkenc::{FloatHistogramBuilder, NeedsNewChunk, XorEncoder};
-use exposition::{Entry, Format, LabelsScratch, Parser};
+use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use futures::future::BoxFuture;
 use futures::stream::{self, StreamExt};
 use model::{Exemplar, ExemplarSeries, FloatHistogram, Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
@@ -66,7 +66,7 @@ impl MemoryStore {
 
     /// Loads a page in the OpenMetrics format whose samples have timestamps.
     pub(crate) fn load_openmetrics(&mut self, page: &[u8]) {
-        let mut parser = Parser::new(Format::OpenMetrics, page);
+        let mut parser = Parser::new(ExpositionFormat::OpenMetrics, page);
         let mut scratch = LabelsScratch::new();
         while let Some(entry) = parser.next().unwrap() {
             let Entry::Series(series) = entry else { continue };

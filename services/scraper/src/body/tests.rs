@@ -60,7 +60,7 @@ fn older_and_revised(rows: &Rows) -> (usize, usize) {
 }
 
 /// Reads each body at its second. Returns the samples as second and value, or count of a histogram.
-fn with_start_zeros(format: Format, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)> {
+fn with_start_zeros(format: ExpositionFormat, bodies: &[(i64, Vec<u8>)]) -> Vec<(i64, f64)> {
     let scrape_features = ScrapeFeatures { start_zeros: true, type_and_unit_labels: true, ..ScrapeFeatures::default() };
     let defaults = Defaults { scrape_features, ..Defaults::default() };
     let config = config::parse("scrape_configs: [{job_name: j}]", "", &defaults, &|_| None).unwrap();
@@ -98,15 +98,15 @@ fn a_zero_is_added_once_for_each_start_and_never_between_samples() {
     let body = |start: i64| format!("# TYPE c counter\nc_total 3\nc_created {start}\n# EOF\n").into_bytes();
     let bodies = [(200, 190), (210, 190), (220, 215), (230, 205), (240, 245)].map(|(at, start)| (at, body(start)));
     let expected = [(190, 0.0), (200, 3.0), (210, 3.0), (215, 0.0), (220, 3.0), (230, 3.0), (240, 3.0)];
-    assert_eq!(with_start_zeros(Format::OpenMetrics, &bodies), expected);
-    assert_eq!(with_start_zeros(Format::OpenMetrics, &[(200, body(30))]), [(200, 3.0)], "too old");
+    assert_eq!(with_start_zeros(ExpositionFormat::OpenMetrics, &bodies), expected);
+    assert_eq!(with_start_zeros(ExpositionFormat::OpenMetrics, &[(200, body(30))]), [(200, 3.0)], "too old");
 }
 
 #[test]
 fn a_zero_before_the_newest_sample_is_left_out_and_not_counted() {
     let body = |at: i64| format!("# TYPE c counter\nc_total 3 {at}\nc_created 205 {at}\n# EOF\n").into_bytes();
     let expected = [(205, 0.0), (230, 3.0), (240, 3.0)];
-    assert_eq!(with_start_zeros(Format::OpenMetrics, &[(200, body(230)), (210, body(240))]), expected);
+    assert_eq!(with_start_zeros(ExpositionFormat::OpenMetrics, &[(200, body(230)), (210, body(240))]), expected);
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn counters_and_native_histograms_in_protobuf_get_a_zero() {
     put_whole(&mut histogram, 7, 2);
     let body = [family("c", 0, (3, 3), counter), family("h", 4, (7, 15), histogram)].concat();
     let expected = [(190, 0.0), (200, 3.0), (190, 0.0), (200, 2.0), (210, 3.0), (210, 2.0)];
-    assert_eq!(with_start_zeros(Format::Protobuf, &[(200, body.clone()), (210, body)]), expected);
+    assert_eq!(with_start_zeros(ExpositionFormat::Protobuf, &[(200, body.clone()), (210, body)]), expected);
 }
 
 /// A target whose label `id` is dropped, and whose series all get staleness markers.
@@ -163,7 +163,7 @@ impl DatedTarget {
             older: OlderSamples::Drop,
         };
         let mut counts = Counts::default();
-        let (_, rows, _) = read(&mut self.memory, context, body.into(), Format::Text, &mut counts);
+        let (_, rows, _) = read(&mut self.memory, context, body.into(), ExpositionFormat::Text, &mut counts);
         assert_eq!(Vec::from_iter(rows.samples.iter().map(|row| row.at)), times);
         let (older, revised) = older_and_revised(&rows);
         assert_eq!((older, revised, rows.markers.len()), numbers);

@@ -36,7 +36,7 @@ fn zeros_of_job(keys: &str, scrape_features: ScrapeFeatures, choice: HistogramCh
             histograms: HistogramRules::new(&rules.job.config, choice),
             older: OlderSamples::Drop,
         };
-        let format = if body.ends_with("# EOF") { Format::OpenMetrics } else { Format::Text };
+        let format = if body.ends_with("# EOF") { ExpositionFormat::OpenMetrics } else { ExpositionFormat::Text };
         let body = format!("{body};").replace(';', "\n").into_bytes();
         let (_, rows, _) = read(&mut memory, context, body, format, &mut Counts::default());
         for row in rows.all().filter(|row| row.at != context.at.0 && !row.has_timestamp) {
