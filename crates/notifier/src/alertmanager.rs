@@ -11,10 +11,10 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
 
-use crate::message::{Ends, Message, body, ends_of};
+use crate::message::{Ends, QueuedAlert, body, ends_of};
 use crate::metrics::AlertmanagerMetrics;
-use crate::tenant_queues::{BurstBudget, Sender, TenantQueues};
-use crate::transport::{Post, without_response};
+use crate::tenant_queues::{BurstBudget, SendingTenant, TenantQueues};
+use crate::transport::{AlertmanagerClient, without_response};
 
 /// Maximum time for sending queued alerts after an Alertmanager was removed or the process was stopped.
 const DRAIN_TIME_MAX: Duration = Duration::from_secs(10);
@@ -24,7 +24,7 @@ pub(crate) const DROPS_LISTED_FOR: Duration = Duration::from_secs(5 * 60);
 
 /// An Alertmanager that does not get all alerts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Failure {
+pub struct AlertmanagerFailure {
     pub url: String,
     /// The error of the last request. `None` if that succeeded, but the queue has dropped alerts.
     pub error: Option<String>,
@@ -34,15 +34,15 @@ pub struct Failure {
 
 /// The queue and its recent failures. The lock is held only briefly, and never across an await.
 struct Outbox {
-    queue: TenantQueues<Message>,
+    queue: TenantQueues<QueuedAlert>,
     last_error: Option<String>,
     overflowed_at: Option<Instant>,
 }
 
 /// The settings of an Alertmanager's task.
-pub(crate) struct Settings {
+pub(crate) struct AlertmanagerSettings {
     pub(crate) url: String,
-    pub(crate) post: Arc<dyn Post>,
+    pub(crate) post: Arc<dyn AlertmanagerClient>,
     pub(crate) timeout: Duration,
     pub(crate) queue_capacity: usize,
     pub(crate) burst_max: usize,
@@ -54,7 +54,7 @@ pub(crate) struct Settings {
 /// A handle to the queue of an Alertmanager. After it is dropped, the task sends the queued alerts and ends.
 pub(crate) struct Alertmanager {
     url: String,
-    post: Arc<dyn Post>,
+    post: Arc<dyn AlertmanagerClient>,
     timeout: Duration,
     outbox: Arc<Mutex<Outbox>>,
     metrics: Arc<AlertmanagerMetrics>,
@@ -65,7 +65,7 @@ pub(crate) struct Alertmanager {
 
 impl Alertmanager {
     /// Starts the task. Must be called within a Tokio runtime.
-    pub(crate) fn start(settings: Settings) -> Alertmanager {
+    pub(crate) fn start(settings: AlertmanagerSettings) -> Alertmanager {
         let queue = TenantQueues::new(settings.queue_capacity, settings.burst_max, settings.burst_budget.clone());
         let outbox = Arc::new(Mutex::new(Outbox { queue, last_error: None, overflowed_at: None }));
         let url = settings.url.clone();
@@ -83,7 +83,7 @@ impl Alertmanager {
     }
 
     /// Adds alerts to the queue, without waiting.
-    pub(crate) fn send(&self, sender: Sender, messages: Vec<Message>) {
+    pub(crate) fn send(&self, sender: SendingTenant, messages: Vec<QueuedAlert>) {
         // Record a failure in advance. The result of a request replaces it.
         let error = "the alert was dropped from the queue before it could be sent".into();
         let unsent = Delivery::Failed { alertmanager: self.url.as_str().into(), error };
@@ -94,12 +94,12 @@ impl Alertmanager {
     }
 
     /// Drops the alerts of a sender that have waited for a minute.
-    pub(crate) fn drop_late(&self, sender: &Sender) {
+    pub(crate) fn drop_late(&self, sender: &SendingTenant) {
         self.change_queue(|queue, now| queue.drop_late(sender, now));
     }
 
     /// `change` returns the number of alerts that it has dropped.
-    fn change_queue(&self, change: impl FnOnce(&mut TenantQueues<Message>, Instant) -> usize) {
+    fn change_queue(&self, change: impl FnOnce(&mut TenantQueues<QueuedAlert>, Instant) -> usize) {
         let (length, dropped) = {
             let mut outbox = self.outbox.lock();
             let now = Instant::now();
@@ -116,15 +116,19 @@ impl Alertmanager {
         self.changes.send_modify(|changes| *changes += 1);
     }
 
-    pub(crate) fn failure(&self) -> Option<Failure> {
+    pub(crate) fn failure(&self) -> Option<AlertmanagerFailure> {
         let outbox = self.outbox.lock();
         let has_overflowed = outbox.overflowed_at.is_some_and(|at| at.elapsed() < DROPS_LISTED_FOR);
         let fails = has_overflowed || outbox.last_error.is_some();
-        fails.then(|| Failure { url: self.url.clone(), error: outbox.last_error.clone(), has_fallback: false })
+        fails.then(|| AlertmanagerFailure {
+            url: self.url.clone(),
+            error: outbox.last_error.clone(),
+            has_fallback: false,
+        })
     }
 
     /// Reads the active alerts, and returns them with the URL. `None` if that fails.
-    pub(crate) fn active_alerts(&self, sender: Sender) -> impl Future<Output = Option<(String, Ends)>> + use<> {
+    pub(crate) fn active_alerts(&self, sender: SendingTenant) -> impl Future<Output = Option<(String, Ends)>> + use<> {
         let url = self.url.clone();
         let post = Arc::clone(&self.post);
         let timeout = self.timeout;
@@ -149,7 +153,7 @@ impl Alertmanager {
 }
 
 struct SendState {
-    settings: Settings,
+    settings: AlertmanagerSettings,
     outbox: Arc<Mutex<Outbox>>,
 }
 
@@ -172,7 +176,7 @@ impl SendState {
 
     /// Sends the next batch once, even if that fails. Returns false if the queue is empty.
     async fn send_next(&self) -> bool {
-        let Settings { url, post, timeout, batch_size, metrics, .. } = &self.settings;
+        let AlertmanagerSettings { url, post, timeout, batch_size, metrics, .. } = &self.settings;
         let batch = {
             let queue = &mut self.outbox.lock().queue;
             let batch = queue.take(*batch_size);

@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rule_status::{Delivery, Notification};
 
 #[derive(Debug)]
-pub(crate) struct Attempt {
+pub(crate) struct DeliveryAttempt {
     pub(crate) notification: Notification,
     queued: Instant,
     /// The result if nothing else is recorded. `None` once an Alertmanager has taken the notification. No other
@@ -14,9 +14,9 @@ pub(crate) struct Attempt {
     outcome: Mutex<Option<Delivery>>,
 }
 
-impl Attempt {
-    pub(crate) fn new(notification: Notification) -> Attempt {
-        Attempt { notification, queued: Instant::now(), outcome: Mutex::new(Some(Delivery::Dropped)) }
+impl DeliveryAttempt {
+    pub(crate) fn new(notification: Notification) -> DeliveryAttempt {
+        DeliveryAttempt { notification, queued: Instant::now(), outcome: Mutex::new(Some(Delivery::Dropped)) }
     }
 
     /// Records the result of one Alertmanager. A success is published at once. Any other result is published on drop,
@@ -38,7 +38,7 @@ impl Attempt {
     }
 }
 
-impl Drop for Attempt {
+impl Drop for DeliveryAttempt {
     fn drop(&mut self) {
         if let Some(outcome) = self.outcome.get_mut().take() {
             self.notification.delivery.set(self.queued, outcome);

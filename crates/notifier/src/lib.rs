@@ -18,9 +18,9 @@ mod target;
 mod tenant_queues;
 mod transport;
 
-pub use alertmanager::Failure;
+pub use alertmanager::AlertmanagerFailure;
 pub use metrics::NotifierMetrics;
 pub use notifier::{
-    ActiveAlerts, Alertmanagers, EmptyEntry, Notifier, Options, PreparedConfig, RefusedAlerting, Renewal,
+    ActiveAlerts, AlertingRejection, Alertmanagers, EmptyEntry, Notifier, Options, PreparedConfig, Renewal,
 };
-pub use transport::{HttpTransport, Post, Transport};
+pub use transport::{AlertmanagerClient, AlertmanagerTransport, HttpTransport};

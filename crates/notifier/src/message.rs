@@ -8,15 +8,15 @@ use model::{Labels, TimestampMs};
 use rule_status::{Notification, TimeNs};
 use serde_json::{Map, Value, json};
 
-use crate::attempt::Attempt;
+use crate::attempt::DeliveryAttempt;
 
 /// An alert in the queue of an Alertmanager.
 #[derive(Clone, Debug)]
-pub(crate) struct Message {
+pub(crate) struct QueuedAlert {
     /// The labels after relabelling.
     pub(crate) labels: Labels,
     /// The alert's other fields.
-    pub(crate) alert: Arc<Attempt>,
+    pub(crate) alert: Arc<DeliveryAttempt>,
     /// One reservation, shared by all alerts that were queued together.
     pub(crate) memory: Arc<Reservation>,
 }
@@ -25,16 +25,16 @@ pub(crate) struct Message {
 pub(crate) fn memory_of(alert: &Notification) -> usize {
     const ENTRY_BYTES: usize = 64;
     let annotations: usize = alert.annotations.iter().map(|(name, text)| ENTRY_BYTES + name.len() + text.len()).sum();
-    size_of::<Attempt>() + 3 * alert.labels.as_packed().len() + annotations
+    size_of::<DeliveryAttempt>() + 3 * alert.labels.as_packed().len() + annotations
 }
 
 /// Encodes the body of a request.
-pub(crate) fn body(messages: &[Message]) -> Vec<u8> {
+pub(crate) fn body(messages: &[QueuedAlert]) -> Vec<u8> {
     let alerts: Vec<Value> = messages.iter().map(alert).collect();
     serde_json::to_vec(&alerts).expect("texts and maps with texts as keys")
 }
 
-fn alert(message: &Message) -> Value {
+fn alert(message: &QueuedAlert) -> Value {
     let Notification { annotations, starts_at, ends_at, generator_url, .. } = &message.alert.notification;
     let labels: Map<String, Value> = message.labels.iter().map(|l| (l.name.to_owned(), l.value.into())).collect();
     let mut alert = json!({"startsAt": time(*starts_at), "endsAt": time(*ends_at), "labels": labels});

@@ -19,13 +19,13 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
-use crate::alertmanager::{Alertmanager, DROPS_LISTED_FOR, Failure, Settings};
-use crate::attempt::Attempt;
-use crate::message::{Ends, Message, memory_of};
+use crate::alertmanager::{Alertmanager, AlertmanagerFailure, AlertmanagerSettings, DROPS_LISTED_FOR};
+use crate::attempt::DeliveryAttempt;
+use crate::message::{Ends, QueuedAlert, memory_of};
 use crate::metrics::NotifierMetrics;
 use crate::target;
-use crate::tenant_queues::{BurstBudget, Sender};
-use crate::transport::{Post, TENANT_HEADER, Transport};
+use crate::tenant_queues::{BurstBudget, SendingTenant};
+use crate::transport::{AlertmanagerClient, AlertmanagerTransport, TENANT_HEADER};
 
 /// How long alerts may find no Alertmanager before that is a failure. Discovery takes a while after a start.
 const DISCOVERY_GRACE: Duration = Duration::from_secs(60);
@@ -51,7 +51,7 @@ impl Default for Options {
 
 /// Why a configuration is rejected, although Prometheus supports it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum RefusedAlerting {
+pub enum AlertingRejection {
     /// A client needs an option that is not supported. The client sends alerts or discovers Alertmanagers.
     #[error("alerting: alertmanagers, entry {entry}: {source}")]
     Client {
@@ -107,7 +107,7 @@ type IsDue<'a> = &'a dyn Fn(&str, &Labels) -> bool;
 /// memory only: rules send firing alerts again after a restart.
 pub struct Notifier {
     options: Options,
-    transport: Arc<dyn Transport>,
+    transport: Arc<dyn AlertmanagerTransport>,
     discovery: discovery::Dependencies,
     metrics: NotifierMetrics,
     /// Shared by the Alertmanagers of all tenants, so that their number does not multiply `burst_max`.
@@ -169,7 +169,7 @@ impl Notifier {
     /// Creates a notifier without Alertmanagers.
     pub fn new(
         options: Options,
-        transport: Arc<dyn Transport>,
+        transport: Arc<dyn AlertmanagerTransport>,
         discovery: discovery::Dependencies,
         metrics: NotifierMetrics,
     ) -> Notifier {
@@ -192,15 +192,19 @@ impl Notifier {
     }
 
     /// Applies a configuration, as [`Notifier::prepare`] and [`Notifier::commit`] do.
-    pub fn apply(&self, config: &AlertingConfig, external_labels: Labels) -> Result<(), RefusedAlerting> {
+    pub fn apply(&self, config: &AlertingConfig, external_labels: Labels) -> Result<(), AlertingRejection> {
         self.commit(self.prepare(config, external_labels)?);
         Ok(())
     }
 
     /// Checks a configuration and starts discovery for its new entries, without changing where alerts are sent. Must be
     /// called within a Tokio runtime.
-    pub fn prepare(&self, config: &AlertingConfig, external_labels: Labels) -> Result<PreparedConfig, RefusedAlerting> {
-        let alert_rules = relabel::compile(&config.alert_relabel_configs).map_err(RefusedAlerting::Relabel)?;
+    pub fn prepare(
+        &self,
+        config: &AlertingConfig,
+        external_labels: Labels,
+    ) -> Result<PreparedConfig, AlertingRejection> {
+        let alert_rules = relabel::compile(&config.alert_relabel_configs).map_err(AlertingRejection::Relabel)?;
         let old = self.state.lock().sets.clone();
         Ok(PreparedConfig {
             external_labels,
@@ -215,7 +219,7 @@ impl Notifier {
         owner: Option<&TenantId>,
         configs: &[AlertmanagerConfig],
         mut old: Vec<Arc<Set>>,
-    ) -> Result<Vec<PreparedEntry>, RefusedAlerting> {
+    ) -> Result<Vec<PreparedEntry>, AlertingRejection> {
         let mut entries = Vec::with_capacity(configs.len());
         for (index, entry) in configs.iter().enumerate() {
             let same = old.iter().position(|set| set.config == *entry);
@@ -232,8 +236,8 @@ impl Notifier {
         owner: Option<&TenantId>,
         config: &AlertmanagerConfig,
         entry: usize,
-    ) -> Result<NewEntry, RefusedAlerting> {
-        let refused = |source| RefusedAlerting::Client { entry, source };
+    ) -> Result<NewEntry, AlertingRejection> {
+        let refused = |source| AlertingRejection::Client { entry, source };
         let post = self.transport.open(config).map_err(refused)?;
         // The name matches the one in Prometheus' metrics.
         let name = format!("{}config-{}", owner.map(|owner| format!("{owner}/")).unwrap_or_default(), entry - 1);
@@ -241,14 +245,14 @@ impl Notifier {
         let discovery = Discovery::start(&config.service_discoveries, &dependencies).map_err(refused)?;
         let following = DiscoveryFollower {
             config: config.clone(),
-            rules: relabel::compile(&config.relabel_configs).map_err(RefusedAlerting::Relabel)?,
+            rules: relabel::compile(&config.relabel_configs).map_err(AlertingRejection::Relabel)?,
             post,
             owner: owner.map(|owner| (owner.clone(), self.tenants_burst.clone())),
             options: self.options,
             metrics: self.metrics.clone(),
             found: Arc::default(),
         };
-        let alert_rules = relabel::compile(&config.alert_relabel_configs).map_err(RefusedAlerting::Relabel)?;
+        let alert_rules = relabel::compile(&config.alert_relabel_configs).map_err(AlertingRejection::Relabel)?;
         Ok(NewEntry { alert_rules, discovery, following })
     }
 
@@ -268,7 +272,7 @@ impl Notifier {
 
     /// Applies the settings of tenants. Must be called within a Tokio runtime, one call at a time. Returns the tenants
     /// whose `alertmanagers` are rejected. They keep their previous ones, and never get those of `prometheus.yml`.
-    pub fn set_tenants(&self, tenants: Arc<TenantsFile>) -> Vec<(TenantId, RefusedAlerting)> {
+    pub fn set_tenants(&self, tenants: Arc<TenantsFile>) -> Vec<(TenantId, AlertingRejection)> {
         let before = self.state.lock().tenant_sets.clone();
         let mut refused = Vec::new();
         let mut tenant_sets = BTreeMap::new();
@@ -373,15 +377,15 @@ impl Notifier {
                     labels.set(external.name, external.value);
                 }
             }
-            let alert = Attempt::new(alert);
+            let alert = DeliveryAttempt::new(alert);
             let labels = relabelled(&state.alert_rules, labels)?;
             if sets.is_empty() {
                 alert.record(&Delivery::NoAlertmanager);
                 self.metrics.without_alertmanager.inc();
             }
-            Some(Message { labels, alert: Arc::new(alert), memory: Arc::clone(&memory) })
+            Some(QueuedAlert { labels, alert: Arc::new(alert), memory: Arc::clone(&memory) })
         });
-        let alerts: Vec<Message> = alerts.collect();
+        let alerts: Vec<QueuedAlert> = alerts.collect();
         let mut is_queued = vec![false; alerts.len()];
         let mut empty_sets = Vec::new();
         for set in sets {
@@ -389,10 +393,10 @@ impl Notifier {
                 let labels = relabelled(&set.alert_rules, LabelsBuilder::from_labels(&message.labels))?;
                 Some((
                     index,
-                    Message { labels, alert: Arc::clone(&message.alert), memory: Arc::clone(&message.memory) },
+                    QueuedAlert { labels, alert: Arc::clone(&message.alert), memory: Arc::clone(&message.memory) },
                 ))
             });
-            let (indexes, of_set): (Vec<usize>, Vec<Message>) = of_set.unzip();
+            let (indexes, of_set): (Vec<usize>, Vec<QueuedAlert>) = of_set.unzip();
             if of_set.is_empty() {
                 continue;
             }
@@ -445,7 +449,7 @@ impl Notifier {
     }
 
     /// The Alertmanagers whose last request failed, or whose queue has dropped alerts lately.
-    pub fn failures(&self) -> Vec<Failure> {
+    pub fn failures(&self) -> Vec<AlertmanagerFailure> {
         let state = self.state.lock();
         [&state.sets].into_iter().chain(state.tenant_sets.values()).flat_map(|sets| failures_of(sets)).collect()
     }
@@ -484,7 +488,7 @@ impl Notifier {
 
 impl State {
     /// The value of the header that names the tenant, unless the entry has its own.
-    fn sender(&self, set: &Set, tenant: &TenantId, own_sets: Option<&Vec<Arc<Set>>>) -> Sender {
+    fn sender(&self, set: &Set, tenant: &TenantId, own_sets: Option<&Vec<Arc<Set>>>) -> SendingTenant {
         let keeps_header = set.has_tenant_header() && (own_sets.is_some() || tenant.is_anonymous());
         TenantId::new(self.tenants.name(tenant)).filter(|_| self.tenants.enabled && !keeps_header)
     }
@@ -495,11 +499,11 @@ impl State {
 }
 
 /// The failures of `sets`, which all receive the alerts of the same tenants.
-fn failures_of(sets: &[Arc<Set>]) -> Vec<Failure> {
+fn failures_of(sets: &[Arc<Set>]) -> Vec<AlertmanagerFailure> {
     let of_set = |set: &Arc<Set>| Vec::from_iter(set.found.lock().by_url.values().map(Alertmanager::failure));
     let results = Vec::from_iter(sets.iter().flat_map(of_set));
     let has_fallback = results.iter().any(Option::is_none);
-    results.into_iter().flatten().map(|failure| Failure { has_fallback, ..failure }).collect()
+    results.into_iter().flatten().map(|failure| AlertmanagerFailure { has_fallback, ..failure }).collect()
 }
 
 fn start(entries: Vec<PreparedEntry>) -> Vec<Arc<Set>> {
@@ -569,7 +573,7 @@ impl Set {
 struct DiscoveryFollower {
     config: AlertmanagerConfig,
     rules: Vec<Rule>,
-    post: Arc<dyn Post>,
+    post: Arc<dyn AlertmanagerClient>,
     /// `None` for an entry of `prometheus.yml`, whose Alertmanagers each have their own allowance for bursts.
     owner: Option<(TenantId, BurstBudget)>,
     options: Options,
@@ -592,7 +596,7 @@ impl DiscoveryFollower {
         found.by_url.retain(|url, _| now.active.contains(url));
         for url in now.active {
             found.by_url.entry(url).or_insert_with_key(|url| {
-                Alertmanager::start(Settings {
+                Alertmanager::start(AlertmanagerSettings {
                     url: url.clone(),
                     post: Arc::clone(&self.post),
                     timeout: self.config.timeout.to_std(),

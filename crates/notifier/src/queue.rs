@@ -13,16 +13,16 @@ const BURST_TIME_MAX: Duration = Duration::from_secs(60);
 /// After a restart or a failover, rules send all their alerts at once. So the queue holds a burst beyond its capacity,
 /// as long as the Alertmanager works it off in time.
 #[derive(Debug)]
-pub(crate) struct Queue<T> {
+pub(crate) struct AlertQueue<T> {
     /// The items, with the times at which they were added.
     items: VecDeque<(Instant, T)>,
     capacity: usize,
     burst_max: usize,
 }
 
-impl<T> Queue<T> {
-    pub(crate) fn new(capacity: usize, burst_max: usize) -> Queue<T> {
-        Queue { items: VecDeque::new(), capacity, burst_max }
+impl<T> AlertQueue<T> {
+    pub(crate) fn new(capacity: usize, burst_max: usize) -> AlertQueue<T> {
+        AlertQueue { items: VecDeque::new(), capacity, burst_max }
     }
 
     /// Adds items. Returns the number of dropped items, old or new.
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn the_oldest_items_make_room() {
-        let mut queue = Queue::new(3, 0);
+        let mut queue = AlertQueue::new(3, 0);
         let now = Instant::now();
         assert_eq!(queue.push([1, 2].into_iter(), now), 0);
         assert_eq!(queue.push([3, 4].into_iter(), now), 1);
@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn a_burst_is_kept_while_the_alertmanager_works_it_off_in_time() {
         let crate::Options { queue_capacity, burst_max, .. } = crate::Options::default();
-        let mut queue = Queue::new(queue_capacity, burst_max);
+        let mut queue = AlertQueue::new(queue_capacity, burst_max);
         let now = Instant::now();
         assert_eq!(queue.push(0..100_000, now), 0);
         assert_eq!(queue.take(70_000).len(), 70_000);

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use model::TenantId;
 use tokio::time::Instant;
 
-use crate::queue::Queue;
+use crate::queue::AlertQueue;
 
 /// `X-Scope-OrgID` of a request. `None` sends the configured one, if there is any.
-pub(crate) type Sender = Option<TenantId>;
+pub(crate) type SendingTenant = Option<TenantId>;
 
 /// Counts the items of all [`TenantQueues`] that share one allowance for bursts. Clones share the count.
 #[derive(Clone, Debug, Default)]
@@ -19,9 +19,9 @@ pub(crate) struct BurstBudget(Arc<AtomicUsize>);
 /// Together, the queues hold as much as a single [`Queue`] would. Beyond that, the longest drops its oldest items.
 pub(crate) struct TenantQueues<T> {
     /// None of the queues is empty.
-    queues: HashMap<Sender, Queue<T>>,
+    queues: HashMap<SendingTenant, AlertQueue<T>>,
     /// The keys of `queues`, the next one first.
-    order: VecDeque<Sender>,
+    order: VecDeque<SendingTenant>,
     len: usize,
     capacity: usize,
     burst_max: usize,
@@ -34,7 +34,7 @@ impl<T> TenantQueues<T> {
     }
 
     /// Adds items. Returns the number of dropped items, old or new.
-    pub(crate) fn push(&mut self, sender: Sender, items: Vec<T>, now: Instant) -> usize {
+    pub(crate) fn push(&mut self, sender: SendingTenant, items: Vec<T>, now: Instant) -> usize {
         if items.is_empty() {
             return 0;
         }
@@ -43,7 +43,7 @@ impl<T> TenantQueues<T> {
         let offered = self.len + items.len();
         let queue = self.queues.entry(sender).or_insert_with_key(|sender| {
             self.order.push_back(sender.clone());
-            Queue::new(self.capacity, burst_max)
+            AlertQueue::new(self.capacity, burst_max)
         });
         queue.set_burst_max(burst_max);
         let mut len = offered - queue.push(items.into_iter(), now);
@@ -61,7 +61,7 @@ impl<T> TenantQueues<T> {
     }
 
     /// Drops the late items of a sender. Returns their number.
-    pub(crate) fn drop_late(&mut self, sender: &Sender, now: Instant) -> usize {
+    pub(crate) fn drop_late(&mut self, sender: &SendingTenant, now: Instant) -> usize {
         let Some(queue) = self.queues.get_mut(sender) else { return 0 };
         let dropped = queue.take(queue.late_count(now)).len();
         self.remove_empty();
@@ -70,7 +70,7 @@ impl<T> TenantQueues<T> {
     }
 
     /// Removes the oldest items of the next tenant, at most `count`.
-    pub(crate) fn take(&mut self, count: usize) -> Option<(Sender, Vec<T>)> {
+    pub(crate) fn take(&mut self, count: usize) -> Option<(SendingTenant, Vec<T>)> {
         let sender = self.order.pop_front()?;
         let queue = self.queues.get_mut(&sender).expect("the order lists the queues");
         let taken = queue.take(count);

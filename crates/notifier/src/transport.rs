@@ -25,12 +25,12 @@ const ANSWER_BYTES_MAX: usize = 64 << 10;
 const LIST_BYTES_MAX: usize = 16 << 20;
 
 /// Creates clients for Alertmanagers.
-pub trait Transport: Send + Sync + 'static {
+pub trait AlertmanagerTransport: Send + Sync + 'static {
     /// Creates a client with the settings of `config`.
-    fn open(&self, config: &AlertmanagerConfig) -> Result<Arc<dyn Post>, UnsupportedOption>;
+    fn open(&self, config: &AlertmanagerConfig) -> Result<Arc<dyn AlertmanagerClient>, UnsupportedOption>;
 }
 
-pub trait Post: Send + Sync + 'static {
+pub trait AlertmanagerClient: Send + Sync + 'static {
     /// Sends JSON in a `POST` request. Returns an error message unless the status is 2xx. `tenant` replaces a
     /// configured `X-Scope-OrgID`.
     fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>>;
@@ -57,15 +57,15 @@ struct HttpPost {
     signer: Option<Signer>,
 }
 
-impl Transport for HttpTransport {
-    fn open(&self, config: &AlertmanagerConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
+impl AlertmanagerTransport for HttpTransport {
+    fn open(&self, config: &AlertmanagerConfig) -> Result<Arc<dyn AlertmanagerClient>, UnsupportedOption> {
         let client = Client::new(&config.http_client, &self.environment, &self.user_agent)?;
         let signer = config.sigv4.as_ref().map(|sigv4| Signer::new(sigv4, &self.aws)).transpose()?;
         Ok(Arc::new(HttpPost { client, signer }))
     }
 }
 
-impl Post for HttpPost {
+impl AlertmanagerClient for HttpPost {
     fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let mut headers = headers_of(tenant.as_ref());

@@ -13,7 +13,7 @@ use futures::future::BoxFuture;
 use harness::conformance::{self, sorted};
 use httpclient::UnsupportedOption;
 use model::{DurationMs, Labels};
-use notifier::{Alertmanagers, Notifier, NotifierMetrics, Options, Post, Transport};
+use notifier::{AlertmanagerClient, AlertmanagerTransport, Alertmanagers, Notifier, NotifierMetrics, Options};
 use promql::numbers::parse_time;
 use rule_status::{Notification, TimeNs};
 use serde_json::{Value, json};
@@ -32,13 +32,13 @@ struct Fake {
 
 struct FakeTransport(Arc<Fake>);
 
-impl Transport for FakeTransport {
-    fn open(&self, _: &AlertmanagerConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
-        Ok(Arc::clone(&self.0) as Arc<dyn Post>)
+impl AlertmanagerTransport for FakeTransport {
+    fn open(&self, _: &AlertmanagerConfig) -> Result<Arc<dyn AlertmanagerClient>, UnsupportedOption> {
+        Ok(Arc::clone(&self.0) as Arc<dyn AlertmanagerClient>)
     }
 }
 
-impl Post for Fake {
+impl AlertmanagerClient for Fake {
     fn post(&self, url: String, _: Option<model::TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         async move {
             let host = url.split('/').nth(2).unwrap().to_owned();

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use health::{Problem, ProblemName};
 use model::{DurationMs, TenantId};
-use notifier::{EmptyEntry, Failure};
+use notifier::{AlertmanagerFailure, EmptyEntry};
 use rules::{GroupDefinition, GroupStatus};
 use tracing::warn;
 
@@ -80,7 +80,7 @@ fn group_is_behind(group: &GroupDefinition, lag: DurationMs, cause: &str, advice
     Problem::warning(ProblemName::RulesMissed, format!("{};{name}", group.file), description, advice)
 }
 
-pub(crate) fn notifications_fail(Failure { url, error, has_fallback }: Failure) -> Problem {
+pub(crate) fn notifications_fail(AlertmanagerFailure { url, error, has_fallback }: AlertmanagerFailure) -> Problem {
     let (description, advice) = match error {
         Some(error) => (
             format!("Sending alerts to {url} fails: {error}"),

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use harness::conformance::{self, compare, sorted};
 use httpclient::UnsupportedOption;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
-use notifier::{Notifier, NotifierMetrics, Options, Post, Transport};
+use notifier::{AlertmanagerClient, AlertmanagerTransport, Notifier, NotifierMetrics, Options};
 use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value as Answer;
@@ -124,15 +124,15 @@ impl Storage for InMemory {
 
 struct FakeTransport(Arc<Fixture>);
 
-impl Transport for FakeTransport {
-    fn open(&self, _: &AlertmanagerConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
+impl AlertmanagerTransport for FakeTransport {
+    fn open(&self, _: &AlertmanagerConfig) -> Result<Arc<dyn AlertmanagerClient>, UnsupportedOption> {
         Ok(Arc::new(FakePost(Arc::clone(&self.0))))
     }
 }
 
 struct FakePost(Arc<Fixture>);
 
-impl Post for FakePost {
+impl AlertmanagerClient for FakePost {
     fn post(&self, url: String, _: Option<model::TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         let body: Value = serde_json::from_slice(&body).unwrap();
         // Tokio's clock has a resolution of milliseconds.

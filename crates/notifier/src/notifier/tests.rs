@@ -12,13 +12,13 @@ use super::*;
 #[derive(Clone, Default)]
 struct Requests(Arc<Mutex<Vec<String>>>);
 
-impl Transport for Requests {
-    fn open(&self, _: &AlertmanagerConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
+impl AlertmanagerTransport for Requests {
+    fn open(&self, _: &AlertmanagerConfig) -> Result<Arc<dyn AlertmanagerClient>, UnsupportedOption> {
         Ok(Arc::new(self.clone()))
     }
 }
 
-impl Post for Requests {
+impl AlertmanagerClient for Requests {
     fn post(&self, url: String, tenant: Option<TenantId>, body: Bytes) -> BoxFuture<'_, Result<(), String>> {
         let alerts: Vec<serde_json::Value> = serde_json::from_slice(&body).unwrap();
         let owners = Vec::from_iter(alerts.iter().map(|alert| alert["labels"][TENANT_LABEL].as_str().unwrap_or("-")));
