@@ -8,7 +8,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use protowire::{Content, Fields, Malformed};
 
-use crate::error::{Fault, Invalid};
+use crate::error::{Invalid, TranslationError};
 use crate::message::each;
 
 /// Maximum size of a name or an attribute, and of all attributes of a point. The writer accepts no longer labels.
@@ -28,7 +28,7 @@ enum Value<'a> {
 }
 
 #[inline]
-pub(crate) fn check_length(bytes: usize) -> Result<(), Fault> {
+pub(crate) fn check_length(bytes: usize) -> Result<(), TranslationError> {
     if bytes > TEXT_BYTES_MAX {
         return Err(Invalid::TooMany("bytes of names and attributes", TEXT_BYTES_MAX).into());
     }
@@ -37,14 +37,14 @@ pub(crate) fn check_length(bytes: usize) -> Result<(), Fault> {
 
 /// Splits a `KeyValue` into its key and its `AnyValue`.
 #[inline]
-pub(crate) fn split(attribute: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
+pub(crate) fn split(attribute: &[u8]) -> Result<(&[u8], &[u8]), TranslationError> {
     check_length(attribute.len())?;
     Ok(protowire::label(attribute)?)
 }
 
 /// Appends an `AnyValue`. Lists and maps become JSON.
 #[inline]
-pub(crate) fn put_value(out: &mut Vec<u8>, message: &[u8]) -> Result<(), Fault> {
+pub(crate) fn put_value(out: &mut Vec<u8>, message: &[u8]) -> Result<(), TranslationError> {
     match read(message)? {
         Value::Empty => {}
         Value::Text(text) => out.extend_from_slice(text),
@@ -54,7 +54,7 @@ pub(crate) fn put_value(out: &mut Vec<u8>, message: &[u8]) -> Result<(), Fault> 
     Ok(())
 }
 
-pub(crate) fn text_of(message: &[u8]) -> Result<Vec<u8>, Fault> {
+pub(crate) fn text_of(message: &[u8]) -> Result<Vec<u8>, TranslationError> {
     let mut text = Vec::new();
     put_value(&mut text, message)?;
     Ok(text)
@@ -84,7 +84,7 @@ fn read(message: &[u8]) -> Result<Value<'_>, Malformed> {
     Ok(value)
 }
 
-fn put_json(out: &mut Vec<u8>, value: Value<'_>, depth: usize) -> Result<(), Fault> {
+fn put_json(out: &mut Vec<u8>, value: Value<'_>, depth: usize) -> Result<(), TranslationError> {
     if depth > DEPTH_MAX {
         return Err(Invalid::TooMany("levels of lists and maps in an attribute", DEPTH_MAX).into());
     }

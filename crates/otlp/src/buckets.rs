@@ -2,8 +2,8 @@
 
 use model::{BUCKETS_MAX, CUSTOM_BUCKETS_SCHEMA, Histogram, SCHEMA_MAX, SCHEMA_MIN, Span};
 
-use crate::error::{Fault, Invalid};
-use crate::message::{Point, Values, each_bucket};
+use crate::error::{Invalid, TranslationError};
+use crate::message::{Point, PointValues, each_bucket};
 
 /// As Prometheus: the threshold of a point is ignored.
 const ZERO_THRESHOLD: f64 = 1e-128;
@@ -13,13 +13,13 @@ const GAP_MAX: i64 = 2;
 const SUM_WIDTH_MAX: i64 = 160;
 
 /// Translates a point of an exponential histogram. A resolution that is too fine is reduced.
-pub(crate) fn exponential(values: &Values<'_>) -> Result<Histogram, Fault> {
+pub(crate) fn exponential(values: &PointValues<'_>) -> Result<Histogram, TranslationError> {
     if values.scale < SCHEMA_MIN {
         return Err(Invalid::Scale(values.scale).into());
     }
     let schema = values.scale.min(SCHEMA_MAX);
     let halvings = (values.scale - schema).min(63);
-    let side = |message| -> Result<_, Fault> {
+    let side = |message| -> Result<_, TranslationError> {
         let mut side = Side::default();
         // Bucket 0 begins at 1 in OTLP, and ends at 1 in Prometheus.
         each_bucket(message, |index, count| side.add((index >> halvings) + 1, count))?;
@@ -42,7 +42,7 @@ pub(crate) fn exponential(values: &Values<'_>) -> Result<Histogram, Fault> {
 }
 
 /// Translates a point with explicit bounds to a histogram with custom buckets.
-pub(crate) fn custom(point: &Point<'_>) -> Result<Histogram, Fault> {
+pub(crate) fn custom(point: &Point<'_>) -> Result<Histogram, TranslationError> {
     let mut side = Side::default();
     (0..).zip(&point.bucket_counts).for_each(|(index, count)| side.add(index, *count));
     let (positive_spans, positive_buckets) = side.finish()?;

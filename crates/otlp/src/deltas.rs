@@ -7,8 +7,8 @@ use model::{DurationMs, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs}
 use parking_lot::Mutex;
 
 use crate::error::Invalid;
-use crate::samples::Row;
-use crate::{RequestError, Room, Samples, buckets};
+use crate::samples::OtlpSampleRow;
+use crate::{OtlpSamples, RequestError, TranslationMemory, buckets};
 
 /// A series without a delta for this long starts again at zero.
 const IDLE_MAX: DurationMs = DurationMs::mins(5);
@@ -17,7 +17,7 @@ const SWEEP_INTERVAL: DurationMs = DurationMs::mins(1);
 const TOTAL_BYTES: usize = 2 * size_of::<(SeriesId, Total)>();
 
 /// The totals of all series with deltas. They are in memory only: after a restart, counters are reset.
-pub struct Totals {
+pub struct DeltaTotals {
     budget: Budget,
     /// Held while deltas of one request are added.
     state: Mutex<State>,
@@ -25,11 +25,11 @@ pub struct Totals {
 
 #[derive(Default)]
 struct State {
-    by_tenant: HashMap<TenantId, OfTenant>,
+    by_tenant: HashMap<TenantId, TenantDeltaTotals>,
     swept: Option<TimestampMs>,
 }
 
-struct OfTenant {
+struct TenantDeltaTotals {
     totals: HashMap<SeriesId, Total>,
     memory: Reservation,
 }
@@ -43,27 +43,27 @@ struct Total {
     value: SampleValue,
 }
 
-impl Samples<'_> {
+impl OtlpSamples<'_> {
     /// Whether there are deltas that [`Totals::add`] has yet to replace.
     pub fn needs_totals(&self) -> bool {
         !self.deltas.is_empty()
     }
 }
 
-impl Totals {
-    pub fn new(budget: Budget) -> Totals {
-        Totals { budget, state: Mutex::default() }
+impl DeltaTotals {
+    pub fn new(budget: Budget) -> DeltaTotals {
+        DeltaTotals { budget, state: Mutex::default() }
     }
 
     /// Replaces each delta by its total. Repeating a request does not change the totals, and gives its newest samples
     /// again. A total can be much larger than its delta, which counts in `room`.
     pub fn add(
         &self,
-        samples: &mut Samples<'_>,
+        samples: &mut OtlpSamples<'_>,
         tenant: &TenantId,
         accepted: TimeRange,
         now: TimestampMs,
-        room: &mut Room<'_>,
+        room: &mut TranslationMemory<'_>,
     ) -> Result<(), RequestError> {
         samples.deltas.reverse();
         while !samples.deltas.is_empty() {
@@ -76,20 +76,21 @@ impl Totals {
     /// Takes deltas from the end of their list, until a total exceeds `room_bytes`. Returns how much the rows have grown.
     fn add_within(
         &self,
-        samples: &mut Samples<'_>,
+        samples: &mut OtlpSamples<'_>,
         tenant: &TenantId,
         accepted: TimeRange,
         now: TimestampMs,
         room_bytes: usize,
     ) -> usize {
-        let Samples { text, rows, deltas, report, .. } = samples;
+        let OtlpSamples { text, rows, deltas, report, .. } = samples;
         let mut grown_bytes = 0;
         let mut state = self.state.lock();
         let mut key = Vec::new();
         let mut first_error = None;
         state.sweep(now);
         let bytes_max = self.budget.bytes_max().unwrap_or(usize::MAX);
-        let empty = || OfTenant { totals: HashMap::default(), memory: self.budget.of_tenant(tenant).reservation() };
+        let empty =
+            || TenantDeltaTotals { totals: HashMap::default(), memory: self.budget.of_tenant(tenant).reservation() };
         let own = state.by_tenant.entry(tenant.clone()).or_insert_with(empty);
         while grown_bytes <= room_bytes
             && let Some((index, layout)) = deltas.pop()
@@ -121,12 +122,12 @@ impl Totals {
     }
 }
 
-impl OfTenant {
+impl TenantDeltaTotals {
     /// Leaves the row without a value if the delta is late, and after an error.
     fn add(
         &mut self,
         id: SeriesId,
-        row: &mut Row,
+        row: &mut OtlpSampleRow,
         layout: u64,
         now: TimestampMs,
         bytes_max: usize,

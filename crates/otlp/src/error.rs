@@ -58,27 +58,27 @@ pub(crate) enum Invalid {
 
 /// An error of the whole request, or of a part.
 #[derive(Debug)]
-pub(crate) enum Fault {
+pub(crate) enum TranslationError {
     Request(RequestError),
     /// Boxed, so that the results of functions that run for each attribute stay small.
     Invalid(Box<Invalid>),
 }
 
-impl From<RequestError> for Fault {
-    fn from(e: RequestError) -> Fault {
-        Fault::Request(e)
+impl From<RequestError> for TranslationError {
+    fn from(e: RequestError) -> TranslationError {
+        TranslationError::Request(e)
     }
 }
 
-impl From<Malformed> for Fault {
-    fn from(e: Malformed) -> Fault {
-        Fault::Request(e.into())
+impl From<Malformed> for TranslationError {
+    fn from(e: Malformed) -> TranslationError {
+        TranslationError::Request(e.into())
     }
 }
 
-impl From<Invalid> for Fault {
-    fn from(e: Invalid) -> Fault {
-        Fault::Invalid(Box::new(e))
+impl From<Invalid> for TranslationError {
+    fn from(e: Invalid) -> TranslationError {
+        TranslationError::Invalid(Box::new(e))
     }
 }
 

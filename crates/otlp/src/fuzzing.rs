@@ -3,7 +3,7 @@
 use config::{OtlpConfig, PromotedAttributes};
 use model::{DurationMs, PackedLabels, SampleValue, TenantId, TimeRange, TimestampMs};
 
-use crate::{Deltas, RequestError, Room, Settings, Totals, from_json, translate};
+use crate::{DeltaTotals, Deltas, RequestError, TranslationMemory, TranslationSettings, from_json, translate};
 
 /// Fuzzes a request in protobuf. Its series must have valid labels if it is UTF-8 throughout, and valid histograms.
 pub fn fuzz_message(bytes: &[u8]) {
@@ -15,7 +15,7 @@ pub fn fuzz_message(bytes: &[u8]) {
 /// Fuzzes a request in JSON. What is accepted must be a valid message.
 pub fn fuzz_json(bytes: &[u8]) {
     let Some((first, json)) = bytes.split_first() else { return };
-    if let Ok(message) = from_json(json, &mut Room::new(&mut grow)) {
+    if let Ok(message) = from_json(json, &mut TranslationMemory::new(&mut grow)) {
         let checked = check(*first, &message, true);
         assert!(matches!(checked, Ok(()) | Err(RequestError::NoRoom)), "{checked:?}");
     }
@@ -39,15 +39,20 @@ fn check(choice: u8, message: &[u8], is_text: bool) -> Result<(), RequestError> 
     };
     let accepted = TimeRange::new(TimestampMs(1_700_000_000_000), TimestampMs(1_700_010_000_000));
     let deltas = if bit(6) { Deltas::Stored } else { Deltas::Summed };
-    let settings =
-        Settings { config: &config, deltas, type_and_unit_labels: bit(7), lookback: DurationMs::mins(5), accepted };
-    let mut samples = translate(message, settings, &mut Room::new(&mut grow))?;
-    Totals::new(limits::Budget::new(limits::MemoryPurpose::Deltas, 1 << 20)).add(
+    let settings = TranslationSettings {
+        config: &config,
+        deltas,
+        type_and_unit_labels: bit(7),
+        lookback: DurationMs::mins(5),
+        accepted,
+    };
+    let mut samples = translate(message, settings, &mut TranslationMemory::new(&mut grow))?;
+    DeltaTotals::new(limits::Budget::new(limits::MemoryPurpose::Deltas, 1 << 20)).add(
         &mut samples,
         &TenantId::anonymous(),
         accepted,
         accepted.mint,
-        &mut Room::new(&mut grow),
+        &mut TranslationMemory::new(&mut grow),
     )?;
     for row in &samples.rows {
         let mut packed = Vec::new();

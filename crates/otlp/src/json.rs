@@ -12,7 +12,7 @@ use protowire::write::{put_bytes, put_fixed64, put_message, put_number, put_zigz
 use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::value::RawValue;
 
-use crate::{RequestError, Room};
+use crate::{RequestError, TranslationMemory};
 use Type::{Bool, Bytes, Double, Fixed, Id, Int, Of, SignedFixed, Temporality, Text, Unsigned, Zigzag};
 
 /// The memory of a field's tag and length.
@@ -20,7 +20,7 @@ const FIELD_BYTES: usize = 8;
 /// The copies of a text while it is decoded: two parsers unescape it into buffers that double, and one is returned.
 const TEXT_COPIES: usize = 5;
 
-pub fn from_json(json: &[u8], room: &mut Room<'_>) -> Result<Vec<u8>, RequestError> {
+pub fn from_json(json: &[u8], room: &mut TranslationMemory<'_>) -> Result<Vec<u8>, RequestError> {
     room.take(parser_bytes(json))?;
     let mut out = Vec::new();
     let mut parser = serde_json::Deserializer::from_slice(json);
@@ -255,7 +255,7 @@ impl Visitor<'_> for Key {
 struct Object<'a, 'r> {
     message: Message,
     out: &'a mut Vec<u8>,
-    room: &'a mut Room<'r>,
+    room: &'a mut TranslationMemory<'r>,
 }
 
 impl<'de> Visitor<'de> for Object<'_, '_> {
@@ -290,7 +290,7 @@ struct Value<'a, 'r> {
     /// Whether it is an item of a list.
     is_item: bool,
     out: &'a mut Vec<u8>,
-    room: &'a mut Room<'r>,
+    room: &'a mut TranslationMemory<'r>,
 }
 
 impl<'de> DeserializeSeed<'de> for Value<'_, '_> {
@@ -391,7 +391,10 @@ mod tests {
 
     fn error_of(json: &str, room_bytes: usize) -> String {
         let mut grow = |bytes| (bytes <= room_bytes).then_some(bytes);
-        from_json(json.as_bytes(), &mut Room::new(&mut grow)).err().map(|error| error.to_string()).unwrap_or_default()
+        from_json(json.as_bytes(), &mut TranslationMemory::new(&mut grow))
+            .err()
+            .map(|error| error.to_string())
+            .unwrap_or_default()
     }
 
     #[test]

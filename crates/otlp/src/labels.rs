@@ -9,7 +9,7 @@ use model::varint::put_uvarint;
 use model::{Exemplar, Labels, METRIC_NAME, TimestampMs};
 
 use crate::attributes::{check_length, put_formatted, put_value, split, text_of};
-use crate::error::{Fault, Invalid};
+use crate::error::{Invalid, TranslationError};
 use crate::message::{self, RawExemplar};
 use crate::names::put_label_name;
 use crate::samples::PointLabels;
@@ -36,8 +36,8 @@ pub(crate) struct SharedLabels(BTreeMap<Vec<u8>, (Vec<u8>, Winner)>);
 
 impl SharedLabels {
     /// `job` and `instance` of a resource.
-    pub(crate) fn identity(resource: &[&[u8]]) -> Result<SharedLabels, Fault> {
-        let get = |wanted: &[u8]| -> Result<Option<Vec<u8>>, Fault> {
+    pub(crate) fn identity(resource: &[&[u8]]) -> Result<SharedLabels, TranslationError> {
+        let get = |wanted: &[u8]| -> Result<Option<Vec<u8>>, TranslationError> {
             for attribute in resource {
                 let (key, value) = split(attribute)?;
                 if key == wanted {
@@ -60,7 +60,11 @@ impl SharedLabels {
     }
 
     /// These labels with the promoted attributes of a resource.
-    pub(crate) fn with_promoted(&self, resource: &[&[u8]], config: &OtlpConfig) -> Result<SharedLabels, Fault> {
+    pub(crate) fn with_promoted(
+        &self,
+        resource: &[&[u8]],
+        config: &OtlpConfig,
+    ) -> Result<SharedLabels, TranslationError> {
         let mut labels = SharedLabels::default();
         let mut name = Vec::new();
         let mut bytes = 0;
@@ -85,7 +89,12 @@ impl SharedLabels {
     }
 
     /// These labels with `otel_scope_*` of an `InstrumentationScope`.
-    pub(crate) fn with_scope(&self, scope: &[u8], schema: &[u8], config: &OtlpConfig) -> Result<SharedLabels, Fault> {
+    pub(crate) fn with_scope(
+        &self,
+        scope: &[u8],
+        schema: &[u8],
+        config: &OtlpConfig,
+    ) -> Result<SharedLabels, TranslationError> {
         check_length(scope.len() + schema.len())?;
         let mut labels = self.clone();
         let mut name = Vec::new();
@@ -137,7 +146,7 @@ struct OwnLabel<'a> {
 }
 
 impl<'a> OwnLabels<'a> {
-    pub(crate) fn read(&mut self, attributes: &[&'a [u8]], config: &OtlpConfig) -> Result<(), Fault> {
+    pub(crate) fn read(&mut self, attributes: &[&'a [u8]], config: &OtlpConfig) -> Result<(), TranslationError> {
         let OwnLabels { text, labels, .. } = self;
         text.clear();
         labels.clear();
@@ -261,7 +270,7 @@ pub(crate) fn put_label(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
 }
 
 /// Translates an exemplar. Its attributes keep their keys, and are left out if they are too long or occur twice.
-pub(crate) fn exemplar(message: &[u8]) -> Result<Exemplar, Fault> {
+pub(crate) fn exemplar(message: &[u8]) -> Result<Exemplar, TranslationError> {
     check_length(message.len())?;
     let raw = RawExemplar::read(message)?;
     let value = raw.value.ok_or(Invalid::ExemplarValue)?;

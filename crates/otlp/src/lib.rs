@@ -22,9 +22,9 @@ mod room;
 mod samples;
 mod translate;
 
-pub use deltas::Totals;
+pub use deltas::DeltaTotals;
 pub use error::RequestError;
 pub use json::from_json;
-pub use room::Room;
-pub use samples::{Family, Report, Samples};
-pub use translate::{Deltas, Settings, translate};
+pub use room::TranslationMemory;
+pub use samples::{FamilyMetadata, OtlpSamples, TranslationReport};
+pub use translate::{Deltas, TranslationSettings, translate};

@@ -4,7 +4,7 @@ use model::BUCKETS_MAX;
 use model::varint::unzigzag;
 use protowire::{Content, Fields, Malformed};
 
-use crate::error::{Fault, Invalid};
+use crate::error::{Invalid, TranslationError};
 
 /// Maximum number of attributes of a point, resource or scope. SDKs allow 128 by default.
 pub(crate) const ATTRIBUTES_MAX: usize = 1024;
@@ -39,7 +39,7 @@ pub(crate) fn field(message: &[u8], number: u64) -> Result<&[u8], Malformed> {
 }
 
 /// The attributes of a resource, scope or exemplar.
-pub(crate) fn attributes(message: &[u8], number: u64) -> Result<Vec<&[u8]>, Fault> {
+pub(crate) fn attributes(message: &[u8], number: u64) -> Result<Vec<&[u8]>, TranslationError> {
     let mut all = Vec::new();
     each(message, number, |attribute| push(&mut all, attribute, "attributes", ATTRIBUTES_MAX))?;
     Ok(all)
@@ -69,7 +69,7 @@ fn milliseconds(content: Content<'_>) -> Result<i64, Malformed> {
 }
 
 #[inline]
-fn push<T>(all: &mut Vec<T>, item: T, what: &'static str, max: usize) -> Result<(), Fault> {
+fn push<T>(all: &mut Vec<T>, item: T, what: &'static str, max: usize) -> Result<(), TranslationError> {
     if all.len() >= max {
         return Err(Invalid::TooMany(what, max).into());
     }
@@ -78,14 +78,14 @@ fn push<T>(all: &mut Vec<T>, item: T, what: &'static str, max: usize) -> Result<
 }
 
 /// Appends the numbers of a repeated `fixed64` or `double`, packed or not.
-fn push_fixed(all: &mut Vec<u64>, content: Content<'_>) -> Result<(), Fault> {
+fn push_fixed(all: &mut Vec<u64>, content: Content<'_>) -> Result<(), TranslationError> {
     let Content::Bytes(packed) = content else { return push(all, fixed64(content)?, "buckets", BUCKETS_MAX) };
     let (numbers, []) = packed.as_chunks::<8>() else { return Err(Malformed::EndsEarly.into()) };
     numbers.iter().try_for_each(|bits| push(all, u64::from_le_bytes(*bits), "buckets", BUCKETS_MAX))
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum MetricDataKind {
     Gauge,
     Sum,
     Histogram,
@@ -106,7 +106,7 @@ pub(crate) struct Metric<'a> {
     pub(crate) name: &'a [u8],
     pub(crate) description: &'a [u8],
     pub(crate) unit: &'a [u8],
-    pub(crate) kind: Option<Kind>,
+    pub(crate) kind: Option<MetricDataKind>,
     /// The message whose field 1 has the points.
     pub(crate) points: &'a [u8],
     pub(crate) point_count: u64,
@@ -124,11 +124,11 @@ impl<'a> Metric<'a> {
                 1 => metric.name = bytes(content)?,
                 2 => metric.description = bytes(content)?,
                 3 => metric.unit = bytes(content)?,
-                5 => (metric.kind, metric.points) = (Some(Kind::Gauge), bytes(content)?),
-                7 => (metric.kind, metric.points) = (Some(Kind::Sum), bytes(content)?),
-                9 => (metric.kind, metric.points) = (Some(Kind::Histogram), bytes(content)?),
-                10 => (metric.kind, metric.points) = (Some(Kind::Exponential), bytes(content)?),
-                11 => (metric.kind, metric.points) = (Some(Kind::Summary), bytes(content)?),
+                5 => (metric.kind, metric.points) = (Some(MetricDataKind::Gauge), bytes(content)?),
+                7 => (metric.kind, metric.points) = (Some(MetricDataKind::Sum), bytes(content)?),
+                9 => (metric.kind, metric.points) = (Some(MetricDataKind::Histogram), bytes(content)?),
+                10 => (metric.kind, metric.points) = (Some(MetricDataKind::Exponential), bytes(content)?),
+                11 => (metric.kind, metric.points) = (Some(MetricDataKind::Summary), bytes(content)?),
                 _ => {}
             }
         }
@@ -138,11 +138,11 @@ impl<'a> Metric<'a> {
                 (1, _) => metric.point_count += 1,
                 (2, Content::Varint(1)) => metric.temporality = Temporality::Delta,
                 (2, Content::Varint(2)) => metric.temporality = Temporality::Cumulative,
-                (3, Content::Varint(n)) => metric.is_monotonic = n != 0 && metric.kind == Some(Kind::Sum),
+                (3, Content::Varint(n)) => metric.is_monotonic = n != 0 && metric.kind == Some(MetricDataKind::Sum),
                 _ => {}
             }
         }
-        if matches!(metric.kind, Some(Kind::Gauge | Kind::Summary)) {
+        if matches!(metric.kind, Some(MetricDataKind::Gauge | MetricDataKind::Summary)) {
             metric.temporality = Temporality::Cumulative;
         }
         Ok(metric)
@@ -160,12 +160,12 @@ pub(crate) struct Point<'a> {
     pub(crate) bounds: Vec<u64>,
     /// Each quantile with its value.
     pub(crate) quantiles: Vec<(f64, f64)>,
-    pub(crate) values: Values<'a>,
+    pub(crate) values: PointValues<'a>,
 }
 
 /// The fields of a point that are not repeated.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Values<'a> {
+pub(crate) struct PointValues<'a> {
     pub(crate) start_ms: i64,
     pub(crate) at_ms: i64,
     /// The series has ended.
@@ -180,15 +180,15 @@ pub(crate) struct Values<'a> {
 }
 
 impl<'a> Point<'a> {
-    pub(crate) fn read(&mut self, kind: Kind, message: &'a [u8]) -> Result<(), Fault> {
-        use Kind::{Exponential, Gauge, Histogram, Sum, Summary};
+    pub(crate) fn read(&mut self, kind: MetricDataKind, message: &'a [u8]) -> Result<(), TranslationError> {
+        use MetricDataKind::{Exponential, Gauge, Histogram, Sum, Summary};
         let Point { attributes, exemplars, bucket_counts, bounds, quantiles, values } = self;
         attributes.clear();
         exemplars.clear();
         bucket_counts.clear();
         bounds.clear();
         quantiles.clear();
-        *values = Values::default();
+        *values = PointValues::default();
         let mut fields = Fields::new(message);
         while let Some((number, content)) = fields.next()? {
             match (kind, number) {

@@ -3,7 +3,7 @@
 use config::OtlpConfig;
 
 use crate::error::{Excerpt, Invalid};
-use crate::message::{Kind, Metric};
+use crate::message::{Metric, MetricDataKind};
 
 /// Appends the label name for the key of an attribute.
 pub(crate) fn put_label_name(out: &mut Vec<u8>, key: &[u8], config: &OtlpConfig) -> Result<(), Invalid> {
@@ -43,7 +43,7 @@ pub(crate) fn put_label_name(out: &mut Vec<u8>, key: &[u8], config: &OtlpConfig)
 
 /// The name and unit of a metric. Its buffers are reused for the next one.
 #[derive(Default)]
-pub(crate) struct Names {
+pub(crate) struct MetricNaming {
     pub(crate) name: String,
     /// The unit for metadata, such as `bytes_per_second`.
     pub(crate) unit: String,
@@ -52,11 +52,11 @@ pub(crate) struct Names {
     per: String,
 }
 
-impl Names {
+impl MetricNaming {
     pub(crate) fn translate(&mut self, metric: &Metric<'_>, config: &OtlpConfig) -> Result<(), Invalid> {
         let name = String::from_utf8_lossy(metric.name);
         let unit = String::from_utf8_lossy(metric.unit);
-        let is_ratio = metric.kind == Some(Kind::Gauge) && unit == "1";
+        let is_ratio = metric.kind == Some(MetricDataKind::Gauge) && unit == "1";
         let last_word = if metric.is_monotonic { Some("total") } else { is_ratio.then_some("ratio") };
         self.translate_unit(&unit);
         self.name.clear();

@@ -6,16 +6,16 @@ use crate::RequestError;
 const BYTES_MAX: usize = 1 << 31;
 
 /// Counts the memory that a request takes while it is translated and written, beside its own bytes.
-pub struct Room<'a> {
+pub struct TranslationMemory<'a> {
     grow: &'a mut dyn FnMut(usize) -> Option<usize>,
     granted_bytes: usize,
     used_bytes: usize,
 }
 
-impl<'a> Room<'a> {
+impl<'a> TranslationMemory<'a> {
     /// `grow` receives the total number of bytes needed. It returns how many it grants, at least as many, or `None`.
-    pub fn new(grow: &'a mut dyn FnMut(usize) -> Option<usize>) -> Room<'a> {
-        Room { grow, granted_bytes: 0, used_bytes: 0 }
+    pub fn new(grow: &'a mut dyn FnMut(usize) -> Option<usize>) -> TranslationMemory<'a> {
+        TranslationMemory { grow, granted_bytes: 0, used_bytes: 0 }
     }
 
     #[inline]

@@ -11,22 +11,22 @@ const ERRORS_MAX: usize = 20;
 
 /// The samples, exemplars and metadata of a request.
 #[derive(Default)]
-pub struct Samples<'a> {
+pub struct OtlpSamples<'a> {
     /// Packed labels and units. The series of a point share its labels, and the points of a metric its name.
     pub(crate) text: Vec<u8>,
-    pub(crate) rows: Vec<Row>,
+    pub(crate) rows: Vec<OtlpSampleRow>,
     /// The exemplars, each with the index of its row, sorted by that index.
     pub(crate) exemplars: Vec<(usize, Exemplar)>,
     /// The rows with deltas that become totals, each with a hash of the bounds of its point.
     pub(crate) deltas: Vec<(usize, u64)>,
     pub(crate) families: Vec<FamilyParts<'a>>,
     pub(crate) zeros: Option<&'a StartZeros<'a>>,
-    pub report: Report,
+    pub report: TranslationReport,
 }
 
 /// What was left out or is remarkable.
 #[derive(Debug, Default)]
-pub struct Report {
+pub struct TranslationReport {
     /// Why points were left out: at most one text for each metric, and only the first ones.
     pub errors: Vec<String>,
     /// Points that were left out for these reasons.
@@ -41,7 +41,7 @@ pub struct Report {
     pub samples_without_metadata: u64,
 }
 
-impl Report {
+impl TranslationReport {
     pub(crate) fn add_error(&mut self, error: &Invalid) {
         if self.errors.len() < ERRORS_MAX {
             self.errors.push(error.to_string());
@@ -51,7 +51,7 @@ impl Report {
 
 /// The metadata of a metric.
 #[derive(Clone, Copy, Debug, Hash)]
-pub struct Family<'a> {
+pub struct FamilyMetadata<'a> {
     name: &'a [u8],
     metric_type: MetricType,
     help: &'a [u8],
@@ -59,25 +59,25 @@ pub struct Family<'a> {
 }
 
 pub(crate) struct FamilyParts<'a> {
-    pub(crate) name: Part,
+    pub(crate) name: TextSpan,
     pub(crate) metric_type: MetricType,
     pub(crate) help: &'a [u8],
-    pub(crate) unit: Part,
+    pub(crate) unit: TextSpan,
 }
 
 /// A part of [`Samples::text`].
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Part {
+pub(crate) struct TextSpan {
     start: u32,
     end: u32,
 }
 
-impl Part {
+impl TextSpan {
     /// The part that `put` appends. `Room` keeps the text below 4 GiB.
-    pub(crate) fn appended(text: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) -> Part {
+    pub(crate) fn appended(text: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) -> TextSpan {
         let start = text.len() as u32;
         put(text);
-        Part { start, end: text.len() as u32 }
+        TextSpan { start, end: text.len() as u32 }
     }
 
     pub(crate) fn len(self) -> usize {
@@ -102,12 +102,12 @@ pub(crate) struct PointLabels {
     pub(crate) end: u32,
 }
 
-pub(crate) struct Row {
+pub(crate) struct OtlpSampleRow {
     pub(crate) labels: PointLabels,
     /// The packed label of the metric name.
-    pub(crate) name: Part,
+    pub(crate) name: TextSpan,
     /// The packed label `le` or `quantile`, or nothing.
-    pub(crate) bound: Part,
+    pub(crate) bound: TextSpan,
     /// 0 if it is unknown.
     pub(crate) start_ms: i64,
     pub(crate) at_ms: i64,
@@ -115,31 +115,31 @@ pub(crate) struct Row {
     pub(crate) value: Option<SampleValue>,
 }
 
-impl Row {
+impl OtlpSampleRow {
     /// Appends the packed labels of the series.
     #[inline]
     pub(crate) fn pack(&self, text: &[u8], out: &mut Vec<u8>) {
         let PointLabels { start, name_at, before_bound, after_bound, end } = self.labels;
-        let mut put = |part: Part| out.extend_from_slice(part.of(text));
-        put(Part { start, end: name_at });
+        let mut put = |part: TextSpan| out.extend_from_slice(part.of(text));
+        put(TextSpan { start, end: name_at });
         put(self.name);
         if self.bound.len() == 0 {
-            return put(Part { start: name_at, end });
+            return put(TextSpan { start: name_at, end });
         }
-        put(Part { start: name_at, end: before_bound });
+        put(TextSpan { start: name_at, end: before_bound });
         put(self.bound);
-        put(Part { start: after_bound, end });
+        put(TextSpan { start: after_bound, end });
     }
 }
 
-impl<'a> Samples<'a> {
+impl<'a> OtlpSamples<'a> {
     /// The time of each sample.
     pub fn timestamps(&self) -> impl Iterator<Item = model::TimestampMs> {
         self.rows.iter().filter(|row| row.value.is_some()).map(|row| model::TimestampMs(row.at_ms))
     }
 
     /// Keeps the metadata for which `is_new` is true.
-    pub fn retain_families(&mut self, mut is_new: impl FnMut(Family<'_>) -> bool) {
+    pub fn retain_families(&mut self, mut is_new: impl FnMut(FamilyMetadata<'_>) -> bool) {
         self.families.retain(|parts| is_new(parts.resolve(&self.text)));
     }
 
@@ -150,12 +150,17 @@ impl<'a> Samples<'a> {
 }
 
 impl FamilyParts<'_> {
-    fn resolve<'t>(&'t self, text: &'t [u8]) -> Family<'t> {
-        Family { name: self.name.of(text), metric_type: self.metric_type, help: self.help, unit: self.unit.of(text) }
+    fn resolve<'t>(&'t self, text: &'t [u8]) -> FamilyMetadata<'t> {
+        FamilyMetadata {
+            name: self.name.of(text),
+            metric_type: self.metric_type,
+            help: self.help,
+            unit: self.unit.of(text),
+        }
     }
 }
 
-impl SampleSource for Samples<'_> {
+impl SampleSource for OtlpSamples<'_> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let mut zeros = self.zeros.map(StartZeros::walk);
         let mut exemplars = self.exemplars.iter().peekable();
@@ -177,7 +182,7 @@ impl SampleSource for Samples<'_> {
             }
         }
         for parts in &self.families {
-            let Family { name, metric_type, help, unit } = parts.resolve(&self.text);
+            let FamilyMetadata { name, metric_type, help, unit } = parts.resolve(&self.text);
             let [name, help, unit] = [name, help, unit].map(|text| String::from_utf8_lossy(text).into_owned());
             appender.metadata(&name, &Metadata { metric_type, help, unit });
         }

@@ -11,15 +11,15 @@ use model::{
 };
 
 use crate::attributes::{check_length, put_formatted};
-use crate::error::{Excerpt, Fault, Invalid};
+use crate::error::{Excerpt, Invalid, TranslationError};
 use crate::labels::{self, OwnLabels, SharedLabels, Winner, is_identifying, put_label};
-use crate::message::{self, Kind, Metric, Point, Temporality, each};
-use crate::names::Names;
-use crate::samples::{FamilyParts, Part, PointLabels, Row, Samples};
-use crate::{RequestError, Room, buckets};
+use crate::message::{self, Metric, MetricDataKind, Point, Temporality, each};
+use crate::names::MetricNaming;
+use crate::samples::{FamilyParts, OtlpSampleRow, OtlpSamples, PointLabels, TextSpan};
+use crate::{RequestError, TranslationMemory, buckets};
 
 /// The memory of a sample without its labels: its row, and its place in a batch.
-const SAMPLE_BYTES: usize = size_of::<Row>() + 48;
+const SAMPLE_BYTES: usize = size_of::<OtlpSampleRow>() + 48;
 /// The memory of an exemplar or a family without its texts.
 const ITEM_BYTES: usize = 96;
 const TARGET_INFO: &str = "target_info";
@@ -36,7 +36,7 @@ pub enum Deltas {
 }
 
 #[derive(Clone, Copy)]
-pub struct Settings<'a> {
+pub struct TranslationSettings<'a> {
     pub config: &'a OtlpConfig,
     pub deltas: Deltas,
     /// Whether series get `__type__` and `__unit__`.
@@ -50,14 +50,14 @@ pub struct Settings<'a> {
 /// Translates an `ExportMetricsServiceRequest`.
 pub fn translate<'a>(
     message: &'a [u8],
-    settings: Settings<'_>,
-    room: &mut Room<'_>,
-) -> Result<Samples<'a>, RequestError> {
+    settings: TranslationSettings<'_>,
+    room: &mut TranslationMemory<'_>,
+) -> Result<OtlpSamples<'a>, RequestError> {
     let mut translation = Translation {
         settings,
         room,
-        samples: Samples::default(),
-        names: Names::default(),
+        samples: OtlpSamples::default(),
+        names: MetricNaming::default(),
         own: OwnLabels::default(),
         bounds: Default::default(),
         times: None,
@@ -72,14 +72,14 @@ pub fn translate<'a>(
 }
 
 struct Translation<'a, 's, 'r> {
-    settings: Settings<'s>,
-    room: &'s mut Room<'r>,
-    samples: Samples<'a>,
-    names: Names,
+    settings: TranslationSettings<'s>,
+    room: &'s mut TranslationMemory<'r>,
+    samples: OtlpSamples<'a>,
+    names: MetricNaming,
     own: OwnLabels<'a>,
     /// The labels for the last bounds and the last quantiles, each with the bits of its number. Most points have the
     /// same ones.
-    bounds: [Vec<(u64, Part)>; 2],
+    bounds: [Vec<(u64, TextSpan)>; 2],
     /// The first and last accepted time of the current resource.
     times: Option<(i64, i64)>,
 }
@@ -87,26 +87,26 @@ struct Translation<'a, 's, 'r> {
 /// What the points of a metric share.
 #[derive(Clone, Copy)]
 struct Stream {
-    kind: Kind,
+    kind: MetricDataKind,
     /// Whether its points become several series.
     is_classic: bool,
     temporality: Temporality,
     /// The packed label of the name, and those with the suffixes `_sum`, `_count` and `_bucket`.
-    names: [Part; 4],
+    names: [TextSpan; 4],
 }
 
 impl<'a> Translation<'a, '_, '_> {
     /// Reports an invalid part of the request, and goes on.
-    fn report(&mut self, result: Result<(), Fault>) -> Result<(), RequestError> {
+    fn report(&mut self, result: Result<(), TranslationError>) -> Result<(), RequestError> {
         match result {
             Ok(()) => {}
-            Err(Fault::Invalid(error)) => self.samples.report.add_error(&error),
-            Err(Fault::Request(error)) => return Err(error),
+            Err(TranslationError::Invalid(error)) => self.samples.report.add_error(&error),
+            Err(TranslationError::Request(error)) => return Err(error),
         }
         Ok(())
     }
 
-    fn resource(&mut self, message: &'a [u8], point: &mut Point<'a>) -> Result<(), Fault> {
+    fn resource(&mut self, message: &'a [u8], point: &mut Point<'a>) -> Result<(), TranslationError> {
         let attributes = message::attributes(message::field(message, 1)?, 1)?;
         let identity = SharedLabels::identity(&attributes)?;
         let mut shared = identity.with_promoted(&attributes, self.settings.config)?;
@@ -118,7 +118,12 @@ impl<'a> Translation<'a, '_, '_> {
         self.target_info(attributes, &identity)
     }
 
-    fn scope(&mut self, message: &'a [u8], shared: &mut SharedLabels, point: &mut Point<'a>) -> Result<(), Fault> {
+    fn scope(
+        &mut self,
+        message: &'a [u8],
+        shared: &mut SharedLabels,
+        point: &mut Point<'a>,
+    ) -> Result<(), TranslationError> {
         let mut with_scope = None;
         if self.settings.config.promotes_scope {
             let scope = message::field(message, 1)?;
@@ -135,7 +140,12 @@ impl<'a> Translation<'a, '_, '_> {
     }
 
     /// Returns the first error, after all points were tried.
-    fn metric(&mut self, metric: &Metric<'a>, shared: &mut SharedLabels, point: &mut Point<'a>) -> Result<(), Fault> {
+    fn metric(
+        &mut self,
+        metric: &Metric<'a>,
+        shared: &mut SharedLabels,
+        point: &mut Point<'a>,
+    ) -> Result<(), TranslationError> {
         let stream = self.stream(metric).inspect_err(|_| self.samples.report.invalid_points += metric.point_count)?;
         let metric_type = self.metric_type(metric);
         if self.settings.type_and_unit_labels {
@@ -150,11 +160,11 @@ impl<'a> Translation<'a, '_, '_> {
             let rows_before = self.samples.rows.len();
             match point.read(stream.kind, message).and_then(|()| self.point(stream, point, shared)) {
                 Ok(()) => {}
-                Err(Fault::Invalid(error)) => {
+                Err(TranslationError::Invalid(error)) => {
                     self.samples.report.invalid_points += u64::from(self.samples.rows.len() == rows_before);
                     first_error.get_or_insert(error);
                 }
-                Err(Fault::Request(error)) => return Err(error),
+                Err(TranslationError::Request(error)) => return Err(error),
             }
             Ok(())
         })?;
@@ -164,11 +174,11 @@ impl<'a> Translation<'a, '_, '_> {
         } else if row_count > 0 {
             self.family(metric_type, metric.description)?;
         }
-        first_error.map_or(Ok(()), |error| Err(Fault::Invalid(error)))
+        first_error.map_or(Ok(()), |error| Err(TranslationError::Invalid(error)))
     }
 
     /// Checks a metric and translates its names.
-    fn stream(&mut self, metric: &Metric<'a>) -> Result<Stream, Fault> {
+    fn stream(&mut self, metric: &Metric<'a>) -> Result<Stream, TranslationError> {
         let name = || Excerpt::of(metric.name);
         let kind = metric.kind.ok_or_else(|| Invalid::NoType(name()))?;
         match (metric.temporality, self.settings.deltas) {
@@ -182,8 +192,9 @@ impl<'a> Translation<'a, '_, '_> {
         if metric.point_count == 0 {
             return Err(Invalid::NoPoints(name()).into());
         }
-        let is_classic = kind == Kind::Summary || kind == Kind::Histogram && !self.settings.config.custom_buckets;
-        let mut names = [Part::default(); 4];
+        let is_classic = kind == MetricDataKind::Summary
+            || kind == MetricDataKind::Histogram && !self.settings.config.custom_buckets;
+        let mut names = [TextSpan::default(); 4];
         for (part, suffix) in names.iter_mut().zip(["", "_sum", "_count", "_bucket"]) {
             if is_classic || suffix.is_empty() {
                 *part = self.name_label(suffix)?;
@@ -197,21 +208,21 @@ impl<'a> Translation<'a, '_, '_> {
             _ if metric.temporality == Temporality::Delta && self.settings.deltas == Deltas::Stored => {
                 MetricType::Unknown
             }
-            Some(Kind::Sum) if metric.is_monotonic => MetricType::Counter,
-            Some(Kind::Sum | Kind::Gauge) => MetricType::Gauge,
-            Some(Kind::Histogram | Kind::Exponential) => MetricType::Histogram,
-            Some(Kind::Summary) => MetricType::Summary,
+            Some(MetricDataKind::Sum) if metric.is_monotonic => MetricType::Counter,
+            Some(MetricDataKind::Sum | MetricDataKind::Gauge) => MetricType::Gauge,
+            Some(MetricDataKind::Histogram | MetricDataKind::Exponential) => MetricType::Histogram,
+            Some(MetricDataKind::Summary) => MetricType::Summary,
             None => MetricType::Unknown,
         }
     }
 
     /// Packs the current name with a suffix.
-    fn name_label(&mut self, suffix: &str) -> Result<Part, RequestError> {
+    fn name_label(&mut self, suffix: &str) -> Result<TextSpan, RequestError> {
         let name = &mut self.names.name;
         let len = suffix.len();
         name.push_str(suffix);
         let part =
-            Part::appended(&mut self.samples.text, |out| put_label(out, METRIC_NAME.as_bytes(), name.as_bytes()));
+            TextSpan::appended(&mut self.samples.text, |out| put_label(out, METRIC_NAME.as_bytes(), name.as_bytes()));
         name.truncate(name.len() - len);
         self.room.take(part.len()).map(|()| part)
     }
@@ -219,19 +230,21 @@ impl<'a> Translation<'a, '_, '_> {
     /// Adds metadata with the current name and unit.
     fn family(&mut self, metric_type: MetricType, help: &'a [u8]) -> Result<(), RequestError> {
         let [name, unit] = [&self.names.name, &self.names.unit]
-            .map(|text| Part::appended(&mut self.samples.text, |out| out.extend_from_slice(text.as_bytes())));
+            .map(|text| TextSpan::appended(&mut self.samples.text, |out| out.extend_from_slice(text.as_bytes())));
         self.samples.families.push(FamilyParts { name, metric_type, help, unit });
         self.room.take(ITEM_BYTES + 2 * (name.len() + unit.len()) + help.len())
     }
 
-    fn point(&mut self, stream: Stream, point: &Point<'a>, shared: &SharedLabels) -> Result<(), Fault> {
+    fn point(&mut self, stream: Stream, point: &Point<'a>, shared: &SharedLabels) -> Result<(), TranslationError> {
         let histogram = match stream.kind {
-            Kind::Exponential => Some(self.native(buckets::exponential(&point.values)?, stream, point)?),
-            Kind::Histogram if !stream.is_classic => Some(self.native(buckets::custom(point)?, stream, point)?),
-            Kind::Gauge | Kind::Sum if point.values.number.is_none() && !point.values.is_stale => {
+            MetricDataKind::Exponential => Some(self.native(buckets::exponential(&point.values)?, stream, point)?),
+            MetricDataKind::Histogram if !stream.is_classic => {
+                Some(self.native(buckets::custom(point)?, stream, point)?)
+            }
+            MetricDataKind::Gauge | MetricDataKind::Sum if point.values.number.is_none() && !point.values.is_stale => {
                 return Err(Invalid::NoValue(Excerpt::of(self.names.name.as_bytes())).into());
             }
-            Kind::Gauge | Kind::Sum | Kind::Histogram | Kind::Summary => None,
+            MetricDataKind::Gauge | MetricDataKind::Sum | MetricDataKind::Histogram | MetricDataKind::Summary => None,
         };
         self.own.read(&point.attributes, self.settings.config)?;
         let bound = stream.is_classic.then_some(bound_name(stream.kind));
@@ -251,7 +264,7 @@ impl<'a> Translation<'a, '_, '_> {
             self.classic(stream, point, labels, exemplars)?;
         } else {
             let value = histogram.unwrap_or_else(|| float(point, point.values.number.unwrap_or_default()));
-            self.row(point, labels, stream.names[0], Part::default(), value)?;
+            self.row(point, labels, stream.names[0], TextSpan::default(), value)?;
             self.samples.exemplars.extend(exemplars.into_iter().map(|exemplar| (first_row, exemplar)));
         }
         if stream.temporality == Temporality::Delta && self.settings.deltas == Deltas::Summed {
@@ -267,7 +280,7 @@ impl<'a> Translation<'a, '_, '_> {
         self.room.take((labels.end - labels.start) as usize + shared.len()).map(|()| labels)
     }
 
-    fn exemplars(&mut self, point: &Point<'a>) -> Result<Vec<Exemplar>, Fault> {
+    fn exemplars(&mut self, point: &Point<'a>) -> Result<Vec<Exemplar>, TranslationError> {
         let mut exemplars = Vec::new();
         for message in &point.exemplars {
             let exemplar = labels::exemplar(message)?;
@@ -277,7 +290,12 @@ impl<'a> Translation<'a, '_, '_> {
         Ok(exemplars)
     }
 
-    fn native(&mut self, mut histogram: Histogram, stream: Stream, point: &Point<'a>) -> Result<SampleValue, Fault> {
+    fn native(
+        &mut self,
+        mut histogram: Histogram,
+        stream: Stream,
+        point: &Point<'a>,
+    ) -> Result<SampleValue, TranslationError> {
         if point.values.is_stale {
             return Ok(SampleValue::Histogram(Box::new(Histogram::stale())));
         }
@@ -300,13 +318,13 @@ impl<'a> Translation<'a, '_, '_> {
     ) -> Result<(), RequestError> {
         let [plain, sum, count, bucket] = stream.names;
         let values = &point.values;
-        if values.sum.is_some() || stream.kind == Kind::Summary {
-            self.row(point, labels, sum, Part::default(), float(point, values.sum.unwrap_or(0.0)))?;
+        if values.sum.is_some() || stream.kind == MetricDataKind::Summary {
+            self.row(point, labels, sum, TextSpan::default(), float(point, values.sum.unwrap_or(0.0)))?;
         }
-        self.row(point, labels, count, Part::default(), float(point, values.count as f64))?;
-        if stream.kind == Kind::Summary {
+        self.row(point, labels, count, TextSpan::default(), float(point, values.count as f64))?;
+        if stream.kind == MetricDataKind::Summary {
             for (index, (quantile, value)) in point.quantiles.iter().enumerate() {
-                let bound = self.bound_label(Kind::Summary, index, *quantile);
+                let bound = self.bound_label(MetricDataKind::Summary, index, *quantile);
                 self.row(point, labels, plain, bound, float(point, *value))?;
             }
             return Ok(());
@@ -329,7 +347,7 @@ impl<'a> Translation<'a, '_, '_> {
                     self.samples.exemplars.push((row, exemplar));
                 }
             }
-            let bound = self.bound_label(Kind::Histogram, index, upper);
+            let bound = self.bound_label(MetricDataKind::Histogram, index, upper);
             self.row(point, labels, bucket, bound, float(point, count as f64))?;
         }
         Ok(())
@@ -337,8 +355,8 @@ impl<'a> Translation<'a, '_, '_> {
 
     /// The packed label `le` or `quantile`. Indices of one point count up from 0.
     #[inline]
-    fn bound_label(&mut self, kind: Kind, index: usize, bound: f64) -> Part {
-        let known = &mut self.bounds[usize::from(kind == Kind::Summary)];
+    fn bound_label(&mut self, kind: MetricDataKind, index: usize, bound: f64) -> TextSpan {
+        let known = &mut self.bounds[usize::from(kind == MetricDataKind::Summary)];
         if let Some((_, part)) = known.get(index).filter(|(bits, _)| *bits == bound.to_bits()) {
             return *part;
         }
@@ -348,7 +366,7 @@ impl<'a> Translation<'a, '_, '_> {
             f64::NEG_INFINITY => value.extend_from_slice(b"-Inf"),
             _ => put_formatted(&mut value, format_args!("{bound}")),
         }
-        let part = Part::appended(&mut self.samples.text, |out| put_label(out, bound_name(kind), &value));
+        let part = TextSpan::appended(&mut self.samples.text, |out| put_label(out, bound_name(kind), &value));
         known.truncate(index);
         known.push((bound.to_bits(), part));
         part
@@ -359,20 +377,20 @@ impl<'a> Translation<'a, '_, '_> {
         &mut self,
         point: &Point<'_>,
         labels: PointLabels,
-        name: Part,
-        bound: Part,
+        name: TextSpan,
+        bound: TextSpan,
         value: SampleValue,
     ) -> Result<(), RequestError> {
         // If the series is new, a batch has its labels.
         self.room.take(SAMPLE_BYTES + (labels.end - labels.start) as usize + name.len() + 2 * bound.len())?;
         let start_ms = point.values.start_ms;
         let at_ms = point.values.at_ms;
-        self.samples.rows.push(Row { labels, name, bound, start_ms, at_ms, value: Some(value) });
+        self.samples.rows.push(OtlpSampleRow { labels, name, bound, start_ms, at_ms, value: Some(value) });
         Ok(())
     }
 
     /// Adds the series with the attributes of a resource, if it has an identity and further attributes.
-    fn target_info(&mut self, mut attributes: Vec<&'a [u8]>, identity: &SharedLabels) -> Result<(), Fault> {
+    fn target_info(&mut self, mut attributes: Vec<&'a [u8]>, identity: &SharedLabels) -> Result<(), TranslationError> {
         let Some((first, last)) = mem::take(&mut self.times) else { return Ok(()) };
         if attributes.iter().all(|attribute| is_identifying(attribute)) {
             return Ok(());
@@ -392,14 +410,14 @@ impl<'a> Translation<'a, '_, '_> {
         let mut point = Point::default();
         for at_ms in (first..last).step_by(step).chain([last]) {
             point.values.at_ms = at_ms;
-            self.row(&point, labels, name, Part::default(), SampleValue::Float(1.0))?;
+            self.row(&point, labels, name, TextSpan::default(), SampleValue::Float(1.0))?;
         }
         Ok(self.family(MetricType::Gauge, b"Target metadata")?)
     }
 }
 
-fn bound_name(kind: Kind) -> &'static [u8] {
-    if kind == Kind::Summary { b"quantile" } else { b"le" }
+fn bound_name(kind: MetricDataKind) -> &'static [u8] {
+    if kind == MetricDataKind::Summary { b"quantile" } else { b"le" }
 }
 
 fn float(point: &Point<'_>, value: f64) -> SampleValue {

@@ -17,7 +17,7 @@ use axum::routing::post;
 use config::OtlpConfig;
 use health::{Problem, ProblemName, ProblemRegistry};
 use model::{DurationMs, TenantId, TimestampMs};
-use otlp::{Deltas, Report, RequestError, Room, Settings, Totals};
+use otlp::{DeltaTotals, Deltas, RequestError, TranslationMemory, TranslationReport, TranslationSettings};
 use parking_lot::Mutex;
 use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
@@ -60,7 +60,7 @@ pub(crate) struct OtlpReceiver {
     options: OtlpOptions,
     /// Locked only to replace or clone it.
     config: Mutex<Arc<OtlpConfig>>,
-    totals: Totals,
+    totals: DeltaTotals,
     warnings: Family<Category, Counter>,
     without_metadata: Counter,
     health: ProblemRegistry,
@@ -86,7 +86,7 @@ impl OtlpReceiver {
             let name = "prometheus_api_otlp_appended_samples_without_metadata";
             r.register(name, "Samples of OTLP without type, help and unit", without_metadata.clone());
         });
-        let totals = Totals::new(process.memory.budget(limits::MemoryPurpose::Deltas));
+        let totals = DeltaTotals::new(process.memory.budget(limits::MemoryPurpose::Deltas));
         let health = process.health.clone();
         OtlpReceiver {
             options,
@@ -188,7 +188,7 @@ impl OtlpReceiver {
         distributor: Arc<Distributor>,
         tenant: Arc<TenantState>,
         request: Request,
-    ) -> Result<(AppendOutcome, Report), Refusal> {
+    ) -> Result<(AppendOutcome, TranslationReport), Refusal> {
         let sender = Sender::of(&request);
         let connection = request.extensions().get::<ConnectionPin>().cloned().unwrap_or_default();
         let encoding = Encoding::of(&request).map_err(AppendError::Malformed)?;
@@ -216,7 +216,7 @@ impl OtlpReceiver {
         worker: &Worker,
         upload: &Upload<'_>,
         reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
-    ) -> Result<(AppendOutcome, Report), Refusal> {
+    ) -> Result<(AppendOutcome, TranslationReport), Refusal> {
         let Upload { sender, connection, body, format } = *upload;
         let now = clock::now();
         let config = self.config.lock().clone();
@@ -224,7 +224,7 @@ impl OtlpReceiver {
         let zeros = distributor.start_zeros(&tenant.id, now);
         let OtlpOptions { deltas, lookback } = self.options;
         let type_and_unit_labels = distributor.options.type_and_unit_labels;
-        let settings = Settings { config: &config, deltas, type_and_unit_labels, lookback, accepted };
+        let settings = TranslationSettings { config: &config, deltas, type_and_unit_labels, lookback, accepted };
 
         let bytes_max = distributor.limits.request_memory_bytes_max;
         let mut refusal = None;
@@ -234,7 +234,7 @@ impl OtlpReceiver {
             refusal = if bytes > bytes_max { Some(too_large) } else { reserve(body.len() + granted).err() };
             refusal.is_none().then_some(granted)
         };
-        let mut room = Room::new(&mut grow);
+        let mut room = TranslationMemory::new(&mut grow);
         let mut converted = None;
         let message = match format {
             Format::Json => otlp::from_json(body, &mut room).map(|bytes| converted.insert(bytes).as_slice()),
@@ -273,7 +273,7 @@ impl OtlpReceiver {
         Ok((outcome, samples.report))
     }
 
-    fn count(&self, distributor: &Distributor, tenant: &TenantId, outcome: &AppendOutcome, report: &Report) {
+    fn count(&self, distributor: &Distributor, tenant: &TenantId, outcome: &AppendOutcome, report: &TranslationReport) {
         distributor.count(tenant, outcome);
         let is_any = |(_, count): &(&str, u64)| *count > 0;
         let rejected = [("untranslatable", report.invalid_points), ("late_delta", report.late_deltas)];

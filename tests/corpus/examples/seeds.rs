@@ -67,7 +67,7 @@ fn put_with_damage(target: &str, name: &str, bytes: &[u8]) -> anyhow::Result<()>
 fn otlp_messages() -> anyhow::Result<()> {
     for entry in fs::read_dir("fuzz/corpus/otlp_json")? {
         let (name, seed) = entry.and_then(|entry| Ok((entry.file_name(), fs::read(entry.path())?)))?;
-        let message = otlp::from_json(&seed[1..], &mut otlp::Room::new(&mut Some))?;
+        let message = otlp::from_json(&seed[1..], &mut otlp::TranslationMemory::new(&mut Some))?;
         put("otlp_message", &name.to_string_lossy(), &[&seed[..1], &message].concat())?;
     }
     Ok(())
