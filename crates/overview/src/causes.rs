@@ -11,7 +11,7 @@ use crate::{AdminFlags, Observation};
 /// Maximum number of impacts of a cause. Keeps its card short; its problems have the rest.
 const IMPACTS_MAX: usize = 3;
 
-pub(crate) struct Cause {
+pub(crate) struct RootCause {
     pub(crate) title: String,
     /// The worst severity of the cause's problems.
     pub(crate) severity: Severity,
@@ -37,7 +37,7 @@ struct Finder<'a> {
 }
 
 /// Groups the problems, so that each is in exactly one cause. The worst cause is first.
-pub(crate) fn find(observation: &Observation<'_>, flags: &AdminFlags) -> Vec<Cause> {
+pub(crate) fn find(observation: &Observation<'_>, flags: &AdminFlags) -> Vec<RootCause> {
     let finder = Finder { observation, missing: observation.missing_nodes() };
     let mut by_root = BTreeMap::<Root<'_>, Vec<ListedProblem>>::new();
     for listed in observation.problems {
@@ -88,7 +88,7 @@ impl<'a> Finder<'a> {
         })
     }
 
-    fn cause(&self, root: Root<'_>, problems: Vec<ListedProblem>, flags: &AdminFlags) -> Cause {
+    fn cause(&self, root: Root<'_>, problems: Vec<ListedProblem>, flags: &AdminFlags) -> RootCause {
         let severity = problems.iter().map(|listed| listed.problem.severity).min().unwrap_or(Severity::Info);
         let (mut reports, consequences): (Vec<_>, Vec<_>) = problems.into_iter().partition(|listed| match root {
             Root::MissingNodes => self.reports_missing_node(&listed.problem),
@@ -115,7 +115,7 @@ impl<'a> Finder<'a> {
             Root::Problem(..) => title_with_node(&lead, &reports),
         };
         let commands = lead.facts.commands.iter().map(|command| flags.complete(command)).collect();
-        Cause { title, severity, impacts, lead, commands, problems: [reports, consequences].concat() }
+        RootCause { title, severity, impacts, lead, commands, problems: [reports, consequences].concat() }
     }
 
     fn missing_nodes_title(&self) -> String {

@@ -22,17 +22,17 @@ pub use advice::AdminFlags;
 pub use observation::Observation;
 pub use restart::restart_obstacles;
 
-use causes::Cause;
+use causes::RootCause;
 use observation::Liveness;
-use summary::{Service, Status, Tolerance};
+use summary::{ClusterService, ServiceAssessment, Tolerance};
 
 pub struct Overview {
     is_confirmed: bool,
     age: Option<Duration>,
-    services: [(Service, Status); 3],
+    services: [(ClusterService, ServiceAssessment); 3],
     nodes: BTreeMap<NodeId, Liveness>,
     tolerance: Tolerance,
-    causes: Vec<Cause>,
+    causes: Vec<RootCause>,
 }
 
 impl Overview {
@@ -40,7 +40,7 @@ impl Overview {
         Overview {
             is_confirmed: observation.is_confirmed(),
             age: observation.age,
-            services: Service::ALL.map(|service| (service, summary::status(observation, service))),
+            services: ClusterService::ALL.map(|service| (service, summary::status(observation, service))),
             nodes: observation.nodes(),
             tolerance: summary::tolerance(observation),
             causes: causes::find(observation, flags),

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 
 use crate::Overview;
 use crate::advice::{runbook_path, runbook_text};
-use crate::causes::Cause;
+use crate::causes::RootCause;
 use crate::observation::Liveness;
-use crate::summary::{Health, Service, Tolerance};
+use crate::summary::{ClusterService, ServiceHealth, Tolerance};
 
 impl Overview {
     /// The member `overview` of `/api/v1/status/cluster`.
@@ -27,8 +27,8 @@ impl Overview {
         });
         for (service, status) in &self.services {
             // The web UI of earlier versions fails on a state that it does not know.
-            let is_configured = status.health != Health::NotConfigured;
-            let state = if is_configured { status.health } else { Health::Unknown };
+            let is_configured = status.health != ServiceHealth::NotConfigured;
+            let state = if is_configured { status.health } else { ServiceHealth::Unknown };
             data[service.as_str().to_lowercase()] =
                 json!({ "state": state.as_str(), "reason": status.reason, "configured": is_configured });
         }
@@ -36,7 +36,7 @@ impl Overview {
     }
 }
 
-fn cause_as_json(cause: &Cause) -> Value {
+fn cause_as_json(cause: &RootCause) -> Value {
     json!({
         "title": cause.title,
         "severity": cause.severity.as_str(),
@@ -89,24 +89,24 @@ fn write_row(f: &mut fmt::Formatter<'_>, name: &str, state: &str, reason: Option
     }
 }
 
-impl Service {
+impl ClusterService {
     fn as_str(self) -> &'static str {
         match self {
-            Service::Writes => "Writes",
-            Service::Queries => "Queries",
-            Service::Alerting => "Alerting",
+            ClusterService::Writes => "Writes",
+            ClusterService::Queries => "Queries",
+            ClusterService::Alerting => "Alerting",
         }
     }
 }
 
-impl Health {
+impl ServiceHealth {
     fn as_str(self) -> &'static str {
         match self {
-            Health::Failing => "failing",
-            Health::Unknown => "unknown",
-            Health::Degraded => "degraded",
-            Health::NotConfigured => "not configured",
-            Health::Ok => "ok",
+            ServiceHealth::Failing => "failing",
+            ServiceHealth::Unknown => "unknown",
+            ServiceHealth::Degraded => "degraded",
+            ServiceHealth::NotConfigured => "not configured",
+            ServiceHealth::Ok => "ok",
         }
     }
 }

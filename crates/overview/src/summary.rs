@@ -8,19 +8,20 @@ use crate::{Observation, table};
 pub(crate) const NO_SPARE_VOTE: &str = "The Raft quorum needs every running voter";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Service {
+pub(crate) enum ClusterService {
     Writes,
     Queries,
     Alerting,
 }
 
-impl Service {
-    pub(crate) const ALL: [Service; 3] = [Service::Writes, Service::Queries, Service::Alerting];
+impl ClusterService {
+    pub(crate) const ALL: [ClusterService; 3] =
+        [ClusterService::Writes, ClusterService::Queries, ClusterService::Alerting];
 }
 
 /// The worst sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Health {
+pub(crate) enum ServiceHealth {
     Failing,
     Unknown,
     NotConfigured,
@@ -28,8 +29,8 @@ pub(crate) enum Health {
     Ok,
 }
 
-pub(crate) struct Status {
-    pub(crate) health: Health,
+pub(crate) struct ServiceAssessment {
+    pub(crate) health: ServiceHealth,
     pub(crate) reason: Option<String>,
 }
 
@@ -40,22 +41,25 @@ pub(crate) enum Tolerance {
     Unknown,
 }
 
-pub(crate) fn status(observation: &Observation<'_>, service: Service) -> Status {
+pub(crate) fn status(observation: &Observation<'_>, service: ClusterService) -> ServiceAssessment {
     let mut findings = Vec::from_iter(quorum_finding(observation, service));
     let is_confirmed = observation.is_confirmed();
     // A lost quorum is known without a leader.
     if !is_confirmed && findings.is_empty() {
-        findings.push((Health::Unknown, "Not confirmed by a Raft leader".to_owned()));
+        findings.push((ServiceHealth::Unknown, "Not confirmed by a Raft leader".to_owned()));
     }
     if let Some(failover) = observation.map.failover() {
-        findings.push((Health::Degraded, format!("Group {} has failed over", failover.group)));
+        findings.push((ServiceHealth::Degraded, format!("Group {} has failed over", failover.group)));
     }
-    if service == Service::Writes {
+    if service == ClusterService::Writes {
         findings.extend(write_quorum_finding(observation));
     }
     let rulers = observation.rulers;
-    if service == Service::Alerting && !rulers.is_empty() && rulers.iter().all(|ruler| ruler.is_alerting_unconfigured) {
-        findings.push((Health::NotConfigured, "The configuration lists no Alertmanager".to_owned()));
+    if service == ClusterService::Alerting
+        && !rulers.is_empty()
+        && rulers.iter().all(|ruler| ruler.is_alerting_unconfigured)
+    {
+        findings.push((ServiceHealth::NotConfigured, "The configuration lists no Alertmanager".to_owned()));
     }
     // An unconfirmed map may show a role as down that has returned.
     for problem in
@@ -67,17 +71,17 @@ pub(crate) fn status(observation: &Observation<'_>, service: Service) -> Status 
     }
     if findings.is_empty() {
         let unknown = observation.serious_problems().find(|problem| matches!(problem.name, ProblemName::Unknown(_)));
-        findings.extend(unknown.map(|problem| (Health::Unknown, table::title(problem))));
+        findings.extend(unknown.map(|problem| (ServiceHealth::Unknown, table::title(problem))));
     }
     match findings.into_iter().min_by_key(|(health, _)| *health) {
-        Some((health, reason)) => Status { health, reason: Some(reason) },
-        None => Status { health: Health::Ok, reason: None },
+        Some((health, reason)) => ServiceAssessment { health, reason: Some(reason) },
+        None => ServiceAssessment { health: ServiceHealth::Ok, reason: None },
     }
 }
 
 /// Almost every write and every rule needs all groups that have not failed over. Queries return the series of the other
 /// groups, with a warning.
-fn quorum_finding(observation: &Observation<'_>, service: Service) -> Option<(Health, String)> {
+fn quorum_finding(observation: &Observation<'_>, service: ClusterService) -> Option<(ServiceHealth, String)> {
     let mut groups = observation.groups_without_quorum();
     groups.retain(|group| !observation.map.has_failed_over(*group) || observation.map.tenants_without_substitute() > 0);
     let quorum = if observation.is_confirmed() { "quorum" } else { "reachable quorum" };
@@ -89,12 +93,12 @@ fn quorum_finding(observation: &Observation<'_>, service: Service) -> Option<(He
         [group] => format!("Group {group} has no {quorum}"),
         several => format!("{} groups have no {quorum}", several.len()),
     };
-    let is_partial = service == Service::Queries && groups.len() < observation.map.groups_in_use().count();
-    Some((if is_partial { Health::Degraded } else { Health::Failing }, reason))
+    let is_partial = service == ClusterService::Queries && groups.len() < observation.map.groups_in_use().count();
+    Some((if is_partial { ServiceHealth::Degraded } else { ServiceHealth::Failing }, reason))
 }
 
 /// A group also loses its write quorum to replicas that are up, and have a full disk or no memory.
-fn write_quorum_finding(observation: &Observation<'_>) -> Option<(Health, String)> {
+fn write_quorum_finding(observation: &Observation<'_>) -> Option<(ServiceHealth, String)> {
     let problems = observation.problems.iter().filter(|listed| table::rejects_writes(&listed.problem));
     let rejecting = Vec::from_iter(problems.flat_map(ListedProblem::nodes).map(String::as_str));
     let rejects = |member: &Member| rejecting.contains(&member.replica.node.as_str());
@@ -105,11 +109,11 @@ fn write_quorum_finding(observation: &Observation<'_>) -> Option<(Health, String
                 members.iter().filter(|member| !rejects(member) && cluster::is_up(observation.map, &member.replica));
             members.iter().any(rejects) && accepting.count() <= members.len() / 2
         })?;
-    Some((Health::Failing, format!("Group {} has no write quorum", group.id())))
+    Some((ServiceHealth::Failing, format!("Group {} has no write quorum", group.id())))
 }
 
 pub(crate) fn tolerance(observation: &Observation<'_>) -> Tolerance {
-    if let Some((_, reason)) = quorum_finding(observation, Service::Writes) {
+    if let Some((_, reason)) = quorum_finding(observation, ClusterService::Writes) {
         return Tolerance::No(reason);
     }
     if !observation.is_confirmed() {

@@ -5,8 +5,8 @@ use cluster::Role;
 use health::ProblemName::{self, *};
 use health::{Problem, Severity};
 
-use crate::summary::Health::{self, Degraded, Failing};
-use crate::summary::Service::{self, Alerting, Queries, Writes};
+use crate::summary::ClusterService::{self, Alerting, Queries, Writes};
+use crate::summary::ServiceHealth::{self, Degraded, Failing};
 
 /// The problems that report missing nodes. Of those with the worst severity, the first gives the advice.
 pub(crate) const NODE_FAILURES: [ProblemName; 6] =
@@ -68,7 +68,7 @@ pub(crate) const CAUSES: &[(ProblemName, &[ProblemName])] = &[
 ];
 
 /// What a warning or critical problem does to the services. A lost quorum is derived from the groups instead.
-pub(crate) fn effects(problem: &Problem) -> &'static [(Service, Health)] {
+pub(crate) fn effects(problem: &Problem) -> &'static [(ClusterService, ServiceHealth)] {
     match &problem.name {
         ClusterIncomplete | MapNotRestored => &[(Writes, Failing), (Queries, Failing), (Alerting, Failing)],
         RoleDown => match Role::from_name(&problem.subject) {

@@ -207,11 +207,11 @@ fn consecutive_headings_share_a_runbook() {
 
 #[test]
 fn alerting_fails_only_if_no_alertmanager_works() {
-    use summary::Health::{Degraded, Failing};
+    use summary::ServiceHealth::{Degraded, Failing};
     for (has_fallback, health) in [(false, Failing), (true, Degraded)] {
         let mut problem = Problem::critical(ProblemName::NotificationsFailing, "http://a", "", "");
         problem.facts.has_fallback = has_fallback;
-        assert_eq!(table::effects(&problem), [(Service::Alerting, health)]);
+        assert_eq!(table::effects(&problem), [(ClusterService::Alerting, health)]);
     }
 }
 
