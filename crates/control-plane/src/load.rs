@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, Group, NodeId, Role};
 use health::{Problem, ProblemName};
 use model::{TimestampMs, date};
-use process::Limit;
+use process::LimitedResource;
 use proto::v1;
 
 use crate::replication::ReplicationReports;
@@ -24,7 +24,7 @@ const HOME_ADVICE: &str = "Raise `groups` of its largest tenants in --tenants.fi
 /// What nodes have reported to this leader.
 #[derive(Default)]
 pub(crate) struct LoadReports {
-    nodes: BTreeMap<NodeId, Vec<(Limit, f64)>>,
+    nodes: BTreeMap<NodeId, Vec<(LimitedResource, f64)>>,
     /// Since when each role has been above `FULL`.
     full_since: BTreeMap<&'static str, Duration>,
     /// The load summary as of the last update.
@@ -37,14 +37,14 @@ struct Usage<'a> {
     node: &'a NodeId,
     /// `None` for an all-in-one node.
     role: Option<Role>,
-    limit: Limit,
+    limit: LimitedResource,
     share: f64,
 }
 
 impl LoadReports {
     /// Records a node's utilisation. Call it only for nodes that are in the map.
     pub(crate) fn on_report(&mut self, node: &NodeId, shares: &HashMap<String, f64>) {
-        let known = Limit::ALL.into_iter().filter_map(|limit| Some((limit, *shares.get(limit.as_str())?)));
+        let known = LimitedResource::ALL.into_iter().filter_map(|limit| Some((limit, *shares.get(limit.as_str())?)));
         self.nodes.insert(node.clone(), known.filter(|(_, share)| (0.0..=1.0).contains(share)).collect());
     }
 
@@ -120,35 +120,38 @@ impl Usage<'_> {
     fn is_overload(&self) -> bool {
         match (self.limit, self.role) {
             // These limits have their own alerts. Rules also take long while they wait for other nodes.
-            (Limit::Series | Limit::Disk | Limit::Rules, _) => false,
+            (LimitedResource::Series | LimitedResource::Disk | LimitedResource::Rules, _) => false,
             // Compaction uses whatever resources are available.
-            (Limit::Cpu, None) | (_, Some(Role::Compactor)) => false,
+            (LimitedResource::Cpu, None) | (_, Some(Role::Compactor)) => false,
             _ => self.share >= FULL,
         }
     }
 
     /// When a high usage ends by itself, because the series of moved partitions are freed.
     fn ends_at(&self, map: &ClusterMap, ingesters: &ReplicationReports) -> Option<TimestampMs> {
-        let group = map.group_of(self.node).filter(|_| matches!(self.limit, Limit::Series | Limit::Memory))?;
+        let group = map
+            .group_of(self.node)
+            .filter(|_| matches!(self.limit, LimitedResource::Series | LimitedResource::Memory))?;
         let load = ingesters.load_of(group);
         let freed_at = load.freed_at_ms.filter(|_| load.share >= Some(HIGH))?;
         (staying_share(map, ingesters, group)? < HIGH).then_some(TimestampMs(freed_at))
     }
 
     fn is_of_homes(&self, map: &ClusterMap, ingesters: &ReplicationReports) -> bool {
-        let group = map.group_of(self.node).filter(|_| matches!(self.limit, Limit::Series | Limit::Memory));
+        let group =
+            map.group_of(self.node).filter(|_| matches!(self.limit, LimitedResource::Series | LimitedResource::Memory));
         group.is_some_and(|group| full_home(map, ingesters, group).is_some())
     }
 
     fn advice(&self) -> &'static str {
         match (self.limit, self.role) {
-            (Limit::Disk, _) => "Enlarge the disk.",
-            (Limit::Rules, _) => "Split slow rule groups, or add cores.",
-            (Limit::Series | Limit::Memory, None) => "Add memory, or a group of machines.",
-            (Limit::Cpu, None) => "Add a machine, unless it is merging blocks.",
+            (LimitedResource::Disk, _) => "Enlarge the disk.",
+            (LimitedResource::Rules, _) => "Split slow rule groups, or add cores.",
+            (LimitedResource::Series | LimitedResource::Memory, None) => "Add memory, or a group of machines.",
+            (LimitedResource::Cpu, None) => "Add a machine, unless it is merging blocks.",
             (_, None) => "Add a machine.",
             (_, Some(Role::Ingester)) => "Add a group of ingesters.",
-            (Limit::Memory, Some(Role::Compactor | Role::Ruler)) => "Add memory.",
+            (LimitedResource::Memory, Some(Role::Compactor | Role::Ruler)) => "Add memory.",
             (_, Some(Role::Compactor)) => "",
             (_, Some(Role::Ruler)) => "Add cores, or two rulers.",
             (_, Some(Role::Distributor)) => "Add a distributor.",

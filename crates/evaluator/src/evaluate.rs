@@ -263,7 +263,9 @@ impl Evaluator {
     pub fn register(&self, process: &Process, concurrency_max: Arc<dyn Fn() -> usize + Send + Sync>) {
         self.metrics.register(&process.metrics, crate::metrics::ConcurrencyMax(concurrency_max.clone()));
         let running = self.running.clone();
-        process.load.add(process::Limit::Queries, move || Some(running.held() as f64 / concurrency_max() as f64));
+        process
+            .load
+            .add(process::LimitedResource::Queries, move || Some(running.held() as f64 / concurrency_max() as f64));
         if let Some(log) = &self.log {
             log.report_to(process);
         }

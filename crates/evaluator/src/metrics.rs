@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use limits::Budget;
-use process::{Metrics, Summary, SummaryFamily};
+use process::{Metrics, SummaryFamily, SummaryMetric};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -27,7 +27,7 @@ struct SliceLabel {
 /// The time that a part of a query takes.
 #[derive(Clone, Debug)]
 struct SliceDuration {
-    summary: Summary,
+    summary: SummaryMetric,
     histogram: Histogram,
 }
 

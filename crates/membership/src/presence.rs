@@ -129,7 +129,7 @@ pub struct RoleStatus {
     pub redirected_nodes: u32,
     pub flags: Option<proto::v1::GivenFlags>,
     pub work: proto::v1::Work,
-    pub load: BTreeMap<process::Limit, f64>,
+    pub load: BTreeMap<process::LimitedResource, f64>,
 }
 
 pub type StatusSource = Arc<dyn Fn() -> RoleStatus + Send + Sync>;

@@ -17,8 +17,8 @@ use model::Clock;
 use tokio::sync::watch;
 
 pub use line_log::LineLog;
-pub use load::{Limit, Load};
-pub use metrics::{Metrics, ProcessStats, Summary, SummaryFamily};
+pub use load::{LimitedResource, ResourceUtilisation};
+pub use metrics::{Metrics, ProcessStats, SummaryFamily, SummaryMetric};
 pub use pool::{ComputePool, Priority, STACK_BYTES};
 pub use timers::Timers;
 
@@ -30,7 +30,7 @@ pub struct Process {
     pub memory: limits::Memory,
     /// The problems that the status shows.
     pub health: health::ProblemRegistry,
-    pub load: Load,
+    pub load: ResourceUtilisation,
     pub clock: Clock,
     pub timers: Timers,
 }
@@ -50,7 +50,7 @@ impl Default for Process {
             metrics: Metrics::default(),
             memory: limits::Memory::default(),
             health: health::ProblemRegistry::default(),
-            load: Load::default(),
+            load: ResourceUtilisation::default(),
             clock: Arc::new(clock::now),
             timers: Timers::default(),
         }

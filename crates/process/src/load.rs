@@ -17,7 +17,7 @@ const INTERVAL: Duration = Duration::from_secs(2);
 const WEIGHT: f64 = 1.0 / 30.0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Limit {
+pub enum LimitedResource {
     Series,
     Memory,
     Disk,
@@ -27,19 +27,26 @@ pub enum Limit {
     Scrapes,
 }
 
-impl Limit {
-    pub const ALL: [Limit; 7] =
-        [Limit::Series, Limit::Memory, Limit::Disk, Limit::Cpu, Limit::Queries, Limit::Rules, Limit::Scrapes];
+impl LimitedResource {
+    pub const ALL: [LimitedResource; 7] = [
+        LimitedResource::Series,
+        LimitedResource::Memory,
+        LimitedResource::Disk,
+        LimitedResource::Cpu,
+        LimitedResource::Queries,
+        LimitedResource::Rules,
+        LimitedResource::Scrapes,
+    ];
 
     pub fn as_str(self) -> &'static str {
         match self {
-            Limit::Series => "series",
-            Limit::Memory => "memory",
-            Limit::Disk => "disk",
-            Limit::Cpu => "cpu",
-            Limit::Queries => "queries",
-            Limit::Rules => "rules",
-            Limit::Scrapes => "scrapes",
+            LimitedResource::Series => "series",
+            LimitedResource::Memory => "memory",
+            LimitedResource::Disk => "disk",
+            LimitedResource::Cpu => "cpu",
+            LimitedResource::Queries => "queries",
+            LimitedResource::Rules => "rules",
+            LimitedResource::Scrapes => "scrapes",
         }
     }
 }
@@ -48,21 +55,21 @@ type Source = Box<dyn FnMut() -> Option<f64> + Send>;
 
 /// The utilisation of each limit of a process. Clones share the sources and their readings.
 #[derive(Clone, Default)]
-pub struct Load {
+pub struct ResourceUtilisation {
     /// Sources that were added since the last reading. Adding one must not wait for a disk that hangs.
-    added: Arc<Mutex<BTreeMap<Limit, Source>>>,
-    shares: Arc<Mutex<BTreeMap<Limit, f64>>>,
+    added: Arc<Mutex<BTreeMap<LimitedResource, Source>>>,
+    shares: Arc<Mutex<BTreeMap<LimitedResource, f64>>>,
 }
 
-impl Load {
+impl ResourceUtilisation {
     /// Adds the source for a limit. `read` returns the share that is used now, and may block. Without a limit, it
     /// returns `None` or divides by 0.
-    pub fn add(&self, limit: Limit, read: impl FnMut() -> Option<f64> + Send + 'static) {
+    pub fn add(&self, limit: LimitedResource, read: impl FnMut() -> Option<f64> + Send + 'static) {
         self.added.lock().insert(limit, Box::new(read));
     }
 
     /// Adds the source for a limit on busy time. `busy` returns how long all `threads` have worked so far.
-    pub fn add_time(&self, limit: Limit, threads: f64, busy: impl Fn() -> Duration + Send + 'static) {
+    pub fn add_time(&self, limit: LimitedResource, threads: f64, busy: impl Fn() -> Duration + Send + 'static) {
         let mut last = (Instant::now(), busy());
         self.add(limit, move || {
             let total = busy();
@@ -72,11 +79,11 @@ impl Load {
     }
 
     /// The smoothed utilisation of each limit, from 0 to 1.
-    pub fn shares(&self) -> BTreeMap<Limit, f64> {
+    pub fn shares(&self) -> BTreeMap<LimitedResource, f64> {
         self.shares.lock().clone()
     }
 
-    fn read(&self, sources: &mut BTreeMap<Limit, Source>) {
+    fn read(&self, sources: &mut BTreeMap<LimitedResource, Source>) {
         sources.append(&mut self.added.lock());
         for (limit, read) in sources {
             let share = read().filter(|share| share.is_finite()).map(|share| share.clamp(0.0, 1.0));
@@ -96,10 +103,14 @@ impl Process {
     pub fn measure_load(&self, role: &'static str, storage: Option<PathBuf>, stop: &watch::Receiver<bool>) {
         let load = self.load.clone();
         let cores = limits::usable_cores();
-        load.add_time(Limit::Cpu, cores, || clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default());
+        load.add_time(LimitedResource::Cpu, cores, || {
+            clock_gettime(ClockId::ProcessCPUTime).try_into().unwrap_or_default()
+        });
         let memory = self.memory.clone();
-        load.add(Limit::Memory, move || Some(memory.measured_bytes() as f64 / memory.plan().limit_bytes()? as f64));
-        load.add(Limit::Disk, move || {
+        load.add(LimitedResource::Memory, move || {
+            Some(memory.measured_bytes() as f64 / memory.plan().limit_bytes()? as f64)
+        });
+        load.add(LimitedResource::Disk, move || {
             let disk = rustix::fs::statvfs(storage.as_ref()?).ok()?;
             // As in `df`, reserved blocks are neither used nor free.
             let used = disk.f_blocks.saturating_sub(disk.f_bfree) as f64;
@@ -129,10 +140,10 @@ mod tests {
 
     #[test]
     fn a_burst_hardly_shows_and_a_lasting_load_does() {
-        let load = Load::default();
+        let load = ResourceUtilisation::default();
         let mut readings = [0.0].into_iter().chain(std::iter::repeat(7.0));
-        load.add(Limit::Queries, move || readings.next());
-        load.add(Limit::Series, || Some(f64::INFINITY));
+        load.add(LimitedResource::Queries, move || readings.next());
+        load.add(LimitedResource::Series, || Some(f64::INFINITY));
         let mut sources = BTreeMap::new();
         for (count, percent) in [(2, 3.0), (29, 64.0), (300, 100.0)] {
             (0..count).for_each(|_| load.read(&mut sources));

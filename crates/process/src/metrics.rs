@@ -15,7 +15,7 @@ use prometheus_client::registry::Registry;
 pub(crate) use budgets::BudgetMetrics;
 pub(crate) use load::LoadMetrics;
 pub use process::ProcessStats;
-pub use summary::{Summary, SummaryFamily};
+pub use summary::{SummaryFamily, SummaryMetric};
 
 /// The last line of OpenMetrics.
 const END: &str = "# EOF\n";

@@ -24,13 +24,13 @@ use tracing::error;
 const RESTART_PAUSE: Duration = Duration::from_secs(1);
 const RESTART_LISTED_FOR: Duration = Duration::from_hours(1);
 
-static FIRST_FAILURE: LazyLock<watch::Sender<Option<Failure>>> = LazyLock::new(watch::Sender::default);
+static FIRST_FAILURE: LazyLock<watch::Sender<Option<TaskFailure>>> = LazyLock::new(watch::Sender::default);
 static LAST_RESTARTS: Mutex<BTreeMap<&str, Instant>> = Mutex::new(BTreeMap::new());
 static INJECTED_PANIC: Mutex<Option<String>> = Mutex::new(None);
 
 /// Why the process cannot go on.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Failure {
+pub enum TaskFailure {
     #[error("the task {task:?} has panicked, so the process ends: {message}")]
     Panicked { task: String, message: String },
     #[error("the task {task:?} has ended unasked, so the process ends")]
@@ -63,7 +63,7 @@ pub fn spawn_loop(
     let stopped = stopped.clone();
     let check = move |()| {
         if !*stopped.borrow() && stopped.has_changed().is_ok() {
-            fail(Failure::Ended { task: name.to_owned() });
+            fail(TaskFailure::Ended { task: name.to_owned() });
         }
     };
     spawn(name, work.map(check))
@@ -130,7 +130,7 @@ pub fn survive<T>(name: &'static str, work: impl Future<Output = T>) -> impl Fut
 }
 
 /// Resolves with the first failure of a task.
-pub async fn failure() -> Failure {
+pub async fn failure() -> TaskFailure {
     let mut failures = FIRST_FAILURE.subscribe();
     let first = failures.wait_for(Option::is_some).await.expect("the sender is static");
     first.clone().expect("it was awaited")
@@ -173,12 +173,12 @@ fn panic_if_injected(name: &str) {
 
 fn escalate(name: &str, panic: Box<dyn Any + Send>) -> ! {
     if !is_cancellation(&*panic) {
-        fail(Failure::Panicked { task: name.to_owned(), message: message(&*panic).to_owned() });
+        fail(TaskFailure::Panicked { task: name.to_owned(), message: message(&*panic).to_owned() });
     }
     resume_unwind(panic)
 }
 
-fn fail(failure: Failure) {
+fn fail(failure: TaskFailure) {
     FIRST_FAILURE.send_modify(|first| *first = first.take().or(Some(failure)));
 }
 
@@ -208,7 +208,7 @@ mod tests {
         stop.send_replace(false);
         spawn_loop("early", &stopped, async {}).await.unwrap();
         assert!(spawn("later", async { panic!("a consequence") }).await.is_err());
-        assert_eq!(failure().await, Failure::Ended { task: "early".to_owned() });
+        assert_eq!(failure().await, TaskFailure::Ended { task: "early".to_owned() });
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! Metrics with Prometheus' names.
 
-use process::{Metrics, Summary, SummaryFamily};
+use process::{Metrics, SummaryFamily, SummaryMetric};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
@@ -20,7 +20,7 @@ type Seconds = Gauge<f64, std::sync::atomic::AtomicU64>;
 /// Durations as a summary and as a histogram, as in Prometheus. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Durations {
-    summary: Summary,
+    summary: SummaryMetric,
     histogram: Histogram,
 }
 

@@ -34,7 +34,7 @@ pub(crate) fn register(process: &Process, ingester: &Arc<Ingester>) {
     process.metrics.register(|r| r.register_collector(Box::new(collector)));
     let ingester = Arc::downgrade(ingester);
     let measured = ingester.clone();
-    process.load.add(process::Limit::Series, move || {
+    process.load.add(process::LimitedResource::Series, move || {
         let usage = measured.upgrade()?.usage();
         Some(usage.bytes as f64 / usage.bytes_max as f64)
     });

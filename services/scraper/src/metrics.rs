@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use process::{Metrics, Summary, SummaryFamily};
+use process::{Metrics, SummaryFamily, SummaryMetric};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
@@ -61,7 +61,7 @@ impl Drop for GaugePart {
 /// Times from one scrape of a target to the next, as a summary and as a histogram. Clones share them.
 #[derive(Clone)]
 pub(crate) struct Intervals {
-    summary: Summary,
+    summary: SummaryMetric,
     histogram: Histogram,
 }
 

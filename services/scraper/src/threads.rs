@@ -36,9 +36,9 @@ impl Threads {
         Ok(Threads { handles, next: AtomicUsize::new(0) })
     }
 
-    pub(crate) fn report_to(&self, load: &process::Load) {
+    pub(crate) fn report_to(&self, load: &process::ResourceUtilisation) {
         let threads = Vec::from_iter(self.handles.iter().map(Handle::metrics));
-        load.add_time(process::Limit::Scrapes, threads.len() as f64, move || {
+        load.add_time(process::LimitedResource::Scrapes, threads.len() as f64, move || {
             threads.iter().map(|thread| thread.worker_total_busy_duration(0)).sum()
         });
     }

@@ -10,12 +10,12 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::Limit;
+use crate::LimitedResource;
 
 #[derive(Debug)]
 pub(crate) struct LoadMetrics {
     pub(crate) role: &'static str,
-    pub(crate) shares: Arc<Mutex<BTreeMap<Limit, f64>>>,
+    pub(crate) shares: Arc<Mutex<BTreeMap<LimitedResource, f64>>>,
 }
 
 impl Collector for LoadMetrics {

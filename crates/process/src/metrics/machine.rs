@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use crate::{Metrics, clock};
 
 #[derive(Debug)]
-struct MachineMetrics {
+struct HostMetrics {
     /// `None` for roles that store nothing.
     storage: Option<PathBuf>,
 }
@@ -19,12 +19,12 @@ struct MachineMetrics {
 impl Metrics {
     /// Registers the metrics of the host. `storage` is the data directory, if the role has one.
     pub fn register_machine(&self, storage: Option<&Path>) {
-        let collector = MachineMetrics { storage: storage.map(Path::to_owned) };
+        let collector = HostMetrics { storage: storage.map(Path::to_owned) };
         self.register(|r| r.register_collector(Box::new(collector)));
     }
 }
 
-impl Collector for MachineMetrics {
+impl Collector for HostMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
         let now = ConstGauge::new(clock::now().0 as f64 / 1000.0);
         let name = "narthex_clock_timestamp_seconds";

@@ -12,7 +12,7 @@ const RECENT_MAX: usize = 512;
 
 /// The summary of one series. Clones share it.
 #[derive(Clone, Debug)]
-pub struct Summary(Arc<Values>);
+pub struct SummaryMetric(Arc<Values>);
 
 #[derive(Debug)]
 struct Values {
@@ -23,14 +23,14 @@ struct Values {
     recent: Box<[AtomicU64]>,
 }
 
-impl Default for Summary {
-    fn default() -> Summary {
+impl Default for SummaryMetric {
+    fn default() -> SummaryMetric {
         let recent = (0..RECENT_MAX).map(|_| AtomicU64::new(0)).collect();
-        Summary(Arc::new(Values { count: AtomicU64::new(0), sum: AtomicU64::new(0), recent }))
+        SummaryMetric(Arc::new(Values { count: AtomicU64::new(0), sum: AtomicU64::new(0), recent }))
     }
 }
 
-impl Summary {
+impl SummaryMetric {
     pub fn observe(&self, value: f64) {
         let Values { count, sum, recent } = &*self.0;
         let at = count.fetch_add(1, Ordering::Relaxed);
@@ -56,7 +56,7 @@ pub struct SummaryFamily {
     help: &'static str,
     quantiles: &'static [f64],
     /// By their labels as they are written, such as `interval="15s"`.
-    series: Arc<Mutex<BTreeMap<String, Summary>>>,
+    series: Arc<Mutex<BTreeMap<String, SummaryMetric>>>,
 }
 
 impl SummaryFamily {
@@ -66,13 +66,13 @@ impl SummaryFamily {
     }
 
     /// The summary with this label, which is created if it does not exist. Keep it where values are observed often.
-    pub fn with(&self, label: &str, value: &str) -> Summary {
+    pub fn with(&self, label: &str, value: &str) -> SummaryMetric {
         let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
         self.series.lock().entry(format!("{label}=\"{value}\"")).or_default().clone()
     }
 
     /// The summary without labels.
-    pub fn alone(&self) -> Summary {
+    pub fn alone(&self) -> SummaryMetric {
         self.series.lock().entry(String::new()).or_default().clone()
     }
 

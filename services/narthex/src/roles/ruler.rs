@@ -146,7 +146,7 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
         node.reload(|reloaders| reloaders.with("rules", rules.clone()));
     }
     let measured = std::sync::Arc::downgrade(&rules);
-    node.process.load.add(process::Limit::Rules, move || Some(measured.upgrade()?.load()));
+    node.process.load.add(process::LimitedResource::Rules, move || Some(measured.upgrade()?.load()));
     node.parts.rules = Some(rules.clone());
     let stopped = node.stopped.clone();
     let (started, evaluating) = tokio::sync::oneshot::channel();
