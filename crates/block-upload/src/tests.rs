@@ -10,7 +10,7 @@ use block::{Block, BlockMeta, Format, LocalBlock, ThanosFile, ThanosMeta};
 use bucket::{Blocks, Bucket, BucketTenancy, ImportOwner};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method};
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
-use prometheus_import::Retention;
+use prometheus_import::CompactorRetention;
 use tenant_access::Caller;
 use tenants::Tenants;
 use tokio::runtime::Runtime;
@@ -55,7 +55,7 @@ impl Harness {
                 cluster: Box::new(|| Some("ours".to_owned())),
                 format_max: Box::new(move || *allowed.lock()),
                 tenants: Tenants::new(config::tenants::parse_tenants(TENANTS, "").unwrap()),
-                retention: Arc::new(move |_| Retention {
+                retention: Arc::new(move |_| CompactorRetention {
                     time: Some(DurationMs(100 * HOUR)),
                     time_min: Some(DurationMs(1)),
                     time_unmatched: Some(DurationMs(1)),

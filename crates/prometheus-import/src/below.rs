@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use health::{Problem, ProblemName, ProblemRegistry};
 use tracing::warn;
 
-use crate::{Contents, blocks};
+use crate::{DirectoryContents, blocks};
 
 /// Folders in which Narthex has blocks. Snapshots of Prometheus are in `snapshots`, too.
 const OWN_FOLDERS: [&str; 5] = ["bucket", "cut", "merging", "snapshots", "uploads"];
@@ -28,7 +28,7 @@ pub(crate) fn data_below(storage: &Path) -> Option<PathBuf> {
             let source = block::LocalBlock::new(folder.join(name.to_string()));
             block::Block::read_meta(&source).is_ok_and(|meta| meta.thanos.is_none_or(|thanos| thanos.labels.is_empty()))
         };
-        let has_data = Contents::find(folder).is_ok_and(|contents| !contents.names().is_empty());
+        let has_data = DirectoryContents::find(folder).is_ok_and(|contents| !contents.names().is_empty());
         has_data && (folder.join("wal").is_dir() || blocks::names(folder).is_ok_and(|names| names.iter().all(is_plain)))
     };
     let entries = std::fs::read_dir(storage).ok()?.flatten();

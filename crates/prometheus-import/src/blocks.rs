@@ -10,7 +10,7 @@ use block::{Block, BlockMeta, CREATION_SUFFIX, Downsample, LocalBlock, ReadError
 use model::{TenantId, TimestampMs};
 use ulid::Ulid;
 
-use crate::{Error, Import, Links};
+use crate::{Error, Links, PrometheusImport};
 
 /// A hint in `meta.json`: the block has late samples only.
 pub(crate) const LATE_HINT: &str = "from-out-of-order";
@@ -93,8 +93,8 @@ pub(crate) fn renamed(meta: &BlockMeta, salt: u64) -> BlockMeta {
 
 /// Creates the block `meta` in the scratch folder of `import` from the files in `folder`, with another origin. Returns its
 /// folder and the new content of `meta.json`.
-pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &Import) -> Result<(PathBuf, BlockMeta), Error> {
-    let Import { scratch, origin, links, .. } = import;
+pub(crate) fn link(folder: &Path, meta: &BlockMeta, import: &PrometheusImport) -> Result<(PathBuf, BlockMeta), Error> {
+    let PrometheusImport { scratch, origin, links, .. } = import;
     let extensions = import.extensions.get(&meta.ulid).or(origin.extensions.as_ref());
     let new = scratch.join(format!("{}{CREATION_SUFFIX}", meta.ulid));
     remove(&new)?;

@@ -9,7 +9,7 @@ use ulid::Ulid;
 
 use crate::blocks::{self, SourceBlocks};
 use crate::into_bucket::lock_source;
-use crate::{Import, ImportError, Links, Progress, Salts};
+use crate::{ImportError, ImportProgress, Links, PrometheusImport, Salts};
 
 /// The blocks of a data directory. The directory stays locked while this value exists.
 pub struct BlocksForUpload {
@@ -26,7 +26,7 @@ impl BlocksForUpload {
     pub fn find(
         from: &Path,
         scratch: &Path,
-        progress: &mut dyn FnMut(Progress),
+        progress: &mut dyn FnMut(ImportProgress),
     ) -> Result<BlocksForUpload, ImportError> {
         if from.join("meta.json").exists() {
             return Ok(BlocksForUpload { folders: vec![from.to_owned()], problems: Vec::new(), _lock: None });
@@ -34,7 +34,7 @@ impl BlocksForUpload {
         let lock = lock_source(from)?;
         let names = blocks::names(from)?;
         let mut folders = Vec::from_iter(SourceBlocks::open(from, &names).blocks.into_iter().map(|(folder, _)| folder));
-        let logs = Import {
+        let logs = PrometheusImport {
             from: from.to_owned(),
             scratch: scratch.join("logs"),
             finished: names.iter().map(Ulid::to_string).collect(),

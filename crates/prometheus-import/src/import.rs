@@ -14,31 +14,31 @@ use crate::blocks::{self, SourceBlocks, salted, sources};
 use crate::log::FOLDERS;
 use crate::segment::{self, Checksums};
 use crate::unwritten::{LostCounts, Unwritten};
-use crate::{Error, Log, chunk_files};
+use crate::{Error, PrometheusWal, chunk_files};
 
 /// Bytes of a WAL between two progress reports.
 const PROGRESS_BYTES: usize = 4 << 20;
 
 /// The importable contents of a data directory.
 #[derive(Debug)]
-pub struct Contents {
+pub struct DirectoryContents {
     pub(crate) blocks: BTreeSet<Ulid>,
-    pub(crate) log: Option<Log>,
+    pub(crate) log: Option<PrometheusWal>,
     /// Folders with samples outside of blocks.
     pub(crate) folders: Vec<&'static str>,
 }
 
-impl Contents {
+impl DirectoryContents {
     /// Lists the contents of a folder. A folder that is not a Prometheus data directory appears empty.
-    pub fn find(folder: &Path) -> Result<Contents, Error> {
+    pub fn find(folder: &Path) -> Result<DirectoryContents, Error> {
         let is_there = |name: &&str| folder.join(name).is_dir();
         let folders = FOLDERS.iter().copied().filter(is_there).collect();
-        Ok(Contents { blocks: blocks::names(folder)?, log: Log::find(folder)?, folders })
+        Ok(DirectoryContents { blocks: blocks::names(folder)?, log: PrometheusWal::find(folder)?, folders })
     }
 
     /// Names the blocks and the state of the WALs.
     pub fn names(&self) -> BTreeSet<String> {
-        self.blocks.iter().map(Ulid::to_string).chain(self.log.as_ref().map(Log::name)).collect()
+        self.blocks.iter().map(Ulid::to_string).chain(self.log.as_ref().map(PrometheusWal::name)).collect()
     }
 
     /// Whether a Prometheus has written to the WALs since the imports that have `finished`.
@@ -68,7 +68,7 @@ pub fn unread_entries(folder: &Path) -> Vec<PathBuf> {
 }
 
 /// An import from a data directory of Prometheus, which the caller has locked.
-pub struct Import {
+pub struct PrometheusImport {
     pub from: PathBuf,
     /// A folder for blocks until they are stored. Nothing else uses it.
     pub scratch: PathBuf,
@@ -118,7 +118,7 @@ pub enum Links {
 
 /// How far an import has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Progress {
+pub enum ImportProgress {
     /// Number of blocks.
     Blocks { done: usize, total: usize },
     /// Bytes of the write-ahead logs.
@@ -152,12 +152,16 @@ pub struct ImportSummary {
 }
 
 /// Moves or copies the block in a folder to the store; see [`Links`].
-pub type Store<'a> = dyn FnMut(&Path, BlockMeta) -> Result<(), Box<dyn StdError + Send + Sync>> + 'a;
+pub type StoreBlockFn<'a> = dyn FnMut(&Path, BlockMeta) -> Result<(), Box<dyn StdError + Send + Sync>> + 'a;
 
-impl Import {
+impl PrometheusImport {
     /// Blocks the thread. After an error, the import can be started again.
-    pub fn run(&self, store: &mut Store<'_>, progress: &mut dyn FnMut(Progress)) -> Result<ImportSummary, Error> {
-        let contents = Contents::find(&self.from)?;
+    pub fn run(
+        &self,
+        store: &mut StoreBlockFn<'_>,
+        progress: &mut dyn FnMut(ImportProgress),
+    ) -> Result<ImportSummary, Error> {
+        let contents = DirectoryContents::find(&self.from)?;
         // A block that was put back is imported, even if a block that was compacted from it is also present.
         let (put_back, others) = contents.blocks.iter().partition(|name| self.salts.of_blocks.contains_key(name));
         let mut found = SourceBlocks::open(&self.from, &others);
@@ -175,7 +179,7 @@ impl Import {
         let mut held = self.held.clone();
         let total = found.blocks.len();
         for (done, (folder, meta)) in found.blocks.iter().enumerate() {
-            progress(Progress::Blocks { done, total });
+            progress(ImportProgress::Blocks { done, total });
             if self.finished.contains(&meta.ulid.to_string()) {
                 continue;
             }
@@ -191,7 +195,7 @@ impl Import {
             imported.blocks += 1;
             imported.renamed += usize::from(salt != 0);
         }
-        progress(Progress::Blocks { done: total, total });
+        progress(ImportProgress::Blocks { done: total, total });
         if let Some(log) = contents.log.filter(|log| !self.finished.contains(&log.name())) {
             self.import_log(&log, found.complete_until(), &held, &mut imported, store, progress)?;
         }
@@ -211,7 +215,7 @@ impl Import {
         meta.map(|meta| blocks::link(&converted.join(meta.ulid.to_string()), &meta, self)).transpose()
     }
 
-    fn store(&self, block: &Path, meta: BlockMeta, store: &mut Store<'_>) -> Result<(), Error> {
+    fn store(&self, block: &Path, meta: BlockMeta, store: &mut StoreBlockFn<'_>) -> Result<(), Error> {
         let name = meta.ulid;
         store(block, meta).map_err(|source| Error::Store { block: name, source })?;
         // The store has moved or copied the block.
@@ -220,15 +224,15 @@ impl Import {
 
     fn import_log(
         &self,
-        log: &Log,
+        log: &PrometheusWal,
         since: Option<TimestampMs>,
         held: &BTreeSet<Ulid>,
         imported: &mut ImportSummary,
-        store: &mut Store<'_>,
-        progress: &mut dyn FnMut(Progress),
+        store: &mut StoreBlockFn<'_>,
+        progress: &mut dyn FnMut(ImportProgress),
     ) -> Result<(), Error> {
         let mut unwritten = read_log(log, since, &mut imported.problems, progress)?;
-        if Log::find(&self.from)?.as_ref() != Some(log) {
+        if PrometheusWal::find(&self.from)?.as_ref() != Some(log) {
             return Err(Error::InUse { path: self.from.clone() });
         }
         imported.exemplars = std::mem::take(&mut unwritten.exemplars);
@@ -267,10 +271,10 @@ impl Import {
 
 /// Reads everything that is in no block. Adds corruption to `problems`.
 fn read_log(
-    log: &Log,
+    log: &PrometheusWal,
     since: Option<TimestampMs>,
     problems: &mut Vec<String>,
-    progress: &mut dyn FnMut(Progress),
+    progress: &mut dyn FnMut(ImportProgress),
 ) -> Result<Unwritten, Error> {
     let mut unwritten = Unwritten::after(since);
     for path in &log.chunk_files {
@@ -281,13 +285,13 @@ fn read_log(
     let total = log.bytes();
     for (segments, is_late) in [(&log.segments, false), (&log.late_segments, true)] {
         for path in segments {
-            progress(Progress::Log { done, total });
+            progress(ImportProgress::Log { done, total });
             let segment = map(path)?;
             let mut reported = 0;
             let damage = segment::read(&segment, Checksums::Compared, |record, at| {
                 if at - reported >= PROGRESS_BYTES {
                     reported = at;
-                    progress(Progress::Log { done: done + at as u64, total });
+                    progress(ImportProgress::Log { done: done + at as u64, total });
                 }
                 if is_late { unwritten.add_late_record(record) } else { unwritten.add_record(record) }
             });
@@ -300,7 +304,7 @@ fn read_log(
             done += segment.len() as u64;
         }
     }
-    progress(Progress::Log { done, total });
+    progress(ImportProgress::Log { done, total });
     unwritten.finish();
     Ok(unwritten)
 }

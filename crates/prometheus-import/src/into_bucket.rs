@@ -31,7 +31,7 @@ use crate::adopt::owner;
 use crate::blocks::salted;
 use crate::put_back::Arrivals;
 use crate::seen::ImportRecord;
-use crate::{Contents, Import, ImportSummary, Links, Progress, Salts, sources};
+use crate::{DirectoryContents, ImportProgress, ImportSummary, Links, PrometheusImport, Salts, sources};
 
 /// Holds imported blocks until they are in the object store.
 pub(crate) const UPLOADS: &str = "uploads";
@@ -94,9 +94,9 @@ pub(crate) async fn import_new(
     cluster: ClusterId,
     deleted_since: Option<TimestampMs>,
     format_max: Format,
-    report: impl FnMut(Progress) + Send + 'static,
+    report: impl FnMut(ImportProgress) + Send + 'static,
 ) -> Result<(Option<Arc<Blocks>>, Option<ImportSummary>), ImportError> {
-    let contents = Contents::find(storage)?;
+    let contents = DirectoryContents::find(storage)?;
     let mut record = ImportRecord::read(storage)?;
     if is_written(&storage.join("wal")) {
         return Err(DirError::InUse(storage.into()).into());
@@ -146,7 +146,7 @@ pub(crate) async fn import_new(
 /// Whether the data directory has files from which a Prometheus can bring deleted samples back. Deletions stay in force
 /// for as long.
 pub fn may_return(storage: &Path) -> bool {
-    !Contents::find(storage).is_ok_and(|contents| contents.names().is_empty())
+    !DirectoryContents::find(storage).is_ok_and(|contents| contents.names().is_empty())
 }
 
 impl Arrivals<'_> {
@@ -158,7 +158,7 @@ impl Arrivals<'_> {
         moved: &BTreeSet<Ulid>,
         deleted_since: Option<TimestampMs>,
         format_max: Format,
-    ) -> Import {
+    ) -> PrometheusImport {
         let owner = ImportOwner::Cluster(self.cluster.to_owned());
         // A Prometheus that has run here knows of no deletion. Its WALs and its new blocks may have deleted samples,
         // and so may blocks that were moved out of the bucket. They do not count as imported after the deletions.
@@ -166,7 +166,7 @@ impl Arrivals<'_> {
         let imported_at = if self.has_prometheus_run { before_deletions } else { self.now };
         let renamed = record.blocks.iter().filter(|(_, seen)| seen.salt != 0);
         let renamed = renamed.filter(|(name, _)| !record.finished.contains(&name.to_string()));
-        Import {
+        PrometheusImport {
             from: self.storage.to_owned(),
             scratch: self.storage.join("cut").join("import"),
             finished: record.finished.clone(),
@@ -267,7 +267,7 @@ pub enum HeldBlocks {
 pub async fn into_bucket(
     from: &Path,
     BucketTarget { bucket, tenant, cluster, held }: BucketTarget,
-    report: impl FnMut(Progress) + Send + 'static,
+    report: impl FnMut(ImportProgress) + Send + 'static,
 ) -> Result<ImportSummary, ImportError> {
     let _lock = lock_source(from)?;
     let blocks = Arc::new(Blocks::new(bucket));
@@ -288,7 +288,7 @@ pub async fn into_bucket(
         }
     };
     let scratch = std::env::temp_dir().join(format!("narthex-import-{}", std::process::id()));
-    let import = Import {
+    let import = PrometheusImport {
         from: from.to_owned(),
         scratch: scratch.clone(),
         finished: BTreeSet::new(),
@@ -333,7 +333,7 @@ pub(crate) fn lock_source(from: &Path) -> Result<Option<File>, ImportError> {
     if is_written(&from.join("wal")) {
         return Err(DirError::InUse(from.into()).into());
     }
-    if Contents::find(from)?.names().is_empty() {
+    if DirectoryContents::find(from)?.names().is_empty() {
         return Err(ImportError::NoData(from.into()));
     }
     Ok(lock)
@@ -374,8 +374,8 @@ fn lock_existing(folder: &Path) -> Result<Option<File>, ImportError> {
 
 pub(crate) async fn import_into(
     blocks: &Blocks,
-    import: Import,
-    mut report: impl FnMut(Progress) + Send + 'static,
+    import: PrometheusImport,
+    mut report: impl FnMut(ImportProgress) + Send + 'static,
 ) -> Result<ImportSummary, ImportError> {
     let bucket = blocks.bucket().clone();
     let links = import.links;
@@ -424,11 +424,11 @@ fn origin(tenant: &TenantId, owner: &ImportOwner, imported_at: TimestampMs) -> O
 }
 
 /// Passes on the progress, and logs it from time to time.
-fn log_progress(on_log_read: impl Fn(u64, u64)) -> impl FnMut(Progress) {
+fn log_progress(on_log_read: impl Fn(u64, u64)) -> impl FnMut(ImportProgress) {
     const MIB: u64 = 1 << 20;
     let mut logged = Instant::now();
     move |progress| {
-        if let Progress::Log { done, total } = progress {
+        if let ImportProgress::Log { done, total } = progress {
             on_log_read(done, total);
         }
         if logged.elapsed() < LOG_INTERVAL {
@@ -436,8 +436,8 @@ fn log_progress(on_log_read: impl Fn(u64, u64)) -> impl FnMut(Progress) {
         }
         logged = Instant::now();
         match progress {
-            Progress::Blocks { done, total } => info!(done, total, "importing blocks"),
-            Progress::Log { done, total } => {
+            ImportProgress::Blocks { done, total } => info!(done, total, "importing blocks"),
+            ImportProgress::Log { done, total } => {
                 info!(done_mib = done / MIB, total_mib = total / MIB, "importing the write-ahead log");
             }
         }

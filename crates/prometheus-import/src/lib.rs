@@ -26,14 +26,16 @@ pub use adopt::{AdoptError, AdoptedCluster, adopt, adopt_cluster};
 pub use below::point_out_data_below;
 pub use blocks::sources;
 pub use for_upload::BlocksForUpload;
-pub use import::{Contents, Import, ImportSummary, Links, Progress, Salts, Store, unread_entries};
+pub use import::{
+    DirectoryContents, ImportProgress, ImportSummary, Links, PrometheusImport, Salts, StoreBlockFn, unread_entries,
+};
 pub use into_bucket::{BucketTarget, HeldBlocks, ImportError, at_start, into_bucket, may_return, upload};
 pub use moved_in::MovedIn;
-pub use removable::{Retention, RetentionOfTenant};
+pub use removable::{CompactorRetention, RetentionOfTenant};
 
 use std::path::{Path, PathBuf};
 
-use log::Log;
+use log::PrometheusWal;
 
 /// Why an import ended early. It can be started again, and skips what is stored already.
 #[derive(Debug, thiserror::Error)]

@@ -18,7 +18,7 @@ const FINGERPRINT_BYTES: u64 = 4 << 10;
 
 /// The files of the WALs, each list in the order in which they were written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Log {
+pub(crate) struct PrometheusWal {
     /// The last checkpoint, which replaces older segments, and the segments after it.
     pub(crate) segments: Vec<PathBuf>,
     pub(crate) late_segments: Vec<PathBuf>,
@@ -28,9 +28,9 @@ pub(crate) struct Log {
     fingerprint: u128,
 }
 
-impl Log {
+impl PrometheusWal {
     /// Finds the WALs of a data directory. `None` if there is no segment.
-    pub(crate) fn find(folder: &Path) -> Result<Option<Log>, Error> {
+    pub(crate) fn find(folder: &Path) -> Result<Option<PrometheusWal>, Error> {
         let wal = folder.join(FOLDERS[0]);
         let entries = numbered(&wal, "")?;
         let checkpoint = numbered(&wal, "checkpoint.")?.pop();
@@ -55,7 +55,7 @@ impl Log {
             bytes += len;
         }
         let fingerprint = hash.digest128();
-        Ok((bytes > 0).then_some(Log { segments, late_segments, chunk_files, bytes, fingerprint }))
+        Ok((bytes > 0).then_some(PrometheusWal { segments, late_segments, chunk_files, bytes, fingerprint }))
     }
 
     /// The size of all segments.
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn a_checkpoint_replaces_older_segments() {
         let folder = tempfile::tempdir().unwrap();
-        assert_eq!(Log::find(folder.path()).unwrap(), None);
+        assert_eq!(PrometheusWal::find(folder.path()).unwrap(), None);
         let put = |name: &str, text: &str| {
             let path = folder.path().join(name);
             fs::create_dir_all(path.parent().unwrap()).unwrap();
@@ -120,10 +120,10 @@ mod tests {
         unused.iter().for_each(|name| drop(put(name, "x")));
         let used = ["wal/checkpoint.00000003/00000000", "wal/00000004", "wal/00000010"].map(|name| put(name, "x"));
         let late = put("wbl/00000000", "");
-        let log = Log::find(folder.path()).unwrap().unwrap();
+        let log = PrometheusWal::find(folder.path()).unwrap().unwrap();
         assert_eq!((&log.segments[..], &log.late_segments[..]), (&used[..], &[late][..]));
         assert_eq!(log.bytes(), 3);
         put("wbl/00000000", "y");
-        assert_ne!(Log::find(folder.path()).unwrap().unwrap().name(), log.name());
+        assert_ne!(PrometheusWal::find(folder.path()).unwrap().unwrap().name(), log.name());
     }
 }

@@ -17,7 +17,7 @@ use ulid::Ulid;
 use crate::into_bucket::{UPLOADS, import_into};
 use crate::put_back::Arrivals;
 use crate::seen::ImportRecord;
-use crate::{Contents, ImportError, RetentionOfTenant, blocks, removable};
+use crate::{DirectoryContents, ImportError, RetentionOfTenant, blocks, removable};
 
 /// Time between scans. A block is imported when two scans have found it unchanged, because a copy may be in progress.
 const INTERVAL: Duration = Duration::from_secs(10);
@@ -126,7 +126,7 @@ impl MovedIn {
         let deleted_since = self.map.borrow().deletions().filter_map(|deletion| deletion.requested).min();
         let format_max = bucket::format_max(self.map.borrow().features());
         let mut import = arrivals.import(&self.blocks, &record, &moved, deleted_since, format_max);
-        import.finished = Contents::find(storage)?.names();
+        import.finished = DirectoryContents::find(storage)?.names();
         import.finished.retain(|name| !name.parse().is_ok_and(|name| ready.contains(&name)));
         let imported = import_into(&self.blocks, import, drop).await?;
         self.blocks.refresh().await?;

@@ -23,7 +23,7 @@ use model::{
 
 /// An entry of a record. Series have the number that Prometheus gave them.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Entry {
+pub(crate) enum RecordEntry {
     Series {
         id: u64,
         labels: Labels,
@@ -59,7 +59,7 @@ enum Kind {
 
 /// Passes the entries of a record to `f`. Returns false if the record is malformed; `f` has then received the entries
 /// before the error.
-pub(crate) fn decode(record: &[u8], f: &mut impl FnMut(Entry)) -> bool {
+pub(crate) fn decode(record: &[u8], f: &mut impl FnMut(RecordEntry)) -> bool {
     let Some((kind, rest)) = record.split_first() else { return true };
     let mut rest = Reader(rest);
     let decoded = match kind {
@@ -78,15 +78,15 @@ pub(crate) fn decode(record: &[u8], f: &mut impl FnMut(Entry)) -> bool {
     decoded.is_some()
 }
 
-fn series(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
+fn series(rest: &mut Reader<'_>, f: &mut impl FnMut(RecordEntry)) -> Option<()> {
     while !rest.is_empty() {
         let id = rest.u64()?;
-        f(Entry::Series { id, labels: Labels::from_pairs(rest.pairs()?)? });
+        f(RecordEntry::Series { id, labels: Labels::from_pairs(rest.pairs()?)? });
     }
     Some(())
 }
 
-fn exemplars(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
+fn exemplars(rest: &mut Reader<'_>, f: &mut impl FnMut(RecordEntry)) -> Option<()> {
     if rest.is_empty() {
         return Some(());
     }
@@ -97,12 +97,12 @@ fn exemplars(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
         let timestamp = Some(TimestampMs(first_at.wrapping_add(rest.varint()?)));
         let value = rest.f64()?;
         let labels = Labels::from_pairs(rest.pairs()?)?;
-        f(Entry::Exemplar { id, exemplar: Exemplar { labels, value, timestamp } });
+        f(RecordEntry::Exemplar { id, exemplar: Exemplar { labels, value, timestamp } });
     }
     Some(())
 }
 
-fn metadata(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
+fn metadata(rest: &mut Reader<'_>, f: &mut impl FnMut(RecordEntry)) -> Option<()> {
     while !rest.is_empty() {
         let id = rest.uvarint()?;
         let metric_type = MetricType::of_code(rest.u8()?.into());
@@ -110,12 +110,12 @@ fn metadata(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
         let field = |name| fields.iter().find(|(field, _)| *field == name).map_or("", |(_, text)| text).to_owned();
         let help = field("HELP");
         let unit = field("UNIT");
-        f(Entry::Metadata { id, metadata: Metadata { metric_type, help, unit } });
+        f(RecordEntry::Metadata { id, metadata: Metadata { metric_type, help, unit } });
     }
     Some(())
 }
 
-fn samples(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(Entry)) -> Option<()> {
+fn samples(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(RecordEntry)) -> Option<()> {
     if rest.is_empty() {
         return Some(());
     }
@@ -125,13 +125,13 @@ fn samples(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(Entry)) -> Opti
         let id = first_id.wrapping_add_signed(rest.varint()?);
         let at = first_at.wrapping_add(rest.varint()?);
         if let Some(value) = rest.value(kind)? {
-            f(Entry::Sample { id, at, value });
+            f(RecordEntry::Sample { id, at, value });
         }
     }
     Some(())
 }
 
-fn samples_with_starts(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(Entry)) -> Option<()> {
+fn samples_with_starts(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(RecordEntry)) -> Option<()> {
     if rest.is_empty() {
         return Some(());
     }
@@ -141,7 +141,7 @@ fn samples_with_starts(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(Ent
     let mut at = first_at;
     loop {
         if let Some(value) = rest.value(kind)? {
-            f(Entry::Sample { id, at, value });
+            f(RecordEntry::Sample { id, at, value });
         }
         if rest.is_empty() {
             return Some(());
@@ -154,9 +154,9 @@ fn samples_with_starts(rest: &mut Reader<'_>, kind: Kind, f: &mut impl FnMut(Ent
     }
 }
 
-fn tombstones(rest: &mut Reader<'_>, f: &mut impl FnMut(Entry)) -> Option<()> {
+fn tombstones(rest: &mut Reader<'_>, f: &mut impl FnMut(RecordEntry)) -> Option<()> {
     while !rest.is_empty() {
-        f(Entry::Deleted { id: rest.u64()?, first: rest.varint()?, last: rest.varint()? });
+        f(RecordEntry::Deleted { id: rest.u64()?, first: rest.varint()?, last: rest.varint()? });
     }
     Some(())
 }
@@ -278,20 +278,20 @@ mod tests {
     use crate::fuzzing::{float_record, histogram_record, series_record};
     use model::varint::{put_uvarint, put_varint};
 
-    fn entries(record: &[u8]) -> Option<Vec<Entry>> {
+    fn entries(record: &[u8]) -> Option<Vec<RecordEntry>> {
         let mut entries = Vec::new();
         decode(record, &mut |entry| entries.push(entry)).then_some(entries)
     }
 
-    fn float(id: u64, at: i64, value: f64) -> Entry {
-        Entry::Sample { id, at, value: SampleValue::Float(value) }
+    fn float(id: u64, at: i64, value: f64) -> RecordEntry {
+        RecordEntry::Sample { id, at, value: SampleValue::Float(value) }
     }
 
     #[test]
     fn series_samples_and_deletions_are_decoded() {
         let labels = Labels::from_pairs([("__name__", "up"), ("job", "ü")]).unwrap();
         let record = series_record(&[(7, &labels), (u64::MAX, &Labels::empty())]);
-        let series = |id, labels| Entry::Series { id, labels };
+        let series = |id, labels| RecordEntry::Series { id, labels };
         assert_eq!(entries(&record).unwrap(), [series(7, labels), series(u64::MAX, Labels::empty())]);
         assert_eq!(entries(&record[..record.len() - 1]), None);
 
@@ -302,7 +302,7 @@ mod tests {
         let mut record = vec![3, 0, 0, 0, 0, 0, 0, 0, 7];
         put_varint(&mut record, -5);
         put_varint(&mut record, i64::MAX);
-        assert_eq!(entries(&record).unwrap(), [Entry::Deleted { id: 7, first: -5, last: i64::MAX }]);
+        assert_eq!(entries(&record).unwrap(), [RecordEntry::Deleted { id: 7, first: -5, last: i64::MAX }]);
         assert_eq!(entries(&[5, 1, 2, 3]).unwrap(), [], "references to chunk files are ignored");
     }
 
@@ -349,10 +349,10 @@ mod tests {
         };
         let record_of_both = histogram_record(1, &[(2, histogram.clone()), (3, Histogram::stale())]);
         let value = SampleValue::Histogram(Box::new(histogram));
-        let expected = Entry::Sample { id: 1, at: 2, value };
+        let expected = RecordEntry::Sample { id: 1, at: 2, value };
         assert_eq!(entries(&record).unwrap(), std::slice::from_ref(&expected));
         let decoded = entries(&record_of_both).unwrap();
-        assert!(matches!(&decoded[1], Entry::Sample { at: 3, value, .. } if value.is_stale()));
+        assert!(matches!(&decoded[1], RecordEntry::Sample { at: 3, value, .. } if value.is_stale()));
         assert_eq!(decoded[0], expected);
     }
 }

@@ -12,11 +12,11 @@ use ulid::Ulid;
 
 use crate::blocks::{named_tenant, renamed};
 use crate::seen::ImportRecord;
-use crate::{Contents, ImportError, sources};
+use crate::{DirectoryContents, ImportError, sources};
 
 /// The retention that the compactor applies. `None` means no limit.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Retention {
+pub struct CompactorRetention {
     /// Age at which whole blocks are deleted.
     pub time: Option<DurationMs>,
     /// Shortest retention of any series. Without `retention_by_series`, it equals `time`.
@@ -28,11 +28,11 @@ pub struct Retention {
 }
 
 /// The retention in force, by the name of a tenant.
-pub type RetentionOfTenant = Arc<dyn Fn(&str) -> Retention + Send + Sync>;
+pub type RetentionOfTenant = Arc<dyn Fn(&str) -> CompactorRetention + Send + Sync>;
 
 /// What becomes of the samples of an imported folder. The worst sorts last.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Fate {
+pub(crate) enum FolderFate {
     Kept,
     /// The samples were not found in a readable block of this cluster.
     Unknown,
@@ -40,7 +40,7 @@ pub(crate) enum Fate {
 }
 
 /// The imported folders of a data directory by their fate.
-pub(crate) type Fates = BTreeMap<Fate, Vec<String>>;
+pub(crate) type FolderFates = BTreeMap<FolderFate, Vec<String>>;
 
 /// Determines the fate of each imported folder. `blocks` must have listed the bucket. Blocks the thread.
 pub(crate) fn fates(
@@ -49,20 +49,24 @@ pub(crate) fn fates(
     cluster: &str,
     retention: &RetentionOfTenant,
     now: TimestampMs,
-) -> Result<Fates, ImportError> {
-    let contents = Contents::find(storage)?;
+) -> Result<FolderFates, ImportError> {
+    let contents = DirectoryContents::find(storage)?;
     let record = ImportRecord::read(storage)?;
-    let mut fates = Fates::new();
+    let mut fates = FolderFates::new();
     if contents.names().is_empty() {
         return Ok(fates);
     }
     let mut holders = Holders::new(blocks, cluster, retention, now);
     if let Some(log) = contents.log.as_ref().filter(|log| record.finished.contains(&log.name())) {
         let written = record.log.as_ref().filter(|(name, _)| *name == log.name());
-        let fate = written.map_or(Fate::Unknown, |(_, names)| {
+        let fate = written.map_or(FolderFate::Unknown, |(_, names)| {
             // The ULID of a block that was written from the WALs holds the end of its range.
             let end = |name: &Ulid| i64::try_from(name.timestamp_ms()).unwrap_or(i64::MAX);
-            names.iter().map(|name| holders.fate(TenantId::ANONYMOUS, *name, end(name))).max().unwrap_or(Fate::Kept)
+            names
+                .iter()
+                .map(|name| holders.fate(TenantId::ANONYMOUS, *name, end(name)))
+                .max()
+                .unwrap_or(FolderFate::Kept)
         });
         fates.entry(fate).or_default().extend(contents.folders.iter().map(|name| (*name).to_owned()));
     }
@@ -71,24 +75,24 @@ pub(crate) fn fates(
         let meta = renamed(&meta, record.blocks.get(&name).map_or(0, |seen| seen.salt));
         let tenant = if named_tenant(&meta).is_some() { tenant_of(&meta) } else { TenantId::ANONYMOUS };
         let fate = sources(&meta).into_iter().map(|source| holders.fate(tenant, source, meta.max_time)).max();
-        fates.entry(fate.unwrap_or(Fate::Unknown)).or_default().push(name.to_string());
+        fates.entry(fate.unwrap_or(FolderFate::Unknown)).or_default().push(name.to_string());
     }
     Ok(fates)
 }
 
-pub(crate) fn log(storage: &Path, fates: &Fates) {
+pub(crate) fn log(storage: &Path, fates: &FolderFates) {
     let folder = storage.display();
     for (fate, names) in fates {
         let names = names.join(" ");
         match fate {
-            Fate::Kept => info!(%folder, names, "these folders of a Prometheus are imported and can be removed"),
-            Fate::Unknown => info!(
+            FolderFate::Kept => info!(%folder, names, "these folders of a Prometheus are imported and can be removed"),
+            FolderFate::Unknown => info!(
                 %folder,
                 names,
                 "keep these folders if you need their samples: they were imported, and are not found in the bucket now. \
                  To import a block again, move it out of the data directory, and back after 30 seconds"
             ),
-            Fate::Expired => warn!(
+            FolderFate::Expired => warn!(
                 %folder,
                 names,
                 "the retention deletes the imported samples of these folders: keep the folders if you need them. To \
@@ -136,17 +140,17 @@ impl<'a> Holders<'a> {
 
     /// The fate of a source in a block that ends at `maxt`. Age counts from now, which is never earlier than for the
     /// compactor.
-    fn fate(&mut self, tenant: &str, source: Ulid, maxt: i64) -> Fate {
+    fn fate(&mut self, tenant: &str, source: Ulid, maxt: i64) -> FolderFate {
         let time = *self.times.entry(tenant.to_owned()).or_insert_with(|| (self.retention)(tenant).time_min);
         let is_old = |maxt| time.is_some_and(|time| TimestampMs(maxt) <= self.now - time);
         let holder = self.by_source.get(&source).into_iter().flatten().find(|meta| tenant_of(meta) == tenant);
-        let Some(holder) = holder else { return if is_old(maxt) { Fate::Expired } else { Fate::Unknown } };
+        let Some(holder) = holder else { return if is_old(maxt) { FolderFate::Expired } else { FolderFate::Unknown } };
         if is_old(holder.max_time) || self.too_many.contains(&holder.ulid) {
-            return Fate::Expired;
+            return FolderFate::Expired;
         }
         // In an object store, opening each block would take minutes.
         let bucket = self.blocks.bucket();
         let open = || !bucket.maps_blocks() || Block::open_known(bucket.source(holder.ulid), holder.clone()).is_ok();
-        if *self.readable.entry(holder.ulid).or_insert_with(open) { Fate::Kept } else { Fate::Unknown }
+        if *self.readable.entry(holder.ulid).or_insert_with(open) { FolderFate::Kept } else { FolderFate::Unknown }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) enum Checksums {
 
 /// The parts of a segment that could not be read.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Damage {
+pub(crate) struct SegmentCorruption {
     /// Number of places where records are lost.
     pub(crate) places: u64,
     /// Whether no record follows the last of these places. A killed process leaves an unfinished record at the end of
@@ -43,7 +43,7 @@ pub(crate) struct Damage {
     pub(crate) is_at_end: bool,
 }
 
-impl Damage {
+impl SegmentCorruption {
     fn add(&mut self) {
         self.places += 1;
         self.is_at_end = true;
@@ -86,8 +86,8 @@ impl Decompressor {
 
 /// Passes each record of a segment to `f`, and the position after it. After corruption, continues with the next page.
 /// `f` returns whether it could read the record.
-pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8], usize) -> bool) -> Damage {
-    let mut damage = Damage::default();
+pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8], usize) -> bool) -> SegmentCorruption {
+    let mut damage = SegmentCorruption::default();
     let mut decompressor = Decompressor::default();
     // The parts of an unfinished record.
     let mut parts: Option<Vec<u8>> = None;
@@ -157,7 +157,7 @@ mod tests {
     use super::*;
     use crate::fuzzing::{compressed_segments, segment_of};
 
-    fn records(segment: &[u8]) -> (Vec<Vec<u8>>, Damage) {
+    fn records(segment: &[u8]) -> (Vec<Vec<u8>>, SegmentCorruption) {
         let mut found = Vec::new();
         let damage = read(segment, Checksums::Compared, |record, _| {
             found.push(record.to_vec());
@@ -174,16 +174,20 @@ mod tests {
     #[test]
     fn records_are_read_across_pages() {
         let (read, damage) = records(&segment_of(&written()));
-        assert_eq!((read, damage), (written(), Damage::default()));
+        assert_eq!((read, damage), (written(), SegmentCorruption::default()));
     }
 
     #[test]
     fn compressed_records_are_read() {
         let record = b"some text, some text, some text, some text".to_vec();
         for mut segment in compressed_segments(&record) {
-            assert_eq!(records(&segment), (vec![record.clone()], Damage::default()));
+            assert_eq!(records(&segment), (vec![record.clone()], SegmentCorruption::default()));
             segment[0] ^= SNAPPY | ZSTD;
-            assert_eq!(records(&segment), (vec![], Damage { places: 1, is_at_end: true }), "the other compression");
+            assert_eq!(
+                records(&segment),
+                (vec![], SegmentCorruption { places: 1, is_at_end: true }),
+                "the other compression"
+            );
         }
     }
 
@@ -194,7 +198,7 @@ mod tests {
         for cut in [1, 6, 8, 30_000] {
             let (read, damage) = records(&segment[..segment.len() - cut]);
             assert!(written.starts_with(&read) && read.len() < written.len());
-            assert_eq!(damage, Damage { places: 1, is_at_end: true }, "{cut}");
+            assert_eq!(damage, SegmentCorruption { places: 1, is_at_end: true }, "{cut}");
         }
     }
 
@@ -206,6 +210,6 @@ mod tests {
         segment[PAGE_BYTES - 100] ^= 1;
         let (read, damage) = records(&segment);
         assert_eq!(read, [&written[..2], &written[3..]].concat());
-        assert_eq!(damage, Damage { places: 1, is_at_end: false });
+        assert_eq!(damage, SegmentCorruption { places: 1, is_at_end: false });
     }
 }

@@ -19,7 +19,7 @@ use crate::fuzzing::{
     segment_of, series_record,
 };
 use crate::unwritten::BLOCK_MS;
-use crate::{Contents, Error, Import, ImportSummary, Links, sources};
+use crate::{DirectoryContents, Error, ImportSummary, Links, PrometheusImport, sources};
 
 /// Floats by series and timestamp.
 type Floats = BTreeMap<String, Vec<(i64, f64)>>;
@@ -69,7 +69,7 @@ impl Folders {
 
     /// Fails at the block with this number.
     fn import_up_to(&self, blocks_max: usize, finished: BTreeSet<String>) -> Result<ImportSummary, Error> {
-        let import = Import {
+        let import = PrometheusImport {
             from: self.data(),
             scratch: self.root.path().join("scratch"),
             finished,
@@ -260,7 +260,7 @@ fn an_interrupted_import_continues_and_stores_nothing_twice() {
     assert_eq!((folders.floats(), imported.blocks), (expected(&[("a", &all)]), 1));
     assert_eq!(names_and_lengths(&folders.data()), before, "the directory is not changed");
 
-    let names = Contents::find(&folders.data()).unwrap().names();
+    let names = DirectoryContents::find(&folders.data()).unwrap().names();
     assert_eq!(imported.names, names);
     fs::remove_dir_all(folders.root.path().join("store")).unwrap();
     fs::create_dir(folders.root.path().join("store")).unwrap();

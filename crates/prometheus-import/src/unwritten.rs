@@ -16,7 +16,7 @@ use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
 
 use crate::chunk_files::HeadChunk;
-use crate::record::{self, Entry};
+use crate::record::{self, RecordEntry};
 
 /// The time range of a block.
 pub(crate) const BLOCK_MS: i64 = 2 * 3600 * 1000;
@@ -81,25 +81,25 @@ impl Unwritten {
     /// Adds a record of the in-order WAL (`wal/`). Returns false if it is malformed.
     pub(crate) fn add_record(&mut self, record: &[u8]) -> bool {
         record::decode(record, &mut |entry| match entry {
-            Entry::Series { id, labels } => self.define(id, labels),
-            Entry::Sample { at, .. } if self.is_in_blocks(at) => {}
-            Entry::Sample { id, at, value } => {
+            RecordEntry::Series { id, labels } => self.define(id, labels),
+            RecordEntry::Sample { at, .. } if self.is_in_blocks(at) => {}
+            RecordEntry::Sample { id, at, value } => {
                 if let Some(series) = self.find(id) {
                     series.append(at, value);
                 }
             }
             // Prometheus has written a block with all samples of this series so far.
-            Entry::Deleted { id, first: i64::MIN, last: i64::MAX } => {
+            RecordEntry::Deleted { id, first: i64::MIN, last: i64::MAX } => {
                 if let Some(series) = self.by_id.get(&id).copied() {
                     self.series[series] = Series::new(self.series[series].labels.clone());
                 }
             }
-            Entry::Deleted { id, first, last } => {
+            RecordEntry::Deleted { id, first, last } => {
                 if let Some(series) = self.by_id.get(&id).copied() {
                     self.series[series].deleted.push((first, last));
                 }
             }
-            Entry::Exemplar { id, exemplar } => {
+            RecordEntry::Exemplar { id, exemplar } => {
                 if let Some(series) = self.by_id.get(&id) {
                     if self.exemplars.len() == EXEMPLARS_MAX {
                         self.exemplars.pop_front();
@@ -107,7 +107,7 @@ impl Unwritten {
                     self.exemplars.push_back((self.series[*series].labels.clone(), exemplar));
                 }
             }
-            Entry::Metadata { id, metadata } => {
+            RecordEntry::Metadata { id, metadata } => {
                 if let Some(name) = self.by_id.get(&id).and_then(|series| self.series[*series].labels.metric_name()) {
                     self.metadata.insert(name.to_owned(), metadata);
                 }
@@ -118,7 +118,7 @@ impl Unwritten {
     /// Adds a record of the out-of-order WAL (`wbl/`). Returns false if it is malformed.
     pub(crate) fn add_late_record(&mut self, record: &[u8]) -> bool {
         record::decode(record, &mut |entry| {
-            if let Entry::Sample { id, at, value } = entry
+            if let RecordEntry::Sample { id, at, value } = entry
                 && let Some(series) = self.find(id)
             {
                 series.add(at, value);

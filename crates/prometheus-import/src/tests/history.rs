@@ -6,8 +6,8 @@ use model::DurationMs;
 
 use super::*;
 use crate::into_bucket::import_new;
-use crate::removable::{Fate, fates};
-use crate::{AdoptError, BucketTarget, HeldBlocks, Retention, RetentionOfTenant};
+use crate::removable::{FolderFate, fates};
+use crate::{AdoptError, BucketTarget, CompactorRetention, HeldBlocks, RetentionOfTenant};
 
 const CLUSTER: ClusterId = ClusterId(7);
 /// The time of a deletion.
@@ -49,7 +49,7 @@ impl Folders {
         );
     }
 
-    async fn fates(&self, retention: Retention) -> Vec<(Fate, String)> {
+    async fn fates(&self, retention: CompactorRetention) -> Vec<(FolderFate, String)> {
         let retention: RetentionOfTenant = Arc::new(move |_| retention);
         let now = TimestampMs(20 * BLOCK_MS);
         let fates = fates(&self.data(), &*self.blocks().await, &CLUSTER.to_string(), &retention, now).unwrap();
@@ -118,17 +118,21 @@ async fn only_folders_whose_samples_stay_in_the_bucket_can_be_removed() {
     let log = [series_record(&[(1, &named("a"))]), float_record(&[(1, 10 * BLOCK_MS, 1.0)])];
     folders.put("wal/00000000", &segment_of(&log));
     folders.start().await;
-    let time = |blocks| Retention { time_min: Some(DurationMs(blocks * BLOCK_MS)), ..Retention::default() };
+    let time =
+        |blocks| CompactorRetention { time_min: Some(DurationMs(blocks * BLOCK_MS)), ..CompactorRetention::default() };
     let fate = |fate, names: &str| (fate, names.to_owned());
-    assert_eq!(folders.fates(Retention::default()).await, [fate(Fate::Kept, "wal 1 2")]);
-    assert_eq!(folders.fates(time(15)).await, [fate(Fate::Kept, "wal 2"), fate(Fate::Expired, "1")]);
-    assert_eq!(folders.fates(time(1)).await, [fate(Fate::Expired, "wal 1 2")]);
+    assert_eq!(folders.fates(CompactorRetention::default()).await, [fate(FolderFate::Kept, "wal 1 2")]);
+    assert_eq!(folders.fates(time(15)).await, [fate(FolderFate::Kept, "wal 2"), fate(FolderFate::Expired, "1")]);
+    assert_eq!(folders.fates(time(1)).await, [fate(FolderFate::Expired, "wal 1 2")]);
     assert_eq!(
-        folders.fates(Retention { bytes: Some(1), ..Retention::default() }).await,
-        [fate(Fate::Expired, "wal 1 2")]
+        folders.fates(CompactorRetention { bytes: Some(1), ..CompactorRetention::default() }).await,
+        [fate(FolderFate::Expired, "wal 1 2")]
     );
     folders.shell(&format!("rm -r bucket/{} bucket/{}/index", Ulid(1), Ulid(2)));
-    assert_eq!(folders.fates(Retention::default()).await, [fate(Fate::Kept, "wal"), fate(Fate::Unknown, "1 2")]);
+    assert_eq!(
+        folders.fates(CompactorRetention::default()).await,
+        [fate(FolderFate::Kept, "wal"), fate(FolderFate::Unknown, "1 2")]
+    );
 }
 
 /// One test, because imports of one process share a scratch folder.

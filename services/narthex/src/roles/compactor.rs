@@ -16,7 +16,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, OptionFuture};
 use model::{DurationMs, TimestampMs};
 use process::task;
-use prometheus_import::{MovedIn, Retention, RetentionOfTenant};
+use prometheus_import::{CompactorRetention, MovedIn, RetentionOfTenant};
 use proto::v1::CompactorStatus;
 use tenants::Tenants;
 use tokio::sync::{Notify, watch};
@@ -312,7 +312,7 @@ fn retention(policy: PolicySource, tenants: Tenants) -> RetentionOfTenant {
     Arc::new(move |tenant| {
         let policy = policy();
         let file = tenants.current();
-        Retention {
+        CompactorRetention {
             time: policy.longest_retention(&file, tenant),
             time_min: policy.shortest_retention(&file, tenant),
             time_unmatched: policy.retention_of_tenant(&file, tenant),

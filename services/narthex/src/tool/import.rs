@@ -9,7 +9,7 @@ use clap::Args;
 use cluster::ClusterId;
 use history::import::{HistoryImport, ImportSource, ImportTotals, LabelFlag, ServerSource};
 use model::{DurationMs, TenantId, TimestampMs, date};
-use prometheus_import::{BucketTarget, HeldBlocks, Progress};
+use prometheus_import::{BucketTarget, HeldBlocks, ImportProgress};
 
 use super::connection::{ConnectionFlags, SourceConnectionFlags};
 use crate::flags::model_duration;
@@ -254,7 +254,7 @@ impl ImportFlags {
 }
 
 /// Prints the progress once a second.
-fn print_progress() -> impl FnMut(Progress) {
+fn print_progress() -> impl FnMut(ImportProgress) {
     let mut printed = Instant::now();
     move |progress| {
         if printed.elapsed() < PRINT_INTERVAL {
@@ -262,8 +262,8 @@ fn print_progress() -> impl FnMut(Progress) {
         }
         printed = Instant::now();
         let line = match progress {
-            Progress::Blocks { done, total } => format!("blocks: {done} of {total}"),
-            Progress::Log { done, total } => format!("write-ahead log: {} %", done * 100 / total.max(1)),
+            ImportProgress::Blocks { done, total } => format!("blocks: {done} of {total}"),
+            ImportProgress::Log { done, total } => format!("write-ahead log: {} %", done * 100 / total.max(1)),
         };
         // Ignore write errors: the import goes on even if nobody reads the output.
         writeln!(io::stderr(), "{line}").ok();
