@@ -46,7 +46,7 @@ const SPARSE_STEPS_PER_POINT: u64 = 8;
 
 /// An error in the samples of a pipeline, with the position at which Prometheus would find it.
 #[derive(Debug)]
-pub(crate) struct Fault {
+pub(crate) struct PipelineError {
     /// Number of operations that ran before.
     stage: usize,
     /// The series; `None` if the error concerns all series.
@@ -54,11 +54,11 @@ pub(crate) struct Fault {
     pub(crate) error: QueryError,
 }
 
-impl Fault {
+impl PipelineError {
     /// Whether Prometheus finds this error before `other`.
-    fn is_before(&self, other: &Fault) -> bool {
-        let is_of_all = |fault: &Fault| fault.labels.is_none();
-        let order = |fault: &Fault| (fault.stage, is_of_all(fault));
+    fn is_before(&self, other: &PipelineError) -> bool {
+        let is_of_all = |fault: &PipelineError| fault.labels.is_none();
+        let order = |fault: &PipelineError| (fault.stage, is_of_all(fault));
         (order(self), &self.labels) < (order(other), &other.labels)
     }
 }
@@ -76,7 +76,7 @@ pub(crate) struct PipelineState {
     /// Like `source_count`, for each operation.
     pub(crate) step_counts: Vec<Count>,
     /// The first error in Prometheus' order.
-    pub(crate) fault: Option<Fault>,
+    pub(crate) fault: Option<PipelineError>,
 }
 
 impl PipelineState {
@@ -101,11 +101,11 @@ impl PipelineState {
             return Err(error);
         }
         let labels = (!matches!(error, QueryError::DuplicateLabelset)).then(|| labels.clone());
-        self.note_fault(Fault { stage, labels, error });
+        self.note_fault(PipelineError { stage, labels, error });
         Ok(())
     }
 
-    fn note_fault(&mut self, fault: Fault) {
+    fn note_fault(&mut self, fault: PipelineError) {
         if self.fault.as_ref().is_none_or(|known| fault.is_before(known)) {
             self.fault = Some(fault);
         }

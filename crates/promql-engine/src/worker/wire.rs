@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Fault, LeafWorker, PipelineState};
+use super::{LeafWorker, PipelineError, PipelineState};
 use crate::PlanState;
 use crate::annotations::Annotations;
 use crate::error::QueryError;
@@ -56,9 +56,9 @@ impl PipelineState {
     fn put(self, out: &mut Writer, ticker: &mut Ticker) -> Result<(), TaskError> {
         match &self.fault {
             None => out.index(0),
-            Some(Fault { stage, error: QueryError::DuplicateLabelset, .. }) => out.index(stage + 1),
+            Some(PipelineError { stage, error: QueryError::DuplicateLabelset, .. }) => out.index(stage + 1),
             // The other faults come from invalid arguments. The querier finds them when it runs the task.
-            Some(Fault { error, .. }) => return Err(TaskError::Failed(error.to_string())),
+            Some(PipelineError { error, .. }) => return Err(TaskError::Failed(error.to_string())),
         }
         [&self.source_seen].into_iter().chain(&self.step_seen).for_each(|seen| seen.put(out));
         for Count { points, last, window } in [self.source_count].into_iter().chain(self.step_counts) {
@@ -69,7 +69,7 @@ impl PipelineState {
 
     fn get(&mut self, from: &mut Reader<'_>, pipeline: &Pipeline, budget: &Budget) -> Result<(), TaskError> {
         let stage = from.index(pipeline.steps.len() + 2)?.checked_sub(1);
-        self.fault = stage.map(|stage| Fault { stage, labels: None, error: QueryError::DuplicateLabelset });
+        self.fault = stage.map(|stage| PipelineError { stage, labels: None, error: QueryError::DuplicateLabelset });
         [&mut self.source_seen].into_iter().chain(&mut self.step_seen).try_for_each(|seen| seen.get(from, budget))?;
         for count in [&mut self.source_count].into_iter().chain(&mut self.step_counts) {
             *count = Count { points: from.count()?, last: from.count()?, window: from.count()? };
