@@ -10,7 +10,7 @@ use membership::{CallError, LeaderCaller};
 use model::DurationMs;
 use proto::Dialer;
 use proto::v1::AdmitVoterRequest;
-use raft::{Bootstrap, Node};
+use raft::{Bootstrap, RaftNode};
 use tokio::sync::watch;
 
 use crate::founders::{self, FoundingDecision};
@@ -37,7 +37,7 @@ pub(crate) enum AdmissionState {
 
 pub(crate) struct VoterAdmission {
     pub(crate) cluster: String,
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: Arc<RaftNode>,
     pub(crate) dialer: Dialer,
     pub(crate) caller: LeaderCaller,
     pub(crate) health: health::ProblemRegistry,

@@ -18,7 +18,7 @@ use proto::v1::{
     RestoreMapRequest, StatusReply, StatusRequest, Voter,
 };
 use proto::{LEADER_HEADER, SMALL_BYTES_MAX};
-use raft::{ChangeVotersError, Node, Peer, ProposeError, VoterId};
+use raft::{ChangeVotersError, ProposeError, RaftNode, RaftPeer, VoterId};
 use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status};
 
@@ -34,7 +34,7 @@ const REQUESTS_MAX: usize = 512;
 
 pub(crate) struct Control {
     cluster: String,
-    node: Arc<Node>,
+    node: Arc<RaftNode>,
     leader: Arc<Leader>,
     /// Addresses of `--cluster.control-plane`. Rulers at these addresses may become voters.
     listed: Vec<String>,
@@ -50,7 +50,7 @@ pub(crate) struct Control {
 impl Control {
     pub(crate) fn server(
         cluster: &str,
-        node: Arc<Node>,
+        node: Arc<RaftNode>,
         leader: Arc<Leader>,
         listed: &[String],
         health: ProblemRegistry,
@@ -99,7 +99,7 @@ impl Control {
     }
 
     /// Whether a ruler may become a voter without an operator. It must be configured, or replace a voter with its name.
-    fn may_vote(&self, peer: &Peer) -> bool {
+    fn may_vote(&self, peer: &RaftPeer) -> bool {
         self.listed.contains(&peer.address) || self.node.metrics().voters.iter().any(|voter| voter.name == peer.name)
     }
 }
@@ -135,7 +135,7 @@ fn status(why: &DecisionError) -> Status {
 }
 
 /// UNAVAILABLE, with the leader's address if it is known.
-fn not_leader(leader: Option<&Peer>, message: String) -> Status {
+fn not_leader(leader: Option<&RaftPeer>, message: String) -> Status {
     let mut status = Status::unavailable(message);
     if let Some(address) = leader.and_then(|leader| leader.address.parse().ok()) {
         status.metadata_mut().insert(LEADER_HEADER, address);
@@ -160,8 +160,8 @@ fn voters_status(error: &ChangeVotersError) -> Status {
     }
 }
 
-fn peer(voter: Option<Voter>) -> Result<Peer, Status> {
-    let peer: Peer = voter.ok_or_else(|| Status::invalid_argument("the voter is missing"))?.into();
+fn peer(voter: Option<Voter>) -> Result<RaftPeer, Status> {
+    let peer: RaftPeer = voter.ok_or_else(|| Status::invalid_argument("the voter is missing"))?.into();
     if NodeId::new(&peer.name).is_none() || Address::new(&peer.address).is_none() {
         return Err(Status::invalid_argument("the voter's name or address is invalid"));
     }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use proto::v1::control_plane_client::ControlPlaneClient;
 use proto::v1::{StatusReply, StatusRequest};
 use proto::{Dialer, SMALL_BYTES_MAX};
-use raft::Peer;
+use raft::RaftPeer;
 
 /// Time for one node to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(2);
@@ -61,7 +61,7 @@ async fn status(dialer: &Dialer, cluster: &str, address: &str) -> Result<StatusR
 
 /// `replies` are in the order of `listed`. The error says what the node `own` waits for.
 pub(crate) fn judge(
-    own: &Peer,
+    own: &RaftPeer,
     listed: &[String],
     founders_min: usize,
     replies: &[Result<StatusReply, String>],
@@ -122,8 +122,8 @@ mod tests {
         names.chars().map(|name| format!("{name}:1")).collect()
     }
 
-    fn peer(name: char) -> Peer {
-        Peer { id: VoterId(name.into()), name: name.to_string(), address: format!("{name}:1") }
+    fn peer(name: char) -> RaftPeer {
+        RaftPeer { id: VoterId(name.into()), name: name.to_string(), address: format!("{name}:1") }
     }
 
     fn empty(name: char, listed: &str) -> StatusReply {

@@ -16,7 +16,7 @@ use model::DurationMs;
 use parking_lot::Mutex;
 use process::task;
 use proto::v1;
-use raft::{Node, Peer, ProposeError};
+use raft::{ProposeError, RaftNode, RaftPeer};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
 use crate::failover::{FailoverInputs, FailoverPlanner, has_full_substitute};
@@ -59,7 +59,7 @@ pub(crate) struct ClusterSettings {
 pub(crate) enum DecisionError {
     /// Another ruler leads, or none does.
     #[error("this ruler does not lead the control plane")]
-    NotLeader(Option<Peer>),
+    NotLeader(Option<RaftPeer>),
     /// The request cannot be decided now. A later attempt may succeed.
     #[error("{0}")]
     Retry(String),
@@ -119,7 +119,7 @@ impl From<ProposeError> for DecisionError {
 /// rebuilt in a new term or after half a lease without confirmation. Only committed commands survive a restart or a
 /// change of leader.
 pub(crate) struct Leader {
-    node: Arc<Node>,
+    node: Arc<RaftNode>,
     times: LeaseTimes,
     /// All nodes must have been able to read a feature for this long before it is enabled.
     downgrade_window: Duration,
@@ -212,7 +212,7 @@ impl LeaderState {
 
 impl Leader {
     pub(crate) fn new(
-        node: Arc<Node>,
+        node: Arc<RaftNode>,
         times: LeaseTimes,
         downgrade_window: Duration,
         settings: ClusterSettings,

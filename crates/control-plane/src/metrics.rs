@@ -8,7 +8,7 @@ use process::Metrics;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::gauge::ConstGauge;
-use raft::Node;
+use raft::RaftNode;
 
 use crate::VoterStatus;
 
@@ -22,7 +22,7 @@ impl fmt::Debug for VoterMetrics {
 
 /// Whether a majority of the rulers has a leader that this ruler reaches, or is. A voter that is left alone still knows
 /// the last leader.
-pub(crate) fn has_leader(node: &Node, lease: Duration) -> bool {
+pub(crate) fn has_leader(node: &RaftNode, lease: Duration) -> bool {
     node.metrics().leader.is_some() && node.map_age().is_some_and(|age| age < lease)
 }
 

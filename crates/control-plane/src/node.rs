@@ -9,7 +9,7 @@ use membership::{LeaderCaller, MapSource};
 use model::DurationMs;
 use process::{Process, task};
 use proto::Dialer;
-use raft::{GrpcTransport, Node, OpenError, Options, RaftService};
+use raft::{GrpcRaftTransport, OpenError, Options, RaftNode, RaftService};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tonic::service::RoutesBuilder;
@@ -77,7 +77,7 @@ pub struct ControlPlaneNode {
 }
 
 /// The map as a voter has applied it.
-struct NodeMap(Arc<Node>);
+struct NodeMap(Arc<RaftNode>);
 
 impl MapSource for NodeMap {
     fn map(&self) -> watch::Receiver<Arc<ClusterMap>> {
@@ -98,11 +98,11 @@ impl ControlPlaneNode {
         process: &Process,
     ) -> Result<ControlPlaneNode, StartError> {
         let dialer = config.dialer.clone();
-        let transport = GrpcTransport::new(&config.cluster, dialer.clone());
+        let transport = GrpcRaftTransport::new(&config.cluster, dialer.clone());
         let dir = config.storage.join("raft");
         let name = config.node.clone();
         let address = config.address.clone();
-        let node = Arc::new(Node::open(Options { dir: dir.clone(), name, address }, Arc::new(transport)).await?);
+        let node = Arc::new(RaftNode::open(Options { dir: dir.clone(), name, address }, Arc::new(transport)).await?);
         let settings = ClusterSettings {
             partition_count: config.partition_count,
             replication_factor: config.replication_factor,
@@ -181,7 +181,7 @@ impl ControlPlaneNode {
         Ok(ControlPlaneNode { status, stop, admission, reset })
     }
 
-    pub fn node(&self) -> Arc<Node> {
+    pub fn node(&self) -> Arc<RaftNode> {
         self.status.node.clone()
     }
 

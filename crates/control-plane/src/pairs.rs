@@ -6,7 +6,7 @@ use std::time::Instant;
 use cluster::NodeId;
 use ha_pairs::{Election, OwnerProgress, PairReport};
 use parking_lot::Mutex;
-use raft::Node;
+use raft::RaftNode;
 
 use crate::leader::{DecisionError, Leader};
 use crate::single;
@@ -14,7 +14,7 @@ use crate::single;
 impl Leader {
     pub(crate) fn on_pair_reports(
         &self,
-        node: &Node,
+        node: &RaftNode,
         from: &NodeId,
         reports: Vec<PairReport>,
     ) -> Result<Vec<OwnerProgress>, DecisionError> {
@@ -39,14 +39,14 @@ impl Leader {
 
 /// The election of `narthex all`, whose only distributor calls it about once a second.
 pub struct LocalElection {
-    node: Arc<Node>,
+    node: Arc<RaftNode>,
     started: Instant,
     /// Never locked over an await.
     election: Mutex<Election>,
 }
 
 impl LocalElection {
-    pub fn new(node: Arc<Node>) -> LocalElection {
+    pub fn new(node: Arc<RaftNode>) -> LocalElection {
         LocalElection { node, started: Instant::now(), election: Mutex::default() }
     }
 

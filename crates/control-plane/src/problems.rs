@@ -6,13 +6,13 @@ use std::time::Instant;
 use cluster::{ClusterMap, NodeId, NodeState, Role};
 use health::{Advice, Problem, ProblemName, ProblemRegistry};
 use parking_lot::Mutex;
-use raft::{Node, Peer};
+use raft::{RaftNode, RaftPeer};
 
 use crate::stalled_voters::StalledVoters;
 
 /// Reports a problem while the voter cannot write its Raft log, or writes it slowly. The leader also reports missing
 /// and stalled voters.
-pub fn report_problems(node: &Arc<Node>, health: &ProblemRegistry) {
+pub fn report_problems(node: &Arc<RaftNode>, health: &ProblemRegistry) {
     let weak = Arc::downgrade(node);
     let stalled = Mutex::new(StalledVoters::default());
     health.add_source(move || {
@@ -42,11 +42,11 @@ pub fn report_problems(node: &Arc<Node>, health: &ProblemRegistry) {
     });
 }
 
-fn is_up(map: &ClusterMap, voter: &Peer) -> bool {
+fn is_up(map: &ClusterMap, voter: &RaftPeer) -> bool {
     NodeId::new(&voter.name).and_then(|name| map.node(&name)).is_some_and(|node| node.state == NodeState::Up)
 }
 
-fn stalled_voter(voter: &Peer) -> Problem {
+fn stalled_voter(voter: &RaftPeer) -> Problem {
     let name = &voter.name;
     let description = format!("The voter {name} is behind the Raft log, and has made no progress for a minute.");
     let advice = "Check its disk and its connection to the leader. Do not stop another voter until it has caught up.";
@@ -55,7 +55,7 @@ fn stalled_voter(voter: &Peer) -> Problem {
 
 /// Returns a problem for a voter whose node is down. A vote outlasts its node: a spare takes only the samples, and the
 /// cluster forgets a node that is lost.
-fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
+fn missing_voter(map: &ClusterMap, voter: &RaftPeer) -> Option<Problem> {
     let name = NodeId::new(&voter.name)?;
     // Every node already lists a problem for members and separate rulers that are down.
     let is_up_or_listed = map.node(&name).is_some_and(|node| match node.state {
@@ -84,8 +84,8 @@ fn missing_voter(map: &ClusterMap, voter: &Peer) -> Option<Problem> {
 
 /// The problem of a voter whose vote another node with its name has taken. The replaced voter reports it. The leader
 /// misses no voter, because a node with that name is up.
-pub(crate) fn vote_taken(own: &Peer) -> Problem {
-    let Peer { name, address, .. } = own;
+pub(crate) fn vote_taken(own: &RaftPeer) -> Problem {
+    let RaftPeer { name, address, .. } = own;
     let description =
         format!("The node {name} has no vote in Raft: another data directory with that node name took its place.");
     let advice = Advice::from(format!("Make sure that only one {name} runs, then run "))

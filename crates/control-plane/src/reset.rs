@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use process::clock;
 use proto::Dialer;
-use raft::Node;
+use raft::RaftNode;
 use tokio::sync::watch;
 
 use crate::founders;
 
 pub(crate) struct Reset {
     pub(crate) cluster: String,
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: Arc<RaftNode>,
     /// The directory of the Raft log.
     pub(crate) dir: PathBuf,
     pub(crate) dialer: Dialer,

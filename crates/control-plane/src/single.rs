@@ -9,7 +9,7 @@ use cluster::{
     Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, CommandRejection, Feature, Features,
     Incarnation, NodeId, Replica, SingleNode, Zone, next_step,
 };
-use raft::{NoPeers, Node, Options, ProposeError};
+use raft::{NoPeers, Options, ProposeError, RaftNode};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -46,12 +46,12 @@ pub fn replica(incarnation: Incarnation) -> Replica {
 }
 
 /// Opens the Raft group, and changes the cluster map until it has one node with all roles.
-pub async fn open(storage: &Path, incarnation: Incarnation, mut features: Features) -> Result<Arc<Node>, Error> {
+pub async fn open(storage: &Path, incarnation: Incarnation, mut features: Features) -> Result<Arc<RaftNode>, Error> {
     let name = replica(incarnation).node;
     let address = Address::new("in-process").expect("a valid address");
     let zone = Zone::new("local").expect("a valid zone");
     let options = Options { dir: storage.join("raft"), name: name.clone(), address: address.clone() };
-    let node = Node::open(options, Arc::new(NoPeers)).await.map_err(|e| Error::Start(e.into()))?;
+    let node = RaftNode::open(options, Arc::new(NoPeers)).await.map_err(|e| Error::Start(e.into()))?;
     if !node.metrics().initialized {
         node.initialize_single().await.map_err(|e| Error::Start(e.into()))?;
     }
@@ -67,7 +67,7 @@ pub async fn open(storage: &Path, incarnation: Incarnation, mut features: Featur
     Ok(Arc::new(node))
 }
 
-async fn settle(node: &Node, single: &SingleNode) -> Result<(), Error> {
+async fn settle(node: &RaftNode, single: &SingleNode) -> Result<(), Error> {
     loop {
         let map: Arc<ClusterMap> = node.map().borrow().clone();
         let Some(command) = next_step(&map, single) else { return Ok(()) };
@@ -88,7 +88,7 @@ async fn settle(node: &Node, single: &SingleNode) -> Result<(), Error> {
 }
 
 /// Applies a command.
-pub async fn propose(node: &Node, command: ClusterCommand) -> Result<(), Error> {
+pub async fn propose(node: &RaftNode, command: ClusterCommand) -> Result<(), Error> {
     match node.propose(command).await? {
         ClusterCommandOutcome::Changed(_)
         | ClusterCommandOutcome::Unchanged
@@ -99,7 +99,7 @@ pub async fn propose(node: &Node, command: ClusterCommand) -> Result<(), Error> 
 
 /// Enables `features`, then applies a command that needs them. Storing a rule group also enables [`Feature::MoreRules`]
 /// if there are many groups.
-pub async fn propose_with(node: &Node, features: &[Feature], command: ClusterCommand) -> Result<(), Error> {
+pub async fn propose_with(node: &RaftNode, features: &[Feature], command: ClusterCommand) -> Result<(), Error> {
     enable(node, features).await?;
     if matches!(command, ClusterCommand::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_room() {
         enable(node, &[Feature::MoreRules]).await?;
@@ -108,7 +108,7 @@ pub async fn propose_with(node: &Node, features: &[Feature], command: ClusterCom
 }
 
 /// Enables the compact formats when this process has run for `downgrade_window`. Ends early when `stop` is true.
-pub async fn compact_after(node: Arc<Node>, downgrade_window: Duration, mut stop: watch::Receiver<bool>) {
+pub async fn compact_after(node: Arc<RaftNode>, downgrade_window: Duration, mut stop: watch::Receiver<bool>) {
     let feature = Feature::CompactFormats;
     if node.map().borrow().features().contains(feature) {
         return;
@@ -126,7 +126,7 @@ pub async fn compact_after(node: Arc<Node>, downgrade_window: Duration, mut stop
 }
 
 /// Enables features, after which a version without them cannot read the directory.
-pub async fn enable(node: &Node, features: &[Feature]) -> Result<(), Error> {
+pub async fn enable(node: &RaftNode, features: &[Feature]) -> Result<(), Error> {
     for _ in 0..ATTEMPTS_MAX {
         let map = node.map().borrow().clone();
         let Some(feature) = features.iter().copied().find(|feature| !map.features().contains(*feature)) else {

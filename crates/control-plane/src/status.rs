@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{ClusterMap, Feature, NodeId, RuleGroups, RulerReport};
-use raft::Node;
+use raft::RaftNode;
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -18,7 +18,7 @@ const CONTACT_AGE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone)]
 pub struct VoterStatus {
-    pub(crate) node: Arc<Node>,
+    pub(crate) node: Arc<RaftNode>,
     pub(crate) own: NodeId,
     pub(crate) admission: watch::Receiver<AdmissionState>,
     pub(crate) redirects: Arc<Redirects>,
@@ -104,7 +104,8 @@ impl VoterStatus {
             return;
         }
         let raft = self.node.metrics();
-        let peer = |peer: &raft::Peer| json!({ "id": peer.id.to_string(), "name": peer.name, "address": peer.address });
+        let peer =
+            |peer: &raft::RaftPeer| json!({ "id": peer.id.to_string(), "name": peer.name, "address": peer.address });
         data["raft"] = json!({
             "id": raft.id.to_string(),
             "term": raft.term,

@@ -8,9 +8,9 @@ use proto::v1::DescribeRequest;
 use proto::v1::raft_client::RaftClient;
 use tonic::{Code, Request, Status};
 
-use crate::node::{InitializeError, Node};
+use crate::node::{InitializeError, RaftNode};
 use crate::service::DESCRIBE_BYTES_MAX;
-use crate::transport::{Peer, VoterId};
+use crate::transport::{RaftPeer, VoterId};
 
 /// Time for one peer to describe itself.
 const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,11 +42,11 @@ pub enum Bootstrap {
 
 #[derive(Debug)]
 pub(crate) struct PeerDescription {
-    pub(crate) peer: Peer,
+    pub(crate) peer: RaftPeer,
     initialized: bool,
 }
 
-impl Node {
+impl RaftNode {
     /// Tries once to initialise the group of the voters at these addresses, which include this node's own. The voter
     /// with the lowest id does so if all of them reply that they are empty. So a voter whose directory was wiped cannot
     /// start a second group besides the first.
@@ -77,7 +77,7 @@ impl Node {
             if let Some(unknown) = unknown {
                 return Ok(unknown);
             }
-            let peers: Vec<Peer> = described.into_iter().map(|d| d.peer).collect();
+            let peers: Vec<RaftPeer> = described.into_iter().map(|d| d.peer).collect();
             match decide(&peers, self.peer().id) {
                 Bootstrap::Initialized => match self.initialize(&peers).await {
                     Ok(()) => Ok(Bootstrap::Initialized),
@@ -91,7 +91,7 @@ impl Node {
 }
 
 /// What the voter `own` has to do if all these voters are empty.
-fn decide(peers: &[Peer], own: VoterId) -> Bootstrap {
+fn decide(peers: &[RaftPeer], own: VoterId) -> Bootstrap {
     let ids: std::collections::BTreeSet<VoterId> = peers.iter().map(|peer| peer.id).collect();
     if ids.len() != peers.len() {
         return Bootstrap::WrongList("two addresses belong to the same ruler");
@@ -117,7 +117,7 @@ pub(crate) async fn describe(
     dialer: &Dialer,
     address: &str,
     cluster: &str,
-    own: Peer,
+    own: RaftPeer,
 ) -> Result<PeerDescription, Status> {
     let channel = dialer.dial(address, DESCRIBE_TIMEOUT).map_err(|e| Status::unavailable(e.to_string()))?;
     let mut client = RaftClient::new(channel).max_decoding_message_size(DESCRIBE_BYTES_MAX);
@@ -134,14 +134,14 @@ mod tests {
 
     #[test]
     fn only_the_voter_with_the_lowest_id_initialises_the_group() {
-        let peer = |id, name: &str| Peer { id: VoterId(id), name: name.into(), address: format!("{name}:1") };
+        let peer = |id, name: &str| RaftPeer { id: VoterId(id), name: name.into(), address: format!("{name}:1") };
         let three = [peer(7, "a"), peer(3, "b"), peer(9, "c")];
         assert_eq!(decide(&three, VoterId(3)), Bootstrap::Initialized);
         assert_eq!(decide(&three, VoterId(7)), Bootstrap::WaitFor(VoterId(3)));
         assert_eq!(decide(&three, VoterId(1)), Bootstrap::WrongList("no address belongs to this ruler"));
         let twice = [peer(3, "b"), peer(3, "b"), peer(9, "c")];
         assert_eq!(decide(&twice, VoterId(3)), Bootstrap::WrongList("two addresses belong to the same ruler"));
-        let same = [peer(3, "b"), peer(9, "c"), Peer { address: "d:1".into(), ..peer(4, "b") }];
+        let same = [peer(3, "b"), peer(9, "c"), RaftPeer { address: "d:1".into(), ..peer(4, "b") }];
         let addresses = ["b:1", "d:1"].map(str::to_owned);
         assert_eq!(decide(&same, VoterId(9)), Bootstrap::SameName { name: "b".into(), addresses });
     }

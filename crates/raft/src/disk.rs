@@ -159,7 +159,7 @@ impl Db {
     }
 
     /// Applies all changes of a batch atomically.
-    pub(crate) fn apply(&self, batch: &Batch) -> io::Result<()> {
+    pub(crate) fn apply(&self, batch: &DiskBatch) -> io::Result<()> {
         let mut all = WriteBatch::default();
         for change in &batch.0 {
             match change {
@@ -195,7 +195,7 @@ impl Db {
 
 /// Changes that are applied atomically.
 #[derive(Default)]
-pub(crate) struct Batch(Vec<Change>);
+pub(crate) struct DiskBatch(Vec<Change>);
 
 enum Change {
     Put { key: &'static str, value: Vec<u8> },
@@ -203,9 +203,9 @@ enum Change {
     RemoveEntries { first: u64, end: Option<u64> },
 }
 
-impl Batch {
-    pub(crate) fn of(fill: impl FnOnce(&mut Batch)) -> Batch {
-        let mut batch = Batch::default();
+impl DiskBatch {
+    pub(crate) fn of(fill: impl FnOnce(&mut DiskBatch)) -> DiskBatch {
+        let mut batch = DiskBatch::default();
         fill(&mut batch);
         batch
     }
@@ -228,7 +228,7 @@ impl Batch {
         self.0.push(Change::RemoveEntries { first, end: None });
     }
 
-    pub(crate) fn append(&mut self, later: Batch) {
+    pub(crate) fn append(&mut self, later: DiskBatch) {
         self.0.extend(later.0);
     }
 }

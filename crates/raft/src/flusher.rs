@@ -8,8 +8,8 @@ use openraft::type_config::TypeConfigExt as _;
 use process::task;
 use tokio::sync::mpsc;
 
-use crate::disk::Batch;
-use crate::store::{Store, WriteOutcome};
+use crate::disk::DiskBatch;
+use crate::store::{RaftStore, WriteOutcome};
 use crate::types::{IoFlushed, TypeConfig};
 
 /// Maximum number of writes that wait for an fsync at once. Further writers wait for a free slot.
@@ -18,12 +18,12 @@ const CALLBACKS_MAX: usize = 1024;
 /// Writes, and queues callbacks until writes are durable. Clones share the thread, which ends when the last clone is dropped.
 #[derive(Clone)]
 pub(crate) struct Flusher {
-    store: Arc<Store>,
+    store: Arc<RaftStore>,
     callbacks: mpsc::Sender<IoFlushed>,
 }
 
 impl Flusher {
-    pub(crate) fn start(store: Arc<Store>) -> io::Result<(Flusher, JoinHandle<()>)> {
+    pub(crate) fn start(store: Arc<RaftStore>) -> io::Result<(Flusher, JoinHandle<()>)> {
         let (callbacks, queue) = mpsc::channel(CALLBACKS_MAX);
         let flusher = Flusher { store: Arc::clone(&store), callbacks };
         let thread = task::spawn_thread("raft-flush", move || run(&store, queue))?;
@@ -31,7 +31,7 @@ impl Flusher {
     }
 
     /// Returns when the changes can be read. If the disk has failed, that is when they are durable.
-    pub(crate) async fn write(&self, batch: Batch) -> io::Result<()> {
+    pub(crate) async fn write(&self, batch: DiskBatch) -> io::Result<()> {
         match self.store.write(batch).await {
             WriteOutcome::Readable => Ok(()),
             WriteOutcome::Deferred => self.flush().await,
@@ -52,7 +52,7 @@ impl Flusher {
     }
 }
 
-fn run(store: &Store, mut queue: mpsc::Receiver<IoFlushed>) {
+fn run(store: &RaftStore, mut queue: mpsc::Receiver<IoFlushed>) {
     let mut batch = Vec::new();
     while let Some(first) = queue.blocking_recv() {
         batch.push(first);

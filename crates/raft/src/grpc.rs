@@ -13,7 +13,7 @@ use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Status};
 
-use crate::transport::{Call, Peer, Transport, TransportError};
+use crate::transport::{RaftCallKind, RaftPeer, RaftTransport, TransportError};
 
 /// Maximum size of a request or reply, except for snapshots: 1 MiB of entries, and one more entry.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 4 << 20;
@@ -28,7 +28,7 @@ const CHANNEL_TIMEOUT: Duration = Duration::from_secs(60);
 const PEERS_MAX: usize = 64;
 
 /// Sends requests to the [`crate::RaftService`] of peers.
-pub struct GrpcTransport {
+pub struct GrpcRaftTransport {
     cluster: String,
     dialer: Dialer,
     /// By address. The lock is only held for a lookup.
@@ -48,10 +48,10 @@ struct Connection {
     permits: Arc<Semaphore>,
 }
 
-impl GrpcTransport {
+impl GrpcRaftTransport {
     /// A transport for voters of the cluster with this name.
-    pub fn new(cluster: &str, dialer: Dialer) -> GrpcTransport {
-        GrpcTransport { cluster: cluster.to_owned(), dialer, peers: Mutex::default() }
+    pub fn new(cluster: &str, dialer: Dialer) -> GrpcRaftTransport {
+        GrpcRaftTransport { cluster: cluster.to_owned(), dialer, peers: Mutex::default() }
     }
 
     fn connections(&self, address: &str) -> Result<Arc<PeerConnections>, proto::DialError> {
@@ -73,11 +73,11 @@ impl GrpcTransport {
     }
 }
 
-impl Transport for GrpcTransport {
+impl RaftTransport for GrpcRaftTransport {
     fn send(
         &self,
-        peer: &Peer,
-        call: Call,
+        peer: &RaftPeer,
+        call: RaftCallKind,
         request: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
@@ -95,11 +95,11 @@ impl Transport for GrpcTransport {
         let cluster = self.cluster.clone();
         Box::pin(async move {
             let (connection, reply_max) = match call {
-                Call::Heartbeat | Call::Vote | Call::PreVote | Call::TransferLeader => {
+                RaftCallKind::Heartbeat | RaftCallKind::Vote | RaftCallKind::PreVote | RaftCallKind::TransferLeader => {
                     (&connections.urgent, SMALL_BYTES_MAX)
                 }
-                Call::AppendEntries => (&connections.entries, MESSAGE_BYTES_MAX),
-                Call::FullSnapshot => (&connections.snapshots, SMALL_BYTES_MAX),
+                RaftCallKind::AppendEntries => (&connections.entries, MESSAGE_BYTES_MAX),
+                RaftCallKind::FullSnapshot => (&connections.snapshots, SMALL_BYTES_MAX),
             };
             let Ok(_permit) = Arc::clone(&connection.permits).try_acquire_owned() else {
                 return Err(TransportError::Refused("too many calls to the peer are under way".into()));
@@ -122,11 +122,11 @@ impl Transport for GrpcTransport {
 async fn send_request(
     mut client: RaftClient<Channel>,
     cluster: String,
-    call: Call,
+    call: RaftCallKind,
     request: Bytes,
     timeout: Duration,
 ) -> Result<RaftReply, Status> {
-    if call == Call::FullSnapshot {
+    if call == RaftCallKind::FullSnapshot {
         let mut request = Request::new(futures::stream::iter(chunks(cluster, request)));
         request.set_timeout(timeout);
         return Ok(client.install_snapshot(request).await?.into_inner());
@@ -135,12 +135,12 @@ async fn send_request(
     let mut request = Request::new(RaftRequest { cluster, frame: Some(proto::seal(request)), total_bytes });
     request.set_timeout(timeout);
     let reply = match call {
-        Call::AppendEntries => client.append_entries(request).await,
-        Call::Heartbeat => client.heartbeat(request).await,
-        Call::Vote => client.vote(request).await,
-        Call::PreVote => client.pre_vote(request).await,
-        Call::TransferLeader => client.transfer_leader(request).await,
-        Call::FullSnapshot => unreachable!("handled above"),
+        RaftCallKind::AppendEntries => client.append_entries(request).await,
+        RaftCallKind::Heartbeat => client.heartbeat(request).await,
+        RaftCallKind::Vote => client.vote(request).await,
+        RaftCallKind::PreVote => client.pre_vote(request).await,
+        RaftCallKind::TransferLeader => client.transfer_leader(request).await,
+        RaftCallKind::FullSnapshot => unreachable!("handled above"),
     };
     Ok(reply?.into_inner())
 }

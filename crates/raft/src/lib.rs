@@ -30,9 +30,9 @@ mod voters;
 
 pub use bootstrap::Bootstrap;
 pub use disk::OpenError;
-pub use grpc::GrpcTransport;
-pub use node::{HandleError, InitializeError, Metrics, Node, Options, ProposeError, RecoverError};
+pub use grpc::GrpcRaftTransport;
+pub use node::{HandleError, InitializeError, Metrics, Options, ProposeError, RaftNode, RecoverError};
 pub use service::RaftService;
 pub use store::DiskError;
-pub use transport::{Call, NoPeers, Peer, Transport, TransportError, VoterId};
+pub use transport::{NoPeers, RaftCallKind, RaftPeer, RaftTransport, TransportError, VoterId};
 pub use voters::{ChangeVotersError, VOTERS_MAX};

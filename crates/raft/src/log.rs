@@ -13,9 +13,9 @@ use openraft::OptionalSend;
 use openraft::storage::{LogState, RaftLogReader, RaftLogStorage};
 
 use crate::codec;
-use crate::disk::{Batch, KEY_COMMITTED, KEY_PURGED, KEY_VOTE, invalid};
+use crate::disk::{DiskBatch, KEY_COMMITTED, KEY_PURGED, KEY_VOTE, invalid};
 use crate::flusher::Flusher;
-use crate::store::Store;
+use crate::store::RaftStore;
 use crate::types::{Entry, IoFlushed, LogId, TypeConfig, Vote};
 
 /// Bytes of entries in one request to a follower. The last entry may exceed it.
@@ -23,14 +23,14 @@ const READ_BYTES_MAX: usize = 1 << 20;
 
 /// The Raft log of a voter. Clones share it.
 #[derive(Clone)]
-pub(crate) struct Log {
-    store: Arc<Store>,
+pub(crate) struct RaftLog {
+    store: Arc<RaftStore>,
     flusher: Flusher,
 }
 
-impl Log {
-    pub(crate) fn new(store: Arc<Store>, flusher: Flusher) -> Log {
-        Log { store, flusher }
+impl RaftLog {
+    pub(crate) fn new(store: Arc<RaftStore>, flusher: Flusher) -> RaftLog {
+        RaftLog { store, flusher }
     }
 
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> io::Result<Vec<Entry>> {
@@ -64,7 +64,7 @@ impl Log {
     }
 }
 
-impl RaftLogReader<TypeConfig> for Log {
+impl RaftLogReader<TypeConfig> for RaftLog {
     async fn try_get_log_entries<R>(&mut self, range: R) -> io::Result<Vec<Entry>>
     where
         R: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -92,8 +92,8 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 }
 
-impl RaftLogStorage<TypeConfig> for Log {
-    type LogReader = Log;
+impl RaftLogStorage<TypeConfig> for RaftLog {
+    type LogReader = RaftLog;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
         let last_purged_log_id = self.log_id(KEY_PURGED).await?;
@@ -102,19 +102,21 @@ impl RaftLogStorage<TypeConfig> for Log {
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
 
-    async fn get_log_reader(&mut self) -> Log {
+    async fn get_log_reader(&mut self) -> RaftLog {
         self.clone()
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.flusher.write(Batch::of(|batch| batch.put(KEY_VOTE, &codec::encode_vote(vote)))).await?;
+        self.flusher.write(DiskBatch::of(|batch| batch.put(KEY_VOTE, &codec::encode_vote(vote)))).await?;
         self.flusher.flush().await
     }
 
     /// Does not wait until the write is durable. After a power loss, the state machine may start with an older state,
     /// and catches up when the group commits again. After a kill it starts with the same state.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
-        self.flusher.write(Batch::of(|batch| batch.put(KEY_COMMITTED, &codec::encode_log_id(committed.as_ref())))).await
+        self.flusher
+            .write(DiskBatch::of(|batch| batch.put(KEY_COMMITTED, &codec::encode_log_id(committed.as_ref()))))
+            .await
     }
 
     async fn read_committed(&mut self) -> io::Result<Option<LogId>> {
@@ -126,7 +128,7 @@ impl RaftLogStorage<TypeConfig> for Log {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let batch = Batch::of(|batch| {
+        let batch = DiskBatch::of(|batch| {
             for entry in entries {
                 batch.put_entry(entry.log_id.index, &codec::encode_entry(&entry));
             }
@@ -139,12 +141,12 @@ impl RaftLogStorage<TypeConfig> for Log {
     /// this voter.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let first = last_log_id.map_or(0, |last| last.index + 1);
-        self.flusher.write(Batch::of(|batch| batch.remove_entries_from(first))).await
+        self.flusher.write(DiskBatch::of(|batch| batch.remove_entries_from(first))).await
     }
 
     /// Does not wait until the write is durable. A durable snapshot contains what is purged.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        let batch = Batch::of(|batch| {
+        let batch = DiskBatch::of(|batch| {
             batch.put(KEY_PURGED, &codec::encode_log_id(Some(&log_id)));
             batch.remove_entries_up_to(log_id.index);
         });

@@ -15,12 +15,12 @@ use openraft::storage::{EntryResponder, RaftSnapshotBuilder, RaftStateMachine};
 use tokio::sync::{Mutex, watch};
 
 use crate::codec;
-use crate::disk::{Batch, Db, KEY_SNAPSHOT, invalid};
+use crate::disk::{Db, DiskBatch, KEY_SNAPSHOT, invalid};
 use crate::flusher::Flusher;
-use crate::store::Store;
+use crate::store::RaftStore;
 use crate::types::{LogId, Payload, Snapshot, SnapshotMeta, StoredMembership, TypeConfig};
 
-pub(crate) struct Machine {
+pub(crate) struct ClusterStateMachine {
     last_applied: Option<LogId>,
     membership: StoredMembership,
     snapshots: Snapshots,
@@ -37,10 +37,10 @@ pub(crate) struct StateWatches {
     pub(crate) rule_groups: watch::Sender<Arc<RuleGroups>>,
 }
 
-impl Machine {
+impl ClusterStateMachine {
     /// A state machine that has applied nothing. openraft passes it the newest snapshot and the Raft log.
-    pub(crate) fn new(store: Arc<Store>, flusher: Flusher, published: StateWatches) -> Machine {
-        Machine {
+    pub(crate) fn new(store: Arc<RaftStore>, flusher: Flusher, published: StateWatches) -> ClusterStateMachine {
+        ClusterStateMachine {
             last_applied: None,
             membership: StoredMembership::default(),
             snapshots: Snapshots { store, flusher, writing: Arc::default() },
@@ -101,9 +101,9 @@ pub(crate) fn newer_record(db: &Db) -> Option<DecodeError> {
     in_snapshot().filter(DecodeError::is_newer).or_else(|| entries.find(DecodeError::is_newer))
 }
 
-impl RaftStateMachine<TypeConfig> for Machine {
+impl RaftStateMachine<TypeConfig> for ClusterStateMachine {
     type SnapshotData = Bytes;
-    type SnapshotBuilder = Builder;
+    type SnapshotBuilder = StateSnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<LogId>, StoredMembership)> {
         Ok((self.last_applied, self.membership.clone()))
@@ -133,9 +133,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> StateSnapshotBuilder {
         let meta = SnapshotMeta { last_log_id: self.last_applied, last_membership: self.membership.clone() };
-        Builder { meta, data: self.state().encode().into(), snapshots: self.snapshots.clone() }
+        StateSnapshotBuilder { meta, data: self.state().encode().into(), snapshots: self.snapshots.clone() }
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Bytes) -> io::Result<()> {
@@ -156,13 +156,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
 }
 
 /// A copy of the state, which is written while the state machine continues.
-pub(crate) struct Builder {
+pub(crate) struct StateSnapshotBuilder {
     meta: SnapshotMeta,
     data: Bytes,
     snapshots: Snapshots,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
+impl RaftSnapshotBuilder<TypeConfig> for StateSnapshotBuilder {
     type SnapshotData = Bytes;
 
     async fn build_snapshot(&mut self) -> io::Result<Snapshot> {
@@ -174,7 +174,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
 /// The newest snapshot on disk.
 #[derive(Clone)]
 struct Snapshots {
-    store: Arc<Store>,
+    store: Arc<RaftStore>,
     flusher: Flusher,
     /// Held while a snapshot is compared with the stored one and replaces it. Otherwise a snapshot that is built in the
     /// background could replace a newer one from the leader. No other lock is taken while it is held.
@@ -188,7 +188,9 @@ impl Snapshots {
         let stored = self.store.db().await?.get(KEY_SNAPSHOT)?;
         let stored = stored.map(|bytes| codec::decode_snapshot_meta(&bytes).map_err(invalid)).transpose()?;
         if stored.is_none_or(|stored| stored.last_log_id <= meta.last_log_id) {
-            self.flusher.write(Batch::of(|batch| batch.put(KEY_SNAPSHOT, &codec::encode_snapshot(meta, data)))).await?;
+            self.flusher
+                .write(DiskBatch::of(|batch| batch.put(KEY_SNAPSHOT, &codec::encode_snapshot(meta, data))))
+                .await?;
         }
         self.flusher.flush().await
     }

@@ -9,8 +9,8 @@ use parking_lot::Mutex;
 use proto::Dialer;
 
 use crate::bootstrap::describe;
-use crate::node::Node;
-use crate::transport::{Peer, VoterId};
+use crate::node::RaftNode;
+use crate::transport::{RaftPeer, VoterId};
 
 type AddressInLog = Box<dyn Fn(VoterId) -> Option<String> + Send + Sync>;
 
@@ -30,15 +30,15 @@ impl MovedVoters {
     }
 
     /// The peer of a link with its current address.
-    pub(crate) fn locate(&self, linked: &Peer) -> Peer {
+    pub(crate) fn locate(&self, linked: &RaftPeer) -> RaftPeer {
         let in_log = self.in_log.get().and_then(|address_of| address_of(linked.id));
         let stored = in_log.unwrap_or_else(|| linked.address.clone());
         let found = self.found.lock().get(&(linked.id, stored.clone())).cloned();
-        Peer { address: found.unwrap_or(stored), ..linked.clone() }
+        RaftPeer { address: found.unwrap_or(stored), ..linked.clone() }
     }
 }
 
-impl Node {
+impl RaftNode {
     /// Fetches the identities of the rulers at these addresses. Requests to a voter among them go to the address that
     /// it names, until its address in the Raft log changes. Returns whether the Raft log has an outdated address.
     #[inline(never)]

@@ -19,13 +19,13 @@ use crate::codec;
 use crate::moved::MovedVoters;
 use crate::node::HandleError;
 use crate::store::DiskStatus;
-use crate::transport::{Call, Peer, Transport, TransportError, VoterId};
+use crate::transport::{RaftCallKind, RaftPeer, RaftTransport, TransportError, VoterId};
 use crate::types::{
     AppendRequest, AppendResponse, AppendResult, LogId, Raft, Snapshot, SnapshotResponse, TransferRequest,
     TransferResponse, TypeConfig, Vote, VoteRequest, VoteResponse, VoterRecord,
 };
 
-type RpcError = RPCError<TypeConfig>;
+type RaftRpcError = RPCError<TypeConfig>;
 
 /// openraft allows an append less than a heartbeat interval, which is too short for 1 MiB on a slow link. It accepts
 /// later replies, but does not promise to, so a test checks that.
@@ -34,29 +34,34 @@ const APPEND_TIMEOUT: Duration = Duration::from_secs(10);
 /// Creates the connections from this voter to the others.
 pub(crate) struct Network {
     own: VoterId,
-    transport: Arc<dyn Transport>,
+    transport: Arc<dyn RaftTransport>,
     disk: DiskStatus,
     moved: MovedVoters,
 }
 
 /// A connection to one peer. `append` is the kind of call that carries entries on it.
-pub(crate) struct Link {
+pub(crate) struct PeerLink {
     own: VoterId,
-    peer: Peer,
-    append: Call,
-    transport: Arc<dyn Transport>,
+    peer: RaftPeer,
+    append: RaftCallKind,
+    transport: Arc<dyn RaftTransport>,
     disk: DiskStatus,
     moved: MovedVoters,
 }
 
 impl Network {
-    pub(crate) fn new(own: VoterId, transport: Arc<dyn Transport>, disk: DiskStatus, moved: MovedVoters) -> Network {
+    pub(crate) fn new(
+        own: VoterId,
+        transport: Arc<dyn RaftTransport>,
+        disk: DiskStatus,
+        moved: MovedVoters,
+    ) -> Network {
         Network { own, transport, disk, moved }
     }
 
-    fn link(&self, target: u64, record: &VoterRecord, append: Call) -> Link {
-        let peer = Peer { id: VoterId(target), name: record.name.clone(), address: record.address.clone() };
-        Link {
+    fn link(&self, target: u64, record: &VoterRecord, append: RaftCallKind) -> PeerLink {
+        let peer = RaftPeer { id: VoterId(target), name: record.name.clone(), address: record.address.clone() };
+        PeerLink {
             own: self.own,
             peer,
             append,
@@ -68,31 +73,31 @@ impl Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Link;
+    type Network = PeerLink;
 
-    async fn new_client(&mut self, target: u64, record: &VoterRecord) -> Link {
-        self.link(target, record, Call::AppendEntries)
+    async fn new_client(&mut self, target: u64, record: &VoterRecord) -> PeerLink {
+        self.link(target, record, RaftCallKind::AppendEntries)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, record: &VoterRecord) -> Link {
-        self.link(target, record, Call::Heartbeat)
+    async fn new_heartbeat_client(&mut self, target: u64, record: &VoterRecord) -> PeerLink {
+        self.link(target, record, RaftCallKind::Heartbeat)
     }
 }
 
-impl Link {
+impl PeerLink {
     async fn call<T>(
         &self,
-        call: Call,
+        call: RaftCallKind,
         option: &RPCOption,
         put: impl FnOnce(&mut Encoder),
         get: impl FnOnce(&mut Decoder<'_>) -> Result<T, DecodeError>,
-    ) -> Result<T, RpcError> {
+    ) -> Result<T, RaftRpcError> {
         // A leader that can write nothing must not keep the others from electing another one.
         if let Some(error) = self.disk.error() {
             return Err(RPCError::Unreachable(Unreachable::new(&error)));
         }
         let request = codec::encode_request(self.peer.id.0, put);
-        let timeout = if call == Call::AppendEntries { APPEND_TIMEOUT } else { option.soft_ttl() };
+        let timeout = if call == RaftCallKind::AppendEntries { APPEND_TIMEOUT } else { option.soft_ttl() };
         // The transport has to respect the timeout. This second timeout protects elections if it does not.
         let hard_timeout = option.hard_ttl().max(timeout);
         let sent = self.transport.send(&self.moved.locate(&self.peer), call, request, timeout);
@@ -103,14 +108,14 @@ impl Link {
         codec::decode_reply(&reply, get).map_err(|e| RPCError::Network(NetworkError::new(&e)))
     }
 
-    fn rpc_error(&self, call: Call, error: TransportError) -> RpcError {
+    fn rpc_error(&self, call: RaftCallKind, error: TransportError) -> RaftRpcError {
         let id = self.own.0;
         let target = self.peer.id.0;
         let action = match call {
-            Call::AppendEntries | Call::Heartbeat => RPCTypes::AppendEntries,
-            Call::Vote | Call::PreVote => RPCTypes::Vote,
-            Call::FullSnapshot => RPCTypes::InstallSnapshot,
-            Call::TransferLeader => RPCTypes::TransferLeader,
+            RaftCallKind::AppendEntries | RaftCallKind::Heartbeat => RPCTypes::AppendEntries,
+            RaftCallKind::Vote | RaftCallKind::PreVote => RPCTypes::Vote,
+            RaftCallKind::FullSnapshot => RPCTypes::InstallSnapshot,
+            RaftCallKind::TransferLeader => RPCTypes::TransferLeader,
         };
         match error {
             TransportError::TimedOut { timeout } => RPCError::Timeout(Timeout { action, id, target, timeout }),
@@ -122,10 +127,10 @@ impl Link {
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Link {
+impl RaftNetworkV2<TypeConfig> for PeerLink {
     type SnapshotData = Bytes;
 
-    async fn append_entries(&mut self, rpc: AppendRequest, option: RPCOption) -> Result<AppendResult, RpcError> {
+    async fn append_entries(&mut self, rpc: AppendRequest, option: RPCOption) -> Result<AppendResult, RaftRpcError> {
         let put = |e: &mut Encoder| codec::put_append_request(e, &rpc);
         let get = |d: &mut Decoder<'_>| match codec::get_append_response(d)? {
             AppendResponse::Success => Ok(Ok(last_log_id(&rpc))),
@@ -139,15 +144,15 @@ impl RaftNetworkV2<TypeConfig> for Link {
         self.call(self.append, &option, put, get).await
     }
 
-    async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
+    async fn vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RaftRpcError> {
         let put = |e: &mut Encoder| codec::put_vote_request(e, &rpc);
-        self.call(Call::Vote, &option, put, codec::get_vote_response).await
+        self.call(RaftCallKind::Vote, &option, put, codec::get_vote_response).await
     }
 
     // openraft's default would grant each pre-vote without contacting the peer.
-    async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RpcError> {
+    async fn pre_vote(&mut self, rpc: VoteRequest, option: RPCOption) -> Result<VoteResponse, RaftRpcError> {
         let put = |e: &mut Encoder| codec::put_vote_request(e, &rpc);
-        self.call(Call::PreVote, &option, put, codec::get_vote_response).await
+        self.call(RaftCallKind::PreVote, &option, put, codec::get_vote_response).await
     }
 
     async fn full_snapshot(
@@ -158,7 +163,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Result<SnapshotResponse, StreamingError<TypeConfig>> {
         let put = |e: &mut Encoder| codec::put_snapshot_request(e, &vote, &snapshot.meta, &snapshot.snapshot);
-        let call = self.call(Call::FullSnapshot, &option, put, codec::get_snapshot_response);
+        let call = self.call(RaftCallKind::FullSnapshot, &option, put, codec::get_snapshot_response);
         // Cancel-safe because the receiver checks the vote of a snapshot that still arrives.
         match select(std::pin::pin!(call), std::pin::pin!(cancel)).await {
             Either::Left((reply, _)) => Ok(reply?),
@@ -166,14 +171,18 @@ impl RaftNetworkV2<TypeConfig> for Link {
         }
     }
 
-    async fn transfer_leader(&mut self, rpc: TransferRequest, option: RPCOption) -> Result<TransferResponse, RpcError> {
+    async fn transfer_leader(
+        &mut self,
+        rpc: TransferRequest,
+        option: RPCOption,
+    ) -> Result<TransferResponse, RaftRpcError> {
         let put = |e: &mut Encoder| codec::put_transfer_request(e, &rpc);
-        self.call(Call::TransferLeader, &option, put, codec::get_transfer_response).await
+        self.call(RaftCallKind::TransferLeader, &option, put, codec::get_transfer_response).await
     }
 }
 
 /// The reply to a peer.
-pub(crate) struct Reply {
+pub(crate) struct RaftPeerReply {
     pub(crate) bytes: Bytes,
     /// Whether the peer is the leader, as far as this node knows.
     pub(crate) from_leader: bool,
@@ -183,9 +192,9 @@ pub(crate) struct Reply {
 pub(crate) async fn handle_request(
     raft: &Raft,
     own: VoterId,
-    call: Call,
+    call: RaftCallKind,
     request: &[u8],
-) -> Result<Reply, HandleError> {
+) -> Result<RaftPeerReply, HandleError> {
     let (target, mut d) = codec::open_request(request)?;
     if target != own.0 {
         return Err(HandleError::OtherVoter { meant: VoterId(target), own });
@@ -193,7 +202,7 @@ pub(crate) async fn handle_request(
     let get_vote_request = |d: &mut Decoder<'_>| codec::get_vote_request(d, raft.metrics().borrow_watched().vote);
     let mut from_leader = false;
     let bytes = match call {
-        Call::AppendEntries | Call::Heartbeat => {
+        RaftCallKind::AppendEntries | RaftCallKind::Heartbeat => {
             let request = decode_all(d, codec::get_append_request)?;
             let last = last_log_id(&request);
             let reply = match raft.append_entries(request).await.map_err(stopped)? {
@@ -205,30 +214,30 @@ pub(crate) async fn handle_request(
             from_leader = !matches!(reply, AppendResponse::HigherVote(_));
             codec::encode_reply(|e| codec::put_append_response(e, &reply))
         }
-        Call::Vote => {
+        RaftCallKind::Vote => {
             let request = decode_all(d, get_vote_request)?;
             let reply = raft.vote(request).await.map_err(stopped)?;
             codec::encode_reply(|e| codec::put_vote_response(e, &reply))
         }
-        Call::PreVote => {
+        RaftCallKind::PreVote => {
             let request = decode_all(d, get_vote_request)?;
             let reply = raft.pre_vote(request).await.map_err(stopped)?;
             codec::encode_reply(|e| codec::put_vote_response(e, &reply))
         }
-        Call::FullSnapshot => {
+        RaftCallKind::FullSnapshot => {
             // The snapshot fills the rest of the request.
             let (vote, stored) = codec::get_snapshot_request(&mut d)?;
             let snapshot = Snapshot { meta: stored.meta, snapshot: stored.data };
             let reply = raft.install_full_snapshot(vote, snapshot).await.map_err(|e| HandleError::Stopped(e.into()))?;
             codec::encode_reply(|e| codec::put_snapshot_response(e, &reply))
         }
-        Call::TransferLeader => {
+        RaftCallKind::TransferLeader => {
             let request = decode_all(d, codec::get_transfer_request)?;
             let reply = raft.handle_transfer_leader(request).await.map_err(|e| HandleError::Stopped(e.into()))?;
             codec::encode_reply(|e| codec::put_transfer_response(e, &reply))
         }
     };
-    Ok(Reply { bytes, from_leader })
+    Ok(RaftPeerReply { bytes, from_leader })
 }
 
 fn last_log_id(request: &AppendRequest) -> Option<LogId> {

@@ -25,12 +25,12 @@ use tokio::sync::{oneshot, watch};
 use crate::disk::{Db, OpenError};
 use crate::disk_delay::DiskDelay;
 use crate::flusher::Flusher;
-use crate::log::Log;
-use crate::machine::{self, Machine, StateWatches};
+use crate::log::RaftLog;
+use crate::machine::{self, ClusterStateMachine, StateWatches};
 use crate::moved::MovedVoters;
 use crate::network::{self, Network};
-use crate::store::{DiskError, DiskStatus, Store};
-use crate::transport::{Call, Peer, Transport, VoterId};
+use crate::store::{DiskError, DiskStatus, RaftStore};
+use crate::transport::{RaftCallKind, RaftPeer, RaftTransport, VoterId};
 use crate::types::{Raft, TypeConfig, VoterRecord};
 
 /// Threads of the node's own runtime. While one waits for the disk, the other can send heartbeats.
@@ -76,7 +76,7 @@ pub struct Options {
 /// with [`Node::admit_voter`], first as a learner. Elections then make it a follower or the leader. If its disk fails,
 /// the node pauses until it can write again. Dropping it stops it in the background, and [`Node::shutdown`] waits until
 /// it has stopped. Its id, vote, Raft log and snapshot survive a restart. With a wiped directory it is another voter.
-pub struct Node {
+pub struct RaftNode {
     pub(crate) raft: Raft,
     pub(crate) id: VoterId,
     options: Options,
@@ -98,7 +98,7 @@ pub struct Node {
 /// The resources that are released when the node stops.
 struct NodeResources {
     runtime: OwnRuntime,
-    store: Arc<Store>,
+    store: Arc<RaftStore>,
     flush_thread: JoinHandle<()>,
     core_watch: tokio::task::JoinHandle<()>,
 }
@@ -110,7 +110,7 @@ pub struct Metrics {
     /// The current term. Two leaders can have the same term, so it is no fencing token. The index of a command is one.
     pub term: u64,
     /// The leader that this voter knows. It may be this voter.
-    pub leader: Option<Peer>,
+    pub leader: Option<RaftPeer>,
     /// False while the disk has failed.
     pub is_leader: bool,
     /// Whether the group has ever been initialised, as far as this voter knows.
@@ -118,9 +118,9 @@ pub struct Metrics {
     /// Whether the group still has the voters that it was initialised with, and this voter is one of them.
     pub is_first_voter: bool,
     /// The voters, sorted by id.
-    pub voters: Vec<Peer>,
+    pub voters: Vec<RaftPeer>,
     /// Members that receive the Raft log and do not vote. New voters start as learners.
-    pub learners: Vec<Peer>,
+    pub learners: Vec<RaftPeer>,
     /// Index of the last entry in the Raft log.
     pub last_log: Option<u64>,
     /// Index of the last entry that this voter knows to be committed.
@@ -155,7 +155,7 @@ pub enum ProposeError {
     #[error("this node does not lead the control plane")]
     NotLeader {
         /// The leader to call instead, if known.
-        leader: Option<Peer>,
+        leader: Option<RaftPeer>,
     },
     /// This node leads, but no majority has acknowledged it for a while, or not yet since the election. The command was
     /// not written. A later attempt may succeed here or at another node.
@@ -165,7 +165,7 @@ pub enum ProposeError {
     #[error("leadership was lost; whether the command was applied is unknown")]
     Unknown {
         /// The leader to call instead, if known.
-        leader: Option<Peer>,
+        leader: Option<RaftPeer>,
     },
     /// No legal command is so large.
     #[error("command of {bytes} bytes, at most {max} are allowed")]
@@ -216,11 +216,14 @@ pub enum HandleError {
     Stopped(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
-impl Node {
+impl RaftNode {
     /// Opens the directory and restores the state up to the last entry that the Raft log records as committed. A voter
     /// of an initialised group takes part in it from now on.
     #[inline(never)]
-    pub fn open(options: Options, transport: Arc<dyn Transport>) -> BoxFuture<'static, Result<Node, OpenError>> {
+    pub fn open(
+        options: Options,
+        transport: Arc<dyn RaftTransport>,
+    ) -> BoxFuture<'static, Result<RaftNode, OpenError>> {
         Box::pin(async move {
             let start = |source| OpenError::Start(source);
             let runtime = OwnRuntime::new().map_err(|e| start(e.into()))?;
@@ -229,7 +232,7 @@ impl Node {
             let opened = threads.spawn_blocking(move || Db::open(&dir, VoterId(rand::random())));
             let db = opened.await.map_err(|e| start(e.into()))??;
             let id = db.id();
-            let store = Arc::new(Store::new(db));
+            let store = Arc::new(RaftStore::new(db));
             let disk = store.status();
             let disk_delay = Arc::clone(&store.delay);
             let (flusher, flush_thread) = Flusher::start(Arc::clone(&store)).map_err(|e| start(e.into()))?;
@@ -243,8 +246,8 @@ impl Node {
                 rule_groups: publish_rule_groups,
                 stored_rules: publish_stored_rules,
             };
-            let machine = Machine::new(Arc::clone(&store), flusher.clone(), published);
-            let log = Log::new(Arc::clone(&store), flusher);
+            let machine = ClusterStateMachine::new(Arc::clone(&store), flusher.clone(), published);
+            let log = RaftLog::new(Arc::clone(&store), flusher);
             let config = Arc::new(config().validate().map_err(|e| start(e.into()))?);
             let moved = MovedVoters::default();
             let network = Network::new(id, transport, disk.clone(), moved.clone());
@@ -281,7 +284,7 @@ impl Node {
                 let current = metrics.borrow_watched();
                 current.membership_config.membership().get_node(&voter.0).map(|record| record.address.clone())
             });
-            Ok(Node {
+            Ok(RaftNode {
                 raft,
                 id,
                 options,
@@ -300,10 +303,10 @@ impl Node {
     }
 
     /// This node as a member of the group.
-    pub fn peer(&self) -> Peer {
+    pub fn peer(&self) -> RaftPeer {
         let name = self.options.name.to_string();
         let address = self.options.address.to_string();
-        Peer { id: self.id, name, address }
+        RaftPeer { id: self.id, name, address }
     }
 
     /// Initialises a group with only this node, which then leads at once. Works once for each directory.
@@ -315,9 +318,9 @@ impl Node {
     /// Initialises a group of these voters, which must include this node. Only one of them may call this, and only when
     /// all are empty.
     #[inline(never)]
-    pub fn initialize<'a>(&'a self, voters: &'a [Peer]) -> BoxFuture<'a, Result<(), InitializeError>> {
+    pub fn initialize<'a>(&'a self, voters: &'a [RaftPeer]) -> BoxFuture<'a, Result<(), InitializeError>> {
         Box::pin(async move {
-            let record = |peer: &Peer| VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
+            let record = |peer: &RaftPeer| VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
             let voters: BTreeMap<u64, VoterRecord> = voters.iter().map(|peer| (peer.id.0, record(peer))).collect();
             let raft = self.raft.clone();
             let initialized = self.on_own_threads(async move { raft.initialize(voters).await });
@@ -450,7 +453,7 @@ impl Node {
 
     pub fn metrics(&self) -> Metrics {
         let metrics = self.raft.metrics().borrow_watched().clone();
-        let peer = |id: u64, record: &VoterRecord| Peer {
+        let peer = |id: u64, record: &VoterRecord| RaftPeer {
             id: VoterId(id),
             name: record.name.clone(),
             address: record.address.clone(),
@@ -483,7 +486,7 @@ impl Node {
 
     /// Handles a request that the transport of a peer has sent.
     #[inline(never)]
-    pub fn handle(&self, call: Call, request: Bytes) -> BoxFuture<'_, Result<Bytes, HandleError>> {
+    pub fn handle(&self, call: RaftCallKind, request: Bytes) -> BoxFuture<'_, Result<Bytes, HandleError>> {
         Box::pin(async move {
             let raft = self.raft.clone();
             let own = self.id;
@@ -533,7 +536,7 @@ impl Node {
     }
 }
 
-impl std::fmt::Debug for Node {
+impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Node").field("id", &self.id).field("options", &self.options).finish_non_exhaustive()
     }
@@ -556,10 +559,10 @@ pub(crate) fn propose_error(error: RaftError<TypeConfig, ClientWriteError<TypeCo
     }
 }
 
-pub(crate) fn leader(to: ForwardToLeader<TypeConfig>) -> Option<Peer> {
+pub(crate) fn leader(to: ForwardToLeader<TypeConfig>) -> Option<RaftPeer> {
     let id = to.leader_id?;
     let record = to.leader_node?;
-    Some(Peer { id: VoterId(id), name: record.name, address: record.address })
+    Some(RaftPeer { id: VoterId(id), name: record.name, address: record.address })
 }
 
 fn config() -> openraft::Config {

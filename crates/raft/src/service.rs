@@ -10,8 +10,8 @@ use tokio::sync::Semaphore;
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::grpc::{MESSAGE_BYTES_MAX, SNAPSHOT_BYTES_MAX};
-use crate::node::{HandleError, Node};
-use crate::transport::{Call, Peer, VoterId};
+use crate::node::{HandleError, RaftNode};
+use crate::transport::{RaftCallKind, RaftPeer, VoterId};
 
 /// Maximum number of concurrent requests. Further ones are rejected, and their senders retry.
 const REQUESTS_MAX: usize = 256;
@@ -20,7 +20,7 @@ const REQUESTS_MAX: usize = 256;
 /// ([`Node::threads`]).
 pub struct RaftService {
     cluster: String,
-    node: Arc<Node>,
+    node: Arc<RaftNode>,
     permits: Semaphore,
     /// Only one snapshot is received at a time, because it is held in memory.
     snapshot: Semaphore,
@@ -28,7 +28,7 @@ pub struct RaftService {
 
 impl RaftService {
     /// The service of this node in the cluster with this name, with limits on message sizes.
-    pub fn server(cluster: &str, node: Arc<Node>) -> RaftServer<RaftService> {
+    pub fn server(cluster: &str, node: Arc<RaftNode>) -> RaftServer<RaftService> {
         let permits = Semaphore::new(REQUESTS_MAX);
         let snapshot = Semaphore::new(1);
         RaftServer::new(RaftService { cluster: cluster.to_owned(), node, permits, snapshot })
@@ -44,7 +44,7 @@ impl RaftService {
         Err(Status::permission_denied(format!("this is cluster {:?}, not {cluster:?}", self.cluster)))
     }
 
-    async fn unary(&self, call: Call, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
+    async fn unary(&self, call: RaftCallKind, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
         let _permit =
             self.permits.try_acquire().map_err(|_| Status::resource_exhausted("too many requests at once"))?;
         let RaftRequest { cluster, frame, .. } = request.into_inner();
@@ -53,7 +53,7 @@ impl RaftService {
         self.handle(call, payload).await
     }
 
-    async fn handle(&self, call: Call, payload: Bytes) -> Result<Response<RaftReply>, Status> {
+    async fn handle(&self, call: RaftCallKind, payload: Bytes) -> Result<Response<RaftReply>, Status> {
         let reply = self.node.handle(call, payload).await.map_err(|e| status(&e))?;
         Ok(Response::new(RaftReply { frame: Some(proto::seal(reply)) }))
     }
@@ -94,45 +94,45 @@ fn status(error: &HandleError) -> Status {
     }
 }
 
-impl From<Peer> for Voter {
-    fn from(peer: Peer) -> Voter {
+impl From<RaftPeer> for Voter {
+    fn from(peer: RaftPeer) -> Voter {
         Voter { id: peer.id.0, name: peer.name, address: peer.address }
     }
 }
 
-impl From<Voter> for Peer {
-    fn from(voter: Voter) -> Peer {
-        Peer { id: VoterId(voter.id), name: voter.name, address: voter.address }
+impl From<Voter> for RaftPeer {
+    fn from(voter: Voter) -> RaftPeer {
+        RaftPeer { id: VoterId(voter.id), name: voter.name, address: voter.address }
     }
 }
 
 #[tonic::async_trait]
 impl RaftRpc for RaftService {
     async fn append_entries(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        self.unary(Call::AppendEntries, request).await
+        self.unary(RaftCallKind::AppendEntries, request).await
     }
 
     async fn heartbeat(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        self.unary(Call::Heartbeat, request).await
+        self.unary(RaftCallKind::Heartbeat, request).await
     }
 
     async fn vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        self.unary(Call::Vote, request).await
+        self.unary(RaftCallKind::Vote, request).await
     }
 
     async fn pre_vote(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        self.unary(Call::PreVote, request).await
+        self.unary(RaftCallKind::PreVote, request).await
     }
 
     async fn transfer_leader(&self, request: Request<RaftRequest>) -> Result<Response<RaftReply>, Status> {
-        self.unary(Call::TransferLeader, request).await
+        self.unary(RaftCallKind::TransferLeader, request).await
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<RaftRequest>>) -> Result<Response<RaftReply>, Status> {
         let refused = |_| Status::resource_exhausted("another snapshot is being received");
         let _snapshot = self.snapshot.try_acquire().map_err(refused)?;
         let whole = self.collect(request.into_inner()).await?;
-        self.handle(Call::FullSnapshot, whole).await
+        self.handle(RaftCallKind::FullSnapshot, whole).await
     }
 
     async fn describe(&self, request: Request<DescribeRequest>) -> Result<Response<DescribeReply>, Status> {

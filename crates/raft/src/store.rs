@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::{Mutex, watch};
 
-use crate::disk::{Batch, Db, Directory, OpenError};
+use crate::disk::{Db, Directory, DiskBatch, OpenError};
 use crate::disk_delay::DiskDelay;
 
 /// Time between two attempts to open the database again.
@@ -45,13 +45,13 @@ enum State {
     Abandoned,
 }
 
-pub(crate) struct Store {
+pub(crate) struct RaftStore {
     state: watch::Sender<State>,
     directory: Arc<Directory>,
     error: watch::Sender<Option<DiskError>>,
     /// The changes since the last sync, which follows each append. The lock is held during each write and sync:
     /// RocksDB with assertions, as Debian builds it, aborts the process in a sync after a failed write.
-    unsynced: Mutex<Batch>,
+    unsynced: Mutex<DiskBatch>,
     is_stopping: AtomicBool,
     /// The lock is never held over I/O.
     pub(crate) delay: Arc<parking_lot::Mutex<DiskDelay>>,
@@ -65,11 +65,18 @@ pub(crate) enum WriteOutcome {
     Deferred,
 }
 
-impl Store {
-    pub(crate) fn new(db: Db) -> Store {
+impl RaftStore {
+    pub(crate) fn new(db: Db) -> RaftStore {
         let (error, unsynced, is_stopping, delay) = Default::default();
         let directory = db.directory();
-        Store { state: watch::Sender::new(State::Open(Arc::new(db))), directory, error, unsynced, is_stopping, delay }
+        RaftStore {
+            state: watch::Sender::new(State::Open(Arc::new(db))),
+            directory,
+            error,
+            unsynced,
+            is_stopping,
+            delay,
+        }
     }
 
     pub(crate) fn status(&self) -> DiskStatus {
@@ -86,7 +93,7 @@ impl Store {
         }
     }
 
-    pub(crate) async fn write(&self, batch: Batch) -> WriteOutcome {
+    pub(crate) async fn write(&self, batch: DiskBatch) -> WriteOutcome {
         let mut unsynced = self.unsynced.lock().await;
         let written = if self.attempt(|db| db.apply(&batch)) { WriteOutcome::Readable } else { WriteOutcome::Deferred };
         unsynced.append(batch);
@@ -107,7 +114,7 @@ impl Store {
             std::thread::sleep(REOPEN_INTERVAL);
             is_durable = self.reopen(&unsynced).map_err(|error| self.report(error)).is_ok();
         }
-        *unsynced = Batch::default();
+        *unsynced = DiskBatch::default();
         Ok(())
     }
 
@@ -133,7 +140,7 @@ impl Store {
 
     /// Opens the database again, and repeats `unsynced`. The database may have any part of these changes already, and
     /// repeating all of them gives the same result.
-    fn reopen(&self, unsynced: &Batch) -> io::Result<()> {
+    fn reopen(&self, unsynced: &DiskBatch) -> io::Result<()> {
         let db = Db::open_existing(Arc::clone(&self.directory)).map_err(|error| match error {
             OpenError::Io { source, .. } | OpenError::NoRoom { source, .. } => source,
             OpenError::Damaged { source, .. } => io::Error::other(format!("its directory is damaged: {source}")),

@@ -26,7 +26,7 @@ impl fmt::Display for VoterId {
 
 /// A member of the Raft group.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Peer {
+pub struct RaftPeer {
     pub id: VoterId,
     pub name: String,
     /// `host:port` at which other voters reach it.
@@ -36,7 +36,7 @@ pub struct Peer {
 /// The kind of a request. A transport may use a separate connection for each kind, because heartbeats must not wait
 /// behind snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Call {
+pub enum RaftCallKind {
     /// Appends entries to the Raft log.
     AppendEntries,
     /// Appends few entries or none. Must arrive in time.
@@ -51,16 +51,16 @@ pub enum Call {
     TransferLeader,
 }
 
-impl Call {
+impl RaftCallKind {
     /// The name in logs, metrics and spans.
     pub fn as_str(self) -> &'static str {
         match self {
-            Call::AppendEntries => "append_entries",
-            Call::Heartbeat => "heartbeat",
-            Call::Vote => "vote",
-            Call::PreVote => "pre_vote",
-            Call::FullSnapshot => "full_snapshot",
-            Call::TransferLeader => "transfer_leader",
+            RaftCallKind::AppendEntries => "append_entries",
+            RaftCallKind::Heartbeat => "heartbeat",
+            RaftCallKind::Vote => "vote",
+            RaftCallKind::PreVote => "pre_vote",
+            RaftCallKind::FullSnapshot => "full_snapshot",
+            RaftCallKind::TransferLeader => "transfer_leader",
         }
     }
 }
@@ -85,13 +85,13 @@ pub enum TransportError {
 }
 
 /// Carries requests to peers.
-pub trait Transport: Send + Sync + 'static {
+pub trait RaftTransport: Send + Sync + 'static {
     /// Passes `request` to [`crate::Node::handle`] of `peer`, and returns its reply within `timeout`. The future runs
     /// on the Raft node's own threads. If it is dropped, the request may or may not have arrived.
     fn send(
         &self,
-        peer: &Peer,
-        call: Call,
+        peer: &RaftPeer,
+        call: RaftCallKind,
         request: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>>;
@@ -101,8 +101,14 @@ pub trait Transport: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NoPeers;
 
-impl Transport for NoPeers {
-    fn send(&self, peer: &Peer, _: Call, _: Bytes, _: Duration) -> BoxFuture<'static, Result<Bytes, TransportError>> {
+impl RaftTransport for NoPeers {
+    fn send(
+        &self,
+        peer: &RaftPeer,
+        _: RaftCallKind,
+        _: Bytes,
+        _: Duration,
+    ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let error = TransportError::Unreachable {
             peer: peer.name.clone(),
             address: peer.address.clone(),

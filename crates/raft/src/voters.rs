@@ -9,8 +9,8 @@ use openraft::errors::{ChangeMembershipError, ClientWriteError, LinearizableRead
 use openraft::raft::ClientWriteResponse;
 use openraft::{Instant as _, ReadPolicy};
 
-use crate::node::{Node, ProposeError, leader};
-use crate::transport::{Peer, VoterId};
+use crate::node::{ProposeError, RaftNode, leader};
+use crate::transport::{RaftPeer, VoterId};
 use crate::types::{Raft, TypeConfig, VoterRecord};
 
 /// Maximum number of voters. More would slow down each decision and hardly make the group safer.
@@ -58,7 +58,7 @@ pub enum ChangeVotersError {
     Last,
 }
 
-impl Node {
+impl RaftNode {
     /// Whether the directory of this voter has ever belonged to a group.
     #[inline(never)]
     pub fn is_initialized(&self) -> BoxFuture<'_, Result<bool, Box<dyn std::error::Error + Send + Sync>>> {
@@ -95,7 +95,7 @@ impl Node {
     #[inline(never)]
     pub fn admit_voter<'a>(
         &'a self,
-        peer: &'a Peer,
+        peer: &'a RaftPeer,
         in_use_for: Duration,
     ) -> BoxFuture<'a, Result<(), ChangeVotersError>> {
         Box::pin(async move {
@@ -182,7 +182,7 @@ impl Node {
     }
 
     /// Like [`Node::transfer_leadership`], to one of the followers that `is_eligible` accepts.
-    pub async fn transfer_leadership_among(&self, is_eligible: impl Fn(&Peer) -> bool) {
+    pub async fn transfer_leadership_among(&self, is_eligible: impl Fn(&RaftPeer) -> bool) {
         let metrics = self.raft.metrics().borrow_watched().clone();
         if !metrics.state.is_leader() {
             return;
@@ -217,7 +217,7 @@ impl Node {
     /// Sends the Raft log to a peer that does not vote yet, and waits until the peer holds the entry that added it.
     /// openraft's own wait ends thousands of entries earlier, so in a young group even for a peer that has received
     /// nothing.
-    async fn add_learner(&self, peer: &Peer, timeout: Duration) -> Result<(), ChangeVotersError> {
+    async fn add_learner(&self, peer: &RaftPeer, timeout: Duration) -> Result<(), ChangeVotersError> {
         let id = peer.id.0;
         let record = VoterRecord { name: peer.name.clone(), address: peer.address.clone() };
         self.change_voters(Changes::AddNodes(BTreeMap::from([(id, record)]))).await?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use cluster::{Address, ClusterCommand, ClusterId, Incarnation, NodeId, Roles, Zone};
-use raft::{NoPeers, Node, OpenError, Options, ProposeError};
+use raft::{NoPeers, OpenError, Options, ProposeError, RaftNode};
 
 const PATIENCE: Duration = Duration::from_secs(120);
 
@@ -72,10 +72,10 @@ async fn child() {
     node.shutdown().await;
 }
 
-async fn open(dir: &Path) -> Result<Node, OpenError> {
+async fn open(dir: &Path) -> Result<RaftNode, OpenError> {
     let name = NodeId::new("one").unwrap();
     let address = Address::new("one:1").unwrap();
-    Node::open(Options { dir: dir.into(), name, address }, Arc::new(NoPeers)).await
+    RaftNode::open(Options { dir: dir.into(), name, address }, Arc::new(NoPeers)).await
 }
 
 fn limit_file_size(bytes: &str) {
@@ -93,11 +93,11 @@ fn join(number: u64) -> ClusterCommand {
     }
 }
 
-fn joined(node: &Node) -> BTreeSet<u64> {
+fn joined(node: &RaftNode) -> BTreeSet<u64> {
     node.map().borrow().nodes().map(|(_, node)| node.incarnation.0).collect()
 }
 
-async fn commit(node: &Node, command: ClusterCommand) {
+async fn commit(node: &RaftNode, command: ClusterCommand) {
     let deadline = Instant::now() + PATIENCE;
     while let Err(error) = node.propose(command.clone()).await {
         assert!(Instant::now() < deadline, "{error}");
@@ -106,7 +106,7 @@ async fn commit(node: &Node, command: ClusterCommand) {
 }
 
 /// Returns the numbers of the commands that were acknowledged.
-async fn commit_until_full(node: &Node, numbers: &mut impl Iterator<Item = u64>) -> Vec<u64> {
+async fn commit_until_full(node: &RaftNode, numbers: &mut impl Iterator<Item = u64>) -> Vec<u64> {
     let mut acknowledged = Vec::new();
     for number in numbers {
         match node.propose(join(number)).await {

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{Address, ClusterCommand, ClusterCommandOutcome, ClusterId, Incarnation, NodeId, Roles, Zone};
-use raft::{NoPeers, Node, OpenError, Options};
+use raft::{NoPeers, OpenError, Options, RaftNode};
 
 /// The environment variable with the child's directory.
 const DIR: &str = "NARTHEX_TEST_RAFT_DIR";
@@ -26,10 +26,10 @@ fn join(number: u64) -> ClusterCommand {
     }
 }
 
-async fn open(dir: &Path) -> Result<Node, OpenError> {
+async fn open(dir: &Path) -> Result<RaftNode, OpenError> {
     let name = NodeId::new("one").unwrap();
     let address = Address::new("one:1").unwrap();
-    Node::open(Options { dir: dir.into(), name, address }, Arc::new(NoPeers)).await
+    RaftNode::open(Options { dir: dir.into(), name, address }, Arc::new(NoPeers)).await
 }
 
 /// The child. It commits commands without end, and prints the number of each one that was acknowledged.

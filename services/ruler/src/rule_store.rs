@@ -14,7 +14,7 @@ use membership::{CallError, Reporter};
 use model::TenantId;
 use process::ComputePool;
 use promql::{REGEXP_BYTES_MAX, parse_expr};
-use raft::{Node, ProposeError};
+use raft::{ProposeError, RaftNode};
 use rule_runner::check_stored_interval;
 use rules::{LoadOptions, load_group};
 use tenants::{GrantError, Tenants, TenantsFile};
@@ -56,7 +56,7 @@ pub(crate) struct RuleStore {
 const SHARED_LABEL_BYTES_MAX: usize = 1 << 20;
 
 /// Applies commands to the only voter.
-pub(crate) fn propose_to(node: Arc<Node>) -> Propose {
+pub(crate) fn propose_to(node: Arc<RaftNode>) -> Propose {
     Box::new(move |command| {
         let node = node.clone();
         async move {

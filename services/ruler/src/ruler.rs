@@ -105,7 +105,7 @@ impl Ruler {
 }
 
 struct Voter {
-    node: Arc<raft::Node>,
+    node: Arc<raft::RaftNode>,
     status: VoterStatus,
     reach: NodeReachability,
     summaries: NodeSummaries,
@@ -148,7 +148,7 @@ impl ControlPlane for Voter {
 }
 
 /// The routes of the rules API in a single process, whose control plane has one voter.
-pub fn single_rules_api(voter: Arc<raft::Node>, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
+pub fn single_rules_api(voter: Arc<raft::RaftNode>, rules: Arc<Manager>, config: Arc<ActiveConfig>) -> Router {
     rules_api(voter.stored_rules(), rule_store::propose_to(voter), rules, config)
 }
 

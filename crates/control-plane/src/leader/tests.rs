@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use cluster::{Address, BinaryVersion, Feature, Features, Incarnation, NodeId, NodeState, Role, Roles, Zone};
 use futures::future::BoxFuture;
-use raft::{Call, Options, Transport, TransportError};
+use raft::{Options, RaftCallKind, RaftTransport, TransportError};
 use tempfile::TempDir;
 
 use super::*;
@@ -17,7 +17,7 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 
 #[derive(Default)]
 struct FakeNetwork {
-    nodes: BTreeMap<String, Arc<Node>>,
+    nodes: BTreeMap<String, Arc<RaftNode>>,
     /// The address that is disconnected in both directions.
     cut: Option<String>,
     calls: usize,
@@ -28,11 +28,11 @@ struct FakeTransport {
     network: Arc<Mutex<FakeNetwork>>,
 }
 
-impl Transport for FakeTransport {
+impl RaftTransport for FakeTransport {
     fn send(
         &self,
-        peer: &Peer,
-        call: Call,
+        peer: &RaftPeer,
+        call: RaftCallKind,
         request: Bytes,
         _: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
@@ -104,7 +104,7 @@ const SETTINGS: ClusterSettings =
     ClusterSettings { partition_count: 16, replication_factor: 3, bootstrap_ingesters: 3, has_all_roles: false };
 
 /// A ruler whose leases never expire in a test.
-fn start_ruler(node: Arc<Node>) -> Leader {
+fn start_ruler(node: Arc<RaftNode>) -> Leader {
     let times = LeaseTimes { lease: PATIENCE * 10, ..LeaseTimes::default() };
     Leader::new(node, times, DOWNGRADE_WINDOW, SETTINGS, DurationMs::mins(2), Default::default())
 }
@@ -118,12 +118,14 @@ async fn three_rulers(dirs: &TempDir, network: &Arc<Mutex<FakeNetwork>>) -> Vec<
         let address = Address::new(&own).unwrap();
         let options = Options { dir, name: NodeId::new(name).unwrap(), address };
         let node = Arc::new(
-            Node::open(options, Arc::new(FakeTransport { own: own.clone(), network: network.clone() })).await.unwrap(),
+            RaftNode::open(options, Arc::new(FakeTransport { own: own.clone(), network: network.clone() }))
+                .await
+                .unwrap(),
         );
         network.lock().nodes.insert(own, node.clone());
         rulers.push(Arc::new(start_ruler(node)));
     }
-    let voters: Vec<Peer> = rulers.iter().map(|ruler| ruler.node.peer()).collect();
+    let voters: Vec<RaftPeer> = rulers.iter().map(|ruler| ruler.node.peer()).collect();
     rulers[0].node.initialize(&voters).await.unwrap();
     rulers
 }

@@ -9,8 +9,8 @@ const DAMAGED: &str = "raft directory DIR/raft is damaged (in a cluster, replace
          minutes are lost)";
 
 impl Db {
-    pub(crate) fn write(&self, fill: impl FnOnce(&mut Batch)) -> io::Result<()> {
-        self.apply(&Batch::of(fill))
+    pub(crate) fn write(&self, fill: impl FnOnce(&mut DiskBatch)) -> io::Result<()> {
+        self.apply(&DiskBatch::of(fill))
     }
 }
 

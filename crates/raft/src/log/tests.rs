@@ -12,14 +12,14 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::disk::Db;
-use crate::machine::{Machine, StateWatches};
+use crate::machine::{ClusterStateMachine, StateWatches};
 use crate::transport::VoterId;
 use crate::types::{LeaderId, Payload};
 
 struct Builder;
 
-impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for Builder {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, RaftLog, ClusterStateMachine, TempDir> for Builder {
+    async fn build(&self) -> Result<(TempDir, RaftLog, ClusterStateMachine), StorageError<TypeConfig>> {
         let dir = TempDir::new().unwrap();
         let (log, machine) = open(&dir);
         Ok((dir, log, machine))
@@ -40,8 +40,8 @@ thread_local! {
     static FLUSH_THREADS: RefCell<Vec<FlushThread>> = const { RefCell::new(Vec::new()) };
 }
 
-fn open(dir: &TempDir) -> (Log, Machine) {
-    let store = Arc::new(Store::new(Db::open(dir.path(), VoterId(1)).unwrap()));
+fn open(dir: &TempDir) -> (RaftLog, ClusterStateMachine) {
+    let store = Arc::new(RaftStore::new(Db::open(dir.path(), VoterId(1)).unwrap()));
     let (flusher, thread) = Flusher::start(Arc::clone(&store)).unwrap();
     FLUSH_THREADS.with_borrow_mut(|all| all.push(FlushThread(Some(thread))));
     let published = StateWatches {
@@ -50,7 +50,7 @@ fn open(dir: &TempDir) -> (Log, Machine) {
         rule_groups: watch::Sender::default(),
         stored_rules: watch::Sender::default(),
     };
-    (Log::new(Arc::clone(&store), flusher.clone()), Machine::new(store, flusher, published))
+    (RaftLog::new(Arc::clone(&store), flusher.clone()), ClusterStateMachine::new(store, flusher, published))
 }
 
 #[test]

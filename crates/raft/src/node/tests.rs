@@ -22,7 +22,7 @@ struct FakeNetwork {
 
 #[derive(Default)]
 struct NetworkState {
-    nodes: BTreeMap<String, Arc<Node>>,
+    nodes: BTreeMap<String, Arc<RaftNode>>,
     /// Addresses that are disconnected in both directions.
     cut: BTreeSet<String>,
     /// The time that entries need to reach a peer.
@@ -35,11 +35,11 @@ struct FakeTransport {
     network: Arc<FakeNetwork>,
 }
 
-impl Transport for FakeTransport {
+impl RaftTransport for FakeTransport {
     fn send(
         &self,
-        peer: &Peer,
-        call: Call,
+        peer: &RaftPeer,
+        call: RaftCallKind,
         request: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
@@ -52,7 +52,7 @@ impl Transport for FakeTransport {
         let peer = peer.clone();
         let delay = state.append_delay;
         Box::pin(async move {
-            if call == Call::AppendEntries && !delay.is_zero() {
+            if call == RaftCallKind::AppendEntries && !delay.is_zero() {
                 let sent = tokio::time::timeout(timeout, tokio::time::sleep(delay)).await;
                 sent.map_err(|_| TransportError::TimedOut { timeout })?;
             }
@@ -80,23 +80,23 @@ impl ThreeNodes {
         for name in NAMES {
             three.open(name).await;
         }
-        let voters: Vec<Peer> = NAMES.iter().map(|name| three.node(name).peer()).collect();
+        let voters: Vec<RaftPeer> = NAMES.iter().map(|name| three.node(name).peer()).collect();
         three.node("a").initialize(&voters).await.unwrap();
         three
     }
 
-    async fn open(&self, name: &'static str) -> Arc<Node> {
+    async fn open(&self, name: &'static str) -> Arc<RaftNode> {
         let transport = FakeTransport { own: format!("{name}:1"), network: Arc::clone(&self.network) };
-        let node = Arc::new(Node::open(options(&self.dirs[name], name), Arc::new(transport)).await.unwrap());
+        let node = Arc::new(RaftNode::open(options(&self.dirs[name], name), Arc::new(transport)).await.unwrap());
         self.network.state.lock().unwrap().nodes.insert(format!("{name}:1"), Arc::clone(&node));
         node
     }
 
-    fn node(&self, name: &str) -> Arc<Node> {
+    fn node(&self, name: &str) -> Arc<RaftNode> {
         Arc::clone(&self.network.state.lock().unwrap().nodes[&format!("{name}:1")])
     }
 
-    fn nodes(&self) -> Vec<Arc<Node>> {
+    fn nodes(&self) -> Vec<Arc<RaftNode>> {
         self.network.state.lock().unwrap().nodes.values().cloned().collect()
     }
 
@@ -114,14 +114,14 @@ impl ThreeNodes {
     }
 
     /// Waits until a node has made a call of this kind.
-    async fn wait_for_call(&self, node: &Node, call: Call) {
+    async fn wait_for_call(&self, node: &RaftNode, call: RaftCallKind) {
         let made = (node.peer().address, call.as_str());
         let mut calls = self.network.calls.subscribe();
         tokio::time::timeout(PATIENCE, calls.wait_for(|calls| calls.contains(&made))).await.unwrap().unwrap();
     }
 
     /// Waits until `node` knows a leader that is not in `but`. Returns the leader's name.
-    async fn leader_seen_by(&self, node: &Node, but: &[VoterId]) -> String {
+    async fn leader_seen_by(&self, node: &RaftNode, but: &[VoterId]) -> String {
         let but: Vec<u64> = but.iter().map(|id| id.0).collect();
         let raft = node.raft.clone();
         let known = move |m: &openraft::RaftMetrics<TypeConfig>| m.current_leader.is_some_and(|id| !but.contains(&id));
@@ -138,7 +138,7 @@ impl ThreeNodes {
 
     /// Waits until `node` has the same map as `leader`. The metrics are no use here: they may lag behind the outcome of
     /// a command.
-    async fn wait_for_same_map(&self, node: &Node, leader: &Node) {
+    async fn wait_for_same_map(&self, node: &RaftNode, leader: &RaftNode) {
         let target = Arc::clone(&leader.map().borrow());
         let mut map = node.map();
         tokio::time::timeout(PATIENCE, map.wait_for(|map| *map == target)).await.unwrap().unwrap();
@@ -169,15 +169,15 @@ fn join(name: &str) -> ClusterCommand {
     }
 }
 
-fn has(node: &Node, name: &str) -> bool {
+fn has(node: &RaftNode, name: &str) -> bool {
     node.map().borrow().node(&NodeId::new(name).unwrap()).is_some()
 }
 
-async fn open_single(dir: &TempDir) -> Node {
-    Node::open(options(dir, "one"), Arc::new(NoPeers)).await.unwrap()
+async fn open_single(dir: &TempDir) -> RaftNode {
+    RaftNode::open(options(dir, "one"), Arc::new(NoPeers)).await.unwrap()
 }
 
-async fn propose_change(node: &Node, command: ClusterCommand) {
+async fn propose_change(node: &RaftNode, command: ClusterCommand) {
     let outcome = node.propose(command).await.unwrap();
     assert!(matches!(outcome, ClusterCommandOutcome::Changed(_)), "{outcome:?}");
 }
@@ -238,7 +238,7 @@ async fn a_group_of_one_commits_restarts_and_has_the_same_state() {
 async fn a_second_node_on_the_directory_is_refused() {
     let dir = TempDir::new().unwrap();
     let node = open_single(&dir).await;
-    let error = Node::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
+    let error = RaftNode::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
     assert!(matches!(error, OpenError::Locked { .. }), "{error:?}");
     node.shutdown().await;
     open_single(&dir).await.shutdown().await;
@@ -251,7 +251,7 @@ async fn unreadable_records_are_damage_and_not_a_panic() {
         let db = Db::open(&dir.path().join("raft"), VoterId(1)).unwrap();
         db.write(|batch| batch.put(key, b"\x01nonsense")).unwrap();
         drop(db);
-        let error = Node::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
+        let error = RaftNode::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
         assert!(matches!(error, OpenError::Damaged { .. }), "{key}: {error:?}");
         assert!(Db::open(&dir.path().join("raft"), VoterId(1)).is_ok(), "{key}: the database is still open");
     }
@@ -273,7 +273,7 @@ async fn a_directory_with_a_command_of_a_newer_version_is_no_damage() {
     entry[kind_at] = 200;
     db.write(|batch| batch.put_entry(index, &entry)).unwrap();
     drop(db);
-    let error = Node::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
+    let error = RaftNode::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
     let OpenError::Newer { source, .. } = error else { panic!("{error:?}") };
     assert_eq!(source.to_string(), "command 200 is not known: it came with a newer version of Narthex");
 }
@@ -398,7 +398,7 @@ async fn a_voter_that_was_cut_off_raises_no_term_and_catches_up() {
     let raft = disconnected.raft.clone();
     let asked = async move { raft.trigger().elect(true).await };
     disconnected.on_own_threads(asked).await.unwrap().unwrap();
-    three.wait_for_call(&disconnected, Call::PreVote).await;
+    three.wait_for_call(&disconnected, RaftCallKind::PreVote).await;
     // Meanwhile the others commit so much that they have it only in a snapshot.
     let snapshot = leader.raft.clone();
     for i in 0..10 {
@@ -417,7 +417,7 @@ async fn a_voter_that_was_cut_off_raises_no_term_and_catches_up() {
     three.reconnect_all();
     three.wait_for_same_map(&disconnected, &leader).await;
     assert_eq!(*disconnected.map().borrow(), *leader.map().borrow());
-    three.wait_for_call(&leader, Call::FullSnapshot).await;
+    three.wait_for_call(&leader, RaftCallKind::FullSnapshot).await;
     assert_eq!((leader.metrics().term, leader.metrics().is_leader), (term, true), "the leader stays");
     let raft = disconnected.raft.clone();
     let installed = move |m: &openraft::RaftMetrics<TypeConfig>| m.snapshot.is_some_and(|id| id.index == last);
@@ -442,7 +442,7 @@ async fn a_wiped_voter_is_another_voter_and_does_not_count() {
     assert_ne!(new.peer().id, old);
     // A request for the old voter is rejected. The two others continue.
     let request = codec_request(old);
-    let refused = new.handle(Call::Vote, request).await;
+    let refused = new.handle(RaftCallKind::Vote, request).await;
     assert!(matches!(refused, Err(HandleError::OtherVoter { meant, .. }) if meant == old), "{refused:?}");
     propose_change(&leader, join("two-of-three")).await;
     assert!(!new.metrics().initialized && !has(&new, "two-of-three"));
@@ -461,8 +461,14 @@ fn codec_request(target: VoterId) -> Bytes {
 async fn nonsense_from_a_peer_is_refused() {
     let dir = TempDir::new().unwrap();
     let node = open_single(&dir).await;
-    let calls =
-        [Call::AppendEntries, Call::Heartbeat, Call::Vote, Call::PreVote, Call::FullSnapshot, Call::TransferLeader];
+    let calls = [
+        RaftCallKind::AppendEntries,
+        RaftCallKind::Heartbeat,
+        RaftCallKind::Vote,
+        RaftCallKind::PreVote,
+        RaftCallKind::FullSnapshot,
+        RaftCallKind::TransferLeader,
+    ];
     for call in calls {
         for request in [Bytes::new(), Bytes::from_static(b"\x01nonsense"), codec_request(node.peer().id)] {
             let answer = node.handle(call, request).await;

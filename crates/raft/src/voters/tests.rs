@@ -28,10 +28,10 @@ use tonic::service::Routes;
 
 use super::*;
 use crate::Bootstrap;
-use crate::grpc::{GrpcTransport, MESSAGE_BYTES_MAX};
+use crate::grpc::{GrpcRaftTransport, MESSAGE_BYTES_MAX};
 use crate::node::Options;
 use crate::service::RaftService;
-use crate::transport::{Call, Transport, TransportError};
+use crate::transport::{RaftCallKind, RaftTransport, TransportError};
 
 /// Longer than anything takes on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -79,27 +79,27 @@ async fn forward(
 
 /// The transport of one voter. It reaches each peer through the proxy between the two.
 struct ProxiedTransport {
-    inner: GrpcTransport,
+    inner: GrpcRaftTransport,
     routes: Arc<BTreeMap<(String, String), Proxy>>,
     own: String,
 }
 
-impl Transport for ProxiedTransport {
+impl RaftTransport for ProxiedTransport {
     fn send(
         &self,
-        peer: &Peer,
-        call: Call,
+        peer: &RaftPeer,
+        call: RaftCallKind,
         request: Bytes,
         timeout: Duration,
     ) -> BoxFuture<'static, Result<Bytes, TransportError>> {
         let route = self.routes.get(&(self.own.clone(), peer.name.clone()));
         let address = route.map_or_else(|| peer.address.clone(), |proxy| proxy.address.clone());
-        self.inner.send(&Peer { address, ..peer.clone() }, call, request, timeout)
+        self.inner.send(&RaftPeer { address, ..peer.clone() }, call, request, timeout)
     }
 }
 
 struct Voter {
-    node: Arc<Node>,
+    node: Arc<RaftNode>,
     stop: watch::Sender<bool>,
     listener: JoinHandle<()>,
 }
@@ -152,7 +152,7 @@ impl Group {
 
     async fn open(&mut self, name: &'static str) {
         let via = ProxiedTransport {
-            inner: GrpcTransport::new("c", Dialer::default()),
+            inner: GrpcRaftTransport::new("c", Dialer::default()),
             routes: Arc::clone(&self.routes),
             own: name.to_owned(),
         };
@@ -161,7 +161,7 @@ impl Group {
             name: NodeId::new(name).unwrap(),
             address: Address::new(&self.addresses[name]).unwrap(),
         };
-        let node = Arc::new(Node::open(options, Arc::new(via)).await.unwrap());
+        let node = Arc::new(RaftNode::open(options, Arc::new(via)).await.unwrap());
         let (stop, stopped) = watch::channel(false);
         let router = Routes::new(RaftService::server("c", Arc::clone(&node))).into_axum_router();
         let server = Server::bind(&self.addresses[name], None, Limits::default()).await.unwrap();
@@ -178,7 +178,7 @@ impl Group {
         drop(listener.await);
     }
 
-    fn node(&self, name: &str) -> Arc<Node> {
+    fn node(&self, name: &str) -> Arc<RaftNode> {
         Arc::clone(&self.voters[name].node)
     }
 
@@ -236,7 +236,7 @@ impl Group {
         }
     }
 
-    async fn admit(&self, among: &[&str], peer: &Peer) {
+    async fn admit(&self, among: &[&str], peer: &RaftPeer) {
         let deadline = Instant::now() + PATIENCE;
         loop {
             let leader = self.leader(among).await;
@@ -477,7 +477,7 @@ async fn voters_come_and_go_while_the_group_runs() {
     // Another voter does not get the name of a live one.
     let leader = group.leader(&five).await;
     let used = group.others(&leader)[0];
-    let thief = Peer { id: VoterId(1), ..group.node(used).peer() };
+    let thief = RaftPeer { id: VoterId(1), ..group.node(used).peer() };
     let refused = group.node(&leader).admit_voter(&thief, Duration::from_secs(30)).await;
     assert!(matches!(refused, Err(ChangeVotersError::InUse { .. })), "{refused:?}");
     let unknown = group.node(&leader).remove_voter(VoterId(1)).await;

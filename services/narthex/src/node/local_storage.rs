@@ -50,7 +50,7 @@ pub(crate) struct StorageInputs<'a> {
 }
 
 pub(crate) struct LocalStorage {
-    pub(crate) control_plane: Arc<raft::Node>,
+    pub(crate) control_plane: Arc<raft::RaftNode>,
     pub(crate) ingester: Arc<Ingester>,
     pub(crate) blocks: Arc<Blocks>,
     pub(crate) own: OwnStorage,
@@ -277,7 +277,7 @@ async fn bind(
 }
 
 /// Lets the tenants file enable features in the data directory. Holds no reference that would delay the stop.
-fn enable_features(voter: &Arc<raft::Node>) -> tenant_access::EnableFeatures {
+fn enable_features(voter: &Arc<raft::RaftNode>) -> tenant_access::EnableFeatures {
     let voter = Arc::downgrade(voter);
     Box::new(move |features| {
         let voter = voter.upgrade();
@@ -290,7 +290,7 @@ fn enable_features(voter: &Arc<raft::Node>) -> tenant_access::EnableFeatures {
 
 async fn start_ingester(
     inputs: &StorageInputs<'_>,
-    control_plane: &raft::Node,
+    control_plane: &raft::RaftNode,
     time: &SettledTime,
 ) -> anyhow::Result<Arc<Ingester>> {
     let group = control_plane.map().borrow().groups().first().cloned().context("the cluster map has no group")?;
