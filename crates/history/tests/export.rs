@@ -15,7 +15,7 @@ use model::{FloatHistogram, Labels, SampleValue, TimeRange, TimestampMs};
 use parquet::file::reader::SerializedFileReader;
 use parquet::record::RowAccessor;
 use read_protocol::RawSeries;
-use read_protocol::remote_read::{self, CHUNKS_TYPE, Request, STORED_HEADER, WARNING_HEADER};
+use read_protocol::remote_read::{self, CHUNKS_TYPE, RemoteReadRequest, STORED_HEADER, WARNING_HEADER};
 use storage::chunks::Sample;
 use transfer::{Connection, DAY};
 use ulid::Ulid;
@@ -41,7 +41,7 @@ struct Harness {
 
 impl Store {
     fn answer(&mut self, parameters: &BTreeMap<String, String>, body: &[u8]) -> Response {
-        let query = Request::decode(body).unwrap().queries.unwrap().remove(0);
+        let query = RemoteReadRequest::decode(body).unwrap().queries.unwrap().remove(0);
         let [shard, shards] = ["shard", "shards"].map(|name| parameters[name].parse::<usize>().unwrap());
         self.asked.push(query.range);
         let mut out = Vec::new();

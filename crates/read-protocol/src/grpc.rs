@@ -13,7 +13,7 @@ const HEADER_BYTES: usize = 5;
 
 /// The `grpc-encoding` of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Compression {
+pub enum GrpcCompression {
     Identity,
     /// Snappy's framing format, which Thanos registers.
     Snappy,
@@ -21,7 +21,7 @@ pub enum Compression {
 
 /// The codes of `grpc-status` that Narthex sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Code {
+pub enum GrpcCode {
     Ok = 0,
     InvalidArgument = 3,
     DeadlineExceeded = 4,
@@ -35,12 +35,12 @@ pub enum Code {
 }
 
 /// Appends a message with its header.
-pub fn put_frame(out: &mut Vec<u8>, message: &[u8], compression: Compression) {
+pub fn put_frame(out: &mut Vec<u8>, message: &[u8], compression: GrpcCompression) {
     let start = out.len();
-    out.extend_from_slice(&[u8::from(compression == Compression::Snappy), 0, 0, 0, 0]);
+    out.extend_from_slice(&[u8::from(compression == GrpcCompression::Snappy), 0, 0, 0, 0]);
     match compression {
-        Compression::Identity => out.extend_from_slice(message),
-        Compression::Snappy => {
+        GrpcCompression::Identity => out.extend_from_slice(message),
+        GrpcCompression::Snappy => {
             let mut encoder = snap::write::FrameEncoder::new(&mut *out);
             encoder.write_all(message).and_then(|()| encoder.flush()).expect("a vector takes all bytes");
         }
@@ -50,13 +50,13 @@ pub fn put_frame(out: &mut Vec<u8>, message: &[u8], compression: Compression) {
 }
 
 /// The only message of a request.
-pub fn read_request(mut body: &[u8], compression: Compression) -> Result<Vec<u8>, DecodeError> {
+pub fn read_request(mut body: &[u8], compression: GrpcCompression) -> Result<Vec<u8>, DecodeError> {
     let (is_compressed, message) = take_frame(&mut body)?;
     let mut plain = Vec::new();
     match (is_compressed, compression) {
         (false, _) => plain.extend_from_slice(message),
-        (true, Compression::Identity) => return Err(DecodeError::Compressed),
-        (true, Compression::Snappy) => {
+        (true, GrpcCompression::Identity) => return Err(DecodeError::Compressed),
+        (true, GrpcCompression::Snappy) => {
             let mut decoder = snap::read::FrameDecoder::new(message).take(REQUEST_BYTES_MAX as u64 + 1);
             decoder.read_to_end(&mut plain).map_err(|_| DecodeError::Snappy)?;
         }

@@ -41,7 +41,7 @@ pub enum ResponseType {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Query {
+pub struct RemoteReadQuery {
     /// The range of the query's hints if it has any, else its own range.
     pub range: TimeRange,
     pub matchers: Vec<Matcher>,
@@ -49,15 +49,15 @@ pub struct Query {
 }
 
 #[derive(Debug)]
-pub struct Request {
+pub struct RemoteReadRequest {
     /// An error here means an invalid matcher. Prometheus responds to that with another status than to an invalid
     /// message.
-    pub queries: Result<Vec<Query>, DecodeError>,
+    pub queries: Result<Vec<RemoteReadQuery>, DecodeError>,
     /// The first known response type that the client accepts.
     pub response_type: ResponseType,
 }
 
-impl Query {
+impl RemoteReadQuery {
     /// The body of a request that prefers chunks and accepts samples.
     pub fn to_request(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -75,7 +75,7 @@ impl Query {
         remote_write::compress(&out)
     }
 
-    fn decode(message: &[u8], reader: &mut MatcherReader<'_>) -> Result<Query, DecodeError> {
+    fn decode(message: &[u8], reader: &mut MatcherReader<'_>) -> Result<RemoteReadQuery, DecodeError> {
         let mut ends = [0; 2];
         let mut hints = None::<Fields<'_>>;
         let mut matchers = Vec::new();
@@ -99,18 +99,18 @@ impl Query {
                 }
             }
         }
-        Ok(Query { range: range_of(ends), matchers, is_labels_only })
+        Ok(RemoteReadQuery { range: range_of(ends), matchers, is_labels_only })
     }
 }
 
-impl Request {
+impl RemoteReadRequest {
     /// Decodes a compressed body. Compiles regular expressions, which can take long.
-    pub fn decode(body: &[u8]) -> Result<Request, DecodeError> {
-        Request::decode_within(body, &|_| true)
+    pub fn decode(body: &[u8]) -> Result<RemoteReadRequest, DecodeError> {
+        RemoteReadRequest::decode_within(body, &|_| true)
     }
 
     /// Like [`Request::decode`], within the memory that `reserve` grants.
-    pub fn decode_within(body: &[u8], reserve: Reserve<'_>) -> Result<Request, DecodeError> {
+    pub fn decode_within(body: &[u8], reserve: Reserve<'_>) -> Result<RemoteReadRequest, DecodeError> {
         let message_bytes = decompressed_len(body)?;
         at_most(message_bytes, REQUEST_BYTES_MAX, "bytes in a request")?;
         let mut matchers = MatcherReader::new(reserve);
@@ -127,7 +127,7 @@ impl Request {
                 (1, Content::Bytes(_)) if invalid.is_some() => {}
                 (1, Content::Bytes(query)) => {
                     at_most(queries.len() + 1, QUERIES_MAX, "queries")?;
-                    match Query::decode(query, &mut matchers) {
+                    match RemoteReadQuery::decode(query, &mut matchers) {
                         Err(error @ (DecodeError::MatcherType | DecodeError::Regexp(_))) => invalid = Some(error),
                         query => queries.push(query?),
                     }
@@ -148,7 +148,10 @@ impl Request {
         if known.is_none() && !unknown.is_empty() {
             return Err(DecodeError::ResponseTypes(unknown));
         }
-        Ok(Request { queries: invalid.map_or(Ok(queries), Err), response_type: known.unwrap_or(ResponseType::Samples) })
+        Ok(RemoteReadRequest {
+            queries: invalid.map_or(Ok(queries), Err),
+            response_type: known.unwrap_or(ResponseType::Samples),
+        })
     }
 }
 

@@ -29,7 +29,7 @@ const SHARD_FIELD: u64 = 13;
 
 /// A method of the service `Store`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Method {
+pub enum StoreApiMethod {
     Series,
     LabelNames,
     LabelValues,
@@ -48,27 +48,28 @@ struct Numbers {
     batch_size: u64,
 }
 
-impl Method {
-    pub const ALL: [Method; 3] = [Method::Series, Method::LabelNames, Method::LabelValues];
+impl StoreApiMethod {
+    pub const ALL: [StoreApiMethod; 3] =
+        [StoreApiMethod::Series, StoreApiMethod::LabelNames, StoreApiMethod::LabelValues];
 
     pub fn path(self) -> &'static str {
         match self {
-            Method::Series => "/thanos.Store/Series",
-            Method::LabelNames => "/thanos.Store/LabelNames",
-            Method::LabelValues => "/thanos.Store/LabelValues",
+            StoreApiMethod::Series => "/thanos.Store/Series",
+            StoreApiMethod::LabelNames => "/thanos.Store/LabelNames",
+            StoreApiMethod::LabelValues => "/thanos.Store/LabelValues",
         }
     }
 
     #[rustfmt::skip]
     fn numbers(self) -> Numbers {
         match self {
-            Method::Series => Numbers {
+            StoreApiMethod::Series => Numbers {
                 range: [1, 2], matchers: 3, label: 0, aborts: [6, 7], skip_chunks: 8, without_labels: 14, limit: 15, batch_size: 16,
             },
-            Method::LabelNames => Numbers {
+            StoreApiMethod::LabelNames => Numbers {
                 range: [3, 4], matchers: 6, label: 0, aborts: [1, 2], skip_chunks: 0, without_labels: 7, limit: 8, batch_size: 0,
             },
-            Method::LabelValues => Numbers {
+            StoreApiMethod::LabelValues => Numbers {
                 range: [4, 5], matchers: 7, label: 1, aborts: [2, 3], skip_chunks: 0, without_labels: 8, limit: 9, batch_size: 0,
             },
         }
@@ -77,8 +78,8 @@ impl Method {
 
 /// The request of any [`Method`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Request {
-    pub method: Method,
+pub struct StoreApiRequest {
+    pub method: StoreApiMethod,
     pub range: TimeRange,
     pub matchers: Vec<Matcher>,
     /// The name whose values are requested.
@@ -106,10 +107,10 @@ pub struct Downsampling {
     pub used: Option<SampleUse>,
 }
 
-impl Request {
-    pub fn new(method: Method, range: TimeRange, matchers: Vec<Matcher>) -> Request {
+impl StoreApiRequest {
+    pub fn new(method: StoreApiMethod, range: TimeRange, matchers: Vec<Matcher>) -> StoreApiRequest {
         let (label, without_labels) = Default::default();
-        Request {
+        StoreApiRequest {
             method,
             range,
             matchers,
@@ -159,23 +160,27 @@ impl Request {
     }
 
     /// Compiles regular expressions, which can take long.
-    pub fn decode(method: Method, message: &[u8]) -> Result<Request, DecodeError> {
-        Request::decode_within(method, message, &|_| true)
+    pub fn decode(method: StoreApiMethod, message: &[u8]) -> Result<StoreApiRequest, DecodeError> {
+        StoreApiRequest::decode_within(method, message, &|_| true)
     }
 
     /// Like [`Request::decode`], within the memory that `reserve` grants.
-    pub fn decode_within(method: Method, message: &[u8], reserve: Reserve<'_>) -> Result<Request, DecodeError> {
+    pub fn decode_within(
+        method: StoreApiMethod,
+        message: &[u8],
+        reserve: Reserve<'_>,
+    ) -> Result<StoreApiRequest, DecodeError> {
         let numbers = method.numbers();
         let mut ends = [0; 2];
         let mut matchers = MatcherReader::new(reserve);
-        let mut request = Request::new(method, range_of(ends), Vec::new());
+        let mut request = StoreApiRequest::new(method, range_of(ends), Vec::new());
         let count = |n: u64| u32::try_from(n.cast_signed().max(0)).unwrap_or(u32::MAX);
         let mut has_shard = false;
         let mut fields = Fields::new(message);
         while let Some((number, content)) = fields.next()? {
             match content {
                 Content::Bytes(_) if number == SHARD_FIELD => has_shard = true,
-                _ if method == Method::Series && number == AGGREGATES_FIELD => request.names_aggregates = true,
+                _ if method == StoreApiMethod::Series && number == AGGREGATES_FIELD => request.names_aggregates = true,
                 Content::Varint(n) if number == numbers.range[0] => ends[0] = n,
                 Content::Varint(n) if number == numbers.range[1] => ends[1] = n,
                 Content::Varint(n) if numbers.aborts.contains(&number) => request.aborts |= n != 0,
@@ -195,13 +200,13 @@ impl Request {
         if has_shard {
             request.batch_size = 0;
         }
-        Ok(Request { range: range_of(ends), ..request })
+        Ok(StoreApiRequest { range: range_of(ends), ..request })
     }
 }
 
 /// What an endpoint announces.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Announcement {
+pub struct StoreAnnouncement {
     /// Such as `sidecar`, `store` or `receive`.
     pub component: String,
     /// Each series has the labels of one of the sets. Without sets, nothing is known.
@@ -210,7 +215,7 @@ pub struct Announcement {
     pub range: Option<TimeRange>,
 }
 
-impl Announcement {
+impl StoreAnnouncement {
     /// As `InfoResponse` of a store that removes replica labels and does not shard.
     pub fn encode(&self) -> Vec<u8> {
         let mut out = Vec::new();
@@ -232,8 +237,8 @@ impl Announcement {
     }
 
     /// Decodes the body of a response.
-    pub fn decode(mut body: &[u8]) -> Result<Announcement, DecodeError> {
-        let mut found = Announcement { component: String::new(), label_sets: Vec::new(), range: None };
+    pub fn decode(mut body: &[u8]) -> Result<StoreAnnouncement, DecodeError> {
+        let mut found = StoreAnnouncement { component: String::new(), label_sets: Vec::new(), range: None };
         let mut fields = Fields::new(take_message(&mut body)?);
         while let Some(field) = fields.next()? {
             match field {
@@ -294,7 +299,7 @@ pub fn put_text(out: &mut Vec<u8>, text: &str) {
 
 /// A part of a response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Item {
+pub enum ResponseItem {
     /// Series come in any order, and one can come in several parts.
     Series(RawSeries),
     /// The chunks of a series that are not raw.
@@ -306,16 +311,19 @@ pub enum Item {
 
 /// Decodes the whole body of a response. `each` can stop that with an error.
 pub fn read_response<E: From<DecodeError>>(
-    method: Method,
+    method: StoreApiMethod,
     body: &Bytes,
-    each: impl FnMut(Item) -> Result<(), E>,
+    each: impl FnMut(ResponseItem) -> Result<(), E>,
 ) -> Result<(), E> {
     let mut reader = SeriesReader::new(body, read_chunk);
-    read_items(method, body, |series| reader.read(series).map(Item::Series), each)
+    read_items(method, body, |series| reader.read(series).map(ResponseItem::Series), each)
 }
 
 /// Like [`read_response`], for a request with [`Downsampling`]. Raw chunks are left out.
-pub fn read_downsampled<E: From<DecodeError>>(body: &Bytes, each: impl FnMut(Item) -> Result<(), E>) -> Result<(), E> {
+pub fn read_downsampled<E: From<DecodeError>>(
+    body: &Bytes,
+    each: impl FnMut(ResponseItem) -> Result<(), E>,
+) -> Result<(), E> {
     let read_series = |series: &[u8]| {
         let labels = read_labels(series)?;
         let mut chunks = Vec::new();
@@ -326,26 +334,26 @@ pub fn read_downsampled<E: From<DecodeError>>(body: &Bytes, each: impl FnMut(Ite
                 chunks.extend(read.map_err(|reason| DecodeError::Series { labels: labels.clone(), reason })?);
             }
         }
-        Ok(Item::Downsampled(labels, chunks))
+        Ok(ResponseItem::Downsampled(labels, chunks))
     };
-    read_items(Method::Series, body, read_series, each)
+    read_items(StoreApiMethod::Series, body, read_series, each)
 }
 
 fn read_items<E: From<DecodeError>>(
-    method: Method,
+    method: StoreApiMethod,
     mut rest: &[u8],
-    mut read_series: impl FnMut(&[u8]) -> Result<Item, DecodeError>,
-    mut each: impl FnMut(Item) -> Result<(), E>,
+    mut read_series: impl FnMut(&[u8]) -> Result<ResponseItem, DecodeError>,
+    mut each: impl FnMut(ResponseItem) -> Result<(), E>,
 ) -> Result<(), E> {
     while !rest.is_empty() {
         let mut fields = Fields::new(take_message(&mut rest)?);
         while let Some((number, content)) = fields.next().map_err(DecodeError::from)? {
             let Content::Bytes(bytes) = content else { continue };
             match (number, method) {
-                (1, Method::Series) => each(read_series(bytes)?)?,
-                (1, _) => each(Item::Text(text(bytes)?.to_owned()))?,
-                (2, _) => each(Item::Warning(String::from_utf8_lossy(bytes).into_owned()))?,
-                (4, Method::Series) => {
+                (1, StoreApiMethod::Series) => each(read_series(bytes)?)?,
+                (1, _) => each(ResponseItem::Text(text(bytes)?.to_owned()))?,
+                (2, _) => each(ResponseItem::Warning(String::from_utf8_lossy(bytes).into_owned()))?,
+                (4, StoreApiMethod::Series) => {
                     let mut batch = Fields::new(bytes);
                     while let Some(field) = batch.next().map_err(DecodeError::from)? {
                         if let (1, Content::Bytes(series)) = field {

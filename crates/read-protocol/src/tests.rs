@@ -3,8 +3,8 @@ use chunkenc::XorEncoder;
 use model::{Histogram, Labels, MatchOp, Matcher, SampleValue, TimeRange, TimestampMs};
 use storage::{Chunk, ChunkEncoding};
 
-use crate::grpc::{self, Compression};
-use crate::store_api::{self, Announcement, Item, Method};
+use crate::grpc::{self, GrpcCompression};
+use crate::store_api::{self, ResponseItem, StoreAnnouncement, StoreApiMethod};
 use crate::write::put_bytes;
 use crate::{DecodeError, RawSeries, remote_read};
 
@@ -24,11 +24,11 @@ fn matchers() -> Vec<Matcher> {
 
 fn framed(message: &[u8]) -> Bytes {
     let mut body = Vec::new();
-    grpc::put_frame(&mut body, message, Compression::Identity);
+    grpc::put_frame(&mut body, message, GrpcCompression::Identity);
     body.into()
 }
 
-fn items(method: Method, body: &Bytes) -> Result<Vec<Item>, DecodeError> {
+fn items(method: StoreApiMethod, body: &Bytes) -> Result<Vec<ResponseItem>, DecodeError> {
     let mut items = Vec::new();
     let each = |item| {
         items.push(item);
@@ -54,57 +54,67 @@ fn requests_of_store_api_have_the_field_numbers_of_thanos() {
     let names = [24, 1, 32, 9, 50, 8, 8, 2, 18, 1, b'a', 26, 1, b'b', 8, 1, 58, 1, b'r', 64, 3];
     let values = [10, 1, b'l', 32, 1, 40, 9, 58, 8, 8, 2, 18, 1, b'a', 26, 1, b'b', 24, 1, 66, 1, b'r', 72, 3];
     let range = TimeRange::new(TimestampMs(1), TimestampMs(10));
-    let common = |method| store_api::Request {
+    let common = |method| store_api::StoreApiRequest {
         aborts: true,
         without_labels: vec!["r".to_owned()],
         limit: 3,
-        ..store_api::Request::new(method, range, vec![matchers().remove(2)])
+        ..store_api::StoreApiRequest::new(method, range, vec![matchers().remove(2)])
     };
     for (bytes, request) in [
-        (&series[..], store_api::Request { skip_chunks: true, batch_size: 4, ..common(Method::Series) }),
-        (&names, common(Method::LabelNames)),
-        (&values, store_api::Request { label: "l".to_owned(), ..common(Method::LabelValues) }),
+        (
+            &series[..],
+            store_api::StoreApiRequest { skip_chunks: true, batch_size: 4, ..common(StoreApiMethod::Series) },
+        ),
+        (&names, common(StoreApiMethod::LabelNames)),
+        (&values, store_api::StoreApiRequest { label: "l".to_owned(), ..common(StoreApiMethod::LabelValues) }),
     ] {
-        assert_eq!(store_api::Request::decode(request.method, bytes).unwrap(), request);
+        assert_eq!(store_api::StoreApiRequest::decode(request.method, bytes).unwrap(), request);
         let mut body = Vec::new();
-        grpc::put_frame(&mut body, &request.encode(), Compression::Snappy);
-        let message = grpc::read_request(&body, Compression::Snappy).unwrap();
-        assert_eq!(store_api::Request::decode(request.method, &message).unwrap(), request);
+        grpc::put_frame(&mut body, &request.encode(), GrpcCompression::Snappy);
+        let message = grpc::read_request(&body, GrpcCompression::Snappy).unwrap();
+        assert_eq!(store_api::StoreApiRequest::decode(request.method, &message).unwrap(), request);
     }
 }
 
 #[test]
 fn a_request_for_a_shard_gets_no_batches() {
-    let request = store_api::Request { batch_size: 64, ..store_api::Request::new(Method::Series, RANGE, Vec::new()) };
+    let request = store_api::StoreApiRequest {
+        batch_size: 64,
+        ..store_api::StoreApiRequest::new(StoreApiMethod::Series, RANGE, Vec::new())
+    };
     // `shard_info` with the first of four shards.
     let with_shard = [vec![13 << 3 | 2, 2, 16, 4], request.encode()].concat();
-    assert_eq!(store_api::Request::decode(Method::Series, &with_shard).unwrap().batch_size, 0);
+    assert_eq!(store_api::StoreApiRequest::decode(StoreApiMethod::Series, &with_shard).unwrap().batch_size, 0);
 }
 
 #[test]
 fn a_request_shows_whether_its_client_reads_aggregates() {
     let coarse = store_api::Downsampling { resolution: model::DurationMs::ZERO, used: None };
     for downsampling in [None, Some(coarse)] {
-        let request = store_api::Request { downsampling, ..store_api::Request::new(Method::Series, RANGE, Vec::new()) };
-        let decoded = store_api::Request::decode(Method::Series, &request.encode()).unwrap();
+        let request = store_api::StoreApiRequest {
+            downsampling,
+            ..store_api::StoreApiRequest::new(StoreApiMethod::Series, RANGE, Vec::new())
+        };
+        let decoded = store_api::StoreApiRequest::decode(StoreApiMethod::Series, &request.encode()).unwrap();
         assert_eq!(decoded.names_aggregates, downsampling.is_some());
     }
 }
 
 #[test]
 fn responses_of_store_api_survive_encoding() {
-    let announced = Announcement { component: "store".into(), label_sets: vec![series().labels], range: Some(RANGE) };
-    assert_eq!(Announcement::decode(&framed(&announced.encode())).unwrap(), announced);
+    let announced =
+        StoreAnnouncement { component: "store".into(), label_sets: vec![series().labels], range: Some(RANGE) };
+    assert_eq!(StoreAnnouncement::decode(&framed(&announced.encode())).unwrap(), announced);
 
     let mut messages = [Vec::new(), Vec::new(), Vec::new()];
     store_api::put_series(&mut messages[0], &series());
     store_api::put_batch(&mut messages[1], &[series(), series()]);
     store_api::put_warning(&mut messages[2], "late");
     let body = Bytes::from(messages.map(|message| framed(&message)).concat());
-    let one = Item::Series(series());
-    let late = Item::Warning("late".to_owned());
-    assert_eq!(items(Method::Series, &body).unwrap(), [one.clone(), one.clone(), one, late]);
-    assert_eq!(items(Method::Series, &body.slice(..body.len() - 1)).unwrap_err().to_string(), "unexpected EOF");
+    let one = ResponseItem::Series(series());
+    let late = ResponseItem::Warning("late".to_owned());
+    assert_eq!(items(StoreApiMethod::Series, &body).unwrap(), [one.clone(), one.clone(), one, late]);
+    assert_eq!(items(StoreApiMethod::Series, &body.slice(..body.len() - 1)).unwrap_err().to_string(), "unexpected EOF");
 }
 
 #[test]
@@ -118,8 +128,8 @@ fn chunks_are_checked_and_their_time_is_that_of_their_samples() {
             Chunk { encoding: ChunkEncoding::Xor, mint: TimestampMs(7), maxt: TimestampMs(7), data: data.into() };
         let mut message = Vec::new();
         store_api::put_series(&mut message, &RawSeries { chunks: vec![chunk], ..series() });
-        match items(Method::Series, &framed(&message)).as_deref() {
-            Ok([Item::Series(series)]) => {
+        match items(StoreApiMethod::Series, &framed(&message)).as_deref() {
+            Ok([ResponseItem::Series(series)]) => {
                 format!("{:?}", Vec::from_iter(series.chunks.iter().map(|c| (c.mint.0, c.maxt.0))))
             }
             Ok(other) => panic!("{other:?}"),
@@ -135,7 +145,7 @@ fn chunks_are_checked_and_their_time_is_that_of_their_samples() {
 #[test]
 fn messages_beyond_the_limits_of_decoders_are_refused() {
     let refusal = |result: Result<(), DecodeError>| result.unwrap_err().to_string();
-    let read = |message: Vec<u8>| remote_read::Request::decode(&remote_write::compress(&message)).map(drop);
+    let read = |message: Vec<u8>| remote_read::RemoteReadRequest::decode(&remote_write::compress(&message)).map(drop);
     assert_eq!(refusal(read([10, 0].repeat(1001))), "more than 1000 queries");
     let mut query = Vec::new();
     put_bytes(&mut query, 1, &[26, 0].repeat(6000));
@@ -143,21 +153,21 @@ fn messages_beyond_the_limits_of_decoders_are_refused() {
     assert_eq!(refusal(read(vec![0; 33 << 20])), "more than 33554432 bytes in a request");
     assert!(refusal(read(vec![16, 7])).starts_with("server does not support any of the requested response types: [7]"));
     assert_eq!(
-        refusal(store_api::Request::decode(Method::Series, &[26, 0].repeat(10_001)).map(drop)),
+        refusal(store_api::StoreApiRequest::decode(StoreApiMethod::Series, &[26, 0].repeat(10_001)).map(drop)),
         "more than 10000 matchers"
     );
 
     let mut body = Vec::new();
-    grpc::put_frame(&mut body, &vec![0; 5 << 20], Compression::Snappy);
+    grpc::put_frame(&mut body, &vec![0; 5 << 20], GrpcCompression::Snappy);
     assert_eq!(
-        refusal(grpc::read_request(&body, Compression::Snappy).map(drop)),
+        refusal(grpc::read_request(&body, GrpcCompression::Snappy).map(drop)),
         "more than 4194304 bytes in a request"
     );
 
     let with_labels = |labels: &[u8]| {
         let mut message = Vec::new();
         put_bytes(&mut message, 1, labels);
-        items(Method::Series, &framed(&message)).map(drop)
+        items(StoreApiMethod::Series, &framed(&message)).map(drop)
     };
     assert_eq!(refusal(with_labels(&[10, 0].repeat(4097))), "more than 4096 labels in a series");
     assert_eq!(
@@ -169,8 +179,8 @@ fn messages_beyond_the_limits_of_decoders_are_refused() {
 
 #[test]
 fn messages_of_remote_read_survive_encoding() {
-    let query = remote_read::Query { range: RANGE, matchers: matchers(), is_labels_only: true };
-    let request = remote_read::Request::decode(&query.to_request()).unwrap();
+    let query = remote_read::RemoteReadQuery { range: RANGE, matchers: matchers(), is_labels_only: true };
+    let request = remote_read::RemoteReadRequest::decode(&query.to_request()).unwrap();
     assert_eq!((request.queries.unwrap(), request.response_type), (vec![query], remote_read::ResponseType::Chunks));
 
     let mut stream = Vec::new();

@@ -11,7 +11,7 @@ use bytes::{Buf, Bytes, BytesMut};
 use httpclient::{BodyError, FetchError, HeaderMap, HeaderName, HeaderValue, Method};
 use model::{DurationMs, Matcher, TimeRange, TimestampMs};
 use protowire::{Content, Fields};
-use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, REQUEST_HEADERS, SAMPLES_TYPE};
+use read_protocol::remote_read::{self, CHUNKS_TYPE, REQUEST_HEADERS, RemoteReadQuery, SAMPLES_TYPE};
 use read_protocol::{DecodeError, RawSeries};
 use storage::{Chunk, SelectError, Shard};
 use xxhash_rust::xxh3::xxh3_128;
@@ -256,7 +256,8 @@ impl<'a> Reader<'a> {
             View::Stored => format!("{PATH}?stored=true&shard={}&shards={}", shard.index, shard.count),
             View::Victoria => return victoria::read(self.connection, matchers, range, unread, each),
         };
-        let response = self.send(&path, &Query { range, matchers: matchers.to_vec(), is_labels_only: false })?;
+        let response =
+            self.send(&path, &RemoteReadQuery { range, matchers: matchers.to_vec(), is_labels_only: false })?;
         let gap = response.header(remote_read::WARNING_HEADER);
         if !gap.is_empty() {
             unread.gaps.insert(gap.to_owned());
@@ -265,7 +266,7 @@ impl<'a> Reader<'a> {
         read_response(response, Some(unread).filter(|_| self.view == View::Served), each)
     }
 
-    fn send(&self, path: &str, query: &Query) -> Result<Response<'a>, Error> {
+    fn send(&self, path: &str, query: &RemoteReadQuery) -> Result<Response<'a>, Error> {
         let body = Bytes::from(query.to_request());
         let headers =
             REQUEST_HEADERS.map(|(name, text)| (HeaderName::from_static(name), HeaderValue::from_static(text)));

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use httpclient::{Client, HeaderMap, Method, Response};
 use model::{DurationMs, Labels};
 use parking_lot::Mutex;
-use read_protocol::store_api::Item;
+use read_protocol::store_api::ResponseItem;
 use read_protocol::{DecodeError, RawSeries};
 use storage::{Aggregates, SelectError};
 
@@ -88,22 +88,22 @@ impl EndpointReply {
     }
 
     /// The bytes of chunks are not charged: they are a part of the body.
-    pub(crate) fn add(&mut self, item: Item) -> Result<(), CallError> {
+    pub(crate) fn add(&mut self, item: ResponseItem) -> Result<(), CallError> {
         match item {
-            Item::Series(series) => {
+            ResponseItem::Series(series) => {
                 self.memory.keep(series.overhead_bytes())?;
                 self.series.push(series);
             }
-            Item::Downsampled(_, chunks) if chunks.is_empty() => {}
-            Item::Downsampled(labels, chunks) => {
+            ResponseItem::Downsampled(_, chunks) if chunks.is_empty() => {}
+            ResponseItem::Downsampled(labels, chunks) => {
                 self.memory.keep(labels.as_packed().len() + (1 + chunks.capacity()) * size_of::<Aggregates>())?;
                 self.downsampled.push((labels, chunks));
             }
-            Item::Text(text) => {
+            ResponseItem::Text(text) => {
                 self.memory.keep(2 * size_of::<String>() + text.len())?;
                 self.texts.push(text);
             }
-            Item::Warning(text) => {
+            ResponseItem::Warning(text) => {
                 if self.warnings.len() < WARNINGS_MAX {
                     self.warnings.push(clipped(&text));
                 }

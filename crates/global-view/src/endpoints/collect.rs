@@ -7,8 +7,8 @@ use futures::future::{BoxFuture, try_join};
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use model::{Matcher, SeriesId, TimeRange};
 use read_protocol::RawSeries;
-use read_protocol::remote_read::Query;
-use read_protocol::store_api::{Method, Request};
+use read_protocol::remote_read::RemoteReadQuery;
+use read_protocol::store_api::{StoreApiMethod, StoreApiRequest};
 use storage::{LabelQuery, Part, SampleUse, SelectError, Series, WantedSamples};
 
 use super::call::{CallError, EndpointReply};
@@ -39,8 +39,8 @@ impl ExternalSource for Endpoints {
                 if skip_chunks { [needed; 2] } else { [widened(needed), remote_range(needed, context)] };
             self.turn.fetch_add(1, Ordering::Relaxed);
             let targets = self.targets(range, of_remotes, &request.matchers);
-            let request = Request::new(Method::Series, range, request.matchers.clone());
-            let request = Request { skip_chunks, batch_size: RESPONSE_BATCH_SERIES, ..request };
+            let request = StoreApiRequest::new(StoreApiMethod::Series, range, request.matchers.clone());
+            let request = StoreApiRequest { skip_chunks, batch_size: RESPONSE_BATCH_SERIES, ..request };
             let call = Call { request, needed, used: *used, context };
             let (of_stores, of_remotes) = try_join(call.ask_stores(&targets), call.ask_remotes(&targets)).await?;
             let collector = collector.clone();
@@ -65,7 +65,7 @@ impl ExternalSource for Endpoints {
         context: &'a ViewContext,
     ) -> BoxFuture<'a, Result<Vec<String>, SelectError>> {
         async move {
-            let method = if name.is_some() { Method::LabelValues } else { Method::LabelNames };
+            let method = if name.is_some() { StoreApiMethod::LabelValues } else { StoreApiMethod::LabelNames };
             let mut texts = Vec::new();
             self.turn.fetch_add(1, Ordering::Relaxed);
             for matchers in &query.matcher_sets {
@@ -75,7 +75,7 @@ impl ExternalSource for Endpoints {
                     context.missing.add("not implemented".to_owned());
                 }
                 let label = name.unwrap_or_default().to_owned();
-                let request = Request { label, ..Request::new(method, query.range, matchers.clone()) };
+                let request = StoreApiRequest { label, ..StoreApiRequest::new(method, query.range, matchers.clone()) };
                 let call = Call { request, needed: query.range, used: None, context };
                 texts.extend(call.ask_stores(&targets).await?.into_iter().flat_map(|(_, (reply, _))| reply.texts));
             }
@@ -101,7 +101,7 @@ fn source_series(RawSeries { labels, chunks }: RawSeries) -> SourceSeries {
 
 /// One request to all endpoints.
 struct Call<'a> {
-    request: Request,
+    request: StoreApiRequest,
     /// The range of the request without its margin.
     needed: TimeRange,
     used: Option<SampleUse>,
@@ -182,7 +182,8 @@ impl Call<'_> {
 
     async fn ask_remotes(&self, targets: &EndpointTargets) -> Result<Vec<EndpointReply>, SelectError> {
         let request = &self.request;
-        let query = |range| Query { range, matchers: request.matchers.clone(), is_labels_only: request.skip_chunks };
+        let query =
+            |range| RemoteReadQuery { range, matchers: request.matchers.clone(), is_labels_only: request.skip_chunks };
         let calls: Vec<_> =
             targets.remotes.iter().map(|(remote, range)| self.ask_remote(remote, query(*range)).boxed()).collect();
         let replies: Vec<Option<EndpointReply>> =
@@ -193,7 +194,7 @@ impl Call<'_> {
     async fn ask_remote(
         &self,
         remote: &RemoteReadEndpoint,
-        query: Query,
+        query: RemoteReadQuery,
     ) -> Result<Option<EndpointReply>, SelectError> {
         match remote.read(query, &self.context.memory).await {
             Ok(reply) => {

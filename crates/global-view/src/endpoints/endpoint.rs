@@ -10,8 +10,8 @@ use limits::{Budget, MemoryPurpose};
 use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimeRange, TimestampMs, date};
 use parking_lot::Mutex;
 use promql_engine::Reservation;
-use read_protocol::grpc::{self, Code, Compression};
-use read_protocol::store_api::{self, Announcement, INFO_PATH, Method, Request};
+use read_protocol::grpc::{self, GrpcCode, GrpcCompression};
+use read_protocol::store_api::{self, INFO_PATH, StoreAnnouncement, StoreApiMethod, StoreApiRequest};
 use tokio::time::Instant;
 use tracing::{info, warn};
 
@@ -91,9 +91,11 @@ impl EndpointScope {
 
     /// A sidecar rejects requests that select series by its external labels alone. So add a matcher that all series
     /// pass.
-    fn adapted(&self, request: &Request) -> Option<Request> {
+    fn adapted(&self, request: &StoreApiRequest) -> Option<StoreApiRequest> {
         let is_external = |matcher: &Matcher| self.label_sets.iter().any(|labels| labels.get(matcher.name()).is_some());
-        if self.component != "sidecar" || request.method != Method::Series || !request.matchers.iter().all(is_external)
+        if self.component != "sidecar"
+            || request.method != StoreApiMethod::Series
+            || !request.matchers.iter().all(is_external)
         {
             return None;
         }
@@ -141,7 +143,7 @@ impl Endpoint {
             Err(CallError::Broken(_)) => self.post(&mut reply, INFO_PATH, &[]).await?,
             done => done?,
         };
-        let Announcement { component, mut label_sets, range } = Announcement::decode(&body)?;
+        let StoreAnnouncement { component, mut label_sets, range } = StoreAnnouncement::decode(&body)?;
         // A stateless ruler has no samples. Other components may lack the range while they are not ready.
         let of_ruler = (component == "rule").then(|| TimeRange::new(TimestampMs(0), TimestampMs(0)));
         let mut range =
@@ -167,14 +169,18 @@ impl Endpoint {
         }
         let end = scope.range.maxt.min(process::clock::now());
         let range = TimeRange::new(TimestampMs(end.0.saturating_sub(TARGETS_TIME.0)), end);
-        let request = Request::new(Method::Series, range, vec![Matcher::equal(METRIC_NAME, "up")]);
-        let request = Request { skip_chunks: true, ..request };
+        let request = StoreApiRequest::new(StoreApiMethod::Series, range, vec![Matcher::equal(METRIC_NAME, "up")]);
+        let request = StoreApiRequest { skip_chunks: true, ..request };
         let mut reply = EndpointReply::new(memory_of(TARGETS_BYTES_MAX));
-        let body = self.post(&mut reply, Method::Series.path(), &request.encode()).await;
+        let body = self.post(&mut reply, StoreApiMethod::Series.path(), &request.encode()).await;
         let pause = Duration::from_secs(reply.bytes as u64 / TARGETS_BYTES_PER_SECOND);
         let read = match body {
             Ok(body) => {
-                reply.decode(move |reply| store_api::read_response(Method::Series, &body, |item| reply.add(item))).await
+                reply
+                    .decode(move |reply| {
+                        store_api::read_response(StoreApiMethod::Series, &body, |item| reply.add(item))
+                    })
+                    .await
             }
             Err(error) => Err(error),
         };
@@ -210,7 +216,11 @@ impl Endpoint {
     }
 
     /// An endpoint that is known to have failed gets no call, so that queries do not wait for it.
-    pub(crate) async fn call(&self, request: &Request, memory: &ViewMemory) -> Result<EndpointReply, CallError> {
+    pub(crate) async fn call(
+        &self,
+        request: &StoreApiRequest,
+        memory: &ViewMemory,
+    ) -> Result<EndpointReply, CallError> {
         if let Some(failure) = self.state().failure() {
             return Err(CallError::Refused(failure));
         }
@@ -244,7 +254,7 @@ impl Endpoint {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
         let url = format!("{}{path}", self.origin);
         let mut request = Vec::new();
-        grpc::put_frame(&mut request, message, Compression::Identity);
+        grpc::put_frame(&mut request, message, GrpcCompression::Identity);
         let (response, body) =
             reply.post(&self.client, &url, &headers, request.into(), self.limits.silence_max).await?;
         if !response.status().is_success() {
@@ -253,12 +263,12 @@ impl Endpoint {
         let Ok(code) = response.header(&HeaderName::from_static("grpc-status")).parse::<u32>() else {
             return Err(CallError::Broken("the response ends without a gRPC status".to_owned()));
         };
-        if code == Code::Ok as u32 {
+        if code == GrpcCode::Ok as u32 {
             return Ok(body);
         }
         let text = clipped(&grpc::unescape(response.header(&HeaderName::from_static("grpc-message"))));
         let text = format!("gRPC status {code}: {text}");
-        Err(if code == Code::Unavailable as u32 { CallError::Broken(text) } else { CallError::Refused(text) })
+        Err(if code == GrpcCode::Unavailable as u32 { CallError::Broken(text) } else { CallError::Refused(text) })
     }
 }
 
@@ -304,7 +314,7 @@ mod tests {
         let range = TimeRange::new(TimestampMs(0), TimestampMs(1));
         let label_sets = vec![Labels::from_pairs([("region", "eu")]).unwrap()];
         let sidecar = EndpointScope { component: "sidecar".to_owned(), label_sets, range };
-        let mut request = Request::new(Method::Series, range, vec![Matcher::equal("region", "eu")]);
+        let mut request = StoreApiRequest::new(StoreApiMethod::Series, range, vec![Matcher::equal("region", "eu")]);
         let has_name = Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").unwrap();
         assert_eq!(sidecar.adapted(&request).unwrap().matchers, [Matcher::equal("region", "eu"), has_name]);
 

@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 
 use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs};
-use read_protocol::store_api::{Downsampling, Method, Request};
+use read_protocol::store_api::{Downsampling, StoreApiMethod, StoreApiRequest};
 use storage::SampleUse;
 
 use super::call::{CallError, EndpointReply};
@@ -23,17 +23,17 @@ pub(crate) type DownsampledReply = (EndpointReply, Vec<SourceSeries>);
 impl Endpoint {
     pub(crate) async fn read(
         &self,
-        request: &Request,
+        request: &StoreApiRequest,
         used: Option<SampleUse>,
         memory: &ViewMemory,
     ) -> Result<DownsampledReply, CallError> {
         let raw_from = process::clock::now() - RAW_RETENTION_MIN;
-        let is_old = request.method == Method::Series && request.range.mint < raw_from;
+        let is_old = request.method == StoreApiMethod::Series && request.range.mint < raw_from;
         let Some(scope) = self.announced().filter(|scope| is_old && matches!(&*scope.component, "store" | "query"))
         else {
             return Ok((self.call(request, memory).await?, Vec::new()));
         };
-        let coarser = |range, resolution| Request {
+        let coarser = |range, resolution| StoreApiRequest {
             range,
             downsampling: Some(Downsampling { resolution, used }),
             ..request.clone()
@@ -42,7 +42,7 @@ impl Endpoint {
             return Ok((self.call(&coarser(request.range, RESOLUTION_MAX), memory).await?, Vec::new()));
         }
         let range = downsampled::widened(request.range);
-        let mut reply = self.call(&Request { range, ..request.clone() }, memory).await?;
+        let mut reply = self.call(&StoreApiRequest { range, ..request.clone() }, memory).await?;
         let mut coarse = Vec::new();
         for resolution in RESOLUTIONS {
             let old_until = raw_from.min(range.maxt).min(scope.range.maxt);

@@ -5,8 +5,8 @@ use config::{Mask, RemoteReadConfig};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
 use model::{DurationMs, Labels, MatchOp, Matcher, TimeRange, TimestampMs};
 use read_protocol::RawSeries;
-use read_protocol::remote_read::{self, CHUNKS_TYPE, Query, REQUEST_HEADERS, SAMPLES_TYPE};
-use read_protocol::store_api::Item;
+use read_protocol::remote_read::{self, CHUNKS_TYPE, REQUEST_HEADERS, RemoteReadQuery, SAMPLES_TYPE};
+use read_protocol::store_api::ResponseItem;
 
 use super::OldestBlock;
 use super::call::{CallError, CallTracker, EndpointReply, clipped, within};
@@ -72,7 +72,11 @@ impl RemoteReadEndpoint {
         })
     }
 
-    pub(crate) async fn read(&self, mut query: Query, memory: &ViewMemory) -> Result<EndpointReply, CallError> {
+    pub(crate) async fn read(
+        &self,
+        mut query: RemoteReadQuery,
+        memory: &ViewMemory,
+    ) -> Result<EndpointReply, CallError> {
         let mut added = Vec::new();
         for label in &self.external_labels {
             if query.matchers.iter().all(|matcher| matcher.name() != label.name) {
@@ -116,7 +120,7 @@ impl RemoteReadEndpoint {
             }
             let each = |_, series: RawSeries| {
                 let labels = if added.is_empty() { series.labels } else { series.labels.without(&added) };
-                reply.add(Item::Series(RawSeries { labels, chunks: series.chunks }))
+                reply.add(ResponseItem::Series(RawSeries { labels, chunks: series.chunks }))
             };
             if has_chunks {
                 remote_read::read_frames(&body, frame_bytes_max, each)

@@ -18,7 +18,7 @@ fn read(answer: impl Fn(TimeRange) -> Answer + Send + Sync + 'static) -> Result<
     let router = axum::Router::new().route(
         "/prefix/api/v1/read",
         axum::routing::post(move |body: Bytes| {
-            let query = remote_read::Request::decode(&body).unwrap().queries.unwrap().remove(0);
+            let query = remote_read::RemoteReadRequest::decode(&body).unwrap().queries.unwrap().remove(0);
             let (status, content_type, body) = answer(query.range);
             std::future::ready((StatusCode::from_u16(status).unwrap(), [("content-type", content_type)], body))
         }),

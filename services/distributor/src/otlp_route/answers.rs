@@ -15,7 +15,7 @@ use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use http_body_util::{BodyExt, Full};
 use protowire::write::{put_bytes, put_message, put_number};
-use read_protocol::grpc::{self, Code};
+use read_protocol::grpc::{self, GrpcCode};
 use serde_json::json;
 
 use super::ROUTE;
@@ -64,7 +64,7 @@ async fn answer_request(request: Request, next: Next) -> Response {
 }
 
 async fn answer_call(mut request: Request, next: Next) -> Response {
-    let unimplemented = |message| Status { code: Code::Unimplemented, message, retry_after_secs: None }.into_grpc();
+    let unimplemented = |message| Status { code: GrpcCode::Unimplemented, message, retry_after_secs: None }.into_grpc();
     let content_type = request.headers().get(header::CONTENT_TYPE);
     if !content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         let why = format!("this port serves only gRPC. Send OTLP over HTTP to {ROUTE} of the HTTP port\n");
@@ -83,16 +83,16 @@ async fn answer_call(mut request: Request, next: Next) -> Response {
         return status.into_grpc();
     }
     let mut frame = Vec::new();
-    grpc::put_frame(&mut frame, b"", grpc::Compression::Identity);
+    grpc::put_frame(&mut frame, b"", grpc::GrpcCompression::Identity);
     let mut trailers = HeaderMap::new();
-    trailers.insert("grpc-status", HeaderValue::from(Code::Ok as u16));
+    trailers.insert("grpc-status", HeaderValue::from(GrpcCode::Ok as u16));
     let body = Full::new(Bytes::from(frame)).with_trailers(ready(Some(Ok(trailers))));
     ([(header::CONTENT_TYPE, GRPC)], Body::new(body)).into_response()
 }
 
 /// A `google.rpc.Status`.
 struct Status {
-    code: Code,
+    code: GrpcCode,
     message: String,
     retry_after_secs: Option<u64>,
 }
@@ -102,13 +102,13 @@ impl Status {
     async fn of(parts: &Parts, body: Body) -> Option<Status> {
         let code = match parts.status {
             StatusCode::OK => return None,
-            StatusCode::BAD_REQUEST => Code::InvalidArgument,
-            StatusCode::UNAUTHORIZED => Code::Unauthenticated,
-            StatusCode::FORBIDDEN => Code::PermissionDenied,
-            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => Code::Unimplemented,
-            StatusCode::PAYLOAD_TOO_LARGE => Code::ResourceExhausted,
-            StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
-            _ => Code::Internal,
+            StatusCode::BAD_REQUEST => GrpcCode::InvalidArgument,
+            StatusCode::UNAUTHORIZED => GrpcCode::Unauthenticated,
+            StatusCode::FORBIDDEN => GrpcCode::PermissionDenied,
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => GrpcCode::Unimplemented,
+            StatusCode::PAYLOAD_TOO_LARGE => GrpcCode::ResourceExhausted,
+            StatusCode::SERVICE_UNAVAILABLE => GrpcCode::Unavailable,
+            _ => GrpcCode::Internal,
         };
         let body = to_bytes(body, usize::MAX).await.unwrap_or_default();
         // The guard responds in the format of the query API.

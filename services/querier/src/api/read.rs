@@ -14,7 +14,7 @@ use model::{Labels, LabelsBuilder, MatchOp, Matcher, TimeRange, TimestampMs};
 use promql_engine::Reservation;
 use read_protocol::RawSeries;
 use read_protocol::remote_read::{
-    self, CHUNKS_TYPE, Query, REQUEST_BYTES_MAX, ResponseType, SAMPLES_TYPE, STORED_HEADER, WARNING_HEADER,
+    self, CHUNKS_TYPE, REQUEST_BYTES_MAX, RemoteReadQuery, ResponseType, SAMPLES_TYPE, STORED_HEADER, WARNING_HEADER,
 };
 use storage::{Chunk, ChunkEncoding, Shard, WantedSamples};
 use tenant_access::Caller;
@@ -79,10 +79,11 @@ async fn respond(api: &Api, request: Request) -> Response {
         Ok(view) => view,
         Err(error) => return failed(error),
     };
-    let (remote_read::Request { queries, response_type }, _parsed) = match decode(api, caller, &parts, body).await {
-        Ok(request) => request,
-        Err(error) => return failed(error),
-    };
+    let (remote_read::RemoteReadRequest { queries, response_type }, _parsed) =
+        match decode(api, caller, &parts, body).await {
+            Ok(request) => request,
+            Err(error) => return failed(error),
+        };
     // Exports and backups must stay complete.
     for query in queries.iter().flatten().filter(|_| view == RawView::Served) {
         if let Err(error) = blocked::check_matchers(api, &form, &query.matchers).await {
@@ -124,10 +125,10 @@ async fn decode(
     caller: &Caller,
     parts: &Parts,
     body: Body,
-) -> Result<(remote_read::Request, limits::Reservation), ApiError> {
+) -> Result<(remote_read::RemoteReadRequest, limits::Reservation), ApiError> {
     let body = server::read_body(&parts.extensions, body, REQUEST_BYTES_MAX, &api.bodies(caller)).await?;
     let decoded = api.parse_reserved(caller, move |memory| {
-        let request = remote_read::Request::decode_within(&body, &|bytes| memory.grow(bytes));
+        let request = remote_read::RemoteReadRequest::decode_within(&body, &|bytes| memory.grow(bytes));
         let queries = request.iter().flat_map(|request| request.queries.iter().flatten());
         memory.grow_for_copies(queries.flat_map(|query| &query.matchers));
         request
@@ -140,7 +141,7 @@ async fn answer_queries(
     api: &Api,
     caller: &Caller,
     view: RawView,
-    queries: Vec<Query>,
+    queries: Vec<RemoteReadQuery>,
     response_type: ResponseType,
 ) -> Result<Response, ApiError> {
     let (external, encodings): (Labels, &'static [ChunkEncoding]) = match view {
@@ -159,7 +160,7 @@ async fn answer_queries(
     let mut reader = RawReader::new(api, caller, source);
     reader.view = view;
     let mut results = Vec::new();
-    for Query { range, matchers, is_labels_only } in queries {
+    for RemoteReadQuery { range, matchers, is_labels_only } in queries {
         // A series without chunks has no frame.
         let skips_samples = is_labels_only && response_type == ResponseType::Samples;
         let samples = if skips_samples { WantedSamples::None } else { WantedSamples::All };

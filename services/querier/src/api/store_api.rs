@@ -17,8 +17,8 @@ use hyper::body::Frame;
 use model::{Labels, LabelsBuilder, Matcher, TimeRange, TimestampMs};
 use promql_engine::Reservation;
 use read_protocol::RawSeries;
-use read_protocol::grpc::{self, Code, Compression};
-use read_protocol::store_api::{self, Announcement, ENCODINGS, INFO_PATH, Method, Request};
+use read_protocol::grpc::{self, GrpcCode, GrpcCompression};
+use read_protocol::store_api::{self, ENCODINGS, INFO_PATH, StoreAnnouncement, StoreApiMethod, StoreApiRequest};
 use server::Login;
 use storage::{LabelQuery, LabelQueryAnswer, WantedSamples};
 use tenant_access::{Access, Caller, Denial, Need, TENANT_HEADER};
@@ -51,17 +51,17 @@ struct StoreApi {
 }
 
 /// The error of a call. It includes the status that an HTTP request would have, for metrics.
-struct Failure(Code, ApiError);
+struct Failure(GrpcCode, ApiError);
 
 impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Failure {
         let code = match error.error_type {
-            ErrorType::BadData | ErrorType::Forbidden => Code::InvalidArgument,
-            ErrorType::Execution => Code::ResourceExhausted,
-            ErrorType::Canceled | ErrorType::Timeout => Code::DeadlineExceeded,
-            ErrorType::Unavailable | ErrorType::Overloaded => Code::Unavailable,
-            ErrorType::NotFound => Code::Unimplemented,
-            ErrorType::Internal => Code::Internal,
+            ErrorType::BadData | ErrorType::Forbidden => GrpcCode::InvalidArgument,
+            ErrorType::Execution => GrpcCode::ResourceExhausted,
+            ErrorType::Canceled | ErrorType::Timeout => GrpcCode::DeadlineExceeded,
+            ErrorType::Unavailable | ErrorType::Overloaded => GrpcCode::Unavailable,
+            ErrorType::NotFound => GrpcCode::Unimplemented,
+            ErrorType::Internal => GrpcCode::Internal,
         };
         Failure(code, error)
     }
@@ -70,10 +70,10 @@ impl From<ApiError> for Failure {
 impl From<Denial> for Failure {
     fn from(denied: Denial) -> Failure {
         let code = match denied.status() {
-            StatusCode::BAD_REQUEST => Code::InvalidArgument,
-            StatusCode::UNAUTHORIZED => Code::Unauthenticated,
-            StatusCode::FORBIDDEN => Code::PermissionDenied,
-            _ => Code::Unavailable,
+            StatusCode::BAD_REQUEST => GrpcCode::InvalidArgument,
+            StatusCode::UNAUTHORIZED => GrpcCode::Unauthenticated,
+            StatusCode::FORBIDDEN => GrpcCode::PermissionDenied,
+            _ => GrpcCode::Unavailable,
         };
         Failure(code, denied.into())
     }
@@ -90,23 +90,23 @@ impl Api {
 
 impl StoreApi {
     async fn respond(&self, request: HttpRequest) -> Response {
-        let method = Method::ALL.into_iter().find(|method| method.path() == request.uri().path());
+        let method = StoreApiMethod::ALL.into_iter().find(|method| method.path() == request.uri().path());
         if method.is_none() && request.uri().path() != INFO_PATH {
             return failed(
-                Code::Unimplemented,
+                GrpcCode::Unimplemented,
                 "this port serves only the gRPC services thanos.info.Info and thanos.Store",
             );
         }
         let compression = match request.headers().get("grpc-encoding").map(HeaderValue::as_bytes) {
-            None | Some(b"identity") => Compression::Identity,
-            Some(b"snappy") => Compression::Snappy,
-            Some(_) => return failed(Code::Unimplemented, "the only compression is snappy"),
+            None | Some(b"identity") => GrpcCompression::Identity,
+            Some(b"snappy") => GrpcCompression::Snappy,
+            Some(_) => return failed(GrpcCode::Unimplemented, "the only compression is snappy"),
         };
         let received = Instant::now();
         let result = self.call(method, request, compression).await;
         let status = result.as_ref().map_or_else(|Failure(_, error)| error.status(), |_| StatusCode::OK);
         self.api.metrics.answered(
-            method.map_or(INFO_PATH, Method::path),
+            method.map_or(INFO_PATH, StoreApiMethod::path),
             status.as_u16(),
             received.elapsed().as_secs_f64(),
             None,
@@ -119,9 +119,9 @@ impl StoreApi {
 
     async fn call(
         &self,
-        method: Option<Method>,
+        method: Option<StoreApiMethod>,
         request: HttpRequest,
-        compression: Compression,
+        compression: GrpcCompression,
     ) -> Result<Messages, Failure> {
         let api = &*self.api;
         let (parts, body) = request.into_parts();
@@ -138,19 +138,23 @@ impl StoreApi {
         }
         let Some(method) = method else { return Ok(only(framed(&self.announcement().encode(), compression).into())) };
         let decoded = api.parse_reserved(caller, move |memory| {
-            Request::decode_within(method, &grpc::read_request(&body, compression)?, &|bytes| memory.grow(bytes))
-                .inspect(|request| memory.grow_for_copies(&request.matchers))
+            StoreApiRequest::decode_within(method, &grpc::read_request(&body, compression)?, &|bytes| {
+                memory.grow(bytes)
+            })
+            .inspect(|request| memory.grow_for_copies(&request.matchers))
         });
         let (request, _parsed) = decoded.await?;
         let request = request.map_err(ApiError::bad_data)?;
         let aborts = request.aborts;
         let (messages, missing) = match method {
-            Method::Series => api.in_turn(&self.slots, caller, self.series(caller, request, compression)).await?,
-            Method::LabelNames | Method::LabelValues => {
+            StoreApiMethod::Series => {
+                api.in_turn(&self.slots, caller, self.series(caller, request, compression)).await?
+            }
+            StoreApiMethod::LabelNames | StoreApiMethod::LabelValues => {
                 api.in_turn(&self.slots, caller, self.texts(caller, request, compression)).await?
             }
         };
-        if aborts && !missing.is_empty() { Err(Failure(Code::Aborted, incomplete(&missing))) } else { Ok(messages) }
+        if aborts && !missing.is_empty() { Err(Failure(GrpcCode::Aborted, incomplete(&missing))) } else { Ok(messages) }
     }
 
     /// Thanos' header stands for `X-Scope-OrgID` if a call lacks that. Its default names no tenant, unless the file has it.
@@ -172,9 +176,9 @@ impl StoreApi {
 
     /// Announces all time, because imports, late samples and other buckets can be older than any block that is known
     /// now.
-    fn announcement(&self) -> Announcement {
+    fn announcement(&self) -> StoreAnnouncement {
         let label_sets = Vec::from_iter((!self.labels.is_empty()).then(|| self.labels.clone()));
-        Announcement {
+        StoreAnnouncement {
             component: COMPONENT.to_owned(),
             label_sets,
             range: Some(TimeRange::new(TimestampMs::MIN, TimestampMs::MAX)),
@@ -191,8 +195,8 @@ impl StoreApi {
     async fn series(
         &self,
         caller: &Caller,
-        request: Request,
-        compression: Compression,
+        request: StoreApiRequest,
+        compression: GrpcCompression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
         let api = &*self.api;
         let mut reader = RawReader::new(&self.api, caller, Some(usage::Source::StoreApi));
@@ -232,8 +236,8 @@ impl StoreApi {
     async fn texts(
         &self,
         caller: &Caller,
-        request: Request,
-        compression: Compression,
+        request: StoreApiRequest,
+        compression: GrpcCompression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
         let LabelQueryAnswer { mut values, warnings } = self.find_texts(caller, &request).await?;
         if request.limit > 0 {
@@ -251,9 +255,9 @@ impl StoreApi {
         Ok((only(self.api.compute(encode).await?), missing))
     }
 
-    async fn find_texts(&self, caller: &Caller, request: &Request) -> Result<LabelQueryAnswer, ApiError> {
+    async fn find_texts(&self, caller: &Caller, request: &StoreApiRequest) -> Result<LabelQueryAnswer, ApiError> {
         let is_removed = |name: &str| request.without_labels.iter().any(|removed| removed == name);
-        let is_names = request.method == Method::LabelNames;
+        let is_names = request.method == StoreApiMethod::LabelNames;
         let is_wanted = request.range.mint < request.range.maxt && (is_names || !is_removed(&request.label));
         let Some(matchers) = self.stored(&request.matchers).filter(|_| is_wanted) else {
             return Ok(LabelQueryAnswer::default());
@@ -286,7 +290,7 @@ impl StoreApi {
 fn prepare(
     mut found: Vec<RawSeries>,
     announced: &Labels,
-    request: &Request,
+    request: &StoreApiRequest,
     memory: &Reservation,
 ) -> Result<Vec<RawSeries>, ApiError> {
     if !announced.is_empty() {
@@ -348,7 +352,7 @@ fn take_batch(rest: &mut impl Iterator<Item = RawSeries>, series_max: usize) -> 
     batch
 }
 
-fn framed(message: &[u8], compression: Compression) -> Vec<u8> {
+fn framed(message: &[u8], compression: GrpcCompression) -> Vec<u8> {
     let mut out = Vec::new();
     grpc::put_frame(&mut out, message, compression);
     out
@@ -358,19 +362,19 @@ fn only(messages: Bytes) -> Messages {
     stream::iter((!messages.is_empty()).then_some(Ok(messages))).boxed()
 }
 
-fn succeeded(messages: Messages, compression: Compression) -> Response {
+fn succeeded(messages: Messages, compression: GrpcCompression) -> Response {
     let mut trailers = HeaderMap::new();
-    trailers.insert("grpc-status", HeaderValue::from(Code::Ok as u16));
+    trailers.insert("grpc-status", HeaderValue::from(GrpcCode::Ok as u16));
     let frames = messages.map_ok(Frame::data).chain(stream::iter([Ok(Frame::trailers(trailers))]));
     let mut response = answer::with_type(StatusCode::OK, CONTENT_TYPE, Body::new(StreamBody::new(frames)));
-    if compression == Compression::Snappy {
+    if compression == GrpcCompression::Snappy {
         response.headers_mut().insert("grpc-encoding", HeaderValue::from_static("snappy"));
     }
     response
 }
 
 /// A response that has only its status.
-fn failed(code: Code, text: &str) -> Response {
+fn failed(code: GrpcCode, text: &str) -> Response {
     /// Clients limit the size of headers.
     const CHARS_MAX: usize = 1500;
     let text = grpc::escape(&text.chars().take(CHARS_MAX).collect::<String>());

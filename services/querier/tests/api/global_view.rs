@@ -20,8 +20,8 @@ use model::{Labels, Matcher, TenantId, TimeRange, TimestampMs};
 use process::Process;
 use querier::ApiOptions;
 use read_protocol::RawSeries;
-use read_protocol::grpc::{self, Compression};
-use read_protocol::store_api::{self, Announcement, INFO_PATH};
+use read_protocol::grpc::{self, GrpcCompression};
+use read_protocol::store_api::{self, INFO_PATH, StoreAnnouncement};
 use serde_json::{Value, json};
 use server::Server;
 use storage::{Queryable, RevisionRequest};
@@ -107,10 +107,11 @@ impl Fake {
 
     async fn start_with(announced: &str, range: TimeRange, series: &[&str]) -> Fake {
         let label_sets = vec![labels(announced)];
-        Fake::announcing(Announcement { component: "sidecar".to_owned(), label_sets, range: Some(range) }, series).await
+        Fake::announcing(StoreAnnouncement { component: "sidecar".to_owned(), label_sets, range: Some(range) }, series)
+            .await
     }
 
-    async fn announcing(announcement: Announcement, series: &[&str]) -> Fake {
+    async fn announcing(announcement: StoreAnnouncement, series: &[&str]) -> Fake {
         let info = announcement.encode();
         let mut messages = Vec::new();
         for series in store(series).all_series() {
@@ -161,7 +162,7 @@ impl Fake {
 fn grpc_response(messages: &[Vec<u8>], status: Option<&'static str>) -> axum::response::Response {
     let mut body = Vec::new();
     let mut trailers = HeaderMap::new();
-    messages.iter().for_each(|message| grpc::put_frame(&mut body, message, Compression::Identity));
+    messages.iter().for_each(|message| grpc::put_frame(&mut body, message, GrpcCompression::Identity));
     trailers.insert("grpc-message", HeaderValue::from_static("out of %C3%A9"));
     if let Some(status) = status {
         trailers.insert("grpc-status", HeaderValue::from_static(status));
@@ -366,7 +367,8 @@ async fn an_outage_is_when_all_endpoints_that_could_match_have_failed() {
 #[tokio::test]
 async fn the_empty_answer_of_a_receiver_that_starts_is_a_failure() {
     let range = Some(TimeRange::new(TimestampMs(0), TimestampMs::MAX));
-    let announcement = Announcement { component: "receive".to_owned(), label_sets: vec![labels("region=eu")], range };
+    let announcement =
+        StoreAnnouncement { component: "receive".to_owned(), label_sets: vec![labels("region=eu")], range };
     let fake = Fake::announcing(announcement, &EU).await;
     let mut options = options(&[&fake.address]);
     options.limits.info_interval = Duration::from_secs(600);
@@ -615,7 +617,8 @@ async fn a_blank_file_is_a_problem_at_the_start_and_refused_at_a_reload() {
 #[tokio::test]
 async fn an_endpoint_without_store_api_is_passed_over() {
     let ruler =
-        Fake::announcing(Announcement { component: "rule".to_owned(), label_sets: Vec::new(), range: None }, &[]).await;
+        Fake::announcing(StoreAnnouncement { component: "rule".to_owned(), label_sets: Vec::new(), range: None }, &[])
+            .await;
     let querier = Querier::start(&["x 1"], options(&[&ruler.address])).await;
     assert_eq!(querier.samples("x", &[]).await, [": 0=1"]);
     assert!(ruler.calls() == 0 && querier.problems().is_empty());
@@ -655,7 +658,8 @@ async fn a_store_gateway_is_asked_more_coarsely_for_the_time_before_its_first_sa
         // `max_resolution_window` and the aggregate `SUM` end the request.
         let message = match uri.path() {
             INFO_PATH => {
-                Announcement { component: "store".to_owned(), label_sets: Vec::new(), range: Some(ALL_TIME) }.encode()
+                StoreAnnouncement { component: "store".to_owned(), label_sets: Vec::new(), range: Some(ALL_TIME) }
+                    .encode()
             }
             _ if body.ends_with(&[32, 0xe0, 0xa7, 0x12, 42, 1, 2]) => {
                 [series(5, 64, 10.0), series(5, 124, 10.0)].concat()

@@ -8,7 +8,7 @@ use axum::http::{HeaderMap, StatusCode, Uri};
 use bytes::Bytes;
 use model::{Labels, SampleValue, TimestampMs};
 use querier::{ApiOptions, RemoteReadLimits};
-use read_protocol::remote_read::{self, Request, ResponseType};
+use read_protocol::remote_read::{self, RemoteReadRequest, ResponseType};
 use read_protocol::{DecodeError, RawSeries};
 use serde_json::{Value, json};
 
@@ -162,7 +162,8 @@ async fn stored_series_have_no_external_labels_and_come_in_shards() {
     let process = FakeProcess { external_labels: Labels::from_pairs([("cluster", "eu")]), ..FakeProcess::default() };
     let (address, _) = start_process(store, ApiOptions::default(), process).await;
     let matchers = vec![model::Matcher::equal("__name__", "x")];
-    let body = remote_read::Query { range: global_view::ALL_TIME, matchers, is_labels_only: false }.to_request();
+    let body =
+        remote_read::RemoteReadQuery { range: global_view::ALL_TIME, matchers, is_labels_only: false }.to_request();
     let ask = async |query: &str| client::send(address, "POST", &format!("/api/v1/read?{query}"), &[], &body).await;
     for (query, cluster, header) in
         [("", Some("eu"), None), ("stored=false", Some("eu"), None), ("stored=true", None, Some("true"))]
@@ -221,7 +222,7 @@ fn check_requests(case: &Value, asked: &Asked) {
         json!([request["path"], hints["start_ms"], end, matchers, hints["func"] == "series"])
     };
     let of_ours = |(uri, _, body): &(Uri, HeaderMap, Bytes)| {
-        let Request { queries, response_type } = Request::decode(body).unwrap();
+        let RemoteReadRequest { queries, response_type } = RemoteReadRequest::decode(body).unwrap();
         assert_eq!(response_type, ResponseType::Chunks);
         let [query] = queries.unwrap().try_into().unwrap();
         let matchers = query.matchers.iter().map(|m| json!([m.op().as_str(), m.name(), m.value()])).collect();

@@ -12,8 +12,8 @@ use http_body_util::BodyExt;
 use model::{Matcher, SampleValue, SeriesId, TimeRange, TimestampMs};
 use process::{ComputePool, Process};
 use querier::{Api, ApiOptions, ApiSources};
-use read_protocol::grpc::{self, Compression};
-use read_protocol::store_api::{self, Item, Method, Request};
+use read_protocol::grpc::{self, GrpcCompression};
+use read_protocol::store_api::{self, ResponseItem, StoreApiMethod, StoreApiRequest};
 use read_protocol::{DecodeError, remote_read};
 use serde_json::json;
 use storage::{
@@ -36,9 +36,9 @@ pub(crate) fn api(store: impl Queryable, options: ApiOptions) -> Arc<Api> {
 }
 
 /// Each series with the seconds of its chunks, or the status of a failed call.
-async fn call(router: &Router, request: &Request) -> Vec<String> {
+async fn call(router: &Router, request: &StoreApiRequest) -> Vec<String> {
     let mut body = Vec::new();
-    grpc::put_frame(&mut body, &request.encode(), Compression::Identity);
+    grpc::put_frame(&mut body, &request.encode(), GrpcCompression::Identity);
     let sent = axum::http::Request::post(request.method.path()).body(Body::from(body)).unwrap();
     let (parts, body) = router.clone().oneshot(sent).await.unwrap().into_parts();
     if let Some(status) = parts.headers.get("grpc-status") {
@@ -49,15 +49,15 @@ async fn call(router: &Router, request: &Request) -> Vec<String> {
     assert_eq!(body.trailers().unwrap()["grpc-status"], "0");
     let each = |item| {
         lines.push(match item {
-            Item::Series(series) => {
+            ResponseItem::Series(series) => {
                 let pairs = series.labels.iter().map(|label| format!("{}={}", label.name, label.value));
                 let chunks =
                     series.chunks.iter().map(|chunk| format!("{}-{}", chunk.mint.0 / 1000, chunk.maxt.0 / 1000));
                 pairs.skip(1).chain(chunks).collect::<Vec<_>>().join(" ")
             }
-            Item::Downsampled(labels, _) => panic!("{labels} is served with aggregates"),
-            Item::Text(text) => text,
-            Item::Warning(text) => format!("warning: {text}"),
+            ResponseItem::Downsampled(labels, _) => panic!("{labels} is served with aggregates"),
+            ResponseItem::Text(text) => text,
+            ResponseItem::Warning(text) => format!("warning: {text}"),
         });
         Ok::<(), DecodeError>(())
     };
@@ -65,8 +65,8 @@ async fn call(router: &Router, request: &Request) -> Vec<String> {
     lines
 }
 
-fn request(method: Method, matchers: &[(&str, &str)]) -> Request {
-    Request::new(method, ALL_TIME, matchers.iter().map(|(name, value)| Matcher::equal(name, value)).collect())
+fn request(method: StoreApiMethod, matchers: &[(&str, &str)]) -> StoreApiRequest {
+    StoreApiRequest::new(method, ALL_TIME, matchers.iter().map(|(name, value)| Matcher::equal(name, value)).collect())
 }
 
 const SERIES: [&str; 4] =
@@ -75,26 +75,32 @@ const SERIES: [&str; 4] =
 #[tokio::test]
 async fn series_get_the_announced_labels_lose_the_replica_labels_and_are_then_sorted() {
     let router = api(store(&SERIES), ApiOptions::default()).store_api(labels("site=eu"), Access::default());
-    let all = request(Method::Series, &[("site", "eu")]);
+    let all = request(StoreApiMethod::Series, &[("site", "eu")]);
     let expected = ["a=1 site=eu z=b 0-10", "a=2 site=eu z=aa 0-0", "a=3 site=eu z=b 0-0 20-20"];
     assert_eq!(call(&router, &all).await, expected);
-    assert_eq!(call(&router, &Request { batch_size: 2, ..all.clone() }).await, expected);
-    assert_eq!(call(&router, &Request { limit: 1, skip_chunks: true, ..all.clone() }).await, ["a=1 site=eu z=b"]);
+    assert_eq!(call(&router, &StoreApiRequest { batch_size: 2, ..all.clone() }).await, expected);
+    assert_eq!(
+        call(&router, &StoreApiRequest { limit: 1, skip_chunks: true, ..all.clone() }).await,
+        ["a=1 site=eu z=b"]
+    );
     let range = TimeRange::new(TimestampMs(20_000), TimestampMs(20_001));
-    assert_eq!(call(&router, &Request { range, ..all.clone() }).await, ["a=3 site=eu z=b 20-20"]);
-    let without = Request { without_labels: vec!["site".to_owned(), "a".to_owned()], ..all };
+    assert_eq!(call(&router, &StoreApiRequest { range, ..all.clone() }).await, ["a=3 site=eu z=b 20-20"]);
+    let without = StoreApiRequest { without_labels: vec!["site".to_owned(), "a".to_owned()], ..all };
     assert_eq!(call(&router, &without).await, ["z=aa 0-0", "z=b 0-10", "z=b 0-0 20-20"]);
-    assert!(call(&router, &request(Method::Series, &[("site", "old")])).await.is_empty());
+    assert!(call(&router, &request(StoreApiMethod::Series, &[("site", "old")])).await.is_empty());
 }
 
 #[tokio::test]
 async fn names_and_values_include_the_announced_labels() {
     let router = api(store(&SERIES), ApiOptions::default()).store_api(labels("site=eu tier=1"), Access::default());
-    let values = |label: &str, matchers| Request { label: label.to_owned(), ..request(Method::LabelValues, matchers) };
-    let names = Request { without_labels: vec!["a".to_owned()], ..request(Method::LabelNames, &[]) };
+    let values = |label: &str, matchers| StoreApiRequest {
+        label: label.to_owned(),
+        ..request(StoreApiMethod::LabelValues, matchers)
+    };
+    let names = StoreApiRequest { without_labels: vec!["a".to_owned()], ..request(StoreApiMethod::LabelNames, &[]) };
     assert_eq!(call(&router, &names).await, ["__name__", "site", "tier", "z"]);
     assert_eq!(call(&router, &values("site", &[])).await, ["eu"]);
-    assert_eq!(call(&router, &Request { limit: 1, ..values("a", &[("z", "b"), ("tier", "1")]) }).await, ["1"]);
+    assert_eq!(call(&router, &StoreApiRequest { limit: 1, ..values("a", &[("z", "b"), ("tier", "1")]) }).await, ["1"]);
     assert!(call(&router, &values("site", &[("a", "9")])).await.is_empty());
 }
 
@@ -123,7 +129,7 @@ async fn a_row_is_served_as_chunks_of_the_requested_range() {
     let router = api(Row, ApiOptions::default()).store_api(model::Labels::empty(), Access::default());
     let within = |mint, maxt| {
         let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
-        Request { range, ..request(Method::Series, &[("__name__", "x")]) }
+        StoreApiRequest { range, ..request(StoreApiMethod::Series, &[("__name__", "x")]) }
     };
     assert_eq!(call(&router, &within(15_000, 100_000)).await, ["20-90"]);
     assert!(call(&router, &within(30_000, 40_000)).await.is_empty());
@@ -162,16 +168,20 @@ async fn missing_data_is_a_warning_or_an_error_and_chunks_are_plain_and_do_not_o
     let api = api(Incomplete, ApiOptions::default());
     let router = api.store_api(labels(""), Access::default());
     let incomplete = "the answer would be incomplete: group 1 is down";
-    assert_eq!(call(&router, &request(Method::Series, &[])).await, ["warning: group 1 is down", "10-30 50-50"]);
-    assert_eq!(call(&router, &request(Method::LabelNames, &[])).await, ["warning: group 1 is down"]);
-    for method in Method::ALL {
+    assert_eq!(call(&router, &request(StoreApiMethod::Series, &[])).await, ["warning: group 1 is down", "10-30 50-50"]);
+    assert_eq!(call(&router, &request(StoreApiMethod::LabelNames, &[])).await, ["warning: group 1 is down"]);
+    for method in StoreApiMethod::ALL {
         assert_eq!(
-            call(&router, &Request { aborts: true, ..request(method, &[]) }).await,
+            call(&router, &StoreApiRequest { aborts: true, ..request(method, &[]) }).await,
             [format!("10: {incomplete}")]
         );
     }
 
-    let query = remote_read::Query { range: ALL_TIME, matchers: vec![Matcher::equal("a", "b")], is_labels_only: false };
+    let query = remote_read::RemoteReadQuery {
+        range: ALL_TIME,
+        matchers: vec![Matcher::equal("a", "b")],
+        is_labels_only: false,
+    };
     let sent = axum::http::Request::post("/api/v1/read").body(Body::from(query.to_request())).unwrap();
     let (parts, body) = api.router().oneshot(sent).await.unwrap().into_parts();
     assert_eq!(
@@ -185,7 +195,10 @@ async fn served_series_count_against_the_limits_of_a_query() {
     let query_limits = promql_engine::Limits { chunk_bytes_max: 300, ..Default::default() };
     let router = api(store(&SERIES), ApiOptions { query_limits, ..ApiOptions::default() })
         .store_api(labels(""), Access::default());
-    assert_eq!(call(&router, &request(Method::Series, &[])).await, ["8: the series of the request exceed 300 bytes"]);
+    assert_eq!(
+        call(&router, &request(StoreApiMethod::Series, &[])).await,
+        ["8: the series of the request exceed 300 bytes"]
+    );
 }
 
 #[tokio::test]
@@ -232,7 +245,11 @@ async fn remote_reads_beyond_the_concurrency_limit_wait_until_another_only_waits
     let (counter, mut selections) = tokio::sync::watch::channel(0);
     let limits = querier::RemoteReadLimits { concurrency_max: 1, ..Default::default() };
     let router = api(Endless(counter), ApiOptions { remote_read: limits, ..ApiOptions::default() }).router();
-    let query = remote_read::Query { range: ALL_TIME, matchers: vec![Matcher::equal("a", "b")], is_labels_only: false };
+    let query = remote_read::RemoteReadQuery {
+        range: ALL_TIME,
+        matchers: vec![Matcher::equal("a", "b")],
+        is_labels_only: false,
+    };
     let read = || {
         let sent = axum::http::Request::post("/api/v1/read").body(Body::from(query.to_request())).unwrap();
         tokio::spawn(router.clone().oneshot(sent))

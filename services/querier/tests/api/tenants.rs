@@ -296,8 +296,11 @@ async fn a_query_of_all_tenants_is_listed_only_for_operators() {
 }
 
 async fn remote_read(router: &Router, tenants: &str) -> Vec<String> {
-    let query =
-        remote_read::Query { range: ALL_TIME, matchers: vec![Matcher::equal("__name__", "x")], is_labels_only: false };
+    let query = remote_read::RemoteReadQuery {
+        range: ALL_TIME,
+        matchers: vec![Matcher::equal("__name__", "x")],
+        is_labels_only: false,
+    };
     let (_, body) = send(router, tenants, Request::post("/api/v1/read").body(query.to_request().into()).unwrap()).await;
     let mut found = Vec::new();
     let each = |_, series: read_protocol::RawSeries| {
@@ -310,8 +313,11 @@ async fn remote_read(router: &Router, tenants: &str) -> Vec<String> {
 
 #[tokio::test]
 async fn remote_read_names_lost_data_in_any_alphabet() {
-    let query =
-        remote_read::Query { range: ALL_TIME, matchers: vec![Matcher::equal("__name__", "x")], is_labels_only: false };
+    let query = remote_read::RemoteReadQuery {
+        range: ALL_TIME,
+        matchers: vec![Matcher::equal("__name__", "x")],
+        is_labels_only: false,
+    };
     let request = Request::post("/api/v1/read?stored=true").body(Body::from(query.to_request())).unwrap();
     let router = router(three()).layer(Extension(Caller::for_tests(&["holed"], false)));
     assert_eq!(router.oneshot(request).await.unwrap().headers()[remote_read::WARNING_HEADER], "blocks of ?quipe?");

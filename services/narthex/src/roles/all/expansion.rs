@@ -38,7 +38,7 @@ fn every_route_has_inputs() -> Result<()> {
     let lists = routers.filter_map(|line| line.split_once(" paths="));
     let mut served = BTreeSet::from_iter(lists.flat_map(|(_, list)| list.trim_matches('"').split_whitespace()));
     ensure!(served.contains("/api/v1/query"), "no routes in the log:\n{log}");
-    served.extend(read_protocol::store_api::Method::ALL.map(read_protocol::store_api::Method::path));
+    served.extend(read_protocol::store_api::StoreApiMethod::ALL.map(read_protocol::store_api::StoreApiMethod::path));
     for route in routes() {
         served.remove(route.path);
     }
