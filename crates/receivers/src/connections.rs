@@ -7,7 +7,7 @@ use model::DurationMs;
 use proto::v1::{LastRefusal, SenderConnection};
 
 use crate::table::ROWS_MAX;
-use crate::{NoAnswer, THROTTLED};
+use crate::{ReceiverFetchError, THROTTLED};
 
 /// Older requests do not decide the state of a connection. Senders often pause for a minute.
 const RECENT: DurationMs = DurationMs::mins(2);
@@ -19,9 +19,9 @@ pub const TIMED_OUT: &str = "timeout";
 
 /// The connections of one tenant.
 #[derive(Default)]
-pub struct Connections {
+pub struct TenantConnections {
     /// The connections by token, address and user agent.
-    merged: BTreeMap<[String; 3], Connection>,
+    merged: BTreeMap<[String; 3], WriteConnection>,
     /// One warning for each node that has not responded.
     pub warnings: Vec<String>,
 }
@@ -29,7 +29,7 @@ pub struct Connections {
 /// All requests with one token, address and user agent. These three are empty for the sum of the connections that did
 /// not fit into the table.
 #[derive(Debug, Default)]
-pub struct Connection {
+pub struct WriteConnection {
     pub token: String,
     pub address: String,
     pub user_agent: String,
@@ -43,7 +43,7 @@ pub struct Connection {
 
 /// The state of a connection. The worst state sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ConnectionState {
+pub enum WriteConnectionState {
     /// Samples are lost.
     Refused,
     /// The sender gave up before the response. Its samples may or may not be stored.
@@ -54,15 +54,15 @@ pub enum ConnectionState {
     Idle,
 }
 
-impl Connections {
+impl TenantConnections {
     /// The connections, sorted by state and then by descending rate.
-    pub fn worst_first(&self) -> Vec<&Connection> {
+    pub fn worst_first(&self) -> Vec<&WriteConnection> {
         let mut all = Vec::from_iter(self.merged.values());
         all.sort_by(|a, b| a.state().cmp(&b.state()).then(b.samples_per_second.total_cmp(&a.samples_per_second)));
         all
     }
 
-    pub(crate) fn add(&mut self, node: &NodeId, list: Result<Vec<SenderConnection>, NoAnswer>) {
+    pub(crate) fn add(&mut self, node: &NodeId, list: Result<Vec<SenderConnection>, ReceiverFetchError>) {
         let rows = match list {
             Ok(rows) => rows,
             Err(why) => return self.warnings.push(format!("the connections of {node} are missing: {why}")),
@@ -75,7 +75,7 @@ impl Connections {
             let idle = DurationMs(row.idle_ms);
             let sum = self.merged.entry(key).or_insert_with_key(|key| {
                 let [token, address, user_agent] = key.clone();
-                Connection { token, address, user_agent, idle, ..Connection::default() }
+                WriteConnection { token, address, user_agent, idle, ..WriteConnection::default() }
             });
             sum.idle = sum.idle.min(idle);
             sum.samples_per_second += row.samples_per_second;
@@ -91,26 +91,26 @@ impl Connections {
     }
 }
 
-impl Connection {
-    pub fn state(&self) -> ConnectionState {
+impl WriteConnection {
+    pub fn state(&self) -> WriteConnectionState {
         match self.last_refusal.as_ref().filter(|refusal| refusal.age_ms < RECENT.0) {
-            Some(refusal) if RETRIED.contains(&refusal.reason.as_str()) => ConnectionState::Delayed,
-            Some(refusal) if refusal.reason == TIMED_OUT => ConnectionState::Unknown,
-            Some(_) => ConnectionState::Refused,
-            None if self.idle < RECENT => ConnectionState::Writing,
-            None => ConnectionState::Idle,
+            Some(refusal) if RETRIED.contains(&refusal.reason.as_str()) => WriteConnectionState::Delayed,
+            Some(refusal) if refusal.reason == TIMED_OUT => WriteConnectionState::Unknown,
+            Some(_) => WriteConnectionState::Refused,
+            None if self.idle < RECENT => WriteConnectionState::Writing,
+            None => WriteConnectionState::Idle,
         }
     }
 }
 
-impl ConnectionState {
+impl WriteConnectionState {
     pub fn as_str(self) -> &'static str {
         match self {
-            ConnectionState::Refused => "refused",
-            ConnectionState::Unknown => "unknown",
-            ConnectionState::Delayed => "delayed",
-            ConnectionState::Writing => "writing",
-            ConnectionState::Idle => "idle",
+            WriteConnectionState::Refused => "refused",
+            WriteConnectionState::Unknown => "unknown",
+            WriteConnectionState::Delayed => "delayed",
+            WriteConnectionState::Writing => "writing",
+            WriteConnectionState::Idle => "idle",
         }
     }
 }
@@ -133,9 +133,9 @@ mod tests {
     #[test]
     fn the_rows_of_a_sender_are_summed_and_missing_nodes_are_named() {
         let [a, b, c] = ["a", "b", "c"].map(|name| NodeId::new(name).unwrap());
-        let mut all = Connections::default();
+        let mut all = TenantConnections::default();
         all.add(&a, Ok(vec![row("x", 10.0, 500_000), row("z", 1.0, 7)]));
-        all.add(&b, Err(NoAnswer::OldVersion));
+        all.add(&b, Err(ReceiverFetchError::OldVersion));
         all.add(&c, Ok(vec![row("y", 20.0, 500_000), row("z", 2.0, 500_000)]));
         let sorted = all.worst_first();
         let found = sorted.iter().map(|c| (&*c.address, c.samples_per_second, c.refusals["memory"], c.nodes.len()));
@@ -148,7 +148,7 @@ mod tests {
     fn a_sender_that_timed_out_lately_is_unknown() {
         for (age_ms, expected) in [(119_000, "unknown"), (120_000, "writing")] {
             let last_refusal = Some(LastRefusal { reason: TIMED_OUT.to_owned(), age_ms, ..LastRefusal::default() });
-            assert_eq!(Connection { last_refusal, ..Connection::default() }.state().as_str(), expected);
+            assert_eq!(WriteConnection { last_refusal, ..WriteConnection::default() }.state().as_str(), expected);
         }
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::watch;
 use tonic::{Code, Response, Status};
 
 use crate::service::decode_report;
-use crate::{Connections, Report, WriteTable};
+use crate::{TenantConnections, WriteReport, WriteTable};
 
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Limits of concurrent calls. A list of connections can take megabytes.
@@ -31,11 +31,11 @@ pub struct Receivers {
     /// The table of this process.
     pub table: WriteTable,
     /// `None` for a single process.
-    pub peers: Option<Arc<Peers>>,
+    pub peers: Option<Arc<ReceiverPeers>>,
 }
 
 /// How a node reaches the others.
-pub struct Peers {
+pub struct ReceiverPeers {
     /// The value of `--cluster.name`.
     pub cluster: String,
     pub own: NodeId,
@@ -44,7 +44,7 @@ pub struct Peers {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum NoAnswer {
+pub enum ReceiverFetchError {
     #[error("it runs an older version")]
     OldVersion,
     /// The cluster map shows the node as down, so it was not called.
@@ -56,15 +56,15 @@ pub enum NoAnswer {
 
 impl Receivers {
     /// The report of each receiver that is up or down.
-    pub fn reports(&self) -> BoxFuture<'_, Vec<(NodeId, Result<Report, NoAnswer>)>> {
+    pub fn reports(&self) -> BoxFuture<'_, Vec<(NodeId, Result<WriteReport, ReceiverFetchError>)>> {
         self.reports_of(self.nodes(&RECEIVING))
     }
 
     /// The connections of a tenant to all receivers.
-    pub fn connections<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, Connections> {
+    pub fn connections<'a>(&'a self, tenant: &'a TenantId) -> BoxFuture<'a, TenantConnections> {
         let fetch = move |node: NodeId| async move { (node.clone(), self.connections_of(&node, tenant).await) };
         let lists = stream::iter(self.nodes(&RECEIVING)).map(fetch).buffered(LISTS_AT_ONCE);
-        Box::pin(lists.fold(Connections::default(), |mut all, (node, list)| {
+        Box::pin(lists.fold(TenantConnections::default(), |mut all, (node, list)| {
             all.add(&node, list);
             std::future::ready(all)
         }))
@@ -74,7 +74,7 @@ impl Receivers {
     pub fn call_queriers<'a, T: Send + 'a, F>(
         &'a self,
         call: &'a (impl Fn(Channel) -> F + Sync),
-    ) -> BoxStream<'a, (NodeId, Result<T, NoAnswer>)>
+    ) -> BoxStream<'a, (NodeId, Result<T, ReceiverFetchError>)>
     where
         F: Future<Output = Result<Response<T>, Status>> + Send + 'a,
     {
@@ -88,7 +88,10 @@ impl Receivers {
         stream::iter(others).map(fetch).buffer_unordered(LISTS_AT_ONCE).boxed()
     }
 
-    pub(crate) fn reports_of(&self, nodes: Vec<NodeId>) -> BoxFuture<'_, Vec<(NodeId, Result<Report, NoAnswer>)>> {
+    pub(crate) fn reports_of(
+        &self,
+        nodes: Vec<NodeId>,
+    ) -> BoxFuture<'_, Vec<(NodeId, Result<WriteReport, ReceiverFetchError>)>> {
         let fetch = move |node: NodeId| async move { (node.clone(), self.report_of(&node).await) };
         Box::pin(stream::iter(nodes).map(fetch).buffered(REPORTS_AT_ONCE).collect())
     }
@@ -104,41 +107,45 @@ impl Receivers {
     }
 
     /// `None` if `node` is this process.
-    pub(crate) fn remote(&self, node: &NodeId) -> Option<&Peers> {
+    pub(crate) fn remote(&self, node: &NodeId) -> Option<&ReceiverPeers> {
         self.peers.as_deref().filter(|peers| peers.own != *node)
     }
 
-    async fn report_of(&self, node: &NodeId) -> Result<Report, NoAnswer> {
+    async fn report_of(&self, node: &NodeId) -> Result<WriteReport, ReceiverFetchError> {
         let Some(peers) = self.remote(node) else { return Ok(self.table.report()) };
         let request = WritesRequest { cluster: peers.cluster.clone() };
         Ok(decode_report(reply(peers.client(node)?.writes(request)).await?))
     }
 
-    async fn connections_of(&self, node: &NodeId, tenant: &TenantId) -> Result<Vec<SenderConnection>, NoAnswer> {
+    async fn connections_of(
+        &self,
+        node: &NodeId,
+        tenant: &TenantId,
+    ) -> Result<Vec<SenderConnection>, ReceiverFetchError> {
         let Some(peers) = self.remote(node) else { return Ok(self.table.connections(tenant)) };
         let request = ConnectionsRequest { cluster: peers.cluster.clone(), tenant: tenant.to_string() };
         Ok(reply(peers.client(node)?.connections(request)).await?.connections)
     }
 }
 
-impl Peers {
-    fn client(&self, node: &NodeId) -> Result<ReceiverClient<Channel>, NoAnswer> {
+impl ReceiverPeers {
+    fn client(&self, node: &NodeId) -> Result<ReceiverClient<Channel>, ReceiverFetchError> {
         Ok(ReceiverClient::new(self.channel_to(node)?).max_decoding_message_size(REPLY_BYTES_MAX))
     }
 
-    fn channel_to(&self, node: &NodeId) -> Result<Channel, NoAnswer> {
+    fn channel_to(&self, node: &NodeId) -> Result<Channel, ReceiverFetchError> {
         if !self.map.borrow().is_node_up(node) {
-            return Err(NoAnswer::Down);
+            return Err(ReceiverFetchError::Down);
         }
-        (self.channel)(node).ok_or(NoAnswer::Down)
+        (self.channel)(node).ok_or(ReceiverFetchError::Down)
     }
 }
 
-async fn reply<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, NoAnswer> {
+async fn reply<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ReceiverFetchError> {
     match tokio::time::timeout(TIMEOUT, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
-        Ok(Err(status)) if status.code() == Code::Unimplemented => Err(NoAnswer::OldVersion),
-        Ok(Err(status)) => Err(NoAnswer::Failed(status.message().to_owned())),
-        Err(_) => Err(NoAnswer::Failed("timeout".to_owned())),
+        Ok(Err(status)) if status.code() == Code::Unimplemented => Err(ReceiverFetchError::OldVersion),
+        Ok(Err(status)) => Err(ReceiverFetchError::Failed(status.message().to_owned())),
+        Err(_) => Err(ReceiverFetchError::Failed("timeout".to_owned())),
     }
 }

@@ -11,7 +11,7 @@ mod service;
 mod table;
 mod window;
 
-pub use connections::{Connection, ConnectionState, Connections, TIMED_OUT};
-pub use fetch::{NoAnswer, Peers, Receivers};
+pub use connections::{TIMED_OUT, TenantConnections, WriteConnection, WriteConnectionState};
+pub use fetch::{ReceiverFetchError, ReceiverPeers, Receivers};
 pub use service::ReceiverService;
-pub use table::{Report, THROTTLED, TenantWrites, WriteTable};
+pub use table::{THROTTLED, TenantWrites, WriteReport, WriteTable};

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use model::TenantId;
 use tenants::Tenants;
 
-use crate::{NoAnswer, Receivers, Report};
+use crate::{ReceiverFetchError, Receivers, WriteReport};
 
 const INTERVAL: Duration = Duration::from_secs(2);
 
@@ -36,8 +36,8 @@ impl Receivers {
 
 /// The samples per second that the other nodes leave unused. A node that is up and has not responded keeps its equal
 /// share.
-fn available(tenant: &TenantId, max: f64, others: &[Result<Report, NoAnswer>]) -> f64 {
-    let up = others.iter().filter(|report| !matches!(report, Err(NoAnswer::Down)));
+fn available(tenant: &TenantId, max: f64, others: &[Result<WriteReport, ReceiverFetchError>]) -> f64 {
+    let up = others.iter().filter(|report| !matches!(report, Err(ReceiverFetchError::Down)));
     let share = max / (up.clone().count() + 1) as f64;
     let used = up.map(|report| match report {
         Ok(report) => report.get(tenant).map_or(0.0, |writes| writes.samples_per_second),
@@ -57,8 +57,11 @@ mod tests {
     #[test]
     fn a_node_without_a_report_keeps_its_share_unless_it_is_down() {
         let tenant = TenantId::anonymous();
-        assert_eq!(available(&tenant, 900.0, &[Err(NoAnswer::OldVersion), Ok(Report::new())]), 600.0);
-        assert_eq!(available(&tenant, 900.0, &[Err(NoAnswer::Failed(String::new())), Err(NoAnswer::Down)]), 450.0);
+        assert_eq!(available(&tenant, 900.0, &[Err(ReceiverFetchError::OldVersion), Ok(WriteReport::new())]), 600.0);
+        assert_eq!(
+            available(&tenant, 900.0, &[Err(ReceiverFetchError::Failed(String::new())), Err(ReceiverFetchError::Down)]),
+            450.0
+        );
     }
 
     /// The samples per second that nodes with these demands admit of 1,000, after their bursts.

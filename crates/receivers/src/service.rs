@@ -6,7 +6,7 @@ use proto::v1::{ConnectionsReply, ConnectionsRequest, WritesReply, WritesRequest
 use proto::{SMALL_BYTES_MAX, v1};
 use tonic::{Request, Response, Status};
 
-use crate::{Report, TenantWrites, WriteTable};
+use crate::{TenantWrites, WriteReport, WriteTable};
 
 pub struct ReceiverService {
     cluster: String,
@@ -45,7 +45,7 @@ impl Receiver for ReceiverService {
     }
 }
 
-pub(crate) fn decode_report(reply: WritesReply) -> Report {
+pub(crate) fn decode_report(reply: WritesReply) -> WriteReport {
     let decode = |sent: v1::TenantWrites| {
         let writes = TenantWrites {
             idle: DurationMs(sent.idle_ms),

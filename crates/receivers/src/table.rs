@@ -12,7 +12,7 @@ use server::Client;
 use tenants::TenantsFile;
 use tokio::time::Instant;
 
-use crate::window::Window;
+use crate::window::PeriodWindow;
 
 /// The reason for a rejection by a tenant's rate limit.
 pub const THROTTLED: &str = "max_samples_per_second";
@@ -34,7 +34,7 @@ const THROTTLING_WARNS_AFTER: Duration = Duration::from_secs(15 * 60);
 const NAMED_MAX: usize = 3;
 
 /// The tenants that have written to a process in the last hour.
-pub type Report = BTreeMap<TenantId, TenantWrites>;
+pub type WriteReport = BTreeMap<TenantId, TenantWrites>;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct TenantWrites {
@@ -61,8 +61,8 @@ struct Tenant {
     rows: HashMap<Client, Row>,
     /// The last request that was stored or throttled.
     active_at: Option<Instant>,
-    samples: Window<u64, 15>,
-    lag: Window<Option<DurationMs>, 5>,
+    samples: PeriodWindow<u64, 15>,
+    lag: PeriodWindow<Option<DurationMs>, 5>,
     throttling: Option<Throttling>,
 }
 
@@ -75,13 +75,13 @@ struct Throttling {
 
 struct Row {
     requested_at: Instant,
-    samples: Window<u64, 120>,
+    samples: PeriodWindow<u64, 120>,
     /// Requests by reason.
     refusals: BTreeMap<&'static str, u64>,
-    last_refusal: Option<Refusal>,
+    last_refusal: Option<RecordedRejection>,
 }
 
-struct Refusal {
+struct RecordedRejection {
     at: Instant,
     reason: &'static str,
     message: String,
@@ -111,7 +111,7 @@ impl WriteTable {
         let mut table = self.lock(now);
         let tenant = table.update_row(tenant, client, now, |row| {
             *row.refusals.entry(reason).or_default() += 1;
-            row.last_refusal = Some(Refusal { at: now, reason, message });
+            row.last_refusal = Some(RecordedRejection { at: now, reason, message });
         });
         if reason == THROTTLED {
             let first = tenant.throttling(now).map_or(now, |throttling| throttling.first);
@@ -120,7 +120,7 @@ impl WriteTable {
         }
     }
 
-    pub fn report(&self) -> Report {
+    pub fn report(&self) -> WriteReport {
         let now = Instant::now();
         let summary = |(id, tenant): (&TenantId, &Tenant)| {
             let writes = TenantWrites {
@@ -175,15 +175,15 @@ impl Table {
         let tenant = self.tenants.entry(id.clone()).or_insert_with(|| Tenant {
             rows: HashMap::new(),
             active_at: None,
-            samples: Window::new(now),
-            lag: Window::new(now),
+            samples: PeriodWindow::new(now),
+            lag: PeriodWindow::new(now),
             throttling: None,
         });
         let has_room = self.row_count < ROWS_MAX || tenant.rows.len() < ROWS_PER_TENANT_MIN;
         let key = if has_room || tenant.rows.contains_key(client) { client.clone() } else { Client::default() };
         let row = tenant.rows.entry(key).or_insert_with(|| {
             self.row_count += 1;
-            Row { requested_at: now, samples: Window::new(now), refusals: BTreeMap::new(), last_refusal: None }
+            Row { requested_at: now, samples: PeriodWindow::new(now), refusals: BTreeMap::new(), last_refusal: None }
         });
         row.requested_at = now;
         update(row);

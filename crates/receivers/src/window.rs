@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 /// The values of the current period of `SECONDS`, and of the one before.
-pub(crate) struct Window<T, const SECONDS: u64> {
+pub(crate) struct PeriodWindow<T, const SECONDS: u64> {
     began: Instant,
     /// The number of the current period.
     period: u64,
@@ -13,9 +13,9 @@ pub(crate) struct Window<T, const SECONDS: u64> {
     values: [T; 2],
 }
 
-impl<T: Copy + Default, const SECONDS: u64> Window<T, SECONDS> {
+impl<T: Copy + Default, const SECONDS: u64> PeriodWindow<T, SECONDS> {
     pub(crate) fn new(now: Instant) -> Self {
-        Window { began: now, period: 0, values: [T::default(); 2] }
+        PeriodWindow { began: now, period: 0, values: [T::default(); 2] }
     }
 
     pub(crate) fn current(&mut self, now: Instant) -> &mut T {
@@ -37,7 +37,7 @@ impl<T: Copy + Default, const SECONDS: u64> Window<T, SECONDS> {
     }
 }
 
-impl<const SECONDS: u64> Window<u64, SECONDS> {
+impl<const SECONDS: u64> PeriodWindow<u64, SECONDS> {
     pub(crate) fn per_second(&self, now: Instant) -> f64 {
         /// A first request is averaged over at least the usual `batch_send_deadline`.
         const SPAN_MIN: Duration = Duration::from_secs(5);

@@ -22,7 +22,7 @@ async fn a_report_has_the_recent_rate_and_lag() {
     table.record_refused(&tenant("b"), &client("x"), "removed_token", "");
     let lag = Some(DurationMs::secs(5));
     let writes = TenantWrites { idle: DurationMs::secs(1), lag, is_throttled: false, samples_per_second: 10.0 };
-    assert_eq!(table.report(), Report::from([(a.clone(), writes)]));
+    assert_eq!(table.report(), WriteReport::from([(a.clone(), writes)]));
     assert_eq!(table.connections(&a)[0].samples_per_second, 10.0);
     advance(Duration::from_secs(29)).await;
     assert_eq!(table.report()[&a], TenantWrites { idle: DurationMs::secs(30), ..TenantWrites::default() });

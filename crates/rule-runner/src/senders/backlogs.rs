@@ -4,7 +4,7 @@ use std::collections::{BTreeSet, HashMap};
 
 use cluster::NodeId;
 use model::{DurationMs, TenantId};
-use receivers::{NoAnswer, Report, TenantWrites};
+use receivers::{ReceiverFetchError, TenantWrites, WriteReport};
 use rules::TimeNs;
 
 use super::announcement::ANNOUNCE_AFTER;
@@ -20,7 +20,7 @@ const USUAL_LAG: DurationMs = DurationMs::secs(10);
 const PROGRESS_MIN: DurationMs = DurationMs::secs(2);
 const PROGRESS_TIMEOUT: DurationMs = DurationMs::secs(30);
 
-type Reports = [(NodeId, Result<Report, NoAnswer>)];
+type Reports = [(NodeId, Result<WriteReport, ReceiverFetchError>)];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Backlog {
@@ -200,7 +200,7 @@ impl Outage {
 }
 
 fn nodes_up(reports: &Reports) -> BTreeSet<&NodeId> {
-    let up = reports.iter().filter(|(_, report)| matches!(report, Ok(_) | Err(NoAnswer::OldVersion)));
+    let up = reports.iter().filter(|(_, report)| matches!(report, Ok(_) | Err(ReceiverFetchError::OldVersion)));
     up.map(|(node, _)| node).collect()
 }
 
@@ -212,7 +212,7 @@ fn writes_of<'a>(reports: &'a Reports, tenant: &'a TenantId) -> impl Iterator<It
 mod tests {
     use super::*;
 
-    type Answer = Result<Report, NoAnswer>;
+    type Answer = Result<WriteReport, ReceiverFetchError>;
 
     fn writing(idle: i64, lag: i64) -> Answer {
         let writes =
@@ -221,7 +221,7 @@ mod tests {
     }
 
     fn unused() -> Answer {
-        Ok(Report::new())
+        Ok(WriteReport::new())
     }
 
     /// The first second without an outage, if two nodes give these responses from second 1 on. Before, the first got
@@ -251,7 +251,7 @@ mod tests {
 
     #[test]
     fn absent_waits_for_a_minute_and_while_a_backlog_shrinks() {
-        let down = || Err(NoAnswer::Down);
+        let down = || Err(ReceiverFetchError::Down);
         let fires = |backlogs: &Backlogs, now| !backlogs.holds_absent(&TenantId::anonymous(), now);
         let stop = |backlogs: &mut Backlogs| backlogs.record_stop(&TenantId::anonymous(), TimeNs(0));
         assert_eq!(first_second(|_| (), |_| [down(), unused()], fires), 61);
@@ -267,7 +267,7 @@ mod tests {
 
     #[test]
     fn the_loss_of_a_receiver_is_an_outage_until_writes_arrive_anywhere() {
-        let down = || Err(NoAnswer::Down);
+        let down = || Err(ReceiverFetchError::Down);
         assert_eq!(end(|_| (), |_| [down(), unused()]), 1801);
         assert_eq!(end(|_| (), |s| [down(), if s < 100 { unused() } else { writing(0, 1) }]), 110);
         assert_eq!(end(|_| (), |s| [if s <= 100 { down() } else { unused() }, unused()]), 160, "nobody writes");

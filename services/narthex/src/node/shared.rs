@@ -12,7 +12,7 @@ use limits::MemoryPurpose;
 use process::clock::SettledClock;
 use process::task;
 use querier::UsageKeeper;
-use receivers::{Peers, Receivers};
+use receivers::{ReceiverPeers, Receivers};
 use role_api::TaskNode;
 use scraper::ProcessSettings;
 use task_runner::{Runner, Runners, Source};
@@ -170,7 +170,7 @@ impl Node {
     pub(crate) fn receivers(&self) -> Receivers {
         let peers = self.mode.member().map(|member| {
             let connections = member.connections.clone();
-            Arc::new(Peers {
+            Arc::new(ReceiverPeers {
                 cluster: member.own.cluster.clone(),
                 own: member.own.replica.node.clone(),
                 map: self.map.clone(),

@@ -2,7 +2,7 @@
 
 use json::{put_list, put_texts, put_tree};
 use model::DurationMs;
-use receivers::Connection;
+use receivers::WriteConnection;
 use serde_json::{Value, json};
 
 use super::Api;
@@ -27,7 +27,7 @@ pub(crate) async fn senders(api: &Api, form: &Form) -> ApiResult {
     api.compute(move || Answer::with_warnings(warnings, put)).await
 }
 
-fn as_json(connection: &Connection) -> Value {
+fn as_json(connection: &WriteConnection) -> Value {
     let last_refusal = connection.last_refusal.as_ref().map(|refusal| {
         let age = DurationMs(refusal.age_ms);
         json!({ "reason": refusal.reason, "message": refusal.message, "ageSeconds": age.as_secs_f64() })

@@ -14,7 +14,7 @@ use process::Process;
 use promql::ast::Expr;
 use promql_engine::promqltest::Store;
 use promql_engine::{QueryParams, Value};
-use receivers::{Report, TenantWrites};
+use receivers::{TenantWrites, WriteReport};
 use rules::{Alert, AlertChange, GroupDefinition, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
 use sites::Sites;
 use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Series};
@@ -286,7 +286,7 @@ impl World {
         }))
     }
 
-    fn report(&self) -> Report {
+    fn report(&self) -> WriteReport {
         let now = self.now().to_secs();
         let writes = self.writes.lock();
         let lag = writes
@@ -295,7 +295,7 @@ impl World {
             .take_while(|(at, _)| *at >= now - now % 5 - 5)
             .map(|(_, lag)| DurationMs::secs(*lag))
             .max();
-        Report::from_iter(
+        WriteReport::from_iter(
             writes.last().map(|(at, _)| {
                 (tenant(), TenantWrites { idle: DurationMs::secs(now - at), lag, ..Default::default() })
             }),

@@ -7,7 +7,7 @@ use model::TenantId;
 use proto::v1::query_lists_client::QueryListsClient;
 use proto::v1::query_lists_server::{QueryLists, QueryListsServer};
 use proto::v1::{CancelQueryReply, QueryListsReply, QueryListsRequest};
-use receivers::{NoAnswer, Peers};
+use receivers::{ReceiverFetchError, ReceiverPeers};
 use tenant_access::Caller;
 use tonic::{Request, Response, Status};
 
@@ -59,7 +59,7 @@ impl QueryLists for QueryListsService {
 }
 
 /// The lists of all queriers. It does not use the compute pool, which the listed queries may fill.
-pub(super) async fn list(api: &Api, peers: &Peers, caller: &Caller) -> ApiResult {
+pub(super) async fn list(api: &Api, peers: &ReceiverPeers, caller: &Caller) -> ApiResult {
     let _permit = api.queries.fan_outs.acquire(caller.account(), 1).await;
     let mut own = Vec::new();
     api.queries.put(&mut own, caller, RANKED_MAX);
@@ -70,7 +70,7 @@ pub(super) async fn list(api: &Api, peers: &Peers, caller: &Caller) -> ApiResult
         |channel: proto::Channel| async move { QueryListsClient::new(channel).list(request(peers, caller, 0)).await };
     let mut replies = api.options.receivers.call_queriers(&call);
     while let Some((node, reply)) = replies.next().await {
-        let unreadable = |error: serde_json::Error| NoAnswer::Failed(error.to_string());
+        let unreadable = |error: serde_json::Error| ReceiverFetchError::Failed(error.to_string());
         if let Err(why) = reply.and_then(|reply| lists.add(node.as_str(), &reply.json).map_err(unreadable)) {
             warnings.push(format!("the queries of {node} are missing: {why}"));
         }
@@ -98,7 +98,7 @@ pub(super) async fn cancel(api: &Api, caller: &Caller, id: u64) -> Result<bool, 
     outcome
 }
 
-fn request(peers: &Peers, caller: &Caller, id: u64) -> QueryListsRequest {
+fn request(peers: &ReceiverPeers, caller: &Caller, id: u64) -> QueryListsRequest {
     let tenants = caller.tenants().iter().map(ToString::to_string).collect();
     QueryListsRequest { cluster: peers.cluster.clone(), tenants, is_operator: caller.is_operator(), id }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::{CallTimes, NodeTime};
-use receivers::Peers;
+use receivers::ReceiverPeers;
 use tenants::Tenants;
 
 use super::RunningQuery;
@@ -16,7 +16,7 @@ const NODES_MAX: usize = 8;
 pub(crate) struct SlowLog {
     /// With zero, nothing is logged.
     pub(crate) threshold: Duration,
-    pub(crate) peers: Option<Arc<Peers>>,
+    pub(crate) peers: Option<Arc<ReceiverPeers>>,
 }
 
 impl SlowLog {
