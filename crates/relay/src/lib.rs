@@ -10,7 +10,7 @@ mod sender;
 mod tests;
 
 pub use receiver::Receiver;
-pub use sender::{Destination, EnabledApis, Relay};
+pub use sender::{EnabledApis, Relay, RelayDestination};
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};

@@ -48,14 +48,14 @@ pub struct EnabledApis {
 }
 
 #[derive(Clone, Debug)]
-pub struct Destination {
+pub struct RelayDestination {
     pub replica: Replica,
     pub address: Address,
 }
 
 pub struct Relay {
     /// The compactor that removes blocks. All queriers choose the same one, which the steps of an upload need.
-    pub destination: Box<dyn Fn() -> Option<Destination> + Send + Sync>,
+    pub destination: Box<dyn Fn() -> Option<RelayDestination> + Send + Sync>,
     /// The compactor in this process.
     pub local: Option<Receiver>,
     pub dialer: Dialer,
@@ -112,7 +112,7 @@ impl Relay {
             let relayed = wrap(request, &local.own, tenant)?;
             return Ok(local.answer(relayed).await);
         }
-        let Destination { replica, address } = destination.ok_or(Error::NoCompactor)?;
+        let RelayDestination { replica, address } = destination.ok_or(Error::NoCompactor)?;
         let permit = permits.try_acquire(tenant, 1).ok_or(Error::Busy)?;
         let unreachable = |source: BoxError| Error::Unreachable(replica.node.clone(), source);
         // A connection of its own: a large file must not delay replication, and the compactor closes the connection of

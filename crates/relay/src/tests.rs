@@ -15,7 +15,7 @@ use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::sender::REQUESTS_MAX;
-use crate::{Destination, EnabledApis, Receiver, Relay};
+use crate::{EnabledApis, Receiver, Relay, RelayDestination};
 
 const ALL: EnabledApis = EnabledApis { uploads: true, backups: true, admin: true };
 const FILES: &str = "/api/v1/upload/block/B/files?path=index";
@@ -44,16 +44,16 @@ fn compactor(name: &'static str) -> Receiver {
 }
 
 /// Serves until the sender is dropped. A body may take a second, unless the receiver allows more.
-async fn listen(services: Routes, name: &str) -> (Destination, watch::Sender<bool>) {
+async fn listen(services: Routes, name: &str) -> (RelayDestination, watch::Sender<bool>) {
     let limits = Limits { read_timeout: Duration::from_secs(1), ..Limits::default() };
     let server = Server::bind("127.0.0.1:0", None, limits).await.unwrap();
     let address = Address::new(&server.address().unwrap().to_string()).unwrap();
     let (stop, stopped) = watch::channel(false);
     tokio::spawn(server.serve(services.into_axum_router(), stopped));
-    (Destination { replica: replica(name), address }, stop)
+    (RelayDestination { replica: replica(name), address }, stop)
 }
 
-fn querier(destination: Option<Destination>, local: Option<Receiver>, apis: EnabledApis) -> Router {
+fn querier(destination: Option<RelayDestination>, local: Option<Receiver>, apis: EnabledApis) -> Router {
     let destination = Box::new(move || destination.clone());
     Relay { destination, local, dialer: proto::Dialer::default() }.router(apis, Tenants::default())
 }
@@ -94,7 +94,7 @@ async fn equal_nodes_send_uploads_to_one_compactor_and_serve_backups_themselves(
     let (destination, _stop) = listen(Routes::new(compactor("b")), "b").await;
     let a = querier(Some(destination.clone()), Some(compactor("a")), ALL);
     let b = querier(
-        Some(Destination { address: Address::new("127.0.0.1:0").unwrap(), ..destination }),
+        Some(RelayDestination { address: Address::new("127.0.0.1:0").unwrap(), ..destination }),
         Some(compactor("b")),
         ALL,
     );
@@ -119,7 +119,7 @@ async fn a_querier_without_the_flags_or_a_foreign_page_reaches_no_compactor() {
 async fn a_compactor_that_cannot_answer_is_named() {
     let (earlier, _stop) = listen(Routes::default(), "b").await;
     let (replaced, _stop) = listen(Routes::new(compactor("c")), "b").await;
-    let dead = Destination { replica: replica("b"), address: Address::new("127.0.0.1:0").unwrap() };
+    let dead = RelayDestination { replica: replica("b"), address: Address::new("127.0.0.1:0").unwrap() };
     for (destination, status, expected) in [
         (None, 503, "no compactor is up"),
         (Some(earlier), 501, "the compactor b runs an earlier version"),

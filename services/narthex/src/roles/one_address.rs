@@ -2,7 +2,7 @@
 
 use axum::Router;
 use cluster::{Replica, Role};
-use relay::{Destination, EnabledApis, Receiver, Relay};
+use relay::{EnabledApis, Receiver, Relay, RelayDestination};
 
 use crate::node::Node;
 
@@ -27,7 +27,7 @@ pub(super) fn pass_on(node: &mut Node, apis: EnabledApis) {
         let name = compactor::chores_owner(&map)?;
         let found = map.node(&name)?;
         let replica = Replica { node: name, incarnation: found.incarnation };
-        Some(Destination { replica, address: found.address.clone() })
+        Some(RelayDestination { replica, address: found.address.clone() })
     });
     let relay = Relay { destination, local: node.parts.compactor_routes.take(), dialer: node.member().dialer.clone() };
     node.route(relay.router(apis, node.access.tenants().clone()));
