@@ -14,7 +14,7 @@ pub struct WriteRequest<'a> {
 
 /// Numbers of items in a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct DecodedCounts {
     pub series: u64,
     /// Number of float samples.
     pub samples: u64,
@@ -49,8 +49,8 @@ impl<'a> WriteRequest<'a> {
     }
 
     /// Decodes everything and returns the numbers of items.
-    pub fn validate(&self) -> Result<Counts, String> {
-        let mut counts = Counts::default();
+    pub fn validate(&self) -> Result<DecodedCounts, String> {
+        let mut counts = DecodedCounts::default();
         self.for_each(
             |series| {
                 counts.series += 1;

@@ -14,7 +14,7 @@ mod snappy;
 mod testing;
 pub mod v2;
 
-pub use decode::{Counts, WriteRequest};
+pub use decode::{DecodedCounts, WriteRequest};
 pub use encode::{SentItem, SentValue, encode_metadata, encode_v1, encode_v2, put_histogram};
 pub use histogram::read as read_histogram;
 pub use snappy::{DECODED_BYTES_MAX, SnappyError, compress, decompress, decompressed_len};

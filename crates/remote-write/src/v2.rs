@@ -17,9 +17,9 @@ use protowire::{Content, Fields, Malformed};
 use storage::start_zeros::{StartZeros, Walk};
 use storage::{Appender, RejectReason, SampleSource};
 
-use crate::decode::{Counts, put_text};
+use crate::decode::{DecodedCounts, put_text};
 use crate::histogram;
-use series::Series;
+use series::DecodingSeries;
 pub(crate) use symbols::Symbols;
 
 pub use families::KnownFamilies;
@@ -36,7 +36,7 @@ pub struct Request<'a> {
     /// writes and the caller takes afterwards. It is never held together with another lock.
     new_metadata: Mutex<Vec<u64>>,
     /// See [`Request::walked`]. Locked like `new_metadata`.
-    walked: Mutex<Counts>,
+    walked: Mutex<DecodedCounts>,
 }
 
 /// Metadata by family name, for families that were or will be written.
@@ -81,7 +81,7 @@ impl<'a> Request<'a> {
     }
 
     /// The numbers of items that the last walk has read, whatever became of them.
-    pub fn walked(&self) -> Counts {
+    pub fn walked(&self) -> DecodedCounts {
         *self.walked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -96,8 +96,8 @@ impl<'a> Request<'a> {
     }
 
     /// Decodes everything and returns the numbers of items, without rejected series.
-    pub fn validate(&self) -> Result<Counts, String> {
-        let mut counts = Counts::default();
+    pub fn validate(&self) -> Result<DecodedCounts, String> {
+        let mut counts = DecodedCounts::default();
         let decoded = self.for_each(|series| {
             for histogram in &series.histograms {
                 histogram::read(histogram)?;
@@ -117,9 +117,12 @@ impl<'a> Request<'a> {
         Ok(counts)
     }
 
-    fn for_each(&self, mut on_series: impl FnMut(&mut Series<'a>) -> Result<(), Malformed>) -> Result<(), Malformed> {
+    fn for_each(
+        &self,
+        mut on_series: impl FnMut(&mut DecodingSeries<'a>) -> Result<(), Malformed>,
+    ) -> Result<(), Malformed> {
         let mut fields = Fields::new(self.bytes);
-        let mut series = Series::default();
+        let mut series = DecodingSeries::default();
         while let Some((number, content)) = fields.next()? {
             match (number, content) {
                 (5, Content::Bytes(bytes)) => {
@@ -135,7 +138,7 @@ impl<'a> Request<'a> {
 
     fn give(
         &self,
-        series: &mut Series<'a>,
+        series: &mut DecodingSeries<'a>,
         families: &mut Families<'a>,
         mut zeros: Option<&mut Walk<'_>>,
         appender: &mut impl Appender,
@@ -186,7 +189,7 @@ impl<'a> Request<'a> {
     }
 
     /// Usually, all series of a family have the same metadata.
-    fn note_family(&self, series: &Series<'a>, metadata: series::RawMetadata, families: &mut Families<'a>) {
+    fn note_family(&self, series: &DecodingSeries<'a>, metadata: series::RawMetadata, families: &mut Families<'a>) {
         let is_empty = |at: u64| self.symbols.get(at).is_none_or(|symbol| symbol.bytes().is_empty());
         if metadata.metric_type == MetricType::Unknown && is_empty(metadata.help) && is_empty(metadata.unit) {
             return;
@@ -201,7 +204,7 @@ impl<'a> Request<'a> {
     }
 }
 
-fn count(series: &Series<'_>, counts: &mut Counts) {
+fn count(series: &DecodingSeries<'_>, counts: &mut DecodedCounts) {
     counts.series += 1;
     counts.samples += series.samples.len() as u64;
     counts.histograms += series.histograms.len() as u64;
@@ -222,7 +225,7 @@ impl SampleSource for Request<'_> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let mut families = Families::new();
         let mut zeros = self.zeros.map(StartZeros::walk);
-        let mut counts = Counts::default();
+        let mut counts = DecodedCounts::default();
         let walked = self.for_each(|series| {
             count(series, &mut counts);
             self.give(series, &mut families, zeros.as_mut(), appender)

@@ -68,7 +68,7 @@ pub(crate) struct ReceiveOutcome {
 impl ReceiveOutcome {
     /// A sender takes what is missing in the counts as lost, and a request without any as failed. `sent` are the items
     /// of the whole request.
-    pub(crate) fn count_dropped_as_written(&mut self, sent: remote_write::Counts) {
+    pub(crate) fn count_dropped_as_written(&mut self, sent: remote_write::DecodedCounts) {
         if let (None, Some(dropped)) = (self.accepted, self.dropped_samples) {
             let samples = self.outcome.stored_samples + dropped;
             let histograms = sent.histograms.min(self.outcome.stored_histograms + dropped);

@@ -16,7 +16,7 @@ use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use remote_write::{Counts, WriteRequest, v2};
+use remote_write::{DecodedCounts, WriteRequest, v2};
 use server::{BodyError, BodyReader, Client};
 use storage::start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
@@ -367,7 +367,7 @@ impl Distributor {
         let now = clock::now();
         // The write reports a malformed request.
         let sample_count =
-            |counts: Result<Counts, String>| counts.map_or(0, |counts| counts.samples + counts.histograms);
+            |counts: Result<DecodedCounts, String>| counts.map_or(0, |counts| counts.samples + counts.histograms);
         let received = match message {
             Message::V1 => {
                 let request = WriteRequest::new(&decompressed);

@@ -59,7 +59,7 @@ fn metadata_and_exemplars_are_stored_and_invalid_histograms_rejected() {
     assert_eq!(outcome.rejections[0].reason, RejectReason::InvalidHistogram);
     assert_eq!(
         WriteRequest::new(&request).validate(),
-        Ok(Counts { series: 1, samples: 1, histograms: 1, exemplars: 1 })
+        Ok(DecodedCounts { series: 1, samples: 1, histograms: 1, exemplars: 1 })
     );
 }
 

@@ -13,7 +13,7 @@ const WORDS_BYTES_MAX: usize = 2000;
 
 /// A series while it is decoded. Its vectors are reused for the next one.
 #[derive(Default)]
-pub(crate) struct Series<'a> {
+pub(crate) struct DecodingSeries<'a> {
     bytes: &'a [u8],
     label_refs: Vec<u64>,
     /// Sorted by name.
@@ -32,7 +32,7 @@ pub(crate) struct RawMetadata {
     pub(crate) unit: u64,
 }
 
-impl<'a> Series<'a> {
+impl<'a> DecodingSeries<'a> {
     pub(crate) fn read(&mut self, bytes: &'a [u8]) -> Result<(), Malformed> {
         self.bytes = bytes;
         self.label_refs.clear();
@@ -156,7 +156,7 @@ impl<'a> Series<'a> {
         id: SeriesId,
         appender: &mut impl Appender,
     ) -> Result<(), Malformed> {
-        let Exemplar { label_refs, at, value } = read_exemplar(bytes)?;
+        let DecodingExemplar { label_refs, at, value } = read_exemplar(bytes)?;
         let mut labels = Vec::new();
         if let Err(why) = resolve(&label_refs, symbols, &mut labels) {
             let why = || format!("parsing exemplar for series {}: {why}", self.in_words());
@@ -254,14 +254,14 @@ fn read_metadata(bytes: &[u8], metadata: &mut RawMetadata) -> Result<(), Malform
 
 /// An exemplar while it is decoded.
 #[derive(Default)]
-pub(crate) struct Exemplar {
+pub(crate) struct DecodingExemplar {
     label_refs: Vec<u64>,
     at: i64,
     value: f64,
 }
 
-pub(crate) fn read_exemplar(bytes: &[u8]) -> Result<Exemplar, Malformed> {
-    let mut exemplar = Exemplar::default();
+pub(crate) fn read_exemplar(bytes: &[u8]) -> Result<DecodingExemplar, Malformed> {
+    let mut exemplar = DecodingExemplar::default();
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {

@@ -149,7 +149,7 @@ fn histograms_of_all_kinds_are_stored_and_invalid_ones_rejected() {
     let outcome = outcome.unwrap();
     assert_eq!((outcome.stored_samples, outcome.stored_histograms), (3, 3));
     assert_eq!((outcome.rejections[0].reason, outcome.rejections[0].sample_count), (RejectReason::InvalidHistogram, 1));
-    let counts = Counts { series: 1, samples: 0, histograms: 4, exemplars: 0 };
+    let counts = DecodedCounts { series: 1, samples: 0, histograms: 4, exemplars: 0 };
     assert_eq!(Request::new(&request(&[one])).unwrap().validate(), Ok(counts));
 }
 
