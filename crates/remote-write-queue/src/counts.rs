@@ -7,29 +7,29 @@ use remote_write::{SentItem, SentValue};
 
 /// Numbers of samples, native histograms and exemplars.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Counts {
+pub struct ItemCounts {
     /// Number of float samples.
     pub samples: u64,
     pub histograms: u64,
     pub exemplars: u64,
 }
 
-impl Counts {
-    pub const SAMPLE: Counts = Counts { samples: 1, histograms: 0, exemplars: 0 };
-    pub const HISTOGRAM: Counts = Counts { samples: 0, histograms: 1, exemplars: 0 };
-    pub const EXEMPLAR: Counts = Counts { samples: 0, histograms: 0, exemplars: 1 };
+impl ItemCounts {
+    pub const SAMPLE: ItemCounts = ItemCounts { samples: 1, histograms: 0, exemplars: 0 };
+    pub const HISTOGRAM: ItemCounts = ItemCounts { samples: 0, histograms: 1, exemplars: 0 };
+    pub const EXEMPLAR: ItemCounts = ItemCounts { samples: 0, histograms: 0, exemplars: 1 };
 
-    pub(crate) fn of(item: &SentItem) -> Counts {
+    pub(crate) fn of(item: &SentItem) -> ItemCounts {
         match &item.value {
-            SentValue::Sample(SampleValue::Float(_)) => Counts::SAMPLE,
-            SentValue::Sample(_) => Counts::HISTOGRAM,
-            SentValue::Exemplar { .. } => Counts::EXEMPLAR,
+            SentValue::Sample(SampleValue::Float(_)) => ItemCounts::SAMPLE,
+            SentValue::Sample(_) => ItemCounts::HISTOGRAM,
+            SentValue::Exemplar { .. } => ItemCounts::EXEMPLAR,
         }
     }
 
-    pub(crate) fn of_all(items: &[SentItem]) -> Counts {
-        let mut counts = Counts::default();
-        items.iter().for_each(|item| counts += Counts::of(item));
+    pub(crate) fn of_all(items: &[SentItem]) -> ItemCounts {
+        let mut counts = ItemCounts::default();
+        items.iter().for_each(|item| counts += ItemCounts::of(item));
         counts
     }
 
@@ -38,20 +38,20 @@ impl Counts {
     }
 }
 
-impl AddAssign for Counts {
-    fn add_assign(&mut self, other: Counts) {
+impl AddAssign for ItemCounts {
+    fn add_assign(&mut self, other: ItemCounts) {
         self.samples += other.samples;
         self.histograms += other.histograms;
         self.exemplars += other.exemplars;
     }
 }
 
-impl Sub for Counts {
-    type Output = Counts;
+impl Sub for ItemCounts {
+    type Output = ItemCounts;
 
     /// Subtracts each number, but not below zero.
-    fn sub(self, other: Counts) -> Counts {
-        Counts {
+    fn sub(self, other: ItemCounts) -> ItemCounts {
+        ItemCounts {
             samples: self.samples.saturating_sub(other.samples),
             histograms: self.histograms.saturating_sub(other.histograms),
             exemplars: self.exemplars.saturating_sub(other.exemplars),

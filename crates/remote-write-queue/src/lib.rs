@@ -18,11 +18,11 @@ mod response;
 mod selector;
 mod shard;
 
-pub use counts::Counts;
-pub use queue::{Now, Queue, Report, Request, Verdict};
-pub use request::Refusal;
-pub use response::{Backoff, Outcome, Response};
-pub use selector::{DroppedCounts, SelectedItems, Selection, Selector};
+pub use counts::ItemCounts;
+pub use queue::{DeliveryVerdict, Now, Queue, QueueReport, ShardRequest};
+pub use request::DeliveryRejection;
+pub use response::{Backoff, DestinationResponse, ResponseOutcome};
+pub use selector::{DroppedCounts, SampleSelector, SelectedItems, SelectorSettings};
 pub use shard::QueuedItem;
 
 /// The number of a record in the WAL.

@@ -36,13 +36,13 @@ impl Rate {
 
 /// The samples that go through a queue, and the time that requests take.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Load {
+pub(crate) struct QueueThroughput {
     read: Rate,
     sent: Rate,
     sent_seconds: Rate,
 }
 
-impl Load {
+impl QueueThroughput {
     /// Records samples that were read from the WAL and not dropped.
     pub(crate) fn read(&mut self, samples: usize) {
         self.read.events += samples as f64;
@@ -84,7 +84,7 @@ mod tests {
 
     #[test]
     fn slow_responses_need_more_shards() {
-        let mut load = Load::default();
+        let mut load = QueueThroughput::default();
         assert_eq!(load.shards(0.0), None);
         // 200 samples per second in requests of 20, each of which takes 0.3 seconds.
         for _ in 0..20 {

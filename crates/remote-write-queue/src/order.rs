@@ -17,7 +17,7 @@ const HELD_MAX: usize = 1 << 18;
 /// Series without samples for this time are forgotten, at the latest after twice as long.
 const FORGET_AFTER: Duration = Duration::from_secs(3600);
 
-pub(crate) struct Sorter {
+pub(crate) struct SampleSorter {
     delay: Duration,
     /// Samples with the time at which they were read.
     held: VecDeque<(Duration, QueueEntry)>,
@@ -47,9 +47,9 @@ impl Default for Series {
     }
 }
 
-impl Sorter {
-    pub(crate) fn new(delay: Duration) -> Sorter {
-        Sorter {
+impl SampleSorter {
+    pub(crate) fn new(delay: Duration) -> SampleSorter {
+        SampleSorter {
             delay,
             held: VecDeque::new(),
             series: HashMap::default(),

@@ -15,18 +15,18 @@ const BUDGET_MAX: u32 = 128;
 /// The budget grows by one per interval.
 const BUDGET_INTERVAL: Duration = Duration::from_secs(5);
 
-pub(crate) type Parts = Vec<Vec<QueueEntry>>;
+pub(crate) type RequestParts = Vec<Vec<QueueEntry>>;
 
 /// A request could be halved, but the budget is used up.
 pub(crate) struct Exhausted;
 
 /// Limits how often the shards of a queue halve requests.
 #[derive(Default)]
-pub(crate) struct Budget {
+pub(crate) struct HalvingBudget {
     full_at: Duration,
 }
 
-impl Budget {
+impl HalvingBudget {
     fn take(&mut self, now: Duration) -> bool {
         let full_at = self.full_at.max(now) + BUDGET_INTERVAL;
         let is_left = full_at <= now + BUDGET_INTERVAL * BUDGET_MAX;
@@ -41,9 +41,9 @@ impl Budget {
 /// splitting by timestamp saves halvings. `None` for a single sample.
 pub(crate) fn divide_repeat(
     samples: &[QueueEntry],
-    budget: &mut Budget,
+    budget: &mut HalvingBudget,
     now: Duration,
-) -> Result<Option<Parts>, Exhausted> {
+) -> Result<Option<RequestParts>, Exhausted> {
     match by_age_or_batch(samples).or_else(|| by_rank(samples, |tag| tag.at)) {
         None => halve(samples, budget, now),
         parts => Ok(parts),
@@ -53,27 +53,27 @@ pub(crate) fn divide_repeat(
 /// Splits samples that the destination has not received before. `None` for a single sample.
 pub(crate) fn divide_new(
     samples: &[QueueEntry],
-    budget: &mut Budget,
+    budget: &mut HalvingBudget,
     now: Duration,
-) -> Result<Option<Parts>, Exhausted> {
+) -> Result<Option<RequestParts>, Exhausted> {
     match by_age_or_batch(samples) {
         None => halve(samples, budget, now),
         parts => Ok(parts),
     }
 }
 
-fn halve(samples: &[QueueEntry], budget: &mut Budget, now: Duration) -> Result<Option<Parts>, Exhausted> {
+fn halve(samples: &[QueueEntry], budget: &mut HalvingBudget, now: Duration) -> Result<Option<RequestParts>, Exhausted> {
     let parts = halves(samples);
     if parts.is_some() && !budget.take(now) { Err(Exhausted) } else { Ok(parts) }
 }
 
-fn by_age_or_batch(samples: &[QueueEntry]) -> Option<Parts> {
+fn by_age_or_batch(samples: &[QueueEntry]) -> Option<RequestParts> {
     let current_from = samples.iter().map(|sample| sample.tag.at).max()?.saturating_sub(OLD_AFTER_MS);
     by_rank(samples, |tag| tag.at >= current_from).or_else(|| by_rank(samples, |tag| tag.position))
 }
 
 /// Makes a part for each rank, if there are several. A sample joins a later one of its series that has a lower rank.
-fn by_rank<R: Copy + Ord>(samples: &[QueueEntry], rank_of: impl Fn(&Tag) -> R) -> Option<Parts> {
+fn by_rank<R: Copy + Ord>(samples: &[QueueEntry], rank_of: impl Fn(&Tag) -> R) -> Option<RequestParts> {
     let mut lowest_by_series = HashMap::new();
     let mut parts = BTreeMap::<R, Vec<&QueueEntry>>::new();
     for sample in samples.iter().rev() {
@@ -86,7 +86,7 @@ fn by_rank<R: Copy + Ord>(samples: &[QueueEntry], rank_of: impl Fn(&Tag) -> R) -
 }
 
 /// Cuts in front of the middle sample, so never between a sample and its exemplar.
-fn halves(samples: &[QueueEntry]) -> Option<Parts> {
+fn halves(samples: &[QueueEntry]) -> Option<RequestParts> {
     let starts: Vec<usize> = (0..samples.len()).filter(|at| !samples[*at].is_exemplar()).collect();
     let (first, second) = samples.split_at(*starts.get(starts.len() / 2)?);
     (starts.len() > 1).then(|| vec![first.to_vec(), second.to_vec()])

@@ -8,13 +8,13 @@ use config::{QueueConfig, RemoteWriteMessage};
 use model::{DurationMs, TimestampMs};
 use remote_write::SentItem;
 
-use crate::load::{self, Load, next_shards};
-use crate::order::Sorter;
-use crate::parts::{Budget, Exhausted, Parts, divide_new, divide_repeat};
-use crate::request::{OpenRequest, Refusal, Step};
-use crate::response::Response;
-use crate::shard::{QueueEntry, QueuedItem, Shard, Tag, shard_of};
-use crate::{Counts, Position};
+use crate::load::{self, QueueThroughput, next_shards};
+use crate::order::SampleSorter;
+use crate::parts::{Exhausted, HalvingBudget, RequestParts, divide_new, divide_repeat};
+use crate::request::{DeliveryRejection, OpenRequest, RequestStep};
+use crate::response::DestinationResponse;
+use crate::shard::{QueueEntry, QueueShard, QueuedItem, Tag, shard_of};
+use crate::{ItemCounts, Position};
 
 /// Minimum of `batch_send_deadline`, for which the configuration allows zero.
 const DEADLINE_MIN: Duration = Duration::from_millis(1);
@@ -30,7 +30,7 @@ pub struct Now {
 
 /// A request to send. [`Queue::answered`] takes the response.
 #[derive(Clone, Debug)]
-pub struct Request {
+pub struct ShardRequest {
     pub shard: usize,
     pub items: Arc<Vec<SentItem>>,
     /// Number of earlier attempts to send it.
@@ -40,29 +40,29 @@ pub struct Request {
 
 /// What a response means for the samples of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum DeliveryVerdict {
     Delivered,
     /// The attempt has failed, and the request will be retried.
     Retried,
     /// The samples are sent again in another form: as remote write 2.0, or in parts.
     Pending,
     /// The destination has rejected samples, which are not sent again.
-    Refused(Refusal),
+    Refused(DeliveryRejection),
 }
 
 /// The queue's counts since the last report.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Report {
+pub struct QueueReport {
     /// Samples sent in requests. Each attempt counts.
-    pub sent: Counts,
+    pub sent: ItemCounts,
     /// Samples that were sent again.
-    pub retried: Counts,
+    pub retried: ItemCounts,
     /// Samples that the destination has rejected permanently, or has reported as not written.
-    pub failed: Counts,
+    pub failed: ItemCounts,
     /// Samples that were rejected, but that the destination may have already. They are not in `failed`.
-    pub unconfirmed: Counts,
+    pub unconfirmed: ItemCounts,
     /// Samples dropped because of `sample_age_limit`.
-    pub too_old: Counts,
+    pub too_old: ItemCounts,
     /// The newest timestamp of finished requests, in ms.
     pub newest_sent: Option<i64>,
 }
@@ -79,18 +79,18 @@ pub struct Queue {
     config: QueueConfig,
     message: RemoteWriteMessage,
     deadline: Duration,
-    sorter: Sorter,
-    budget: Budget,
+    sorter: SampleSorter,
+    budget: HalvingBudget,
     /// The halving budget for samples that may be repeats. It is separate, because one lost response can use it up.
-    repeat_budget: Budget,
-    shards: Vec<Shard>,
+    repeat_budget: HalvingBudget,
+    shards: Vec<QueueShard>,
     /// The target number of shards. Differs from the length of `shards` while they drain before resharding.
     shards_wanted: usize,
     /// The number of shards that the load needs, before the minimum and maximum are applied.
     shards_desired: f64,
     /// Number of samples that wait in shards.
     waiting: usize,
-    pending: Counts,
+    pending: ItemCounts,
     /// Numbers of unfinished samples, by the position of their batch.
     unfinished: BTreeMap<Position, usize>,
     /// An earlier sender may have sent the WAL up to this position.
@@ -100,12 +100,12 @@ pub struct Queue {
     /// The next WAL position to read.
     next: Position,
     is_flushing: bool,
-    load: Load,
+    load: QueueThroughput,
     /// When the number of shards was last calculated.
     calculated: Duration,
     /// When a request was last finished.
     finished_at: Option<Duration>,
-    report: Report,
+    report: QueueReport,
 }
 
 impl Queue {
@@ -115,36 +115,36 @@ impl Queue {
         Queue {
             deadline: config.batch_send_deadline.to_std().max(DEADLINE_MIN),
             message,
-            sorter: Sorter::new(Duration::ZERO),
-            budget: Budget::default(),
-            repeat_budget: Budget::default(),
-            shards: (0..shards).map(|_| Shard::new(now.elapsed)).collect(),
+            sorter: SampleSorter::new(Duration::ZERO),
+            budget: HalvingBudget::default(),
+            repeat_budget: HalvingBudget::default(),
+            shards: (0..shards).map(|_| QueueShard::new(now.elapsed)).collect(),
             shards_wanted: shards,
             shards_desired: shards as f64,
             config,
             waiting: 0,
-            pending: Counts::default(),
+            pending: ItemCounts::default(),
             unfinished: BTreeMap::new(),
             inherited_until: 0,
             takeover_until: now.elapsed,
             next,
             is_flushing: false,
-            load: Load::default(),
+            load: QueueThroughput::default(),
             calculated: now.elapsed,
             finished_at: None,
-            report: Report::default(),
+            report: QueueReport::default(),
         }
     }
 
     /// Holds samples back for `delay`, for a WAL in which older samples of a series may follow newer ones.
     pub fn with_sorting_delay(self, delay: Duration) -> Queue {
-        Queue { sorter: Sorter::new(delay), takeover_until: self.takeover_until + delay, ..self }
+        Queue { sorter: SampleSorter::new(delay), takeover_until: self.takeover_until + delay, ..self }
     }
 
     /// Continues after an earlier sender, which had this many shards and may have sent anything up to the position `end`.
     pub fn resuming(self, shards: usize, end: Position) -> Queue {
         let shards_wanted = shards.clamp(self.config.shards_min, self.config.shards_max);
-        let shards = (0..shards_wanted).map(|_| Shard::new(self.calculated)).collect();
+        let shards = (0..shards_wanted).map(|_| QueueShard::new(self.calculated)).collect();
         Queue { shards, shards_wanted, inherited_until: end, ..self }
     }
 
@@ -172,7 +172,7 @@ impl Queue {
         *self.unfinished.entry(position).or_default() += items.len();
         self.load.read(items.len());
         for queued in items {
-            self.pending += Counts::of(&queued.item);
+            self.pending += ItemCounts::of(&queued.item);
             self.sorter.push(now.elapsed, position, queued);
         }
         self.release(now.elapsed);
@@ -203,7 +203,7 @@ impl Queue {
     }
 
     /// Numbers of samples that are queued or in flight.
-    pub fn pending(&self) -> Counts {
+    pub fn pending(&self) -> ItemCounts {
         self.pending
     }
 
@@ -223,14 +223,14 @@ impl Queue {
     }
 
     /// Returns the counts since the last call.
-    pub fn take_report(&mut self) -> Report {
+    pub fn take_report(&mut self) -> QueueReport {
         std::mem::take(&mut self.report)
     }
 
     /// Returns a request that is due. Call it until it returns `None`.
-    pub fn next_request(&mut self, now: Now) -> Option<Request> {
-        if self.is_resharding() && self.waiting == 0 && self.shards.iter().all(Shard::is_idle) {
-            self.shards = (0..self.shards_wanted).map(|_| Shard::new(now.elapsed)).collect();
+    pub fn next_request(&mut self, now: Now) -> Option<ShardRequest> {
+        if self.is_resharding() && self.waiting == 0 && self.shards.iter().all(QueueShard::is_idle) {
+            self.shards = (0..self.shards_wanted).map(|_| QueueShard::new(now.elapsed)).collect();
         }
         self.release(now.elapsed);
         (0..self.shards.len()).find_map(|shard| self.request_of(shard, now))
@@ -244,13 +244,13 @@ impl Queue {
     }
 
     /// Handles the response to a shard's request. `response` is `None` if there was none.
-    pub fn answered(&mut self, now: Now, shard: usize, response: Option<&Response>) -> Verdict {
+    pub fn answered(&mut self, now: Now, shard: usize, response: Option<&DestinationResponse>) -> DeliveryVerdict {
         let open = self.shards[shard].requests.front_mut().expect("a request is open");
         let refusal = match open.answered(now, response, &self.config, self.inherited_until) {
-            Step::Retry => return Verdict::Retried,
-            Step::SendAsVersion2 => return Verdict::Pending,
-            Step::Delivered => None,
-            Step::Refused(refusal) => Some(refusal),
+            RequestStep::Retry => return DeliveryVerdict::Retried,
+            RequestStep::SendAsVersion2 => return DeliveryVerdict::Pending,
+            RequestStep::Delivered => None,
+            RequestStep::Refused(refusal) => Some(refusal),
         };
         let (closed, took) = self.shards[shard].close(now.elapsed);
         self.finished_at = Some(now.elapsed);
@@ -261,18 +261,18 @@ impl Queue {
                 self.shards[shard].requests.push_front(closed.part(part, &self.config));
             }
             self.load.sent(0, took);
-            return Verdict::Pending;
+            return DeliveryVerdict::Pending;
         }
         self.load.sent(closed.items.len(), took);
         self.report.newest_sent = self.report.newest_sent.max(closed.items.iter().map(|item| item.timestamp).max());
-        self.finish(Counts::of_all(&closed.items), &closed.tags);
-        let Some(refusal) = refusal else { return Verdict::Delivered };
+        self.finish(ItemCounts::of_all(&closed.items), &closed.tags);
+        let Some(refusal) = refusal else { return DeliveryVerdict::Delivered };
         if refusal.is_unconfirmed {
             self.report.unconfirmed += refusal.counts;
         } else {
             self.report.failed += refusal.counts;
         }
-        Verdict::Refused(Refusal { is_halving_exhausted, ..refusal })
+        DeliveryVerdict::Refused(DeliveryRejection { is_halving_exhausted, ..refusal })
     }
 
     /// Calculates the number of shards every 10 seconds. `delay` says how far the newest sample that was sent is behind
@@ -311,7 +311,7 @@ impl Queue {
     }
 
     /// Returns the next attempt of the shard's open request, or starts one if that is due.
-    fn request_of(&mut self, n: usize, now: Now) -> Option<Request> {
+    fn request_of(&mut self, n: usize, now: Now) -> Option<ShardRequest> {
         loop {
             let sends_at_once = self.is_flushing || self.is_resharding();
             let shard = &mut self.shards[n];
@@ -324,16 +324,16 @@ impl Queue {
             open.send_at.take_if(|at| *at <= now.elapsed)?;
             let limit = self.config.sample_age_limit;
             let too_old = if limit == DurationMs::ZERO { Vec::new() } else { open.remove_before((now.wall - limit).0) };
-            let counts = Counts::of_all(&open.items);
+            let counts = ItemCounts::of_all(&open.items);
             self.report.sent += counts;
             if open.is_retry() {
                 self.report.retried += counts;
             }
             let items = Arc::clone(&open.items);
-            let request = Request { shard: n, items, attempt: open.attempt, message: open.message() };
+            let request = ShardRequest { shard: n, items, attempt: open.attempt, message: open.message() };
             for QueueEntry { tag, item } in too_old {
-                self.report.too_old += Counts::of(&item);
-                self.finish(Counts::of(&item), &[tag]);
+                self.report.too_old += ItemCounts::of(&item);
+                self.finish(ItemCounts::of(&item), &[tag]);
             }
             if !request.items.is_empty() {
                 return Some(request);
@@ -343,7 +343,12 @@ impl Queue {
     }
 
     /// The parts in which a rejected request is sent again; `None` if the rejection is final.
-    fn divide(&mut self, now: Duration, request: &OpenRequest, refusal: &Refusal) -> Result<Option<Parts>, Exhausted> {
+    fn divide(
+        &mut self,
+        now: Duration,
+        request: &OpenRequest,
+        refusal: &DeliveryRejection,
+    ) -> Result<Option<RequestParts>, Exhausted> {
         if !refusal.lacks_version_2 || request.tags.iter().all(|tag| tag.is_late) {
             Ok(None)
         } else if refusal.is_unconfirmed {
@@ -354,7 +359,7 @@ impl Queue {
     }
 
     /// Records samples that were delivered or dropped.
-    fn finish(&mut self, counts: Counts, tags: &[Tag]) {
+    fn finish(&mut self, counts: ItemCounts, tags: &[Tag]) {
         self.pending = self.pending - counts;
         for run in tags.chunk_by(|a, b| a.position == b.position) {
             let left = self.unfinished.get_mut(&run[0].position).expect("each sample is finished once");

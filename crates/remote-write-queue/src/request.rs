@@ -9,18 +9,18 @@ use std::time::Duration;
 use config::{QueueConfig, RemoteWriteMessage};
 use remote_write::SentItem;
 
-use crate::response::{Backoff, Outcome, Response};
+use crate::response::{Backoff, DestinationResponse, ResponseOutcome};
 use crate::shard::{QueueEntry, Tag};
-use crate::{Counts, Now, Position};
+use crate::{ItemCounts, Now, Position};
 
 /// After this many failed second requests, the 400 is final. A destination may return 5xx for every 2.0 request.
 const SECOND_REQUESTS_MAX: u32 = 10;
 
 /// Samples that the destination has not written, or not confirmed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
-    pub response: Response,
-    pub counts: Counts,
+pub struct DeliveryRejection {
+    pub response: DestinationResponse,
+    pub counts: ItemCounts,
     /// Whether the destination may have rejected the samples because it has them already.
     pub is_unconfirmed: bool,
     /// Whether the destination has no remote write 2.0, and may have rejected valid samples because of others.
@@ -30,11 +30,11 @@ pub struct Refusal {
 }
 
 /// The next step after a response.
-pub(crate) enum Step {
+pub(crate) enum RequestStep {
     Retry,
     SendAsVersion2,
     Delivered,
-    Refused(Refusal),
+    Refused(DeliveryRejection),
 }
 
 pub(crate) struct OpenRequest {
@@ -48,7 +48,7 @@ pub(crate) struct OpenRequest {
     configured: RemoteWriteMessage,
     backoff: Backoff,
     /// The 400 with which the current pair began.
-    first_response: Option<Response>,
+    first_response: Option<DestinationResponse>,
     second_requests: u32,
     /// Whether this request is a [part](crate::parts) of a rejected request.
     is_part: bool,
@@ -107,14 +107,15 @@ impl OpenRequest {
     pub(crate) fn answered(
         &mut self,
         now: Now,
-        response: Option<&Response>,
+        response: Option<&DestinationResponse>,
         config: &QueueConfig,
         inherited_until: Position,
-    ) -> Step {
+    ) -> RequestStep {
         let message = self.message();
         let first = self.first_response.take();
-        let outcome = response.map_or(Outcome::Retry(None), |one| one.outcome(config.retry_on_http_429, now.wall));
-        if let Outcome::Retry(requested) = outcome {
+        let outcome =
+            response.map_or(ResponseOutcome::Retry(None), |one| one.outcome(config.retry_on_http_429, now.wall));
+        if let ResponseOutcome::Retry(requested) = outcome {
             self.has_failed = true;
             self.attempt += 1;
             self.send_at = Some(now.elapsed + self.backoff.pause(requested));
@@ -124,47 +125,50 @@ impl OpenRequest {
             if first.is_some() && self.second_requests % 2 == 1 {
                 self.first_response = first;
                 self.second_requests += 1;
-                return Step::Retry;
+                return RequestStep::Retry;
             }
             let last = first.filter(|_| self.second_requests >= SECOND_REQUESTS_MAX);
-            return last.map_or(Step::Retry, |first| Step::Refused(self.refusal(first, inherited_until)));
+            return last.map_or(RequestStep::Retry, |first| RequestStep::Refused(self.refusal(first, inherited_until)));
         }
         let response = response.expect("a request without a response is retried");
-        let is_accepted = outcome == Outcome::Delivered;
+        let is_accepted = outcome == ResponseOutcome::Delivered;
         // A destination without 2.0 that ignores the content type reads an empty request.
         if let Some(first) = first
             && (response.status == 415 || is_accepted && response.written().is_none())
         {
             let lacks_version_2 = first.allows_splitting();
-            return Step::Refused(Refusal { lacks_version_2, ..self.refusal(first, inherited_until) });
+            return RequestStep::Refused(DeliveryRejection { lacks_version_2, ..self.refusal(first, inherited_until) });
         }
         if response.status == 400 && message == RemoteWriteMessage::V1 && !response.has_kept_valid_samples() {
             if self.is_part {
                 let refusal = self.refusal(response.clone(), inherited_until);
-                return Step::Refused(Refusal { lacks_version_2: response.allows_splitting(), ..refusal });
+                return RequestStep::Refused(DeliveryRejection {
+                    lacks_version_2: response.allows_splitting(),
+                    ..refusal
+                });
             }
             self.first_response = Some(response.clone());
             self.second_requests += 1;
             self.send_at = Some(now.elapsed);
-            return Step::SendAsVersion2;
+            return RequestStep::SendAsVersion2;
         }
         // Receivers of 1.0 need not say what they have written.
         let is_complete = self.unwritten(response).map_or(message == RemoteWriteMessage::V1, |left| left.total() == 0);
         if is_accepted && is_complete {
-            Step::Delivered
+            RequestStep::Delivered
         } else {
-            Step::Refused(self.refusal(response.clone(), inherited_until))
+            RequestStep::Refused(self.refusal(response.clone(), inherited_until))
         }
     }
 
-    fn refusal(&self, response: Response, inherited_until: Position) -> Refusal {
+    fn refusal(&self, response: DestinationResponse, inherited_until: Position) -> DeliveryRejection {
         // The status wins over the headers: Mimir counts samples before it validates them.
         let named = self.unwritten(&response).filter(|left| left.total() > 0);
         let may_be_repeat = self.has_failed
             || self.tags.iter().any(|tag| tag.position <= inherited_until)
             || self.tags.iter().all(|tag| tag.is_duplicate);
-        Refusal {
-            counts: named.unwrap_or_else(|| Counts::of_all(&self.items)),
+        DeliveryRejection {
+            counts: named.unwrap_or_else(|| ItemCounts::of_all(&self.items)),
             // Thanos rejects repeats with 409.
             is_unconfirmed: may_be_repeat && matches!(response.status, 400 | 409),
             lacks_version_2: false,
@@ -173,7 +177,7 @@ impl OpenRequest {
         }
     }
 
-    fn unwritten(&self, response: &Response) -> Option<Counts> {
-        response.written().map(|written| Counts::of_all(&self.items) - written)
+    fn unwritten(&self, response: &DestinationResponse) -> Option<ItemCounts> {
+        response.written().map(|written| ItemCounts::of_all(&self.items) - written)
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use model::{TimestampMs, date};
 
-use crate::Counts;
+use crate::ItemCounts;
 
 /// Maximum pause that a destination can request. Protects against a value that stops a queue forever.
 const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
@@ -19,7 +19,7 @@ const MIMIR_SIZE_ERROR: &str = "err-mimir-distributor-max-write-";
 
 /// The parts of an HTTP response that matter. Missing headers are empty.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Response {
+pub struct DestinationResponse {
     pub status: u16,
     /// `Retry-After`
     pub retry_after: String,
@@ -35,7 +35,7 @@ pub struct Response {
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum ResponseOutcome {
     Delivered,
     /// The destination rejects the request permanently.
     Rejected,
@@ -43,14 +43,14 @@ pub enum Outcome {
     Retry(Option<Duration>),
 }
 
-impl Response {
+impl DestinationResponse {
     /// `retries_429` says whether status 429 leads to a retry.
-    pub fn outcome(&self, retries_429: bool, now: TimestampMs) -> Outcome {
+    pub fn outcome(&self, retries_429: bool, now: TimestampMs) -> ResponseOutcome {
         match self.status {
-            200..300 => Outcome::Delivered,
-            500..600 => Outcome::Retry(retry_after(&self.retry_after, now)),
-            429 if retries_429 => Outcome::Retry(retry_after(&self.retry_after, now)),
-            _ => Outcome::Rejected,
+            200..300 => ResponseOutcome::Delivered,
+            500..600 => ResponseOutcome::Retry(retry_after(&self.retry_after, now)),
+            429 if retries_429 => ResponseOutcome::Retry(retry_after(&self.retry_after, now)),
+            _ => ResponseOutcome::Rejected,
         }
     }
 
@@ -83,11 +83,11 @@ impl Response {
     }
 
     /// The counts that the destination reports as written; `None` if it reports none.
-    pub(crate) fn written(&self) -> Option<Counts> {
+    pub(crate) fn written(&self) -> Option<ItemCounts> {
         let number = |text: &str| text.parse::<u64>().ok();
         let all = [&self.samples_written, &self.histograms_written, &self.exemplars_written].map(|text| number(text));
         let [samples, histograms, exemplars] = all.map(Option::unwrap_or_default);
-        all.iter().any(Option::is_some).then_some(Counts { samples, histograms, exemplars })
+        all.iter().any(Option::is_some).then_some(ItemCounts { samples, histograms, exemplars })
     }
 }
 
@@ -142,36 +142,37 @@ mod tests {
 
     const NOW: TimestampMs = TimestampMs(784_111_777_000);
 
-    fn outcome(status: u16, retry_after: &str) -> Outcome {
-        Response { status, retry_after: retry_after.to_owned(), ..Response::default() }.outcome(true, NOW)
+    fn outcome(status: u16, retry_after: &str) -> ResponseOutcome {
+        DestinationResponse { status, retry_after: retry_after.to_owned(), ..DestinationResponse::default() }
+            .outcome(true, NOW)
     }
 
     #[test]
     fn the_status_decides_about_a_retry() {
-        let seconds = |seconds| Outcome::Retry(Some(Duration::from_secs(seconds)));
+        let seconds = |seconds| ResponseOutcome::Retry(Some(Duration::from_secs(seconds)));
         for (status, expected) in [
-            (200, Outcome::Delivered),
-            (204, Outcome::Delivered),
-            (301, Outcome::Rejected),
-            (400, Outcome::Rejected),
-            (408, Outcome::Rejected),
-            (429, Outcome::Retry(None)),
-            (500, Outcome::Retry(None)),
-            (503, Outcome::Retry(None)),
+            (200, ResponseOutcome::Delivered),
+            (204, ResponseOutcome::Delivered),
+            (301, ResponseOutcome::Rejected),
+            (400, ResponseOutcome::Rejected),
+            (408, ResponseOutcome::Rejected),
+            (429, ResponseOutcome::Retry(None)),
+            (500, ResponseOutcome::Retry(None)),
+            (503, ResponseOutcome::Retry(None)),
         ] {
             assert_eq!(outcome(status, ""), expected, "{status}");
         }
-        let not_retried = Response { status: 429, ..Response::default() };
-        assert_eq!(not_retried.outcome(false, NOW), Outcome::Rejected);
+        let not_retried = DestinationResponse { status: 429, ..DestinationResponse::default() };
+        assert_eq!(not_retried.outcome(false, NOW), ResponseOutcome::Rejected);
         for (text, expected) in [
             ("2", seconds(2)),
             ("99999999999999", seconds(3600)),
             ("Sun, 06 Nov 1994 08:49:40 GMT", seconds(3)),
-            ("Sun, 06 Nov 1994 08:49:30 GMT", Outcome::Retry(None)),
-            ("0", Outcome::Retry(None)),
-            ("-5", Outcome::Retry(None)),
-            ("1.5", Outcome::Retry(None)),
-            ("Sun, 06 Now 1994 08:49:40 GMT", Outcome::Retry(None)),
+            ("Sun, 06 Nov 1994 08:49:30 GMT", ResponseOutcome::Retry(None)),
+            ("0", ResponseOutcome::Retry(None)),
+            ("-5", ResponseOutcome::Retry(None)),
+            ("1.5", ResponseOutcome::Retry(None)),
+            ("Sun, 06 Now 1994 08:49:40 GMT", ResponseOutcome::Retry(None)),
         ] {
             assert_eq!(outcome(503, text), expected, "{text}");
         }

@@ -10,7 +10,7 @@ use model::{Labels, LabelsBuilder, SampleValue, SeriesId, TenantId};
 use relabel::{Rule, Verdict};
 use remote_write::{SentItem, SentValue};
 
-use crate::{Counts, QueuedItem};
+use crate::{ItemCounts, QueuedItem};
 
 /// Series without samples for this time are forgotten, at the latest after twice as long. Their labels are looked up
 /// again when they return. The head forgets series after a longer time.
@@ -18,7 +18,7 @@ const FORGET_AFTER_MS: i64 = 2 * 3_600_000;
 
 /// Settings of a [`Selector`].
 #[derive(Clone, Debug)]
-pub struct Selection {
+pub struct SelectorSettings {
     external_labels: Labels,
     rules: Vec<Rule>,
     sends_exemplars: bool,
@@ -26,10 +26,10 @@ pub struct Selection {
     message: RemoteWriteMessage,
 }
 
-impl Selection {
+impl SelectorSettings {
     /// The error is a message for the user.
-    pub fn new(config: &RemoteWriteConfig, external_labels: &Labels) -> Result<Selection, String> {
-        Ok(Selection {
+    pub fn new(config: &RemoteWriteConfig, external_labels: &Labels) -> Result<SelectorSettings, String> {
+        Ok(SelectorSettings {
             external_labels: external_labels.clone(),
             rules: relabel::compile(&config.write_relabel_configs)?,
             sends_exemplars: config.send_exemplars,
@@ -63,11 +63,11 @@ impl Selection {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DroppedCounts {
     /// Samples whose series a relabelling rule drops.
-    pub by_rules: Counts,
+    pub by_rules: ItemCounts,
     /// Samples of series whose labels are no longer known.
-    pub unknown_series: Counts,
+    pub unknown_series: ItemCounts,
     /// Histograms with custom buckets, which remote write 1.0 cannot express.
-    pub custom_buckets: Counts,
+    pub custom_buckets: ItemCounts,
 }
 
 /// The result for a batch.
@@ -75,7 +75,7 @@ pub struct DroppedCounts {
 pub struct SelectedItems {
     pub items: Vec<QueuedItem>,
     /// Everything in the batch, sent or not.
-    pub read: Counts,
+    pub read: ItemCounts,
     pub dropped: DroppedCounts,
 }
 
@@ -91,8 +91,8 @@ struct Series {
 
 type SeriesMap = HashMap<SeriesId, Series, FixedState>;
 
-pub struct Selector {
-    selection: Selection,
+pub struct SampleSelector {
+    selection: SelectorSettings,
     /// Series with samples since the last rotation.
     series: SeriesMap,
     /// Series with samples only before the last rotation.
@@ -101,9 +101,9 @@ pub struct Selector {
     rotated_at: i64,
 }
 
-impl Selector {
-    pub fn new(selection: Selection) -> Selector {
-        Selector { selection, series: SeriesMap::default(), older: SeriesMap::default(), rotated_at: i64::MIN }
+impl SampleSelector {
+    pub fn new(selection: SelectorSettings) -> SampleSelector {
+        SampleSelector { selection, series: SeriesMap::default(), older: SeriesMap::default(), rotated_at: i64::MIN }
     }
 
     /// Selects the items of a batch that are sent. `definitions` returns the labels of series that the batch does not
@@ -164,9 +164,9 @@ impl Selector {
             SentValue::Sample(SampleValue::Float(_)) | SentValue::Exemplar { .. } => false,
         };
         let (count, is_sent) = match &value {
-            SentValue::Sample(SampleValue::Float(_)) => (Counts::SAMPLE, true),
-            SentValue::Sample(_) => (Counts::HISTOGRAM, self.selection.sends_histograms),
-            SentValue::Exemplar { .. } => (Counts::EXEMPLAR, self.selection.sends_exemplars),
+            SentValue::Sample(SampleValue::Float(_)) => (ItemCounts::SAMPLE, true),
+            SentValue::Sample(_) => (ItemCounts::HISTOGRAM, self.selection.sends_histograms),
+            SentValue::Exemplar { .. } => (ItemCounts::EXEMPLAR, self.selection.sends_exemplars),
         };
         selected.read += count;
         if !is_sent {

@@ -48,7 +48,7 @@ pub(crate) fn shard_of(key: u64, shard_count: usize) -> usize {
     usize::try_from(key % shard_count as u64).expect("less than the number of shards")
 }
 
-pub(crate) struct Shard {
+pub(crate) struct QueueShard {
     pub(crate) waiting: VecDeque<QueueEntry>,
     /// The open request, and those that follow it at once.
     pub(crate) requests: VecDeque<OpenRequest>,
@@ -58,9 +58,9 @@ pub(crate) struct Shard {
     ticked: Duration,
 }
 
-impl Shard {
-    pub(crate) fn new(now: Duration) -> Shard {
-        Shard { waiting: VecDeque::new(), requests: VecDeque::new(), opened_at: now, ticked: now }
+impl QueueShard {
+    pub(crate) fn new(now: Duration) -> QueueShard {
+        QueueShard { waiting: VecDeque::new(), requests: VecDeque::new(), opened_at: now, ticked: now }
     }
 
     pub(crate) fn is_idle(&self) -> bool {

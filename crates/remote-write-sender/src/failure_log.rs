@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use health::{Problem, ProblemName, Severity};
 use parking_lot::Mutex;
-use remote_write_queue::Refusal;
+use remote_write_queue::DeliveryRejection;
 use tokio::time::Instant;
 use tracing::{error, info, warn};
 
@@ -89,7 +89,7 @@ struct Drops {
     last: Instant,
     unlogged: u64,
     next_log: Instant,
-    refusal: Option<Refusal>,
+    refusal: Option<DeliveryRejection>,
 }
 
 impl FailureLog {
@@ -117,7 +117,7 @@ impl FailureLog {
         }
     }
 
-    pub(crate) fn refused(&self, refusal: Refusal) {
+    pub(crate) fn refused(&self, refusal: DeliveryRejection) {
         let mut state = self.state.lock();
         state.failing = None;
         let loss = if refusal.is_unconfirmed {
@@ -192,7 +192,7 @@ impl FailureLog {
         failing.into_iter().chain(dropping).collect()
     }
 
-    fn record(&self, state: &mut State, loss: Loss, count: u64, refusal: Option<Refusal>) {
+    fn record(&self, state: &mut State, loss: Loss, count: u64, refusal: Option<DeliveryRejection>) {
         let now = Instant::now();
         let drops = state.drops.entry(loss).or_insert(Drops { last: now, unlogged: 0, next_log: now, refusal: None });
         drops.last = now;

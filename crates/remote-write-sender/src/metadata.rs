@@ -7,7 +7,7 @@ use bytes::Bytes;
 use config::{MetadataConfig, RemoteWriteMessage};
 use model::Metadata;
 use remote_write::{compress, encode_metadata};
-use remote_write_queue::{Backoff, Outcome};
+use remote_write_queue::{Backoff, ResponseOutcome};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::queue_task::Entry;
@@ -46,21 +46,21 @@ async fn send(entry: &Entry, families: u64, body: Bytes) {
     for attempt in 0.. {
         entry.metrics.metadata.inc_by(families);
         let posted = entry.post(RemoteWriteMessage::V1, attempt, body.clone()).await;
-        let outcome = posted
-            .as_ref()
-            .map_or(Outcome::Retry(None), |response| response.outcome(queue.retry_on_http_429, (entry.clock)()));
+        let outcome = posted.as_ref().map_or(ResponseOutcome::Retry(None), |response| {
+            response.outcome(queue.retry_on_http_429, (entry.clock)())
+        });
         match outcome {
-            Outcome::Retry(requested) => {
+            ResponseOutcome::Retry(requested) => {
                 entry.failures.retried(&describe(&posted));
                 sleep(backoff.pause(requested)).await;
                 entry.metrics.metadata_retried.inc_by(families);
             }
-            Outcome::Rejected => {
+            ResponseOutcome::Rejected => {
                 entry.failures.refused_metadata(&describe(&posted));
                 entry.metrics.metadata_failed.inc_by(families);
                 return;
             }
-            Outcome::Delivered => {
+            ResponseOutcome::Delivered => {
                 entry.failures.succeeded();
                 entry.metrics.metadata_bytes.inc_by(body.len() as u64);
                 return;

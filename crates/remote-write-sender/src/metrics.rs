@@ -9,7 +9,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
-use remote_write_queue::{Counts, DroppedCounts, Position, Report};
+use remote_write_queue::{DroppedCounts, ItemCounts, Position, QueueReport};
 
 /// Upper bounds of the duration buckets, in seconds: Prometheus' default, and some for slow stores.
 const DURATION_BOUNDS: [f64; 15] =
@@ -220,7 +220,7 @@ impl SenderMetrics {
     }
 
     /// Counts the contents of a WAL record, unless another entry has read it before.
-    pub(crate) fn read(&self, position: Position, counts: Counts) {
+    pub(crate) fn read(&self, position: Position, counts: ItemCounts) {
         if self.counted.fetch_max(position, Ordering::Relaxed) < position {
             self.samples_in.inc_by(counts.samples);
             self.exemplars_in.inc_by(counts.exemplars);
@@ -230,7 +230,7 @@ impl SenderMetrics {
 }
 
 impl EntryMetrics {
-    pub(crate) fn report(&self, report: Report) {
+    pub(crate) fn report(&self, report: QueueReport) {
         self.samples.inc_by(report.sent.samples);
         self.exemplars.inc_by(report.sent.exemplars);
         self.histograms.inc_by(report.sent.histograms);
@@ -248,7 +248,7 @@ impl EntryMetrics {
         }
     }
 
-    pub(crate) fn pending(&self, counts: Counts) {
+    pub(crate) fn pending(&self, counts: ItemCounts) {
         let number = |n| i64::try_from(n).unwrap_or(i64::MAX);
         self.samples_pending.set(number(counts.samples));
         self.exemplars_pending.set(number(counts.exemplars));
@@ -261,7 +261,7 @@ impl EntryMetrics {
         self.dropped(Reason::CustomBuckets, dropped.custom_buckets);
     }
 
-    pub(crate) fn dropped(&self, reason: Reason, counts: Counts) {
+    pub(crate) fn dropped(&self, reason: Reason, counts: ItemCounts) {
         let SenderMetrics { samples_dropped, exemplars_dropped, histograms_dropped, .. } = &self.all;
         let counters = [
             (samples_dropped, counts.samples),

@@ -11,7 +11,10 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use model::{Clock, DurationMs, Labels, TimestampMs};
 use remote_write::{compress, encode_v1, encode_v2};
-use remote_write_queue::{Counts, Now, Position, Queue, Report, Request, Response, Selection, Selector, Verdict};
+use remote_write_queue::{
+    DeliveryVerdict, DestinationResponse, ItemCounts, Now, Position, Queue, QueueReport, SampleSelector,
+    SelectorSettings, ShardRequest,
+};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -50,7 +53,7 @@ pub(crate) struct Settings {
     pub(crate) remote_name: String,
     pub(crate) config: RemoteWriteConfig,
     pub(crate) external_labels: Labels,
-    pub(crate) selection: Selection,
+    pub(crate) selection: SelectorSettings,
     pub(crate) post: Arc<dyn Post>,
     pub(crate) failures: Arc<FailureLog>,
 }
@@ -153,12 +156,12 @@ impl Entry {
         self.config.metadata.as_ref().filter(|_| self.config.message == RemoteWriteMessage::V1)
     }
 
-    fn report(&self, report: Report) {
+    fn report(&self, report: QueueReport) {
         self.metrics.report(report);
         self.failures.dropped(Loss::TooOld, report.too_old.total());
     }
 
-    fn dropped_backlog(&self, samples: Counts) {
+    fn dropped_backlog(&self, samples: ItemCounts) {
         self.metrics.dropped(Reason::Backlog, samples);
         self.failures.dropped(Loss::Backlog, samples.total());
     }
@@ -169,7 +172,7 @@ impl Entry {
         message: RemoteWriteMessage,
         attempt: u32,
         body: Bytes,
-    ) -> Result<Response, PostError> {
+    ) -> Result<DestinationResponse, PostError> {
         let (version, content_type) = match message {
             RemoteWriteMessage::V1 => ("0.1.0", "application/x-protobuf"),
             RemoteWriteMessage::V2 => ("2.0.0", "application/x-protobuf;proto=io.prometheus.write.v2.Request"),
@@ -190,7 +193,7 @@ impl Entry {
     }
 
     /// Encodes the samples of a request and sends them once.
-    async fn send(&self, request: &Request) -> Result<Response, PostError> {
+    async fn send(&self, request: &ShardRequest) -> Result<DestinationResponse, PostError> {
         let items = Arc::clone(&request.items);
         let message = request.message;
         // Under 2.0, Prometheus can turn metadata into labels, which the same series would lack under 1.0.
@@ -213,7 +216,7 @@ impl Entry {
 /// A read in progress. The reader comes back with the result.
 type ReadHandle = JoinHandle<(Reader, Option<u64>, Option<Read>)>;
 /// Requests in progress, with their shard.
-type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<Response, PostError>)>>;
+type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<DestinationResponse, PostError>)>>;
 
 /// The state of an entry while its settings stay the same.
 struct SendState {
@@ -261,7 +264,7 @@ impl SendState {
         };
         let started = Instant::now();
         let now = Now { elapsed: Duration::ZERO, wall: (shared.clock)() };
-        let selector = Selector::new(settings.selection.clone());
+        let selector = SampleSelector::new(settings.selection.clone());
         let delay = if has_peers { SORTING_DELAY } else { Duration::ZERO };
         info!(remote_name, url, position = remembered.next, "remote write started");
         if remembered.is_in_copy {
@@ -462,14 +465,14 @@ impl SendState {
         }
     }
 
-    fn answered(&mut self, shard: usize, posted: &Result<Response, PostError>) {
+    fn answered(&mut self, shard: usize, posted: &Result<DestinationResponse, PostError>) {
         let now = self.now();
         let failures = &self.entry.failures;
         match self.queue.answered(now, shard, posted.as_ref().ok()) {
-            Verdict::Delivered => failures.succeeded(),
-            Verdict::Retried => failures.retried(&describe(posted)),
-            Verdict::Pending => {}
-            Verdict::Refused(refusal) => failures.refused(refusal),
+            DeliveryVerdict::Delivered => failures.succeeded(),
+            DeliveryVerdict::Retried => failures.retried(&describe(posted)),
+            DeliveryVerdict::Pending => {}
+            DeliveryVerdict::Refused(refusal) => failures.refused(refusal),
         }
         // Update the position at once, because another member would send everything after it again.
         self.remember();

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster::Replica;
-use remote_write_queue::{Counts, Position, SelectedItems, Selector};
+use remote_write_queue::{ItemCounts, Position, SampleSelector, SelectedItems};
 
 use crate::sample_log::{BatchName, PeerPosition, SampleLog};
 
@@ -15,7 +15,7 @@ const SKIP_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) struct Reader {
     pub(crate) log: Arc<dyn SampleLog>,
-    pub(crate) selector: Selector,
+    pub(crate) selector: SampleSelector,
     /// How far earlier senders have sent the WALs of other members. Batches that were pulled from there are skipped.
     pub(crate) sent: BTreeMap<Replica, Position>,
 }
@@ -33,7 +33,7 @@ pub(crate) enum Read {
     /// The backlog exceeded the limit, so the WAL was skipped up to `next`.
     Skipped {
         next: Position,
-        samples: Counts,
+        samples: ItemCounts,
     },
     Failed(String),
 }
@@ -60,7 +60,7 @@ impl Reader {
 /// Skips as much of the WAL from `first` on as is over the limit, and counts the samples. Returns the size of the rest.
 pub(crate) fn limit(log: &dyn SampleLog, first: Position, bytes_max: u64) -> (u64, Option<Read>) {
     let mut next = first;
-    let mut samples = Counts::default();
+    let mut samples = ItemCounts::default();
     loop {
         let bytes = match log.bytes_from(next) {
             Ok(bytes) => bytes,
@@ -80,7 +80,7 @@ pub(crate) fn limit(log: &dyn SampleLog, first: Position, bytes_max: u64) -> (u6
         }
         next = read.next;
         for (_, batch) in &read.batches {
-            samples += Counts { samples: batch.sample_count() as u64, ..Counts::default() };
+            samples += ItemCounts { samples: batch.sample_count() as u64, ..ItemCounts::default() };
         }
     }
 }

@@ -11,7 +11,7 @@ use httpclient::UnsupportedOption;
 use model::{Clock, Labels, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
-use remote_write_queue::{Position, Selection};
+use remote_write_queue::{Position, SelectorSettings};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -289,7 +289,7 @@ impl Sender {
         } else {
             config.name.clone()
         };
-        let selection = Selection::new(config, external_labels);
+        let selection = SelectorSettings::new(config, external_labels);
         Ok(Settings {
             selection: selection.map_err(|why| RefusedEntry::Relabel { url: url.clone(), why })?,
             post: self.transport.open(config).map_err(|source| RefusedEntry::Client { url: url.clone(), source })?,

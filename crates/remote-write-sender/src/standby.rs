@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use remote_write_queue::{Counts, Position};
+use remote_write_queue::{ItemCounts, Position};
 use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
@@ -19,7 +19,7 @@ const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
 /// drops and counts them, too. If this member takes over before that, it must count them.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct SkippedSamples {
-    pub(crate) samples: Counts,
+    pub(crate) samples: ItemCounts,
     before: Position,
 }
 

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use httpclient::{Client, EnvironmentProxy, HeaderMap, HeaderName, HeaderValue, UnsupportedOption};
 use hyper::{Method, StatusCode};
-use remote_write_queue::Response;
+use remote_write_queue::DestinationResponse;
 
 /// Maximum length of a response that is read. Prometheus responds to remote write 2.0 with a line for each rejected
 /// sample.
@@ -33,11 +33,15 @@ pub struct PostError(pub String);
 
 pub trait Post: Send + Sync + 'static {
     /// Sends a compressed body with these headers, in addition to those of the configuration.
-    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Response, PostError>>;
+    fn post(
+        &self,
+        headers: BTreeMap<&'static str, String>,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<DestinationResponse, PostError>>;
 }
 
 /// The status and the first line of a response, for the logs.
-pub(crate) fn describe_response(response: &Response) -> String {
+pub(crate) fn describe_response(response: &DestinationResponse) -> String {
     let status = response.status;
     if (200..300).contains(&status) {
         return "the destination accepted the request, but did not confirm all samples".to_owned();
@@ -47,7 +51,7 @@ pub(crate) fn describe_response(response: &Response) -> String {
     format!("server returned HTTP status {status}: {line}")
 }
 
-pub(crate) fn describe(posted: &Result<Response, PostError>) -> String {
+pub(crate) fn describe(posted: &Result<DestinationResponse, PostError>) -> String {
     posted.as_ref().map_or_else(PostError::to_string, describe_response)
 }
 
@@ -84,7 +88,11 @@ impl Transport for HttpTransport {
 }
 
 impl Post for HttpPost {
-    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Response, PostError>> {
+    fn post(
+        &self,
+        headers: BTreeMap<&'static str, String>,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<DestinationResponse, PostError>> {
         async move {
             let mut all = self.headers.clone();
             for (name, value) in headers {
@@ -100,7 +108,7 @@ impl Post for HttpPost {
                 login.record_status(response.status().as_u16());
             }
             let header = |name: &'static str| response.header(&HeaderName::from_static(name)).to_owned();
-            let mut found = Response {
+            let mut found = DestinationResponse {
                 status: response.status().as_u16(),
                 retry_after: header("retry-after"),
                 samples_written: header("x-prometheus-remote-write-samples-written"),

@@ -32,12 +32,12 @@ fn push(queue: &mut Queue, now: Now, position: Position, items: Vec<QueuedItem>)
     queue.read_to(position + 1);
 }
 
-fn times(request: Option<Request>) -> Vec<i64> {
+fn times(request: Option<ShardRequest>) -> Vec<i64> {
     request.iter().flat_map(|request| request.items.iter().map(|item| item.timestamp)).collect()
 }
 
-fn response(status: u16) -> Response {
-    Response { status, ..Response::default() }
+fn response(status: u16) -> DestinationResponse {
+    DestinationResponse { status, ..DestinationResponse::default() }
 }
 
 #[test]
@@ -46,13 +46,13 @@ fn full_requests_leave_at_once_and_the_rest_at_the_deadline() {
     push(&mut queue, at(5000), 1, (0..5).map(|time| item(0, time)).collect());
     assert_eq!(times(queue.next_request(at(5000))), [0, 1, 2]);
     assert_eq!(queue.next_request(at(5000)).map(|r| r.attempt), None, "one request at a time");
-    assert_eq!(queue.answered(at(5100), 0, Some(&response(204))), Verdict::Delivered);
+    assert_eq!(queue.answered(at(5100), 0, Some(&response(204))), DeliveryVerdict::Delivered);
     assert_eq!(queue.needed_from(), 1);
     assert_eq!(queue.wake_at(), Some(Duration::from_millis(7100)));
     assert!(queue.next_request(at(7099)).is_none());
     assert_eq!(times(queue.next_request(at(7100))), [3, 4]);
     queue.answered(at(7200), 0, Some(&response(403)));
-    assert_eq!((queue.needed_from(), queue.is_empty(), queue.pending()), (2, true, Counts::default()));
+    assert_eq!((queue.needed_from(), queue.is_empty(), queue.pending()), (2, true, ItemCounts::default()));
     let report = queue.take_report();
     assert_eq!((report.sent.samples, report.failed.samples, report.newest_sent), (5, 2, Some(4)));
     // Intervals follow each other from the last request on.
@@ -85,7 +85,11 @@ fn a_failing_request_is_repeated_without_samples_that_became_too_old() {
 
 #[test]
 fn the_store_says_what_it_has_written() {
-    let written = |text: &str| Response { status: 204, samples_written: text.to_owned(), ..Response::default() };
+    let written = |text: &str| DestinationResponse {
+        status: 204,
+        samples_written: text.to_owned(),
+        ..DestinationResponse::default()
+    };
     for (message, response, failed) in [
         (RemoteWriteMessage::V1, written(""), 0),
         (RemoteWriteMessage::V1, written("0"), 2),
@@ -93,9 +97,9 @@ fn the_store_says_what_it_has_written() {
         (RemoteWriteMessage::V2, written("many"), 2),
         (RemoteWriteMessage::V2, written("1"), 1),
         (RemoteWriteMessage::V2, written("2"), 0),
-        (RemoteWriteMessage::V2, Response { status: 400, ..written("1") }, 1),
-        (RemoteWriteMessage::V2, Response { status: 400, ..written("2") }, 2),
-        (RemoteWriteMessage::V2, Response { status: 429, ..written("2") }, 2),
+        (RemoteWriteMessage::V2, DestinationResponse { status: 400, ..written("1") }, 1),
+        (RemoteWriteMessage::V2, DestinationResponse { status: 400, ..written("2") }, 2),
+        (RemoteWriteMessage::V2, DestinationResponse { status: 429, ..written("2") }, 2),
     ] {
         let mut queue = Queue::new(config(""), message, 1, at(0));
         push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 2)]);
@@ -141,7 +145,7 @@ fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
     for seed in harness::seeds(30) {
         let mut random = Random::new(seed);
         let mut queue = queue("max_samples_per_send: 5, capacity: 40, max_shards: 8, batch_send_deadline: 100ms");
-        let mut open = Vec::<(u64, Request)>::new();
+        let mut open = Vec::<(u64, ShardRequest)>::new();
         let mut next = 1_u64;
         let mut newest = [0; 20];
         let mut delivered = 0;

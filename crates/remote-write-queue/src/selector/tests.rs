@@ -27,11 +27,11 @@ fn floats(series: &[(&str, i64)]) -> Batch {
     finish(&mut builder, &TenantId::anonymous())
 }
 
-fn selector(entry: &str) -> Selector {
+fn selector(entry: &str) -> SampleSelector {
     let text = format!("global: {{external_labels: {{zone: eu}}}}\nremote_write: [{{url: 'http://h', {entry}}}]");
     let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
-    let selection = Selection::new(&config.remote_write[0], &config.global.external_labels).unwrap();
-    Selector::new(selection)
+    let selection = SelectorSettings::new(&config.remote_write[0], &config.global.external_labels).unwrap();
+    SampleSelector::new(selection)
 }
 
 /// Looks up all series in `known`.

@@ -12,7 +12,7 @@ use disk::{Disk, SimDisk};
 use harness::conformance;
 use model::{DurationMs, FloatHistogram, Histogram, SampleValue, TimestampMs, date};
 use promql::{SequenceValue, parse_series_desc};
-use remote_write_queue::Response;
+use remote_write_queue::DestinationResponse;
 use remote_write_sender::{Dependencies, Options, Sender, SenderMetrics};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
@@ -135,13 +135,13 @@ fn answer(answer: &Value) -> Answer {
         let found = headers.rfind(|header| header[0].as_str().unwrap().eq_ignore_ascii_case(name));
         found.map_or(String::new(), |header| http_date(header[1].as_str().unwrap(), START + DurationMs(600)))
     };
-    let response = answer["status"].as_u64().map(|status| Response {
+    let response = answer["status"].as_u64().map(|status| DestinationResponse {
         status: u16::try_from(status).unwrap(),
         retry_after: header("Retry-After"),
         samples_written: header("X-Prometheus-Remote-Write-Samples-Written"),
         histograms_written: header("X-Prometheus-Remote-Write-Histograms-Written"),
         exemplars_written: header("X-Prometheus-Remote-Write-Exemplars-Written"),
-        ..Response::default()
+        ..DestinationResponse::default()
     });
     Answer { response, delay: duration(&answer["delay_s"]), confirms: answer["no_written_headers"].is_null() }
 }

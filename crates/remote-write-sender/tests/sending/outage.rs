@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use disk::{Disk, SimDisk};
 use model::{Labels, Metadata, SampleValue, TimestampMs};
-use remote_write_queue::Response;
+use remote_write_queue::DestinationResponse;
 use remote_write_sender::{Dependencies, Options, Sender, SenderMetrics};
 use tokio::time::{Instant, sleep};
 
@@ -214,7 +214,8 @@ async fn metadata_is_sent_at_intervals_until_it_arrives() {
 async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising() {
     for (message, quiet_minutes) in [("out of order sample", 5), ("out of bounds", 0)] {
         let answer = |status| {
-            let response = Response { status, message: message.to_owned(), ..Response::default() };
+            let response =
+                DestinationResponse { status, message: message.to_owned(), ..DestinationResponse::default() };
             Answer { response: Some(response), ..Answer::default() }
         };
         let mut process = Process::new(FakeLog::new());
@@ -237,8 +238,10 @@ async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising()
 #[tokio::test(start_paused = true)]
 async fn a_possible_repeat_is_a_problem_only_if_halving_gives_up_and_then_too_briefly_for_an_alert() {
     for (series, problems) in [(100, 0), (500, 1)] {
-        let answer =
-            |status| Answer { response: Some(Response { status, ..Response::default() }), ..Answer::default() };
+        let answer = |status| Answer {
+            response: Some(DestinationResponse { status, ..DestinationResponse::default() }),
+            ..Answer::default()
+        };
         let mut process = Process::new(FakeLog::new());
         process.store = Arc::new(Store::new([502, 400, 415, 400].map(answer).into()));
         let sender = process.start("{url: 'http://store', metadata_config: {send: false}}");

@@ -10,7 +10,7 @@ use config::RemoteWriteConfig;
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use httpclient::UnsupportedOption;
-use remote_write_queue::Response;
+use remote_write_queue::DestinationResponse;
 use remote_write_sender::{Post, PostError, Transport};
 use tokio::time::Instant;
 
@@ -20,7 +20,7 @@ use crate::decode::{Sample, decode};
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answer {
     /// `None` closes the connection.
-    pub(crate) response: Option<Response>,
+    pub(crate) response: Option<DestinationResponse>,
     pub(crate) delay: Duration,
     /// Whether it confirms what it has written, which remote write 2.0 demands.
     pub(crate) confirms: bool,
@@ -85,7 +85,11 @@ impl Store {
 }
 
 impl Post for Store {
-    fn post(&self, headers: BTreeMap<&'static str, String>, body: Bytes) -> BoxFuture<'_, Result<Response, PostError>> {
+    fn post(
+        &self,
+        headers: BTreeMap<&'static str, String>,
+        body: Bytes,
+    ) -> BoxFuture<'_, Result<DestinationResponse, PostError>> {
         async move {
             if !self.is_open.load(Ordering::Relaxed) {
                 return Err(PostError("connection refused".to_owned()));
@@ -100,10 +104,10 @@ impl Post for Store {
                 answer
             };
             let written = self.take(&samples, is_second);
-            let accepted = Response {
+            let accepted = DestinationResponse {
                 status: if written == samples.len() { 204 } else { 400 },
                 samples_written: if is_second { written.to_string() } else { String::new() },
-                ..Response::default()
+                ..DestinationResponse::default()
             };
             let answer = answer.unwrap_or(Answer { response: Some(accepted), confirms: true, delay: self.delay });
             tokio::time::sleep(answer.delay).await;

@@ -12,15 +12,15 @@ fn push_rounds(queue: &mut Queue, series: u64, rounds: i64) {
 
 /// The failed and the unconfirmed samples.
 fn refused(queue: &mut Queue) -> [u64; 2] {
-    assert!(queue.is_empty() && queue.pending() == Counts::default());
+    assert!(queue.is_empty() && queue.pending() == ItemCounts::default());
     let report = queue.take_report();
     [report.failed.samples, report.unconfirmed.samples]
 }
 
 #[test]
 fn responses_decide_about_the_next_request_and_the_counter() {
-    let written = |status, count: u32| Response { samples_written: count.to_string(), ..response(status) };
-    let text = |message: &str| Response { message: message.to_owned(), ..response(400) };
+    let written = |status, count: u32| DestinationResponse { samples_written: count.to_string(), ..response(status) };
+    let text = |message: &str| DestinationResponse { message: message.to_owned(), ..response(400) };
     let failing_pairs = [400, 500, 500].repeat(5).into_iter().map(response).collect();
     // The responses, the version and size of each request, and what is rejected.
     for (responses, requests, expected) in [
@@ -158,7 +158,7 @@ fn only_known_rejections_of_a_whole_request_split_it() {
         let mut requests = 0;
         while let Some(request) = queue.next_request(at(0)) {
             let status = if request.message == RemoteWriteMessage::V1 { 400 } else { 200 };
-            queue.answered(at(0), 0, Some(&Response { message: message.to_owned(), ..response(status) }));
+            queue.answered(at(0), 0, Some(&DestinationResponse { message: message.to_owned(), ..response(status) }));
             requests += 1;
         }
         assert_eq!((requests, refused(&mut queue)), (if is_split { 8 } else { 2 }, [4, 0]), "{message}");

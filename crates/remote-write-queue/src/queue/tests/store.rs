@@ -29,7 +29,7 @@ pub(super) struct Store {
     pub(super) requests: Vec<Vec<i64>>,
 }
 
-pub(super) fn samples_of(request: &Request) -> Vec<Sample> {
+pub(super) fn samples_of(request: &ShardRequest) -> Vec<Sample> {
     request.items.iter().map(|item| (item.labels.get("key").unwrap().parse().unwrap(), item.timestamp)).collect()
 }
 
@@ -45,7 +45,7 @@ impl Store {
         }
     }
 
-    pub(super) fn post(&mut self, request: &Request) -> Response {
+    pub(super) fn post(&mut self, request: &ShardRequest) -> DestinationResponse {
         let samples = samples_of(request);
         self.requests.push(samples.iter().map(|(_, time)| *time).collect());
         let is_v2 = request.message == RemoteWriteMessage::V2;
@@ -73,7 +73,7 @@ impl Store {
             _ => (400, valid.len(), ""),
         };
         let samples_written = if is_v2 { written.to_string() } else { String::new() };
-        Response { samples_written, message: message.to_owned(), ..response(status) }
+        DestinationResponse { samples_written, message: message.to_owned(), ..response(status) }
     }
 
     fn takes(&self, (key, time): Sample) -> bool {

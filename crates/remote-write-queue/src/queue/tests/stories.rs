@@ -32,7 +32,7 @@ struct Story {
     /// The batches before a saved position.
     saved: BTreeSet<usize>,
     /// Requests without a response, and the step at which they arrive.
-    strays: Vec<(u64, Request)>,
+    strays: Vec<(u64, ShardRequest)>,
     /// The samples of all requests of which something was counted.
     reported: BTreeSet<Sample>,
     counted: u64,
@@ -43,7 +43,7 @@ struct Story {
 struct Sender {
     member: usize,
     queue: Queue,
-    open: Vec<Request>,
+    open: Vec<ShardRequest>,
 }
 
 impl Story {
@@ -156,13 +156,13 @@ impl Story {
     }
 
     /// The request arrives at once, later, or never.
-    fn lose(&mut self, step: u64, request: Request) {
+    fn lose(&mut self, step: u64, request: ShardRequest) {
         self.strays.push((step.saturating_add(self.random.pick(&[1, 1, 9, u64::MAX])), request));
     }
 
-    fn answer(&mut self, queue: &mut Queue, step: u64, request: &Request, response: Option<&Response>) {
+    fn answer(&mut self, queue: &mut Queue, step: u64, request: &ShardRequest, response: Option<&DestinationResponse>) {
         queue.answered(at(step * 1000), request.shard, response);
-        let Report { failed, unconfirmed, .. } = queue.take_report();
+        let QueueReport { failed, unconfirmed, .. } = queue.take_report();
         let samples = samples_of(request);
         if samples.iter().all(|sample| self.store.has.contains(sample)) {
             self.failed_falsely += failed.samples;
