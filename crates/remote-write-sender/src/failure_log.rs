@@ -23,7 +23,7 @@ const UNCONFIRMED_FOR_MAX: Duration = Duration::from_secs(300);
 
 /// Why samples that the configuration selects do not reach the destination.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Loss {
+pub(crate) enum DeliveryLoss {
     Backlog,
     /// Counts WAL records, not samples.
     Unreadable,
@@ -40,26 +40,33 @@ pub(crate) enum Loss {
     Repeated,
 }
 
-impl Loss {
+impl DeliveryLoss {
     fn reason(self) -> &'static str {
         match self {
-            Loss::Backlog => "the destination was away for so long that the waiting samples exceed their limit",
-            Loss::Unreadable => "records of the log are damaged or were deleted before they were read",
-            Loss::UnknownPosition => "remote_write.json was damaged, so a backlog from before the start is skipped",
-            Loss::UnknownSeries => "the labels of their series are no longer known",
-            Loss::Refused => "the destination refuses them",
-            Loss::TooOld => "they are older than sample_age_limit",
-            Loss::CustomBuckets => "remote write 1.0 cannot express histograms with custom buckets",
-            Loss::Unconfirmed => "the destination refuses them, and may not have them from an earlier request",
-            Loss::Repeated => "the destination refuses them, and probably has them from an earlier request",
+            DeliveryLoss::Backlog => "the destination was away for so long that the waiting samples exceed their limit",
+            DeliveryLoss::Unreadable => "records of the log are damaged or were deleted before they were read",
+            DeliveryLoss::UnknownPosition => {
+                "remote_write.json was damaged, so a backlog from before the start is skipped"
+            }
+            DeliveryLoss::UnknownSeries => "the labels of their series are no longer known",
+            DeliveryLoss::Refused => "the destination refuses them",
+            DeliveryLoss::TooOld => "they are older than sample_age_limit",
+            DeliveryLoss::CustomBuckets => "remote write 1.0 cannot express histograms with custom buckets",
+            DeliveryLoss::Unconfirmed => "the destination refuses them, and may not have them from an earlier request",
+            DeliveryLoss::Repeated => "the destination refuses them, and probably has them from an earlier request",
         }
     }
 
     fn severity(self) -> Severity {
         match self {
-            Loss::Backlog | Loss::Unreadable | Loss::UnknownPosition | Loss::UnknownSeries => Severity::Critical,
-            Loss::Refused | Loss::TooOld | Loss::CustomBuckets | Loss::Unconfirmed => Severity::Warning,
-            Loss::Repeated => Severity::Info,
+            DeliveryLoss::Backlog
+            | DeliveryLoss::Unreadable
+            | DeliveryLoss::UnknownPosition
+            | DeliveryLoss::UnknownSeries => Severity::Critical,
+            DeliveryLoss::Refused | DeliveryLoss::TooOld | DeliveryLoss::CustomBuckets | DeliveryLoss::Unconfirmed => {
+                Severity::Warning
+            }
+            DeliveryLoss::Repeated => Severity::Info,
         }
     }
 }
@@ -74,7 +81,7 @@ pub(crate) struct FailureLog {
 #[derive(Default)]
 struct State {
     failing: Option<OngoingFailure>,
-    drops: BTreeMap<Loss, Drops>,
+    drops: BTreeMap<DeliveryLoss, Drops>,
     /// When unconfirmed samples began to arise, and when they last did.
     unconfirmed: Option<Range<Instant>>,
 }
@@ -127,9 +134,9 @@ impl FailureLog {
             state.unconfirmed = Some(since..now);
             let is_problem =
                 now - since >= UNCONFIRMED_FOR_MAX || refusal.response.is_about_age() || refusal.is_halving_exhausted;
-            if is_problem { Loss::Unconfirmed } else { Loss::Repeated }
+            if is_problem { DeliveryLoss::Unconfirmed } else { DeliveryLoss::Repeated }
         } else {
-            Loss::Refused
+            DeliveryLoss::Refused
         };
         self.record(&mut state, loss, refusal.counts.total(), Some(refusal));
     }
@@ -140,7 +147,7 @@ impl FailureLog {
         warn!(remote_name = self.remote_name, url = self.url, error, "the destination refused metadata");
     }
 
-    pub(crate) fn dropped(&self, loss: Loss, count: u64) {
+    pub(crate) fn dropped(&self, loss: DeliveryLoss, count: u64) {
         if count > 0 {
             self.record(&mut self.state.lock(), loss, count, None);
         }
@@ -171,7 +178,7 @@ impl FailureLog {
             facts: health::Facts::default(),
         });
         let worst = state.drops.iter().find(|(_, drops)| drops.last.elapsed() < DROP_SHOWN_FOR);
-        let dropping = worst.filter(|(loss, _)| **loss != Loss::Repeated).map(|(loss, drops)| {
+        let dropping = worst.filter(|(loss, _)| **loss != DeliveryLoss::Repeated).map(|(loss, drops)| {
             let refusal = drops.refusal.as_ref();
             let response = refusal.map_or(".".to_owned(), |one| format!(": {}", describe_response(&one.response)));
             let advice = if refusal.is_some_and(|one| one.lacks_version_2) {
@@ -192,7 +199,7 @@ impl FailureLog {
         failing.into_iter().chain(dropping).collect()
     }
 
-    fn record(&self, state: &mut State, loss: Loss, count: u64, refusal: Option<DeliveryRejection>) {
+    fn record(&self, state: &mut State, loss: DeliveryLoss, count: u64, refusal: Option<DeliveryRejection>) {
         let now = Instant::now();
         let drops = state.drops.entry(loss).or_insert(Drops { last: now, unlogged: 0, next_log: now, refusal: None });
         drops.last = now;
@@ -208,7 +215,7 @@ impl FailureLog {
             let reason = loss.reason();
             drops.next_log = Instant::now() + REPEAT_INTERVAL;
             let error = drops.refusal.as_ref().map(|refusal| describe_response(&refusal.response));
-            if *loss == Loss::Repeated {
+            if *loss == DeliveryLoss::Repeated {
                 info!(remote_name, url, count, reason, error, "samples of remote write are unconfirmed");
             } else {
                 error!(remote_name, url, count, reason, error, "remote write dropped samples; they are not sent again");

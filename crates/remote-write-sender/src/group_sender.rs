@@ -21,10 +21,10 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tracing::{info, warn};
 
-use crate::Sender;
+use crate::RemoteWriteSender;
 use crate::positions::EntryId;
-use crate::sender::Origin;
-use crate::turn::{Coverage, Marks, Progress, Turn, awaited_store, merge_sent, turns};
+use crate::sender::SampleOrigin;
+use crate::turn::{Marks, SendingProgress, SendingTurn, WalCoverage, awaited_store, merge_sent, turns};
 
 const INTERVAL: Duration = Duration::from_millis(500);
 /// A member that has sent no status for this long counts as lost.
@@ -50,8 +50,8 @@ const BACKLOG_AFTER: Duration = Duration::from_secs(15);
 const HEARD_MAX: usize = 64;
 
 /// The parts of an ingester group that remote write needs.
-pub trait Group: Send + Sync + 'static {
-    fn membership(&self) -> Membership;
+pub trait SenderGroup: Send + Sync + 'static {
+    fn membership(&self) -> SenderMembership;
 
     /// Gives this member's status to a peer, and returns the peer's; `None` if its version has none.
     fn exchange(&self, peer: &Replica, own: SendingStatus) -> Answer<Option<SendingStatus>>;
@@ -62,7 +62,7 @@ pub trait Group: Send + Sync + 'static {
 
 /// The state of a member.
 #[derive(Clone, Debug)]
-pub struct Membership {
+pub struct SenderMembership {
     /// The other live members.
     pub peers: Vec<Replica>,
     /// Whether this member is a learner, or is not filled yet.
@@ -75,10 +75,10 @@ pub struct Membership {
     pub pulls_fail: bool,
     /// When its group last got partitions of another one. Set shortly before the move, so that the queue pauses in time.
     pub gained_at: Option<TimestampMs>,
-    pub coverage: Coverage,
+    pub coverage: WalCoverage,
     /// Set by a learner that has pulled since its copy: up to `end`, its WAL holds nothing but what the others have up
     /// to `covers`. No member pulls from a learner, so none can report how much of the learner's WAL has been sent.
-    pub pulled: Option<Coverage>,
+    pub pulled: Option<WalCoverage>,
 }
 
 /// The status of this member, and the last one received from each peer.
@@ -132,13 +132,13 @@ pub fn first_member_up(map: &ClusterMap, own: &Replica) -> Option<Replica> {
 /// The ingester that sends, as a member of its group.
 pub struct GroupMember {
     pub replica: Replica,
-    pub group: Arc<dyn Group>,
+    pub group: Arc<dyn SenderGroup>,
     pub statuses: Arc<Statuses>,
     pub config: watch::Receiver<Arc<Config>>,
 }
 
 /// Sends the entries for which it is this member's turn, until `stopped` is true.
-pub async fn send_for_group(sender: Arc<Sender>, member: GroupMember, mut stopped: watch::Receiver<bool>) {
+pub async fn send_for_group(sender: Arc<RemoteWriteSender>, member: GroupMember, mut stopped: watch::Receiver<bool>) {
     let mut config = member.config.clone();
     let mut state = State::new(sender, member);
     let first = config.borrow_and_update().clone();
@@ -167,7 +167,7 @@ enum Reply {
 }
 
 struct State {
-    sender: Arc<Sender>,
+    sender: Arc<RemoteWriteSender>,
     member: GroupMember,
     marks: Marks,
     /// See [`Membership::pulled`].
@@ -188,13 +188,13 @@ struct State {
     called: BTreeSet<Replica>,
     earlier_versions: BTreeSet<Replica>,
     /// Where the WAL ended at recent ticks, oldest first.
-    ends: VecDeque<(Instant, Progress)>,
+    ends: VecDeque<(Instant, SendingProgress)>,
     /// The entries that this member sends.
     sending: BTreeSet<EntryId>,
 }
 
 impl State {
-    fn new(sender: Arc<Sender>, member: GroupMember) -> State {
+    fn new(sender: Arc<RemoteWriteSender>, member: GroupMember) -> State {
         State {
             steady_since: sender.now() + SETTLING_TIME,
             sender,
@@ -216,7 +216,8 @@ impl State {
     }
 
     fn apply(&self, config: &Config) {
-        let origin = if self.member.group.membership().is_filling { Origin::Copied } else { Origin::Written };
+        let origin =
+            if self.member.group.membership().is_filling { SampleOrigin::Copied } else { SampleOrigin::Written };
         for error in self.sender.apply_in_group(config, origin) {
             warn!(%error, "this entry of the configuration does nothing");
         }
@@ -267,7 +268,7 @@ impl State {
     }
 
     /// Computes this member's status, which peers get from now on.
-    fn status(&mut self, membership: &Membership, abstains: bool) -> SendingStatus {
+    fn status(&mut self, membership: &SenderMembership, abstains: bool) -> SendingStatus {
         let positions = self.sender.positions();
         self.marks.add(membership.coverage.clone());
         if let Some(pulled) = &membership.pulled {
@@ -295,7 +296,7 @@ impl State {
         own
     }
 
-    fn decide(&mut self, own: &SendingStatus, heard: &[SendingStatus], membership: &Membership) {
+    fn decide(&mut self, own: &SendingStatus, heard: &[SendingStatus], membership: &SenderMembership) {
         let assumed = self.assumed_progress();
         let positions = self.sender.positions();
         let mut sending = BTreeSet::new();
@@ -330,7 +331,7 @@ impl State {
         let config = self.member.config.borrow().clone();
         let deadlines = config.remote_write.iter().map(|entry| entry.queue.batch_send_deadline.to_std());
         let delay = BACKLOG_AFTER + deadlines.max().unwrap_or_default();
-        self.ends.push_back((Instant::now(), Progress { since: self.sender.now(), next: end + 1 }));
+        self.ends.push_back((Instant::now(), SendingProgress { since: self.sender.now(), next: end + 1 }));
         while self.ends.get(1).is_some_and(|(at, _)| at.elapsed() >= ASSUMED_DELAY.max(delay)) {
             self.ends.pop_front();
         }
@@ -341,16 +342,16 @@ impl State {
     }
 
     /// Where the WAL ended this long ago; `None` if the member started later.
-    fn end_before(&self, age: Duration) -> Option<Progress> {
+    fn end_before(&self, age: Duration) -> Option<SendingProgress> {
         let older = self.ends.partition_point(|(at, _)| at.elapsed() >= age);
         Some(self.ends[older.checked_sub(1)?].1)
     }
 
     /// How far a member of an earlier version has probably sent; `None` if none sends.
-    fn assumed_progress(&self) -> Option<Progress> {
+    fn assumed_progress(&self) -> Option<SendingProgress> {
         self.member.group.sender_of_earlier_versions().filter(|sender| self.earlier_versions.contains(sender))?;
         let (_, oldest) = *self.ends.front()?;
-        Some(self.end_before(ASSUMED_DELAY).unwrap_or(Progress { next: 0, ..oldest }))
+        Some(self.end_before(ASSUMED_DELAY).unwrap_or(SendingProgress { next: 0, ..oldest }))
     }
 
     fn call(&self, peer: Replica, own: SendingStatus, limit: Duration) -> BoxFuture<'static, (Replica, Reply)> {
@@ -382,7 +383,7 @@ impl State {
     async fn stop(mut self) {
         if self.member.group.membership().has_left {
             // The other members have taken over and ignore this member's status. They would repeat all that it flushes.
-            self.sending.iter().for_each(|id| self.sender.set_turn(id, Turn::default()));
+            self.sending.iter().for_each(|id| self.sender.set_turn(id, SendingTurn::default()));
         }
         self.sender.stop().await;
         let membership = self.member.group.membership();

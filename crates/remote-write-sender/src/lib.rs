@@ -18,9 +18,9 @@ mod standby;
 mod transport;
 mod turn;
 
-pub use group_sender::{Group, GroupMember, Membership, Statuses, first_member_up, send_for_group};
+pub use group_sender::{GroupMember, SenderGroup, SenderMembership, Statuses, first_member_up, send_for_group};
 pub use metrics::SenderMetrics;
-pub use sample_log::{BatchName, Batches, PeerPosition, SampleLog};
-pub use sender::{Dependencies, Options, RefusedEntry, Sender};
-pub use transport::{HttpTransport, Post, PostError, Transport};
-pub use turn::Coverage;
+pub use sample_log::{BatchName, PeerPosition, SampleWal, WalBatches};
+pub use sender::{Dependencies, EntryRejection, Options, RemoteWriteSender};
+pub use transport::{DestinationClient, DestinationTransport, HttpDestinationTransport, PostError};
+pub use turn::WalCoverage;

@@ -10,14 +10,14 @@ use remote_write::{compress, encode_metadata};
 use remote_write_queue::{Backoff, ResponseOutcome};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::queue_task::Entry;
+use crate::queue_task::EntryContext;
 use crate::transport::describe;
 
 /// Minimum of `send_interval`, for which the configuration allows zero.
 const INTERVAL_MIN: Duration = Duration::from_secs(1);
 
 /// Sends all metadata at the configured interval. Never returns.
-pub(crate) async fn send_metadata(entry: &Entry) {
+pub(crate) async fn send_metadata(entry: &EntryContext) {
     let Some(config) = entry.metadata_config() else { return std::future::pending().await };
     let interval = config.send_interval.to_std().max(INTERVAL_MIN);
     let mut next = Instant::now() + interval;
@@ -31,7 +31,7 @@ pub(crate) async fn send_metadata(entry: &Entry) {
     }
 }
 
-async fn send_all(entry: &Entry, config: &MetadataConfig, families: &BTreeMap<String, Metadata>) {
+async fn send_all(entry: &EntryContext, config: &MetadataConfig, families: &BTreeMap<String, Metadata>) {
     let families: Vec<(&str, &Metadata)> = families.iter().map(|(name, metadata)| (name.as_str(), metadata)).collect();
     for part in families.chunks(config.families_per_send_max) {
         let body = Bytes::from(compress(&encode_metadata(part.iter().copied())));
@@ -40,7 +40,7 @@ async fn send_all(entry: &Entry, config: &MetadataConfig, families: &BTreeMap<St
 }
 
 /// Sends a request until the destination accepts or rejects it.
-async fn send(entry: &Entry, families: u64, body: Bytes) {
+async fn send(entry: &EntryContext, families: u64, body: Bytes) {
     let queue = &entry.config.queue;
     let mut backoff = Backoff::new(queue.backoff_min.to_std(), queue.backoff_max.to_std());
     for attempt in 0.. {

@@ -32,7 +32,7 @@ struct DroppedLabels {
 
 /// Why samples were not sent.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Reason {
+pub(crate) enum UnsentReason {
     /// Older than `sample_age_limit`.
     TooOld,
     /// A rule drops the series.
@@ -43,18 +43,23 @@ pub(crate) enum Reason {
     Backlog,
 }
 
-impl Reason {
-    const ALL: [Reason; 5] =
-        [Reason::TooOld, Reason::ByRules, Reason::UnknownSeries, Reason::CustomBuckets, Reason::Backlog];
+impl UnsentReason {
+    const ALL: [UnsentReason; 5] = [
+        UnsentReason::TooOld,
+        UnsentReason::ByRules,
+        UnsentReason::UnknownSeries,
+        UnsentReason::CustomBuckets,
+        UnsentReason::Backlog,
+    ];
 
     /// The label value. All but `backlog_limit` are those of Prometheus.
     fn as_str(self) -> &'static str {
         match self {
-            Reason::TooOld => "too_old",
-            Reason::ByRules => "dropped_series",
-            Reason::UnknownSeries => "unintentionally_dropped_series",
-            Reason::CustomBuckets => "nhcb_in_rw1_not_supported",
-            Reason::Backlog => "backlog_limit",
+            UnsentReason::TooOld => "too_old",
+            UnsentReason::ByRules => "dropped_series",
+            UnsentReason::UnknownSeries => "unintentionally_dropped_series",
+            UnsentReason::CustomBuckets => "nhcb_in_rw1_not_supported",
+            UnsentReason::Backlog => "backlog_limit",
         }
     }
 }
@@ -212,7 +217,7 @@ impl SenderMetrics {
         let labels = EntryLabels { remote_name: remote_name.to_owned(), url: url.to_owned() };
         self.entries.remove_counters(&labels);
         self.sent_batch_duration.remove(&labels);
-        for labels in Reason::ALL.map(|reason| labels.with_reason(reason)) {
+        for labels in UnsentReason::ALL.map(|reason| labels.with_reason(reason)) {
             self.samples_dropped.remove(&labels);
             self.exemplars_dropped.remove(&labels);
             self.histograms_dropped.remove(&labels);
@@ -241,7 +246,7 @@ impl EntryMetrics {
         self.exemplars_failed.inc_by(report.failed.exemplars);
         self.histograms_failed.inc_by(report.failed.histograms);
         self.unconfirmed.inc_by(report.unconfirmed.total());
-        self.dropped(Reason::TooOld, report.too_old);
+        self.dropped(UnsentReason::TooOld, report.too_old);
         if let Some(newest) = report.newest_sent {
             let seconds = (newest / 1000) as f64;
             self.highest_sent_timestamp.set(seconds.max(self.highest_sent_timestamp.get()));
@@ -256,12 +261,12 @@ impl EntryMetrics {
     }
 
     pub(crate) fn selected(&self, dropped: DroppedCounts) {
-        self.dropped(Reason::ByRules, dropped.by_rules);
-        self.dropped(Reason::UnknownSeries, dropped.unknown_series);
-        self.dropped(Reason::CustomBuckets, dropped.custom_buckets);
+        self.dropped(UnsentReason::ByRules, dropped.by_rules);
+        self.dropped(UnsentReason::UnknownSeries, dropped.unknown_series);
+        self.dropped(UnsentReason::CustomBuckets, dropped.custom_buckets);
     }
 
-    pub(crate) fn dropped(&self, reason: Reason, counts: ItemCounts) {
+    pub(crate) fn dropped(&self, reason: UnsentReason, counts: ItemCounts) {
         let SenderMetrics { samples_dropped, exemplars_dropped, histograms_dropped, .. } = &self.all;
         let counters = [
             (samples_dropped, counts.samples),
@@ -275,7 +280,7 @@ impl EntryMetrics {
 }
 
 impl EntryLabels {
-    fn with_reason(&self, reason: Reason) -> DroppedLabels {
+    fn with_reason(&self, reason: UnsentReason) -> DroppedLabels {
         let EntryLabels { remote_name, url } = self.clone();
         DroppedLabels { reason: reason.as_str(), remote_name, url }
     }

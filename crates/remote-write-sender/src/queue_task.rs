@@ -20,16 +20,16 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::{error, info, warn};
 
-use crate::failure_log::{FailureLog, Loss};
+use crate::failure_log::{DeliveryLoss, FailureLog};
 use crate::metadata::send_metadata;
-use crate::metrics::{EntryMetrics, Reason, SenderMetrics};
+use crate::metrics::{EntryMetrics, SenderMetrics, UnsentReason};
 use crate::positions::{EntryId, Positions, SavedPosition};
-use crate::reader::{Read, Reader, limit};
-use crate::sample_log::{PeerPosition, SampleLog};
+use crate::reader::{EntryRead, EntryReader, limit};
+use crate::sample_log::{PeerPosition, SampleWal};
 use crate::sender::Options;
 use crate::standby::{SkippedSamples, stand_by};
-use crate::transport::{Post, PostError, describe};
-use crate::turn::Turn;
+use crate::transport::{DestinationClient, PostError, describe};
+use crate::turn::SendingTurn;
 
 /// Minimum time between two WAL reads, so that many small batches are read together.
 const READ_INTERVAL: Duration = Duration::from_millis(20);
@@ -47,21 +47,21 @@ const SORTING_DELAY_MAX: Duration = Duration::from_secs(10);
 const MOVE_MARGIN: DurationMs = DurationMs::secs(2);
 
 /// An entry's settings. They change at a reload.
-pub(crate) struct Settings {
+pub(crate) struct EntrySettings {
     pub(crate) id: EntryId,
     /// The entry's name in metrics and logs.
     pub(crate) remote_name: String,
     pub(crate) config: RemoteWriteConfig,
     pub(crate) external_labels: Labels,
     pub(crate) selection: SelectorSettings,
-    pub(crate) post: Arc<dyn Post>,
+    pub(crate) post: Arc<dyn DestinationClient>,
     pub(crate) failures: Arc<FailureLog>,
 }
 
 /// A command for the task of an entry.
 #[derive(Clone)]
-pub(crate) enum Order {
-    Send(Arc<Settings>),
+pub(crate) enum EntryCommand {
+    Send(Arc<EntrySettings>),
     /// The entry was removed from the configuration. The task sends the queued samples and forgets the position.
     Remove,
     /// The process stops. The task sends the queued samples, and the next process continues after them.
@@ -70,8 +70,8 @@ pub(crate) enum Order {
 
 /// The resources that all tasks share.
 #[derive(Clone)]
-pub(crate) struct Shared {
-    pub(crate) log: Arc<dyn SampleLog>,
+pub(crate) struct SenderShared {
+    pub(crate) log: Arc<dyn SampleWal>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) metrics: SenderMetrics,
     pub(crate) clock: Clock,
@@ -79,16 +79,16 @@ pub(crate) struct Shared {
 }
 
 /// An entry while its settings stay the same.
-pub(crate) struct Entry {
+pub(crate) struct EntryContext {
     pub(crate) config: RemoteWriteConfig,
-    pub(crate) log: Arc<dyn SampleLog>,
+    pub(crate) log: Arc<dyn SampleWal>,
     pub(crate) metrics: EntryMetrics,
     pub(crate) failures: Arc<FailureLog>,
     pub(crate) clock: Clock,
-    post: Arc<dyn Post>,
+    post: Arc<dyn DestinationClient>,
 }
 
-impl Shared {
+impl SenderShared {
     /// Records up to where an entry is done, and releases the WAL before that position.
     pub(crate) fn remember(&self, saved: &SavedPosition) {
         self.log.hold(&holder(&saved.id), Some(saved.next));
@@ -103,24 +103,24 @@ impl Shared {
 
 /// Runs an entry until it is removed or the process stops.
 pub(crate) async fn run(
-    shared: Shared,
+    shared: SenderShared,
     mut remembered: SavedPosition,
-    mut orders: watch::Receiver<Order>,
-    mut turns: watch::Receiver<Turn>,
+    mut orders: watch::Receiver<EntryCommand>,
+    mut turns: watch::Receiver<SendingTurn>,
 ) {
     let mut skipped = SkippedSamples::default();
-    let mut last = None::<Arc<Settings>>;
+    let mut last = None::<Arc<EntrySettings>>;
     loop {
         let order = orders.borrow_and_update().clone();
         if let Some(last) = last.take()
-            && !matches!(&order, Order::Send(settings) if Arc::ptr_eq(settings, &last))
+            && !matches!(&order, EntryCommand::Send(settings) if Arc::ptr_eq(settings, &last))
         {
             shared.metrics.remove(&last.remote_name, &last.id.url);
         }
         let settings = match order {
-            Order::Send(settings) => settings,
-            Order::Stop => return,
-            Order::Remove => {
+            EntryCommand::Send(settings) => settings,
+            EntryCommand::Stop => return,
+            EntryCommand::Remove => {
                 if turns.borrow().sends && remembered.next <= *shared.log.end().borrow() {
                     warn!(
                         url = remembered.id.url,
@@ -150,7 +150,7 @@ pub(crate) fn holder(id: &EntryId) -> String {
     format!("remote_write {} {} {}", id.index, id.name, id.url)
 }
 
-impl Entry {
+impl EntryContext {
     /// `None` if metadata is not sent. Remote write 2.0 has no requests for it.
     pub(crate) fn metadata_config(&self) -> Option<&MetadataConfig> {
         self.config.metadata.as_ref().filter(|_| self.config.message == RemoteWriteMessage::V1)
@@ -158,12 +158,12 @@ impl Entry {
 
     fn report(&self, report: QueueReport) {
         self.metrics.report(report);
-        self.failures.dropped(Loss::TooOld, report.too_old.total());
+        self.failures.dropped(DeliveryLoss::TooOld, report.too_old.total());
     }
 
     fn dropped_backlog(&self, samples: ItemCounts) {
-        self.metrics.dropped(Reason::Backlog, samples);
-        self.failures.dropped(Loss::Backlog, samples.total());
+        self.metrics.dropped(UnsentReason::Backlog, samples);
+        self.failures.dropped(DeliveryLoss::Backlog, samples.total());
     }
 
     /// Sends a compressed body once.
@@ -214,21 +214,21 @@ impl Entry {
 }
 
 /// A read in progress. The reader comes back with the result.
-type ReadHandle = JoinHandle<(Reader, Option<u64>, Option<Read>)>;
+type ReadHandle = JoinHandle<(EntryReader, Option<u64>, Option<EntryRead>)>;
 /// Requests in progress, with their shard.
 type Requests = FuturesUnordered<BoxFuture<'static, (usize, Result<DestinationResponse, PostError>)>>;
 
 /// The state of an entry while its settings stay the same.
 struct SendState {
-    shared: Shared,
-    entry: Arc<Entry>,
+    shared: SenderShared,
+    entry: Arc<EntryContext>,
     remembered: SavedPosition,
     queue: Queue,
     /// Covers that were read, and that the queue has not passed.
     covers: VecDeque<(Position, PeerPosition)>,
     started: Instant,
     /// `None` while a read is in progress.
-    reader: Option<Reader>,
+    reader: Option<EntryReader>,
     reading: Option<ReadHandle>,
     /// When the last read began, less [`SendState::pulls_overdue`], and where the WAL ended then.
     read_began: (Duration, Position),
@@ -245,8 +245,8 @@ struct SendState {
 }
 
 impl SendState {
-    fn new(shared: &Shared, settings: &Settings, remembered: SavedPosition, has_peers: bool) -> SendState {
-        let Settings { remote_name, config, .. } = settings;
+    fn new(shared: &SenderShared, settings: &EntrySettings, remembered: SavedPosition, has_peers: bool) -> SendState {
+        let EntrySettings { remote_name, config, .. } = settings;
         let url = config.url.to_string();
         let metrics = shared.metrics.of(remote_name, &url);
         let number = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
@@ -254,7 +254,7 @@ impl SendState {
         metrics.shards_min.set(number(config.queue.shards_min));
         metrics.shard_capacity.set(number(config.queue.capacity));
         metrics.samples_per_send_max.set(number(config.queue.samples_per_send_max));
-        let entry = Entry {
+        let entry = EntryContext {
             config: config.clone(),
             log: shared.log.clone(),
             metrics,
@@ -279,7 +279,7 @@ impl SendState {
         SendState {
             queue: queue.with_sorting_delay(delay).resuming(remembered.shards as usize, first_end),
             covers: VecDeque::new(),
-            reader: Some(Reader { log: shared.log.clone(), selector, sent: remembered.reported.clone() }),
+            reader: Some(EntryReader { log: shared.log.clone(), selector, sent: remembered.reported.clone() }),
             shared: shared.clone(),
             entry: Arc::new(entry),
             remembered,
@@ -297,7 +297,11 @@ impl SendState {
 
     /// Sends until there is a new order and then flushes the queue, or until the turn is over. Returns the position to
     /// continue from.
-    async fn run(mut self, orders: &mut watch::Receiver<Order>, turns: &mut watch::Receiver<Turn>) -> SavedPosition {
+    async fn run(
+        mut self,
+        orders: &mut watch::Receiver<EntryCommand>,
+        turns: &mut watch::Receiver<SendingTurn>,
+    ) -> SavedPosition {
         let entry = self.entry.clone();
         tokio::select! {
             // Cancel-safe because metadata is sent completely at each interval, and samples count as sent only
@@ -311,7 +315,7 @@ impl SendState {
         self.remembered
     }
 
-    async fn send_samples(&mut self, orders: &mut watch::Receiver<Order>, turns: watch::Receiver<Turn>) {
+    async fn send_samples(&mut self, orders: &mut watch::Receiver<EntryCommand>, turns: watch::Receiver<SendingTurn>) {
         let mut requests = Requests::new();
         let mut end = self.shared.log.end();
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
@@ -418,7 +422,7 @@ impl SendState {
         }));
     }
 
-    fn finish_read(&mut self, reader: Reader, backlog: Option<u64>, read: Option<Read>) {
+    fn finish_read(&mut self, reader: EntryReader, backlog: Option<u64>, read: Option<EntryRead>) {
         self.reader = Some(reader);
         let now = self.now();
         let metrics = &self.entry.metrics;
@@ -428,15 +432,15 @@ impl SendState {
         }
         match read {
             None => {}
-            Some(Read::Samples { batches, covers, next, lost_records }) => {
+            Some(EntryRead::Samples { batches, covers, next, lost_records }) => {
                 self.covers.extend(covers);
                 metrics.lost_records.inc_by(lost_records);
-                failures.dropped(Loss::Unreadable, lost_records);
+                failures.dropped(DeliveryLoss::Unreadable, lost_records);
                 for (position, selected) in batches {
                     self.shared.metrics.read(position, selected.read);
                     metrics.selected(selected.dropped);
-                    failures.dropped(Loss::UnknownSeries, selected.dropped.unknown_series.total());
-                    failures.dropped(Loss::CustomBuckets, selected.dropped.custom_buckets.total());
+                    failures.dropped(DeliveryLoss::UnknownSeries, selected.dropped.unknown_series.total());
+                    failures.dropped(DeliveryLoss::CustomBuckets, selected.dropped.custom_buckets.total());
                     let newest = selected.items.iter().map(|queued| queued.item.timestamp).max();
                     if let Some(newest) = newest {
                         let seconds = (newest / 1000) as f64;
@@ -453,12 +457,12 @@ impl SendState {
                     metrics.enqueue_retries.inc();
                 }
             }
-            Some(Read::Skipped { next, samples }) => {
+            Some(EntryRead::Skipped { next, samples }) => {
                 self.entry.dropped_backlog(samples);
                 self.queue.read_to(next);
                 self.skipped_to = next;
             }
-            Some(Read::Failed(error)) => {
+            Some(EntryRead::Failed(error)) => {
                 failures.retried(&format!("read the log: {error}"));
                 self.next_read = Instant::now() + READ_RETRY_INTERVAL;
             }

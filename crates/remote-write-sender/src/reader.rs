@@ -6,22 +6,22 @@ use std::sync::Arc;
 use cluster::Replica;
 use remote_write_queue::{ItemCounts, Position, SampleSelector, SelectedItems};
 
-use crate::sample_log::{BatchName, PeerPosition, SampleLog};
+use crate::sample_log::{BatchName, PeerPosition, SampleWal};
 
 /// Maximum size of the batches that are read at once. A single batch is no longer than that.
 const READ_BYTES_MAX: usize = 1 << 20;
 /// Maximum size of the batches that are read at once to count the samples that are skipped.
 const SKIP_BYTES_MAX: usize = 16 << 20;
 
-pub(crate) struct Reader {
-    pub(crate) log: Arc<dyn SampleLog>,
+pub(crate) struct EntryReader {
+    pub(crate) log: Arc<dyn SampleWal>,
     pub(crate) selector: SampleSelector,
     /// How far earlier senders have sent the WALs of other members. Batches that were pulled from there are skipped.
     pub(crate) sent: BTreeMap<Replica, Position>,
 }
 
 /// The result of a read.
-pub(crate) enum Read {
+pub(crate) enum EntryRead {
     Samples {
         /// The samples of each batch.
         batches: Vec<(Position, SelectedItems)>,
@@ -38,12 +38,12 @@ pub(crate) enum Read {
     Failed(String),
 }
 
-impl Reader {
+impl EntryReader {
     /// Reads the next samples.
-    pub(crate) fn read(&mut self, first: Position) -> Read {
+    pub(crate) fn read(&mut self, first: Position) -> EntryRead {
         let read = match self.log.read(first, READ_BYTES_MAX) {
             Ok(read) => read,
-            Err(error) => return Read::Failed(error),
+            Err(error) => return EntryRead::Failed(error),
         };
         let mut batches = Vec::with_capacity(read.batches.len());
         for (position, batch) in read.batches {
@@ -53,30 +53,30 @@ impl Reader {
                 batches.push((position, self.selector.select(&batch, |ids| self.log.definitions(ids))));
             }
         }
-        Read::Samples { batches, covers: read.covers, next: read.next, lost_records: read.lost_records }
+        EntryRead::Samples { batches, covers: read.covers, next: read.next, lost_records: read.lost_records }
     }
 }
 
 /// Skips as much of the WAL from `first` on as is over the limit, and counts the samples. Returns the size of the rest.
-pub(crate) fn limit(log: &dyn SampleLog, first: Position, bytes_max: u64) -> (u64, Option<Read>) {
+pub(crate) fn limit(log: &dyn SampleWal, first: Position, bytes_max: u64) -> (u64, Option<EntryRead>) {
     let mut next = first;
     let mut samples = ItemCounts::default();
     loop {
         let bytes = match log.bytes_from(next) {
             Ok(bytes) => bytes,
-            Err(error) => return (0, Some(Read::Failed(error))),
+            Err(error) => return (0, Some(EntryRead::Failed(error))),
         };
         if bytes <= bytes_max {
-            return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
+            return (bytes, (next > first).then_some(EntryRead::Skipped { next, samples }));
         }
         let excess = usize::try_from(bytes - bytes_max).unwrap_or(usize::MAX);
         let read = match log.read(next, excess.min(SKIP_BYTES_MAX)) {
             Ok(read) => read,
-            Err(error) => return (bytes, Some(Read::Failed(error))),
+            Err(error) => return (bytes, Some(EntryRead::Failed(error))),
         };
         // The whole WAL is skipped.
         if read.next <= next {
-            return (bytes, (next > first).then_some(Read::Skipped { next, samples }));
+            return (bytes, (next > first).then_some(EntryRead::Skipped { next, samples }));
         }
         next = read.next;
         for (_, batch) in &read.batches {

@@ -33,7 +33,7 @@ pub struct PeerPosition {
 
 /// Batches from the WAL, in order.
 #[derive(Clone, Debug, Default)]
-pub struct Batches {
+pub struct WalBatches {
     pub batches: Vec<(Position, Arc<Batch>)>,
     /// Each cover with its own WAL position: up to that position, this WAL holds the peer's WAL up to the peer's
     /// position.
@@ -46,12 +46,12 @@ pub struct Batches {
 
 /// The source of what is sent: WAL batches, and what is known about their series. Functions with a `Result` read files
 /// and block the thread.
-pub trait SampleLog: Send + Sync + 'static {
+pub trait SampleWal: Send + Sync + 'static {
     /// The position up to which the WAL can be read.
     fn end(&self) -> watch::Receiver<Position>;
 
     /// Returns batches from `first` on, as many as fit into `bytes_max`, and at least one if there are any.
-    fn read(&self, first: Position, bytes_max: usize) -> Result<Batches, String>;
+    fn read(&self, first: Position, bytes_max: usize) -> Result<WalBatches, String>;
 
     /// Size of the WAL from `first` on.
     fn bytes_from(&self, first: Position) -> Result<u64, String>;

@@ -17,13 +17,13 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tracing::{error, warn};
 
-use crate::failure_log::{FailureLog, Loss};
+use crate::failure_log::{DeliveryLoss, FailureLog};
 use crate::metrics::SenderMetrics;
 use crate::positions::{EntryId, Positions, SavedPosition, continued};
-use crate::queue_task::{self, Order, Settings, Shared, holder};
-use crate::sample_log::SampleLog;
-use crate::transport::Transport;
-use crate::turn::Turn;
+use crate::queue_task::{self, EntryCommand, EntrySettings, SenderShared, holder};
+use crate::sample_log::SampleWal;
+use crate::transport::DestinationTransport;
+use crate::turn::SendingTurn;
 
 /// The default of [`Options::save_interval`].
 const SAVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -45,8 +45,8 @@ impl Default for Options {
 }
 
 pub struct Dependencies {
-    pub log: Arc<dyn SampleLog>,
-    pub transport: Arc<dyn Transport>,
+    pub log: Arc<dyn SampleWal>,
+    pub transport: Arc<dyn DestinationTransport>,
     pub clock: Clock,
     pub disk: Arc<dyn Disk>,
     /// The folder for the file with positions.
@@ -56,7 +56,7 @@ pub struct Dependencies {
 
 /// A `remote_write` entry that is rejected, and sends nothing.
 #[derive(Debug, thiserror::Error)]
-pub enum RefusedEntry {
+pub enum EntryRejection {
     #[error("remote_write to {url}: {source}")]
     Client { url: String, source: UnsupportedOption },
     #[error("remote_write to {url}: {why}")]
@@ -67,7 +67,7 @@ pub enum RefusedEntry {
 
 /// How the next samples get into the WAL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Origin {
+pub(crate) enum SampleOrigin {
     Written,
     /// A new member copies all samples of a peer, also those that were sent long ago.
     Copied,
@@ -80,9 +80,9 @@ pub(crate) enum Origin {
 /// [`crate::send_for_group`] applies the configuration and assigns turns: a task stands by and follows the progress of
 /// its peers until it is this member's turn to send. [`Sender::stop`] flushes the queues and saves the positions. They
 /// are also saved every [`Options::save_interval`], so after a crash each entry resends from its last saved position.
-pub struct Sender {
-    shared: Shared,
-    transport: Arc<dyn Transport>,
+pub struct RemoteWriteSender {
+    shared: SenderShared,
+    transport: Arc<dyn DestinationTransport>,
     /// Where entries of the first configuration begin: after what the WAL held when the sender was opened.
     first_position: Position,
     has_lost_positions: bool,
@@ -99,15 +99,15 @@ struct State {
 
 /// A running entry.
 struct Task {
-    settings: Arc<Settings>,
-    orders: watch::Sender<Order>,
-    turns: watch::Sender<Turn>,
+    settings: Arc<EntrySettings>,
+    orders: watch::Sender<EntryCommand>,
+    turns: watch::Sender<SendingTurn>,
     done: JoinHandle<()>,
 }
 
-impl Sender {
+impl RemoteWriteSender {
     /// Reads the saved positions, and holds the WAL from there on. [`Sender::apply`] starts sending. Blocks the thread.
-    pub fn open(options: Options, parts: Dependencies) -> Sender {
+    pub fn open(options: Options, parts: Dependencies) -> RemoteWriteSender {
         let Dependencies { log, transport, clock, disk, folder, metrics } = parts;
         let opened = Positions::open(disk.clone(), &folder);
         let has_lost_positions = opened.is_err();
@@ -123,23 +123,23 @@ impl Sender {
             log.hold(&holder(&remembered.id), Some(remembered.next));
         }
         let first_position = *log.end().borrow() + 1;
-        let shared = Shared { log, positions: Arc::new(positions), metrics, clock, options };
-        Sender { shared, transport, first_position, has_lost_positions, state: Mutex::default() }
+        let shared = SenderShared { log, positions: Arc::new(positions), metrics, clock, options };
+        RemoteWriteSender { shared, transport, first_position, has_lost_positions, state: Mutex::default() }
     }
 
     /// Applies a configuration. Must be called within a Tokio runtime. Unchanged entries continue. Changed ones first
     /// flush their queue with the old settings, and continue from there with the new ones. Returns the rejected
     /// entries. Writes a small file, which blocks the thread for a moment.
-    pub fn apply(&self, config: &Config) -> Vec<RefusedEntry> {
-        self.apply_with(config, &Turn::alone(), Origin::Written)
+    pub fn apply(&self, config: &Config) -> Vec<EntryRejection> {
+        self.apply_with(config, &SendingTurn::alone(), SampleOrigin::Written)
     }
 
     /// Like [`Sender::apply`], but an entry that is added waits for [`Sender::set_turn`].
-    pub(crate) fn apply_in_group(&self, config: &Config, origin: Origin) -> Vec<RefusedEntry> {
-        self.apply_with(config, &Turn::default(), origin)
+    pub(crate) fn apply_in_group(&self, config: &Config, origin: SampleOrigin) -> Vec<EntryRejection> {
+        self.apply_with(config, &SendingTurn::default(), origin)
     }
 
-    pub(crate) fn set_turn(&self, id: &EntryId, turn: Turn) {
+    pub(crate) fn set_turn(&self, id: &EntryId, turn: SendingTurn) {
         if let Some(task) = self.state.lock().tasks.iter().find(|task| task.settings.id == *id) {
             task.turns.send_if_modified(|known| std::mem::replace(known, turn.clone()) != turn);
         }
@@ -159,8 +159,8 @@ impl Sender {
         self.state.lock().tasks.iter().flat_map(|task| task.settings.failures.problems()).collect()
     }
 
-    fn apply_with(&self, config: &Config, turn: &Turn, origin: Origin) -> Vec<RefusedEntry> {
-        let mut wanted = Vec::<Arc<Settings>>::new();
+    fn apply_with(&self, config: &Config, turn: &SendingTurn, origin: SampleOrigin) -> Vec<EntryRejection> {
+        let mut wanted = Vec::<Arc<EntrySettings>>::new();
         let mut refused = Vec::new();
         for entry in &config.remote_write {
             match self.settings(entry, &config.global.external_labels, &wanted) {
@@ -172,7 +172,7 @@ impl Sender {
         refused
     }
 
-    fn set_entries(&self, wanted: Vec<Arc<Settings>>, turn: &Turn, origin: Origin) {
+    fn set_entries(&self, wanted: Vec<Arc<EntrySettings>>, turn: &SendingTurn, origin: SampleOrigin) {
         let mut state = self.state.lock();
         let mut next = *self.shared.log.end().borrow() + 1;
         if state.saving.is_none() {
@@ -182,10 +182,10 @@ impl Sender {
             self.continue_remembered(&mut state, &wanted, turn, origin);
             // In a group, the other members know the position.
             for settings in wanted.iter().filter(|_| self.has_lost_positions && turn.sends) {
-                settings.failures.dropped(Loss::UnknownPosition, 1);
+                settings.failures.dropped(DeliveryLoss::UnknownPosition, 1);
             }
         }
-        let ids = |settings: &Arc<Settings>| settings.id.clone();
+        let ids = |settings: &Arc<EntrySettings>| settings.id.clone();
         let known: Vec<EntryId> = state.tasks.iter().map(|task| ids(&task.settings)).collect();
         let continued = continued(&known, &wanted.iter().map(ids).collect::<Vec<_>>());
         let mut old: Vec<Option<Task>> = std::mem::take(&mut state.tasks).into_iter().map(Some).collect();
@@ -194,13 +194,14 @@ impl Sender {
             state.tasks.push(match task {
                 Some(task) => task.change(settings),
                 None => {
-                    let added = SavedPosition::new(settings.id.clone(), next, self.now().0, origin == Origin::Copied);
+                    let added =
+                        SavedPosition::new(settings.id.clone(), next, self.now().0, origin == SampleOrigin::Copied);
                     self.start(settings, added, turn)
                 }
             });
         }
         for removed in old.into_iter().flatten() {
-            removed.orders.send_replace(Order::Remove);
+            removed.orders.send_replace(EntryCommand::Remove);
         }
         // Save now. Otherwise an entry that was just added would begin again after a crash, without the samples before.
         save(&self.shared.positions);
@@ -210,7 +211,7 @@ impl Sender {
     pub async fn stop(&self) {
         let State { tasks, saving } = std::mem::take(&mut *self.state.lock());
         for task in &tasks {
-            task.orders.send_replace(Order::Stop);
+            task.orders.send_replace(EntryCommand::Stop);
         }
         for task in tasks {
             if let Err(e) = task.done.await {
@@ -243,9 +244,16 @@ impl Sender {
     }
 
     /// Starts the entries that the previous process has sent to, at their positions.
-    fn continue_remembered(&self, state: &mut State, wanted: &[Arc<Settings>], turn: &Turn, origin: Origin) {
+    fn continue_remembered(
+        &self,
+        state: &mut State,
+        wanted: &[Arc<EntrySettings>],
+        turn: &SendingTurn,
+        origin: SampleOrigin,
+    ) {
         // Earlier versions left the positions of a member that was replaced in its directory.
-        let is_of_other_log = |saved: &SavedPosition| origin == Origin::Copied && saved.next > self.first_position;
+        let is_of_other_log =
+            |saved: &SavedPosition| origin == SampleOrigin::Copied && saved.next > self.first_position;
         let (outdated, remembered): (Vec<_>, Vec<_>) =
             self.shared.positions.all().into_iter().partition(is_of_other_log);
         outdated.iter().for_each(|saved| self.shared.forget(&saved.id));
@@ -262,11 +270,11 @@ impl Sender {
         }
     }
 
-    fn start(&self, settings: Arc<Settings>, mut saved: SavedPosition, turn: &Turn) -> Task {
+    fn start(&self, settings: Arc<EntrySettings>, mut saved: SavedPosition, turn: &SendingTurn) -> Task {
         // After a power failure, the WAL may have lost its end.
         saved.next = saved.next.min(*self.shared.log.end().borrow() + 1);
         self.shared.remember(&saved);
-        let (orders, ordered) = watch::channel(Order::Send(settings.clone()));
+        let (orders, ordered) = watch::channel(EntryCommand::Send(settings.clone()));
         let (turns, turned) = watch::channel(turn.clone());
         let done = task::spawn("remote write", queue_task::run(self.shared.clone(), saved, ordered, turned));
         Task { settings, orders, turns, done }
@@ -276,11 +284,11 @@ impl Sender {
         &self,
         config: &RemoteWriteConfig,
         external_labels: &Labels,
-        earlier: &[Arc<Settings>],
-    ) -> Result<Settings, RefusedEntry> {
+        earlier: &[Arc<EntrySettings>],
+    ) -> Result<EntrySettings, EntryRejection> {
         let url = config.url.to_string();
         if earlier.iter().any(|settings| settings.config == *config) {
-            return Err(RefusedEntry::Duplicate { url });
+            return Err(EntryRejection::Duplicate { url });
         }
         let is_same = |id: &EntryId| id.name == config.name && id.url == url;
         let index = earlier.iter().filter(|settings| is_same(&settings.id)).count();
@@ -290,9 +298,9 @@ impl Sender {
             config.name.clone()
         };
         let selection = SelectorSettings::new(config, external_labels);
-        Ok(Settings {
-            selection: selection.map_err(|why| RefusedEntry::Relabel { url: url.clone(), why })?,
-            post: self.transport.open(config).map_err(|source| RefusedEntry::Client { url: url.clone(), source })?,
+        Ok(EntrySettings {
+            selection: selection.map_err(|why| EntryRejection::Relabel { url: url.clone(), why })?,
+            post: self.transport.open(config).map_err(|source| EntryRejection::Client { url: url.clone(), source })?,
             failures: Arc::new(FailureLog::new(&remote_name, &url)),
             id: EntryId { name: config.name.clone(), url, index },
             remote_name,
@@ -302,7 +310,7 @@ impl Sender {
     }
 }
 
-impl Drop for Sender {
+impl Drop for RemoteWriteSender {
     /// Ends the tasks without flushing their queues. After [`Sender::stop`] there are none.
     fn drop(&mut self) {
         let State { tasks, saving } = std::mem::take(self.state.get_mut());
@@ -311,11 +319,11 @@ impl Drop for Sender {
 }
 
 impl Task {
-    fn change(mut self, settings: Arc<Settings>) -> Task {
-        let Settings { config, external_labels, .. } = &*self.settings;
+    fn change(mut self, settings: Arc<EntrySettings>) -> Task {
+        let EntrySettings { config, external_labels, .. } = &*self.settings;
         if *config != settings.config || *external_labels != settings.external_labels {
             self.settings = settings.clone();
-            self.orders.send_replace(Order::Send(settings));
+            self.orders.send_replace(EntryCommand::Send(settings));
         }
         self
     }

@@ -8,9 +8,9 @@ use tokio::sync::watch;
 use tokio::time::MissedTickBehavior;
 
 use crate::positions::SavedPosition;
-use crate::queue_task::{Order, Shared};
-use crate::reader::{Read, limit};
-use crate::turn::Turn;
+use crate::queue_task::{EntryCommand, SenderShared};
+use crate::reader::{EntryRead, limit};
+use crate::turn::SendingTurn;
 
 /// How often the size of the held WAL is compared with the limit.
 const LIMIT_INTERVAL: Duration = Duration::from_secs(10);
@@ -26,11 +26,11 @@ pub(crate) struct SkippedSamples {
 /// Follows the sender until it is this member's turn, or there is a new order. Returns whether it is this member's
 /// turn.
 pub(crate) async fn stand_by(
-    shared: &Shared,
+    shared: &SenderShared,
     own: &mut SavedPosition,
     skipped: &mut SkippedSamples,
-    orders: &mut watch::Receiver<Order>,
-    turns: &mut watch::Receiver<Turn>,
+    orders: &mut watch::Receiver<EntryCommand>,
+    turns: &mut watch::Receiver<SendingTurn>,
 ) -> bool {
     let mut limit_checks = tokio::time::interval(LIMIT_INTERVAL);
     limit_checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -54,7 +54,7 @@ pub(crate) async fn stand_by(
                 let first = own.next;
                 let bytes_max = shared.options.backlog_bytes_max;
                 let limited = tokio::task::spawn_blocking(move || limit(&*log, first, bytes_max)).await;
-                if let Ok((_, Some(Read::Skipped { next, samples }))) = limited {
+                if let Ok((_, Some(EntryRead::Skipped { next, samples }))) = limited {
                     if turn.reports.iter().any(|report| report.next >= first) {
                         *skipped = SkippedSamples::default();
                     }

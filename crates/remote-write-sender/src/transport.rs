@@ -21,9 +21,9 @@ const MESSAGE_BYTES_MAX: usize = 64 << 10;
 const ERROR_CHARS_MAX: usize = 1024;
 
 /// Creates clients for destinations.
-pub trait Transport: Send + Sync + 'static {
+pub trait DestinationTransport: Send + Sync + 'static {
     /// Creates a client with the settings of `config`.
-    fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption>;
+    fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn DestinationClient>, UnsupportedOption>;
 }
 
 /// There was no response. The request may have arrived.
@@ -31,7 +31,7 @@ pub trait Transport: Send + Sync + 'static {
 #[error("{0}")]
 pub struct PostError(pub String);
 
-pub trait Post: Send + Sync + 'static {
+pub trait DestinationClient: Send + Sync + 'static {
     /// Sends a compressed body with these headers, in addition to those of the configuration.
     fn post(
         &self,
@@ -57,7 +57,7 @@ pub(crate) fn describe(posted: &Result<DestinationResponse, PostError>) -> Strin
 
 /// Sends requests over HTTP.
 #[derive(Clone, Default)]
-pub struct HttpTransport {
+pub struct HttpDestinationTransport {
     /// Proxies from environment variables.
     pub environment: EnvironmentProxy,
     /// The `User-Agent` of requests.
@@ -73,8 +73,8 @@ struct HttpPost {
     headers: HeaderMap,
 }
 
-impl Transport for HttpTransport {
-    fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
+impl DestinationTransport for HttpDestinationTransport {
+    fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn DestinationClient>, UnsupportedOption> {
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
             let refused = || UnsupportedOption::Header(name.clone());
@@ -87,7 +87,7 @@ impl Transport for HttpTransport {
     }
 }
 
-impl Post for HttpPost {
+impl DestinationClient for HttpPost {
     fn post(
         &self,
         headers: BTreeMap<&'static str, String>,
@@ -167,7 +167,9 @@ mod tests {
         let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
         let logins =
             cloud_login::LoginEnvironment::read(&|name: &str| (name == "AZURE_AUTHORITY_HOST").then(|| url.clone()));
-        let store = HttpTransport { logins, ..HttpTransport::default() }.open(&config.remote_write[0]).unwrap();
+        let store = HttpDestinationTransport { logins, ..HttpDestinationTransport::default() }
+            .open(&config.remote_write[0])
+            .unwrap();
         let post = async || store.post(BTreeMap::new(), Bytes::new()).await.unwrap();
         tokio::select! {
             [first, second] = async { [post().await, post().await] } => {

@@ -23,16 +23,16 @@ const MARKS_MAX: usize = 4096;
 
 /// The group's decision on whether a member sends an entry, with the progress that its peers report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Turn {
+pub(crate) struct SendingTurn {
     pub(crate) sends: bool,
     /// Whether the WAL also gets batches from other members, out of order.
     pub(crate) has_peers: bool,
     /// See [`crate::Membership::gained_at`].
     pub(crate) gained_at: Option<TimestampMs>,
     /// How far this member's WAL is done, as other members report it.
-    pub(crate) reports: Vec<Progress>,
+    pub(crate) reports: Vec<SendingProgress>,
     /// Set while a member of an earlier version sends, which reports nothing: how far it has probably come.
-    pub(crate) assumed: Option<Progress>,
+    pub(crate) assumed: Option<SendingProgress>,
     /// If this member's WAL has a copy, the copy ends here at the latest.
     pub(crate) copy_end: Position,
     /// The number of shards of another member that sends, or 0.
@@ -51,15 +51,15 @@ pub(crate) fn merge_sent(sent: &mut BTreeMap<Replica, Position>, more: &BTreeMap
 
 /// Everything that arrived from `since` on and is before `next` in this member's WAL was delivered or dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Progress {
+pub(crate) struct SendingProgress {
     pub(crate) since: TimestampMs,
     pub(crate) next: Position,
 }
 
-impl Turn {
+impl SendingTurn {
     /// The turn of a process that has no group, and always sends.
-    pub(crate) fn alone() -> Turn {
-        Turn { sends: true, ..Turn::default() }
+    pub(crate) fn alone() -> SendingTurn {
+        SendingTurn { sends: true, ..SendingTurn::default() }
     }
 
     /// Moves the position of a member that does not send.
@@ -91,19 +91,19 @@ impl Turn {
 /// The member that has the oldest obligation sends, and of those the one that is past its copy and has been steady for
 /// longest. So a member that comes back, with a gap in its WAL, does not take over. `pulled` are the marks of the time
 /// in which this member was a learner.
-pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks) -> Vec<(EntryId, Turn)> {
+pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks) -> Vec<(EntryId, SendingTurn)> {
     let rank = |status: &SendingStatus, entry: &SentProgress| {
         (status.steady_since.is_none(), entry.since, entry.is_in_copy, status.steady_since, status.member.clone())
     };
     let own_ids = ids(own);
-    let mut turns = vec![Turn { sends: !own.abstains, ..Turn::default() }; own_ids.len()];
+    let mut turns = vec![SendingTurn { sends: !own.abstains, ..SendingTurn::default() }; own_ids.len()];
     for peer in heard {
         for (at, same) in continued(&ids(peer), &own_ids).into_iter().enumerate() {
             let Some(theirs) = same.map(|same| &peer.entries[same]) else { continue };
             turns[at].sends &= peer.abstains || rank(own, &own.entries[at]) < rank(peer, theirs);
             let sent = theirs.sent.get(&own.member).copied().unwrap_or(0);
             let sent = sent.max(pulled.end_within(&theirs.sent));
-            turns[at].reports.push(Progress { since: theirs.since, next: sent.saturating_add(1) });
+            turns[at].reports.push(SendingProgress { since: theirs.since, next: sent.saturating_add(1) });
             // A member that got the entry later has skipped samples for which this one is responsible.
             if theirs.since <= own.entries[at].since {
                 merge_sent(&mut turns[at].sent, &theirs.sent);
@@ -145,17 +145,17 @@ fn ids(status: &SendingStatus) -> Vec<EntryId> {
 
 /// Up to its position `end`, a WAL held the WALs of other members up to `covers`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Coverage {
+pub struct WalCoverage {
     pub end: Position,
     pub covers: BTreeMap<Replica, Position>,
 }
 
 /// The coverages of this member's WAL, oldest first, as far as an entry has not passed them.
 #[derive(Default)]
-pub(crate) struct Marks(VecDeque<Coverage>);
+pub(crate) struct Marks(VecDeque<WalCoverage>);
 
 impl Marks {
-    pub(crate) fn add(&mut self, coverage: Coverage) {
+    pub(crate) fn add(&mut self, coverage: WalCoverage) {
         self.0.pop_back_if(|last| last.end == coverage.end);
         self.0.push_back(coverage);
         if self.0.len() > MARKS_MAX {
@@ -176,7 +176,7 @@ impl Marks {
     /// How far a WAL that holds only pulled batches is done, if the WALs of the other members are done up to `sent`.
     fn end_within(&self, sent: &BTreeMap<Replica, Position>) -> Position {
         let is_sent = |(member, cover): (&Replica, &Position)| sent.get(member).unwrap_or(&0) >= cover;
-        let is_within = |mark: &&Coverage| !mark.covers.is_empty() && mark.covers.iter().all(is_sent);
+        let is_within = |mark: &&WalCoverage| !mark.covers.is_empty() && mark.covers.iter().all(is_sent);
         self.0.iter().rev().find(is_within).map_or(0, |mark| mark.end)
     }
 
@@ -288,7 +288,7 @@ mod tests {
     fn marks_never_claim_too_much_however_long_the_backlog_is() {
         let mut marks = Marks::default();
         for end in 1..=20_000 {
-            marks.add(Coverage { end, covers: [(replica("b"), 2 * end)].into() });
+            marks.add(WalCoverage { end, covers: [(replica("b"), 2 * end)].into() });
         }
         assert!(marks.0.len() <= MARKS_MAX && marks.sent(1).is_empty());
         for next in [2, 777, 19_000] {
@@ -303,8 +303,8 @@ mod tests {
         for (next, is_in_copy) in [(2, true), (17, true), (18, false)] {
             let id = EntryId { name: String::new(), url: "u".to_owned(), index: 0 };
             let mut own = SavedPosition::new(id, 1, 5, true);
-            let reports = vec![Progress { since: TimestampMs(5), next }];
-            Turn { reports, copy_end: 17, ..Turn::default() }.follow(&mut own);
+            let reports = vec![SendingProgress { since: TimestampMs(5), next }];
+            SendingTurn { reports, copy_end: 17, ..SendingTurn::default() }.follow(&mut own);
             assert_eq!((own.next, own.is_in_copy), (next, is_in_copy));
         }
     }

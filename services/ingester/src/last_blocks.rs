@@ -9,7 +9,7 @@ use cluster::{ClusterId, ClusterMap};
 use data_dir::SettledTime;
 use model::{DurationMs, TimeRange};
 use process::Process;
-use remote_write_sender::{Options, Transport};
+use remote_write_sender::{DestinationTransport, Options};
 use replication::range::end_of;
 use tenants::Tenants;
 use tokio::sync::watch;
@@ -28,7 +28,7 @@ pub struct EndedLog<'a> {
     pub config: Arc<config::Config>,
     pub progress: ReplayProgress,
     pub sending: Options,
-    pub transport: Arc<dyn Transport>,
+    pub transport: Arc<dyn DestinationTransport>,
     pub process: &'a Process,
 }
 

@@ -16,7 +16,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use process::{Process, task};
 use proto::v1::{HomesReport, MemberStatus, Replication, SeriesMemory};
-use remote_write_sender::Transport;
+use remote_write_sender::DestinationTransport;
 use role_api::{Answer, Member, Members};
 use storage::chain;
 use tokio::sync::watch;
@@ -55,7 +55,7 @@ pub struct NodeConfig {
     /// Called with [`Node::member`] before the node makes its first call.
     pub on_start: Box<dyn Fn(Arc<dyn Member>) + Send + Sync>,
     /// The transport for `remote_write`.
-    pub transport: Arc<dyn Transport>,
+    pub transport: Arc<dyn DestinationTransport>,
     pub process: Process,
     /// Updated while the WAL is replayed.
     pub replay: ReplayProgress,

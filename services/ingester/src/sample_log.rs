@@ -9,7 +9,8 @@ use disk::RealDisk;
 use model::{Labels, Metadata, SeriesId, TenantId, TimestampMs};
 use process::Process;
 use remote_write_sender::{
-    BatchName, Batches, Dependencies, Options, PeerPosition, SampleLog, Sender, SenderMetrics, Transport,
+    BatchName, Dependencies, DestinationTransport, Options, PeerPosition, RemoteWriteSender, SampleWal, SenderMetrics,
+    WalBatches,
 };
 use storage::chain;
 use tokio::sync::watch;
@@ -22,9 +23,9 @@ pub async fn open_sender(
     ingester: &Arc<Ingester>,
     storage: &Path,
     options: Options,
-    transport: Arc<dyn Transport>,
+    transport: Arc<dyn DestinationTransport>,
     process: &Process,
-) -> Result<Arc<Sender>, JoinError> {
+) -> Result<Arc<RemoteWriteSender>, JoinError> {
     let sender_metrics = SenderMetrics::default();
     process.metrics.register(|r| sender_metrics.register(r));
     let dependencies = Dependencies {
@@ -35,7 +36,7 @@ pub async fn open_sender(
         folder: storage.to_path_buf(),
         metrics: sender_metrics,
     };
-    let sender = tokio::task::spawn_blocking(move || Arc::new(Sender::open(options, dependencies))).await?;
+    let sender = tokio::task::spawn_blocking(move || Arc::new(RemoteWriteSender::open(options, dependencies))).await?;
     let watched = Arc::downgrade(&sender);
     process.health.add_source(move || watched.upgrade().map(|sender| sender.problems()).unwrap_or_default());
     Ok(sender)
@@ -44,14 +45,14 @@ pub async fn open_sender(
 /// The WAL of an ingester, as the sender reads it.
 pub struct LocalLog(pub Arc<Ingester>);
 
-impl SampleLog for LocalLog {
+impl SampleWal for LocalLog {
     fn end(&self) -> watch::Receiver<u64> {
         self.0.applied_position()
     }
 
-    fn read(&self, first: u64, bytes_max: usize) -> Result<Batches, String> {
+    fn read(&self, first: u64, bytes_max: usize) -> Result<WalBatches, String> {
         let read = self.0.read_log(first, bytes_max).map_err(|e| chain(&e))?;
-        Ok(Batches { batches: read.batches, covers: read.covers, next: read.next, lost_records: read.lost_records })
+        Ok(WalBatches { batches: read.batches, covers: read.covers, next: read.next, lost_records: read.lost_records })
     }
 
     fn bytes_from(&self, first: u64) -> Result<u64, String> {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::{ClusterMap, Replica};
 use futures::FutureExt;
 use model::DurationMs;
-use remote_write_sender::{Coverage, Group, Membership, first_member_up};
+use remote_write_sender::{SenderGroup, SenderMembership, WalCoverage, first_member_up};
 use replication::takes_part;
 use role_api::{Answer, Members, SendingStatus, Unanswered};
 use tokio::sync::watch;
@@ -21,8 +21,8 @@ pub(crate) struct SendingGroup {
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
 }
 
-impl Group for SendingGroup {
-    fn membership(&self) -> Membership {
+impl SenderGroup for SendingGroup {
+    fn membership(&self) -> SenderMembership {
         let state = self.ingester.state();
         let status = self.ingester.status();
         let now = self.ingester.now();
@@ -35,15 +35,15 @@ impl Group for SendingGroup {
         // A batch can be durable before the cover that stands for it.
         let appended = self.ingester.shared.lock().core.appended_state().clone();
         let only_pulls = has_copied && has_pulled && appended.entry.is_learner(self.ingester.replica());
-        Membership {
+        SenderMembership {
             gained_at: self.map.borrow().last_gain(self.ingester.replica(), now + DurationMs::secs(2)),
             has_left: !takes_part(&appended.entry, self.ingester.replica()),
-            pulled: only_pulls.then_some(Coverage { end: appended.data_position, covers: appended.covers }),
+            pulled: only_pulls.then_some(WalCoverage { end: appended.data_position, covers: appended.covers }),
             is_filling: status.is_filling || state.entry.is_learner(self.ingester.replica()),
             is_receiving: status.log_failure.is_none(),
             pulls_fail,
             peers: status.peers.into_keys().collect(),
-            coverage: Coverage { end: state.data_position, covers: state.covers },
+            coverage: WalCoverage { end: state.data_position, covers: state.covers },
         }
     }
 

@@ -27,7 +27,7 @@ use ingester::{Ingester, LocalLog};
 use model::{Labels, TenantId, TimestampMs};
 use process::{Process, clock};
 use promql::parse_metric;
-use remote_write_sender::{Dependencies, HttpTransport, Options, Sender, SenderMetrics};
+use remote_write_sender::{Dependencies, HttpDestinationTransport, Options, RemoteWriteSender, SenderMetrics};
 use scraper::{ProcessSettings, Scraper};
 use serde_json::{Value, json};
 use storage::{Appender, SampleSource};
@@ -172,11 +172,14 @@ async fn requests(case: &Value) -> Vec<Seen> {
     let options = ingester::Config { disk: Arc::new(disk.clone()), ..ingester::Config::new("/data".into()) };
     let ingester = Ingester::open(options).unwrap();
     let writer = Arc::new(writer::testing::alone(ingester.clone(), writer::Limits::default()));
-    let sender = Sender::open(
+    let sender = RemoteWriteSender::open(
         Options::default(),
         Dependencies {
             log: Arc::new(LocalLog(ingester.clone())),
-            transport: Arc::new(HttpTransport { user_agent: "Narthex/1".to_owned(), ..HttpTransport::default() }),
+            transport: Arc::new(HttpDestinationTransport {
+                user_agent: "Narthex/1".to_owned(),
+                ..HttpDestinationTransport::default()
+            }),
             clock: Arc::new(clock::now),
             disk: Arc::new(disk),
             folder: "/data".into(),

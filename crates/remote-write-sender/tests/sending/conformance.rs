@@ -13,13 +13,13 @@ use harness::conformance;
 use model::{DurationMs, FloatHistogram, Histogram, SampleValue, TimestampMs, date};
 use promql::{SequenceValue, parse_series_desc};
 use remote_write_queue::DestinationResponse;
-use remote_write_sender::{Dependencies, Options, Sender, SenderMetrics};
+use remote_write_sender::{Dependencies, Options, RemoteWriteSender, SenderMetrics};
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::decode::Sample;
-use crate::fake_log::{FakeLog, Series};
-use crate::store::{Answer, FakeTransport, Seen, Store};
+use crate::fake_log::{FakeWal, Series};
+use crate::store::{FakeTransport, MockResponse, Seen, Store};
 
 const START: TimestampMs = TimestampMs(1_700_000_000_000);
 
@@ -129,7 +129,7 @@ fn http_date(text: &str, now: TimestampMs) -> String {
     format!("Tue, {day} Nov {year} {} GMT", time.trim_end_matches('Z'))
 }
 
-fn answer(answer: &Value) -> Answer {
+fn answer(answer: &Value) -> MockResponse {
     let header = |name: &str| {
         let mut headers = answer["headers"].as_array().into_iter().flatten();
         let found = headers.rfind(|header| header[0].as_str().unwrap().eq_ignore_ascii_case(name));
@@ -143,14 +143,14 @@ fn answer(answer: &Value) -> Answer {
         exemplars_written: header("X-Prometheus-Remote-Write-Exemplars-Written"),
         ..DestinationResponse::default()
     });
-    Answer { response, delay: duration(&answer["delay_s"]), confirms: answer["no_written_headers"].is_null() }
+    MockResponse { response, delay: duration(&answer["delay_s"]), confirms: answer["no_written_headers"].is_null() }
 }
 
 /// A process with its disk and its WAL, which outlive a restart.
 struct Process {
     began: Instant,
     disk: SimDisk,
-    log: Arc<FakeLog>,
+    log: Arc<FakeWal>,
     store: Arc<Store>,
     options: Options,
     metrics: SenderMetrics,
@@ -161,7 +161,7 @@ impl Process {
         START + DurationMs(i64::try_from(self.began.elapsed().as_millis()).unwrap())
     }
 
-    fn start(&mut self, config: &Config) -> Sender {
+    fn start(&mut self, config: &Config) -> RemoteWriteSender {
         self.metrics = SenderMetrics::default();
         let began = self.began;
         let parts = Dependencies {
@@ -172,7 +172,7 @@ impl Process {
             folder: "/data".into(),
             metrics: self.metrics.clone(),
         };
-        let sender = Sender::open(self.options, parts);
+        let sender = RemoteWriteSender::open(self.options, parts);
         assert_eq!(sender.apply(config).len(), 0);
         sender
     }
@@ -249,7 +249,7 @@ async fn run(case: &Value) -> Result<(), String> {
     let mut process = Process {
         began: Instant::now(),
         disk,
-        log: Arc::new(FakeLog::new()),
+        log: Arc::new(FakeWal::new()),
         store: Arc::new(Store::new(answers)),
         options: Options { flush_deadline, ..Options::default() },
         metrics: SenderMetrics::default(),

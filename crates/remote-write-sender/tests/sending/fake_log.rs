@@ -8,7 +8,7 @@ use batch::{Batch, SectionColumn};
 use cluster::Replica;
 use futures::FutureExt;
 use model::{Labels, Metadata, SampleValue, SeriesId, TenantId, TimestampMs};
-use remote_write_sender::{BatchName, Batches, PeerPosition, SampleLog};
+use remote_write_sender::{BatchName, PeerPosition, SampleWal, WalBatches};
 use storage::{Appender, SampleSource};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -47,16 +47,16 @@ struct Content {
     pulled_at: Option<Instant>,
 }
 
-pub(crate) struct FakeLog {
+pub(crate) struct FakeWal {
     content: Arc<Mutex<Content>>,
     end: watch::Sender<u64>,
     writer: Writer,
     pub(crate) metadata: BTreeMap<String, Metadata>,
 }
 
-impl FakeLog {
+impl FakeWal {
     /// Must be called within a runtime.
-    pub(crate) fn new() -> FakeLog {
+    pub(crate) fn new() -> FakeWal {
         let content = Arc::<Mutex<Content>>::default();
         let end = watch::Sender::new(0);
         let logged = content.clone();
@@ -73,7 +73,7 @@ impl FakeLog {
             changed.send_replace(content.batches.len() as u64);
             ACCEPTED
         };
-        FakeLog { content, end, writer: replying(take, Limits::default()), metadata: BTreeMap::new() }
+        FakeWal { content, end, writer: replying(take, Limits::default()), metadata: BTreeMap::new() }
     }
 
     pub(crate) fn write(&self, now: TimestampMs, series: &[Series]) {
@@ -86,7 +86,7 @@ impl FakeLog {
     }
 
     /// Appends a batch of another WAL, unless this one has it. Returns whether it was new.
-    pub(crate) fn copy(&self, batch: &Arc<Batch>, from: &FakeLog) -> bool {
+    pub(crate) fn copy(&self, batch: &Arc<Batch>, from: &FakeWal) -> bool {
         let mut content = self.content.lock().unwrap();
         let is_new = !content.batches.iter().rev().any(|known| Arc::ptr_eq(known, batch));
         if is_new {
@@ -98,7 +98,7 @@ impl FakeLog {
     }
 
     /// Appends the batches that the WAL of `peer` has after the position `after`, and then the new cover.
-    pub(crate) fn pull(&self, peer: &Replica, batches: &[Arc<Batch>], after: u64, labels: &FakeLog) {
+    pub(crate) fn pull(&self, peer: &Replica, batches: &[Arc<Batch>], after: u64, labels: &FakeWal) {
         let at = |position| PeerPosition { peer: peer.clone(), position };
         for (batch, position) in batches.iter().zip(1..).filter(|(_, position)| *position > after) {
             if self.copy(batch, labels) {
@@ -116,14 +116,14 @@ impl FakeLog {
     }
 }
 
-impl SampleLog for FakeLog {
+impl SampleWal for FakeWal {
     fn end(&self) -> watch::Receiver<u64> {
         self.end.subscribe()
     }
 
-    fn read(&self, first: u64, bytes_max: usize) -> Result<Batches, String> {
+    fn read(&self, first: u64, bytes_max: usize) -> Result<WalBatches, String> {
         let content = self.content.lock().unwrap();
-        let mut read = Batches { next: first, ..Batches::default() };
+        let mut read = WalBatches { next: first, ..WalBatches::default() };
         let mut bytes = 0;
         for batch in content.batches.iter().skip(usize::try_from(first - 1).unwrap()) {
             bytes += batch.bytes().len();
@@ -169,7 +169,7 @@ impl SampleLog for FakeLog {
     }
 
     fn family(&self, name: &str) -> Option<Metadata> {
-        SampleLog::metadata(self).remove(name)
+        SampleWal::metadata(self).remove(name)
     }
 
     fn newest(&self) -> Option<TimestampMs> {

@@ -13,15 +13,15 @@ use disk::{Disk, SimDisk};
 use futures::FutureExt;
 use model::{Labels, SampleValue, TimestampMs};
 use remote_write_sender::{
-    Coverage, Dependencies, Group, GroupMember, Membership, Options, SampleLog, Sender, SenderMetrics, Statuses,
-    send_for_group,
+    Dependencies, GroupMember, Options, RemoteWriteSender, SampleWal, SenderGroup, SenderMembership, SenderMetrics,
+    Statuses, WalCoverage, send_for_group,
 };
 use role_api::{Answer, SendingStatus, Unanswered};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::fake_log::{FakeLog, Series};
+use crate::fake_log::{FakeWal, Series};
 use crate::store::{FakeTransport, Store};
 
 const START: i64 = 1_700_000_000_000;
@@ -30,7 +30,7 @@ const SERIES: usize = 3;
 const REPEATED_MAX: usize = 30 * SERIES;
 
 struct Member {
-    log: Arc<FakeLog>,
+    log: Arc<FakeWal>,
     disk: SimDisk,
     covers: BTreeMap<Replica, u64>,
     process: Option<Process>,
@@ -44,7 +44,7 @@ struct Member {
 }
 
 struct Process {
-    sender: Option<Arc<Sender>>,
+    sender: Option<Arc<RemoteWriteSender>>,
     statuses: Arc<Statuses>,
     stop: watch::Sender<bool>,
     task: JoinHandle<()>,
@@ -74,12 +74,12 @@ fn series(times: &[i64]) -> Vec<Series> {
     labels.map(|labels| (labels, times.iter().map(|at| (*at, SampleValue::Float(1.0))).collect())).collect()
 }
 
-impl Group for View {
-    fn membership(&self) -> Membership {
+impl SenderGroup for View {
+    fn membership(&self) -> SenderMembership {
         let members = self.0.lock().unwrap();
         let own = &members[self.1];
-        let coverage = Coverage { end: own.end(), covers: own.covers.clone() };
-        Membership {
+        let coverage = WalCoverage { end: own.end(), covers: own.covers.clone() };
+        SenderMembership {
             peers: (0..members.len()).filter(|n| *n != self.1 && members[*n].is_live).map(replica).collect(),
             is_filling: own.is_learner,
             has_left: !own.is_live && !own.is_learner,
@@ -112,7 +112,7 @@ impl Group for View {
 struct Cluster {
     began: Instant,
     /// Has every acknowledged batch.
-    written: FakeLog,
+    written: FakeWal,
     members: Members,
     store: Arc<Store>,
     times: Vec<i64>,
@@ -146,7 +146,7 @@ impl Cluster {
     async fn start_at(began: Instant, size: usize, store: Arc<Store>, queue_config: &str) -> Cluster {
         let cluster = Cluster {
             began,
-            written: FakeLog::new(),
+            written: FakeWal::new(),
             members: Members::default(),
             store,
             times: Vec::new(),
@@ -166,7 +166,7 @@ impl Cluster {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("/data")).unwrap();
         self.members.lock().unwrap().push(Member {
-            log: Arc::new(FakeLog::new()),
+            log: Arc::new(FakeWal::new()),
             disk,
             covers: BTreeMap::new(),
             process: None,
@@ -205,7 +205,7 @@ impl Cluster {
             statuses: statuses.clone(),
             config: watch::channel(config).1,
         };
-        let sender = Arc::new(Sender::open(options, parts));
+        let sender = Arc::new(RemoteWriteSender::open(options, parts));
         let task = tokio::spawn(send_for_group(sender.clone(), member, stop.subscribe()));
         self.with(n, |member| member.process = Some(Process { sender: Some(sender), statuses, stop, task }));
     }

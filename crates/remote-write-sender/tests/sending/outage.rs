@@ -8,24 +8,24 @@ use std::time::Duration;
 use disk::{Disk, SimDisk};
 use model::{Labels, Metadata, SampleValue, TimestampMs};
 use remote_write_queue::DestinationResponse;
-use remote_write_sender::{Dependencies, Options, Sender, SenderMetrics};
+use remote_write_sender::{Dependencies, Options, RemoteWriteSender, SenderMetrics};
 use tokio::time::{Instant, sleep};
 
-use crate::fake_log::FakeLog;
-use crate::store::{Answer, FakeTransport, Store};
+use crate::fake_log::FakeWal;
+use crate::store::{FakeTransport, MockResponse, Store};
 
 const START: i64 = 1_700_000_000_000;
 
 struct Process {
     began: Instant,
     disk: SimDisk,
-    log: Arc<FakeLog>,
+    log: Arc<FakeWal>,
     store: Arc<Store>,
     options: Options,
 }
 
 impl Process {
-    fn new(log: FakeLog) -> Process {
+    fn new(log: FakeWal) -> Process {
         let disk = SimDisk::new();
         disk.create_dir_all(Path::new("/data")).unwrap();
         let options = Options { flush_deadline: Duration::from_secs(1), ..Options::default() };
@@ -36,7 +36,7 @@ impl Process {
         TimestampMs(START + i64::try_from(self.began.elapsed().as_millis()).unwrap())
     }
 
-    fn start(&self, remote_write: &str) -> Sender {
+    fn start(&self, remote_write: &str) -> RemoteWriteSender {
         let began = self.began;
         let now = move || TimestampMs(START + i64::try_from(began.elapsed().as_millis()).unwrap());
         let parts = Dependencies {
@@ -47,7 +47,7 @@ impl Process {
             folder: "/data".into(),
             metrics: SenderMetrics::default(),
         };
-        let sender = Sender::open(self.options, parts);
+        let sender = RemoteWriteSender::open(self.options, parts);
         apply(&sender, remote_write);
         sender
     }
@@ -64,7 +64,7 @@ impl Process {
     }
 }
 
-fn apply(sender: &Sender, remote_write: &str) {
+fn apply(sender: &RemoteWriteSender, remote_write: &str) {
     let text = format!("remote_write: [{remote_write}]");
     let config = config::parse(&text, "", &config::Defaults::default(), &|_| None).unwrap();
     assert_eq!(sender.apply(&config).len(), 0);
@@ -78,7 +78,7 @@ async fn seconds(seconds: u64) {
 
 #[tokio::test(start_paused = true)]
 async fn what_was_not_delivered_is_sent_after_a_restart() {
-    let process = Process::new(FakeLog::new());
+    let process = Process::new(FakeWal::new());
     process.write("a", 0);
     let sender = process.start(ENTRY);
     process.write("a", 1);
@@ -108,7 +108,7 @@ async fn what_was_not_delivered_is_sent_after_a_restart() {
 
 #[tokio::test(start_paused = true)]
 async fn damaged_positions_are_a_problem() {
-    let process = Process::new(FakeLog::new());
+    let process = Process::new(FakeWal::new());
     process.disk.replace(Path::new("/data/remote_write.json"), b"{").unwrap();
     let problems = process.start(ENTRY).problems();
     assert!(problems[0].description.contains("remote_write.json was damaged"), "{problems:?}");
@@ -116,7 +116,7 @@ async fn damaged_positions_are_a_problem() {
 
 #[tokio::test(start_paused = true)]
 async fn an_entry_that_was_just_added_survives_a_kill() {
-    let process = Process::new(FakeLog::new());
+    let process = Process::new(FakeWal::new());
     process.reachable(false);
     let sender = process.start(ENTRY);
     process.write("a", 1);
@@ -130,7 +130,7 @@ async fn an_entry_that_was_just_added_survives_a_kill() {
 
 #[tokio::test(start_paused = true)]
 async fn a_reload_loses_nothing_and_a_removed_entry_releases_the_log() {
-    let process = Process::new(FakeLog::new());
+    let process = Process::new(FakeWal::new());
     let sender = process.start("{url: 'http://store', name: x, queue_config: {batch_send_deadline: 100ms}}");
     process.reachable(false);
     process.write("a", 1);
@@ -154,7 +154,7 @@ async fn a_reload_loses_nothing_and_a_removed_entry_releases_the_log() {
 
 #[tokio::test(start_paused = true)]
 async fn a_store_that_is_away_for_too_long_loses_the_oldest_samples() {
-    let mut process = Process::new(FakeLog::new());
+    let mut process = Process::new(FakeWal::new());
     process.options.backlog_bytes_max = 20_000;
     let sender = process.start("{url: 'http://store', queue_config: {capacity: 10, max_samples_per_send: 5}}");
     process.reachable(false);
@@ -174,7 +174,7 @@ async fn a_store_that_is_away_for_too_long_loses_the_oldest_samples() {
 
 #[tokio::test(start_paused = true)]
 async fn failing_requests_and_dropped_samples_are_problems() {
-    let process = Process::new(FakeLog::new());
+    let process = Process::new(FakeWal::new());
     let sender = process.start("{url: 'http://store', queue_config: {sample_age_limit: 1m}}");
     let names = || sender.problems().into_iter().map(|problem| problem.name).collect::<Vec<_>>();
     process.reachable(false);
@@ -196,7 +196,7 @@ async fn failing_requests_and_dropped_samples_are_problems() {
 
 #[tokio::test(start_paused = true)]
 async fn metadata_is_sent_at_intervals_until_it_arrives() {
-    let mut log = FakeLog::new();
+    let mut log = FakeWal::new();
     log.metadata = ["a", "b", "c"].map(|name| (name.to_owned(), Metadata::default())).into();
     let process = Process::new(log);
     let sender = process.start("{url: 'http://store', metadata_config: {send_interval: 10s, max_samples_per_send: 2}}");
@@ -216,9 +216,9 @@ async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising()
         let answer = |status| {
             let response =
                 DestinationResponse { status, message: message.to_owned(), ..DestinationResponse::default() };
-            Answer { response: Some(response), ..Answer::default() }
+            MockResponse { response: Some(response), ..MockResponse::default() }
         };
-        let mut process = Process::new(FakeLog::new());
+        let mut process = Process::new(FakeWal::new());
         process.store = Arc::new(Store::new([502, 400, 415].repeat(6).into_iter().map(answer).collect()));
         let sender = process.start("{url: 'http://store', metadata_config: {send: false}}");
         seconds(1).await;
@@ -238,11 +238,11 @@ async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising()
 #[tokio::test(start_paused = true)]
 async fn a_possible_repeat_is_a_problem_only_if_halving_gives_up_and_then_too_briefly_for_an_alert() {
     for (series, problems) in [(100, 0), (500, 1)] {
-        let answer = |status| Answer {
+        let answer = |status| MockResponse {
             response: Some(DestinationResponse { status, ..DestinationResponse::default() }),
-            ..Answer::default()
+            ..MockResponse::default()
         };
-        let mut process = Process::new(FakeLog::new());
+        let mut process = Process::new(FakeWal::new());
         process.store = Arc::new(Store::new([502, 400, 415, 400].map(answer).into()));
         let sender = process.start("{url: 'http://store', metadata_config: {send: false}}");
         seconds(1).await;

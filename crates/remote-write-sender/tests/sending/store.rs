@@ -11,14 +11,14 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use httpclient::UnsupportedOption;
 use remote_write_queue::DestinationResponse;
-use remote_write_sender::{Post, PostError, Transport};
+use remote_write_sender::{DestinationClient, DestinationTransport, PostError};
 use tokio::time::Instant;
 
 use crate::decode::{Sample, decode};
 
 /// How the destination responds to a request.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Answer {
+pub(crate) struct MockResponse {
     /// `None` closes the connection.
     pub(crate) response: Option<DestinationResponse>,
     pub(crate) delay: Duration,
@@ -37,7 +37,7 @@ pub(crate) struct Seen {
 
 pub(crate) struct Store {
     /// The last response is repeated for all further requests.
-    answers: Vec<Answer>,
+    answers: Vec<MockResponse>,
     pub(crate) is_open: AtomicBool,
     /// How long it takes to respond, if there are no `answers`. It stores the samples first.
     pub(crate) delay: Duration,
@@ -48,14 +48,14 @@ pub(crate) struct Store {
 
 pub(crate) struct FakeTransport(pub(crate) Arc<Store>);
 
-impl Transport for FakeTransport {
-    fn open(&self, _: &RemoteWriteConfig) -> Result<Arc<dyn Post>, UnsupportedOption> {
-        Ok(Arc::clone(&self.0) as Arc<dyn Post>)
+impl DestinationTransport for FakeTransport {
+    fn open(&self, _: &RemoteWriteConfig) -> Result<Arc<dyn DestinationClient>, UnsupportedOption> {
+        Ok(Arc::clone(&self.0) as Arc<dyn DestinationClient>)
     }
 }
 
 impl Store {
-    pub(crate) fn new(answers: Vec<Answer>) -> Store {
+    pub(crate) fn new(answers: Vec<MockResponse>) -> Store {
         Store { answers, is_open: AtomicBool::new(true), delay: Duration::ZERO, seen: Mutex::default(), in_order: None }
     }
 
@@ -84,7 +84,7 @@ impl Store {
     }
 }
 
-impl Post for Store {
+impl DestinationClient for Store {
     fn post(
         &self,
         headers: BTreeMap<&'static str, String>,
@@ -109,7 +109,7 @@ impl Post for Store {
                 samples_written: if is_second { written.to_string() } else { String::new() },
                 ..DestinationResponse::default()
             };
-            let answer = answer.unwrap_or(Answer { response: Some(accepted), confirms: true, delay: self.delay });
+            let answer = answer.unwrap_or(MockResponse { response: Some(accepted), confirms: true, delay: self.delay });
             tokio::time::sleep(answer.delay).await;
             let mut response = answer.response.ok_or_else(|| PostError("connection reset".to_owned()))?;
             if is_second && answer.confirms && response.status < 300 {

@@ -7,7 +7,7 @@ use cluster::{ClusterCommand, ClusterId, Feature, Hole, Homes, has_lost_all_disk
 use deletions::Deletions;
 use model::TimeRange;
 use process::{stopped, task};
-use remote_write_sender::{GroupMember, Sender, send_for_group};
+use remote_write_sender::{GroupMember, RemoteWriteSender, send_for_group};
 use replication::takes_part;
 use tokio::sync::watch;
 use tracing::{error, warn};
@@ -19,7 +19,7 @@ use crate::{Closer, Ingester, PullLimits, RecordLoss, ReportFilled, Upkeep, Upke
 /// The background tasks of a member.
 pub(super) struct MemberTasks {
     pub(super) ingester: Arc<Ingester>,
-    pub(super) sender: Arc<Sender>,
+    pub(super) sender: Arc<RemoteWriteSender>,
     pub(super) cluster: ClusterId,
     /// The time of acknowledged samples that were lost.
     pub(super) lost: Option<TimeRange>,

@@ -387,7 +387,7 @@ async fn an_agent_frees_ranges_without_writing_blocks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_that_holds_the_log_gets_the_labels_of_series_that_have_left_the_head() {
-    use remote_write_sender::SampleLog;
+    use remote_write_sender::SampleWal;
 
     let closers = Closers::with_closed_ranges().await;
     let log = crate::sample_log::LocalLog(closers.group.node(0));

@@ -20,7 +20,7 @@ use ingester::{
 };
 use model::{DurationMs, TimestampMs};
 use process::{Process, task};
-use remote_write_sender::Sender;
+use remote_write_sender::RemoteWriteSender;
 use role_api::Unanswered;
 use storage::{ImportedBlocks, Queryable, Union};
 use tenant_access::Access;
@@ -68,7 +68,7 @@ pub(crate) struct LocalStorage {
     pub(super) record_loss: RecordLoss,
     /// Imported blocks that wait for the object store.
     uploads: Option<Arc<Blocks>>,
-    pub(crate) sender: Arc<Sender>,
+    pub(crate) sender: Arc<RemoteWriteSender>,
 }
 
 /// The parts of the storage that [`StorageParts::add`] gives to the node.

@@ -6,7 +6,7 @@ use active_config::{ActiveConfig, Reloaders};
 use cluster::ClusterMap;
 use limits::{Memory, MemoryPurpose};
 use process::Process;
-use remote_write_sender::HttpTransport;
+use remote_write_sender::HttpDestinationTransport;
 use scraper::ProcessSettings;
 use tenants::Tenants;
 use tokio::sync::watch;
@@ -42,9 +42,13 @@ pub(crate) fn writer_reloader(reloaders: Reloaders, writer: &Arc<Writer>) -> Rel
     reloaders.with_fn("writer", move |config| writer.set_window(config.storage.window()))
 }
 
-pub(crate) fn remote_write_transport() -> Arc<HttpTransport> {
+pub(crate) fn remote_write_transport() -> Arc<HttpDestinationTransport> {
     let logins = cloud_login::LoginEnvironment::read(&environment::variable);
-    Arc::new(HttpTransport { environment: environment::proxies(), user_agent: environment::user_agent(), logins })
+    Arc::new(HttpDestinationTransport {
+        environment: environment::proxies(),
+        user_agent: environment::user_agent(),
+        logins,
+    })
 }
 
 /// Lists jobs of the configuration that no scraper runs.
