@@ -9,7 +9,7 @@ use std::time::Duration;
 use cluster::{Group, GroupId, Replica as ReplicaId};
 use futures::FutureExt;
 use model::{TenantId, TimeRange, TimestampMs};
-use replication::Entry;
+use replication::GroupEntry;
 use replication::replica::ReadReply;
 use role_api::{Answer, Barrier, ChangesRequest, Member, ReadScope, Reads, Vouched};
 use storage::LogMark;
@@ -51,7 +51,7 @@ pub(crate) fn pays(
 pub(crate) fn send_behind<Q: FanoutRequest>(
     scope: &ReadScope,
     (replica, member): (&ReplicaId, Arc<dyn Member>),
-    entry: Entry,
+    entry: GroupEntry,
     request: Q,
     call: ReplicaCall,
 ) -> Answer<(ReplicaReplies, Q::Part)> {
@@ -76,7 +76,7 @@ pub(crate) fn send_behind<Q: FanoutRequest>(
     .boxed()
 }
 
-fn ask(replica: &ReplicaId, member: Arc<dyn Member>, entry: Entry) -> Barrier {
+fn ask(replica: &ReplicaId, member: Arc<dyn Member>, entry: GroupEntry) -> Barrier {
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
     let asked_at = entry.clone();
     let vouched = async move {
@@ -88,7 +88,7 @@ fn ask(replica: &ReplicaId, member: Arc<dyn Member>, entry: Entry) -> Barrier {
 }
 
 /// The barrier that a replica has passed for a revision.
-pub(crate) fn passed(replica: &ReplicaId, entry: &Entry, range: TimeRange, vouched: Vouched) -> Barrier {
+pub(crate) fn passed(replica: &ReplicaId, entry: &GroupEntry, range: TimeRange, vouched: Vouched) -> Barrier {
     let vouched = futures::future::ready(Some(vouched)).boxed().shared();
     Barrier { replica: replica.clone(), entry: entry.clone(), range, asked: Instant::now(), vouched }
 }

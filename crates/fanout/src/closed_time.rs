@@ -5,7 +5,7 @@
 
 use model::{DurationMs, TimeRange, TimestampMs};
 use replication::range::end_of;
-use replication::reader::Reader;
+use replication::reader::GroupReader;
 use role_api::{Index, IndexEntry};
 use ulid::Ulid;
 
@@ -22,7 +22,7 @@ pub(crate) async fn skip_closed_time<Q: FanoutRequest>(
     clients: &StoreClients,
     request: &Q,
     index: &Index,
-    readers: Vec<&mut Reader>,
+    readers: Vec<&mut GroupReader>,
 ) {
     if readers.is_empty() || !shared.is_recent(index) {
         return;

@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use replication::latency::Latencies;
+use replication::latency::PeerLatencies;
 use replication::live_members;
 use role_api::{LabelRequest, Member, Members, ReadScope, Stores, groups_to_read};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection};
@@ -114,7 +114,7 @@ pub(crate) struct FanoutState {
     /// No other lock is taken while it is held.
     pub(crate) group_waits: Mutex<BTreeMap<GroupId, crate::busy::GroupWaits>>,
     /// No other lock is taken while it is held.
-    pub(crate) latencies: Arc<Mutex<Latencies>>,
+    pub(crate) latencies: Arc<Mutex<PeerLatencies>>,
     /// The ring of the stores that were live at the last query.
     ring: Mutex<Arc<Ring<NodeId>>>,
     pub(crate) outlines: KnownOutlines,

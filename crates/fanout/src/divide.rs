@@ -12,7 +12,7 @@ use std::time::Duration;
 use cluster::{ClusterMap, GroupId};
 use futures::FutureExt;
 use model::{PartitionId, TenantId, TimeRange, TimestampMs};
-use replication::Entry;
+use replication::GroupEntry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
 use role_api::{Answer, Member, Store};
@@ -78,7 +78,12 @@ impl FanoutRequest for Survey {
         self.range
     }
 
-    fn send_to_member(&self, member: &dyn Member, entry: Entry, _: ReplicaCall) -> Answer<(ReplicaReplies, HeadReply)> {
+    fn send_to_member(
+        &self,
+        member: &dyn Member,
+        entry: GroupEntry,
+        _: ReplicaCall,
+    ) -> Answer<(ReplicaReplies, HeadReply)> {
         let answer = member.partitions(entry, self.tenant.clone(), self.range);
         let is_unknown = self.is_unknown.clone();
         async move {

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::{FutureExt, StreamExt};
 use model::{DurationMs, TenantId, TimeRange};
-use replication::Entry;
+use replication::GroupEntry;
 use replication::manifest::BlockName;
 use role_api::{Answer, Member, Store};
 use storage::{Missing, SelectError, SelectRequest, Selection};
@@ -90,7 +90,7 @@ impl FanoutRequest for Probe {
     fn send_to_member(
         &self,
         member: &dyn Member,
-        entry: Entry,
+        entry: GroupEntry,
         call: ReplicaCall,
     ) -> Answer<(ReplicaReplies, SeriesStream)> {
         let answer = self.select.send_to_member(member, entry, call);

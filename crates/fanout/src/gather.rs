@@ -8,7 +8,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::{TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
-use replication::reader::{self, Ask, Reader};
+use replication::reader::{self, GroupReader, ReaderRequest};
 use role_api::{Index, MapSummary, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
@@ -257,7 +257,7 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
         streaming: &BTreeSet<BlockName>,
     ) -> ResponseSources<Q::Part> {
         let mut members = Vec::new();
-        let mut readers: Vec<Reader> = Vec::new();
+        let mut readers: Vec<GroupReader> = Vec::new();
         for group in groups {
             let id = group.reader.entry().id();
             members.extend(group.parts.into_iter().map(|(replica, part)| (id, replica, part)));
@@ -307,11 +307,11 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
     }
 
     /// Reads the manifests that replicas name, concurrently. Those that cannot be read are reported as missing.
-    async fn read_manifests(&self, readers: &mut [Reader]) {
+    async fn read_manifests(&self, readers: &mut [GroupReader]) {
         let mut wanted = Vec::new();
         for (at, reader) in readers.iter().enumerate() {
             for ask in reader.blocks_wanted() {
-                if let Ask::Manifest { start, name } = ask {
+                if let ReaderRequest::Manifest { start, name } = ask {
                     wanted.push((at, start, name));
                 }
             }
@@ -340,8 +340,8 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
     }
 
     /// Passes each group its part of the listing, if a group needs it.
-    async fn apply_index(&mut self, readers: &mut [Reader]) {
-        let is_needed = |reader: &Reader| reader.blocks_wanted().contains(&Ask::Index);
+    async fn apply_index(&mut self, readers: &mut [GroupReader]) {
+        let is_needed = |reader: &GroupReader| reader.blocks_wanted().contains(&ReaderRequest::Index);
         if matches!(self.index, BlockList::NotNeeded) && readers.iter().any(is_needed) {
             self.index = read_index(self.shared, &self.clients, self.request).await;
         }
@@ -352,17 +352,17 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
                 of.filter(|((id, _), _)| *id == group.id()).map(|((_, start), block)| (start, block)).collect()
             };
             let blocks = own(reader.entry());
-            reader.index_read(reader::Index { blocks, is_young: self.shared.is_recent(index) });
+            reader.index_read(reader::GroupBlockIndex { blocks, is_young: self.shared.is_recent(index) });
         }
     }
 
     /// The blocks to request and their contents. Blocks that the stores cannot read are reported as missing instead.
-    fn wanted(&mut self, readers: &[Reader], imported: ImportedBlocks) -> (BTreeSet<BlockName>, BlockContents) {
+    fn wanted(&mut self, readers: &[GroupReader], imported: ImportedBlocks) -> (BTreeSet<BlockName>, BlockContents) {
         let mut wanted = BTreeSet::new();
         let mut contents = BlockContents::new();
         for reader in readers {
             let asks = reader.blocks_wanted().into_iter();
-            for block in asks.filter_map(|ask| if let Ask::Block(block) = ask { Some(block) } else { None }) {
+            for block in asks.filter_map(|ask| if let ReaderRequest::Block(block) = ask { Some(block) } else { None }) {
                 wanted.insert(block);
                 let span = reader.span_of_block(block).map(|span| (Some(reader.entry().id()), span));
                 contents.entry(block).or_default().extend(span);

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster::NodeId;
 use parking_lot::Mutex;
-use replication::latency::{Latencies, patience};
+use replication::latency::{PeerLatencies, patience};
 use role_api::Answer;
 use tokio::time::Instant;
 
@@ -15,7 +15,7 @@ use crate::cluster::FanoutState;
 /// Records the latency of a call when it is dropped, because the slowest calls are cancelled once another node has
 /// responded.
 struct Measurement {
-    latencies: Arc<Mutex<Latencies>>,
+    latencies: Arc<Mutex<PeerLatencies>>,
     node: NodeId,
     began: Instant,
     is_answered: bool,
@@ -64,7 +64,7 @@ impl FanoutState {
 
 impl Drop for Measurement {
     fn drop(&mut self) {
-        let record = if self.is_answered { Latencies::record } else { Latencies::record_unanswered };
+        let record = if self.is_answered { PeerLatencies::record } else { PeerLatencies::record_unanswered };
         record(&mut self.latencies.lock(), &self.node, self.began.into_std(), Instant::now().into_std());
     }
 }

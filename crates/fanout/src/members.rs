@@ -9,9 +9,9 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::{DurationMs, TimestampMs};
-use replication::reader::{Ask, Reader, Timing as ReaderTiming};
+use replication::reader::{GroupReader, ReadTiming as ReaderTiming, ReaderRequest};
 use replication::replica::ReadReply;
-use replication::{Entry, Rules};
+use replication::{GroupEntry, ProtocolRules};
 use role_api::{ReadScope, Unanswered};
 use tokio::time::Instant;
 use tracing::debug;
@@ -26,7 +26,7 @@ const NEW_GROUP_PAUSE: Duration = Duration::from_millis(200);
 /// The replies of a group.
 pub(crate) struct GroupReplies<P> {
     /// Knows whether the replies are a quorum, and which data the replicas have dropped.
-    pub(crate) reader: Reader,
+    pub(crate) reader: GroupReader,
     /// The data of the replicas that count.
     pub(crate) parts: Vec<(ReplicaId, P)>,
 }
@@ -49,9 +49,9 @@ struct Requests<'a, Q: FanoutRequest> {
 }
 
 impl<Q: FanoutRequest> Requests<'_, Q> {
-    fn send(&mut self, asks: Vec<Ask>) {
+    fn send(&mut self, asks: Vec<ReaderRequest>) {
         for ask in asks {
-            let Ask::Replica { to, entry, alone } = ask else { continue };
+            let ReaderRequest::Replica { to, entry, alone } = ask else { continue };
             self.asked.push(to.clone());
             if alone {
                 self.asked_alone = Some(to.clone());
@@ -85,7 +85,7 @@ impl<Q: FanoutRequest> Requests<'_, Q> {
     }
 
     /// Queries the replicas that were not queried yet.
-    fn hedge(&mut self, reader: &mut Reader) {
+    fn hedge(&mut self, reader: &mut GroupReader) {
         let asks = reader.hedge();
         self.shared.metrics.hedged.inc_by(asks.len() as u64);
         self.send(asks);
@@ -97,7 +97,7 @@ impl<Q: FanoutRequest> Requests<'_, Q> {
 /// quorum has responded, or at the timeout.
 pub(crate) async fn query_group<Q: FanoutRequest>(
     shared: &FanoutState,
-    entry: Entry,
+    entry: GroupEntry,
     request: &Q,
     avoid: &[ReplicaId],
 ) -> GroupReplies<Q::Part> {
@@ -107,7 +107,7 @@ pub(crate) async fn query_group<Q: FanoutRequest>(
     };
     let began = Instant::now();
     // The reader counts time from the start of the query.
-    let mut reader = Reader::new(entry.clone(), request.range(), timing, TimestampMs(0), Rules::ALL);
+    let mut reader = GroupReader::new(entry.clone(), request.range(), timing, TimestampMs(0), ProtocolRules::ALL);
     let mut parts: Vec<(ReplicaId, Q::Part)> = Vec::new();
     let scope = ReadScope::current().filter(|_| Q::READS_DATA && avoid.is_empty());
     let behind = scope.as_ref().and_then(|scope| barrier::replica_behind_barrier(scope, &entry, request.range()));
@@ -199,7 +199,7 @@ pub(crate) async fn query_group<Q: FanoutRequest>(
 /// them, so they get as much time as a query waits for a map.
 pub(crate) async fn query_new_group<Q: FanoutRequest>(
     shared: &FanoutState,
-    entry: Entry,
+    entry: GroupEntry,
     request: &Q,
 ) -> GroupReplies<Q::Part> {
     let deadline = Instant::now() + shared.timing.map_wait;

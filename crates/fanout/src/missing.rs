@@ -6,7 +6,7 @@ use std::fmt;
 use cluster::{ClusterMap, GroupId};
 use model::{PartitionId, TenantId, TimeRange};
 use replication::manifest::BlockName;
-use replication::reader::{Cause, MissingRange};
+use replication::reader::{MissingCause, MissingRange};
 use role_api::IndexEntry;
 use ulid::Ulid;
 
@@ -135,11 +135,11 @@ impl fmt::Display for MissingData {
 impl From<MissingRange> for MissingData {
     fn from(missing: MissingRange) -> MissingData {
         let reason = match missing.cause {
-            Cause::Replicas => MissingReason::Replicas,
-            Cause::Manifest => MissingReason::Manifest,
-            Cause::Block(name) => MissingReason::Block(name),
-            Cause::Index => MissingReason::Index,
-            Cause::Hole => MissingReason::Hole,
+            MissingCause::Replicas => MissingReason::Replicas,
+            MissingCause::Manifest => MissingReason::Manifest,
+            MissingCause::Block(name) => MissingReason::Block(name),
+            MissingCause::Index => MissingReason::Index,
+            MissingCause::Hole => MissingReason::Hole,
         };
         MissingData { group: Some(missing.group), range: missing.range, reason }
     }

@@ -4,7 +4,7 @@ use cluster::Replica as ReplicaId;
 use futures::stream::BoxStream;
 use futures::{FutureExt, TryFutureExt};
 use model::{TenantId, TimeRange};
-use replication::Entry;
+use replication::GroupEntry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
 use role_api::{Answer, LabelRequest, Member, SelectReply, Store};
@@ -53,7 +53,7 @@ pub(crate) trait FanoutRequest: Clone + Send + Sync + 'static {
     fn send_to_member(
         &self,
         member: &dyn Member,
-        entry: Entry,
+        entry: GroupEntry,
         call: ReplicaCall,
     ) -> Answer<(ReplicaReplies, Self::Part)>;
 
@@ -87,7 +87,7 @@ impl FanoutRequest for Select {
     fn send_to_member(
         &self,
         member: &dyn Member,
-        entry: Entry,
+        entry: GroupEntry,
         call: ReplicaCall,
     ) -> Answer<(ReplicaReplies, Self::Part)> {
         let request = self.0.clone();
@@ -123,7 +123,7 @@ impl FanoutRequest for SelectLabels {
     fn send_to_member(
         &self,
         member: &dyn Member,
-        entry: Entry,
+        entry: GroupEntry,
         _: ReplicaCall,
     ) -> Answer<(ReplicaReplies, Self::Part)> {
         member.labels(entry, self.0.clone()).map_ok(|labelled| ((labelled.reply, Vec::new()), labelled.values)).boxed()

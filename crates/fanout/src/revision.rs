@@ -12,8 +12,8 @@ use cluster::{GroupId, Replica as ReplicaId};
 use futures::FutureExt;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
-use replication::reader::{Reader, Timing};
-use replication::{Entry, Rules};
+use replication::reader::{GroupReader, ReadTiming};
+use replication::{GroupEntry, ProtocolRules};
 use role_api::{Answer, ChangesReply, ChangesRequest, Member, ReadScope, Store};
 use storage::{Part, Revision, RevisionRequest};
 use tokio::sync::Notify;
@@ -55,7 +55,7 @@ async fn of_all_groups(shared: &FanoutState, changes: &Changes) -> Option<Revisi
         let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
         revision.parts.insert(Part { kind: "home", id: 0, version: since.0.cast_unsigned(), range });
     }
-    let mut replies: Vec<(GroupId, ReplicaId, (Entry, ChangesReply))> =
+    let mut replies: Vec<(GroupId, ReplicaId, (GroupEntry, ChangesReply))> =
         gathered.members.into_iter().filter_map(|(group, from, part)| Some((group, from, part?))).collect();
     replies.sort_by_key(|(group, ..)| *group);
     let mut passed = Vec::new();
@@ -95,9 +95,9 @@ async fn of_all_groups(shared: &FanoutState, changes: &Changes) -> Option<Revisi
 }
 
 /// Whether the replica could serve a read for its whole group.
-fn is_vouched_for(entry: &Entry, range: TimeRange, replica: &ReplicaId, reply: &ChangesReply) -> bool {
-    let timing = Timing { hedge_after: DurationMs::ZERO, give_up_after: DurationMs::ZERO };
-    let mut reader = Reader::new(entry.clone(), range, timing, TimestampMs(0), Rules::ALL);
+fn is_vouched_for(entry: &GroupEntry, range: TimeRange, replica: &ReplicaId, reply: &ChangesReply) -> bool {
+    let timing = ReadTiming { hedge_after: DurationMs::ZERO, give_up_after: DurationMs::ZERO };
+    let mut reader = GroupReader::new(entry.clone(), range, timing, TimestampMs(0), ProtocolRules::ALL);
     reader.begin_alone(std::slice::from_ref(replica));
     reader.on_reply(replica, &reply.reply, &reply.vouched) && reader.replicas_done()
 }
@@ -112,7 +112,7 @@ struct Changes {
 
 impl FanoutRequest for Changes {
     /// Stores have no part.
-    type Part = Option<(Entry, ChangesReply)>;
+    type Part = Option<(GroupEntry, ChangesReply)>;
 
     const READS_DATA: bool = false;
 
@@ -131,7 +131,7 @@ impl FanoutRequest for Changes {
     fn send_to_member(
         &self,
         member: &dyn Member,
-        entry: Entry,
+        entry: GroupEntry,
         _: ReplicaCall,
     ) -> Answer<(ReplicaReplies, Self::Part)> {
         let answer = member.changes(entry.clone(), self.request.clone());

@@ -7,9 +7,9 @@ use cluster::{GroupId, NodeId, Replica as ReplicaId};
 use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, TimeRange, TimestampMs};
-use replication::Rules;
+use replication::ProtocolRules;
 use replication::manifest::BlockName;
-use replication::reader::{Reader, Timing};
+use replication::reader::{GroupReader, ReadTiming};
 use replication::replica::ReadReply;
 use role_api::{HeadInput, Member, SelectReply, Store, TaskInput, TaskNode, TaskRequest, Unanswered};
 use storage::{PartitionSet, SelectRequest, Selection, Sources, Task, TaskResult, TaskSources, Work};
@@ -153,8 +153,8 @@ pub async fn select_of_head(
 ) -> Result<Selection, Unanswered> {
     let range = request.range;
     let SelectReply { reply, vouched, series } = member.select_alone(input.entry.clone(), request).await?;
-    let no_timers = Timing { hedge_after: DurationMs::ZERO, give_up_after: DurationMs::ZERO };
-    let mut reader = Reader::new(input.entry.clone(), range, no_timers, TimestampMs(0), Rules::ALL);
+    let no_timers = ReadTiming { hedge_after: DurationMs::ZERO, give_up_after: DurationMs::ZERO };
+    let mut reader = GroupReader::new(input.entry.clone(), range, no_timers, TimestampMs(0), ProtocolRules::ALL);
     reader.begin_alone(std::slice::from_ref(replica));
     if !reader.on_reply(replica, &reply, &vouched) || !reader.replicas_done() {
         return Err(Unanswered("it cannot answer for a quorum of its group".to_owned()));

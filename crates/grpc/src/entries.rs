@@ -10,7 +10,7 @@ use bytes::Bytes;
 use cluster::{ClusterMap, Group, GroupId};
 use parking_lot::Mutex;
 use proto::v1::Frame;
-use replication::Entry;
+use replication::GroupEntry;
 use tokio::sync::watch;
 use tonic::Status;
 
@@ -31,11 +31,11 @@ pub(crate) struct EntryName {
 pub(crate) struct NamedEntry {
     pub(crate) name: EntryName,
     pub(crate) frame: Frame,
-    entry: Entry,
+    entry: GroupEntry,
 }
 
 impl NamedEntry {
-    pub(crate) fn of(entry: &Entry) -> NamedEntry {
+    pub(crate) fn of(entry: &GroupEntry) -> NamedEntry {
         let frame = proto::seal(Bytes::from(entry.encode()));
         NamedEntry { name: name_of(entry, frame.crc32c), frame, entry: entry.clone() }
     }
@@ -55,7 +55,7 @@ pub(crate) struct SentEntry {
 
 impl SentEntry {
     /// Returns the name of the entry, and whether the receiver has it.
-    pub(crate) fn name(&self, entry: &Entry) -> (Arc<NamedEntry>, bool) {
+    pub(crate) fn name(&self, entry: &GroupEntry) -> (Arc<NamedEntry>, bool) {
         let mut last = self.last.lock();
         match &*last {
             Some((named, is_known)) if Arc::ptr_eq(&named.entry, entry) || named.entry == *entry => {
@@ -80,7 +80,7 @@ impl SentEntry {
 /// The entries that a receiver knows.
 pub(crate) struct ReceivedEntries {
     /// Newest last. The lock guards a short list and is never held across an await.
-    recent: Mutex<VecDeque<(EntryName, Entry)>>,
+    recent: Mutex<VecDeque<(EntryName, GroupEntry)>>,
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
 }
 
@@ -90,7 +90,7 @@ impl ReceivedEntries {
     }
 
     /// Returns the entry with this name, if it was received before or is in the map.
-    pub(crate) fn find(&self, name: EntryName) -> Option<Entry> {
+    pub(crate) fn find(&self, name: EntryName) -> Option<GroupEntry> {
         if let Some((_, entry)) = self.recent.lock().iter().rev().find(|(known, _)| *known == name) {
             return Some(entry.clone());
         }
@@ -100,7 +100,7 @@ impl ReceivedEntries {
     }
 
     /// Decodes and remembers the entry that was sent with this name.
-    pub(crate) fn receive(&self, name: EntryName, frame: Frame) -> Result<Entry, Status> {
+    pub(crate) fn receive(&self, name: EntryName, frame: Frame) -> Result<GroupEntry, Status> {
         let crc32c = frame.crc32c;
         let bytes = proto::open(Some(frame), Group::ENCODED_BYTES_MAX)?;
         if let Some(known) = self.find(name).filter(|_| crc32c == name.crc32c) {
@@ -113,7 +113,7 @@ impl ReceivedEntries {
         Ok(self.remember(name, Arc::new(group)))
     }
 
-    fn remember(&self, name: EntryName, entry: Entry) -> Entry {
+    fn remember(&self, name: EntryName, entry: GroupEntry) -> GroupEntry {
         let mut recent = self.recent.lock();
         recent.push_back((name, entry.clone()));
         if recent.len() > RECENT_MAX {

@@ -10,7 +10,7 @@ use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs}
 use replication::alone::Voucher;
 use replication::manifest::BlockName;
 use replication::replica::{ListReply, ReadReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, RulerStatus, SendingStatus, SnapshotReply};
 use storage::{SelectError, SelectRequest, WantedLabels};
 
@@ -30,21 +30,21 @@ fn one_encoding<R: WireRecord>(bytes: &Bytes) {
 #[doc(hidden)]
 pub fn fuzz_questions(bytes: &[u8]) {
     let bytes = &Bytes::copy_from_slice(bytes);
-    one_encoding::<(Replica, Entry, u64)>(bytes);
-    one_encoding::<(Entry, TimestampMs)>(bytes);
+    one_encoding::<(Replica, GroupEntry, u64)>(bytes);
+    one_encoding::<(GroupEntry, TimestampMs)>(bytes);
     one_encoding::<FetchRequest>(bytes);
     one_encoding::<SendingStatus>(bytes);
-    one_encoding::<Entry>(bytes);
-    one_encoding::<(Entry, SelectRequest)>(bytes);
-    one_encoding::<(Entry, Vec<SelectRequest>)>(bytes);
-    one_encoding::<(Entry, TimeRange, Position)>(bytes);
-    one_encoding::<(Entry, role_api::ChangesRequest)>(bytes);
-    one_encoding::<(Entry, LabelRequest)>(bytes);
+    one_encoding::<GroupEntry>(bytes);
+    one_encoding::<(GroupEntry, SelectRequest)>(bytes);
+    one_encoding::<(GroupEntry, Vec<SelectRequest>)>(bytes);
+    one_encoding::<(GroupEntry, TimeRange, Position)>(bytes);
+    one_encoding::<(GroupEntry, role_api::ChangesRequest)>(bytes);
+    one_encoding::<(GroupEntry, LabelRequest)>(bytes);
     one_encoding::<(TenantId, TimeRange, Vec<Vec<Matcher>>)>(bytes);
     one_encoding::<TenantId>(bytes);
     one_encoding::<(Vec<BlockName>, SelectRequest)>(bytes);
     one_encoding::<(TenantId, String)>(bytes);
-    one_encoding::<(Entry, TenantId, TimeRange)>(bytes);
+    one_encoding::<(GroupEntry, TenantId, TimeRange)>(bytes);
     one_encoding::<role_api::TaskRequest>(bytes);
     cluster::fuzzing::fuzz_group(bytes);
 }
@@ -54,7 +54,7 @@ pub fn fuzz_questions(bytes: &[u8]) {
 pub fn fuzz_answers(bytes: &[u8]) {
     let bytes = &Bytes::copy_from_slice(bytes);
     one_encoding::<PushResponse>(bytes);
-    one_encoding::<(Entry, Vec<Bytes>)>(bytes);
+    one_encoding::<(GroupEntry, Vec<Bytes>)>(bytes);
     one_encoding::<ListReply>(bytes);
     one_encoding::<SealReply>(bytes);
     one_encoding::<ReadReply>(bytes);

@@ -14,10 +14,10 @@ use std::collections::BTreeMap;
 
 use cluster::{GenerationNumber, Replica as ReplicaId};
 
-use crate::quorum::{Flags, Purpose, Replies, has_quorum};
+use crate::quorum::{QuorumPurpose, QuorumReplies, ReplicaFlags, has_quorum};
 use crate::replica::{ReadReply, Replica};
 use crate::state::PositionContent;
-use crate::{Entry, Payload, Position, Rule, Rules};
+use crate::{GroupEntry, Payload, Position, ProtocolRule, ProtocolRules};
 
 /// The response of a member that vouches for another replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,12 +27,12 @@ pub struct Voucher {
     /// The content of the member's WAL after the requested position. `None` if that part is truncated.
     pub holds: Option<Vec<PositionContent>>,
     /// `None` from a member up to version 0.6, which lists all or nothing.
-    pub page: Option<Page>,
+    pub page: Option<VoucherExtent>,
 }
 
 /// The part of a WAL that a voucher lists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Page {
+pub struct VoucherExtent {
     /// The list is complete up to this position.
     pub to: Position,
     /// The last durable data position of the WAL.
@@ -42,7 +42,7 @@ pub struct Page {
 /// How far a replica has verified that its own WAL contains each peer's WAL, at one generation. Unlike a cover, this is
 /// not durable, so no peer may truncate its WAL based on it.
 #[derive(Debug, Default)]
-pub(crate) struct ComparedLogs {
+pub(crate) struct ComparedWals {
     generation: Option<GenerationNumber>,
     by_peer: BTreeMap<ReplicaId, Compared>,
 }
@@ -54,7 +54,7 @@ struct Compared {
     own_position: Position,
 }
 
-impl ComparedLogs {
+impl ComparedWals {
     fn entry(&mut self, generation: GenerationNumber, peer: &ReplicaId) -> &mut Compared {
         if self.generation.replace(generation) != Some(generation) {
             self.by_peer.clear();
@@ -66,9 +66,9 @@ impl ComparedLogs {
 /// A read that one replica serves on behalf of a quorum.
 #[derive(Debug)]
 pub struct QuorumRead {
-    entry: Entry,
-    rules: Rules,
-    replies: Replies,
+    entry: GroupEntry,
+    rules: ProtocolRules,
+    replies: QuorumReplies,
     vouched: Vec<(ReplicaId, ReadReply)>,
     to_ask: std::vec::IntoIter<ReplicaId>,
     /// The member that has more pages, and the end of its WAL at the first page. Later batches arrived after the
@@ -80,9 +80,14 @@ pub struct QuorumRead {
 impl QuorumRead {
     /// Starts a read at the generation of `entry`. The replica requests vouchers from `peers` in this order, until it
     /// has a quorum.
-    pub fn new<P: Payload>(replica: &Replica<P>, entry: &Entry, peers: Vec<ReplicaId>, rules: Rules) -> QuorumRead {
-        let own = Flags { generation: entry.newest().number, filled: replica.durable().filled };
-        let replies = Replies::from([(replica.id().clone(), own)]);
+    pub fn new<P: Payload>(
+        replica: &Replica<P>,
+        entry: &GroupEntry,
+        peers: Vec<ReplicaId>,
+        rules: ProtocolRules,
+    ) -> QuorumRead {
+        let own = ReplicaFlags { generation: entry.newest().number, filled: replica.durable().filled };
+        let replies = QuorumReplies::from([(replica.id().clone(), own)]);
         QuorumRead {
             entry: entry.clone(),
             rules,
@@ -97,7 +102,7 @@ impl QuorumRead {
     /// The next member to request a voucher from. `None` if the members that have vouched are a quorum, or no member is
     /// left.
     pub fn next_peer(&mut self) -> Option<ReplicaId> {
-        if has_quorum(&self.entry, Purpose::Read, &self.replies, self.rules) { None } else { self.to_ask.next() }
+        if has_quorum(&self.entry, QuorumPurpose::Read, &self.replies, self.rules) { None } else { self.to_ask.next() }
     }
 
     /// The member whose voucher has another page to request. The caller may give up on this member and continue with
@@ -130,7 +135,7 @@ impl QuorumRead {
                 *compared = Compared { peer_position: page.to, own_position: self.until };
             }
             let end = unfinished.map_or(page.end, |(_, end)| end);
-            if page.to < end && self.rules.enforces(Rule::VouchedToTheEnd) {
+            if page.to < end && self.rules.enforces(ProtocolRule::VouchedToTheEnd) {
                 self.unfinished = Some((from.clone(), end));
                 return true;
             }

@@ -27,24 +27,24 @@ use cluster::{ClusterId, Replica as ReplicaId};
 use model::{DurationMs, TenantId, TimestampMs};
 
 use crate::manifest::{BlockName, Manifest};
-use crate::quorum::{Flags, Purpose, Replies, has_quorum};
+use crate::quorum::{QuorumPurpose, QuorumReplies, ReplicaFlags, has_quorum};
 use crate::range::{HELD_AFTER_DROP, NAMED_AFTER_DROP, RANK_DELAY, due_at, end_of};
-use crate::replica::{Effects, Replica, SealReply};
-use crate::{Entry, Payload, Position, Rule, Rules, live_members};
+use crate::replica::{Replica, ReplicaEffects, SealReply};
+use crate::{GroupEntry, Payload, Position, ProtocolRule, ProtocolRules, live_members};
 
 /// Timeout of each phase, after which closing the range starts again. `Creating` never times out.
 pub const STEP_TIMEOUT: DurationMs = DurationMs::mins(5);
 
 /// A request that the caller has to carry out. The outcome is returned with the number `attempt` of the [`Step`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum CloserRequest {
     ReadManifest {
         start: TimestampMs,
     },
     /// Send a seal request for a range to a replica, at the generation of `entry`.
     Seal {
         to: ReplicaId,
-        entry: Entry,
+        entry: GroupEntry,
         start: TimestampMs,
     },
     /// Pull from a peer soon.
@@ -65,7 +65,7 @@ pub enum Ask {
 
 /// Settings of a closer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Identity {
+pub struct CloserIdentity {
     pub cluster: ClusterId,
     /// How far back writers accept samples.
     pub window: DurationMs,
@@ -73,7 +73,7 @@ pub struct Identity {
 
 /// The bucket has a manifest of another cluster, group or range under the name of this one. The closer stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Foreign {
+pub struct ForeignManifest {
     pub manifest: Manifest,
 }
 
@@ -81,9 +81,9 @@ pub struct Foreign {
 enum Phase {
     Idle,
     Looking { start: TimestampMs },
-    Sealing { start: TimestampMs, entry: Entry, replies: Replies, positions: Vec<(ReplicaId, Position)> },
-    Pulling { start: TimestampMs, entry: Entry, positions: Vec<(ReplicaId, Position)> },
-    Cutting { start: TimestampMs, entry: Entry, positions: Vec<(ReplicaId, Position)> },
+    Sealing { start: TimestampMs, entry: GroupEntry, replies: QuorumReplies, positions: Vec<(ReplicaId, Position)> },
+    Pulling { start: TimestampMs, entry: GroupEntry, positions: Vec<(ReplicaId, Position)> },
+    Cutting { start: TimestampMs, entry: GroupEntry, positions: Vec<(ReplicaId, Position)> },
     Creating { manifest: Manifest },
     Checking { manifest: Manifest },
 }
@@ -97,8 +97,8 @@ enum Phase {
 /// it begins by reading the manifest of the oldest open range.
 #[derive(Debug)]
 pub struct Closer {
-    rules: Rules,
-    identity: Identity,
+    rules: ProtocolRules,
+    identity: CloserIdentity,
     phase: Phase,
     attempt: u64,
     since: TimestampMs,
@@ -107,22 +107,22 @@ pub struct Closer {
     uploaded: BTreeSet<BlockName>,
     /// Ranges with corrupt samples on this replica, and when the corruption was detected.
     damaged: BTreeMap<TimestampMs, TimestampMs>,
-    foreign: Option<Foreign>,
+    foreign: Option<ForeignManifest>,
 }
 
 /// The result of a call.
 #[derive(Debug)]
-pub struct Step<P> {
+pub struct CloserStep<P> {
     /// Requests for the caller.
-    pub asks: Vec<Ask>,
+    pub asks: Vec<CloserRequest>,
     /// The caller returns this number with the outcome of each request.
     pub attempt: u64,
     /// Changes of the replica.
-    pub effects: Effects<P>,
+    pub effects: ReplicaEffects<P>,
 }
 
 impl Closer {
-    pub fn new(identity: Identity, rules: Rules) -> Closer {
+    pub fn new(identity: CloserIdentity, rules: ProtocolRules) -> Closer {
         let since = TimestampMs::MIN;
         let uploaded = BTreeSet::new();
         let damaged = BTreeMap::new();
@@ -182,7 +182,7 @@ impl Closer {
     }
 
     /// The manifest that has stopped the closer, if any.
-    pub fn foreign(&self) -> Option<&Foreign> {
+    pub fn foreign(&self) -> Option<&ForeignManifest> {
         self.foreign.as_ref()
     }
 
@@ -193,7 +193,7 @@ impl Closer {
         replica: &mut Replica<P>,
         oldest: Option<TimestampMs>,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         if self.foreign.is_some() {
             return self.step(Vec::new());
         }
@@ -208,18 +208,18 @@ impl Closer {
             }
             Phase::Pulling { .. } => self.pull_or_cut(replica, oldest, now),
             Phase::Creating { manifest } => {
-                let asks = vec![Ask::Create(manifest.clone())];
+                let asks = vec![CloserRequest::Create(manifest.clone())];
                 self.step(asks)
             }
             Phase::Looking { .. } | Phase::Cutting { .. } | Phase::Checking { .. } => self.step(Vec::new()),
         }
     }
 
-    fn look<P: Payload>(&mut self, oldest: Option<TimestampMs>, now: TimestampMs) -> Step<P> {
+    fn look<P: Payload>(&mut self, oldest: Option<TimestampMs>, now: TimestampMs) -> CloserStep<P> {
         let due = oldest.filter(|start| now >= due_at(*start, self.identity.window, 0));
         let Some(start) = due else { return self.step(Vec::new()) };
         self.enter(Phase::Looking { start }, now);
-        self.step(vec![Ask::ReadManifest { start }])
+        self.step(vec![CloserRequest::ReadManifest { start }])
     }
 
     /// Handles the result of reading the range's manifest: `None` if there is none. Errors are not reported here: the
@@ -230,7 +230,7 @@ impl Closer {
         attempt: u64,
         manifest: Option<Manifest>,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         if attempt != self.attempt {
             return self.step(Vec::new());
         }
@@ -242,7 +242,7 @@ impl Closer {
     }
 
     /// Starts to seal if it is this member's turn.
-    fn begin<P: Payload>(&mut self, replica: &mut Replica<P>, start: TimestampMs, now: TimestampMs) -> Step<P> {
+    fn begin<P: Payload>(&mut self, replica: &mut Replica<P>, start: TimestampMs, now: TimestampMs) -> CloserStep<P> {
         let state = replica.durable();
         let entry = state.entry.clone();
         let rank = entry.newest().position(replica.id());
@@ -255,12 +255,12 @@ impl Closer {
             self.phase = Phase::Idle;
             return self.step(Vec::new());
         }
-        if !self.rules.enforces(Rule::SealedBeforeCut) {
+        if !self.rules.enforces(ProtocolRule::SealedBeforeCut) {
             self.enter(Phase::Cutting { start, entry, positions: Vec::new() }, now);
-            return self.step(vec![Ask::Cut { start }]);
+            return self.step(vec![CloserRequest::Cut { start }]);
         }
-        let asks = seals_to_ask_for(replica, start, &entry, &Replies::new(), self.rules);
-        self.enter(Phase::Sealing { start, entry, replies: Replies::new(), positions: Vec::new() }, now);
+        let asks = seals_to_ask_for(replica, start, &entry, &QuorumReplies::new(), self.rules);
+        self.enter(Phase::Sealing { start, entry, replies: QuorumReplies::new(), positions: Vec::new() }, now);
         self.step(asks)
     }
 
@@ -272,7 +272,7 @@ impl Closer {
         from: &ReplicaId,
         reply: SealReply,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         let rules = self.rules;
         let Phase::Sealing { start, entry, replies, positions } = &mut self.phase else { return self.step(Vec::new()) };
         if attempt != self.attempt {
@@ -283,24 +283,24 @@ impl Closer {
             SealReply::Stale(newer) => {
                 self.phase = Phase::Idle;
                 let effects = replica.adopt(&newer);
-                Step { effects, ..self.step(Vec::new()) }
+                CloserStep { effects, ..self.step(Vec::new()) }
             }
             SealReply::Sealed { flags, position } => {
                 if replies.insert(from.clone(), flags).is_none() {
                     positions.push((from.clone(), position));
                 }
-                let one = !rules.enforces(Rule::SealedByAQuorum);
-                if !one && !has_quorum(entry, Purpose::Seal, replies, rules) {
+                let one = !rules.enforces(ProtocolRule::SealedByAQuorum);
+                if !one && !has_quorum(entry, QuorumPurpose::Seal, replies, rules) {
                     let mut asks = seals_to_ask_for(replica, *start, entry, replies, rules);
                     // The other members have received their requests already.
-                    asks.retain(|ask| matches!(ask, Ask::Seal { to, .. } if to == replica.id()));
+                    asks.retain(|ask| matches!(ask, CloserRequest::Seal { to, .. } if to == replica.id()));
                     return self.step(asks);
                 }
                 let start = *start;
                 let entry = entry.clone();
                 let positions = std::mem::take(positions);
                 let behind = positions.iter().map(|(of, _)| of).filter(|of| *of != replica.id());
-                let asks = behind.map(|of| Ask::Pull { from: of.clone() }).collect();
+                let asks = behind.map(|of| CloserRequest::Pull { from: of.clone() }).collect();
                 // Seals that arrive after this are ignored.
                 self.enter(Phase::Pulling { start, entry, positions }, now);
                 self.step(asks)
@@ -314,12 +314,12 @@ impl Closer {
         replica: &mut Replica<P>,
         oldest: Option<TimestampMs>,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         let Phase::Pulling { start, entry, positions } = &self.phase else { return self.step(Vec::new()) };
         let covered = |of: &ReplicaId, position: Position| of == replica.id() || replica.cover_of(of) >= position;
         let behind = positions.iter().filter(|(of, position)| !covered(of, *position));
-        let asks: Vec<Ask> = behind.map(|(of, _)| Ask::Pull { from: of.clone() }).collect();
-        if !asks.is_empty() && self.rules.enforces(Rule::PulledBeforeCut) {
+        let asks: Vec<CloserRequest> = behind.map(|(of, _)| CloserRequest::Pull { from: of.clone() }).collect();
+        if !asks.is_empty() && self.rules.enforces(ProtocolRule::PulledBeforeCut) {
             return self.step(asks);
         }
         let start = *start;
@@ -334,7 +334,7 @@ impl Closer {
             return self.step(Vec::new());
         }
         self.enter(Phase::Cutting { start, entry, positions }, now);
-        self.step(vec![Ask::Cut { start }])
+        self.step(vec![CloserRequest::Cut { start }])
     }
 
     /// Handles a finished cut: the blocks are in the bucket, each with its `meta.json`.
@@ -345,7 +345,7 @@ impl Closer {
         blocks: Vec<BlockName>,
         holes: Vec<TenantId>,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         let Phase::Cutting { start, entry, positions } = &self.phase else { return self.step(Vec::new()) };
         if attempt != self.attempt {
             return self.step(Vec::new());
@@ -362,8 +362,8 @@ impl Closer {
         self.uploaded.extend(&manifest.blocks);
         let start = *start;
         self.enter(Phase::Creating { manifest: manifest.clone() }, now);
-        let mut step = self.step(vec![Ask::Create(manifest)]);
-        if !self.rules.enforces(Rule::DroppedWhenRead) {
+        let mut step = self.step(vec![CloserRequest::Create(manifest)]);
+        if !self.rules.enforces(ProtocolRule::DroppedWhenRead) {
             step.effects = replica.drop_range(start, manifest_name(self.identity.cluster, replica, start), now);
         }
         step
@@ -376,7 +376,7 @@ impl Closer {
         attempt: u64,
         there: Manifest,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         match &self.phase {
             Phase::Creating { manifest } if attempt == self.attempt => self.found(manifest.start, there, replica, now),
             _ => self.step(Vec::new()),
@@ -390,18 +390,18 @@ impl Closer {
         manifest: Manifest,
         replica: &Replica<P>,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         let ours = (self.identity.cluster, replica.durable().entry.id(), start);
         if (manifest.cluster, manifest.group, manifest.start) != ours {
-            self.foreign = Some(Foreign { manifest });
+            self.foreign = Some(ForeignManifest { manifest });
             self.phase = Phase::Idle;
             return self.step(Vec::new());
         }
         let unlisted: Vec<BlockName> =
             std::mem::take(&mut self.uploaded).into_iter().filter(|block| !manifest.blocks.contains(block)).collect();
-        let mut asks = vec![Ask::FindMetas(manifest.blocks.clone())];
-        if !unlisted.is_empty() && !self.rules.enforces(Rule::LeftOversKept) {
-            asks.push(Ask::Delete(unlisted));
+        let mut asks = vec![CloserRequest::FindMetas(manifest.blocks.clone())];
+        if !unlisted.is_empty() && !self.rules.enforces(ProtocolRule::LeftOversKept) {
+            asks.push(CloserRequest::Delete(unlisted));
         }
         self.enter(Phase::Checking { manifest }, now);
         self.step(asks)
@@ -414,7 +414,7 @@ impl Closer {
         attempt: u64,
         all: bool,
         now: TimestampMs,
-    ) -> Step<P> {
+    ) -> CloserStep<P> {
         let Phase::Checking { manifest } = &self.phase else { return self.step(Vec::new()) };
         if attempt != self.attempt {
             return self.step(Vec::new());
@@ -436,7 +436,7 @@ impl Closer {
         replica: &mut Replica<P>,
         held: impl IntoIterator<Item = TimestampMs>,
         now: TimestampMs,
-    ) -> Vec<Effects<P>> {
+    ) -> Vec<ReplicaEffects<P>> {
         let mut effects = Vec::new();
         let state = replica.appended_state();
         let due = state.dropped.iter().filter(|(_, drop)| !drop.freed && are_apart(drop.since, now, HELD_AFTER_DROP));
@@ -469,8 +469,8 @@ impl Closer {
         self.phase = phase;
     }
 
-    fn step<P>(&self, asks: Vec<Ask>) -> Step<P> {
-        Step { asks, attempt: self.attempt, effects: Effects::default() }
+    fn step<P>(&self, asks: Vec<CloserRequest>) -> CloserStep<P> {
+        CloserStep { asks, attempt: self.attempt, effects: ReplicaEffects::default() }
     }
 }
 
@@ -479,17 +479,17 @@ impl Closer {
 fn seals_to_ask_for<P: Payload>(
     replica: &Replica<P>,
     start: TimestampMs,
-    entry: &Entry,
-    replies: &Replies,
-    rules: Rules,
-) -> Vec<Ask> {
+    entry: &GroupEntry,
+    replies: &QuorumReplies,
+    rules: ProtocolRules,
+) -> Vec<CloserRequest> {
     let mut with_own = replies.clone();
-    let own = Flags { generation: entry.newest().number, filled: replica.durable().filled };
+    let own = ReplicaFlags { generation: entry.newest().number, filled: replica.durable().filled };
     with_own.entry(replica.id().clone()).or_insert(own);
-    let completes = has_quorum(entry, Purpose::Seal, &with_own, rules);
+    let completes = has_quorum(entry, QuorumPurpose::Seal, &with_own, rules);
     let missing = live_members(entry).into_iter().filter(|to| !replies.contains_key(to));
     let asked = missing.filter(|to| completes || to != replica.id());
-    asked.map(|to| Ask::Seal { to, entry: entry.clone(), start }).collect()
+    asked.map(|to| CloserRequest::Seal { to, entry: entry.clone(), start }).collect()
 }
 
 /// Whether `noted` and `now` are at least `d` apart, in either direction. A clock that was ahead for a while has noted

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::{GenerationNumber, Group, Replica as ReplicaId};
 
 /// A group as of its newest generation. Shared, because every message carries one.
-pub type Entry = Arc<Group>;
+pub type GroupEntry = Arc<Group>;
 
 /// Whether `candidate` is newer than `held`: it has a later generation, or the same one with more members filled.
 pub fn is_newer(candidate: &Group, held: &Group) -> bool {
@@ -19,7 +19,7 @@ fn rank(group: &Group) -> (GenerationNumber, usize) {
 
 /// Replaces `held` if the candidate is newer. Returns whether the generation changed; then acknowledgements and replies
 /// are counted from zero.
-pub(crate) fn adopt(held: &mut Entry, candidate: &Entry) -> bool {
+pub(crate) fn adopt(held: &mut GroupEntry, candidate: &GroupEntry) -> bool {
     if !is_newer(candidate, held) {
         return false;
     }

@@ -10,24 +10,24 @@ use cluster::{GenerationNumber, Replica as ReplicaId};
 use model::TimestampMs;
 
 use crate::puller::Puller;
-use crate::quorum::{Replies, fills};
-use crate::replica::{Effects, Replica, SnapshotHead};
-use crate::{Payload, Position, Rule, Rules};
+use crate::quorum::{QuorumReplies, fills};
+use crate::replica::{Replica, ReplicaEffects, SnapshotHead};
+use crate::{Payload, Position, ProtocolRule, ProtocolRules};
 
 /// Fills one replica. It keeps nothing durable: after a restart it starts again, and merges the same snapshots once
 /// more.
 #[derive(Debug)]
 pub struct Filler {
-    rules: Rules,
+    rules: ProtocolRules,
     generation: Option<GenerationNumber>,
-    replies: Replies,
+    replies: QuorumReplies,
     /// For each merged snapshot, its position in the replica's own WAL.
     merged_at: BTreeMap<ReplicaId, Position>,
 }
 
 impl Filler {
-    pub fn new(rules: Rules) -> Filler {
-        Filler { rules, generation: None, replies: Replies::new(), merged_at: BTreeMap::new() }
+    pub fn new(rules: ProtocolRules) -> Filler {
+        Filler { rules, generation: None, replies: QuorumReplies::new(), merged_at: BTreeMap::new() }
     }
 
     /// Whether the replica is a member that is not filled.
@@ -50,7 +50,7 @@ impl Filler {
     /// [`Rule::CopiedUnlessCovered`]: whether the replica has the samples of this snapshot already.
     pub fn has_samples<P: Payload>(&self, replica: &Replica<P>, head: &SnapshotHead) -> bool {
         let is_covered = replica.cover_of(&head.of) >= head.position;
-        Filler::follows(replica, &head.of) && self.rules.allows(Rule::CopiedUnlessCovered, is_covered)
+        Filler::follows(replica, &head.of) && self.rules.allows(ProtocolRule::CopiedUnlessCovered, is_covered)
     }
 
     /// The members to request a snapshot from: those that have not sent one at this generation. The leaving member
@@ -83,16 +83,16 @@ impl Filler {
         replica: &mut Replica<P>,
         head: SnapshotHead,
         at: TimestampMs,
-    ) -> (Option<Position>, Effects<P>) {
+    ) -> (Option<Position>, ReplicaEffects<P>) {
         if Filler::is_empty_learner(replica) {
             let (position, effects) = replica.merge(head, at);
             return (Some(position), effects);
         }
         let newest = replica.durable().entry.newest().number;
         self.restart_at(newest);
-        let moved_on = self.rules.allows(Rule::FilledByThoseMovedOn, head.flags.generation == newest);
+        let moved_on = self.rules.allows(ProtocolRule::FilledByThoseMovedOn, head.flags.generation == newest);
         if !Filler::is_due(replica) || !moved_on || self.replies.contains_key(&head.of) {
-            return (None, Effects::default());
+            return (None, ReplicaEffects::default());
         }
         let of = head.of.clone();
         let mut flags = head.flags;
@@ -104,17 +104,17 @@ impl Filler {
     }
 
     /// Marks the replica as filled if enough snapshots are merged and synced.
-    pub fn finish<P: Payload>(&mut self, replica: &mut Replica<P>) -> Effects<P> {
+    pub fn finish<P: Payload>(&mut self, replica: &mut Replica<P>) -> ReplicaEffects<P> {
         let entry = replica.durable().entry.clone();
         let generation = entry.newest().number;
         if !Filler::is_due(replica) || self.generation != Some(generation) {
-            return Effects::default();
+            return ReplicaEffects::default();
         }
         let synced = replica.synced_position();
         let merged = self.replies.iter().filter(|(of, _)| self.merged_at[*of] <= synced);
-        let merged: Replies = merged.map(|(of, flags)| (of.clone(), *flags)).collect();
-        let one = !self.rules.enforces(Rule::FilledByAMajority) && !merged.is_empty();
-        if one || fills(&entry, &merged, self.rules) { replica.fill(generation) } else { Effects::default() }
+        let merged: QuorumReplies = merged.map(|(of, flags)| (of.clone(), *flags)).collect();
+        let one = !self.rules.enforces(ProtocolRule::FilledByAMajority) && !merged.is_empty();
+        if one || fills(&entry, &merged, self.rules) { replica.fill(generation) } else { ReplicaEffects::default() }
     }
 
     /// The generation at which to report to the control plane that the replica is filled. `None` if the cluster map

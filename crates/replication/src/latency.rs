@@ -20,7 +20,7 @@ const PATIENCE_MAX: Duration = Duration::from_secs(2);
 
 /// One estimate for each peer.
 #[derive(Debug, Default)]
-pub struct Latencies(BTreeMap<NodeId, Peer>);
+pub struct PeerLatencies(BTreeMap<NodeId, Peer>);
 
 #[derive(Debug)]
 struct Peer {
@@ -31,7 +31,7 @@ struct Peer {
     passed_over: u32,
 }
 
-impl Latencies {
+impl PeerLatencies {
     /// Records a call whose response arrived at `now`.
     pub fn record(&mut self, node: &NodeId, began: Instant, now: Instant) {
         let mut samples = self.0.remove(node).map(|peer| peer.samples).unwrap_or_default();

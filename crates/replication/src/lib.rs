@@ -26,10 +26,10 @@ mod state;
 mod tests_support;
 pub mod writer;
 
-pub use entry::{Entry, acks_needed, has_quorum_up, is_live, is_newer, live_members, takes_part};
+pub use entry::{GroupEntry, acks_needed, has_quorum_up, is_live, is_newer, live_members, takes_part};
 pub use payload::{BatchKey, Payload};
-pub use rule::{Rule, Rules};
-pub use state::{Drop, ManifestName, MergedSnapshot, PositionContent, Record, State};
+pub use rule::{ProtocolRule, ProtocolRules};
+pub use state::{Drop, ManifestName, MergedSnapshot, PositionContent, Record, ReplicaWalState};
 
 /// Number of a record in a replica's WAL. The first is 1; 0 means "before all records".
 pub type Position = u64;

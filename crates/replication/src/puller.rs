@@ -20,7 +20,7 @@ use cluster::Replica as ReplicaId;
 use model::{SeriesId, TimestampMs};
 
 use crate::entry::live_members;
-use crate::replica::{Effects, ListReply, Replica, SnapshotHead};
+use crate::replica::{ListReply, Replica, ReplicaEffects, SnapshotHead};
 use crate::state::PositionContent;
 use crate::{Payload, Position};
 
@@ -40,7 +40,7 @@ pub enum PullRequest {
 
 /// The peer's response to [`PullRequest::Fetch`].
 #[derive(Clone, Debug)]
-pub struct Bodies<P> {
+pub struct FetchedBodies<P> {
     /// The batches at the first requested positions: as many as fit, at least one.
     pub batches: Vec<P>,
     /// Batches that have definitions only, each with its own name. They are appended to the WAL first.
@@ -49,18 +49,18 @@ pub struct Bodies<P> {
 
 /// The result of a call.
 #[derive(Debug)]
-pub struct Step<P> {
+pub struct PullStep<P> {
     /// The next request to the same peer, with its id.
     pub request: Option<(u64, PullRequest)>,
     /// Changes of the replica.
-    pub effects: Effects<P>,
+    pub effects: ReplicaEffects<P>,
     /// Position of the merged snapshot in the replica's WAL. The caller stores the samples with that record.
     pub merged_at: Option<Position>,
 }
 
-impl<P> Step<P> {
-    fn nothing() -> Step<P> {
-        Step { request: None, effects: Effects::default(), merged_at: None }
+impl<P> PullStep<P> {
+    fn nothing() -> PullStep<P> {
+        PullStep { request: None, effects: ReplicaEffects::default(), merged_at: None }
     }
 }
 
@@ -127,10 +127,10 @@ impl Puller {
         peer: &ReplicaId,
         id: u64,
         reply: ListReply,
-    ) -> Step<P> {
+    ) -> PullStep<P> {
         let next = self.next_id();
         let Some(pull) = self.pulls.get_mut(peer).filter(|p| p.id == id && p.phase == Phase::Listing) else {
-            return Step::nothing();
+            return PullStep::nothing();
         };
         let (to, items) = match reply {
             ListReply::Truncated => return pull.ask_for_snapshot(next),
@@ -160,11 +160,11 @@ impl Puller {
         }
         if positions.is_empty() {
             pull.phase = Phase::Idle;
-            return Step { effects: replica.pulled(peer, Vec::new(), whole_to), ..Step::nothing() };
+            return PullStep { effects: replica.pulled(peer, Vec::new(), whole_to), ..PullStep::nothing() };
         }
         pull.id = next;
         pull.phase = Phase::Fetching { positions: positions.clone(), to: whole_to, defining: false };
-        Step { request: Some((next, PullRequest::Fetch { positions, define: Vec::new() })), ..Step::nothing() }
+        PullStep { request: Some((next, PullRequest::Fetch { positions, define: Vec::new() })), ..PullStep::nothing() }
     }
 
     /// Handles the peer's response to a fetch: batches, or `None` if the first one is gone. `unknown` are the series in
@@ -178,34 +178,34 @@ impl Puller {
         replica: &mut Replica<P>,
         peer: &ReplicaId,
         id: u64,
-        bodies: Option<Bodies<P>>,
+        bodies: Option<FetchedBodies<P>>,
         unknown: Vec<SeriesId>,
-    ) -> Step<P> {
+    ) -> PullStep<P> {
         let next = self.next_id();
-        let Some(pull) = self.pulls.get_mut(peer).filter(|pull| pull.id == id) else { return Step::nothing() };
-        let Phase::Fetching { positions, to, defining } = &mut pull.phase else { return Step::nothing() };
-        let there = |bodies: &Bodies<P>| (1..=positions.len()).contains(&bodies.batches.len());
-        let Some(Bodies { batches, mut definitions }) = bodies.filter(there) else {
+        let Some(pull) = self.pulls.get_mut(peer).filter(|pull| pull.id == id) else { return PullStep::nothing() };
+        let Phase::Fetching { positions, to, defining } = &mut pull.phase else { return PullStep::nothing() };
+        let there = |bodies: &FetchedBodies<P>| (1..=positions.len()).contains(&bodies.batches.len());
+        let Some(FetchedBodies { batches, mut definitions }) = bodies.filter(there) else {
             // The peer has truncated its WAL in the meantime, and its next list will report that.
             pull.phase = Phase::Idle;
-            return Step::nothing();
+            return PullStep::nothing();
         };
         let to = positions.get(batches.len()).map_or(*to, |missing| missing - 1);
         if unknown.is_empty() {
             definitions.extend(batches);
             let effects = replica.pulled(peer, definitions, to);
             pull.phase = Phase::Idle;
-            return Step { effects, ..Step::nothing() };
+            return PullStep { effects, ..PullStep::nothing() };
         }
         if *defining {
             pull.phase = Phase::Idle;
-            return Step { effects: replica.pulled(peer, definitions, 0), ..Step::nothing() };
+            return PullStep { effects: replica.pulled(peer, definitions, 0), ..PullStep::nothing() };
         }
         let mut positions = std::mem::take(positions);
         positions.truncate(batches.len());
         pull.phase = Phase::Fetching { positions: positions.clone(), to, defining: true };
         pull.id = next;
-        Step { request: Some((next, PullRequest::Fetch { positions, define: unknown })), ..Step::nothing() }
+        PullStep { request: Some((next, PullRequest::Fetch { positions, define: unknown })), ..PullStep::nothing() }
     }
 
     /// Handles a snapshot from the peer. `at` is the time by this replica's clock.
@@ -216,16 +216,16 @@ impl Puller {
         id: u64,
         head: SnapshotHead,
         at: TimestampMs,
-    ) -> Step<P> {
+    ) -> PullStep<P> {
         let asked = self.pulls.get_mut(peer).filter(|p| p.id == id && p.phase == Phase::Snapshotting);
-        let Some(pull) = asked else { return Step::nothing() };
+        let Some(pull) = asked else { return PullStep::nothing() };
         pull.phase = Phase::Idle;
         pull.deferred = 0;
         if replica.has_merged(peer, head.position) {
-            return Step::nothing();
+            return PullStep::nothing();
         }
         let (position, effects) = replica.merge(head, at);
-        Step { request: None, effects, merged_at: Some(position) }
+        PullStep { request: None, effects, merged_at: Some(position) }
     }
 
     /// Records that the peer did not respond.
@@ -242,10 +242,10 @@ impl Puller {
 }
 
 impl Pull {
-    fn ask_for_snapshot<P>(&mut self, id: u64) -> Step<P> {
+    fn ask_for_snapshot<P>(&mut self, id: u64) -> PullStep<P> {
         self.id = id;
         self.phase = Phase::Snapshotting;
-        Step { request: Some((id, PullRequest::Snapshot)), ..Step::nothing() }
+        PullStep { request: Some((id, PullRequest::Snapshot)), ..PullStep::nothing() }
     }
 }
 

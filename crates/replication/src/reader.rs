@@ -11,14 +11,14 @@ use model::{DurationMs, TimeRange, TimestampMs};
 
 use crate::entry::{adopt, is_newer, live_members};
 use crate::manifest::BlockName;
-use crate::quorum::{Purpose, Replies, has_quorum};
+use crate::quorum::{QuorumPurpose, QuorumReplies, has_quorum};
 use crate::range::span_of;
 use crate::replica::ReadReply;
 use crate::state::ManifestName;
-use crate::{Entry, Rule, Rules};
+use crate::{GroupEntry, ProtocolRule, ProtocolRules};
 
 #[derive(Clone, Copy, Debug)]
-pub struct Timing {
+pub struct ReadTiming {
     /// The reader queries the remaining replicas after this time.
     pub hedge_after: DurationMs,
     /// The caller returns the result after this time, complete or not.
@@ -27,12 +27,12 @@ pub struct Timing {
 
 /// A request that the caller has to send.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum ReaderRequest {
     /// Read the samples that a replica holds.
     Replica {
         to: ReplicaId,
         /// The group at the generation of this request.
-        entry: Entry,
+        entry: GroupEntry,
         /// Whether the replica should respond on behalf of a quorum if it can ([`crate::alone`]).
         alone: bool,
     },
@@ -50,12 +50,12 @@ pub struct MissingRange {
     pub group: GroupId,
     /// The time range in which samples may be missing.
     pub range: TimeRange,
-    pub cause: Cause,
+    pub cause: MissingCause,
 }
 
 /// Why samples may be missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cause {
+pub enum MissingCause {
     /// No quorum of replicas replied.
     Replicas,
     /// The manifest was not read.
@@ -70,7 +70,7 @@ pub enum Cause {
 
 /// The list of blocks for ranges older than the watermark.
 #[derive(Clone, Debug, Default)]
-pub struct Index {
+pub struct GroupBlockIndex {
     /// Blocks of this group within the time range of the query, with the start of the range that they hold.
     pub blocks: Vec<(TimestampMs, BlockName)>,
     /// Whether the list is recent enough to contain everything that was dropped before the watermark.
@@ -85,10 +85,10 @@ pub struct Index {
 /// to read for dropped ranges. The query ends when [`Reader::is_done`] is true or `give_up_after` has passed;
 /// [`Reader::missing`] then lists what the result may lack.
 #[derive(Debug)]
-pub struct Reader {
-    rules: Rules,
-    timing: Timing,
-    entry: Entry,
+pub struct GroupReader {
+    rules: ProtocolRules,
+    timing: ReadTiming,
+    entry: GroupEntry,
     range: TimeRange,
     /// Start of the query. A complete result contains everything that was acknowledged before.
     began: TimestampMs,
@@ -96,21 +96,27 @@ pub struct Reader {
     hedged: bool,
     /// Whether the query began with one replica that responds on behalf of a quorum.
     alone: bool,
-    replies: Replies,
+    replies: QuorumReplies,
     named: BTreeMap<TimestampMs, ManifestName>,
     watermark: TimestampMs,
     /// Read manifests, by start of their range.
     manifests: BTreeMap<TimestampMs, Option<Vec<BlockName>>>,
     blocks: BTreeMap<BlockName, (TimestampMs, bool)>,
     holes: Vec<TimeRange>,
-    index: Option<Index>,
+    index: Option<GroupBlockIndex>,
     replicas_done: bool,
 }
 
-impl Reader {
+impl GroupReader {
     /// A query that starts at `now`. [`Reader::begin`] returns the first requests.
-    pub fn new(entry: Entry, range: TimeRange, timing: Timing, now: TimestampMs, rules: Rules) -> Reader {
-        Reader {
+    pub fn new(
+        entry: GroupEntry,
+        range: TimeRange,
+        timing: ReadTiming,
+        now: TimestampMs,
+        rules: ProtocolRules,
+    ) -> GroupReader {
+        GroupReader {
             rules,
             timing,
             entry,
@@ -119,7 +125,7 @@ impl Reader {
             asked: BTreeSet::new(),
             hedged: false,
             alone: false,
-            replies: Replies::new(),
+            replies: QuorumReplies::new(),
             named: BTreeMap::new(),
             watermark: TimestampMs::MIN,
             manifests: BTreeMap::new(),
@@ -131,23 +137,26 @@ impl Reader {
     }
 
     /// The newest entry of the group that this query knows.
-    pub fn entry(&self) -> &Entry {
+    pub fn entry(&self) -> &GroupEntry {
         &self.entry
     }
 
     /// The first requests: to as many replicas as can form a quorum, `preferred` ones first, the others in the order of
     /// the map.
-    pub fn begin(&mut self, preferred: &[ReplicaId]) -> Vec<Ask> {
+    pub fn begin(&mut self, preferred: &[ReplicaId]) -> Vec<ReaderRequest> {
         let mut order = live_members(&self.entry);
         order.sort_by_key(|id| preferred.iter().position(|p| p == id).unwrap_or(preferred.len()));
-        let mut expected = Replies::new();
+        let mut expected = QuorumReplies::new();
         let mut asks = Vec::new();
         for to in order {
             if self.expects_quorum(&expected) {
                 break;
             }
             let generation = self.entry.newest().number;
-            expected.insert(to.clone(), crate::quorum::Flags { generation, filled: filled_by_map(&self.entry, &to) });
+            expected.insert(
+                to.clone(),
+                crate::quorum::ReplicaFlags { generation, filled: filled_by_map(&self.entry, &to) },
+            );
             asks.push(self.ask(to, false));
         }
         asks
@@ -155,7 +164,7 @@ impl Reader {
 
     /// Returns the first request if one replica should respond on behalf of a quorum. It goes to the first live member
     /// in `preferred`.
-    pub fn begin_alone(&mut self, preferred: &[ReplicaId]) -> Vec<Ask> {
+    pub fn begin_alone(&mut self, preferred: &[ReplicaId]) -> Vec<ReaderRequest> {
         self.alone = true;
         let live = live_members(&self.entry);
         let first = preferred.iter().find(|id| live.contains(id)).or(live.first()).cloned();
@@ -163,27 +172,27 @@ impl Reader {
     }
 
     /// Returns requests to all replicas that were not queried yet.
-    pub fn hedge(&mut self) -> Vec<Ask> {
+    pub fn hedge(&mut self) -> Vec<ReaderRequest> {
         self.hedged = true;
         let others = live_members(&self.entry).into_iter().filter(|to| !self.asked.contains(to));
         others.collect::<Vec<_>>().into_iter().map(|to| self.ask(to, false)).collect()
     }
 
-    fn ask(&mut self, to: ReplicaId, alone: bool) -> Ask {
+    fn ask(&mut self, to: ReplicaId, alone: bool) -> ReaderRequest {
         self.asked.insert(to.clone());
-        Ask::Replica { to, entry: self.entry.clone(), alone }
+        ReaderRequest::Replica { to, entry: self.entry.clone(), alone }
     }
 
-    fn expects_quorum(&self, replies: &Replies) -> bool {
-        if !self.rules.enforces(Rule::ReadsAskAQuorum) {
+    fn expects_quorum(&self, replies: &QuorumReplies) -> bool {
+        if !self.rules.enforces(ProtocolRule::ReadsAskAQuorum) {
             return replies.values().any(|flags| flags.filled);
         }
-        has_quorum(&self.entry, Purpose::Read, replies, self.rules)
+        has_quorum(&self.entry, QuorumPurpose::Read, replies, self.rules)
     }
 
     /// Adopts an entry from another source. If only more members are filled, the query continues. At a new generation
     /// the query starts again: the caller discards the samples received so far and sends the requests returned.
-    pub fn learn(&mut self, entry: &Entry) -> Option<Vec<Ask>> {
+    pub fn learn(&mut self, entry: &GroupEntry) -> Option<Vec<ReaderRequest>> {
         if !is_newer(entry, &self.entry) || self.replicas_done {
             return None;
         }
@@ -219,10 +228,10 @@ impl Reader {
     fn count(&mut self, from: &ReplicaId, reply: &ReadReply) -> bool {
         let ReadReply::Held { flags, dropped, watermark } = reply else { return false };
         let generation = self.entry.newest().number;
-        if !self.rules.allows(Rule::OlderGenerationsRefused, flags.generation == generation) {
+        if !self.rules.allows(ProtocolRule::OlderGenerationsRefused, flags.generation == generation) {
             return false;
         }
-        let flags = crate::quorum::Flags { generation, ..*flags };
+        let flags = crate::quorum::ReplicaFlags { generation, ..*flags };
         self.replies.insert(from.clone(), flags);
         self.watermark = self.watermark.max(*watermark);
         for (start, name) in dropped {
@@ -248,13 +257,15 @@ impl Reader {
 
     /// Returns the outstanding requests for manifests, blocks and the list of older blocks. The caller repeats each
     /// request until it has a response.
-    pub fn blocks_wanted(&self) -> Vec<Ask> {
+    pub fn blocks_wanted(&self) -> Vec<ReaderRequest> {
         let manifests = self.named.iter().filter(|(start, _)| self.manifests.get(*start).is_none_or(Option::is_none));
-        let mut asks: Vec<Ask> =
-            manifests.map(|(start, name)| Ask::Manifest { start: *start, name: name.clone() }).collect();
-        asks.extend(self.blocks.iter().filter(|(_, (_, answered))| !answered).map(|(block, _)| Ask::Block(*block)));
+        let mut asks: Vec<ReaderRequest> =
+            manifests.map(|(start, name)| ReaderRequest::Manifest { start: *start, name: name.clone() }).collect();
+        asks.extend(
+            self.blocks.iter().filter(|(_, (_, answered))| !answered).map(|(block, _)| ReaderRequest::Block(*block)),
+        );
         if self.lacks_index() {
-            asks.push(Ask::Index);
+            asks.push(ReaderRequest::Index);
         }
         asks
     }
@@ -295,7 +306,7 @@ impl Reader {
         }
     }
 
-    pub fn index_read(&mut self, index: Index) {
+    pub fn index_read(&mut self, index: GroupBlockIndex) {
         for (start, block) in &index.blocks {
             // Without a quorum, no replica may have named the manifest.
             if *start < self.watermark || !self.replicas_done {
@@ -311,7 +322,7 @@ impl Reader {
     }
 
     /// Requests that are due at `now`, and whether it is time to give up.
-    pub fn tick(&mut self, now: TimestampMs) -> (Vec<Ask>, bool) {
+    pub fn tick(&mut self, now: TimestampMs) -> (Vec<ReaderRequest>, bool) {
         let give_up = now >= self.began + self.timing.give_up_after;
         let hedge = !self.hedged && !self.replicas_done && now >= self.began + self.timing.hedge_after;
         (if hedge { self.hedge() } else { Vec::new() }, give_up)
@@ -321,26 +332,27 @@ impl Reader {
     /// quarantined blocks included.
     pub fn missing(&self, holes: &[TimeRange]) -> Vec<MissingRange> {
         let group = self.entry.id();
-        let part = |range: TimeRange, cause: Cause| MissingRange { group, range: within(range, self.range), cause };
+        let part =
+            |range: TimeRange, cause: MissingCause| MissingRange { group, range: within(range, self.range), cause };
         let mut missing = Vec::new();
         if !self.replicas_done && self.watermark < self.range.maxt {
-            missing.push(part(TimeRange::new(self.watermark, self.range.maxt), Cause::Replicas));
+            missing.push(part(TimeRange::new(self.watermark, self.range.maxt), MissingCause::Replicas));
         }
         for start in self.named.keys() {
             if self.manifests.get(start).is_none_or(Option::is_none) {
-                missing.push(part(span_of(*start), Cause::Manifest));
+                missing.push(part(span_of(*start), MissingCause::Manifest));
             }
         }
         for (block, (start, answered)) in &self.blocks {
             if !answered {
-                missing.push(part(span_of(*start), Cause::Block(*block)));
+                missing.push(part(span_of(*start), MissingCause::Block(*block)));
             }
         }
         if self.lacks_index() {
-            missing.push(part(TimeRange::new(self.range.mint, self.watermark), Cause::Index));
+            missing.push(part(TimeRange::new(self.range.mint, self.watermark), MissingCause::Index));
         }
         let holes = holes.iter().chain(&self.holes).filter(|hole| hole.overlaps(&self.range));
-        missing.extend(holes.map(|hole| part(*hole, Cause::Hole)));
+        missing.extend(holes.map(|hole| part(*hole, MissingCause::Hole)));
         missing
     }
 }

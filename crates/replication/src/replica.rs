@@ -16,19 +16,19 @@ use std::collections::{BTreeMap, HashMap, VecDeque};
 use cluster::{GenerationNumber, Replica as ReplicaId};
 use model::{DurationMs, SeriesId, TimestampMs};
 
-use crate::alone::ComparedLogs;
+use crate::alone::ComparedWals;
 use crate::entry::is_newer;
 use crate::range::{CONSENT_TOLERANCE, due_at, end_of};
-use crate::state::{ManifestName, PositionContent, Record, State};
-use crate::{BatchKey, Entry, Payload, Position, Rule, Rules};
+use crate::state::{ManifestName, PositionContent, Record, ReplicaWalState};
+use crate::{BatchKey, GroupEntry, Payload, Position, ProtocolRule, ProtocolRules};
 
 pub use peers::{ListReply, SnapshotHead};
-pub use recover::Recovery;
-pub use replies::{NotNow, PushReply, ReadReply, Reply, SealReply};
+pub use recover::ReplicaRecovery;
+pub use replies::{NotNow, PushReply, ReadReply, ReplicaReply, SealReply};
 
 /// Id of a request, chosen by the caller. The reply carries it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct Token(pub u64);
+pub struct RequestToken(pub u64);
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -51,18 +51,18 @@ impl Default for Limits {
 
 /// What the caller has to do, in this order.
 #[derive(Clone, Debug)]
-pub struct Effects<P> {
+pub struct ReplicaEffects<P> {
     /// Write these records to the WAL, in order. After the sync call [`Replica::synced`].
     pub append: Vec<(Position, Record<P>)>,
     /// Apply these records to the samples, in order. They are synced.
     pub applied: Vec<(Position, Record<P>)>,
     /// Send these replies, after `applied` was applied.
-    pub replies: Vec<(Token, Reply)>,
+    pub replies: Vec<(RequestToken, ReplicaReply)>,
 }
 
-impl<P> Default for Effects<P> {
-    fn default() -> Effects<P> {
-        Effects { append: Vec::new(), applied: Vec::new(), replies: Vec::new() }
+impl<P> Default for ReplicaEffects<P> {
+    fn default() -> ReplicaEffects<P> {
+        ReplicaEffects { append: Vec::new(), applied: Vec::new(), replies: Vec::new() }
     }
 }
 
@@ -71,14 +71,14 @@ impl<P> Default for Effects<P> {
 pub struct Base {
     /// The snapshot has all records up to this position.
     pub position: Position,
-    pub state: State,
+    pub state: ReplicaWalState,
 }
 
 /// A reply that waits until the WAL is synced up to `until`.
 #[derive(Debug)]
 struct PendingReply {
     until: Position,
-    token: Token,
+    token: RequestToken,
     request: Request,
 }
 
@@ -105,12 +105,12 @@ enum Request {
 #[derive(Debug)]
 pub struct Replica<P> {
     me: ReplicaId,
-    rules: Rules,
+    rules: ProtocolRules,
     limits: Limits,
     /// The state after all appended records.
-    state: State,
+    state: ReplicaWalState,
     /// The state after all synced records.
-    durable: State,
+    durable: ReplicaWalState,
     appended: Position,
     synced: Position,
     /// Position of the last record that can change a reply. Replies wait until it is synced.
@@ -131,19 +131,30 @@ pub struct Replica<P> {
     waiting: VecDeque<PendingReply>,
     /// The position up to which each peer has durably covered this WAL, as the peer reported.
     covered_by: BTreeMap<ReplicaId, Position>,
-    pub(crate) compared: ComparedLogs,
+    pub(crate) compared: ComparedWals,
 }
 
 impl<P: Payload> Replica<P> {
     /// A replica with a new data directory.
-    pub fn new(me: ReplicaId, entry: &Entry, limits: Limits, rules: Rules) -> (Replica<P>, Effects<P>) {
-        let mut replica = Replica::over(me.clone(), State::new(&me, entry), 0, limits, rules);
-        let mut effects = Effects::default();
+    pub fn new(
+        me: ReplicaId,
+        entry: &GroupEntry,
+        limits: Limits,
+        rules: ProtocolRules,
+    ) -> (Replica<P>, ReplicaEffects<P>) {
+        let mut replica = Replica::over(me.clone(), ReplicaWalState::new(&me, entry), 0, limits, rules);
+        let mut effects = ReplicaEffects::default();
         replica.append(Record::Adopted(entry.clone()), &mut effects);
         (replica, effects)
     }
 
-    fn over(me: ReplicaId, state: State, floor: Position, limits: Limits, rules: Rules) -> Replica<P> {
+    fn over(
+        me: ReplicaId,
+        state: ReplicaWalState,
+        floor: Position,
+        limits: Limits,
+        rules: ProtocolRules,
+    ) -> Replica<P> {
         Replica {
             me,
             rules,
@@ -162,7 +173,7 @@ impl<P: Payload> Replica<P> {
             pending_bytes: 0,
             waiting: VecDeque::new(),
             covered_by: BTreeMap::new(),
-            compared: ComparedLogs::default(),
+            compared: ComparedWals::default(),
         }
     }
 
@@ -171,12 +182,12 @@ impl<P: Payload> Replica<P> {
     }
 
     /// The state that survives a crash.
-    pub fn durable(&self) -> &State {
+    pub fn durable(&self) -> &ReplicaWalState {
         &self.durable
     }
 
     /// The state after all appended records.
-    pub fn appended_state(&self) -> &State {
+    pub fn appended_state(&self) -> &ReplicaWalState {
         &self.state
     }
 
@@ -197,9 +208,15 @@ impl<P: Payload> Replica<P> {
 
     /// *Write*, step 2: accepts or rejects a batch. `unknown` are its series that are defined neither here nor in the
     /// batch.
-    pub fn push(&mut self, token: Token, entry: &Entry, batch: P, unknown: Vec<SeriesId>) -> Effects<P> {
+    pub fn push(
+        &mut self,
+        token: RequestToken,
+        entry: &GroupEntry,
+        batch: P,
+        unknown: Vec<SeriesId>,
+    ) -> ReplicaEffects<P> {
         let Some(mut effects) = self.begin_request(entry) else {
-            let mut effects = Effects::default();
+            let mut effects = ReplicaEffects::default();
             let refusal = PushReply::NotNow(NotNow::NoMember);
             self.reply_when_durable(token, Request::RefusedPush(refusal), &mut effects);
             return effects;
@@ -228,7 +245,7 @@ impl<P: Payload> Replica<P> {
         if self.state.entry.newest().position(&self.me).is_none() {
             return Some(PushReply::NotNow(NotNow::NoMember));
         }
-        if !self.rules.allows(Rule::UnfilledDoNotAck, self.state.filled) {
+        if !self.rules.allows(ProtocolRule::UnfilledDoNotAck, self.state.filled) {
             return Some(PushReply::NotNow(NotNow::Unfilled));
         }
         let is_repeated = self.recent.contains_key(&batch.key());
@@ -248,26 +265,26 @@ impl<P: Payload> Replica<P> {
     /// [`Rule::SealBeforeRepeat`]: whether the batch touches sealed time. Repeated batches are checked too: a batch
     /// that was pulled after the seal lies behind the position that the seal named, so the closer would miss it.
     fn is_sealed(&self, batch: &P, is_repeated: bool) -> bool {
-        let is_checked = !is_repeated || self.rules.enforces(Rule::SealBeforeRepeat);
+        let is_checked = !is_repeated || self.rules.enforces(ProtocolRule::SealBeforeRepeat);
         is_checked && batch.bounds().is_some_and(|(mint, _)| mint < self.state.sealed_before)
     }
 
     /// [`Rule::AckedAfterSync`]: the position that must be synced before the batch at `position` is acknowledged.
     fn synced_before_ack(&self, position: Position) -> Position {
-        if self.rules.enforces(Rule::AckedAfterSync) { position.max(self.last_control) } else { 0 }
+        if self.rules.enforces(ProtocolRule::AckedAfterSync) { position.max(self.last_control) } else { 0 }
     }
 
     /// *Close*, step 1: handles a closer's request to seal the range that starts at `start`. `now` is the time by this
     /// replica's clock.
     pub fn seal(
         &mut self,
-        token: Token,
-        entry: &Entry,
+        token: RequestToken,
+        entry: &GroupEntry,
         start: TimestampMs,
         window: DurationMs,
         now: TimestampMs,
-    ) -> Effects<P> {
-        let Some(mut effects) = self.begin_request(entry) else { return Effects::default() };
+    ) -> ReplicaEffects<P> {
+        let Some(mut effects) = self.begin_request(entry) else { return ReplicaEffects::default() };
         let generation = entry.newest().number;
         let early = now + CONSENT_TOLERANCE < due_at(start, window, 0);
         let before = end_of(start);
@@ -283,13 +300,13 @@ impl<P: Payload> Replica<P> {
     /// dropped.
     pub fn read(
         &mut self,
-        token: Token,
-        entry: &Entry,
+        token: RequestToken,
+        entry: &GroupEntry,
         mint: TimestampMs,
         maxt: TimestampMs,
         until: Position,
-    ) -> Effects<P> {
-        let Some(mut effects) = self.begin_request(entry) else { return Effects::default() };
+    ) -> ReplicaEffects<P> {
+        let Some(mut effects) = self.begin_request(entry) else { return ReplicaEffects::default() };
         let generation = entry.newest().number;
         assert!(until <= self.appended, "position {until} was never appended");
         let until = self.synced_before_reply().max(until);
@@ -298,15 +315,15 @@ impl<P: Payload> Replica<P> {
     }
 
     /// Adopts the entry if it is newer, whatever its source.
-    pub fn adopt(&mut self, entry: &Entry) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn adopt(&mut self, entry: &GroupEntry) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         self.adopt_into(entry, &mut effects);
         effects
     }
 
     /// *Replace*: marks this replica as filled. The caller calls this after the merged snapshots are synced.
-    pub fn fill(&mut self, generation: GenerationNumber) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn fill(&mut self, generation: GenerationNumber) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         if self.state.entry.newest().number == generation && !self.state.filled {
             self.append(Record::Filled(generation), &mut effects);
         }
@@ -314,8 +331,8 @@ impl<P: Payload> Replica<P> {
     }
 
     /// *Close*, step 5: drops a range. The caller has read its manifest and found each `meta.json` that it names.
-    pub fn drop_range(&mut self, start: TimestampMs, manifest: ManifestName, at: TimestampMs) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn drop_range(&mut self, start: TimestampMs, manifest: ManifestName, at: TimestampMs) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         if !self.state.is_dropped(start) {
             self.append(Record::Dropped { start, manifest, at }, &mut effects);
         }
@@ -323,8 +340,8 @@ impl<P: Payload> Replica<P> {
     }
 
     /// *Close*, step 5: frees the samples of a dropped range, after the time for running queries.
-    pub fn free(&mut self, start: TimestampMs) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn free(&mut self, start: TimestampMs) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         assert!(self.state.is_dropped(start), "range {start} is freed only when it is dropped");
         if self.state.dropped.get(&start).is_none_or(|drop| !drop.freed) {
             self.append(Record::Freed { start }, &mut effects);
@@ -333,8 +350,8 @@ impl<P: Payload> Replica<P> {
     }
 
     /// Stops listing dropped ranges before `before` by name.
-    pub fn raise_watermark(&mut self, before: TimestampMs) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn raise_watermark(&mut self, before: TimestampMs) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         if self.state.watermark < before {
             self.append(Record::Watermark { before }, &mut effects);
         }
@@ -342,15 +359,15 @@ impl<P: Payload> Replica<P> {
     }
 
     /// See [`Record::Reopened`].
-    pub fn reopen(&mut self, from: TimestampMs) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn reopen(&mut self, from: TimestampMs) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         self.append(Record::Reopened { from }, &mut effects);
         effects
     }
 
     /// Records that the WAL is synced up to `position`. Repeated calls and older positions are ignored.
-    pub fn synced(&mut self, position: Position) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn synced(&mut self, position: Position) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         assert!(position <= self.appended, "position {position} was never appended");
         self.synced = self.synced.max(position);
         while self.pending.front().is_some_and(|(at, _)| *at <= self.synced) {
@@ -367,21 +384,21 @@ impl<P: Payload> Replica<P> {
 
     /// [`Rule::OlderGenerationsRefused`]: whether this replica serves requests of this generation.
     fn serves(&self, generation: GenerationNumber) -> bool {
-        self.rules.allows(Rule::OlderGenerationsRefused, self.state.entry.newest().number <= generation)
+        self.rules.allows(ProtocolRule::OlderGenerationsRefused, self.state.entry.newest().number <= generation)
     }
 
-    fn is_own_group(&self, entry: &Entry) -> bool {
+    fn is_own_group(&self, entry: &GroupEntry) -> bool {
         entry.id() == self.state.entry.id()
     }
 
     /// Every request begins here: adopts its entry if that is newer. `None` if the request is for another group.
-    fn begin_request(&mut self, entry: &Entry) -> Option<Effects<P>> {
-        let mut effects = Effects::default();
+    fn begin_request(&mut self, entry: &GroupEntry) -> Option<ReplicaEffects<P>> {
+        let mut effects = ReplicaEffects::default();
         self.adopt_into(entry, &mut effects);
         self.is_own_group(entry).then_some(effects)
     }
 
-    fn adopt_into(&mut self, entry: &Entry, effects: &mut Effects<P>) {
+    fn adopt_into(&mut self, entry: &GroupEntry, effects: &mut ReplicaEffects<P>) {
         if self.is_own_group(entry) && is_newer(entry, &self.state.entry) {
             self.append(Record::Adopted(entry.clone()), effects);
             let entry = &self.state.entry;
@@ -389,7 +406,7 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    fn append(&mut self, record: Record<P>, effects: &mut Effects<P>) -> Position {
+    fn append(&mut self, record: Record<P>, effects: &mut ReplicaEffects<P>) -> Position {
         self.appended += 1;
         let position = self.appended;
         self.state.apply(&self.me, position, &record, self.rules);
@@ -405,7 +422,7 @@ impl<P: Payload> Replica<P> {
     /// Adds a record with samples to the index, and the name of its batch to the remembered ones.
     fn remember(&mut self, position: Position, record: &Record<P>) {
         let Some(listed) = PositionContent::of(record) else { return };
-        if matches!(listed, PositionContent::Merged { .. }) && !self.rules.enforces(Rule::MergesAreLogged) {
+        if matches!(listed, PositionContent::Merged { .. }) && !self.rules.enforces(ProtocolRule::MergesAreLogged) {
             return;
         }
         if let PositionContent::Batch { key, .. } = &listed {
@@ -415,18 +432,18 @@ impl<P: Payload> Replica<P> {
     }
 
     /// Replies when everything that the reply relies on is synced.
-    fn reply_when_durable(&mut self, token: Token, request: Request, effects: &mut Effects<P>) {
+    fn reply_when_durable(&mut self, token: RequestToken, request: Request, effects: &mut ReplicaEffects<P>) {
         self.reply_after(self.synced_before_reply(), token, request, effects);
     }
 
     /// [`Rule::AdoptedBeforeSpoken`]: the position that must be synced before this replica replies to anything.
     fn synced_before_reply(&self) -> Position {
-        if self.rules.enforces(Rule::AdoptedBeforeSpoken) { self.last_control } else { 0 }
+        if self.rules.enforces(ProtocolRule::AdoptedBeforeSpoken) { self.last_control } else { 0 }
     }
 
     /// Replies when the WAL is synced up to `until`. If too many requests wait, there is no reply, and the sender
     /// retries.
-    fn reply_after(&mut self, until: Position, token: Token, request: Request, effects: &mut Effects<P>) {
+    fn reply_after(&mut self, until: Position, token: RequestToken, request: Request, effects: &mut ReplicaEffects<P>) {
         if until <= self.synced {
             let reply = self.reply_to(request);
             effects.replies.push((token, reply));
@@ -435,7 +452,7 @@ impl<P: Payload> Replica<P> {
         }
     }
 
-    fn send_due_replies(&mut self, effects: &mut Effects<P>) {
+    fn send_due_replies(&mut self, effects: &mut ReplicaEffects<P>) {
         let mut left = VecDeque::new();
         for waiting in std::mem::take(&mut self.waiting) {
             if waiting.until > self.synced {

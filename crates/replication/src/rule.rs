@@ -4,7 +4,7 @@
 
 /// A rule that the simulation can leave out. `docs/internals/replication.md` lists the rules with their sections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Rule {
+pub enum ProtocolRule {
     /// Only a quorum can serve a read, never one replica alone.
     ReadsAskAQuorum,
     /// A replica serves a read on behalf of another one only if it holds everything in the other's WAL.
@@ -76,68 +76,68 @@ pub enum Rule {
     LeftOversKept,
 }
 
-impl Rule {
-    pub const ALL: [Rule; 32] = [
-        Rule::ReadsAskAQuorum,
-        Rule::VouchedWhenHeld,
-        Rule::VouchedToTheEnd,
-        Rule::AcksOfOneGeneration,
-        Rule::OlderGenerationsRefused,
-        Rule::NewDiskNewIncarnation,
-        Rule::UnfilledDoNotAck,
-        Rule::FilledByAMajority,
-        Rule::FilledByThoseMovedOn,
-        Rule::CopiedUnlessCovered,
-        Rule::FlagOfTheReply,
-        Rule::GenerationsBefore,
-        Rule::SealedBeforeCut,
-        Rule::SealedByAQuorum,
-        Rule::PulledBeforeCut,
-        Rule::SealsInherited,
-        Rule::BatchesWhole,
-        Rule::DroppedWhenRead,
-        Rule::GreaterValueStays,
-        Rule::AckedAfterSync,
-        Rule::AdoptedBeforeSpoken,
-        Rule::CoverAfterBatches,
-        Rule::RecentNotPulledAgain,
-        Rule::DroppedNotKept,
-        Rule::RestOfBatchKept,
-        Rule::TruncationWaitsForCovers,
-        Rule::TruncatedIsTold,
-        Rule::MergesAreLogged,
-        Rule::MergedAfterParts,
-        Rule::SnapshotsMerge,
-        Rule::SealBeforeRepeat,
-        Rule::LeftOversKept,
+impl ProtocolRule {
+    pub const ALL: [ProtocolRule; 32] = [
+        ProtocolRule::ReadsAskAQuorum,
+        ProtocolRule::VouchedWhenHeld,
+        ProtocolRule::VouchedToTheEnd,
+        ProtocolRule::AcksOfOneGeneration,
+        ProtocolRule::OlderGenerationsRefused,
+        ProtocolRule::NewDiskNewIncarnation,
+        ProtocolRule::UnfilledDoNotAck,
+        ProtocolRule::FilledByAMajority,
+        ProtocolRule::FilledByThoseMovedOn,
+        ProtocolRule::CopiedUnlessCovered,
+        ProtocolRule::FlagOfTheReply,
+        ProtocolRule::GenerationsBefore,
+        ProtocolRule::SealedBeforeCut,
+        ProtocolRule::SealedByAQuorum,
+        ProtocolRule::PulledBeforeCut,
+        ProtocolRule::SealsInherited,
+        ProtocolRule::BatchesWhole,
+        ProtocolRule::DroppedWhenRead,
+        ProtocolRule::GreaterValueStays,
+        ProtocolRule::AckedAfterSync,
+        ProtocolRule::AdoptedBeforeSpoken,
+        ProtocolRule::CoverAfterBatches,
+        ProtocolRule::RecentNotPulledAgain,
+        ProtocolRule::DroppedNotKept,
+        ProtocolRule::RestOfBatchKept,
+        ProtocolRule::TruncationWaitsForCovers,
+        ProtocolRule::TruncatedIsTold,
+        ProtocolRule::MergesAreLogged,
+        ProtocolRule::MergedAfterParts,
+        ProtocolRule::SnapshotsMerge,
+        ProtocolRule::SealBeforeRepeat,
+        ProtocolRule::LeftOversKept,
     ];
 }
 
 /// The rules in force: all, or all but one in the simulation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Rules {
-    without: Option<Rule>,
+pub struct ProtocolRules {
+    without: Option<ProtocolRule>,
 }
 
-impl Rules {
+impl ProtocolRules {
     /// The complete protocol. The binary uses nothing else.
-    pub const ALL: Rules = Rules { without: None };
+    pub const ALL: ProtocolRules = ProtocolRules { without: None };
 
     /// All rules but one, for the simulation.
     #[doc(hidden)]
-    pub const fn without(rule: Rule) -> Rules {
-        Rules { without: Some(rule) }
+    pub const fn without(rule: ProtocolRule) -> ProtocolRules {
+        ProtocolRules { without: Some(rule) }
     }
 
     /// Whether the rule is in force.
     #[inline]
-    pub fn enforces(self, rule: Rule) -> bool {
+    pub fn enforces(self, rule: ProtocolRule) -> bool {
         self.without != Some(rule)
     }
 
     /// Whether `condition`, which the rule demands, is met. Always true if the rule is left out.
     #[inline]
-    pub fn allows(self, rule: Rule, condition: bool) -> bool {
+    pub fn allows(self, rule: ProtocolRule, condition: bool) -> bool {
         condition || !self.enforces(rule)
     }
 }

@@ -12,7 +12,7 @@ use model::TimestampMs;
 
 use crate::entry::{is_live, is_newer, joined_at};
 use crate::range::{RANGE, end_of, range_of, ranges_between};
-use crate::{BatchKey, Entry, Payload, Position, Rule, Rules};
+use crate::{BatchKey, GroupEntry, Payload, Position, ProtocolRule, ProtocolRules};
 
 /// A record of a replica's WAL. All kinds are numbered in one sequence. *Data positions* are those of batches and
 /// merged snapshots.
@@ -26,7 +26,7 @@ pub enum Record<P> {
     /// A merged snapshot of another replica. All parts with its samples precede this record.
     Merged(MergedSnapshot),
     /// The replica adopted this entry.
-    Adopted(Entry),
+    Adopted(GroupEntry),
     /// The replica holds every batch that was acknowledged before this generation.
     Filled(GenerationNumber),
     /// The replica has applied the WAL of `of` up to `position`.
@@ -76,9 +76,9 @@ pub struct Drop {
 
 /// The state that results from applying the WAL records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct State {
+pub struct ReplicaWalState {
     /// The newest entry that the replica has seen.
-    pub entry: Entry,
+    pub entry: GroupEntry,
     /// The generation at which the membership of this replica began. `None` for a founding member.
     pub joined: Option<GenerationNumber>,
     /// Whether this replica holds every batch acknowledged at earlier generations, except in dropped ranges. Only then
@@ -96,13 +96,13 @@ pub struct State {
     pub watermark: TimestampMs,
 }
 
-impl State {
+impl ReplicaWalState {
     /// The state in a new data directory.
     ///
     /// The replica is filled if the entry says so. Only founding members are: an incarnation belongs to its directory,
     /// so an earlier member cannot have a new one.
-    pub fn new(me: &ReplicaId, entry: &Entry) -> State {
-        let mut state = State {
+    pub fn new(me: &ReplicaId, entry: &GroupEntry) -> ReplicaWalState {
+        let mut state = ReplicaWalState {
             entry: entry.clone(),
             joined: None,
             filled: false,
@@ -117,12 +117,18 @@ impl State {
     }
 
     /// Applies a record. No part of the state ever goes back, except by [`Record::Reopened`].
-    pub(crate) fn apply<P: Payload>(&mut self, me: &ReplicaId, position: Position, record: &Record<P>, rules: Rules) {
+    pub(crate) fn apply<P: Payload>(
+        &mut self,
+        me: &ReplicaId,
+        position: Position,
+        record: &Record<P>,
+        rules: ProtocolRules,
+    ) {
         match record {
             // The snapshot may already contain the replayed record.
             Record::Batch(_) => self.data_position = self.data_position.max(position),
             Record::Merged(merged) => {
-                if rules.enforces(Rule::MergesAreLogged) {
+                if rules.enforces(ProtocolRule::MergesAreLogged) {
                     self.data_position = self.data_position.max(position);
                 }
                 self.merge(me, merged, rules);
@@ -179,12 +185,12 @@ impl State {
         }
     }
 
-    fn merge(&mut self, me: &ReplicaId, merged: &MergedSnapshot, rules: Rules) {
+    fn merge(&mut self, me: &ReplicaId, merged: &MergedSnapshot, rules: ProtocolRules) {
         for (of, position) in merged.covers.iter().filter(|(of, _)| *of != me) {
             self.cover(of, *position);
         }
         self.cover(&merged.of, merged.position);
-        if !rules.enforces(Rule::SealsInherited) {
+        if !rules.enforces(ProtocolRule::SealsInherited) {
             return;
         }
         self.sealed_before = self.sealed_before.max(merged.sealed_before);

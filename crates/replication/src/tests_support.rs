@@ -8,7 +8,7 @@ use cluster::{
 };
 use model::TimestampMs;
 
-use crate::{BatchKey, Entry, Payload};
+use crate::{BatchKey, GroupEntry, Payload};
 
 /// A batch with one sample in each of these minutes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +43,7 @@ pub(crate) fn at(minute: i64) -> TimestampMs {
 }
 
 /// The same as [`group`], as an entry.
-pub(crate) fn entry(factor: usize, exchanged: usize) -> Entry {
+pub(crate) fn entry(factor: usize, exchanged: usize) -> GroupEntry {
     Arc::new(group(factor, exchanged))
 }
 
@@ -110,7 +110,7 @@ impl FakeControlPlane {
 }
 
 /// A second group, with the member `n5`.
-pub(crate) fn second_group() -> Entry {
+pub(crate) fn second_group() -> GroupEntry {
     let mut state = ReplicatedState::default();
     let mut decide = |command: ClusterCommand| {
         let outcome = state.apply(state.applied() + 1, &command);

@@ -21,10 +21,10 @@ use model::{DurationMs, TimestampMs};
 
 use crate::entry::adopt;
 use crate::replica::{NotNow, PushReply};
-use crate::{BatchKey, Entry, Payload, Rules};
+use crate::{BatchKey, GroupEntry, Payload, ProtocolRules};
 
-pub use effect::{Effect, FailureReason, Outcome, RequestId, SubmitError};
-use flight::{Answer, Flight, Verdict};
+pub use effect::{Effect, FailureReason, QuorumWriteOutcome, SubmitError, WriteRequestId};
+use flight::{Flight, FlightVerdict, ReplicaResponse};
 
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
@@ -55,7 +55,7 @@ impl Default for Limits {
 
 #[derive(Debug)]
 struct GroupState<P> {
-    entry: Entry,
+    entry: GroupEntry,
     next_seq: u64,
     flights: BTreeMap<u64, Flight<P>>,
 }
@@ -81,9 +81,9 @@ struct Request {
 pub struct Writer<P> {
     id: u64,
     limits: Limits,
-    rules: Rules,
+    rules: ProtocolRules,
     groups: BTreeMap<GroupId, GroupState<P>>,
-    requests: BTreeMap<RequestId, Request>,
+    requests: BTreeMap<WriteRequestId, Request>,
     bytes: usize,
     /// Bytes that the caller has reserved for batches which it will submit later.
     reserved: usize,
@@ -93,14 +93,14 @@ pub struct Writer<P> {
 
 impl<P: Payload> Writer<P> {
     /// `id` is a random number that the process has generated at its start.
-    pub fn new(id: u64, limits: Limits, rules: Rules) -> Writer<P> {
+    pub fn new(id: u64, limits: Limits, rules: ProtocolRules) -> Writer<P> {
         let groups = BTreeMap::new();
         let requests = BTreeMap::new();
         Writer { id, limits, rules, groups, requests, bytes: 0, reserved: 0, to_replica: BTreeMap::new() }
     }
 
     /// The entry of a group, as far as this writer knows.
-    pub fn entry(&self, group: GroupId) -> Option<&Entry> {
+    pub fn entry(&self, group: GroupId) -> Option<&GroupEntry> {
         self.groups.get(&group).map(|out| &out.entry)
     }
 
@@ -136,7 +136,7 @@ impl<P: Payload> Writer<P> {
     }
 
     /// The request that a batch belongs to. `None` once the batch is acknowledged.
-    pub fn request_of(&self, group: GroupId, seq: u64) -> Option<RequestId> {
+    pub fn request_of(&self, group: GroupId, seq: u64) -> Option<WriteRequestId> {
         self.groups.get(&group)?.flights.get(&seq)?.request
     }
 
@@ -147,7 +147,7 @@ impl<P: Payload> Writer<P> {
 
     /// Adopts an entry from the cluster map or from a `stale` reply. At a new generation, all batches in flight are
     /// sent again.
-    pub fn learn(&mut self, entry: &Entry, now: TimestampMs) -> Vec<Effect<P>> {
+    pub fn learn(&mut self, entry: &GroupEntry, now: TimestampMs) -> Vec<Effect<P>> {
         let group = entry.id();
         let Some(out) = self.groups.get_mut(&group) else {
             let entry = entry.clone();
@@ -168,7 +168,7 @@ impl<P: Payload> Writer<P> {
     /// Starts a request. The batches have names from [`Writer::next_key`]. On an error, nothing was started.
     pub fn submit(
         &mut self,
-        request: RequestId,
+        request: WriteRequestId,
         parts: Vec<(GroupId, P)>,
         now: TimestampMs,
     ) -> Result<Vec<Effect<P>>, SubmitError> {
@@ -213,7 +213,7 @@ impl<P: Payload> Writer<P> {
 
     fn start_flight(
         &mut self,
-        request: RequestId,
+        request: WriteRequestId,
         group: GroupId,
         batch: P,
         now: TimestampMs,
@@ -273,7 +273,7 @@ impl<P: Payload> Writer<P> {
             PushReply::Need(ids) => match flight.request {
                 // The request has ended, and with it the labels are gone. The replica gets the definitions when it
                 // pulls the batch.
-                None => flight.set_answer(from, Answer::Failed(FailureReason::Unavailable)),
+                None => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Unavailable)),
                 Some(request) => {
                     if flight.on_need(from) {
                         let to = from.clone();
@@ -292,12 +292,12 @@ impl<P: Payload> Writer<P> {
                     effects.push(Effect::Split { request, group, batch, sealed_before: before });
                     return effects;
                 }
-                flight.set_answer(from, Answer::Failed(FailureReason::Unavailable));
+                flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Unavailable));
             }
-            PushReply::Full { .. } => flight.set_answer(from, Answer::Failed(FailureReason::Overload)),
-            PushReply::NotNow(NotNow::Moved) => flight.set_answer(from, Answer::Failed(FailureReason::Moved)),
-            PushReply::NotNow(_) => flight.set_answer(from, Answer::Failed(FailureReason::Unavailable)),
-            PushReply::Refused(_) => flight.set_answer(from, Answer::Failed(FailureReason::Refused)),
+            PushReply::Full { .. } => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Overload)),
+            PushReply::NotNow(NotNow::Moved) => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Moved)),
+            PushReply::NotNow(_) => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Unavailable)),
+            PushReply::Refused(_) => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Refused)),
             PushReply::Stale(_) => {}
         }
         if was_outstanding && !flight.is_outstanding(from) {
@@ -331,7 +331,7 @@ impl<P: Payload> Writer<P> {
     }
 
     /// Abandons a request that the caller no longer waits for. Its batches are dropped, and there is no outcome.
-    pub fn abandon(&mut self, request: RequestId) -> Vec<Effect<P>> {
+    pub fn abandon(&mut self, request: WriteRequestId) -> Vec<Effect<P>> {
         let mut effects = Vec::new();
         self.requests.remove(&request);
         let flights = self.groups.iter().flat_map(|(group, out)| out.flights.iter().map(|f| (*group, f)));
@@ -344,7 +344,7 @@ impl<P: Payload> Writer<P> {
     /// Continues after the caller has split a batch. `rest` is what remains, as a batch with a new name, or nothing.
     pub fn on_split(
         &mut self,
-        request: RequestId,
+        request: WriteRequestId,
         group: GroupId,
         rest: Option<P>,
         sealed_before: TimestampMs,
@@ -372,11 +372,12 @@ impl<P: Payload> Writer<P> {
             self.resend(group, seq, now, &mut effects);
             self.conclude(group, seq, now, &mut effects);
         }
-        let late: Vec<RequestId> = self.requests.iter().filter(|(_, r)| r.deadline <= now).map(|(id, _)| *id).collect();
+        let late: Vec<WriteRequestId> =
+            self.requests.iter().filter(|(_, r)| r.deadline <= now).map(|(id, _)| *id).collect();
         for request in late {
             // The only late requests left here are those whose split the caller never returned.
             self.requests.remove(&request);
-            effects.push(Effect::Done(request, Outcome::Retry(FailureReason::Deadline)));
+            effects.push(Effect::Done(request, QuorumWriteOutcome::Retry(FailureReason::Deadline)));
         }
         effects
     }
@@ -412,7 +413,7 @@ impl<P: Payload> Writer<P> {
         };
         let late = self.requests.get(&request).is_none_or(|open| open.deadline <= now);
         match flight.verdict(&out.entry) {
-            Verdict::Acked => {
+            FlightVerdict::Acked => {
                 flight.request = None;
                 flight.forget_at = Some(now + self.limits.background);
                 if flight.is_delivered() {
@@ -420,19 +421,19 @@ impl<P: Payload> Writer<P> {
                 }
                 self.end_part(request, None, effects);
             }
-            Verdict::Failed(reason) => {
+            FlightVerdict::Failed(reason) => {
                 self.forget(group, seq, effects);
                 self.end_part(request, Some(reason), effects);
             }
-            Verdict::Open if late => {
+            FlightVerdict::Open if late => {
                 self.forget(group, seq, effects);
                 self.end_part(request, Some(FailureReason::Deadline), effects);
             }
-            Verdict::Open => {}
+            FlightVerdict::Open => {}
         }
     }
 
-    fn end_part(&mut self, request: RequestId, failure: Option<FailureReason>, effects: &mut Vec<Effect<P>>) {
+    fn end_part(&mut self, request: WriteRequestId, failure: Option<FailureReason>, effects: &mut Vec<Effect<P>>) {
         let Some(open) = self.requests.get_mut(&request) else { return };
         open.open_parts -= 1;
         // Report retryable failures before permanent ones.
@@ -442,13 +443,13 @@ impl<P: Payload> Writer<P> {
     }
 
     /// *Write*, step 4: ends a request that has no open parts.
-    fn end_if_done(&mut self, request: RequestId, effects: &mut Vec<Effect<P>>) {
+    fn end_if_done(&mut self, request: WriteRequestId, effects: &mut Vec<Effect<P>>) {
         let Some(open) = self.requests.get(&request).filter(|open| open.open_parts == 0) else { return };
         let outcome = match (open.failure, open.sealed_before) {
-            (Some(FailureReason::Refused), _) => Outcome::Invalid,
-            (Some(reason), _) => Outcome::Retry(reason),
-            (None, Some(sealed_before)) => Outcome::Refused { sealed_before },
-            (None, None) => Outcome::Acked,
+            (Some(FailureReason::Refused), _) => QuorumWriteOutcome::Invalid,
+            (Some(reason), _) => QuorumWriteOutcome::Retry(reason),
+            (None, Some(sealed_before)) => QuorumWriteOutcome::Refused { sealed_before },
+            (None, None) => QuorumWriteOutcome::Acked,
         };
         self.requests.remove(&request);
         effects.push(Effect::Done(request, outcome));

@@ -9,7 +9,7 @@ use futures::stream::BoxStream;
 use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use storage::{HeadChanges, LabelQuery, LogMark, PartitionSet, SelectError, SelectRequest, SeriesBatch};
 
 use crate::{Answer, SendingStatus, TaskNode, Unanswered};
@@ -42,7 +42,7 @@ pub struct FetchReply {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SnapshotReply {
     /// The state that belongs to the samples; `Err` is a newer entry, and the caller starts again.
-    pub reply: Result<SnapshotHead, Entry>,
+    pub reply: Result<SnapshotHead, GroupEntry>,
     /// Tenants that have or had samples.
     pub tenants: Vec<TenantId>,
 }
@@ -115,17 +115,17 @@ pub struct Cardinality {
 /// A replica of a group of ingesters. Calls that depend on the membership carry the caller's generation entry.
 pub trait Member: Send + Sync + 'static {
     /// Sends a batch to be stored.
-    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply>;
+    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply>;
 
     /// Sends batches that share a call and a sync, and returns their replies in order. A batch without a reply needs
     /// [`Member::push`].
-    fn push_many(&self, _entry: Entry, _batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, _entry: GroupEntry, _batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// Lists the WAL after the position `after`. `puller` has stored everything up to there durably. Fails if the
     /// replica belongs to another group.
-    fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply>;
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply>;
 
     /// Returns batches of the WAL; `None` if the WAL no longer holds the first of them.
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>>;
@@ -143,31 +143,31 @@ pub trait Member: Send + Sync + 'static {
     /// Returns the state of the replica for a copy of all its samples. Later calls of [`Member::select`] contain
     /// everything that the state stands for, except in ranges that were dropped since. Fails if the replica belongs to
     /// another group.
-    fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
         let unsupported = Unanswered(format!("no samples of group {} can be copied from here", entry.id()));
         Box::pin(std::future::ready(Err(unsupported)))
     }
 
     /// Seals the time range that starts at `start`. Fails if the replica belongs to another group.
-    fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply>;
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply>;
 
     /// Returns series with their chunks.
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply>;
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply>;
 
     /// Like `select`, for a selection that is probably small. It may share a call with others.
-    fn select_small(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_small(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         self.select(entry, request)
     }
 
     /// Like `select`, but the reply counts for a quorum if enough members vouch for this replica in time
     /// ([`replication::alone`]).
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply>;
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply>;
 
     /// Vouches for a peer that holds this replica's WAL up to the position `after`.
-    fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher>;
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher>;
 
     /// Returns what has changed, for the result cache. `None` if the member's version does not support that.
-    fn changes(&self, _entry: Entry, _request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, _entry: GroupEntry, _request: ChangesRequest) -> Answer<Option<ChangesReply>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
@@ -182,13 +182,13 @@ pub trait Member: Send + Sync + 'static {
     }
 
     /// Returns label names or label values.
-    fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply>;
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply>;
 
     /// Returns the partitions of which the head may have samples in the range. `None` if the member's version does not
     /// report them.
     fn partitions(
         &self,
-        _entry: Entry,
+        _entry: GroupEntry,
         _tenant: TenantId,
         _range: TimeRange,
     ) -> Answer<Option<(ReadReply, PartitionSet)>> {

@@ -11,7 +11,7 @@ use cluster::{GroupId, Replica as ReplicaId};
 use futures::future::{BoxFuture, Shared};
 use model::TimeRange;
 use parking_lot::Mutex;
-use replication::Entry;
+use replication::GroupEntry;
 use replication::replica::ReadReply;
 use tokio::time::Instant;
 
@@ -55,7 +55,7 @@ pub struct Barrier {
     /// The replica that received the request.
     pub replica: ReplicaId,
     /// The group's entry in the request.
-    pub entry: Entry,
+    pub entry: GroupEntry,
     /// The time range for which the peers name their dropped ranges.
     pub range: TimeRange,
     /// When the request was sent.

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use cluster::{GroupId, NodeId};
 use futures::stream::BoxStream;
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
-use replication::Entry;
+use replication::GroupEntry;
 use replication::manifest::BlockName;
 use storage::{PartitionSet, TaskCost};
 
@@ -49,7 +49,7 @@ pub enum TaskInput {
 #[derive(Clone, Debug)]
 pub struct HeadInput {
     /// The group.
-    pub entry: Entry,
+    pub entry: GroupEntry,
     /// The starts of the ranges that the head had dropped.
     pub dropped: Vec<TimestampMs>,
     /// The head had dropped all ranges before this time.

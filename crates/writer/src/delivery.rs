@@ -12,7 +12,7 @@ use futures::stream::FuturesUnordered;
 use model::{SeriesId, TimestampMs};
 use replication::Payload;
 use replication::replica::{NotNow, PushReply};
-use replication::writer::{FailureReason, Outcome, RequestId, SubmitError};
+use replication::writer::{FailureReason, QuorumWriteOutcome, SubmitError, WriteRequestId};
 use role_api::ReadScope;
 use storage::{AppendError, RejectReason, Rejection};
 
@@ -94,7 +94,7 @@ struct Part {
 pub(crate) struct Delivery<'a> {
     outgoing: &'a Arc<Outgoing>,
     routing: &'a Routing,
-    request: RequestId,
+    request: WriteRequestId,
     events: Arc<EventQueue>,
     /// Calls that this request polls itself.
     calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
@@ -253,12 +253,12 @@ impl<'a> Delivery<'a> {
         Ok(())
     }
 
-    fn on_part_ended(&mut self, outcome: Outcome) {
+    fn on_part_ended(&mut self, outcome: QuorumWriteOutcome) {
         self.open_parts -= 1;
         match outcome {
-            Outcome::Acked | Outcome::Refused { .. } => {}
-            Outcome::Retry(why) => self.retry = self.retry.or(Some(why)),
-            Outcome::Invalid => self.is_invalid = true,
+            QuorumWriteOutcome::Acked | QuorumWriteOutcome::Refused { .. } => {}
+            QuorumWriteOutcome::Retry(why) => self.retry = self.retry.or(Some(why)),
+            QuorumWriteOutcome::Invalid => self.is_invalid = true,
         }
     }
 

@@ -24,8 +24,8 @@ use model::{DurationMs, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use process::task;
 use replication::replica::{NotNow, PushReply};
-use replication::writer::{Effect, RequestId, SubmitError, Writer as Core};
-use replication::{Entry, Payload, Rules, acks_needed, is_newer};
+use replication::writer::{Effect, SubmitError, WriteRequestId, Writer as Core};
+use replication::{GroupEntry, Payload, ProtocolRules, acks_needed, is_newer};
 use role_api::{Members, Unanswered};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
@@ -84,7 +84,7 @@ struct Request {
 
 /// A request that was submitted.
 pub(crate) struct Submission {
-    pub(crate) request: RequestId,
+    pub(crate) request: WriteRequestId,
     pub(crate) events: Arc<EventQueue>,
     /// Number of parts of the request. One event ends each part.
     pub(crate) open_parts: usize,
@@ -93,7 +93,7 @@ pub(crate) struct Submission {
 struct Inner {
     core: Core<Batch>,
     next_request: u64,
-    requests: HashMap<RequestId, Request>,
+    requests: HashMap<WriteRequestId, Request>,
     coalescing: Coalescer,
     held: HeldBatches,
     next_call: u64,
@@ -155,7 +155,7 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     pub(crate) fn new(id: u64, members: Arc<dyn Members>, limits: Limits, runtime: Handle) -> Outgoing {
-        let core = Core::new(id, limits.in_flight, Rules::ALL);
+        let core = Core::new(id, limits.in_flight, ProtocolRules::ALL);
         let requests = HashMap::new();
         let coalescing = Coalescer::new(limits.coalesce);
         let calls = HashMap::new();
@@ -327,7 +327,7 @@ impl Outgoing {
     /// Sends what remains of a batch after a split, if anything.
     pub(crate) fn rest(
         self: &Arc<Outgoing>,
-        request: RequestId,
+        request: WriteRequestId,
         group: GroupId,
         rest: Option<Batch>,
         sealed_before: TimestampMs,
@@ -340,7 +340,7 @@ impl Outgoing {
     }
 
     /// Abandons a request that the caller has dropped.
-    pub(crate) fn abandon(self: &Arc<Outgoing>, request: RequestId) {
+    pub(crate) fn abandon(self: &Arc<Outgoing>, request: WriteRequestId) {
         let mut inner = self.inner.lock();
         inner.forget(request);
         let mut effects = inner.core.abandon(request);
@@ -461,7 +461,7 @@ impl Outgoing {
     }
 
     /// Records a call, unless one is open for this batch, replica and generation.
-    fn open_call(&self, inner: &mut Inner, to: ReplicaId, entry: Entry, batch: Batch) -> Option<PushCall> {
+    fn open_call(&self, inner: &mut Inner, to: ReplicaId, entry: GroupEntry, batch: Batch) -> Option<PushCall> {
         let key = (entry.id(), batch.key().seq);
         let generation = entry.newest().number;
         let calls = inner.calls.entry(key).or_default();
@@ -497,8 +497,8 @@ impl Outgoing {
 }
 
 impl Inner {
-    fn request_id(&mut self) -> RequestId {
-        let request = RequestId(self.next_request);
+    fn request_id(&mut self) -> WriteRequestId {
+        let request = WriteRequestId(self.next_request);
         self.next_request += 1;
         request
     }
@@ -509,14 +509,14 @@ impl Inner {
         BatchHeader { group: group.0, generation, writer: key.writer, seq: key.seq }
     }
 
-    fn notify(&self, request: RequestId, event: Event) {
+    fn notify(&self, request: WriteRequestId, event: Event) {
         if let Some(request) = self.requests.get(&request) {
             request.events.push(event);
         }
     }
 
     /// Ends a part of a request with this event.
-    fn end(&mut self, request: RequestId, event: Event) {
+    fn end(&mut self, request: WriteRequestId, event: Event) {
         self.notify(request, event);
         let Some(open) = self.requests.get_mut(&request) else { return };
         open.open_parts -= 1;
@@ -525,7 +525,7 @@ impl Inner {
         }
     }
 
-    fn forget(&mut self, request: RequestId) {
+    fn forget(&mut self, request: WriteRequestId) {
         let request = self.requests.remove(&request);
         let keys = request.map(|request| request.not_coalesced).unwrap_or_default();
         keys.iter().for_each(|key| self.coalescing.requests_ended(key, 1));

@@ -14,7 +14,7 @@ use futures::{FutureExt, TryStreamExt};
 use model::{ExemplarSeries, Matcher, Metadata, PartitionId, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, Members, SelectReply, Unanswered,
 };
@@ -152,7 +152,7 @@ impl ControlPlaneModel {
         Arc::new(self.state.map().clone())
     }
 
-    pub fn entry(&self, group: GroupId) -> Entry {
+    pub fn entry(&self, group: GroupId) -> GroupEntry {
         Arc::new(self.state.map().group(group).expect("it is there").clone())
     }
 }
@@ -164,17 +164,17 @@ fn unanswered<T: Send + 'static>() -> Answer<T> {
     futures::future::ready(Err(Unanswered("this member only answers pushes".to_owned()))).boxed()
 }
 
-impl<F: Fn(Entry, Batch) -> Answer<PushReply> + Send + Sync + 'static> Member for PushOnly<F> {
-    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
+impl<F: Fn(GroupEntry, Batch) -> Answer<PushReply> + Send + Sync + 'static> Member for PushOnly<F> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
         (self.0)(entry, batch)
     }
 
-    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
         let replies = FuturesOrdered::from_iter(batches.into_iter().map(|batch| self.push(entry.clone(), batch)));
         replies.map_ok(Some).try_collect().boxed()
     }
 
-    fn list(&self, _puller: ReplicaId, _entry: Entry, _after: Position) -> Answer<ListReply> {
+    fn list(&self, _puller: ReplicaId, _entry: GroupEntry, _after: Position) -> Answer<ListReply> {
         unanswered()
     }
 
@@ -182,23 +182,23 @@ impl<F: Fn(Entry, Batch) -> Answer<PushReply> + Send + Sync + 'static> Member fo
         unanswered()
     }
 
-    fn seal(&self, _entry: Entry, _start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _entry: GroupEntry, _start: TimestampMs) -> Answer<SealReply> {
         unanswered()
     }
 
-    fn select(&self, _entry: Entry, _request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, _entry: GroupEntry, _request: SelectRequest) -> Answer<SelectReply> {
         unanswered()
     }
 
-    fn select_alone(&self, _entry: Entry, _request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, _entry: GroupEntry, _request: SelectRequest) -> Answer<SelectReply> {
         unanswered()
     }
 
-    fn vouch(&self, _entry: Entry, _range: TimeRange, _after: Position) -> Answer<Voucher> {
+    fn vouch(&self, _entry: GroupEntry, _range: TimeRange, _after: Position) -> Answer<Voucher> {
         unanswered()
     }
 
-    fn labels(&self, _entry: Entry, _question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, _entry: GroupEntry, _question: LabelRequest) -> Answer<LabelReply> {
         unanswered()
     }
 
@@ -236,7 +236,7 @@ pub fn alone(member: Arc<dyn Member>, limits: Limits) -> Writer {
 
 /// Like [`alone`], with a member that replies with this function.
 pub fn replying(reply: impl Fn(&Batch) -> PushReply + Send + Sync + 'static, limits: Limits) -> Writer {
-    let push = move |_: Entry, batch: Batch| futures::future::ready(Ok(reply(&batch))).boxed();
+    let push = move |_: GroupEntry, batch: Batch| futures::future::ready(Ok(reply(&batch))).boxed();
     alone(Arc::new(PushOnly(push)), limits)
 }
 

@@ -94,7 +94,8 @@ mod tests {
     use super::*;
 
     fn workers(cores: Option<fn() -> f64>) -> Workers {
-        let push = |_: replication::Entry, _: batch::Batch| -> Answer<PushReply> { std::future::pending().boxed() };
+        let push =
+            |_: replication::GroupEntry, _: batch::Batch| -> Answer<PushReply> { std::future::pending().boxed() };
         let writer = alone(Arc::new(PushOnly(push)), writer::Limits::default());
         Workers::new(Arc::new(writer), &Limits { cores, ..Limits::default() }, &Tenants::default())
     }

@@ -11,7 +11,7 @@ use model::TimeRange;
 use replication::alone::{QuorumRead, Voucher};
 use replication::latency::patience;
 use replication::replica::ReadReply;
-use replication::{Entry, Position, Rules};
+use replication::{GroupEntry, Position, ProtocolRules};
 use role_api::RoundLimits;
 use tokio::time::timeout;
 
@@ -31,7 +31,7 @@ const ROUND_LIMITS: RoundLimits = RoundLimits { wait_max: Duration::from_millis(
 pub(crate) type Vouchers = (Position, Vec<(ReplicaId, ReadReply)>);
 
 /// Lets members vouch for this replica. Reads that arrive together share the calls.
-pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRange) -> Vouchers {
+pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: GroupEntry, range: TimeRange) -> Vouchers {
     let for_round = pulls.clone();
     let send = move |entry, ranges: Vec<TimeRange>| {
         let span = ranges.iter().fold(range, |a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt)));
@@ -45,10 +45,10 @@ pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry
 }
 
 /// Requests vouchers from members until they form a quorum with this replica.
-async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Entry, range: TimeRange) -> Vouchers {
+async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: GroupEntry, range: TimeRange) -> Vouchers {
     let mut alone = {
         let group = shared.lock();
-        QuorumRead::new(&group.core, &entry, pulls.peers_to_vouch(&group.core), Rules::ALL)
+        QuorumRead::new(&group.core, &entry, pulls.peers_to_vouch(&group.core), ProtocolRules::ALL)
     };
     // Batches up to a cover are in the WAL, but may not be applied yet. No voucher lists them.
     let mut covered = 0;

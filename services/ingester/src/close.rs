@@ -22,11 +22,11 @@ use bucket::{Blocks, CreateOutcome, Manifest as Stored, ManifestBlock, ManifestI
 use cluster::{ClusterId, GenerationNumber, GroupId, Incarnation, Member, NodeId, Replica as ReplicaId};
 use futures::{StreamExt, TryStreamExt};
 use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
-use replication::closer::{self, Ask};
+use replication::closer::{self, CloserRequest};
 use replication::manifest::{BlockName, Manifest};
 use replication::range::end_of;
-use replication::replica::{Effects, SealReply};
-use replication::{Entry, Rules};
+use replication::replica::{ReplicaEffects, SealReply};
+use replication::{GroupEntry, ProtocolRules};
 use role_api::{Answer, Members, Unanswered};
 use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
@@ -52,7 +52,7 @@ const OVERDUE_DELAY: DurationMs = DurationMs::mins(2);
 /// of a file in memory.
 const BLOCKS_AT_ONCE: usize = 8;
 
-type Step = closer::Step<Arc<batch::Batch>>;
+type Step = closer::CloserStep<Arc<batch::Batch>>;
 
 /// Why a range was not closed.
 #[derive(Debug, thiserror::Error)]
@@ -140,7 +140,10 @@ struct CloseState {
 
 impl CloseState {
     fn new(cluster: ClusterId, ingester: &Ingester) -> CloseState {
-        let core = closer::Closer::new(closer::Identity { cluster, window: ingester.closing_window() }, Rules::ALL);
+        let core = closer::Closer::new(
+            closer::CloserIdentity { cluster, window: ingester.closing_window() },
+            ProtocolRules::ALL,
+        );
         CloseState {
             core,
             cut: BTreeMap::new(),
@@ -249,7 +252,7 @@ impl Closer {
             let closed = closing.closed;
             let (asks, before) = self.step(|replica| closing.core.tick(replica, oldest, now)).await?;
             let mut attempt = before;
-            let mut todo: VecDeque<(u64, Ask)> = asks.into_iter().map(|ask| (before, ask)).collect();
+            let mut todo: VecDeque<(u64, CloserRequest)> = asks.into_iter().map(|ask| (before, ask)).collect();
             while let Some((of, ask)) = todo.pop_front() {
                 match self.perform(closing, of, ask).await {
                     Ok((more, next)) => {
@@ -292,10 +295,15 @@ impl Closer {
     }
 
     /// Performs a step and passes the result to the core. Returns the next steps and the number of their attempt.
-    async fn perform(&self, closing: &mut CloseState, attempt: u64, ask: Ask) -> Result<(Vec<Ask>, u64), CloseError> {
+    async fn perform(
+        &self,
+        closing: &mut CloseState,
+        attempt: u64,
+        ask: CloserRequest,
+    ) -> Result<(Vec<CloserRequest>, u64), CloseError> {
         debug!(?ask, attempt, "closing");
         match ask {
-            Ask::ReadManifest { start } => {
+            CloserRequest::ReadManifest { start } => {
                 let existing = self.read_manifest(start).await?;
                 if let Some(manifest) = &existing {
                     self.record_holes(manifest).await?;
@@ -307,16 +315,16 @@ impl Closer {
                 let now = self.now();
                 self.step(|replica| closing.core.manifest_read(replica, attempt, existing, now)).await
             }
-            Ask::Seal { to, entry, start } => {
+            CloserRequest::Seal { to, entry, start } => {
                 let Some(reply) = self.seal(&to, entry, start).await? else { return Ok((Vec::new(), attempt)) };
                 let now = self.now();
                 self.step(|replica| closing.core.sealed(replica, attempt, &to, reply, now)).await
             }
-            Ask::Pull { .. } => {
+            CloserRequest::Pull { .. } => {
                 self.ingester.pull_soon();
                 Ok((Vec::new(), attempt))
             }
-            Ask::Cut { start } => {
+            CloserRequest::Cut { start } => {
                 if self.has_open_range_before(start).await? {
                     closing.core.failed();
                     return Ok((Vec::new(), attempt));
@@ -327,7 +335,7 @@ impl Closer {
                 let now = self.now();
                 self.step(|replica| closing.core.cut(replica, attempt, names, holes, now)).await
             }
-            Ask::Create(manifest) => {
+            CloserRequest::Create(manifest) => {
                 let stored = to_stored(&manifest, &closing.cut);
                 let created = match self.blocks.bucket().create_manifest(&stored).await? {
                     CreateOutcome::Ours => closing.created.insert(manifest).clone(),
@@ -340,7 +348,7 @@ impl Closer {
                 let now = self.now();
                 self.step(|replica| closing.core.created(replica, attempt, created, now)).await
             }
-            Ask::FindMetas(blocks) => {
+            CloserRequest::FindMetas(blocks) => {
                 let Some(manifest) = closing.core.checked_manifest().cloned() else { return Ok((Vec::new(), attempt)) };
                 let start = manifest.start;
                 self.find_blocks(start, &blocks).await?;
@@ -357,7 +365,7 @@ impl Closer {
                 info!(start = start.0, end = end_of(start).0, blocks = blocks.len(), "range closed");
                 Ok(next)
             }
-            Ask::Delete(_) => unreachable!("the closer follows all rules"),
+            CloserRequest::Delete(_) => unreachable!("the closer follows all rules"),
         }
     }
 
@@ -369,7 +377,7 @@ impl Closer {
     ) -> Result<UploadedRange, CloseError> {
         // A cover is durable before the batches that it covers are applied, and the cut reads the head. So wait until
         // everything is applied.
-        self.ingester.change(|_| Effects::default()).await?;
+        self.ingester.change(|_| ReplicaEffects::default()).await?;
         // If no other member could cut the range either, corrupt chunks are skipped, unless a restart can restore them
         // from the WAL.
         let skip_damaged = closing.core.is_damaged(start);
@@ -385,7 +393,7 @@ impl Closer {
 
     /// Runs a step of the core, and waits until its records are durable and applied. Returns the next steps and the
     /// number of their attempt.
-    async fn step(&self, step: impl FnOnce(&mut Core) -> Step) -> Result<(Vec<Ask>, u64), CloseError> {
+    async fn step(&self, step: impl FnOnce(&mut Core) -> Step) -> Result<(Vec<CloserRequest>, u64), CloseError> {
         let shared = &self.ingester.shared;
         let (asks, attempt, settled) = {
             let mut group = shared.lock();
@@ -459,7 +467,12 @@ impl Closer {
     }
 
     /// Sends a seal request to a member. Returns `None` if the member does not respond; a later run retries.
-    async fn seal(&self, to: &ReplicaId, entry: Entry, start: TimestampMs) -> Result<Option<SealReply>, CloseError> {
+    async fn seal(
+        &self,
+        to: &ReplicaId,
+        entry: GroupEntry,
+        start: TimestampMs,
+    ) -> Result<Option<SealReply>, CloseError> {
         if to == self.ingester.replica() {
             let window = self.ingester.closing_window();
             let now = self.now();
@@ -525,7 +538,7 @@ impl Closer {
         let now = self.now();
         let mut is_freed = false;
         let changed = self.ingester.change(|replica| {
-            let mut all = Effects::default();
+            let mut all = ReplicaEffects::default();
             core.free(replica, held, now).into_iter().for_each(|effects| all.append.extend(effects.append));
             is_freed = !all.append.is_empty();
             all

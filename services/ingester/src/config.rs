@@ -8,7 +8,7 @@ use cluster::{Address, ClusterId, GroupId, Incarnation, NodeId, Replica as Repli
 use disk::Disk;
 use limits::Memory;
 use model::{Clock, DurationMs, TimestampMs};
-use replication::Entry;
+use replication::GroupEntry;
 use tenants::Tenants;
 
 use crate::ReplayProgress;
@@ -42,7 +42,7 @@ pub struct Config {
     pub replica: ReplicaId,
     /// The newest known entry of its group. If the group has several members, a corrupt data directory is an error
     /// ([`crate::OpenError::Damaged`]). A group of one has no other copy and continues with the readable part.
-    pub entry: Entry,
+    pub entry: GroupEntry,
     /// The clock by which this replica decides whether a range may be sealed.
     pub clock: Clock,
     pub window: Window,
@@ -108,7 +108,7 @@ impl Config {
 }
 
 /// The group of a cluster with one node, as the control plane creates it.
-pub(crate) fn alone(replica: &ReplicaId) -> Entry {
+pub(crate) fn alone(replica: &ReplicaId) -> GroupEntry {
     let single = SingleNode {
         cluster: ClusterId(1),
         partition_count: 16,

@@ -13,7 +13,7 @@ use cluster::{GroupId, Replica as ReplicaId};
 use futures::StreamExt;
 use futures::stream::{BoxStream, Fuse, FuturesUnordered};
 use model::{Metadata, PartitionId, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs, join};
-use replication::Entry;
+use replication::GroupEntry;
 use replication::fill::Filler;
 use replication::range::range_of;
 use replication::replica::{ReadReply, SnapshotHead};
@@ -115,7 +115,11 @@ impl Ingester {
     }
 
     /// Checks who has sent a state. `None` if it is only a newer entry.
-    fn checked(&self, peer: &ReplicaId, reply: Result<SnapshotHead, Entry>) -> Result<Option<SnapshotHead>, PullError> {
+    fn checked(
+        &self,
+        peer: &ReplicaId,
+        reply: Result<SnapshotHead, GroupEntry>,
+    ) -> Result<Option<SnapshotHead>, PullError> {
         match reply {
             Ok(head) if head.of == *peer => Ok(Some(head)),
             Ok(_) => Err(PullError::Incomplete),
@@ -131,7 +135,7 @@ impl Ingester {
     async fn copy_shard(
         &self,
         member: &dyn Member,
-        entry: &Entry,
+        entry: &GroupEntry,
         tenant: &TenantId,
         shard: Shard,
         head: &SnapshotHead,

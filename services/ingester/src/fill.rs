@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use cluster::{GenerationNumber, NodeId, Replica as ReplicaId};
 use replication::fill::Filler;
-use replication::replica::Effects;
+use replication::replica::ReplicaEffects;
 use role_api::{Answer, Members};
 use tokio::sync::watch;
 use tracing::{info, warn};
@@ -100,7 +100,7 @@ impl Ingester {
 
     async fn change_filler(
         &self,
-        change: impl FnOnce(&mut Filler, &mut Core) -> Effects<Arc<batch::Batch>>,
+        change: impl FnOnce(&mut Filler, &mut Core) -> ReplicaEffects<Arc<batch::Batch>>,
     ) -> Result<(), PullError> {
         {
             let mut group = self.shared.lock();

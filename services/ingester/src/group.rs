@@ -9,9 +9,10 @@ use replication::alone::Voucher;
 use replication::fill::Filler;
 use replication::puller::Puller;
 use replication::replica::{
-    Effects, ListReply, NotNow, PushReply, ReadReply, Replica, Reply, SealReply, SnapshotHead, Token,
+    ListReply, NotNow, PushReply, ReadReply, Replica, ReplicaEffects, ReplicaReply, RequestToken, SealReply,
+    SnapshotHead,
 };
-use replication::{Entry, Position, Record, Rules};
+use replication::{GroupEntry, Position, ProtocolRules, Record};
 use tokio::sync::{Notify, oneshot};
 
 use crate::series_limits::PendingSeries;
@@ -57,22 +58,22 @@ pub(crate) enum Waiter {
     Read(oneshot::Sender<ReadReply>),
     Vouch(oneshot::Sender<Voucher>),
     List(oneshot::Sender<ListReply>),
-    Snapshot(oneshot::Sender<Result<SnapshotHead, Entry>>),
+    Snapshot(oneshot::Sender<Result<SnapshotHead, GroupEntry>>),
 }
 
 impl Waiter {
-    pub(crate) fn reply(self, reply: Reply) {
+    pub(crate) fn reply(self, reply: ReplicaReply) {
         match (self, reply) {
-            (Waiter::Push { reply: sender, in_flight }, Reply::Push(reply)) => {
+            (Waiter::Push { reply: sender, in_flight }, ReplicaReply::Push(reply)) => {
                 // Released first, so that the writer's next batch finds the memory free.
                 drop(in_flight);
                 drop(sender.send(reply));
             }
-            (Waiter::Seal(sender), Reply::Seal(reply)) => drop(sender.send(reply)),
-            (Waiter::Read(sender), Reply::Read(reply)) => drop(sender.send(reply)),
-            (Waiter::Vouch(sender), Reply::Vouch(reply)) => drop(sender.send(reply)),
-            (Waiter::List(sender), Reply::List(reply)) => drop(sender.send(reply)),
-            (Waiter::Snapshot(sender), Reply::Snapshot(reply)) => drop(sender.send(reply)),
+            (Waiter::Seal(sender), ReplicaReply::Seal(reply)) => drop(sender.send(reply)),
+            (Waiter::Read(sender), ReplicaReply::Read(reply)) => drop(sender.send(reply)),
+            (Waiter::Vouch(sender), ReplicaReply::Vouch(reply)) => drop(sender.send(reply)),
+            (Waiter::List(sender), ReplicaReply::List(reply)) => drop(sender.send(reply)),
+            (Waiter::Snapshot(sender), ReplicaReply::Snapshot(reply)) => drop(sender.send(reply)),
             (_, other) => debug_assert!(false, "{other:?} answers another kind of request"),
         }
     }
@@ -81,7 +82,7 @@ impl Waiter {
     /// callers the channel closes.
     pub(crate) fn fail(self) {
         if let Waiter::Push { .. } = self {
-            self.reply(Reply::Push(PushReply::NotNow(NotNow::Unavailable)));
+            self.reply(ReplicaReply::Push(PushReply::NotNow(NotNow::Unavailable)));
         }
     }
 }
@@ -89,7 +90,7 @@ impl Waiter {
 /// What to send once a commit is durable and applied.
 #[derive(Default)]
 pub(crate) struct Completions {
-    pub(crate) replies: Vec<(Waiter, Reply)>,
+    pub(crate) replies: Vec<(Waiter, ReplicaReply)>,
     /// Callers of [`Group::settled`].
     pub(crate) settled: Vec<oneshot::Sender<Position>>,
     pub(crate) synced: Position,
@@ -120,7 +121,7 @@ pub(crate) struct Group {
     pub(crate) puller: Puller,
     /// The filler shares the lock, because its decisions depend on the core's state too.
     pub(crate) filler: Filler,
-    waiters: HashMap<Token, Waiter>,
+    waiters: HashMap<RequestToken, Waiter>,
     /// Callers of [`Group::settled`], with the position that each waits for.
     settle_waiters: VecDeque<(Position, oneshot::Sender<Position>)>,
     next_token: u64,
@@ -135,12 +136,12 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    pub(crate) fn new(core: Core, effects: Effects<Arc<Batch>>, waiting_max: usize) -> Group {
+    pub(crate) fn new(core: Core, effects: ReplicaEffects<Arc<Batch>>, waiting_max: usize) -> Group {
         let mut group = Group {
             core,
             to_log: VecDeque::new(),
             puller: Puller::default(),
-            filler: Filler::new(Rules::ALL),
+            filler: Filler::new(ProtocolRules::ALL),
             waiters: HashMap::new(),
             settle_waiters: VecDeque::new(),
             next_token: 0,
@@ -160,14 +161,14 @@ impl Group {
         &mut self,
         waiter: Waiter,
         refs: Refs,
-        request: impl FnOnce(&mut Core, Token) -> Effects<Arc<Batch>>,
-    ) -> Option<(Waiter, Reply)> {
+        request: impl FnOnce(&mut Core, RequestToken) -> ReplicaEffects<Arc<Batch>>,
+    ) -> Option<(Waiter, ReplicaReply)> {
         if self.stopping || self.waiters.len() >= self.waiting_max || self.core.sizes().1 >= self.waiting_max {
             waiter.fail();
             return None;
         }
         self.next_token += 1;
-        let token = Token(self.next_token);
+        let token = RequestToken(self.next_token);
         let waiting = self.core.sizes().1;
         let effects = request(&mut self.core, token);
         self.queue(effects.append, refs);
@@ -185,7 +186,7 @@ impl Group {
     }
 
     /// Queues records for the WAL.
-    pub(crate) fn log(&mut self, effects: Effects<Arc<Batch>>) {
+    pub(crate) fn log(&mut self, effects: ReplicaEffects<Arc<Batch>>) {
         debug_assert!(effects.replies.is_empty() && effects.applied.is_empty());
         self.queue(effects.append, Refs::default());
     }

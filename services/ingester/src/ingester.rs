@@ -15,8 +15,8 @@ use model::{Clock, DurationMs, TimeRange, TimestampMs};
 use parking_lot::{Condvar, Mutex, RwLock};
 use process::task;
 use replication::range::{HELD_AFTER_DROP, RANGE, SLACK, end_of, range_of};
-use replication::replica::{Effects, NotNow, PushReply, Reply, SealReply, Token};
-use replication::{Entry, Position, State};
+use replication::replica::{NotNow, PushReply, ReplicaEffects, ReplicaReply, RequestToken, SealReply};
+use replication::{GroupEntry, Position, ReplicaWalState};
 use storage::chain;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -289,12 +289,12 @@ impl Ingester {
     }
 
     /// The newest entry of its group that this replica has seen.
-    pub fn entry(&self) -> Entry {
+    pub fn entry(&self) -> GroupEntry {
         self.shared.lock().core.appended_state().entry.clone()
     }
 
     /// Adopts an entry of its group from any sender. An older entry has no effect.
-    pub fn adopt(&self, entry: &Entry) {
+    pub fn adopt(&self, entry: &GroupEntry) {
         let mut group = self.shared.lock();
         let effects = group.core.adopt(entry);
         let is_logged = !effects.append.is_empty();
@@ -365,7 +365,7 @@ impl Ingester {
     }
 
     /// The durable state of the replica.
-    pub fn state(&self) -> State {
+    pub fn state(&self) -> ReplicaWalState {
         self.shared.lock().core.durable().clone()
     }
 
@@ -508,7 +508,7 @@ impl Ingester {
     /// they may still be written to the WAL later.
     pub(crate) async fn change(
         &self,
-        change: impl FnOnce(&mut Core) -> Effects<Arc<Batch>>,
+        change: impl FnOnce(&mut Core) -> ReplicaEffects<Arc<Batch>>,
     ) -> Result<Position, LogFailed> {
         let settled = {
             let mut group = self.shared.lock();
@@ -524,7 +524,7 @@ impl Ingester {
     pub(crate) fn submit<T>(
         &self,
         waiter: impl FnOnce(oneshot::Sender<T>) -> Waiter,
-        request: impl FnOnce(&mut Core, Token) -> Effects<Arc<Batch>>,
+        request: impl FnOnce(&mut Core, RequestToken) -> ReplicaEffects<Arc<Batch>>,
     ) -> oneshot::Receiver<T> {
         self.shared.submit(waiter, request)
     }
@@ -533,7 +533,7 @@ impl Ingester {
     /// generation if that is `None`.
     pub(crate) fn seal_at(
         &self,
-        entry: Option<Entry>,
+        entry: Option<GroupEntry>,
         start: TimestampMs,
         window: DurationMs,
         now: TimestampMs,
@@ -609,14 +609,14 @@ impl Ingester {
     }
 
     /// Checks a batch, and submits it to the core for the generation of `entry`.
-    pub(crate) fn submit_batch(&self, entry: &Entry, batch: Batch) -> PushResponse {
+    pub(crate) fn submit_batch(&self, entry: &GroupEntry, batch: Batch) -> PushResponse {
         let response = self.queue_batch(entry, batch);
         self.shared.wake.notify_one();
         response
     }
 
     /// Like [`Ingester::submit_batch`], but the caller wakes the WAL thread.
-    pub(crate) fn queue_batch(&self, entry: &Entry, batch: Batch) -> PushResponse {
+    pub(crate) fn queue_batch(&self, entry: &GroupEntry, batch: Batch) -> PushResponse {
         if batch.time_bounds().is_some_and(|(mint, maxt)| mint < -TIME_MAX || maxt > TIME_MAX) {
             return PushResponse::Ready(PushReply::Refused("a timestamp is beyond the year 4000".to_owned()));
         }
@@ -661,12 +661,12 @@ impl Ingester {
         let waiter = Waiter::Push { reply, in_flight };
         let mut group = self.shared.lock();
         let replied = group.submit(waiter, refs, |core, token| core.push(token, entry, batch, unknown));
-        let is_duplicate = matches!(replied, Some((_, Reply::Push(PushReply::Ok(_)))));
+        let is_duplicate = matches!(replied, Some((_, ReplicaReply::Push(PushReply::Ok(_)))));
         let settled = is_duplicate.then(|| group.settled());
         drop((group, owners));
         match (replied, settled) {
-            (Some((_, Reply::Push(reply))), Some(settled)) => PushResponse::Duplicate(settled, reply),
-            (Some((_, Reply::Push(reply))), None) => PushResponse::Ready(reply),
+            (Some((_, ReplicaReply::Push(reply))), Some(settled)) => PushResponse::Duplicate(settled, reply),
+            (Some((_, ReplicaReply::Push(reply))), None) => PushResponse::Ready(reply),
             _ => PushResponse::Pending(pending),
         }
     }

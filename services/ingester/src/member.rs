@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt};
 use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
     Unanswered,
@@ -27,7 +27,7 @@ use crate::queryable;
 impl Ingester {
     /// Submits a read to the core, which decides what this replica may return for a time range. The reply comes when
     /// everything that it depends on is durable, which is usually at once.
-    fn read(&self, entry: &Entry, range: TimeRange) -> Answer<ReadReply> {
+    fn read(&self, entry: &GroupEntry, range: TimeRange) -> Answer<ReadReply> {
         if let Err(failed) = self.check_complete() {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -58,12 +58,12 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 }
 
 impl Member for Ingester {
-    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
         let response = self.submit_batch(&entry, batch);
         async { Ok(response.wait().await) }.boxed()
     }
 
-    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
         let responses = Vec::from_iter(batches.into_iter().map(|batch| self.queue_batch(&entry, batch)));
         self.shared.wake.notify_one();
         async {
@@ -76,7 +76,7 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply> {
         if let Err(failed) = self.check_end(after) {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -108,7 +108,7 @@ impl Member for Ingester {
         Some(self.head().clone())
     }
 
-    fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
         if let Err(failed) = self.check_complete() {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -127,12 +127,12 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
         let sealed = self.seal_at(Some(entry), start, self.closing_window(), (self.clock)());
         async { sealed.await.map_err(|e| Unanswered(e.0)) }.boxed()
     }
 
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let guard = self.reads.begin();
         let reply = self.read(&entry, request.range);
         let head = self.head().clone();
@@ -147,7 +147,7 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let shared = self.shared.clone();
         let pulls = self.pulls.clone();
         let range = request.range;
@@ -168,7 +168,7 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
         if let Err(failed) = self.check_end(after) {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -176,7 +176,7 @@ impl Member for Ingester {
         self.response(reply)
     }
 
-    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
         let shared = self.shared.clone();
         let pulls = self.pulls.clone();
         let replica = self.replica.incarnation;
@@ -193,7 +193,7 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply> {
         let guard = self.reads.begin();
         let reply = self.read(&entry, question.query.range);
         let head = self.head().clone();
@@ -219,7 +219,7 @@ impl Member for Ingester {
 
     fn partitions(
         &self,
-        entry: Entry,
+        entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
     ) -> Answer<Option<(ReadReply, PartitionSet)>> {

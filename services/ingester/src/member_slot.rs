@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use remote_write_sender::Statuses;
 use replication::alone::Voucher;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
-use replication::{Entry, Position, takes_part};
+use replication::{GroupEntry, Position, takes_part};
 use role_api::{
     Answer, Cardinality, ChangesReply, ChangesRequest, FetchReply, FetchRequest, LabelReply, LabelRequest, Member,
     SelectReply, SendingStatus, SnapshotReply, Unanswered,
@@ -37,7 +37,7 @@ pub(crate) struct MemberSlot {
 }
 
 /// The group of which this replica is the learner, or a member in any generation that counts.
-pub(crate) fn entry_of(map: &ClusterMap, replica: &Replica) -> Option<Entry> {
+pub(crate) fn entry_of(map: &ClusterMap, replica: &Replica) -> Option<GroupEntry> {
     map.groups().iter().find(|group| takes_part(group, replica)).map(|group| Arc::new(group.clone()))
 }
 
@@ -78,21 +78,21 @@ impl MemberSlot {
 }
 
 impl Member for MemberSlot {
-    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
         match self.ingester() {
             Some(ingester) => ingester.push(entry, batch),
             None => futures::future::ready(Ok(PushReply::NotNow(NotNow::NoMember))).boxed(),
         }
     }
 
-    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
         match self.ingester() {
             Some(ingester) => ingester.push_many(entry, batches),
             None => futures::future::ready(Ok(Vec::new())).boxed(),
         }
     }
 
-    fn list(&self, puller: Replica, entry: Entry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> Answer<ListReply> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.list(puller, entry, after))
     }
 
@@ -104,33 +104,33 @@ impl Member for MemberSlot {
         self.ingester()?.series_index()
     }
 
-    fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.snapshot(entry))
     }
 
-    fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.seal(entry, start))
     }
 
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         match self.reader(request.range) {
             Ok(ingester) => Member::select(&**ingester, entry, request),
             Err(answer) => answer,
         }
     }
 
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         match self.reader(request.range) {
             Ok(ingester) => ingester.select_alone(entry, request),
             Err(answer) => answer,
         }
     }
 
-    fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.vouch(entry, range, after))
     }
 
-    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
         match self.reader(request.range) {
             Ok(ingester) => ingester.changes(entry, request),
             Err(answer) => answer,
@@ -141,7 +141,7 @@ impl Member for MemberSlot {
         self.statuses.exchange(status).map_or_else(not_a_member, |own| futures::future::ready(Ok(Some(own))).boxed())
     }
 
-    fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply> {
         match self.reader(question.query.range) {
             Ok(ingester) => ingester.labels(entry, question),
             Err(answer) => answer,
@@ -150,7 +150,7 @@ impl Member for MemberSlot {
 
     fn partitions(
         &self,
-        entry: Entry,
+        entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
     ) -> Answer<Option<(ReadReply, PartitionSet)>> {

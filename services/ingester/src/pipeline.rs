@@ -13,8 +13,8 @@ use head::{ApplyOutcome, Head, Refs};
 use model::{TimeRange, TimestampMs};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use process::task;
-use replication::replica::{Effects, Token};
-use replication::{Position, Record, State};
+use replication::replica::{ReplicaEffects, RequestToken};
+use replication::{Position, Record, ReplicaWalState};
 use storage::chain;
 use tokio::sync::{oneshot, watch};
 use tracing::{error, warn};
@@ -107,7 +107,7 @@ impl Shared {
     pub(crate) fn submit<T>(
         &self,
         waiter: impl FnOnce(oneshot::Sender<T>) -> Waiter,
-        request: impl FnOnce(&mut Core, Token) -> Effects<Arc<Batch>>,
+        request: impl FnOnce(&mut Core, RequestToken) -> ReplicaEffects<Arc<Batch>>,
     ) -> oneshot::Receiver<T> {
         let (sender, receiver) = oneshot::channel();
         let replied = self.lock().submit(waiter(sender), Refs::default(), request);
@@ -223,7 +223,7 @@ struct Commit {
     entries: VecDeque<LogEntry>,
     completions: Completions,
     /// The state by which samples of dropped ranges are discarded; `None` if the commit has none.
-    discards: Option<Arc<State>>,
+    discards: Option<Arc<ReplicaWalState>>,
 }
 
 impl Commit {

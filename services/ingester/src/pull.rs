@@ -12,11 +12,11 @@ use model::{DurationMs, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use replication::fill::Filler;
-use replication::latency::Latencies;
-use replication::puller::{Bodies, PullRequest, Puller, Step};
+use replication::latency::PeerLatencies;
+use replication::puller::{FetchedBodies, PullRequest, PullStep, Puller};
 use replication::range::range_of;
 use replication::replica::ListReply;
-use replication::{Entry, Position, State};
+use replication::{GroupEntry, Position, ReplicaWalState};
 use role_api::{Answer, FetchRequest, Member, Members, Rounds, Unanswered};
 use storage::SelectError;
 use tokio::sync::{Notify, watch};
@@ -132,8 +132,8 @@ pub(crate) struct Pulls {
     slow: Mutex<BTreeSet<ReplicaId>>,
     /// The peers' latencies for list and voucher requests. Lists keep them current without queries. No other lock is
     /// taken while this one is held.
-    pub(crate) latencies: Mutex<Latencies>,
-    pub(crate) vouching: Rounds<Entry, TimeRange, Vouchers>,
+    pub(crate) latencies: Mutex<PeerLatencies>,
+    pub(crate) vouching: Rounds<GroupEntry, TimeRange, Vouchers>,
     /// Whether a pull has found missing records since the last pause.
     has_missed: AtomicBool,
     /// Held shared while pulled batches are queued for the WAL, and exclusively while ranges are freed early.
@@ -200,7 +200,7 @@ impl Pulls {
     }
 
     /// Ranges that other members have closed. Pulls fail until this replica has read their manifests.
-    pub(crate) fn undefined(&self, state: &State) -> BTreeSet<TimestampMs> {
+    pub(crate) fn undefined(&self, state: &ReplicaWalState) -> BTreeSet<TimestampMs> {
         let mut undefined = self.undefined.lock();
         undefined.retain(|start| !state.is_dropped(*start));
         undefined.clone()
@@ -272,7 +272,7 @@ impl PullError {
 
 /// Fetched batches, checked before they are appended to the WAL.
 struct CheckedBodies {
-    bodies: Bodies<Arc<Batch>>,
+    bodies: FetchedBodies<Arc<Batch>>,
     /// Series without a definition. Samples that will be discarded do not count.
     unknown: Vec<model::SeriesId>,
     /// Timestamp of the oldest sample that will be kept.
@@ -477,7 +477,7 @@ impl Ingester {
         self.check_room_for(fetched.definitions.iter().chain(&fetched.batches))?;
         self.record_origins(peer, &positions, &fetched.batches);
         let share = |batches: Vec<Batch>| batches.into_iter().map(Arc::new).collect::<Vec<_>>();
-        let bodies = Bodies { batches: share(fetched.batches), definitions: share(fetched.definitions) };
+        let bodies = FetchedBodies { batches: share(fetched.batches), definitions: share(fetched.definitions) };
         let CheckedBodies { bodies, unknown, oldest } = self.check_bodies(bodies).await?;
         if is_second && !unknown.is_empty() && bodies.definitions.is_empty() {
             // Ranges are closed in order. So the range of the oldest sample is closed, whichever series lacks its
@@ -494,7 +494,7 @@ impl Ingester {
         Ok(self.step(|puller, core| puller.fetched(core, peer, id, Some(bodies), unknown)))
     }
 
-    async fn check_bodies(&self, bodies: Bodies<Arc<Batch>>) -> Result<CheckedBodies, PullError> {
+    async fn check_bodies(&self, bodies: FetchedBodies<Arc<Batch>>) -> Result<CheckedBodies, PullError> {
         let state = self.shared.lock().core.appended_state().clone();
         let head = self.head().clone();
         let check = move || {
@@ -516,7 +516,7 @@ impl Ingester {
     /// Runs a step of the puller and queues its records for the WAL. Returns the next request to the peer.
     fn step(
         &self,
-        step: impl FnOnce(&mut Puller, &mut crate::group::Core) -> Step<Arc<Batch>>,
+        step: impl FnOnce(&mut Puller, &mut crate::group::Core) -> PullStep<Arc<Batch>>,
     ) -> Option<(u64, PullRequest)> {
         let mut group = self.shared.lock();
         let group = &mut *group;

@@ -30,7 +30,7 @@ use bytes::Bytes;
 use cluster::codec::{Decoder, Encoder};
 use cluster::{DecodeError, GenerationNumber, Group, Incarnation, NodeId, Replica as ReplicaId};
 use model::TimestampMs;
-use replication::{Drop, ManifestName, MergedSnapshot, Position, State};
+use replication::{Drop, ManifestName, MergedSnapshot, Position, ReplicaWalState};
 
 use crate::id_tables::TableReader;
 
@@ -254,8 +254,8 @@ fn get_covers(d: &mut Decoder<'_>) -> Result<BTreeMap<ReplicaId, Position>, Deco
 }
 
 /// Encodes the replica's state for a snapshot.
-pub(crate) fn encode_state(state: &State) -> Vec<u8> {
-    let State { entry, joined, filled, data_position, covers, sealed_before, dropped, watermark } = state;
+pub(crate) fn encode_state(state: &ReplicaWalState) -> Vec<u8> {
+    let ReplicaWalState { entry, joined, filled, data_position, covers, sealed_before, dropped, watermark } = state;
     let mut e = Encoder::new(STATE_VERSION);
     e.bytes(&entry.encode());
     // Generations are numbered from 1.
@@ -275,7 +275,7 @@ pub(crate) fn encode_state(state: &State) -> Vec<u8> {
     e.finish()
 }
 
-pub(crate) fn decode_state(bytes: &[u8]) -> Result<State, DecodeError> {
+pub(crate) fn decode_state(bytes: &[u8]) -> Result<ReplicaWalState, DecodeError> {
     let mut d = Decoder::new(bytes, "state of a replica", STATE_VERSION)?;
     let entry = Arc::new(Group::decode(d.bytes()?)?);
     let joined = Some(d.u64()?).filter(|number| *number > 0).map(GenerationNumber);
@@ -292,7 +292,7 @@ pub(crate) fn decode_state(bytes: &[u8]) -> Result<State, DecodeError> {
     }
     let watermark = TimestampMs(d.i64()?);
     d.finish()?;
-    Ok(State { entry, joined, filled, data_position, covers, sealed_before, dropped, watermark })
+    Ok(ReplicaWalState { entry, joined, filled, data_position, covers, sealed_before, dropped, watermark })
 }
 
 /// Checks the order of entries, so that equal states have equal bytes.
@@ -403,7 +403,7 @@ mod tests {
 
     #[test]
     fn states_survive_encoding_and_cut_ones_are_rejected() {
-        let mut state = State::new(&replica("a", 1), &alone(&replica("a", 1)));
+        let mut state = ReplicaWalState::new(&replica("a", 1), &alone(&replica("a", 1)));
         state.joined = Some(GenerationNumber(4));
         state.data_position = 77;
         state.covers = [(replica("b", 1), 5), (replica("b", 2), 6), (replica("c", 1), 0)].into();
@@ -422,7 +422,7 @@ mod tests {
     #[test]
     fn damaged_records_states_and_logs_never_panic() {
         let mut seeds: Vec<Vec<u8>> = records().iter().map(payload).collect();
-        seeds.push(encode_state(&State::new(&replica("a", 1), &alone(&replica("a", 1)))));
+        seeds.push(encode_state(&ReplicaWalState::new(&replica("a", 1), &alone(&replica("a", 1)))));
         let mut random = Random::new(7);
         for round in 0..6000 {
             let mut bytes = seeds[random.index(seeds.len())].clone();

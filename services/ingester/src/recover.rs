@@ -14,8 +14,8 @@ use batch::Batch;
 use head::{ApplyOutcome, Head};
 use limits::MemoryPurpose;
 use model::TimestampMs;
-use replication::replica::{Base, Effects, Limits, Recovery as CoreRecovery, Replica};
-use replication::{Record, Rules, State};
+use replication::replica::{Base, Limits, Replica, ReplicaEffects, ReplicaRecovery as CoreRecovery};
+use replication::{ProtocolRules, Record, ReplicaWalState};
 use wal::{Event, Log};
 
 use crate::config::Config;
@@ -94,7 +94,7 @@ pub(crate) struct OpenedStorage {
     pub(crate) head: Head,
     pub(crate) core: Core,
     /// The first records to append to the WAL.
-    pub(crate) effects: Effects<Arc<Batch>>,
+    pub(crate) effects: ReplicaEffects<Arc<Batch>>,
     pub(crate) log: Log,
     /// All freed ranges end before this time.
     pub(crate) freed_before: TimestampMs,
@@ -116,9 +116,9 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
         [] => None,
         extra => Some(Base { position: from.position, state: records::decode_state(extra)? }),
     };
-    let is_alone = |entry: &replication::Entry| entry.generations().iter().all(|g| g.members.len() == 1);
+    let is_alone = |entry: &replication::GroupEntry| entry.generations().iter().all(|g| g.members.len() == 1);
     let alone = is_alone(&config.entry) && base.as_ref().is_none_or(|base| is_alone(&base.state.entry));
-    let mut core = CoreRecovery::begin(config.replica.clone(), base.as_ref(), limits, Rules::ALL);
+    let mut core = CoreRecovery::begin(config.replica.clone(), base.as_ref(), limits, ProtocolRules::ALL);
     // Includes the record at the snapshot's position, which shows whether the WAL still reaches that far.
     let read_from = if alone { from.position } else { from.position.min(from.covered) }.max(1);
     let worker_count = std::thread::available_parallelism().map_or(1, usize::from).min(WORKERS_MAX);
@@ -194,14 +194,14 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     }
     head.replayed(log.last());
     let (core, effects) = match core.finish(log.first() - 1) {
-        None if log.last() == 0 => Replica::new(config.replica.clone(), &config.entry, limits, Rules::ALL),
+        None if log.last() == 0 => Replica::new(config.replica.clone(), &config.entry, limits, ProtocolRules::ALL),
         None if !alone => return Err(Damage::MissingStart { first: log.first() }.into()),
         // No record of the WAL is readable. New ones are numbered after its end.
         None => {
-            let state = State::new(&config.replica, &config.entry);
+            let state = ReplicaWalState::new(&config.replica, &config.entry);
             let base = Base { position: log.last(), state };
-            let core = CoreRecovery::begin(config.replica.clone(), Some(&base), limits, Rules::ALL);
-            (core.finish(log.last()).expect("it starts with a state"), Effects::default())
+            let core = CoreRecovery::begin(config.replica.clone(), Some(&base), limits, ProtocolRules::ALL);
+            (core.finish(log.last()).expect("it starts with a state"), ReplicaEffects::default())
         }
         Some(mut core) => {
             if core.durable().entry.id() != config.entry.id() {
@@ -218,7 +218,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
 }
 
 /// Drops the samples of freed ranges that the replay has restored. Raises `freed_before` to the end of those ranges.
-fn drop_freed(state: &State, head: &Head, freed_before: &mut TimestampMs, recovery: &mut Recovery) {
+fn drop_freed(state: &ReplicaWalState, head: &Head, freed_before: &mut TimestampMs, recovery: &mut Recovery) {
     let held = head.range_starts(TimestampMs::MIN, replication::range::RANGE).len();
     recovery.ranges_max = recovery.ranges_max.max(held);
     if let Some(before) = collectable(state, head) {
@@ -233,7 +233,7 @@ fn queue_max(bytes_max: usize) -> usize {
 }
 
 /// Returns the time before which the head may delete everything, because all its ranges before that are freed.
-pub(crate) fn collectable(state: &State, head: &Head) -> Option<TimestampMs> {
+pub(crate) fn collectable(state: &ReplicaWalState, head: &Head) -> Option<TimestampMs> {
     let oldest_named = state.dropped.keys().next().copied().unwrap_or(state.watermark);
     if oldest_named == TimestampMs::MIN {
         return None;
@@ -248,7 +248,7 @@ pub(crate) fn collectable(state: &State, head: &Head) -> Option<TimestampMs> {
 
 enum ReplayTask {
     /// `state` decides which samples are discarded; `None` keeps all.
-    Apply { position: u64, batch: Arc<Batch>, state: Option<Arc<State>> },
+    Apply { position: u64, batch: Arc<Batch>, state: Option<Arc<ReplicaWalState>> },
     /// The worker drops the sender when it has applied all earlier batches, or has failed.
     Flush(Sender<()>),
 }
@@ -336,9 +336,9 @@ impl Replayer<'_> {
             }
             // The beginning is lost, and with it the group's entry. The configured entry replaces it, because a group
             // of one has no other member that could know a newer one.
-            let state = State::new(&self.config.replica, &self.config.entry);
+            let state = ReplicaWalState::new(&self.config.replica, &self.config.entry);
             let base = Base { position: position - 1, state };
-            *self.core = CoreRecovery::begin(self.config.replica.clone(), Some(&base), self.limits, Rules::ALL);
+            *self.core = CoreRecovery::begin(self.config.replica.clone(), Some(&base), self.limits, ProtocolRules::ALL);
         }
         if matches!(record, Record::Freed { .. }) {
             // The snapshot can contain later samples, of a range that was reopened after this record.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::{ClusterMap, Feature, Replica};
 use data_dir::SettledTime;
 use process::Process;
-use replication::Entry;
+use replication::GroupEntry;
 use storage::chain;
 use tokio::sync::watch;
 use tracing::{error, info, warn};
@@ -18,7 +18,7 @@ use crate::{Config, Ingester, OpenError, ReplayProgress, Sync, metrics};
 pub struct StartOptions<'a> {
     pub storage: &'a Path,
     pub replica: Replica,
-    pub entry: Entry,
+    pub entry: GroupEntry,
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub wal_sync: Sync,
     pub series_max: Option<u64>,

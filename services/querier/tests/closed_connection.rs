@@ -29,9 +29,9 @@ use proto::Dialer;
 use querier::{Api, ApiOptions, ApiSources};
 use replication::alone::Voucher;
 use replication::manifest::BlockName;
-use replication::quorum::Flags;
+use replication::quorum::ReplicaFlags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
     SelectReply, Store, StoreLabels, StoreSeries, Unanswered,
@@ -78,8 +78,8 @@ impl Endless {
         series.boxed()
     }
 
-    fn selected(&self, entry: &Entry) -> Answer<SelectReply> {
-        let flags = Flags { generation: entry.newest().number, filled: true };
+    fn selected(&self, entry: &GroupEntry) -> Answer<SelectReply> {
+        let flags = ReplicaFlags { generation: entry.newest().number, filled: true };
         let reply = ReadReply::Held { flags, dropped: Vec::new(), watermark: TimestampMs::MIN };
         let selected = SelectReply { reply, vouched: Vec::new(), series: self.series() };
         Box::pin(async { Ok(selected) })
@@ -101,19 +101,19 @@ fn unanswered<T: Send + 'static>() -> Answer<T> {
 }
 
 impl Member for Endless {
-    fn select(&self, entry: Entry, _: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, _: SelectRequest) -> Answer<SelectReply> {
         self.selected(&entry)
     }
 
-    fn select_alone(&self, entry: Entry, _: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, _: SelectRequest) -> Answer<SelectReply> {
         self.selected(&entry)
     }
 
-    fn push(&self, _: Entry, _: Batch) -> Answer<PushReply> {
+    fn push(&self, _: GroupEntry, _: Batch) -> Answer<PushReply> {
         unanswered()
     }
 
-    fn list(&self, _: Replica, _: Entry, _: Position) -> Answer<ListReply> {
+    fn list(&self, _: Replica, _: GroupEntry, _: Position) -> Answer<ListReply> {
         unanswered()
     }
 
@@ -121,15 +121,15 @@ impl Member for Endless {
         unanswered()
     }
 
-    fn seal(&self, _: Entry, _: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _: GroupEntry, _: TimestampMs) -> Answer<SealReply> {
         unanswered()
     }
 
-    fn vouch(&self, _: Entry, _: TimeRange, _: Position) -> Answer<Voucher> {
+    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> Answer<Voucher> {
         unanswered()
     }
 
-    fn labels(&self, _: Entry, _: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, _: GroupEntry, _: LabelRequest) -> Answer<LabelReply> {
         unanswered()
     }
 

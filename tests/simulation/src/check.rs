@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::{GenerationNumber, Group, GroupId, Replica as ReplicaId};
 use model::{TimeRange, TimestampMs};
 use replication::range::range_of;
-use replication::{Position, Record, Rule};
+use replication::{Position, ProtocolRule, Record};
 
 use crate::data::{Head, Key, Sample, wins};
 use crate::node::{Logged, Node};
@@ -398,7 +398,7 @@ impl Simulation {
     }
 
     /// Whether the rule is in force in this run.
-    pub(crate) fn enforces(&self, rule: Rule) -> bool {
+    pub(crate) fn enforces(&self, rule: ProtocolRule) -> bool {
         self.setup.rules.enforces(rule)
     }
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use cluster::GroupId;
 use model::{DurationMs, TimeRange, TimestampMs, stale_nan};
 use replication::range::{RANGE, range_of};
-use replication::reader::{self, Reader, Timing};
+use replication::reader::{self, GroupReader, ReadTiming};
 use replication::replica::{PushReply, ReadReply};
-use replication::writer::{Effect, Limits, Outcome, RequestId, Writer};
-use replication::{BatchKey, Entry, Rules};
+use replication::writer::{Effect, Limits, QuorumWriteOutcome, WriteRequestId, Writer};
+use replication::{BatchKey, GroupEntry, ProtocolRules};
 
 use crate::check::Checked;
 use crate::data::{Key, Sample, SimBatch, bits_of, join_into};
@@ -27,16 +27,16 @@ pub(crate) struct WriterProcess {
     /// Series whose definitions were acknowledged, as bits.
     known: u64,
     /// The samples of each open request.
-    requests: BTreeMap<RequestId, Vec<(GroupId, Sample)>>,
+    requests: BTreeMap<WriteRequestId, Vec<(GroupId, Sample)>>,
 }
 
 impl WriterProcess {
-    pub(crate) fn new(index: u64, rules: Rules) -> WriterProcess {
+    pub(crate) fn new(index: u64, rules: ProtocolRules) -> WriterProcess {
         let limits = Limits { in_flight_bytes_max: IN_FLIGHT_BYTES_MAX, replica_bytes_max: 6000, ..Limits::default() };
         WriterProcess { core: Writer::new(100 + index, limits, rules), known: 0, requests: BTreeMap::new() }
     }
 
-    pub(crate) fn learn_at_start(&mut self, entry: &Entry, now: TimestampMs) {
+    pub(crate) fn learn_at_start(&mut self, entry: &GroupEntry, now: TimestampMs) {
         let effects = self.core.learn(entry, now);
         assert!(effects.is_empty(), "nothing is in flight at the start");
     }
@@ -50,7 +50,7 @@ impl WriterProcess {
 struct Query {
     id: u64,
     group: GroupId,
-    core: Reader,
+    core: GroupReader,
     answer: BTreeMap<Key, f64>,
     /// Number of acknowledgements before the query began.
     acks: u64,
@@ -59,12 +59,12 @@ struct Query {
 /// A reader process. It runs one query at a time.
 #[derive(Debug, Default)]
 pub(crate) struct ReaderProcess {
-    known: BTreeMap<GroupId, Entry>,
+    known: BTreeMap<GroupId, GroupEntry>,
     query: Option<Query>,
 }
 
 impl ReaderProcess {
-    pub(crate) fn learn_at_start(&mut self, entry: &Entry) {
+    pub(crate) fn learn_at_start(&mut self, entry: &GroupEntry) {
         self.known.insert(entry.id(), entry.clone());
     }
 
@@ -73,7 +73,7 @@ impl ReaderProcess {
     }
 }
 
-const TIMING: Timing = Timing { hedge_after: DurationMs::secs(1), give_up_after: DurationMs::hours(2) };
+const TIMING: ReadTiming = ReadTiming { hedge_after: DurationMs::secs(1), give_up_after: DurationMs::hours(2) };
 
 impl Simulation {
     /// A caller writes a few samples.
@@ -118,7 +118,7 @@ impl Simulation {
         if samples.is_empty() {
             return Ok(());
         }
-        let request = RequestId(self.new_id());
+        let request = WriteRequestId(self.new_id());
         let now = self.now;
         let forget = self.random.permille(150);
         let writing = &mut self.writers[w];
@@ -186,12 +186,12 @@ impl Simulation {
         }
     }
 
-    fn end_request(&mut self, w: usize, request: RequestId, outcome: Outcome) -> Checked {
+    fn end_request(&mut self, w: usize, request: WriteRequestId, outcome: QuorumWriteOutcome) -> Checked {
         event!(self, "writer {w}: {request:?} is over: {outcome:?}");
         let writing = &mut self.writers[w];
         let Some(samples) = writing.requests.remove(&request) else { return Ok(()) };
         match outcome {
-            Outcome::Acked | Outcome::Refused { .. } => {
+            QuorumWriteOutcome::Acked | QuorumWriteOutcome::Refused { .. } => {
                 for (group, sample) in samples {
                     let writing = &mut self.writers[w];
                     writing.known |= 1 << sample.key.0;
@@ -202,11 +202,11 @@ impl Simulation {
                 Ok(())
             }
             // Most callers retry.
-            Outcome::Retry(_) if !self.is_quiet && self.random.permille(500) => {
+            QuorumWriteOutcome::Retry(_) if !self.is_quiet && self.random.permille(500) => {
                 let w = self.random.index(self.writers.len());
                 self.submit(w, samples)
             }
-            Outcome::Retry(_) | Outcome::Invalid => Ok(()),
+            QuorumWriteOutcome::Retry(_) | QuorumWriteOutcome::Invalid => Ok(()),
         }
     }
 
@@ -239,7 +239,7 @@ impl Simulation {
         let id = self.new_id();
         let Some(entry) = self.readers[r].known.get(&group).cloned() else { return };
         let all = TimeRange::new(TimestampMs(0), TimestampMs::MAX);
-        let mut core = Reader::new(entry, all, TIMING, self.now, self.setup.rules);
+        let mut core = GroupReader::new(entry, all, TIMING, self.now, self.setup.rules);
         let mut preferred = replication::live_members(core.entry());
         let turn = self.random.index(preferred.len());
         preferred.rotate_left(turn);
@@ -250,21 +250,21 @@ impl Simulation {
         self.query_asks(r, id, asks);
     }
 
-    fn query_asks(&mut self, r: usize, id: u64, asks: Vec<reader::Ask>) {
+    fn query_asks(&mut self, r: usize, id: u64, asks: Vec<reader::ReaderRequest>) {
         let Some(query) = &self.readers[r].query else { return };
         let group = query.group;
         for ask in asks {
             match ask {
-                reader::Ask::Replica { to, entry, alone } => {
+                reader::ReaderRequest::Replica { to, entry, alone } => {
                     self.send(Endpoint::Reader(r), Endpoint::Replica(to), Message::Read { query: id, entry, alone });
                 }
-                reader::Ask::Manifest { start, .. } => {
+                reader::ReaderRequest::Manifest { start, .. } => {
                     self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreAsk::ReadManifest { group, start });
                 }
-                reader::Ask::Index => {
+                reader::ReaderRequest::Index => {
                     self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreAsk::ReadIndex { group })
                 }
-                reader::Ask::Block(block) => {
+                reader::ReaderRequest::Block(block) => {
                     self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreAsk::ReadBlock(block));
                 }
             }
@@ -304,7 +304,7 @@ impl Simulation {
         self.continue_query(r)
     }
 
-    fn reader_adopts(&mut self, r: usize, entry: &Entry) {
+    fn reader_adopts(&mut self, r: usize, entry: &GroupEntry) {
         let reading = &mut self.readers[r];
         let held = reading.known.entry(entry.id()).or_insert_with(|| entry.clone());
         if replication::is_newer(entry, held) {

@@ -7,7 +7,7 @@ use cluster::{
 use model::{DurationMs, PartitionId, TimeRange, TimestampMs};
 use replication::fill::Filler;
 use replication::range::end_of;
-use replication::{Rule, live_members};
+use replication::{ProtocolRule, live_members};
 
 use crate::check::Checked;
 use crate::data::PARTITIONS;
@@ -278,7 +278,7 @@ impl Simulation {
             return Ok(());
         };
         // Without their new incarnations, the lost members would vote with what they do not have.
-        if entry.newest().members.len() < 3 || !self.enforces(Rule::NewDiskNewIncarnation) {
+        if entry.newest().members.len() < 3 || !self.enforces(ProtocolRule::NewDiskNewIncarnation) {
             return Ok(());
         }
         // Other members may have closed a range that the survivor still has as open.
@@ -359,7 +359,7 @@ impl Simulation {
         self.counted.lost_disks += 1;
         let had = self.nodes[index].process.is_some();
         self.wipe(index);
-        if self.enforces(Rule::NewDiskNewIncarnation) {
+        if self.enforces(ProtocolRule::NewDiskNewIncarnation) {
             self.nodes[index].lost = Some(id);
         } else {
             self.nodes[index].id = id;

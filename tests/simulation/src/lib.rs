@@ -33,7 +33,7 @@ mod scheduler;
 mod serve;
 mod store;
 
-use replication::Rules;
+use replication::ProtocolRules;
 
 use crate::scheduler::Simulation;
 
@@ -97,7 +97,7 @@ impl std::fmt::Display for Failure {
 }
 
 /// Runs one seed. If it fails, runs it again to record the events.
-pub fn run(seed: u64, rules: Rules) -> Result<Report, Failure> {
+pub fn run(seed: u64, rules: ProtocolRules) -> Result<Report, Failure> {
     match attempt(seed, rules, false) {
         Ok(report) => Ok(report),
         Err(failure) => Err(attempt(seed, rules, true).err().unwrap_or(failure)),
@@ -105,11 +105,11 @@ pub fn run(seed: u64, rules: Rules) -> Result<Report, Failure> {
 }
 
 /// The violation that this seed shows, if any. Does not record events.
-pub fn finds(seed: u64, rules: Rules) -> Option<String> {
+pub fn finds(seed: u64, rules: ProtocolRules) -> Option<String> {
     attempt(seed, rules, false).err().map(|failure| failure.what)
 }
 
-fn attempt(seed: u64, rules: Rules, traced: bool) -> Result<Report, Failure> {
+fn attempt(seed: u64, rules: ProtocolRules, traced: bool) -> Result<Report, Failure> {
     let mut simulation = Simulation::new(seed, rules, traced);
     let steps = simulation.profile.steps;
     let mut done = 0;

@@ -6,7 +6,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use replication::{Rule, Rules};
+use replication::{ProtocolRule, ProtocolRules};
 use simulation::Report;
 
 fn main() -> ExitCode {
@@ -18,8 +18,8 @@ fn main() -> ExitCode {
     let seeds = first..first.saturating_add(count);
     let Some(name) = arguments.get(2) else { return run_with_all_rules(seeds) };
     let mut code = ExitCode::SUCCESS;
-    for rule in Rule::ALL.into_iter().filter(|rule| name == "all" || *name == format!("{rule:?}")) {
-        let found = seeds.clone().find_map(|seed| Some((seed, simulation::finds(seed, Rules::without(rule))?)));
+    for rule in ProtocolRule::ALL.into_iter().filter(|rule| name == "all" || *name == format!("{rule:?}")) {
+        let found = seeds.clone().find_map(|seed| Some((seed, simulation::finds(seed, ProtocolRules::without(rule))?)));
         let line = match found {
             Some((seed, what)) => format!("{rule:?}: seed {seed}: {what}"),
             None => {
@@ -37,7 +37,7 @@ fn run_with_all_rules(seeds: std::ops::Range<u64>) -> ExitCode {
     let count = seeds.end - seeds.start;
     let mut total = Report::default();
     for seed in seeds {
-        match simulation::run(seed, Rules::ALL) {
+        match simulation::run(seed, ProtocolRules::ALL) {
             Ok(report) => total.add(report),
             Err(failure) => return print(&failure.to_string(), ExitCode::FAILURE),
         }

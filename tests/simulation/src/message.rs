@@ -8,7 +8,7 @@ use model::TimestampMs;
 use replication::alone::Voucher;
 use replication::puller::PullRequest;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 
 use crate::data::{Head, Key, SimBatch};
 use crate::store::{StoreAsk, StoreReply};
@@ -27,22 +27,22 @@ pub(crate) enum Endpoint {
 
 #[derive(Clone, Debug)]
 pub(crate) enum Message {
-    Push { entry: Entry, batch: SimBatch },
+    Push { entry: GroupEntry, batch: SimBatch },
     Pushed { group: GroupId, seq: u64, from: ReplicaId, reply: PushReply },
-    Pull { id: u64, puller: ReplicaId, entry: Entry, request: PullRequest },
+    Pull { id: u64, puller: ReplicaId, entry: GroupEntry, request: PullRequest },
     Listed { id: u64, from: ReplicaId, reply: ListReply },
     Fetched { id: u64, from: ReplicaId, batches: Option<Vec<SimBatch>> },
-    Snapshot { id: SnapshotFor, from: ReplicaId, reply: Result<(SnapshotHead, Arc<Head>), Entry> },
-    Fill { entry: Entry },
-    Seal { attempt: u64, entry: Entry, start: TimestampMs },
+    Snapshot { id: SnapshotFor, from: ReplicaId, reply: Result<(SnapshotHead, Arc<Head>), GroupEntry> },
+    Fill { entry: GroupEntry },
+    Seal { attempt: u64, entry: GroupEntry, start: TimestampMs },
     Sealed { attempt: u64, from: ReplicaId, reply: SealReply },
-    Read { query: u64, entry: Entry, alone: bool },
+    Read { query: u64, entry: GroupEntry, alone: bool },
     Held { query: u64, from: ReplicaId, reply: ReadReply, vouched: Vouched, samples: Arc<Vec<(Key, f64)>> },
-    Vouch { read: u64, entry: Entry, after: Position },
+    Vouch { read: u64, entry: GroupEntry, after: Position },
     Voucher { read: u64, from: ReplicaId, voucher: Voucher },
     Store { tag: u64, ask: StoreAsk },
     Stored { tag: u64, reply: StoreReply },
-    Map { entry: Entry },
+    Map { entry: GroupEntry },
 }
 
 /// Replies of the members that vouch for a replica.
@@ -105,7 +105,7 @@ impl fmt::Display for Endpoint {
 impl fmt::Display for Envelope {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} -> {}: ", self.from, self.to)?;
-        let at = |entry: &Entry| format!("g{}:{}", entry.id(), entry.newest().number);
+        let at = |entry: &GroupEntry| format!("g{}:{}", entry.id(), entry.newest().number);
         match &self.message {
             Message::Push { entry, batch } => {
                 let samples: Vec<_> = batch.samples.iter().map(|s| (s.key, s.value)).collect();

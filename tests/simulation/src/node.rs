@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use cluster::{Incarnation, NodeId, Replica as ReplicaId};
 use model::TimestampMs;
-use replication::closer::{Closer, Identity};
+use replication::closer::{Closer, CloserIdentity};
 use replication::fill::Filler;
 use replication::puller::Puller;
 use replication::replica::{Base, Limits, Replica};
-use replication::{Entry, Position, Record, Rule, Rules, takes_part};
+use replication::{GroupEntry, Position, ProtocolRule, ProtocolRules, Record, takes_part};
 
 use crate::data::{Head, SimBatch, Winner};
 use crate::quorum_read::OpenQuorumRead;
@@ -59,14 +59,14 @@ pub(crate) struct Node {
 }
 
 pub(crate) struct Setup {
-    pub(crate) identity: Identity,
+    pub(crate) identity: CloserIdentity,
     pub(crate) limits: Limits,
-    pub(crate) rules: Rules,
+    pub(crate) rules: ProtocolRules,
 }
 
 impl Setup {
     pub(crate) fn winner(&self) -> Winner {
-        if self.rules.enforces(Rule::GreaterValueStays) { Winner::Greater } else { Winner::First }
+        if self.rules.enforces(ProtocolRule::GreaterValueStays) { Winner::Greater } else { Winner::First }
     }
 }
 
@@ -102,9 +102,9 @@ impl Node {
     /// Creates a data directory, once the cluster map says that the node is a member or the learner.
     pub(crate) fn create_directory(
         &mut self,
-        entry: &Entry,
+        entry: &GroupEntry,
         setup: &Setup,
-    ) -> Option<replication::replica::Effects<SimBatch>> {
+    ) -> Option<replication::replica::ReplicaEffects<SimBatch>> {
         if self.process.is_some() || !takes_part(entry, &self.id) {
             return None;
         }
@@ -147,11 +147,11 @@ pub(crate) fn apply(
     setup: &Setup,
 ) {
     let state = replica.durable();
-    let keeps = |at: i64| setup.rules.allows(Rule::DroppedNotKept, !state.discards(TimestampMs(at)));
+    let keeps = |at: i64| setup.rules.allows(ProtocolRule::DroppedNotKept, !state.discards(TimestampMs(at)));
     match record {
         Record::Batch(batch) | Record::Part(batch) => {
             let touches_dropped = batch.samples.iter().any(|s| !keeps(s.key.1));
-            if touches_dropped && !setup.rules.enforces(Rule::RestOfBatchKept) {
+            if touches_dropped && !setup.rules.enforces(ProtocolRule::RestOfBatchKept) {
                 return;
             }
             head.defined |= batch.defines;
@@ -160,7 +160,7 @@ pub(crate) fn apply(
             }
         }
         // The parts before this record have merged the samples.
-        Record::Merged(_) if setup.rules.enforces(Rule::SnapshotsMerge) => {}
+        Record::Merged(_) if setup.rules.enforces(ProtocolRule::SnapshotsMerge) => {}
         Record::Merged(_) => {
             let Some(content) = content else { return };
             head.ranges.clear();

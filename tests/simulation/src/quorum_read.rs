@@ -1,9 +1,9 @@
 //! Reads that one replica serves on behalf of a quorum.
 
-use replication::Entry;
+use replication::GroupEntry;
 use replication::alone::{QuorumRead, Voucher};
 use replication::puller::Puller;
-use replication::replica::Token;
+use replication::replica::RequestToken;
 
 use crate::check::Checked;
 use crate::message::{Endpoint, Message, PendingCall};
@@ -20,14 +20,20 @@ pub(crate) struct OpenQuorumRead {
     id: u64,
     reader: Endpoint,
     query: u64,
-    entry: Entry,
+    entry: GroupEntry,
     core: QuorumRead,
     /// A voucher that lists something which this replica does not hold yet.
     voucher: Option<(cluster::Replica, Voucher)>,
 }
 
 impl Simulation {
-    pub(crate) fn start_quorum_read(&mut self, index: usize, reader: Endpoint, query: u64, entry: Entry) -> Checked {
+    pub(crate) fn start_quorum_read(
+        &mut self,
+        index: usize,
+        reader: Endpoint,
+        query: u64,
+        entry: GroupEntry,
+    ) -> Checked {
         let id = self.new_id();
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
         let mut peers = Puller::peers(&process.replica);
@@ -84,7 +90,7 @@ impl Simulation {
 
     fn answer_quorum_read(&mut self, index: usize, open: OpenQuorumRead) -> Checked {
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
-        let token = Token(self.calls.len() as u64);
+        let token = RequestToken(self.calls.len() as u64);
         let (until, vouched) = open.core.finish();
         let effects = process.replica.read(token, &open.entry, ALL_TIME.0, ALL_TIME.1, until);
         self.calls.push((open.reader, PendingCall::Read { query: open.query, vouched }));

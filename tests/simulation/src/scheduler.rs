@@ -6,9 +6,9 @@ use std::sync::Arc;
 use cluster::{ClusterId, Group, GroupId, ReplicatedState};
 use harness::Random;
 use model::{DurationMs, TenantId, TimestampMs};
-use replication::closer::Identity;
+use replication::closer::CloserIdentity;
 use replication::replica::Limits;
-use replication::{Entry, Rules};
+use replication::{GroupEntry, ProtocolRules};
 
 use crate::Report;
 use crate::check::{Checked, Ledger};
@@ -44,7 +44,7 @@ pub(crate) struct Simulation {
     pub(crate) nodes: Vec<Node>,
     pub(crate) control: ReplicatedState,
     /// The newest entry of each group, as the control plane has it.
-    pub(crate) entries: BTreeMap<GroupId, Entry>,
+    pub(crate) entries: BTreeMap<GroupId, GroupEntry>,
     pub(crate) group_of: Vec<GroupId>,
     pub(crate) writers: Vec<WriterProcess>,
     pub(crate) readers: Vec<ReaderProcess>,
@@ -78,12 +78,12 @@ macro_rules! event {
 pub(crate) use event;
 
 impl Simulation {
-    pub(crate) fn new(seed: u64, rules: Rules, traced: bool) -> Simulation {
+    pub(crate) fn new(seed: u64, rules: ProtocolRules, traced: bool) -> Simulation {
         // The seeds that tests and reports name depend on this formula.
         let mut random = Random::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d);
         let profile = Profile::draw(&mut random);
         let start_mins = random.between(0, 120);
-        let identity = Identity { cluster: ClusterId(7), window: DurationMs::mins(profile.window_mins) };
+        let identity = CloserIdentity { cluster: ClusterId(7), window: DurationMs::mins(profile.window_mins) };
         let limits = Limits { list_max: profile.list_max, recent_max: 64, ..Limits::default() };
         let setup = Setup { identity, limits, rules };
         let mut simulation = Simulation {
@@ -265,7 +265,7 @@ impl Simulation {
     }
 
     /// A node that learns of its membership creates its data directory.
-    fn create_node_directory(&mut self, index: usize, entry: &Entry) -> Checked {
+    fn create_node_directory(&mut self, index: usize, entry: &GroupEntry) -> Checked {
         if !self.nodes[index].up {
             return Ok(());
         }
@@ -437,6 +437,6 @@ impl Simulation {
 }
 
 /// A copy of the group, as messages carry it.
-pub(crate) fn entry_of(group: &Group) -> Entry {
+pub(crate) fn entry_of(group: &Group) -> GroupEntry {
     Arc::new(group.clone())
 }

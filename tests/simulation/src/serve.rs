@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use model::TimestampMs;
-use replication::closer::{self, Ask};
-use replication::puller::{Bodies, PullRequest, Puller};
-use replication::replica::{Effects, PushReply, ReadReply, Reply, SnapshotHead, Token};
-use replication::{Payload, Position, Record, Rule};
+use replication::closer::{self, CloserRequest};
+use replication::puller::{FetchedBodies, PullRequest, Puller};
+use replication::replica::{PushReply, ReadReply, ReplicaEffects, ReplicaReply, RequestToken, SnapshotHead};
+use replication::{Payload, Position, ProtocolRule, Record};
 
 use crate::check::Checked;
 use crate::data::{Head, SimBatch, bits_of};
@@ -27,12 +27,12 @@ impl Simulation {
         let window = self.setup.identity.window;
         let now = self.nodes[index].clock(self.now);
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
-        let token = Token(self.calls.len() as u64);
+        let token = RequestToken(self.calls.len() as u64);
         let (asked, effects) = match message {
             Message::Push { entry, mut batch } => {
                 let state = process.replica.appended_state();
                 let sealed_before = state.sealed_before;
-                if !self.setup.rules.enforces(Rule::BatchesWhole) {
+                if !self.setup.rules.enforces(ProtocolRule::BatchesWhole) {
                     let open = batch.samples.iter().copied().filter(|s| s.key.1 >= sealed_before.0).collect();
                     batch.samples = Arc::new(open);
                 }
@@ -109,10 +109,10 @@ impl Simulation {
     pub(crate) fn carry_out(
         &mut self,
         index: usize,
-        effects: Effects<SimBatch>,
+        effects: ReplicaEffects<SimBatch>,
         content: Option<(Position, Arc<Head>)>,
     ) -> Checked {
-        let Effects { append, applied, replies } = effects;
+        let ReplicaEffects { append, applied, replies } = effects;
         let changed = !applied.is_empty();
         for (position, record) in append {
             self.check_logged_once(index, &record)?;
@@ -138,14 +138,14 @@ impl Simulation {
         if changed { self.continue_quorum_reads(index) } else { Ok(()) }
     }
 
-    fn send_reply(&mut self, index: usize, token: Token, reply: Reply) -> Checked {
+    fn send_reply(&mut self, index: usize, token: RequestToken, reply: ReplicaReply) -> Checked {
         let at = usize::try_from(token.0).expect("tokens are indices");
         let (to, asked) = self.calls[at].clone();
         let node = &self.nodes[index];
         let Some(process) = &node.process else { return Ok(()) };
         let from = node.id.clone();
         let message = match (reply, asked) {
-            (Reply::Push(reply), PendingCall::Push { group, seq, sealed }) => {
+            (ReplicaReply::Push(reply), PendingCall::Push { group, seq, sealed }) => {
                 if let PushReply::Ok(generation) = reply {
                     if sealed {
                         return Err(format!(
@@ -156,20 +156,20 @@ impl Simulation {
                     let newest = state.entry.newest();
                     let may = newest.number == generation && newest.position(&from).is_some() && state.filled;
                     // If a rule is left out, the run has to find the loss itself, not this shortcut.
-                    if !may && self.setup.rules == replication::Rules::ALL {
+                    if !may && self.setup.rules == replication::ProtocolRules::ALL {
                         return Err(format!("assertion 2: {from} acknowledges at {generation}, being {newest:?}"));
                     }
                 }
                 Message::Pushed { group, seq, from, reply }
             }
-            (Reply::List(reply), PendingCall::List { id }) => Message::Listed { id, from, reply },
-            (Reply::Seal(reply), PendingCall::Seal { attempt }) => Message::Sealed { attempt, from, reply },
-            (Reply::Snapshot(reply), PendingCall::Snapshot { id }) => {
+            (ReplicaReply::List(reply), PendingCall::List { id }) => Message::Listed { id, from, reply },
+            (ReplicaReply::Seal(reply), PendingCall::Seal { attempt }) => Message::Sealed { attempt, from, reply },
+            (ReplicaReply::Snapshot(reply), PendingCall::Snapshot { id }) => {
                 let reply = reply.map(|head| (head, Arc::new(self.content(index))));
                 Message::Snapshot { id, from, reply }
             }
-            (Reply::Vouch(voucher), PendingCall::Vouch { read }) => Message::Voucher { read, from, voucher },
-            (Reply::Read(reply), PendingCall::Read { query, vouched }) => {
+            (ReplicaReply::Vouch(voucher), PendingCall::Vouch { read }) => Message::Voucher { read, from, voucher },
+            (ReplicaReply::Read(reply), PendingCall::Read { query, vouched }) => {
                 let served = matches!(reply, ReadReply::Held { .. });
                 let samples =
                     if served { self.content(index).ranges.into_values().flatten().collect() } else { Vec::new() };
@@ -208,7 +208,7 @@ impl Simulation {
                     .fold(0, |bits, batch| bits | bits_of(&batch.unknown(known, |at| !state.discards(at))));
                 let unknown = crate::data::ids_of(unknown);
                 self.counted.pulled += batches.as_ref().map_or(0, |batches| batches.len() as u64);
-                let bodies = batches.map(|batches| Bodies { batches, definitions: Vec::new() });
+                let bodies = batches.map(|batches| FetchedBodies { batches, definitions: Vec::new() });
                 let step = process.puller.fetched(&mut process.replica, &from, id, bodies, unknown);
                 (from, step)
             }
@@ -246,7 +246,7 @@ impl Simulation {
         let Some(process) = &self.nodes[index].process else { return Ok(()) };
         let is_pulled = matches!(id, SnapshotFor::Fill) && process.filler.has_samples(&process.replica, &head);
         self.counted.skipped_copies += u64::from(is_pulled);
-        let parts_first = self.enforces(Rule::MergedAfterParts);
+        let parts_first = self.enforces(ProtocolRule::MergedAfterParts);
         if parts_first && !is_pulled {
             self.copy_parts(index, content)?;
         }
@@ -316,32 +316,36 @@ impl Simulation {
         self.carry_out_close(index, step)
     }
 
-    fn carry_out_close(&mut self, index: usize, step: closer::Step<SimBatch>) -> Checked {
-        let closer::Step { asks, attempt, effects } = step;
+    fn carry_out_close(&mut self, index: usize, step: closer::CloserStep<SimBatch>) -> Checked {
+        let closer::CloserStep { asks, attempt, effects } = step;
         self.carry_out(index, effects, None)?;
         for ask in asks {
             let here = Endpoint::Process(index, self.nodes[index].epoch);
             let Some(process) = &self.nodes[index].process else { return Ok(()) };
             let group = process.replica.durable().entry.id();
             match ask {
-                Ask::ReadManifest { start } => {
+                CloserRequest::ReadManifest { start } => {
                     self.ask_store(here, Tag::Manifest(attempt), StoreAsk::ReadManifest { group, start })
                 }
-                Ask::Seal { to, entry, start } => {
+                CloserRequest::Seal { to, entry, start } => {
                     self.send(here, Endpoint::Replica(to), Message::Seal { attempt, entry, start });
                 }
-                Ask::Pull { from } => {
+                CloserRequest::Pull { from } => {
                     if !process.puller.is_busy(&from) {
                         self.pull(index, from);
                     }
                 }
-                Ask::Cut { start } => {
+                CloserRequest::Cut { start } => {
                     let blocks = self.cut(index, start);
                     self.ask_store(here, Tag::Upload(attempt), StoreAsk::Upload(blocks));
                 }
-                Ask::Create(manifest) => self.ask_store(here, Tag::Create(attempt), StoreAsk::Create(manifest)),
-                Ask::FindMetas(blocks) => self.ask_store(here, Tag::Metas(attempt), StoreAsk::FindMetas(blocks)),
-                Ask::Delete(blocks) => self.ask_store(here, Tag::Delete, StoreAsk::Delete(blocks)),
+                CloserRequest::Create(manifest) => {
+                    self.ask_store(here, Tag::Create(attempt), StoreAsk::Create(manifest))
+                }
+                CloserRequest::FindMetas(blocks) => {
+                    self.ask_store(here, Tag::Metas(attempt), StoreAsk::FindMetas(blocks))
+                }
+                CloserRequest::Delete(blocks) => self.ask_store(here, Tag::Delete, StoreAsk::Delete(blocks)),
             }
         }
         Ok(())

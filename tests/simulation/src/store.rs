@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::GroupId;
 use model::TimestampMs;
 use replication::manifest::{BlockName, Manifest};
-use replication::reader::Index;
+use replication::reader::GroupBlockIndex;
 
 use crate::data::Key;
 
@@ -43,7 +43,7 @@ pub(crate) enum StoreReply {
     },
     Deleted,
     Block(Option<Block>),
-    Index(Index),
+    Index(GroupBlockIndex),
 }
 
 #[derive(Debug, Default)]
@@ -94,7 +94,7 @@ impl Store {
             StoreAsk::ReadIndex { group } => {
                 let of_group = self.blocks.values().filter(|block| block.group == *group);
                 let blocks = of_group.map(|block| (TimestampMs(block.start), block.name)).collect();
-                StoreReply::Index(Index { blocks, is_young: true })
+                StoreReply::Index(GroupBlockIndex { blocks, is_young: true })
             }
         }
     }

@@ -1,6 +1,6 @@
 //! No seed violates the protocol, and each rule that is left out leads to a violation.
 
-use replication::{Rule, Rules};
+use replication::{ProtocolRule, ProtocolRules};
 
 use crate::{Report, finds, run};
 
@@ -11,7 +11,7 @@ const SEEDS: u64 = 15_000;
 fn the_protocol_passes_and_everything_happens() {
     let mut total = Report::default();
     for seed in harness::seeds(SEEDS) {
-        match run(seed, Rules::ALL) {
+        match run(seed, ProtocolRules::ALL) {
             Ok(report) => total.add(report),
             Err(failure) => panic!("{failure}"),
         }
@@ -44,15 +44,15 @@ fn the_protocol_passes_and_everything_happens() {
 #[test]
 fn a_seed_reproduces() {
     for seed in harness::seeds(20) {
-        assert_eq!(run(seed, Rules::ALL), run(seed, Rules::ALL));
+        assert_eq!(run(seed, ProtocolRules::ALL), run(seed, ProtocolRules::ALL));
     }
 }
 
 /// Most seeds tried to find a violation.
 const SEEDS_TO_FIND: u64 = 20_000;
 
-fn check_found(rule: Rule) {
-    let found = (0..SEEDS_TO_FIND).find_map(|seed| Some((seed, finds(seed, Rules::without(rule))?)));
+fn check_found(rule: ProtocolRule) {
+    let found = (0..SEEDS_TO_FIND).find_map(|seed| Some((seed, finds(seed, ProtocolRules::without(rule))?)));
     match found {
         Some((seed, what)) => println!("{rule:?} left out: seed {seed}: {what}"),
         None => panic!("{rule:?} is left out, and {SEEDS_TO_FIND} seeds show nothing"),
@@ -65,13 +65,13 @@ macro_rules! left_out {
         $(
             #[test]
             fn $name() {
-                check_found(Rule::$rule);
+                check_found(ProtocolRule::$rule);
             }
         )*
 
         #[test]
         fn every_rule_has_its_test() {
-            assert_eq!(Rule::ALL.to_vec(), [$(Rule::$rule),*]);
+            assert_eq!(ProtocolRule::ALL.to_vec(), [$(ProtocolRule::$rule),*]);
         }
     };
 }

@@ -20,10 +20,10 @@ use model::{
 use parking_lot::Mutex;
 use replication::alone::Voucher;
 use replication::manifest::BlockName;
-use replication::quorum::Flags;
+use replication::quorum::ReplicaFlags;
 use replication::range::{RANGE, span_of};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply,
     MapSummary, Member, Members, SelectReply, Store, StoreLabels, StoreSeries, Stores, Unanswered,
@@ -87,7 +87,7 @@ pub(crate) struct MemberState {
 
 #[derive(Debug)]
 pub(crate) struct GroupState {
-    pub(crate) entry: Entry,
+    pub(crate) entry: GroupEntry,
     pub(crate) members: BTreeMap<ReplicaId, MemberState>,
     pub(crate) acked: Held,
     /// The ranges before this one are in blocks.
@@ -177,7 +177,7 @@ impl FakeCluster {
         Arc::new(self.control.map().clone())
     }
 
-    pub(crate) fn entry_of(&self, group: GroupId) -> Entry {
+    pub(crate) fn entry_of(&self, group: GroupId) -> GroupEntry {
         Arc::new(self.control.map().group(group).unwrap().clone())
     }
 
@@ -474,7 +474,7 @@ fn current_reply(
     fake: &Fake,
     id: GroupId,
     replica: &ReplicaId,
-    entry: &Entry,
+    entry: &GroupEntry,
     range: TimeRange,
 ) -> (ReadReply, Vec<SeriesBatch>) {
     let mut fake_cluster = fake.fake_cluster.lock();
@@ -489,7 +489,7 @@ fn current_reply(
     let named = (member.watermark..member.dropped).filter(|number| span_of(start_of(*number)).overlaps(&range));
     let name = |number: i64| format!("closed/{}/{number}", id.0).into();
     let reply = ReadReply::Held {
-        flags: Flags { generation, filled: member.filled },
+        flags: ReplicaFlags { generation, filled: member.filled },
         dropped: named.map(|number| (start_of(number), name(number))).collect(),
         watermark: start_of(member.watermark),
     };
@@ -502,7 +502,7 @@ fn vouched(
     fake: &Fake,
     id: GroupId,
     replica: &ReplicaId,
-    entry: &Entry,
+    entry: &GroupEntry,
     range: TimeRange,
 ) -> Vec<(ReplicaId, ReadReply)> {
     let others: Vec<ReplicaId> = {
@@ -528,20 +528,20 @@ fn vouched(
 }
 
 impl Member for FakeMember {
-    fn push(&self, _: Entry, _: batch::Batch) -> Answer<PushReply> {
+    fn push(&self, _: GroupEntry, _: batch::Batch) -> Answer<PushReply> {
         unreachable!("reads only")
     }
-    fn list(&self, _: ReplicaId, _: Entry, _: Position) -> Answer<ListReply> {
+    fn list(&self, _: ReplicaId, _: GroupEntry, _: Position) -> Answer<ListReply> {
         unreachable!("reads only")
     }
     fn fetch(&self, _: FetchRequest) -> Answer<Option<FetchReply>> {
         unreachable!("reads only")
     }
-    fn seal(&self, _: Entry, _: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _: GroupEntry, _: TimestampMs) -> Answer<SealReply> {
         unreachable!("reads only")
     }
 
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let fault = self.fault("select");
         let fake = self.fake.clone();
         let group = self.group;
@@ -552,7 +552,7 @@ impl Member for FakeMember {
         })
     }
 
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let fault = self.fault("select");
         let fake = self.fake.clone();
         let group = self.group;
@@ -565,7 +565,7 @@ impl Member for FakeMember {
         })
     }
 
-    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
         let fake = self.fake.clone();
         let group = self.group;
         let id = self.id.clone();
@@ -586,11 +586,11 @@ impl Member for FakeMember {
         })
     }
 
-    fn vouch(&self, _: Entry, _: TimeRange, _: Position) -> Answer<Voucher> {
+    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> Answer<Voucher> {
         unreachable!("queriers do not call it")
     }
 
-    fn labels(&self, entry: Entry, request: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> Answer<LabelReply> {
         let fault = self.fault("labels");
         let fake = self.fake.clone();
         let group = self.group;

@@ -10,9 +10,9 @@ use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs}
 use proto::Channel;
 use proto::v1::ingester_client::IngesterClient;
 use proto::v1::{Frame, PushRequest, RequestFields};
-use replication::alone::{Page, Voucher};
+use replication::alone::{Voucher, VoucherExtent};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, LimitStatus, Member, SelectReply,
     SendingStatus, SnapshotReply, TenantStatus, Unanswered,
@@ -88,7 +88,7 @@ impl Remote {
         }
     }
 
-    async fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Result<Vec<Option<PushReply>>, Unanswered> {
+    async fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Result<Vec<Option<PushReply>>, Unanswered> {
         let link = &self.replication_link;
         let timeout = link.limits.push_timeout;
         let call = async {
@@ -109,7 +109,7 @@ impl Remote {
         Ok(replies)
     }
 
-    async fn push(&self, entry: Entry, batch: Batch) -> Result<PushReply, Unanswered> {
+    async fn push(&self, entry: GroupEntry, batch: Batch) -> Result<PushReply, Unanswered> {
         let mut response = self.push_message(&entry, self.message(&batch, self.id_bytes.get())).await?;
         if response == PushResponse::SendFullIds {
             self.id_bytes.record_miss();
@@ -129,7 +129,7 @@ impl Remote {
         }
     }
 
-    async fn push_message(&self, entry: &Entry, message: Bytes) -> Result<PushResponse, Unanswered> {
+    async fn push_message(&self, entry: &GroupEntry, message: Bytes) -> Result<PushResponse, Unanswered> {
         let (named, sent_entry) = self.sent_entry.name(entry);
         let batch = proto::seal(message);
         let mut response = self.push_once(&named, !sent_entry, batch.clone()).await?;
@@ -204,17 +204,17 @@ impl Remote {
 }
 
 impl Member for RemoteMember {
-    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
         let remote = self.0.clone();
         Box::pin(async move { remote.push(entry, batch).await })
     }
 
-    fn push_many(&self, entry: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
         let remote = self.0.clone();
         Box::pin(async move { remote.push_many(entry, batches).await })
     }
 
-    fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -235,7 +235,7 @@ impl Member for RemoteMember {
         Box::pin(async move { remote.fetch(fetch, known).await })
     }
 
-    fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -244,7 +244,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -253,7 +253,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
@@ -265,7 +265,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn select_small(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_small(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let this = self.clone();
         Box::pin(async move {
             let limits = round_limits(&this.0.map.borrow());
@@ -278,7 +278,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
@@ -290,17 +290,20 @@ impl Member for RemoteMember {
         })
     }
 
-    fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
             let request = link.framed(&(entry, range, after), timeout);
             let (voucher, fields) = link.unary_with_fields::<Voucher>(timeout, client(&link).vouch(request)).await?;
-            Ok(Voucher { page: fields.voucher_page.map(|page| Page { to: page.to, end: page.end }), ..voucher })
+            Ok(Voucher {
+                page: fields.voucher_page.map(|page| VoucherExtent { to: page.to, end: page.end }),
+                ..voucher
+            })
         })
     }
 
-    fn changes(&self, entry: Entry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
         let link = self.link();
         let remote = self.0.clone();
         Box::pin(async move {
@@ -336,7 +339,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn labels(&self, entry: Entry, label_request: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, label_request: LabelRequest) -> Answer<LabelReply> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -351,7 +354,7 @@ impl Member for RemoteMember {
 
     fn partitions(
         &self,
-        entry: Entry,
+        entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
     ) -> Answer<Option<(ReadReply, PartitionSet)>> {

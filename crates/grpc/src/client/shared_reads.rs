@@ -7,7 +7,7 @@ use bytes::Bytes;
 use cluster::ClusterMap;
 use futures::FutureExt;
 use model::Matcher;
-use replication::Entry;
+use replication::GroupEntry;
 use role_api::{ChangesReply, ChangesRequest, ReadScope, Reads, RoundLimits, Rounds, Unanswered};
 use storage::SelectRequest;
 
@@ -33,8 +33,8 @@ pub(super) struct SharedReads {
 
 #[derive(Default)]
 struct ReadRounds {
-    selections: Rounds<Entry, SelectRequest, Responses<Vec<Bytes>>>,
-    changes: Rounds<Entry, ChangesRequest, Responses<Option<ChangesReply>>>,
+    selections: Rounds<GroupEntry, SelectRequest, Responses<Vec<Bytes>>>,
+    changes: Rounds<GroupEntry, ChangesRequest, Responses<Option<ChangesReply>>>,
 }
 
 /// With one group, a read takes few calls, and only reads that begin together share one.
@@ -49,7 +49,7 @@ impl SharedReads {
         &self,
         link: Arc<NodeLink>,
         limits: RoundLimits,
-        entry: Entry,
+        entry: GroupEntry,
         request: SelectRequest,
     ) -> Result<Vec<Bytes>, Unanswered> {
         if request.matchers.iter().chain(&request.narrowed_by).map(Matcher::memory).sum::<usize>() > MATCHER_BYTES_MAX {
@@ -65,7 +65,7 @@ impl SharedReads {
         &self,
         link: Arc<NodeLink>,
         limits: RoundLimits,
-        entry: Entry,
+        entry: GroupEntry,
         request: ChangesRequest,
     ) -> Result<Option<ChangesReply>, Unanswered> {
         let send = |entry, requests| changes_many(link, entry, requests).boxed();
@@ -81,7 +81,7 @@ impl SharedReads {
     }
 }
 
-async fn select_many(link: Arc<NodeLink>, entry: Entry, requests: Vec<SelectRequest>) -> Responses<Vec<Bytes>> {
+async fn select_many(link: Arc<NodeLink>, entry: GroupEntry, requests: Vec<SelectRequest>) -> Responses<Vec<Bytes>> {
     let timeout = requests.iter().map(|request| link.time_for(request)).max().unwrap_or_default();
     let fields = narrowed_by::fields(&requests);
     let request = link.framed_with(&(entry, requests), fields, timeout);
@@ -90,7 +90,7 @@ async fn select_many(link: Arc<NodeLink>, entry: Entry, requests: Vec<SelectRequ
 
 async fn changes_many(
     link: Arc<NodeLink>,
-    entry: Entry,
+    entry: GroupEntry,
     requests: Vec<ChangesRequest>,
 ) -> Responses<Option<ChangesReply>> {
     let timeout = link.limits.short_timeout;

@@ -12,9 +12,9 @@ use model::{
     TimeRange, TimestampMs,
 };
 use replication::alone::Voucher;
-use replication::quorum::Flags;
+use replication::quorum::ReplicaFlags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{BatchKey, Entry, PositionContent};
+use replication::{BatchKey, GroupEntry, PositionContent};
 use role_api::{FetchRequest, IndexEntry, LabelRequest, ManifestReply, SnapshotReply};
 use storage::{
     Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, Shard, WantedLabels, WantedSamples,
@@ -33,7 +33,7 @@ fn replica(name: &str, incarnation: u64) -> Replica {
 }
 
 /// A group of one replica that was replaced once.
-fn entry() -> Entry {
+fn entry() -> GroupEntry {
     let mut state = cluster::ReplicatedState::default();
     for incarnation in 1..=2 {
         let node = SingleNode {
@@ -86,7 +86,7 @@ fn select() -> SelectRequest {
 
 fn held() -> ReadReply {
     ReadReply::Held {
-        flags: Flags { generation: GenerationNumber(4), filled: true },
+        flags: ReplicaFlags { generation: GenerationNumber(4), filled: true },
         dropped: vec![(TimestampMs(7_200_000), "closed/c/0/7200000.json".into())],
         watermark: TimestampMs(3_600_000),
     }
@@ -147,7 +147,7 @@ pub fn questions() -> Vec<Seed> {
 /// Responses of a single message, of every type.
 pub fn answers() -> Vec<Seed> {
     let push = |reply| encode(&PushResponse::Replied(reply));
-    let flags = Flags { generation: GenerationNumber(4), filled: false };
+    let flags = ReplicaFlags { generation: GenerationNumber(4), filled: false };
     let key = BatchKey { writer: 1, seq: 2 };
     let items = vec![
         (1, PositionContent::Batch { key, bounds: Some((TimestampMs(1), TimestampMs(2))) }),

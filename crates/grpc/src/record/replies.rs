@@ -4,9 +4,9 @@ use cluster::codec::Encoder;
 use cluster::{DecodeError, Replica};
 use model::{Exemplar, ExemplarSeries, Labels, Metadata, MetricType};
 use replication::alone::Voucher;
-use replication::quorum::Flags;
+use replication::quorum::ReplicaFlags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{BatchKey, Entry, PositionContent};
+use replication::{BatchKey, GroupEntry, PositionContent};
 use role_api::{ChangesReply, ChangesRequest, IndexEntry, ManifestReply, SnapshotReply};
 use storage::{ForeignBlocks, ForeignCause, HeadChanges, ImportedBlock, LogMark, SelectError};
 
@@ -95,7 +95,7 @@ variants!(ListReply, "a reply to a list", { 0 => ListReply::Listed { to, items }
 
 variants!(PositionContent, "a listed position", { 0 => PositionContent::Batch { key, bounds }, 1 => PositionContent::Merged { of, position } });
 
-variants!(Result<SnapshotHead, Entry>, "a reply to a member that copies", { 0 => Ok(head), 1 => Err(newer) });
+variants!(Result<SnapshotHead, GroupEntry>, "a reply to a member that copies", { 0 => Ok(head), 1 => Err(newer) });
 
 variants!(SelectError, "an error of a select", {
     0 => SelectError::TooManySeries { limit },
@@ -139,7 +139,7 @@ macro_rules! parts {
     };
 }
 
-parts!(Flags, 9, generation, filled);
+parts!(ReplicaFlags, 9, generation, filled);
 parts!(SnapshotHead, 52, of, flags, position, covers, sealed_before, dropped, watermark);
 parts!(SnapshotReply, 5, reply, tenants);
 parts!(LogMark, 24, replica, run, position);

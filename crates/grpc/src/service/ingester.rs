@@ -12,9 +12,9 @@ use futures::{FutureExt, StreamExt};
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use proto::v1::ingester_server::{Ingester, IngesterServer};
 use proto::v1::{PeerReply, PeerRequest, PushRequest, VoucherPage};
-use replication::alone::Page;
+use replication::alone::VoucherExtent;
 use replication::replica::PushReply;
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{Answer, ChangesRequest, FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
 use storage::SelectRequest;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
@@ -127,7 +127,7 @@ impl IngesterService {
 
     /// Decodes a batch and reserves memory for it. `None` if the batch cannot be stored as it is. A separate call for
     /// that batch then finds the reason.
-    fn accept(&self, entry: &Entry, message: Bytes) -> Option<(Batch, SemaphorePermit<'_>)> {
+    fn accept(&self, entry: &GroupEntry, message: Bytes) -> Option<(Batch, SemaphorePermit<'_>)> {
         let bytes = Some(Batch::plain_len(&message)).filter(|bytes| *bytes <= BATCH_BYTES_MAX)?;
         let permit = self.push_bytes.try_acquire_many(u32::try_from(bytes).ok()?).ok()?;
         let batch = Batch::from_message(message, self.member.series_index().as_deref()).ok()?;
@@ -144,7 +144,7 @@ fn check_round<Q>(requests: &[Q]) -> Result<(), Status> {
 
 /// The messages of a response. Empty if it is large or the member rejects the request: the caller then sends a separate
 /// call.
-async fn small_response(member: &dyn Member, entry: Entry, request: SelectRequest) -> Vec<Bytes> {
+async fn small_response(member: &dyn Member, entry: GroupEntry, request: SelectRequest) -> Vec<Bytes> {
     let labels = request.labels.clone();
     let Ok(SelectReply { reply, series, .. }) = member.select(entry, request).await else { return Vec::new() };
     let mut messages = std::pin::pin!(series_messages(&reply, series, labels));
@@ -182,7 +182,7 @@ impl Ingester for IngesterService {
     }
 
     async fn push_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (entry, messages)) = self.push_gate.admit::<(Entry, Vec<Bytes>)>(request)?;
+        let (call, (entry, messages)) = self.push_gate.admit::<(GroupEntry, Vec<Bytes>)>(request)?;
         let mut batches = Vec::new();
         let mut permits = Vec::new();
         for message in messages {
@@ -196,17 +196,17 @@ impl Ingester for IngesterService {
     }
 
     async fn list(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (puller, entry, after)) = self.replication_gate.admit::<(Replica, Entry, Position)>(request)?;
+        let (call, (puller, entry, after)) = self.replication_gate.admit::<(Replica, GroupEntry, Position)>(request)?;
         call.unary(self.member.list(puller, entry, after)).await
     }
 
     async fn seal(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (entry, start)) = self.replication_gate.admit::<(Entry, TimestampMs)>(request)?;
+        let (call, (entry, start)) = self.replication_gate.admit::<(GroupEntry, TimestampMs)>(request)?;
         call.unary(self.member.seal(entry, start)).await
     }
 
     async fn snapshot(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, entry) = self.replication_gate.admit::<Entry>(request)?;
+        let (call, entry) = self.replication_gate.admit::<GroupEntry>(request)?;
         call.unary(self.member.snapshot(entry)).await
     }
 
@@ -233,7 +233,7 @@ impl Ingester for IngesterService {
     }
 
     async fn select(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, mut request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
+        let (call, (entry, mut request)) = self.gate.admit_matchers::<(GroupEntry, SelectRequest)>(request).await?;
         let call = narrowed_by::read(call, slice::from_mut(&mut request)).await?;
         let labels = request.labels.clone();
         let SelectReply { reply, series, .. } = call.wait(self.member.select(entry, request)).await?;
@@ -241,7 +241,8 @@ impl Ingester for IngesterService {
     }
 
     async fn select_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (entry, mut requests)) = self.gate.admit_matchers::<(Entry, Vec<SelectRequest>)>(request).await?;
+        let (call, (entry, mut requests)) =
+            self.gate.admit_matchers::<(GroupEntry, Vec<SelectRequest>)>(request).await?;
         check_round(&requests)?;
         let call = narrowed_by::read(call, &mut requests).await?;
         let member = self.member.clone();
@@ -257,7 +258,7 @@ impl Ingester for IngesterService {
     }
 
     async fn select_alone(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, mut request)) = self.gate.admit_matchers::<(Entry, SelectRequest)>(request).await?;
+        let (call, (entry, mut request)) = self.gate.admit_matchers::<(GroupEntry, SelectRequest)>(request).await?;
         let call = narrowed_by::read(call, slice::from_mut(&mut request)).await?;
         let labels = request.labels.clone();
         let SelectReply { reply, vouched, series } = call.wait(self.member.select_alone(entry, request)).await?;
@@ -266,9 +267,10 @@ impl Ingester for IngesterService {
     }
 
     async fn vouch(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (mut call, (entry, range, after)) = self.replication_gate.admit::<(Entry, TimeRange, Position)>(request)?;
+        let (mut call, (entry, range, after)) =
+            self.replication_gate.admit::<(GroupEntry, TimeRange, Position)>(request)?;
         let mut voucher = call.wait(self.member.vouch(entry, range, after)).await?;
-        if let Some(Page { to, end }) = voucher.page {
+        if let Some(VoucherExtent { to, end }) = voucher.page {
             call.reply_fields.get_or_insert_default().voucher_page = Some(VoucherPage { to, end });
             // A caller of a released version would mistake one page for the whole list.
             if to < end && call.request_fields.is_none() {
@@ -279,13 +281,13 @@ impl Ingester for IngesterService {
     }
 
     async fn changes(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, request)) = self.gate.admit::<(Entry, ChangesRequest)>(request)?;
+        let (call, (entry, request)) = self.gate.admit::<(GroupEntry, ChangesRequest)>(request)?;
         let reply = call.wait(self.member.changes(entry, request)).await?;
         Ok(self.with_map(call).stream(messages(&reply, Vec::<bool>::new())))
     }
 
     async fn changes_many(&self, request: Request<PeerRequest>) -> Result<Response<PeerReply>, Status> {
-        let (call, (entry, requests)) = self.gate.admit::<(Entry, Vec<ChangesRequest>)>(request)?;
+        let (call, (entry, requests)) = self.gate.admit::<(GroupEntry, Vec<ChangesRequest>)>(request)?;
         check_round(&requests)?;
         // Runs the requests concurrently, so that a peer vouches once for all of them.
         let answers =
@@ -304,14 +306,14 @@ impl Ingester for IngesterService {
     }
 
     async fn labels(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, mut request)) = self.gate.admit_matchers::<(Entry, LabelRequest)>(request).await?;
+        let (call, (entry, mut request)) = self.gate.admit_matchers::<(GroupEntry, LabelRequest)>(request).await?;
         request.query.limit = call.request_fields.as_ref().and_then(|fields| fields.label_limit?.try_into().ok());
         let labelled = call.wait(self.member.labels(entry, request)).await?;
         Ok(self.with_map(call).stream(messages(&labelled.reply, labelled.values)))
     }
 
     async fn partitions(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let (call, (entry, tenant, range)) = self.gate.admit::<(Entry, TenantId, TimeRange)>(request)?;
+        let (call, (entry, tenant, range)) = self.gate.admit::<(GroupEntry, TenantId, TimeRange)>(request)?;
         let held = call.wait(self.member.partitions(entry, tenant, range)).await?;
         let held = held.ok_or_else(|| Status::unimplemented("this member reports no partitions"))?;
         Ok(self.with_map(call).stream(messages(&held, Vec::<bool>::new())))

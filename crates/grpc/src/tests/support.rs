@@ -20,11 +20,11 @@ use model::{
 use parking_lot::Mutex;
 use proto::Dialer;
 use relabel::Rule;
-use replication::alone::{Page, Voucher};
+use replication::alone::{Voucher, VoucherExtent};
 use replication::manifest::BlockName;
-use replication::quorum::Flags;
+use replication::quorum::ReplicaFlags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
-use replication::{BatchKey, Entry, Position, PositionContent};
+use replication::{BatchKey, GroupEntry, Position, PositionContent};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
     Members, ScrapingNode, SelectReply, SnapshotReply, Store, StoreLabels, StoreSeries, Unanswered,
@@ -95,7 +95,7 @@ impl TestCluster {
 }
 
 /// A map in which ingester `a` has this address, and the entry of its group.
-pub(super) fn group_of_a(address: &str) -> (Arc<ClusterMap>, Entry) {
+pub(super) fn group_of_a(address: &str) -> (Arc<ClusterMap>, GroupEntry) {
     let mut cluster = TestCluster::new();
     for (name, address) in [("a", address), ("b", "127.0.0.1:1"), ("c", "127.0.0.1:1")] {
         cluster.join(name, Role::Ingester, address);
@@ -174,7 +174,7 @@ pub(super) fn label_request() -> LabelRequest {
 
 pub(super) fn held() -> ReadReply {
     ReadReply::Held {
-        flags: Flags { generation: GenerationNumber(4), filled: true },
+        flags: ReplicaFlags { generation: GenerationNumber(4), filled: true },
         dropped: vec![(TimestampMs(7_200_000), "closed/c/0/7200000.json".into())],
         watermark: TimestampMs(3_600_000),
     }
@@ -187,7 +187,7 @@ type Batches = Vec<Result<SeriesBatch, SelectError>>;
 pub(super) struct Fake {
     /// The recorded requests.
     pub(super) requests: Mutex<Vec<String>>,
-    pub(super) pushed: Mutex<Vec<(Entry, Bytes)>>,
+    pub(super) pushed: Mutex<Vec<(GroupEntry, Bytes)>>,
     /// Responses to pushes. Without one, it returns `Ok` at the generation of the entry.
     pub(super) push_replies: Mutex<VecDeque<PushReply>>,
     pub(super) series: Mutex<Batches>,
@@ -253,7 +253,7 @@ impl Fake {
 }
 
 impl Member for Fake {
-    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
         let ok = PushReply::Ok(entry.newest().number);
         self.pushed.lock().push((entry, batch.bytes().clone()));
         let reply = self.push_replies.lock().pop_front().unwrap_or(ok);
@@ -263,12 +263,12 @@ impl Member for Fake {
         self.answer("push".into(), reply)
     }
 
-    fn push_many(&self, _: Entry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, _: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
         let replies = batches.iter().map(|batch| Some(PushReply::Ok(GenerationNumber(batch.header().seq))));
         self.answer("push many".into(), replies.collect())
     }
 
-    fn changes(&self, _: Entry, request: role_api::ChangesRequest) -> Answer<Option<role_api::ChangesReply>> {
+    fn changes(&self, _: GroupEntry, request: role_api::ChangesRequest) -> Answer<Option<role_api::ChangesReply>> {
         let reply = |mark: &storage::LogMark| {
             let head = storage::HeadChanges { mark: *mark, held_from: TimestampMs(0), appended_from: None };
             role_api::ChangesReply { reply: held(), vouched: Vec::new(), head }
@@ -284,7 +284,7 @@ impl Member for Fake {
         self.answer("sending".into(), Some(status))
     }
 
-    fn list(&self, puller: Replica, entry: Entry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> Answer<ListReply> {
         let batch = PositionContent::Batch {
             key: BatchKey { writer: 7, seq: 9 },
             bounds: Some((TimestampMs(1), TimestampMs(2))),
@@ -310,10 +310,10 @@ impl Member for Fake {
         self.answer(format!("fetch {fetch:?}"), fetched)
     }
 
-    fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
         let head = SnapshotHead {
             of: replica("a", 1),
-            flags: Flags { generation: entry.newest().number, filled: true },
+            flags: ReplicaFlags { generation: entry.newest().number, filled: true },
             position: 77,
             covers: [(replica("b", 1), 5), (replica("c", 1), 6)].into(),
             sealed_before: TimestampMs(7_200_000),
@@ -324,36 +324,39 @@ impl Member for Fake {
         self.answer(format!("snapshot {entry:?}"), SnapshotReply { reply: Ok(head), tenants })
     }
 
-    fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
         let reply = match start.0 {
             0 => SealReply::Early,
             1 => SealReply::Stale(entry.clone()),
-            _ => SealReply::Sealed { flags: Flags { generation: entry.newest().number, filled: false }, position: 77 },
+            _ => SealReply::Sealed {
+                flags: ReplicaFlags { generation: entry.newest().number, filled: false },
+                position: 77,
+            },
         };
         self.answer(format!("seal {entry:?} {start}"), reply)
     }
 
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let selected = SelectReply { reply: held(), vouched: Vec::new(), series: self.stream() };
         self.answer(format!("select {entry:?} {request:?}"), selected)
     }
 
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         let selected = SelectReply { reply: held(), vouched: vouched(&entry), series: self.stream() };
         self.answer(format!("select alone {entry:?} {request:?}"), selected)
     }
 
-    fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
         let listed = PositionContent::Batch { key: BatchKey { writer: 7, seq: after }, bounds: None };
         let voucher = Voucher {
             reply: held(),
             holds: (after > 0).then(|| vec![listed]),
-            page: Some(Page { to: after + 1, end: 9 }),
+            page: Some(VoucherExtent { to: after + 1, end: 9 }),
         };
         self.answer(format!("vouch {entry:?} {range:?} {after}"), voucher)
     }
 
-    fn labels(&self, entry: Entry, request: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> Answer<LabelReply> {
         let reply = ReadReply::Stale(entry.clone());
         self.answer(format!("labels {entry:?} {request:?}"), LabelReply { reply, values: self.values.clone() })
     }
@@ -375,7 +378,7 @@ impl Member for Fake {
 }
 
 /// The replies of the replicas on whose behalf the member responds.
-pub(super) fn vouched(entry: &Entry) -> Vec<(Replica, ReadReply)> {
+pub(super) fn vouched(entry: &GroupEntry) -> Vec<(Replica, ReadReply)> {
     let other = entry.newest().members[0].replica.clone();
     vec![(other.clone(), held()), (other, ReadReply::Stale(entry.clone()))]
 }
@@ -548,7 +551,7 @@ pub(super) fn connections(map: Arc<ClusterMap>, limits: Limits) -> (Arc<Connecti
 }
 
 /// A client for ingester `a` from another node, and the entry of its group.
-pub(super) fn member_at(address: &str, limits: Limits) -> (Arc<dyn Member>, Entry) {
+pub(super) fn member_at(address: &str, limits: Limits) -> (Arc<dyn Member>, GroupEntry) {
     let (map, entry) = group_of_a(address);
     let (connections, _map) = connections(map, limits);
     (connections.member(&replica("a", 1)).unwrap(), entry)
@@ -564,7 +567,7 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Pushes until there is a response, because the first call on an interrupted connection may fail.
-pub(super) async fn until_answered(member: &dyn Member, entry: &Entry) {
+pub(super) async fn until_answered(member: &dyn Member, entry: &GroupEntry) {
     let deadline = std::time::Instant::now() + TIMEOUT;
     while let Err(error) = member.push(entry.clone(), batch(50, 3)).await {
         assert!(std::time::Instant::now() < deadline, "{error}");

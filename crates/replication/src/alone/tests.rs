@@ -1,27 +1,27 @@
 //! Which members vouch, and when that is a quorum.
 
 use super::*;
-use crate::replica::{Limits, Reply, Token};
+use crate::replica::{Limits, ReplicaReply, RequestToken};
 use crate::tests_support::{Batch, at, batch, entry, id};
 
 /// A founding member of a group of three that holds these batches, synced.
 fn member(number: usize, seqs: &[u64]) -> Replica<Batch> {
-    let (mut replica, _) = Replica::new(id(number), &entry(3, 0), Limits::default(), Rules::ALL);
-    seqs.iter().for_each(|seq| drop(replica.push(Token(*seq), &entry(3, 0), batch(*seq, &[10]), Vec::new())));
+    let (mut replica, _) = Replica::new(id(number), &entry(3, 0), Limits::default(), ProtocolRules::ALL);
+    seqs.iter().for_each(|seq| drop(replica.push(RequestToken(*seq), &entry(3, 0), batch(*seq, &[10]), Vec::new())));
     replica.synced(replica.appended_position());
     replica
 }
 
 fn voucher(of: &mut Replica<Batch>, after: Position) -> Voucher {
-    let effects = of.vouch(Token(1), &entry(3, 0), at(0), at(60), after);
+    let effects = of.vouch(RequestToken(1), &entry(3, 0), at(0), at(60), after);
     match effects.replies.into_iter().next() {
-        Some((_, Reply::Vouch(voucher))) => voucher,
+        Some((_, ReplicaReply::Vouch(voucher))) => voucher,
         other => panic!("{other:?}"),
     }
 }
 
 fn alone(replica: &Replica<Batch>) -> QuorumRead {
-    QuorumRead::new(replica, &entry(3, 0), vec![id(2), id(3)], Rules::ALL)
+    QuorumRead::new(replica, &entry(3, 0), vec![id(2), id(3)], ProtocolRules::ALL)
 }
 
 #[test]
@@ -32,12 +32,12 @@ fn one_of_three_waits_until_it_holds_what_its_voucher_lists() {
     assert_eq!(read.next_peer(), Some(id(2)));
     let voucher = voucher(&mut peer, 0);
     assert!(!read.on_voucher(&mut asked, &id(2), &voucher), "3 is missing");
-    asked.push(Token(9), &entry(3, 0), batch(3, &[10]), Vec::new());
+    asked.push(RequestToken(9), &entry(3, 0), batch(3, &[10]), Vec::new());
     assert!(read.on_voucher(&mut asked, &id(2), &voucher));
     assert_eq!(read.next_peer(), None);
     let (until, vouched) = read.finish();
     assert_eq!((until, vouched), (4, vec![(id(2), voucher.reply)]), "3 is not synced yet");
-    let waits = asked.read(Token(7), &entry(3, 0), at(0), at(60), until);
+    let waits = asked.read(RequestToken(7), &entry(3, 0), at(0), at(60), until);
     assert!(waits.replies.is_empty());
     assert_eq!(asked.synced(4).replies.len(), 2, "the push and the read");
 }
@@ -60,20 +60,20 @@ fn a_member_that_cannot_vouch_is_skipped() {
 #[test]
 fn a_group_of_one_needs_nobody() {
     let group = entry(1, 0);
-    let (mut replica, _) = Replica::<Batch>::new(id(1), &group, Limits::default(), Rules::ALL);
+    let (mut replica, _) = Replica::<Batch>::new(id(1), &group, Limits::default(), ProtocolRules::ALL);
     replica.synced(1);
-    assert_eq!(QuorumRead::new(&replica, &group, vec![id(2)], Rules::ALL).next_peer(), None);
+    assert_eq!(QuorumRead::new(&replica, &group, vec![id(2)], ProtocolRules::ALL).next_peer(), None);
 }
 
 #[test]
 fn a_long_log_comes_in_pages_up_to_the_end_that_it_had_at_first() {
     let limits = Limits { list_max: 2, ..Limits::default() };
-    let (mut peer, _) = Replica::new(id(2), &entry(3, 0), limits, Rules::ALL);
+    let (mut peer, _) = Replica::new(id(2), &entry(3, 0), limits, ProtocolRules::ALL);
     let mut asked = member(1, &[1, 2, 3, 4]);
     let mut read = alone(&asked);
     for (seqs, unfinished) in [(1..=3, Some(id(2))), (4..=9, None)] {
         for seq in seqs {
-            peer.push(Token(seq), &entry(3, 0), batch(seq, &[10]), Vec::new());
+            peer.push(RequestToken(seq), &entry(3, 0), batch(seq, &[10]), Vec::new());
         }
         peer.synced(peer.appended_position());
         let after = read.begin_request(&mut asked, &id(2));
@@ -86,11 +86,11 @@ fn a_long_log_comes_in_pages_up_to_the_end_that_it_had_at_first() {
 #[test]
 fn the_next_read_lists_only_what_is_new_and_still_waits_until_the_rest_is_applied() {
     let mut asked = member(1, &[1, 2]);
-    asked.push(Token(3), &entry(3, 0), batch(3, &[10]), Vec::new());
+    asked.push(RequestToken(3), &entry(3, 0), batch(3, &[10]), Vec::new());
     assert!(alone(&asked).on_voucher(&mut asked, &id(2), &voucher(&mut member(2, &[3]), 0)));
     let mut next = alone(&asked);
     assert_eq!(next.begin_request(&mut asked, &id(2)), 2);
     assert_eq!((next.finish().0, asked.cover_of(&id(2))), (4, 0));
-    let mut of_next_generation = QuorumRead::new(&asked, &entry(3, 1), Vec::new(), Rules::ALL);
+    let mut of_next_generation = QuorumRead::new(&asked, &entry(3, 1), Vec::new(), ProtocolRules::ALL);
     assert_eq!(of_next_generation.begin_request(&mut asked, &id(2)), 0);
 }

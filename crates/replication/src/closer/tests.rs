@@ -1,7 +1,7 @@
 //! Takes a range through the phases.
 
 use super::*;
-use crate::quorum::Flags;
+use crate::quorum::ReplicaFlags;
 use crate::range::RANGE;
 use crate::replica::Limits;
 use crate::tests_support::{Batch, at, batch, entry, id};
@@ -12,15 +12,15 @@ const START: TimestampMs = TimestampMs(0);
 
 /// The replica on node `n<number>` with a batch in the first range, and its closer.
 fn member(number: usize) -> (Replica<Batch>, Closer) {
-    let (mut replica, _) = Replica::new(id(number), &entry(3, 0), Limits::default(), Rules::ALL);
+    let (mut replica, _) = Replica::new(id(number), &entry(3, 0), Limits::default(), ProtocolRules::ALL);
     replica.pulled(&id(4), vec![batch(1, &[10])], 0);
     replica.synced(replica.appended_position());
-    let identity = Identity { cluster: CLUSTER, window: DurationMs::hours(1) };
-    (replica, Closer::new(identity, Rules::ALL))
+    let identity = CloserIdentity { cluster: CLUSTER, window: DurationMs::hours(1) };
+    (replica, Closer::new(identity, ProtocolRules::ALL))
 }
 
 fn sealed(position: Position) -> SealReply {
-    SealReply::Sealed { flags: Flags { generation: GenerationNumber(1), filled: true }, position }
+    SealReply::Sealed { flags: ReplicaFlags { generation: GenerationNumber(1), filled: true }, position }
 }
 
 fn manifest(blocks: &[BlockName]) -> Manifest {
@@ -40,23 +40,27 @@ fn creating() -> (Replica<Batch>, Closer, u64) {
     let (mut replica, mut closer) = member(1);
     let now = at(185);
     let step = closer.tick(&mut replica, Some(START), now);
-    assert_eq!(step.asks, [Ask::ReadManifest { start: START }]);
+    assert_eq!(step.asks, [CloserRequest::ReadManifest { start: START }]);
     let step = closer.manifest_read(&mut replica, step.attempt, None, now);
-    let seal_of = |n| Ask::Seal { to: id(n), entry: entry(3, 0), start: START };
+    let seal_of = |n| CloserRequest::Seal { to: id(n), entry: entry(3, 0), start: START };
     assert_eq!(step.asks, [seal_of(2), seal_of(3)]);
     let attempt = step.attempt;
     let step = closer.sealed(&mut replica, attempt, &id(2), sealed(9), now);
     assert_eq!(step.asks, [seal_of(1)], "its own completes the quorum");
     let step = closer.sealed(&mut replica, attempt, &id(1), sealed(2), now);
-    assert_eq!(step.asks, [Ask::Pull { from: id(2) }], "two have sealed; what the other holds comes first");
-    assert_eq!(closer.tick(&mut replica, Some(START), now).asks, [Ask::Pull { from: id(2) }]);
+    assert_eq!(step.asks, [CloserRequest::Pull { from: id(2) }], "two have sealed; what the other holds comes first");
+    assert_eq!(closer.tick(&mut replica, Some(START), now).asks, [CloserRequest::Pull { from: id(2) }]);
     replica.pulled(&id(2), vec![batch(2, &[20])], 9);
-    assert_eq!(closer.tick(&mut replica, Some(START), now).asks, [Ask::Pull { from: id(2) }], "not durable yet");
+    assert_eq!(
+        closer.tick(&mut replica, Some(START), now).asks,
+        [CloserRequest::Pull { from: id(2) }],
+        "not durable yet"
+    );
     replica.synced(replica.appended_position());
     let step = closer.tick(&mut replica, Some(START), now);
-    assert_eq!(step.asks, [Ask::Cut { start: START }]);
+    assert_eq!(step.asks, [CloserRequest::Cut { start: START }]);
     let step = closer.cut(&mut replica, step.attempt, vec![7, 8], vec![], now);
-    assert_eq!(step.asks, [Ask::Create(manifest(&[7, 8]))]);
+    assert_eq!(step.asks, [CloserRequest::Create(manifest(&[7, 8]))]);
     (replica, closer, step.attempt)
 }
 
@@ -69,7 +73,7 @@ fn a_member_does_not_seal_if_only_its_own_clock_is_ahead() {
         let step = closer.sealed(&mut replica, step.attempt, &id(other), SealReply::Early, at(600));
         assert!(step.asks.is_empty(), "{:?}", step.asks);
     }
-    let others = [2, 3].map(|n| Ask::Seal { to: id(n), entry: entry(3, 0), start: START });
+    let others = [2, 3].map(|n| CloserRequest::Seal { to: id(n), entry: entry(3, 0), start: START });
     assert_eq!(closer.tick(&mut replica, Some(START), at(601)).asks, others);
 }
 
@@ -78,9 +82,9 @@ fn a_range_is_dropped_when_its_manifest_and_each_block_were_found() {
     let (mut replica, mut closer, attempt) = creating();
     // The response is lost. The closer repeats the request until it gets one.
     let later = at(600);
-    assert_eq!(closer.tick(&mut replica, Some(START), later).asks, [Ask::Create(manifest(&[7, 8]))]);
+    assert_eq!(closer.tick(&mut replica, Some(START), later).asks, [CloserRequest::Create(manifest(&[7, 8]))]);
     let step = closer.created(&mut replica, attempt, manifest(&[7, 8]), later);
-    assert_eq!(step.asks, [Ask::FindMetas(vec![7, 8])]);
+    assert_eq!(step.asks, [CloserRequest::FindMetas(vec![7, 8])]);
     assert!(closer.metas_found(&mut replica, step.attempt, false, later).effects.append.is_empty());
     let step = closer.tick(&mut replica, Some(START), later);
     let step = closer.manifest_read(&mut replica, step.attempt, Some(manifest(&[7, 8])), later);
@@ -92,7 +96,7 @@ fn a_range_is_dropped_when_its_manifest_and_each_block_were_found() {
 fn a_closer_that_finds_another_manifest_keeps_its_own_blocks() {
     let (mut replica, mut closer, attempt) = creating();
     let step = closer.created(&mut replica, attempt, manifest(&[5]), at(185));
-    assert_eq!(step.asks, [Ask::FindMetas(vec![5])]);
+    assert_eq!(step.asks, [CloserRequest::FindMetas(vec![5])]);
 }
 
 #[test]
@@ -100,7 +104,7 @@ fn another_clusters_manifest_stops_the_closer() {
     let (mut replica, mut closer, attempt) = creating();
     let theirs = Manifest { cluster: ClusterId(4), ..manifest(&[5]) };
     assert!(closer.created(&mut replica, attempt, theirs.clone(), at(185)).asks.is_empty());
-    assert_eq!(closer.foreign(), Some(&Foreign { manifest: theirs }));
+    assert_eq!(closer.foreign(), Some(&ForeignManifest { manifest: theirs }));
     assert!(closer.tick(&mut replica, Some(START), at(9999)).asks.is_empty());
 }
 
@@ -143,7 +147,7 @@ fn the_oldest_range_is_cut_first() {
     closer.sealed(&mut replica, step.attempt, &id(3), sealed(0), at(400));
     // The pull has brought samples of the first range.
     assert!(closer.tick(&mut replica, Some(START), at(400)).asks.is_empty());
-    assert_eq!(closer.tick(&mut replica, Some(START), at(400)).asks, [Ask::ReadManifest { start: START }]);
+    assert_eq!(closer.tick(&mut replica, Some(START), at(400)).asks, [CloserRequest::ReadManifest { start: START }]);
 }
 
 #[test]

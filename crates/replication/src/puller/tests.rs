@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use super::*;
-use crate::Rules;
-use crate::quorum::Flags;
+use crate::ProtocolRules;
+use crate::quorum::ReplicaFlags;
 use crate::replica::Limits;
 use crate::tests_support::{Batch, at, batch, entry, id};
 use cluster::GenerationNumber;
 
 fn member() -> (Replica<Batch>, Puller) {
-    let (mut replica, _) = Replica::new(id(1), &entry(3, 0), Limits::default(), Rules::ALL);
+    let (mut replica, _) = Replica::new(id(1), &entry(3, 0), Limits::default(), ProtocolRules::ALL);
     replica.synced(1);
     (replica, Puller::default())
 }
@@ -27,7 +27,7 @@ fn list(to: Position, items: Vec<(Position, PositionContent)>) -> ListReply {
 fn head(position: Position) -> SnapshotHead {
     SnapshotHead {
         of: id(2),
-        flags: Flags { generation: GenerationNumber(1), filled: true },
+        flags: ReplicaFlags { generation: GenerationNumber(1), filled: true },
         position,
         covers: BTreeMap::from([(id(1), 1), (id(3), 30)]),
         sealed_before: at(120),
@@ -70,8 +70,8 @@ fn missing_batches_are_fetched_and_logged_before_the_cover() {
     assert_eq!(puller.start(&replica, &id(2)).1, PullRequest::List { from: 9 });
 }
 
-fn bodies(batches: Vec<Batch>) -> Option<Bodies<Batch>> {
-    Some(Bodies { batches, definitions: Vec::new() })
+fn bodies(batches: Vec<Batch>) -> Option<FetchedBodies<Batch>> {
+    Some(FetchedBodies { batches, definitions: Vec::new() })
 }
 
 #[test]
@@ -86,9 +86,9 @@ fn a_partial_answer_is_logged_with_definitions_first() {
     let step = puller.fetched(&mut replica, &id(2), second, bodies(two.clone()), unknown.clone());
     let (third, request) = step.request.unwrap();
     assert_eq!(request, PullRequest::Fetch { positions: vec![3, 5], define: unknown });
-    let one = Bodies { batches: two[..1].to_vec(), definitions: vec![batch(77, &[])] };
+    let one = FetchedBodies { batches: two[..1].to_vec(), definitions: vec![batch(77, &[])] };
     let step = puller.fetched(&mut replica, &id(2), third, Some(one), vec![]);
-    let seqs = |step: &Step<Batch>| -> Vec<u64> {
+    let seqs = |step: &PullStep<Batch>| -> Vec<u64> {
         let seq = |record: &crate::Record<Batch>| match record {
             crate::Record::Batch(batch) => batch.seq,
             crate::Record::Covered { position, .. } => 1000 + position,

@@ -29,14 +29,14 @@ fn a_quorum_includes_a_member_of_every_possible_acknowledgement() {
         let everyone = factor + exchanged;
         let newest = group.newest().number;
         for mut code in 0..4_u32.pow(u32::try_from(everyone).unwrap()) {
-            let mut replies = Replies::new();
+            let mut replies = QuorumReplies::new();
             let mut counted = Vec::new();
             for number in 1..=everyone {
                 let reply = code % 4;
                 code /= 4;
                 let generation = if reply == 1 { GenerationNumber(newest.0 + 1) } else { newest };
                 if reply > 0 {
-                    replies.insert(id(number), Flags { generation, filled: reply == 3 });
+                    replies.insert(id(number), ReplicaFlags { generation, filled: reply == 3 });
                 }
                 // The oldest generation is all filled, so a reply of its member that denies it does not count.
                 if reply == 3 || reply == 2 && number > factor {
@@ -49,7 +49,7 @@ fn a_quorum_includes_a_member_of_every_possible_acknowledgement() {
             let reads =
                 group.generations().iter().all(|g| meets_every_acknowledging_set(g, &counted_members(factor == 2)));
             assert_eq!(
-                has_quorum(&group, Purpose::Read, &replies, Rules::ALL),
+                has_quorum(&group, QuorumPurpose::Read, &replies, ProtocolRules::ALL),
                 reads,
                 "{factor} {exchanged} {replies:?}"
             );
@@ -60,14 +60,14 @@ fn a_quorum_includes_a_member_of_every_possible_acknowledgement() {
                 _ => blocks_acknowledgements(g, &counted_members(false)),
             });
             assert_eq!(
-                has_quorum(&group, Purpose::Seal, &replies, Rules::ALL),
+                has_quorum(&group, QuorumPurpose::Seal, &replies, ProtocolRules::ALL),
                 seals,
                 "{factor} {exchanged} {replies:?}"
             );
             let before = &group.generations()[..group.generations().len() - 1];
             let fills_it = !before.is_empty()
                 && before.iter().all(|g| meets_every_acknowledging_set(g, &counted_members(factor == 2)));
-            assert_eq!(fills(&group, &replies, Rules::ALL), fills_it, "{factor} {exchanged} {replies:?}");
+            assert_eq!(fills(&group, &replies, ProtocolRules::ALL), fills_it, "{factor} {exchanged} {replies:?}");
             cases += 1;
         }
     }

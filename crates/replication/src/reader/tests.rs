@@ -2,18 +2,18 @@
 
 use super::*;
 use crate::manifest::Manifest;
-use crate::quorum::Flags;
+use crate::quorum::ReplicaFlags;
 use crate::tests_support::{at, entry, id};
 use cluster::{ClusterId, GenerationNumber};
 
-const TIMING: Timing = Timing { hedge_after: DurationMs::secs(1), give_up_after: DurationMs::secs(10) };
+const TIMING: ReadTiming = ReadTiming { hedge_after: DurationMs::secs(1), give_up_after: DurationMs::secs(10) };
 
-fn reader(exchanged: usize) -> Reader {
-    Reader::new(entry(3, exchanged), TimeRange::new(at(0), at(600)), TIMING, at(0), Rules::ALL)
+fn reader(exchanged: usize) -> GroupReader {
+    GroupReader::new(entry(3, exchanged), TimeRange::new(at(0), at(600)), TIMING, at(0), ProtocolRules::ALL)
 }
 
 fn held(generation: u64, filled: bool, dropped: &[(i64, &str)], watermark: TimestampMs) -> ReadReply {
-    let flags = Flags { generation: GenerationNumber(generation), filled };
+    let flags = ReplicaFlags { generation: GenerationNumber(generation), filled };
     let dropped = dropped.iter().map(|(minute, name)| (at(*minute), ManifestName::from(*name))).collect();
     ReadReply::Held { flags, dropped, watermark }
 }
@@ -22,14 +22,14 @@ fn plain(generation: u64) -> ReadReply {
     held(generation, true, &[], TimestampMs::MIN)
 }
 
-fn asked(asks: &[Ask]) -> Vec<String> {
-    let text = |ask: &Ask| match ask {
-        Ask::Replica { to, entry, alone } => {
+fn asked(asks: &[ReaderRequest]) -> Vec<String> {
+    let text = |ask: &ReaderRequest| match ask {
+        ReaderRequest::Replica { to, entry, alone } => {
             format!("{} at {}{}", to.node, entry.newest().number, if *alone { ", alone" } else { "" })
         }
-        Ask::Manifest { name, .. } => format!("manifest {name}"),
-        Ask::Block(block) => format!("block {block}"),
-        Ask::Index => "index".to_owned(),
+        ReaderRequest::Manifest { name, .. } => format!("manifest {name}"),
+        ReaderRequest::Block(block) => format!("block {block}"),
+        ReaderRequest::Index => "index".to_owned(),
     };
     asks.iter().map(text).collect()
 }
@@ -83,7 +83,8 @@ fn without_a_quorum_the_replicas_are_missing() {
     reader.begin(&[]);
     reader.on_reply(&id(1), &plain(1), &[]);
     assert!(reader.tick(at(1)).1);
-    let missing = MissingRange { group: GroupId(0), range: TimeRange::new(at(0), at(600)), cause: Cause::Replicas };
+    let missing =
+        MissingRange { group: GroupId(0), range: TimeRange::new(at(0), at(600)), cause: MissingCause::Replicas };
     assert_eq!(reader.missing(&[]), [missing]);
 }
 
@@ -109,7 +110,7 @@ fn the_flag_of_the_reply_counts_and_not_what_is_known_later() {
     let unfilled = std::sync::Arc::new(control.group());
     control.filled(4);
     let filled = std::sync::Arc::new(control.group());
-    let mut reader = Reader::new(unfilled, TimeRange::new(at(0), at(9)), TIMING, at(0), Rules::ALL);
+    let mut reader = GroupReader::new(unfilled, TimeRange::new(at(0), at(9)), TIMING, at(0), ProtocolRules::ALL);
     reader.begin(&[]);
     reader.hedge();
     reader.on_reply(&id(4), &held(2, false, &[], TimestampMs::MIN), &[]);
@@ -142,14 +143,14 @@ fn dropped_ranges_are_answered_by_the_blocks_of_their_manifests() {
     assert_eq!(asked(&reader.blocks_wanted()), ["manifest m4", "block 7"]);
     let missing =
         |start, cause| MissingRange { group: GroupId(0), range: TimeRange::new(at(start), at(start + 120)), cause };
-    assert_eq!(reader.missing(&[]), [missing(240, Cause::Manifest), missing(120, Cause::Block(7))]);
+    assert_eq!(reader.missing(&[]), [missing(240, MissingCause::Manifest), missing(120, MissingCause::Block(7))]);
     reader.block_read(7);
     reader.manifest_read(&manifest(240, &[], vec![]));
     assert!(reader.is_done());
     let hole = TimeRange::new(at(360), at(480));
-    assert_eq!(reader.missing(&[hole]), [missing(360, Cause::Hole)], "lost for good");
+    assert_eq!(reader.missing(&[hole]), [missing(360, MissingCause::Hole)], "lost for good");
     reader.manifest_read(&manifest(240, &[], vec![model::TenantId::anonymous()]));
-    assert_eq!(reader.missing(&[]), [missing(240, Cause::Hole)], "a tenant could not be cut");
+    assert_eq!(reader.missing(&[]), [missing(240, MissingCause::Hole)], "a tenant could not be cut");
 }
 
 #[test]
@@ -158,12 +159,12 @@ fn ranges_before_the_watermark_need_the_index() {
     reader.begin(&[]);
     reader.on_reply(&id(1), &held(1, true, &[], at(120)), &[]);
     reader.on_reply(&id(2), &plain(1), &[]);
-    let missing = MissingRange { group: GroupId(0), range: TimeRange::new(at(0), at(120)), cause: Cause::Index };
+    let missing = MissingRange { group: GroupId(0), range: TimeRange::new(at(0), at(120)), cause: MissingCause::Index };
     assert_eq!(reader.missing(&[]), std::slice::from_ref(&missing));
     assert_eq!(asked(&reader.blocks_wanted()), ["index"]);
-    reader.index_read(Index { blocks: vec![(at(0), 5), (at(120), 6)], is_young: false });
+    reader.index_read(GroupBlockIndex { blocks: vec![(at(0), 5), (at(120), 6)], is_young: false });
     assert_eq!(reader.missing(&[]).last(), Some(&missing), "too old");
-    reader.index_read(Index { blocks: vec![(at(0), 5)], is_young: true });
+    reader.index_read(GroupBlockIndex { blocks: vec![(at(0), 5)], is_young: true });
     assert_eq!(asked(&reader.blocks_wanted()), ["block 5"]);
     reader.block_read(5);
     assert!(reader.is_done());

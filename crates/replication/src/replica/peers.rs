@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 use cluster::Replica as ReplicaId;
 use model::TimestampMs;
 
-use super::{Base, Effects, Replica, Request, Token};
+use super::{Base, Replica, ReplicaEffects, Request, RequestToken};
 use crate::entry::{is_live, live_members, takes_part};
-use crate::quorum::Flags;
+use crate::quorum::ReplicaFlags;
 use crate::state::{ManifestName, MergedSnapshot, PositionContent, Record};
-use crate::{BatchKey, Entry, Payload, Position, Rule};
+use crate::{BatchKey, GroupEntry, Payload, Position, ProtocolRule};
 
 /// The part of a replica's WAL after a position.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub enum ListReply {
 pub struct SnapshotHead {
     pub of: ReplicaId,
     /// Generation of the sender, and whether it is filled.
-    pub flags: Flags,
+    pub flags: ReplicaFlags,
     pub position: Position,
     pub covers: BTreeMap<ReplicaId, Position>,
     pub sealed_before: TimestampMs,
@@ -42,8 +42,14 @@ pub struct SnapshotHead {
 impl<P: Payload> Replica<P> {
     /// *Pull*: lists the WAL after `from` for a peer. The peer has durably covered this WAL up to there. A replica
     /// serves pulls at any generation, and in sealed ranges too.
-    pub fn list(&mut self, token: Token, puller: &ReplicaId, entry: &Entry, from: Position) -> Effects<P> {
-        let Some(mut effects) = self.begin_request(entry) else { return Effects::default() };
+    pub fn list(
+        &mut self,
+        token: RequestToken,
+        puller: &ReplicaId,
+        entry: &GroupEntry,
+        from: Position,
+    ) -> ReplicaEffects<P> {
+        let Some(mut effects) = self.begin_request(entry) else { return ReplicaEffects::default() };
         if takes_part(&self.state.entry, puller) && puller != &self.me {
             let covered = self.covered_by.entry(puller.clone()).or_insert(0);
             *covered = (*covered).max(from);
@@ -75,20 +81,20 @@ impl<P: Payload> Replica<P> {
     /// [`Rule::TruncatedIsTold`]: whether a puller at `from` needs a snapshot. Only data positions matter: a peer that
     /// has the last truncated one lacks nothing.
     fn is_truncated_after(&self, from: Position) -> bool {
-        from < self.floor_data && self.rules.enforces(Rule::TruncatedIsTold)
+        from < self.floor_data && self.rules.enforces(ProtocolRule::TruncatedIsTold)
     }
 
     /// *Read*: replies with a voucher to a peer that serves a read of `mint..maxt` on behalf of this replica too. The
     /// peer holds this WAL up to `after`.
     pub fn vouch(
         &mut self,
-        token: Token,
-        entry: &Entry,
+        token: RequestToken,
+        entry: &GroupEntry,
         mint: TimestampMs,
         maxt: TimestampMs,
         after: Position,
-    ) -> Effects<P> {
-        let Some(mut effects) = self.begin_request(entry) else { return Effects::default() };
+    ) -> ReplicaEffects<P> {
+        let Some(mut effects) = self.begin_request(entry) else { return ReplicaEffects::default() };
         let generation = entry.newest().number;
         self.reply_when_durable(token, Request::Vouch { generation, mint, maxt, after }, &mut effects);
         effects
@@ -97,7 +103,7 @@ impl<P: Payload> Replica<P> {
     /// The position up to which this replica must apply its WAL to hold all of `listed`. `None` if an item is not even
     /// appended.
     pub fn holds(&self, listed: &[PositionContent]) -> Option<Position> {
-        if !self.rules.enforces(Rule::VouchedWhenHeld) {
+        if !self.rules.enforces(ProtocolRule::VouchedWhenHeld) {
             return Some(0);
         }
         let held = |listed: &PositionContent| match listed {
@@ -111,7 +117,7 @@ impl<P: Payload> Replica<P> {
 
     /// Whether a pulled batch is not needed: this replica holds it already, or would discard all of it.
     pub fn has(&self, key: BatchKey, bounds: Option<(TimestampMs, TimestampMs)>) -> bool {
-        let recent = self.rules.enforces(Rule::RecentNotPulledAgain) && self.recent.contains_key(&key);
+        let recent = self.rules.enforces(ProtocolRule::RecentNotPulledAgain) && self.recent.contains_key(&key);
         recent || self.state.discards_all(bounds)
     }
 
@@ -122,9 +128,9 @@ impl<P: Payload> Replica<P> {
 
     /// *Pull*: appends the batches fetched from `of`, and after them the cover. The caller makes sure that all series
     /// are defined.
-    pub fn pulled(&mut self, of: &ReplicaId, batches: Vec<P>, to: Position) -> Effects<P> {
-        let mut effects = Effects::default();
-        if !self.rules.enforces(Rule::CoverAfterBatches) {
+    pub fn pulled(&mut self, of: &ReplicaId, batches: Vec<P>, to: Position) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
+        if !self.rules.enforces(ProtocolRule::CoverAfterBatches) {
             self.cover(of, to, &mut effects);
         }
         for batch in batches {
@@ -138,7 +144,7 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    fn cover(&mut self, of: &ReplicaId, position: Position, effects: &mut Effects<P>) {
+    fn cover(&mut self, of: &ReplicaId, position: Position, effects: &mut ReplicaEffects<P>) {
         let live = is_live(&self.state.entry, of) && *of != self.me;
         if live && self.state.covers.get(of).copied().unwrap_or(0) < position {
             self.append(Record::Covered { of: of.clone(), position }, effects);
@@ -151,12 +157,12 @@ impl<P: Payload> Replica<P> {
     }
 
     /// *Pull* and *Replace*: handles a peer's request for a snapshot of all ranges that are not dropped.
-    pub fn snapshot_for(&mut self, token: Token, entry: &Entry) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn snapshot_for(&mut self, token: RequestToken, entry: &GroupEntry) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         if !self.is_own_group(entry) {
             return effects;
         }
-        if self.rules.enforces(Rule::FilledByThoseMovedOn) {
+        if self.rules.enforces(ProtocolRule::FilledByThoseMovedOn) {
             self.adopt_into(entry, &mut effects);
         }
         let generation = entry.newest().number;
@@ -164,7 +170,7 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    pub(super) fn snapshot_head(&self, flags: Flags) -> SnapshotHead {
+    pub(super) fn snapshot_head(&self, flags: ReplicaFlags) -> SnapshotHead {
         let state = &self.durable;
         SnapshotHead {
             of: self.me.clone(),
@@ -179,8 +185,8 @@ impl<P: Payload> Replica<P> {
 
     /// *Pull* and *Replace*: appends some samples of a peer's snapshot. They are merged, but the snapshot counts only
     /// after [`Replica::merge`], because a crash may interrupt the copy.
-    pub fn copy(&mut self, parts: impl IntoIterator<Item = P>) -> Effects<P> {
-        let mut effects = Effects::default();
+    pub fn copy(&mut self, parts: impl IntoIterator<Item = P>) -> ReplicaEffects<P> {
+        let mut effects = ReplicaEffects::default();
         for part in parts {
             self.append(Record::Part(part), &mut effects);
         }
@@ -190,8 +196,8 @@ impl<P: Payload> Replica<P> {
     /// *Pull* and *Replace*: merges a peer's snapshot, after all of its samples were copied. It replaces nothing.
     /// Returns the position of the merge in this WAL: peers must learn that this replica holds more than its batches
     /// show.
-    pub fn merge(&mut self, head: SnapshotHead, at: TimestampMs) -> (Position, Effects<P>) {
-        let mut effects = Effects::default();
+    pub fn merge(&mut self, head: SnapshotHead, at: TimestampMs) -> (Position, ReplicaEffects<P>) {
+        let mut effects = ReplicaEffects::default();
         let SnapshotHead { of, position, covers, sealed_before, dropped, watermark, flags: _ } = head;
         let merged = MergedSnapshot { of, position, covers, sealed_before, dropped, watermark, at };
         let at = self.append(Record::Merged(merged), &mut effects);
@@ -206,8 +212,11 @@ impl<P: Payload> Replica<P> {
     /// *Truncate*: the position up to which the WAL may be truncated. `snapshot` is the position of the older of the
     /// two kept snapshots. `expired` is the last position past the retention, in time or bytes.
     pub fn truncatable(&self, snapshot: Position, expired: Position) -> Position {
-        let wanted =
-            if self.rules.enforces(Rule::TruncationWaitsForCovers) { self.covered().max(expired) } else { self.synced };
+        let wanted = if self.rules.enforces(ProtocolRule::TruncationWaitsForCovers) {
+            self.covered().max(expired)
+        } else {
+            self.synced
+        };
         snapshot.min(wanted).min(self.synced).max(self.floor)
     }
 

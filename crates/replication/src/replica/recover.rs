@@ -3,15 +3,15 @@
 use cluster::Replica as ReplicaId;
 
 use super::{Base, Limits, Replica};
-use crate::state::{Record, State};
-use crate::{Payload, Position, Rules};
+use crate::state::{Record, ReplicaWalState};
+use crate::{Payload, Position, ProtocolRules};
 
 /// A recovery in progress. It starts with the state of a snapshot and replays the WAL records in order.
 #[derive(Debug)]
-pub struct Recovery<P> {
+pub struct ReplicaRecovery<P> {
     me: ReplicaId,
     limits: Limits,
-    rules: Rules,
+    rules: ProtocolRules,
     /// Last position in the snapshot. Earlier WAL records are only kept for peers.
     from: Position,
     floor: Option<Position>,
@@ -24,13 +24,13 @@ pub struct Recovery<P> {
     lacks_start: bool,
 }
 
-impl<P: Payload> Recovery<P> {
+impl<P: Payload> ReplicaRecovery<P> {
     /// `base` is the state of the newest snapshot, if there is one.
-    pub fn begin(me: ReplicaId, base: Option<&Base>, limits: Limits, rules: Rules) -> Recovery<P> {
+    pub fn begin(me: ReplicaId, base: Option<&Base>, limits: Limits, rules: ProtocolRules) -> ReplicaRecovery<P> {
         let from = base.map_or(0, |base| base.position);
         let replica = base.map(|base| Replica::over(me.clone(), base.state.clone(), 0, limits, rules));
         let base_data = base.map_or(0, |base| base.state.data_position);
-        Recovery { me, limits, rules, from, floor: None, base_data, replica, last: from, lacks_start: false }
+        ReplicaRecovery { me, limits, rules, from, floor: None, base_data, replica, last: from, lacks_start: false }
     }
 
     /// Replays the next WAL record.
@@ -39,7 +39,7 @@ impl<P: Payload> Recovery<P> {
         if self.replica.is_none() && !self.lacks_start {
             match record {
                 Record::Adopted(entry) => {
-                    let state = State::new(&self.me, entry);
+                    let state = ReplicaWalState::new(&self.me, entry);
                     self.replica = Some(Replica::over(self.me.clone(), state, 0, self.limits, self.rules));
                 }
                 Record::Batch(_)
@@ -68,7 +68,7 @@ impl<P: Payload> Recovery<P> {
     }
 
     /// The state after the records so far. `None` if there is no snapshot and no first record.
-    pub fn state(&self) -> Option<&State> {
+    pub fn state(&self) -> Option<&ReplicaWalState> {
         self.replica.as_ref().map(|replica| &replica.state)
     }
 
@@ -100,12 +100,12 @@ impl<P: Payload> Replica<P> {
         floor: Position,
         records: impl IntoIterator<Item = (Position, &'a Record<P>)>,
         limits: Limits,
-        rules: Rules,
+        rules: ProtocolRules,
     ) -> Option<Replica<P>>
     where
         P: 'a,
     {
-        let mut recovery = Recovery::begin(me, base, limits, rules);
+        let mut recovery = ReplicaRecovery::begin(me, base, limits, rules);
         records.into_iter().for_each(|(position, record)| recovery.record(position, record));
         recovery.finish(floor)
     }

@@ -4,11 +4,11 @@ use cluster::GenerationNumber;
 use model::{SeriesId, TimeRange, TimestampMs};
 
 use super::{ListReply, Replica, Request, SnapshotHead};
-use crate::alone::{Page, Voucher};
-use crate::quorum::Flags;
+use crate::alone::{Voucher, VoucherExtent};
+use crate::quorum::ReplicaFlags;
 use crate::range::{end_of, span_of};
 use crate::state::ManifestName;
-use crate::{Entry, Payload, Position, Rule};
+use crate::{GroupEntry, Payload, Position, ProtocolRule};
 
 /// Why a replica accepts no writes at the moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub enum PushReply {
     /// The batch is appended to the WAL, synced and applied. The replica was a member of this generation.
     Ok(GenerationNumber),
     /// The replica knows a newer generation.
-    Stale(Entry),
+    Stale(GroupEntry),
     /// The replica accepts no writes at the moment.
     NotNow(NotNow),
     /// The replica accepts no samples before this time.
@@ -54,13 +54,13 @@ pub enum SealReply {
     /// The range accepts no more batches from writers.
     Sealed {
         /// Generation of the replica, and whether it is filled.
-        flags: Flags,
+        flags: ReplicaFlags,
         /// Last data position. Every batch that touches the range and that this replica has acknowledged, or ever will,
         /// is at or before this position in its WAL.
         position: Position,
     },
     /// The replica knows a newer generation.
-    Stale(Entry),
+    Stale(GroupEntry),
     /// The range is not due by the clock of this replica.
     Early,
 }
@@ -70,14 +70,14 @@ pub enum SealReply {
 pub enum ReadReply {
     Held {
         /// Generation of the replica, and whether it is filled.
-        flags: Flags,
+        flags: ReplicaFlags,
         /// Dropped ranges in the time range of the query, by start, with their manifests.
         dropped: Vec<(TimestampMs, ManifestName)>,
         /// All ranges before this are dropped and not listed by name.
         watermark: TimestampMs,
     },
     /// The replica knows a newer generation.
-    Stale(Entry),
+    Stale(GroupEntry),
 }
 
 impl ReadReply {
@@ -91,7 +91,7 @@ impl ReadReply {
 
 /// The reply to a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Reply {
+pub enum ReplicaReply {
     Push(PushReply),
     Seal(SealReply),
     /// For a reader. The caller adds the samples.
@@ -102,50 +102,50 @@ pub enum Reply {
     List(ListReply),
     /// For a peer that requests a snapshot. The caller adds the samples of all ranges that are not dropped, and their
     /// definitions.
-    Snapshot(Result<SnapshotHead, Entry>),
+    Snapshot(Result<SnapshotHead, GroupEntry>),
 }
 
 impl<P: Payload> Replica<P> {
-    pub(super) fn reply_to(&self, request: Request) -> Reply {
+    pub(super) fn reply_to(&self, request: Request) -> ReplicaReply {
         match request {
-            Request::RefusedPush(reply) => Reply::Push(reply),
-            Request::Push { generation } => Reply::Push(self.push_reply(generation)),
-            Request::Seal { start, generation, early } => Reply::Seal(self.seal_reply(start, generation, early)),
-            Request::Read { generation, mint, maxt } => Reply::Read(self.read_reply(generation, mint, maxt)),
+            Request::RefusedPush(reply) => ReplicaReply::Push(reply),
+            Request::Push { generation } => ReplicaReply::Push(self.push_reply(generation)),
+            Request::Seal { start, generation, early } => ReplicaReply::Seal(self.seal_reply(start, generation, early)),
+            Request::Read { generation, mint, maxt } => ReplicaReply::Read(self.read_reply(generation, mint, maxt)),
             Request::Vouch { generation, mint, maxt, after } => {
                 let reply = self.read_reply(generation, mint, maxt);
-                Reply::Vouch(match self.list_from(after) {
+                ReplicaReply::Vouch(match self.list_from(after) {
                     ListReply::Listed { to, items } => Voucher {
                         reply,
                         holds: Some(items.into_iter().map(|(_, listed)| listed).collect()),
-                        page: Some(Page { to, end: self.durable.data_position }),
+                        page: Some(VoucherExtent { to, end: self.durable.data_position }),
                     },
                     ListReply::Truncated => Voucher { reply, holds: None, page: None },
                 })
             }
-            Request::List { from } => Reply::List(self.list_from(from)),
+            Request::List { from } => ReplicaReply::List(self.list_from(from)),
             Request::Snapshot { generation } => {
-                Reply::Snapshot(self.flags_at(generation).map(|flags| self.snapshot_head(flags)))
+                ReplicaReply::Snapshot(self.flags_at(generation).map(|flags| self.snapshot_head(flags)))
             }
         }
     }
 
     /// The flags for a reply at this generation. `Err` with the newer entry if this replica has adopted a newer
     /// generation. Replies rely on durable state only ([`Rule::AdoptedBeforeSpoken`]).
-    fn flags_at(&self, generation: GenerationNumber) -> Result<Flags, Entry> {
-        let state = if self.rules.enforces(Rule::AdoptedBeforeSpoken) { &self.durable } else { &self.state };
+    fn flags_at(&self, generation: GenerationNumber) -> Result<ReplicaFlags, GroupEntry> {
+        let state = if self.rules.enforces(ProtocolRule::AdoptedBeforeSpoken) { &self.durable } else { &self.state };
         let own = state.entry.newest().number;
-        if !self.rules.allows(Rule::OlderGenerationsRefused, own <= generation) {
+        if !self.rules.allows(ProtocolRule::OlderGenerationsRefused, own <= generation) {
             return Err(state.entry.clone());
         }
-        Ok(Flags { generation, filled: state.filled })
+        Ok(ReplicaFlags { generation, filled: state.filled })
     }
 
     fn push_reply(&self, generation: GenerationNumber) -> PushReply {
         match self.flags_at(generation) {
             Ok(flags) => {
                 // Assertion 2: only a filled member acknowledges.
-                debug_assert!(self.rules.allows(Rule::UnfilledDoNotAck, flags.filled));
+                debug_assert!(self.rules.allows(ProtocolRule::UnfilledDoNotAck, flags.filled));
                 PushReply::Ok(generation)
             }
             Err(entry) => PushReply::Stale(entry),

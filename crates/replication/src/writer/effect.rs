@@ -3,14 +3,14 @@
 use cluster::{GroupId, Replica as ReplicaId};
 use model::{SeriesId, TimestampMs};
 
-use crate::Entry;
+use crate::GroupEntry;
 
 /// Id of a caller's request, chosen by the caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
-pub struct RequestId(pub u64);
+pub struct WriteRequestId(pub u64);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum QuorumWriteOutcome {
     /// Everything is durable.
     Acked,
     /// Samples before `sealed_before` were rejected permanently. Everything else is durable.
@@ -54,18 +54,18 @@ pub enum Effect<P> {
     Send {
         to: ReplicaId,
         /// The group at the generation at which the batch is sent.
-        entry: Entry,
+        entry: GroupEntry,
         batch: P,
     },
     /// Send the replica the definitions of these series. Then call [`on_defined`](super::Writer::on_defined) with the
     /// batch, unchanged or encoded again under the same key. If a series cannot be defined, call
     /// [`on_reply`](super::Writer::on_reply) with a rejection instead.
-    Define { request: RequestId, to: ReplicaId, group: GroupId, batch: P, ids: Vec<SeriesId> },
+    Define { request: WriteRequestId, to: ReplicaId, group: GroupId, batch: P, ids: Vec<SeriesId> },
     /// Remove the samples before `sealed_before` and encode the rest as a new batch for
     /// [`on_split`](super::Writer::on_split).
-    Split { request: RequestId, group: GroupId, batch: P, sealed_before: TimestampMs },
+    Split { request: WriteRequestId, group: GroupId, batch: P, sealed_before: TimestampMs },
     /// The batch is no longer in flight. The caller may cancel its calls, and ignores replies to it.
     Forget { group: GroupId, seq: u64 },
     /// The request has ended.
-    Done(RequestId, Outcome),
+    Done(WriteRequestId, QuorumWriteOutcome),
 }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use cluster::{GenerationNumber, Replica as ReplicaId};
 use model::TimestampMs;
 
-use super::{FailureReason, RequestId};
+use super::{FailureReason, WriteRequestId};
 use crate::entry::acks_needed;
-use crate::{Entry, Rule, Rules};
+use crate::{GroupEntry, ProtocolRule, ProtocolRules};
 
 /// The latest response of a replica to a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum ReplicaResponse {
     /// The batch was sent, and there is no reply yet.
     Outstanding,
     /// The batch was not sent, because too many bytes are in flight to this replica.
@@ -25,7 +25,7 @@ pub(super) enum Answer {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(super) enum FlightVerdict {
     Open,
     Acked,
     Failed(FailureReason),
@@ -34,54 +34,55 @@ pub(super) enum Verdict {
 #[derive(Debug)]
 pub(super) struct Flight<P> {
     /// The request that waits for this batch. `None` once the batch is acknowledged.
-    pub(super) request: Option<RequestId>,
+    pub(super) request: Option<WriteRequestId>,
     pub(super) batch: P,
     generation: GenerationNumber,
-    answers: BTreeMap<ReplicaId, Answer>,
+    answers: BTreeMap<ReplicaId, ReplicaResponse>,
     pub(super) resend_at: TimestampMs,
     pub(super) forget_at: Option<TimestampMs>,
 }
 
 impl<P> Flight<P> {
-    pub(super) fn new(request: RequestId, batch: P) -> Flight<P> {
+    pub(super) fn new(request: WriteRequestId, batch: P) -> Flight<P> {
         let generation = GenerationNumber(0);
         let answers = BTreeMap::new();
         Flight { request: Some(request), batch, generation, answers, resend_at: TimestampMs::MIN, forget_at: None }
     }
 
     /// *Write*, step 3: at a new generation, acknowledgements are counted from zero.
-    pub(super) fn begin(&mut self, entry: &Entry, rules: Rules, resend_at: TimestampMs) {
+    pub(super) fn begin(&mut self, entry: &GroupEntry, rules: ProtocolRules, resend_at: TimestampMs) {
         let before = std::mem::take(&mut self.answers);
         self.generation = entry.newest().number;
         self.resend_at = resend_at;
-        self.answers = entry.newest().members.iter().map(|m| (m.replica.clone(), Answer::Outstanding)).collect();
-        if !rules.enforces(Rule::AcksOfOneGeneration) {
-            self.answers.extend(before.into_iter().filter(|(_, answer)| *answer == Answer::Ok));
+        self.answers =
+            entry.newest().members.iter().map(|m| (m.replica.clone(), ReplicaResponse::Outstanding)).collect();
+        if !rules.enforces(ProtocolRule::AcksOfOneGeneration) {
+            self.answers.extend(before.into_iter().filter(|(_, answer)| *answer == ReplicaResponse::Ok));
         }
     }
 
     pub(super) fn skip(&mut self, to: &ReplicaId) {
-        self.answers.insert(to.clone(), Answer::Skipped);
+        self.answers.insert(to.clone(), ReplicaResponse::Skipped);
     }
 
     pub(super) fn outstanding(&self) -> impl Iterator<Item = &ReplicaId> {
-        self.answers.iter().filter(|(_, answer)| **answer == Answer::Outstanding).map(|(to, _)| to)
+        self.answers.iter().filter(|(_, answer)| **answer == ReplicaResponse::Outstanding).map(|(to, _)| to)
     }
 
     pub(super) fn is_outstanding(&self, to: &ReplicaId) -> bool {
-        self.answers.get(to) == Some(&Answer::Outstanding)
+        self.answers.get(to) == Some(&ReplicaResponse::Outstanding)
     }
 
     /// [`Rule::AcksOfOneGeneration`]: only members of this generation count, and only what they acknowledged at it.
-    pub(super) fn on_ack(&mut self, from: &ReplicaId, generation: GenerationNumber, rules: Rules) {
+    pub(super) fn on_ack(&mut self, from: &ReplicaId, generation: GenerationNumber, rules: ProtocolRules) {
         let counts = generation == self.generation && self.answers.contains_key(from);
-        if rules.allows(Rule::AcksOfOneGeneration, counts) {
-            self.answers.insert(from.clone(), Answer::Ok);
+        if rules.allows(ProtocolRule::AcksOfOneGeneration, counts) {
+            self.answers.insert(from.clone(), ReplicaResponse::Ok);
         }
     }
 
-    pub(super) fn set_answer(&mut self, from: &ReplicaId, answer: Answer) {
-        if let Some(held) = self.answers.get_mut(from).filter(|held| **held != Answer::Ok) {
+    pub(super) fn set_answer(&mut self, from: &ReplicaId, answer: ReplicaResponse) {
+        if let Some(held) = self.answers.get_mut(from).filter(|held| **held != ReplicaResponse::Ok) {
             *held = answer;
         }
     }
@@ -90,53 +91,57 @@ impl<P> Flight<P> {
     pub(super) fn on_need(&mut self, from: &ReplicaId) -> bool {
         let first = self.is_outstanding(from);
         if first {
-            self.answers.insert(from.clone(), Answer::Need);
+            self.answers.insert(from.clone(), ReplicaResponse::Need);
         }
         first
     }
 
     /// Records that the replica has its definitions. Returns false if it did not wait for any.
     pub(super) fn on_defined(&mut self, to: &ReplicaId) -> bool {
-        let waiting = self.answers.get_mut(to).filter(|answer| **answer == Answer::Need);
-        waiting.map(|answer| *answer = Answer::Outstanding).is_some()
+        let waiting = self.answers.get_mut(to).filter(|answer| **answer == ReplicaResponse::Need);
+        waiting.map(|answer| *answer = ReplicaResponse::Outstanding).is_some()
     }
 
     /// Replicas that did not accept the batch, but may do so now.
     pub(super) fn to_retry(&self) -> Vec<ReplicaId> {
-        let failed = |answer: &Answer| {
-            matches!(answer, Answer::Failed(reason) if *reason != FailureReason::Refused) || *answer == Answer::Skipped
+        let failed = |answer: &ReplicaResponse| {
+            matches!(answer, ReplicaResponse::Failed(reason) if *reason != FailureReason::Refused)
+                || *answer == ReplicaResponse::Skipped
         };
         self.answers.iter().filter(|(_, answer)| failed(answer)).map(|(to, _)| to.clone()).collect()
     }
 
     pub(super) fn set_outstanding(&mut self, to: &ReplicaId) {
-        self.answers.insert(to.clone(), Answer::Outstanding);
+        self.answers.insert(to.clone(), ReplicaResponse::Outstanding);
     }
 
     /// Whether the writer no longer waits for any replica.
     pub(super) fn is_delivered(&self) -> bool {
-        !self.answers.values().any(|answer| matches!(answer, Answer::Outstanding | Answer::Need))
+        !self.answers.values().any(|answer| matches!(answer, ReplicaResponse::Outstanding | ReplicaResponse::Need))
     }
 
-    pub(super) fn verdict(&self, entry: &Entry) -> Verdict {
+    pub(super) fn verdict(&self, entry: &GroupEntry) -> FlightVerdict {
         let needed = acks_needed(entry);
-        let count = |wanted: fn(&Answer) -> bool| self.answers.values().filter(|answer| wanted(answer)).count();
-        let ok = count(|answer| *answer == Answer::Ok);
+        let count =
+            |wanted: fn(&ReplicaResponse) -> bool| self.answers.values().filter(|answer| wanted(answer)).count();
+        let ok = count(|answer| *answer == ReplicaResponse::Ok);
         if ok >= needed {
-            return Verdict::Acked;
+            return FlightVerdict::Acked;
         }
-        let undecided = count(|answer| matches!(answer, Answer::Outstanding | Answer::Need));
+        let undecided = count(|answer| matches!(answer, ReplicaResponse::Outstanding | ReplicaResponse::Need));
         if ok + undecided >= needed {
-            return Verdict::Open;
+            return FlightVerdict::Open;
         }
-        if self.answers.len() - count(|answer| *answer == Answer::Failed(FailureReason::Refused)) < needed {
-            return Verdict::Failed(FailureReason::Refused);
+        if self.answers.len() - count(|answer| *answer == ReplicaResponse::Failed(FailureReason::Refused)) < needed {
+            return FlightVerdict::Failed(FailureReason::Refused);
         }
-        if count(|answer| *answer == Answer::Failed(FailureReason::Moved)) > 0 {
-            return Verdict::Failed(FailureReason::Moved);
+        if count(|answer| *answer == ReplicaResponse::Failed(FailureReason::Moved)) > 0 {
+            return FlightVerdict::Failed(FailureReason::Moved);
         }
-        let overloaded = |answer: &Answer| matches!(answer, Answer::Failed(FailureReason::Overload) | Answer::Skipped);
+        let overloaded = |answer: &ReplicaResponse| {
+            matches!(answer, ReplicaResponse::Failed(FailureReason::Overload) | ReplicaResponse::Skipped)
+        };
         let is_overload = count(overloaded) > 0;
-        Verdict::Failed(if is_overload { FailureReason::Overload } else { FailureReason::Unavailable })
+        FlightVerdict::Failed(if is_overload { FailureReason::Overload } else { FailureReason::Unavailable })
     }
 }

@@ -7,10 +7,10 @@ use cluster::GenerationNumber;
 use model::SeriesId;
 
 const GROUP: GroupId = GroupId(0);
-const REQUEST: RequestId = RequestId(1);
+const REQUEST: WriteRequestId = WriteRequestId(1);
 
 fn writer(limits: Limits, factor: usize) -> Writer<Batch> {
-    let mut writer = Writer::new(9, limits, Rules::ALL);
+    let mut writer = Writer::new(9, limits, ProtocolRules::ALL);
     assert!(writer.learn(&entry(factor, 0), at(0)).is_empty());
     writer
 }
@@ -30,7 +30,7 @@ fn text(effects: Vec<Effect<Batch>>) -> Vec<String> {
 
 fn submit(writer: &mut Writer<Batch>, request: u64, minutes: &[i64]) -> Vec<String> {
     let key = writer.next_key(GROUP).unwrap();
-    text(writer.submit(RequestId(request), vec![(GROUP, batch(key.seq, minutes))], at(0)).unwrap())
+    text(writer.submit(WriteRequestId(request), vec![(GROUP, batch(key.seq, minutes))], at(0)).unwrap())
 }
 
 fn reply(writer: &mut Writer<Batch>, seq: u64, from: usize, reply: PushReply) -> Vec<String> {
@@ -111,7 +111,7 @@ fn the_sealed_part_is_rejected_and_the_rest_is_sent() {
     // Nothing is left of the batch.
     submit(&mut writer, 2, &[5]);
     reply(&mut writer, 3, 1, PushReply::Sealed(at(120)));
-    let done = text(writer.on_split(RequestId(2), GROUP, None, at(120), at(0)));
+    let done = text(writer.on_split(WriteRequestId(2), GROUP, None, at(120), at(0)));
     assert_eq!(done, ["2 Refused { sealed_before: TimestampMs(7200000) }"]);
     // Two members have acknowledged. That the third has sealed the range does not matter.
     submit(&mut writer, 3, &[5]);
@@ -160,12 +160,12 @@ fn at_the_limit_background_flights_are_dropped_and_then_requests_refused() {
     submit(&mut writer, 1, &[5]);
     submit(&mut writer, 2, &[5]);
     let key = writer.next_key(GROUP).unwrap();
-    let full = writer.submit(RequestId(3), vec![(GROUP, batch(key.seq, &[5]))], at(0)).unwrap_err();
+    let full = writer.submit(WriteRequestId(3), vec![(GROUP, batch(key.seq, &[5]))], at(0)).unwrap_err();
     assert_eq!(full, SubmitError::Full { in_flight: 200, max: 250 });
     reply(&mut writer, 2, 1, ok(1));
     reply(&mut writer, 2, 2, ok(1));
     assert_eq!(submit(&mut writer, 4, &[5]).len(), 3, "the second goes on in the background, and is forgotten");
-    let unknown = writer.submit(RequestId(5), vec![(GroupId(7), batch(9, &[]))], at(0)).unwrap_err();
+    let unknown = writer.submit(WriteRequestId(5), vec![(GroupId(7), batch(9, &[]))], at(0)).unwrap_err();
     assert_eq!(unknown, SubmitError::UnknownGroup(GroupId(7)));
 }
 
@@ -230,7 +230,7 @@ fn reserved_bytes_count_as_bytes_in_flight() {
     assert_eq!(writer.reserve(151).unwrap_err(), SubmitError::Full { in_flight: 100, max: 250 });
     assert!(writer.reserve(150).unwrap().is_empty());
     let key = writer.next_key(GROUP).unwrap();
-    let full = writer.submit(RequestId(2), vec![(GROUP, batch(key.seq, &[5]))], at(0)).unwrap_err();
+    let full = writer.submit(WriteRequestId(2), vec![(GROUP, batch(key.seq, &[5]))], at(0)).unwrap_err();
     assert_eq!(full, SubmitError::Full { in_flight: 250, max: 250 });
     assert_eq!(reply(&mut writer, 1, 2, ok(1)), ["1 Acked"]);
     writer.release(100);
@@ -241,7 +241,7 @@ fn reserved_bytes_count_as_bytes_in_flight() {
     assert_eq!(writer.in_flight_bytes(), 250);
     assert!(matches!(writer.reserve(100).unwrap()[..], [Effect::Forget { seq: 1, .. }]));
     assert_eq!(writer.in_flight_bytes(), 250);
-    writer.abandon(RequestId(3));
+    writer.abandon(WriteRequestId(3));
     writer.release(150);
     assert_eq!(writer.in_flight_bytes(), 0);
 }

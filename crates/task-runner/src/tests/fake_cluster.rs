@@ -18,10 +18,10 @@ use model::{ExemplarSeries, Labels, Matcher, Metadata, PartitionId, SeriesId, Te
 use parking_lot::{Mutex, MutexGuard};
 use replication::alone::Voucher;
 use replication::manifest::BlockName;
-use replication::quorum::Flags;
+use replication::quorum::ReplicaFlags;
 use replication::range::{RANGE, span_of};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{
     Answer, BlockOutline, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest,
 };
@@ -202,11 +202,11 @@ impl World {
         block.merged.map_or(block, |merged| self.served(merged))
     }
 
-    fn reply(&self, group: usize, entry: &Entry, range: TimeRange) -> ReadReply {
+    fn reply(&self, group: usize, entry: &GroupEntry, range: TimeRange) -> ReadReply {
         let starts = (0..self.heads[group].dropped.len()).map(|number| (TimestampMs(number as i64 * RANGE.0), number));
         let named = starts.filter(|(start, _)| span_of(*start).overlaps(&range));
         ReadReply::Held {
-            flags: Flags { generation: entry.newest().number, filled: true },
+            flags: ReplicaFlags { generation: entry.newest().number, filled: true },
             dropped: named.map(|(start, number)| (start, format!("{group}/{number}").into())).collect(),
             watermark: TimestampMs::MIN,
         }
@@ -350,7 +350,7 @@ struct FakeMember {
 }
 
 impl FakeMember {
-    fn answer(&self, entry: &Entry, request: &SelectRequest, is_alone: bool) -> Answer<SelectReply> {
+    fn answer(&self, entry: &GroupEntry, request: &SelectRequest, is_alone: bool) -> Answer<SelectReply> {
         let mut world = self.fake.call("select");
         let reply = world.reply(self.group, entry, request.range);
         let lags = world.first_lags && self.number == 0;
@@ -362,26 +362,31 @@ impl FakeMember {
 }
 
 impl Member for FakeMember {
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         self.answer(&entry, &request, false)
     }
 
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         self.answer(&entry, &request, true)
     }
 
-    fn partitions(&self, entry: Entry, _: TenantId, range: TimeRange) -> Answer<Option<(ReadReply, PartitionSet)>> {
+    fn partitions(
+        &self,
+        entry: GroupEntry,
+        _: TenantId,
+        range: TimeRange,
+    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
         let world = self.fake.call("partitions");
         let lags = world.first_lags && self.number == 0;
         let held = if lags { PartitionSet::default() } else { partitions_of(&world.heads[self.group].held, range) };
         ready((!world.is_released).then(|| (world.reply(self.group, &entry, range), held)))
     }
 
-    fn push(&self, _: Entry, _: batch::Batch) -> Answer<PushReply> {
+    fn push(&self, _: GroupEntry, _: batch::Batch) -> Answer<PushReply> {
         unreachable!("queries do not call it")
     }
 
-    fn list(&self, _: Replica, _: Entry, _: Position) -> Answer<ListReply> {
+    fn list(&self, _: Replica, _: GroupEntry, _: Position) -> Answer<ListReply> {
         unreachable!("queries do not call it")
     }
 
@@ -389,15 +394,15 @@ impl Member for FakeMember {
         unreachable!("queries do not call it")
     }
 
-    fn seal(&self, _: Entry, _: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _: GroupEntry, _: TimestampMs) -> Answer<SealReply> {
         unreachable!("queries do not call it")
     }
 
-    fn vouch(&self, _: Entry, _: TimeRange, _: Position) -> Answer<Voucher> {
+    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> Answer<Voucher> {
         unreachable!("queries do not call it")
     }
 
-    fn labels(&self, _: Entry, _: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, _: GroupEntry, _: LabelRequest) -> Answer<LabelReply> {
         unreachable!("queries do not call it")
     }
 

@@ -7,7 +7,7 @@ use cluster::Replica as ReplicaId;
 use futures::FutureExt;
 use futures::future::Shared;
 use limits::Reservation;
-use replication::Entry;
+use replication::GroupEntry;
 use replication::replica::PushReply;
 use role_api::{Answer, Member, Members, Unanswered};
 
@@ -23,7 +23,7 @@ type SharedReplies = Shared<Answer<Arc<Vec<Option<PushReply>>>>>;
 pub(crate) struct PushCall {
     pub(super) key: Key,
     pub(super) to: ReplicaId,
-    pub(super) entry: Entry,
+    pub(super) entry: GroupEntry,
     pub(super) batch: Batch,
     pub(super) definitions: Option<(Vec<Batch>, Reservation)>,
     pub(super) number: u64,

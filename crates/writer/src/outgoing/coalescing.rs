@@ -18,7 +18,7 @@ use cluster::GroupId;
 use model::{DurationMs, TenantId, TimestampMs};
 use process::task;
 use replication::range::is_old;
-use replication::writer::{Effect, FailureReason, Outcome, RequestId};
+use replication::writer::{Effect, FailureReason, QuorumWriteOutcome, WriteRequestId};
 use tokio::task::AbortHandle;
 
 use super::{Event, Inner, Outgoing};
@@ -39,7 +39,7 @@ pub(crate) enum Coalesce {
 
 /// The batch of one request that waits to be sent with others.
 pub(super) struct PendingPart {
-    pub(super) request: RequestId,
+    pub(super) request: WriteRequestId,
     pub(super) key: Key,
     pub(super) batch: Batch,
     /// The span of its request, if that is traced.
@@ -47,7 +47,7 @@ pub(super) struct PendingPart {
 }
 
 impl PendingPart {
-    pub(super) fn new(request: RequestId, key: Key, batch: Batch) -> PendingPart {
+    pub(super) fn new(request: WriteRequestId, key: Key, batch: Batch) -> PendingPart {
         PendingPart { request, key, batch, traced: Some(tracing::Span::current()).filter(request_id::trace::is_traced) }
     }
 }
@@ -72,7 +72,7 @@ impl PendingBatch {
         self.parts.push(part);
     }
 
-    fn remove(&mut self, request: RequestId) {
+    fn remove(&mut self, request: WriteRequestId) {
         self.parts.retain(|part| part.request != request);
         self.bytes = self.parts.iter().map(|part| part.batch.joined_bytes_max()).sum();
     }
@@ -116,7 +116,7 @@ impl Key {
 struct CombinedRequest {
     /// The key under which the requests count as concurrent.
     key: Option<Key>,
-    requests: Vec<RequestId>,
+    requests: Vec<WriteRequestId>,
     /// Whether it holds more than one part.
     is_combined: bool,
 }
@@ -138,7 +138,7 @@ pub(super) struct Coalescer {
     encoding: BTreeMap<TenantId, usize>,
     pending: BTreeMap<Key, Pending>,
     next_number: u64,
-    combined: HashMap<RequestId, CombinedRequest>,
+    combined: HashMap<WriteRequestId, CombinedRequest>,
     /// Groups reject samples before this time. A part with such samples would force a combined batch to be sent again
     /// in parts.
     sealed: BTreeMap<GroupId, TimestampMs>,
@@ -271,7 +271,7 @@ impl Coalescer {
     }
 
     /// Removes a request from pending batches. Returns how many bytes that frees.
-    fn remove_pending(&mut self, request: RequestId) -> usize {
+    fn remove_pending(&mut self, request: WriteRequestId) -> usize {
         let mut freed = 0;
         let mut ended = Vec::new();
         self.pending.retain(|key, Pending { batch, .. }| {
@@ -286,7 +286,7 @@ impl Coalescer {
     }
 
     /// Removes a request from combined requests. Returns the combined requests that nobody waits for any more.
-    fn remove_combined(&mut self, request: RequestId) -> Vec<RequestId> {
+    fn remove_combined(&mut self, request: WriteRequestId) -> Vec<WriteRequestId> {
         let mut unused = Vec::new();
         let mut ended = Vec::new();
         self.combined.retain(|id, combined| {
@@ -305,7 +305,7 @@ impl Coalescer {
     }
 
     /// Takes a combined request whose outcome is known.
-    fn take_combined(&mut self, id: RequestId) -> Option<CombinedRequest> {
+    fn take_combined(&mut self, id: WriteRequestId) -> Option<CombinedRequest> {
         let combined = self.combined.remove(&id)?;
         if let Some(key) = &combined.key {
             self.requests_ended(key, combined.requests.len());
@@ -313,12 +313,12 @@ impl Coalescer {
         Some(combined)
     }
 
-    pub(super) fn is_combined(&self, id: RequestId) -> bool {
+    pub(super) fn is_combined(&self, id: WriteRequestId) -> bool {
         self.combined.contains_key(&id)
     }
 
     /// The requests in a combined request; `None` for any other request.
-    pub(super) fn requests_in(&self, id: RequestId) -> Option<&[RequestId]> {
+    pub(super) fn requests_in(&self, id: WriteRequestId) -> Option<&[WriteRequestId]> {
         self.combined.get(&id).map(|combined| &combined.requests[..])
     }
 }
@@ -333,19 +333,19 @@ impl Inner {
     }
 
     /// Handles an outcome from the protocol's writer: notifies the request, or all requests in a combined one.
-    pub(super) fn on_outcome(&mut self, id: RequestId, outcome: Outcome) {
+    pub(super) fn on_outcome(&mut self, id: WriteRequestId, outcome: QuorumWriteOutcome) {
         let Some(combined) = self.coalescing.take_combined(id) else {
             return self.end(id, Event::Done(outcome));
         };
         for request in combined.requests {
             // Any one of the parts can be the invalid one.
-            let is_unclear = combined.is_combined && outcome == Outcome::Invalid;
+            let is_unclear = combined.is_combined && outcome == QuorumWriteOutcome::Invalid;
             self.end(request, if is_unclear { Event::SendAlone } else { Event::Done(outcome) });
         }
     }
 
     /// Abandons a combined request, so that its requests are sent one by one.
-    pub(super) fn separate(&mut self, id: RequestId) -> Vec<Effect<Batch>> {
+    pub(super) fn separate(&mut self, id: WriteRequestId) -> Vec<Effect<Batch>> {
         let Some(requests) = self.coalescing.take_combined(id).map(|combined| combined.requests) else {
             return Vec::new();
         };
@@ -354,7 +354,7 @@ impl Inner {
     }
 
     /// Removes a request that its caller has abandoned from everything that is coalesced.
-    pub(super) fn cancel(&mut self, request: RequestId) -> Vec<Effect<Batch>> {
+    pub(super) fn cancel(&mut self, request: WriteRequestId) -> Vec<Effect<Batch>> {
         let freed = self.coalescing.remove_pending(request) + self.held.remove(request);
         self.core.release(freed);
         let unused = self.coalescing.remove_combined(request);
@@ -435,6 +435,6 @@ impl Outgoing {
         };
         let submitted = inner.core.submit(id, vec![(group, batch)], self.now());
         // It cannot fail: the same number of bytes was reserved before, and groups are never removed.
-        submitted.unwrap_or_else(|_| vec![Effect::Done(id, Outcome::Retry(FailureReason::Overload))])
+        submitted.unwrap_or_else(|_| vec![Effect::Done(id, QuorumWriteOutcome::Retry(FailureReason::Overload))])
     }
 }

@@ -5,7 +5,7 @@ use cluster::{GroupId, Replica as ReplicaId};
 use model::{SeriesId, TimestampMs};
 use parking_lot::Mutex;
 use replication::replica::{NotNow, PushReply};
-use replication::writer::Outcome;
+use replication::writer::QuorumWriteOutcome;
 use role_api::Unanswered;
 use tokio::sync::Notify;
 
@@ -19,7 +19,7 @@ pub(crate) enum Event {
     /// The group takes no samples before this time, or not these new series: the batch has to be split.
     Split { group: GroupId, batch: Batch, sealed_before: TimestampMs, limited: LimitedSeries },
     /// A part of the request has ended.
-    Done(Outcome),
+    Done(QuorumWriteOutcome),
     /// A part was in a combined batch that failed: it has to be sent again alone.
     SendAlone,
 }

@@ -11,7 +11,7 @@ use std::time::Duration;
 use batch::Batch;
 use cluster::GroupId;
 use process::task;
-use replication::writer::{Effect, RequestId};
+use replication::writer::{Effect, WriteRequestId};
 use tracing::Instrument as _;
 
 use super::coalescing::{Key, PendingBatch, PendingPart};
@@ -49,7 +49,7 @@ impl HeldBatches {
     }
 
     /// Removes the batches of a request. Returns how many bytes that frees.
-    pub(super) fn remove(&mut self, request: RequestId) -> usize {
+    pub(super) fn remove(&mut self, request: WriteRequestId) -> usize {
         let removed = self.by_group.values_mut().flat_map(|parts| parts.extract_if(.., |part| part.request == request));
         removed.map(|part| part.batch.joined_bytes_max()).sum()
     }

@@ -8,7 +8,7 @@ use cluster::GenerationNumber;
 use futures::{FutureExt, StreamExt, stream};
 use harness::Random;
 use model::{DurationMs, TenantId, TimestampMs};
-use replication::Entry;
+use replication::GroupEntry;
 use replication::replica::{NotNow, PushReply};
 use role_api::Answer;
 use storage::{AppendError, AppendOutcome, RejectReason};
@@ -308,7 +308,7 @@ async fn an_invalid_request_fails_alone() {
     let mut plane = ControlPlaneModel::new(1, 3, 64);
     plane.place();
     let (_map, receiver) = watch::channel(plane.map());
-    let push = |_: Entry, batch: batch::Batch| -> Answer<PushReply> {
+    let push = |_: GroupEntry, batch: batch::Batch| -> Answer<PushReply> {
         async move {
             tokio::time::sleep(2 * MS).await;
             let is_invalid = samples_of(&batch).iter().any(|(series, _)| *series == id(5));

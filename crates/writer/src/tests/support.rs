@@ -9,7 +9,7 @@ use cluster::{GenerationNumber, GroupId, NodeId, Replica as ReplicaId};
 use futures::FutureExt;
 use model::{Labels, SeriesId, TenantId, TimestampMs};
 use replication::replica::{NotNow, PushReply};
-use replication::{Entry, Payload, is_newer};
+use replication::{GroupEntry, Payload, is_newer};
 use role_api::{Answer, Member, Members, Unanswered};
 use storage::{AppendError, AppendOutcome, Appender, SampleSource};
 use tokio::sync::watch;
@@ -41,7 +41,7 @@ pub(super) enum Mode {
 #[derive(Default)]
 pub(super) struct Node {
     pub(super) mode: Mode,
-    entry: Option<Entry>,
+    entry: Option<GroupEntry>,
     /// Series with known definitions.
     pub(super) labels: BTreeSet<SeriesId>,
     pub(super) sealed_before: Option<TimestampMs>,
@@ -56,7 +56,7 @@ pub(super) struct Node {
 }
 
 impl Node {
-    fn push(&mut self, me: &ReplicaId, entry: &Entry, batch: &Batch) -> PushReply {
+    fn push(&mut self, me: &ReplicaId, entry: &GroupEntry, batch: &Batch) -> PushReply {
         if let Mode::Says(reply) = &self.mode {
             return reply.clone();
         }
@@ -99,7 +99,7 @@ impl Node {
         PushReply::Ok(generation)
     }
 
-    pub(super) fn learn(&mut self, entry: Entry) {
+    pub(super) fn learn(&mut self, entry: GroupEntry) {
         self.entry = Some(entry);
     }
 }
@@ -186,7 +186,7 @@ impl Members for Nodes {
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>> {
         let node = self.by_name(&replica.node);
         let me = replica.clone();
-        let push = move |entry: Entry, batch: Batch| -> Answer<PushReply> {
+        let push = move |entry: GroupEntry, batch: Batch| -> Answer<PushReply> {
             let open = Open::new(&node, batch.bytes().len());
             let node = node.clone();
             let me = me.clone();

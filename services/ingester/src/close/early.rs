@@ -1,7 +1,7 @@
 //! Special handling of ranges that are closed before the end of the window (`old_ranges.rs`).
 
 use model::TimestampMs;
-use replication::replica::Effects;
+use replication::replica::ReplicaEffects;
 use tracing::info;
 
 use super::{CloseError, CloseState, Closer};
@@ -22,7 +22,7 @@ impl Closer {
     /// can get its first sample until the seal.
     pub(super) async fn has_open_range_before(&self, start: TimestampMs) -> Result<bool, CloseError> {
         // Waits until the pulled batches are applied.
-        self.ingester.change(|_| Effects::default()).await?;
+        self.ingester.change(|_| ReplicaEffects::default()).await?;
         Ok(self.oldest(&self.held().await?).is_some_and(|oldest| oldest < start))
     }
 
@@ -47,7 +47,7 @@ impl Closer {
         // The head deletes all that is older than the freed ranges. A pull must not add an older range meanwhile.
         let _no_pulls = self.ingester.pulls.storing.write().await;
         let freed = self.ingester.change(|replica| {
-            let mut all = Effects::default();
+            let mut all = ReplicaEffects::default();
             for start in &unread.starts {
                 // The range may have been reopened meanwhile.
                 if replica.appended_state().dropped.contains_key(start) {

@@ -11,7 +11,7 @@ use disk::{Disk, RealDisk};
 use health::{Problem, ProblemName};
 use model::{Clock, DurationMs, TimestampMs, date};
 use process::clock::SETTLING;
-use replication::State;
+use replication::ReplicaWalState;
 use replication::range::{end_of, range_of};
 use tokio::time::Instant;
 use tracing::warn;
@@ -46,7 +46,7 @@ impl Closer {
     }
 
     /// Updates the file of reopened ranges: removes those that are freed in `state`, and adds `starts`.
-    fn note_reopened(&self, state: &State, starts: impl IntoIterator<Item = TimestampMs>) {
+    fn note_reopened(&self, state: &ReplicaWalState, starts: impl IntoIterator<Item = TimestampMs>) {
         let before = self.reopened();
         let is_freed = |start| state.dropped.get(&start).map_or(start < state.watermark, |drop| drop.freed);
         let mut all: BTreeSet<i64> = before.iter().copied().filter(|start| !is_freed(TimestampMs(*start))).collect();

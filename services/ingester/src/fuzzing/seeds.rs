@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use cluster::{GenerationNumber, Incarnation, NodeId, Replica as ReplicaId};
 use model::TimestampMs;
-use replication::{Drop, MergedSnapshot, State};
+use replication::{Drop, MergedSnapshot, ReplicaWalState};
 
 use crate::config::{Config, alone};
 use crate::records::{self, Record};
@@ -45,7 +45,7 @@ pub fn changes() -> Vec<(&'static str, Vec<u8>)> {
 
 pub fn states() -> Vec<(&'static str, Vec<u8>)> {
     let me = replica("all", 1);
-    let first = State::new(&me, &alone(&me));
+    let first = ReplicaWalState::new(&me, &alone(&me));
     let mut full = first.clone();
     full.joined = Some(GenerationNumber(4));
     full.data_position = 77;

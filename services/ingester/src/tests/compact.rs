@@ -3,7 +3,7 @@
 use batch::{Batch, BatchBuilder, BatchHeader, CompactBatch};
 use limits::{Memory, MemoryPlan, MemoryPurpose};
 use model::{PartitionId, SeriesId};
-use replication::replica::{Effects, ListReply};
+use replication::replica::{ListReply, ReplicaEffects};
 use role_api::{FetchRequest, Member};
 
 use super::test_group::{TestGroup, id, until, with_part};
@@ -161,7 +161,7 @@ async fn a_table_is_deleted_with_its_last_record() {
         write(&writer, vec![(1000 + held as u32, NOW.0, 1.0)]).await.unwrap();
         ingester.write_snapshot().unwrap();
         for _ in 0..2 {
-            ingester.change(|_| Effects::default()).await.unwrap();
+            ingester.change(|_| ReplicaEffects::default()).await.unwrap();
         }
         assert_eq!(tables(&disk), kept);
         assert_eq!([held - 1, held].map(|first| ingester.read_log(first, usize::MAX).unwrap().lost_records), [1, 0]);

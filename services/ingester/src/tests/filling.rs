@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use harness::Random;
 use parking_lot::Mutex;
-use replication::replica::{Effects, ListReply, NotNow, PushReply};
+use replication::replica::{ListReply, NotNow, PushReply, ReplicaEffects};
 use role_api::Member as _;
 
 use super::test_group::*;
@@ -136,7 +136,7 @@ async fn crashes_and_a_bad_network_do_not_make_a_new_member_lose_samples() {
         };
         tokio::time::timeout(Duration::from_secs(60), pulled).await.expect("the new member pulls");
         // A cover is durable before the batches behind it are applied.
-        group.node(3).change(|_| Effects::default()).await.unwrap();
+        group.node(3).change(|_| ReplicaEffects::default()).await.unwrap();
         check_holds(&group.read(3).await, &acknowledged, "the new member");
     }
 }
@@ -218,6 +218,6 @@ async fn a_member_that_is_away_for_longer_than_the_log_lasts_stops_no_writes_and
     group.start(2);
     group.pull(2);
     group.settled().await;
-    group.node(2).change(|_| Effects::default()).await.unwrap();
+    group.node(2).change(|_| ReplicaEffects::default()).await.unwrap();
     check_holds(&group.read(2).await, &acknowledged, "the member that was away");
 }

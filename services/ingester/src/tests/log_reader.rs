@@ -1,6 +1,6 @@
 //! Readers of the WAL.
 
-use replication::replica::Effects;
+use replication::replica::ReplicaEffects;
 
 use super::*;
 
@@ -32,7 +32,7 @@ async fn truncate(ingester: &Ingester) {
     }
     // The WAL thread truncates after a commit, and before the next one.
     for _ in 0..2 {
-        ingester.change(|_| Effects::default()).await.unwrap();
+        ingester.change(|_| ReplicaEffects::default()).await.unwrap();
     }
 }
 

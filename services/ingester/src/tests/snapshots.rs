@@ -104,7 +104,7 @@ async fn a_small_retention_keeps_no_log_and_no_chunks_of_ranges_that_are_long_cl
     }
     // The WAL thread truncates after its next commit at the latest.
     for _ in 0..2 {
-        ingester.change(|_| replication::replica::Effects::default()).await.unwrap();
+        ingester.change(|_| replication::replica::ReplicaEffects::default()).await.unwrap();
     }
     for first in ["/data/log/00000000000000000001", "/data/chunks/00000001"] {
         assert!(disk.open(Path::new(first)).is_err(), "{first}");

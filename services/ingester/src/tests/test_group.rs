@@ -20,7 +20,7 @@ use model::{DurationMs, ExemplarSeries, Labels, Matcher, Metadata, SeriesId, Ten
 use parking_lot::Mutex;
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
-use replication::{Entry, Position};
+use replication::{GroupEntry, Position};
 use role_api::{
     Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, Members, SelectReply,
     SnapshotReply, Unanswered,
@@ -116,7 +116,7 @@ impl ControlPlaneModel {
         assert!(!matches!(outcome, ClusterCommandOutcome::Refused(_)), "{outcome:?}");
     }
 
-    pub(super) fn entry(&self) -> Entry {
+    pub(super) fn entry(&self) -> GroupEntry {
         Arc::new(self.0.map().group(GroupId(0)).unwrap().clone())
     }
 }
@@ -163,7 +163,7 @@ pub(super) struct Network {
 pub(super) struct TestGroup {
     pub(super) network: Arc<Network>,
     pub(super) disks: Vec<SimDisk>,
-    pub(super) entry: Entry,
+    pub(super) entry: GroupEntry,
     pub(super) configure: fn(Config) -> Config,
     /// Whether the feature `compact-formats` is enabled.
     pub(super) compact: Arc<AtomicBool>,
@@ -441,33 +441,33 @@ impl Link {
 }
 
 impl Member for Link {
-    fn push(&self, entry: Entry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
         self.call(move |node| node.push(entry, batch))
     }
-    fn list(&self, puller: ReplicaId, entry: Entry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply> {
         self.network.lists.fetch_add(1, Ordering::SeqCst);
         self.call(move |node| node.list(puller, entry, after))
     }
     fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
         self.call(move |node| node.fetch(fetch))
     }
-    fn snapshot(&self, entry: Entry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
         self.call(move |node| node.snapshot(entry))
     }
-    fn seal(&self, entry: Entry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
         self.call(move |node| node.seal(entry, start))
     }
-    fn select(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         self.network.selects.fetch_add(1, Ordering::SeqCst);
         self.call(move |node| node.select(entry, request))
     }
-    fn select_alone(&self, entry: Entry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
         self.call(move |node| node.select_alone(entry, request))
     }
-    fn vouch(&self, entry: Entry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
         self.call(move |node| node.vouch(entry, range, after))
     }
-    fn labels(&self, entry: Entry, question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply> {
         self.call(move |node| node.labels(entry, question))
     }
     fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
