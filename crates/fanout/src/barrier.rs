@@ -11,7 +11,7 @@ use futures::FutureExt;
 use model::{TenantId, TimeRange, TimestampMs};
 use replication::GroupEntry;
 use replication::replica::ReadReply;
-use role_api::{Answer, Barrier, ChangesRequest, Member, ReadScope, Reads, Vouched};
+use role_api::{Barrier, ChangesRequest, Member, ReadScope, ReadScopeKind, RpcFuture, Vouched};
 use storage::LogMark;
 use tokio::time::Instant;
 
@@ -42,7 +42,7 @@ pub(crate) fn pays(
     range: TimeRange,
     replica: &ReplicaId,
 ) -> bool {
-    scope.reads == Reads::OfRuleGroup
+    scope.reads == ReadScopeKind::OfRuleGroup
         || shared.members.own().as_ref() == Some(replica)
         || replica_behind_barrier(scope, entry, range).as_ref() == Some(replica)
 }
@@ -54,7 +54,7 @@ pub(crate) fn send_behind<Q: FanoutRequest>(
     entry: GroupEntry,
     request: Q,
     call: ReplicaCall,
-) -> Answer<(ReplicaReplies, Q::Part)> {
+) -> RpcFuture<(ReplicaReplies, Q::Part)> {
     let range = request.range();
     let vouched = {
         let by_group = &mut scope.barriers.lock().by_group;

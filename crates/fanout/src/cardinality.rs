@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::{Group, GroupId};
 use futures::{StreamExt, stream};
 use model::TenantId;
-use role_api::{Answer, Cardinality, LimitStatus, Member, TenantStatus};
+use role_api::{HeadCardinality, LimitStatus, Member, RpcFuture, TenantStatus};
 
 use crate::Cluster;
 
@@ -19,7 +19,7 @@ const CONCURRENT_GROUPS_MAX: usize = 16;
 impl Cluster {
     /// The cardinality of one filled replica per group, so that no series is counted twice, and a warning for each
     /// group that did not respond. A replica may be a second behind its group.
-    pub async fn cardinality(&self, tenant: TenantId) -> (Vec<Cardinality>, Vec<String>) {
+    pub async fn cardinality(&self, tenant: TenantId) -> (Vec<HeadCardinality>, Vec<String>) {
         let (found, warnings) =
             self.of_each_group(std::slice::from_ref(&tenant), |member| member.cardinality(tenant.clone())).await;
         (found.into_iter().map(|(_, cardinality)| cardinality).collect(), warnings)
@@ -41,7 +41,7 @@ impl Cluster {
     async fn of_each_group<T>(
         &self,
         tenants: &[TenantId],
-        call: impl Fn(&dyn Member) -> Answer<T>,
+        call: impl Fn(&dyn Member) -> RpcFuture<T>,
     ) -> (Vec<(GroupId, T)>, Vec<String>) {
         let map = self.shared().map();
         let mut warnings = Vec::new();
@@ -65,7 +65,7 @@ impl Cluster {
         (found, warnings)
     }
 
-    async fn of_group<T>(&self, group: &Group, call: &impl Fn(&dyn Member) -> Answer<T>) -> Option<T> {
+    async fn of_group<T>(&self, group: &Group, call: &impl Fn(&dyn Member) -> RpcFuture<T>) -> Option<T> {
         let shared = self.shared();
         let is_filled = |id: &_| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
         for replica in shared.preferred(group, &[]).into_iter().filter(is_filled) {

@@ -6,7 +6,7 @@
 use model::{DurationMs, TimeRange, TimestampMs};
 use replication::range::end_of;
 use replication::reader::GroupReader;
-use role_api::{Index, IndexEntry};
+use role_api::{IndexEntry, TenantBlockIndex};
 use ulid::Ulid;
 
 use crate::cluster::FanoutState;
@@ -21,7 +21,7 @@ pub(crate) async fn skip_closed_time<Q: FanoutRequest>(
     shared: &FanoutState,
     clients: &StoreClients,
     request: &Q,
-    index: &Index,
+    index: &TenantBlockIndex,
     readers: Vec<&mut GroupReader>,
 ) {
     if readers.is_empty() || !shared.is_recent(index) {

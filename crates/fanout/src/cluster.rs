@@ -231,7 +231,7 @@ pub(crate) fn is_down(map: &ClusterMap, node: &NodeId) -> bool {
 
 impl FanoutState {
     /// Whether a listing of the bucket can be taken as complete.
-    pub(crate) fn is_recent(&self, index: &role_api::Index) -> bool {
+    pub(crate) fn is_recent(&self, index: &role_api::TenantBlockIndex) -> bool {
         let is_after = |at: TimestampMs| index.age <= ((self.clock)() - at).max(DurationMs::ZERO).to_std();
         index.age <= self.timing.index_age_max && self.map().taken_over_at().is_none_or(is_after)
     }

@@ -15,7 +15,7 @@ use model::{PartitionId, TenantId, TimeRange, TimestampMs};
 use replication::GroupEntry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
-use role_api::{Answer, Member, Store};
+use role_api::{Member, RpcFuture, Store};
 use storage::{Cut, DividedSelection, Missing, PartitionSet, SelectRequest, Size, Task, Tasks};
 use tokio::sync::Notify;
 
@@ -83,7 +83,7 @@ impl FanoutRequest for Survey {
         member: &dyn Member,
         entry: GroupEntry,
         _: ReplicaCall,
-    ) -> Answer<(ReplicaReplies, HeadReply)> {
+    ) -> RpcFuture<(ReplicaReplies, HeadReply)> {
         let answer = member.partitions(entry, self.tenant.clone(), self.range);
         let is_unknown = self.is_unknown.clone();
         async move {
@@ -97,7 +97,7 @@ impl FanoutRequest for Survey {
     }
 
     /// Each block goes to a task, which reports it if it cannot be read.
-    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, HeadReply)> {
+    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> RpcFuture<(Vec<BlockName>, HeadReply)> {
         std::future::ready(Ok((blocks, None))).boxed()
     }
 }

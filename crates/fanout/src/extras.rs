@@ -7,7 +7,7 @@ use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use model::{Exemplar, ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange};
 use replication::live_members;
-use role_api::{Answer, Member};
+use role_api::{Member, RpcFuture};
 use tokio::time::Instant;
 
 use crate::Cluster;
@@ -61,7 +61,11 @@ impl Cluster {
 
     /// Queries all replicas. Returns the responses in the order of groups and members. Once one replica of each group
     /// has responded, it waits for the others only as long as for slow replicas.
-    async fn query_all<T: Send + 'static>(&self, tenant: &TenantId, call: impl Fn(&dyn Member) -> Answer<T>) -> Vec<T> {
+    async fn query_all<T: Send + 'static>(
+        &self,
+        tenant: &TenantId,
+        call: impl Fn(&dyn Member) -> RpcFuture<T>,
+    ) -> Vec<T> {
         let shared = self.shared();
         let map = shared.map();
         let mut calls = FuturesUnordered::new();

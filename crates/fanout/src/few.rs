@@ -8,7 +8,7 @@ use futures::{FutureExt, StreamExt};
 use model::{DurationMs, TenantId, TimeRange};
 use replication::GroupEntry;
 use replication::manifest::BlockName;
-use role_api::{Answer, Member, Store};
+use role_api::{Member, RpcFuture, Store};
 use storage::{Missing, SelectError, SelectRequest, Selection};
 use tokio::sync::Notify;
 
@@ -92,7 +92,7 @@ impl FanoutRequest for Probe {
         member: &dyn Member,
         entry: GroupEntry,
         call: ReplicaCall,
-    ) -> Answer<(ReplicaReplies, SeriesStream)> {
+    ) -> RpcFuture<(ReplicaReplies, SeriesStream)> {
         let answer = self.select.send_to_member(member, entry, call);
         let has_many = self.has_many.clone();
         async move {
@@ -108,7 +108,7 @@ impl FanoutRequest for Probe {
         .boxed()
     }
 
-    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, SeriesStream)> {
+    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> RpcFuture<(Vec<BlockName>, SeriesStream)> {
         self.select.send_to_store(store, blocks)
     }
 }

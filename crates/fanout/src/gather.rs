@@ -9,7 +9,7 @@ use futures::{FutureExt, StreamExt};
 use model::{TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{self, GroupReader, ReaderRequest};
-use role_api::{Index, MapSummary, groups_to_read, new_groups};
+use role_api::{MapSummary, TenantBlockIndex, groups_to_read, new_groups};
 use storage::ForeignBlocks;
 
 use crate::closed_time::skip_closed_time;
@@ -47,7 +47,7 @@ pub(crate) type BlockContents = BTreeMap<BlockName, Vec<(Option<GroupId>, TimeRa
 pub(crate) enum BlockList {
     NotNeeded,
     Unavailable,
-    Read(Arc<Index>),
+    Read(Arc<TenantBlockIndex>),
 }
 
 impl<P> ResponseSources<P> {

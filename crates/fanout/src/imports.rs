@@ -12,7 +12,7 @@ use futures::future::BoxFuture;
 use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use role_api::{Index, IndexEntry};
+use role_api::{IndexEntry, TenantBlockIndex};
 use storage::{ForeignBlocks, ImportedBlock, ImportedBlocks, Missing, SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use ulid::Ulid;
@@ -56,7 +56,7 @@ impl RecentBlocks {
         if recent.asked.is_none_or(|asked| asked.elapsed() >= VALID_FOR) {
             let clients = StoreClients::only_up(shared);
             let listing = clients.index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
-            if let Ok(Some(Index { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
+            if let Ok(Some(TenantBlockIndex { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
                 // An entry whose `meta.json` cannot be read spans all time.
                 let imported =
                     entries.iter().filter(|entry| entry.origin.is_none() && entry.range.maxt < TimestampMs::MAX);

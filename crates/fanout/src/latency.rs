@@ -7,7 +7,7 @@ use std::time::Duration;
 use cluster::NodeId;
 use parking_lot::Mutex;
 use replication::latency::{PeerLatencies, patience};
-use role_api::Answer;
+use role_api::RpcFuture;
 use tokio::time::Instant;
 
 use crate::cluster::FanoutState;
@@ -22,7 +22,7 @@ struct Measurement {
 }
 
 impl FanoutState {
-    pub(crate) fn measured<T: Send + 'static>(&self, node: &NodeId, call: Answer<T>) -> Answer<T> {
+    pub(crate) fn measured<T: Send + 'static>(&self, node: &NodeId, call: RpcFuture<T>) -> RpcFuture<T> {
         let latencies = self.latencies.clone();
         let mut measurement = Measurement { latencies, node: node.clone(), began: Instant::now(), is_answered: false };
         Box::pin(async move {

@@ -12,7 +12,7 @@ use model::{DurationMs, TimestampMs};
 use replication::reader::{GroupReader, ReadTiming as ReaderTiming, ReaderRequest};
 use replication::replica::ReadReply;
 use replication::{GroupEntry, ProtocolRules};
-use role_api::{ReadScope, Unanswered};
+use role_api::{ReadScope, RpcError};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -31,7 +31,7 @@ pub(crate) struct GroupReplies<P> {
     pub(crate) parts: Vec<(ReplicaId, P)>,
 }
 
-type Reply<P> = (ReplicaId, Result<(ReplicaReplies, P), Unanswered>);
+type Reply<P> = (ReplicaId, Result<(ReplicaReplies, P), RpcError>);
 
 /// The open requests to a group's replicas. Dropping it cancels them.
 struct Requests<'a, Q: FanoutRequest> {
@@ -68,7 +68,7 @@ impl<Q: FanoutRequest> Requests<'_, Q> {
                     self.shared.measured(&to.node, call).map(move |answer| (to, answer)).boxed()
                 }
                 None => {
-                    let unknown = Unanswered(format!("{to} is down, or its address is unknown"));
+                    let unknown = RpcError(format!("{to} is down, or its address is unknown"));
                     futures::future::ready((to, Err(unknown))).boxed()
                 }
             };
@@ -169,7 +169,7 @@ pub(crate) async fn query_group<Q: FanoutRequest>(
                         requests.hedge(&mut reader);
                     }
                 }
-                Err(Unanswered(reason)) => {
+                Err(RpcError(reason)) => {
                     debug!(replica = %from, error = reason, "replica did not answer a read");
                     requests.avoid(&from, entry.id());
                     requests.hedge(&mut reader);

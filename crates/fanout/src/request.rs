@@ -7,7 +7,7 @@ use model::{TenantId, TimeRange};
 use replication::GroupEntry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
-use role_api::{Answer, LabelRequest, Member, SelectReply, Store};
+use role_api::{LabelRequest, Member, RpcFuture, SelectReply, Store};
 use storage::{SelectError, SelectRequest, SeriesBatch};
 
 use crate::cluster::FanoutState;
@@ -55,10 +55,10 @@ pub(crate) trait FanoutRequest: Clone + Send + Sync + 'static {
         member: &dyn Member,
         entry: GroupEntry,
         call: ReplicaCall,
-    ) -> Answer<(ReplicaReplies, Self::Part)>;
+    ) -> RpcFuture<(ReplicaReplies, Self::Part)>;
 
     /// Returns which of the blocks the store serves, and their data.
-    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)>;
+    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> RpcFuture<(Vec<BlockName>, Self::Part)>;
 }
 
 /// Requests series with their chunks.
@@ -89,7 +89,7 @@ impl FanoutRequest for Select {
         member: &dyn Member,
         entry: GroupEntry,
         call: ReplicaCall,
-    ) -> Answer<(ReplicaReplies, Self::Part)> {
+    ) -> RpcFuture<(ReplicaReplies, Self::Part)> {
         let request = self.0.clone();
         let answer = match call {
             ReplicaCall::Plain => member.select(entry, request),
@@ -104,7 +104,7 @@ impl FanoutRequest for Select {
         answer.map_ok(split).boxed()
     }
 
-    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)> {
+    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> RpcFuture<(Vec<BlockName>, Self::Part)> {
         store.select(blocks, self.0.clone()).map_ok(|selected| (selected.served, selected.series)).boxed()
     }
 }
@@ -125,11 +125,11 @@ impl FanoutRequest for SelectLabels {
         member: &dyn Member,
         entry: GroupEntry,
         _: ReplicaCall,
-    ) -> Answer<(ReplicaReplies, Self::Part)> {
+    ) -> RpcFuture<(ReplicaReplies, Self::Part)> {
         member.labels(entry, self.0.clone()).map_ok(|labelled| ((labelled.reply, Vec::new()), labelled.values)).boxed()
     }
 
-    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)> {
+    fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> RpcFuture<(Vec<BlockName>, Self::Part)> {
         store.labels(blocks, self.0.clone()).map_ok(|labelled| (labelled.served, labelled.values)).boxed()
     }
 }

@@ -14,7 +14,7 @@ use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use replication::reader::{GroupReader, ReadTiming};
 use replication::{GroupEntry, ProtocolRules};
-use role_api::{Answer, ChangesReply, ChangesRequest, Member, ReadScope, Store};
+use role_api::{ChangesReply, ChangesRequest, Member, ReadScope, RpcFuture, Store};
 use storage::{Part, Revision, RevisionRequest};
 use tokio::sync::Notify;
 
@@ -133,7 +133,7 @@ impl FanoutRequest for Changes {
         member: &dyn Member,
         entry: GroupEntry,
         _: ReplicaCall,
-    ) -> Answer<(ReplicaReplies, Self::Part)> {
+    ) -> RpcFuture<(ReplicaReplies, Self::Part)> {
         let answer = member.changes(entry.clone(), self.request.clone());
         let unsupported = self.unsupported.clone();
         async move {
@@ -148,7 +148,7 @@ impl FanoutRequest for Changes {
     }
 
     /// Sends nothing, because blocks do not change. A store's block list names the blocks that it has found corrupt.
-    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> Answer<(Vec<BlockName>, Self::Part)> {
+    fn send_to_store(&self, _: &dyn Store, blocks: Vec<BlockName>) -> RpcFuture<(Vec<BlockName>, Self::Part)> {
         futures::future::ready(Ok((blocks, None))).boxed()
     }
 }

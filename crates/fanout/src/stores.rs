@@ -13,7 +13,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::{TenantId, TimeRange};
 use replication::manifest::BlockName;
-use role_api::{Answer, BlockOutline, Index, ManifestReply, Store, Unanswered};
+use role_api::{BlockOutline, ManifestReply, RpcError, RpcFuture, Store, TenantBlockIndex};
 use tokio::time::Instant;
 use tracing::debug;
 use xxhash_rust::xxh3::xxh3_64;
@@ -96,7 +96,7 @@ impl StoreClients {
         &self,
         shared: &FanoutState,
         bytes: &[u8],
-        call: impl Fn(&NodeId, &dyn Store) -> Answer<T>,
+        call: impl Fn(&NodeId, &dyn Store) -> RpcFuture<T>,
         is_good: impl Fn(&T) -> bool,
     ) -> Result<T, Option<T>> {
         let mut order = self.order(bytes).filter_map(|node| self.stores.get_key_value(node));
@@ -119,7 +119,7 @@ impl StoreClients {
                 Some(answer) = calls.next() => match answer {
                     Ok(answer) if is_good(&answer) => return Ok(answer),
                     Ok(answer) => found = Some(answer),
-                    Err(Unanswered(reason)) => debug!(error = reason, "store did not answer"),
+                    Err(RpcError(reason)) => debug!(error = reason, "store did not answer"),
                 },
                 () = tokio::time::sleep(hedge_after) => {
                     shared.metrics.hedged.inc();
@@ -160,9 +160,14 @@ impl StoreClients {
     }
 
     /// Lists the blocks in a range. Prefers a recent listing.
-    pub(crate) async fn index(&self, shared: &FanoutState, tenant: &TenantId, range: TimeRange) -> Option<Index> {
+    pub(crate) async fn index(
+        &self,
+        shared: &FanoutState,
+        tenant: &TenantId,
+        range: TimeRange,
+    ) -> Option<TenantBlockIndex> {
         let call = |node: &NodeId, store: &dyn Store| shared.measured(node, store.index(tenant.clone(), range));
-        let is_recent = |index: &Index| shared.is_recent(index);
+        let is_recent = |index: &TenantBlockIndex| shared.is_recent(index);
         let index =
             self.first(shared, tenant.as_str().as_bytes(), call, is_recent).await.map_or_else(|old| old, Some)?;
         for (seen, is_written) in [(&shared.seen_written, true), (&shared.seen_imported, false)] {
@@ -189,7 +194,7 @@ struct Call {
     hedged: bool,
 }
 
-type Reply<P> = (usize, Result<(Vec<BlockName>, P), Unanswered>);
+type Reply<P> = (usize, Result<(Vec<BlockName>, P), RpcError>);
 
 /// Requests blocks until each is served or all stores were tried.
 struct BlockRequests<'a, Q: FanoutRequest> {
@@ -246,7 +251,7 @@ impl<Q: FanoutRequest> BlockRequests<'_, Q> {
         let call = self.calls.remove(&number)?;
         let (served, part) = match reply {
             Ok((served, part)) => (served, Some(part)),
-            Err(Unanswered(reason)) => {
+            Err(RpcError(reason)) => {
                 debug!(node = %call.to, error = reason, "store did not answer");
                 (Vec::new(), None)
             }

@@ -11,7 +11,7 @@ use replication::ProtocolRules;
 use replication::manifest::BlockName;
 use replication::reader::{GroupReader, ReadTiming};
 use replication::replica::ReadReply;
-use role_api::{HeadInput, Member, SelectReply, Store, TaskInput, TaskNode, TaskRequest, Unanswered};
+use role_api::{HeadInput, Member, RpcError, SelectReply, Store, TaskInput, TaskNode, TaskRequest};
 use storage::{PartitionSet, SelectRequest, Selection, Sources, Task, TaskResult, TaskSources, Work};
 
 use crate::Cluster;
@@ -150,20 +150,20 @@ pub async fn select_of_head(
     input: HeadInput,
     partitions: PartitionSet,
     request: SelectRequest,
-) -> Result<Selection, Unanswered> {
+) -> Result<Selection, RpcError> {
     let range = request.range;
     let SelectReply { reply, vouched, series } = member.select_alone(input.entry.clone(), request).await?;
     let no_timers = ReadTiming { hedge_after: DurationMs::ZERO, give_up_after: DurationMs::ZERO };
     let mut reader = GroupReader::new(input.entry.clone(), range, no_timers, TimestampMs(0), ProtocolRules::ALL);
     reader.begin_alone(std::slice::from_ref(replica));
     if !reader.on_reply(replica, &reply, &vouched) || !reader.replicas_done() {
-        return Err(Unanswered("it cannot answer for a quorum of its group".to_owned()));
+        return Err(RpcError("it cannot answer for a quorum of its group".to_owned()));
     }
     let mut now = DroppedRanges::default();
     vouched.iter().map(|(_, reply)| reply).chain([&reply]).for_each(|reply| now.add(reply));
     let was_dropped = |start: &TimestampMs| *start < input.watermark || input.dropped.contains(start);
     if now.watermark > input.watermark.max(range.mint) || !now.starts.iter().all(was_dropped) {
-        return Err(Unanswered("samples of the task have moved into blocks".to_owned()));
+        return Err(RpcError("samples of the task have moved into blocks".to_owned()));
     }
     Ok(only(series.into(), partitions))
 }

@@ -25,7 +25,7 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, unfold};
 use proto::Channel;
 use proto::v1::{PeerReply, PeerRequest, Recipient, ReplyFields, RequestFields};
-use role_api::Unanswered;
+use role_api::RpcError;
 use storage::{SelectError, SelectRequest, SeriesBatch};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status, Streaming};
@@ -134,8 +134,8 @@ impl NodeLink {
         request
     }
 
-    fn unanswered(&self, reason: &dyn fmt::Display) -> Unanswered {
-        Unanswered(format!("{}: {reason}", self.name))
+    fn unanswered(&self, reason: &dyn fmt::Display) -> RpcError {
+        RpcError(format!("{}: {reason}", self.name))
     }
 
     /// Calls a method whose response is a single message.
@@ -143,7 +143,7 @@ impl NodeLink {
         &self,
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
-    ) -> Result<R, Unanswered> {
+    ) -> Result<R, RpcError> {
         Ok(self.unary_with_fields(timeout, call).await?.0)
     }
 
@@ -151,7 +151,7 @@ impl NodeLink {
         &self,
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
-    ) -> Result<(R, ReplyFields), Unanswered> {
+    ) -> Result<(R, ReplyFields), RpcError> {
         let read = async {
             let called = tokio::time::timeout(timeout, call).await.map_err(|_| ReadError::Late)?;
             let response = called?;
@@ -169,7 +169,7 @@ impl NodeLink {
         &self,
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
-    ) -> Result<Option<R>, Unanswered> {
+    ) -> Result<Option<R>, RpcError> {
         let mut is_unknown = false;
         let call = async {
             let response = call.await;
@@ -186,7 +186,7 @@ impl NodeLink {
         method: &'static str,
         timeout: Duration,
         call: impl Future<Output = Result<Response<PeerReply>, Status>>,
-    ) -> Result<Vec<R>, Unanswered> {
+    ) -> Result<Vec<R>, RpcError> {
         let call = self.channel.unknown_methods.call(method, Box::pin(call));
         Ok(self.unary_if_known(timeout, call).await?.unwrap_or_default())
     }
@@ -206,7 +206,7 @@ impl NodeLink {
         self: Arc<NodeLink>,
         timeout: Duration,
         call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
-    ) -> Result<Option<(H, ResponseReader)>, Unanswered> {
+    ) -> Result<Option<(H, ResponseReader)>, RpcError> {
         let mut is_unknown = false;
         let call = async {
             let response = call.await;
@@ -222,7 +222,7 @@ impl NodeLink {
         self: Arc<NodeLink>,
         timeout: Duration,
         call: impl Future<Output = Result<Response<Streaming<PeerReply>>, Status>>,
-    ) -> Result<(H, ResponseReader), Unanswered> {
+    ) -> Result<(H, ResponseReader), RpcError> {
         let deadline = Instant::now() + timeout;
         let opened = async {
             let called = tokio::time::timeout_at(deadline, call).await.map_err(|_| ReadError::Late)?;
@@ -238,7 +238,7 @@ impl NodeLink {
     async fn read_head<H: WireRecord>(
         self: Arc<NodeLink>,
         mut messages: Messages,
-    ) -> Result<(H, ResponseReader), Unanswered> {
+    ) -> Result<(H, ResponseReader), RpcError> {
         let opened = async {
             let (head, fields) = messages.next_with_fields().await?;
             self.newest_map.record_fields(fields.as_ref());
@@ -295,7 +295,7 @@ pub(crate) struct ResponseReader {
 
 impl ResponseReader {
     /// Returns all items. Fails if they exceed the limit.
-    pub(crate) async fn collect<T: WireRecord>(mut self) -> Result<Vec<T>, Unanswered> {
+    pub(crate) async fn collect<T: WireRecord>(mut self) -> Result<Vec<T>, RpcError> {
         let bytes_max = self.link.limits.collected_bytes_max;
         let messages = &mut self.messages;
         let read = async {

@@ -23,7 +23,7 @@ use cluster::{DecodeError, Replica};
 use futures::stream::unfold;
 use futures::{Stream, StreamExt};
 use proto::v1::{PeerReply, PeerRequest, Recipient, ReplyFields, RequestFields};
-use role_api::{Answer, Unanswered};
+use role_api::{RpcError, RpcFuture};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 use tonic::metadata::MetadataMap;
@@ -137,12 +137,12 @@ impl AdmittedCall {
     }
 
     /// Waits for the response, until the caller's timeout.
-    pub(crate) async fn wait<T>(&self, answer: Answer<T>) -> Result<T, Status> {
+    pub(crate) async fn wait<T>(&self, answer: RpcFuture<T>) -> Result<T, Status> {
         within(self.deadline, answer).await
     }
 
     /// Returns a single message.
-    pub(crate) async fn unary<R: WireRecord>(self, answer: Answer<R>) -> Result<Response<PeerReply>, Status> {
+    pub(crate) async fn unary<R: WireRecord>(self, answer: RpcFuture<R>) -> Result<Response<PeerReply>, Status> {
         let answer = self.wait(answer).await?;
         self.respond(&answer)
     }
@@ -193,8 +193,8 @@ pub(crate) fn unreadable(error: DecodeError) -> Status {
     }
 }
 
-pub(crate) async fn within<T>(deadline: Option<Instant>, answer: Answer<T>) -> Result<T, Status> {
-    until(deadline, answer).await?.map_err(|Unanswered(reason)| Status::unavailable(reason))
+pub(crate) async fn within<T>(deadline: Option<Instant>, answer: RpcFuture<T>) -> Result<T, Status> {
+    until(deadline, answer).await?.map_err(|RpcError(reason)| Status::unavailable(reason))
 }
 
 async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Status> {

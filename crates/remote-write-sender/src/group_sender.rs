@@ -16,7 +16,7 @@ use futures::{FutureExt, StreamExt};
 use model::{DurationMs, TimestampMs};
 use parking_lot::Mutex;
 use remote_write_queue::Position;
-use role_api::{Answer, SendingStatus, SentProgress};
+use role_api::{RpcFuture, SendingStatus, SentProgress};
 use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior, timeout};
 use tracing::{info, warn};
@@ -54,7 +54,7 @@ pub trait SenderGroup: Send + Sync + 'static {
     fn membership(&self) -> SenderMembership;
 
     /// Gives this member's status to a peer, and returns the peer's; `None` if its version has none.
-    fn exchange(&self, peer: &Replica, own: SendingStatus) -> Answer<Option<SendingStatus>>;
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<Option<SendingStatus>>;
 
     /// The member that sends by the rule of versions without a status. See [`first_member_up`].
     fn sender_of_earlier_versions(&self) -> Option<Replica>;

@@ -7,7 +7,7 @@ use cluster::NodeId;
 use model::TenantId;
 use rule_status::GroupStatus;
 
-use crate::Answer;
+use crate::RpcFuture;
 
 /// The URLs of Alertmanagers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -57,11 +57,11 @@ pub struct RulesApiResponse {
 /// A ruler that evaluates rules.
 pub trait EvaluatingNode: Send + Sync + 'static {
     /// Returns the state of the rules of each tenant, in the same order.
-    fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>>;
+    fn status(&self, tenants: &[TenantId]) -> RpcFuture<Vec<RulerStatus>>;
     /// Sends the external URL of a querier to the ruler. Returns whether the ruler has the rules API.
-    fn announce(&self, querier_url: String) -> Answer<bool>;
+    fn announce(&self, querier_url: String) -> RpcFuture<bool>;
     /// Handles a request of the rules API. `None` if the ruler does not have that API.
-    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>>;
+    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> RpcFuture<Option<RulesApiResponse>>;
 }
 
 /// Finds the rulers of a cluster.

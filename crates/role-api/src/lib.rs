@@ -21,17 +21,17 @@ mod usage;
 pub use evaluating::{
     AlertmanagerUrls, EvaluatingNode, EvaluatingNodes, RulerStatus, RulesApiRequest, RulesApiResponse,
 };
-pub use limits::{LimitStatus, RefusedMetric, TenantStatus};
-pub use member::{
-    Cardinality, Definitions, FetchReply, FetchRequest, LabelReply, LabelRequest, MapSummary, Member, Members,
-    SelectReply, SnapshotReply, groups_to_read, new_groups,
-};
+pub use limits::{LimitStatus, RejectedMetric, TenantStatus};
 pub use member::{ChangesReply, ChangesRequest};
-pub use read_scope::{Barrier, Barriers, ReadScope, Reads, Vouched};
-pub use rounds::{RoundLimits, Rounds};
+pub use member::{
+    DefinitionBatches, FetchReply, FetchRequest, HeadCardinality, LabelReply, LabelRequest, MapSummary, Member,
+    Members, SelectReply, SnapshotReply, groups_to_read, new_groups,
+};
+pub use read_scope::{Barrier, Barriers, ReadScope, ReadScopeKind, Vouched};
+pub use rounds::{RequestRounds, RoundLimits};
 pub use scraping::{ScrapingNode, ScrapingNodes};
 pub use sending::{SendingStatus, SentProgress};
-pub use store::{BlockOutline, Index, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores};
+pub use store::{BlockOutline, IndexEntry, ManifestReply, Store, StoreLabels, StoreSeries, Stores, TenantBlockIndex};
 pub use task::{HeadInput, TaskInput, TaskMessage, TaskNode, TaskRequest};
 pub use usage::{UsageNode, UsageNodes};
 
@@ -40,7 +40,7 @@ use futures::future::BoxFuture;
 /// A call failed or its reply cannot be read. The other side may or may not have executed it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct Unanswered(pub String);
+pub struct RpcError(pub String);
 
 /// A pending reply. Dropping it cancels the work on the other side.
-pub type Answer<T> = BoxFuture<'static, Result<T, Unanswered>>;
+pub type RpcFuture<T> = BoxFuture<'static, Result<T, RpcError>>;

@@ -14,7 +14,7 @@ pub struct LimitStatus {
     /// The memory that its series may take.
     pub bytes_max: u64,
     /// Metrics with rejected series, the most rejected first.
-    pub refused: Vec<RefusedMetric>,
+    pub refused: Vec<RejectedMetric>,
 }
 
 /// What an ingester holds of one tenant.
@@ -29,12 +29,12 @@ pub struct TenantStatus {
     /// Metric families with metadata.
     pub metadata: u64,
     /// Metrics with rejected series, the most rejected first.
-    pub refused: Vec<RefusedMetric>,
+    pub refused: Vec<RejectedMetric>,
 }
 
 /// A metric of a job whose new series were rejected recently.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct RefusedMetric {
+pub struct RejectedMetric {
     /// The value of the label `job`.
     pub job: String,
     /// The name of the metric.

@@ -12,7 +12,7 @@ use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotH
 use replication::{GroupEntry, Position};
 use storage::{HeadChanges, LabelQuery, LogMark, PartitionSet, SelectError, SelectRequest, SeriesBatch};
 
-use crate::{Answer, SendingStatus, TaskNode, Unanswered};
+use crate::{RpcError, RpcFuture, SendingStatus, TaskNode};
 
 /// Requests batches that the caller's WAL lacks from a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub struct FetchRequest {
 
 /// Batches with definitions and no samples. Each has a name of its own and respects the size limit of a batch. Any node
 /// may append them to its WAL and apply them like other batches, any number of times.
-pub type Definitions = Vec<Batch>;
+pub type DefinitionBatches = Vec<Batch>;
 
 /// The reply to a [`FetchRequest`].
 #[derive(Clone, Debug)]
@@ -35,7 +35,7 @@ pub struct FetchReply {
     /// The batches of the first positions: as many as fit into one reply, at least one.
     pub batches: Vec<Batch>,
     /// The requested definitions, except those that the member lacks.
-    pub definitions: Definitions,
+    pub definitions: DefinitionBatches,
 }
 
 /// The reply to a member that copies all samples of this replica.
@@ -100,7 +100,7 @@ pub struct LabelReply {
 
 /// Cardinality statistics of a replica's head, which show what makes it large.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Cardinality {
+pub struct HeadCardinality {
     /// Number of series.
     pub series_count: u64,
     /// Number of chunks.
@@ -115,23 +115,23 @@ pub struct Cardinality {
 /// A replica of a group of ingesters. Calls that depend on the membership carry the caller's generation entry.
 pub trait Member: Send + Sync + 'static {
     /// Sends a batch to be stored.
-    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply>;
+    fn push(&self, entry: GroupEntry, batch: Batch) -> RpcFuture<PushReply>;
 
     /// Sends batches that share a call and a sync, and returns their replies in order. A batch without a reply needs
     /// [`Member::push`].
-    fn push_many(&self, _entry: GroupEntry, _batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, _entry: GroupEntry, _batches: Vec<Batch>) -> RpcFuture<Vec<Option<PushReply>>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 
     /// Lists the WAL after the position `after`. `puller` has stored everything up to there durably. Fails if the
     /// replica belongs to another group.
-    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply>;
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> RpcFuture<ListReply>;
 
     /// Returns batches of the WAL; `None` if the WAL no longer holds the first of them.
-    fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>>;
+    fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>>;
 
     /// Like `fetch`, for a caller that has most of the series in `known`. That saves bytes between nodes.
-    fn fetch_known(&self, fetch: FetchRequest, _known: Arc<dyn SeriesIndex>) -> Answer<Option<FetchReply>> {
+    fn fetch_known(&self, fetch: FetchRequest, _known: Arc<dyn SeriesIndex>) -> RpcFuture<Option<FetchReply>> {
         self.fetch(fetch)
     }
 
@@ -143,46 +143,46 @@ pub trait Member: Send + Sync + 'static {
     /// Returns the state of the replica for a copy of all its samples. Later calls of [`Member::select`] contain
     /// everything that the state stands for, except in ranges that were dropped since. Fails if the replica belongs to
     /// another group.
-    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
-        let unsupported = Unanswered(format!("no samples of group {} can be copied from here", entry.id()));
+    fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
+        let unsupported = RpcError(format!("no samples of group {} can be copied from here", entry.id()));
         Box::pin(std::future::ready(Err(unsupported)))
     }
 
     /// Seals the time range that starts at `start`. Fails if the replica belongs to another group.
-    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply>;
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> RpcFuture<SealReply>;
 
     /// Returns series with their chunks.
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply>;
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply>;
 
     /// Like `select`, for a selection that is probably small. It may share a call with others.
-    fn select_small(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_small(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         self.select(entry, request)
     }
 
     /// Like `select`, but the reply counts for a quorum if enough members vouch for this replica in time
     /// ([`replication::alone`]).
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply>;
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply>;
 
     /// Vouches for a peer that holds this replica's WAL up to the position `after`.
-    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher>;
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher>;
 
     /// Returns what has changed, for the result cache. `None` if the member's version does not support that.
-    fn changes(&self, _entry: GroupEntry, _request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, _entry: GroupEntry, _request: ChangesRequest) -> RpcFuture<Option<ChangesReply>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
     /// Exchanges the progress of `remote_write`. `None` if the member's version does not report that.
-    fn sending(&self, _status: SendingStatus) -> Answer<Option<SendingStatus>> {
+    fn sending(&self, _status: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
     /// The last time that writes were accepted before an outage, while the member keeps ranges open for its backlog.
-    fn outage(&self) -> Answer<Option<TimestampMs>> {
+    fn outage(&self) -> RpcFuture<Option<TimestampMs>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
     /// Returns label names or label values.
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply>;
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply>;
 
     /// Returns the partitions of which the head may have samples in the range. `None` if the member's version does not
     /// report them.
@@ -191,27 +191,27 @@ pub trait Member: Send + Sync + 'static {
         _entry: GroupEntry,
         _tenant: TenantId,
         _range: TimeRange,
-    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
         Box::pin(std::future::ready(Ok(None)))
     }
 
     /// Returns the exemplars of series that match one of the sets of matchers.
-    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>>;
+    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>>;
 
     /// Returns metadata by the name of the metric family.
-    fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>>;
+    fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>>;
 
     /// Counts series, chunks and label values of the head.
-    fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality>;
+    fn cardinality(&self, tenant: TenantId) -> RpcFuture<HeadCardinality>;
 
     /// How much of its series limits the member uses. By default it has no limits.
-    fn limits(&self) -> Answer<crate::LimitStatus> {
+    fn limits(&self) -> RpcFuture<crate::LimitStatus> {
         Box::pin(std::future::ready(Ok(crate::LimitStatus::default())))
     }
 
     /// What the member holds of these tenants, or of all if the list is empty. A tenant of which it has nothing may be
     /// missing.
-    fn tenant_limits(&self, _tenants: Vec<TenantId>) -> Answer<Vec<crate::TenantStatus>> {
+    fn tenant_limits(&self, _tenants: Vec<TenantId>) -> RpcFuture<Vec<crate::TenantStatus>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 }

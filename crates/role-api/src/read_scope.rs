@@ -21,7 +21,7 @@ tokio::task_local! {
 
 /// The kind of work that reads in a scope.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reads {
+pub enum ReadScopeKind {
     /// A request, whose selectors are read concurrently.
     OfRequest,
     /// A rule group, whose rules are evaluated one after another.
@@ -31,7 +31,7 @@ pub enum Reads {
 /// What the reads of a scope share.
 pub struct ReadScope {
     /// The kind of work that reads in this scope.
-    pub reads: Reads,
+    pub reads: ReadScopeKind,
     /// Selects the replicas that all reads of the scope try first.
     pub turn: OnceLock<usize>,
     /// No other lock is taken while it is held.
@@ -69,7 +69,7 @@ pub type Vouched = Vec<(ReplicaId, ReadReply)>;
 
 impl ReadScope {
     /// Runs `work` in a new scope.
-    pub fn run<F: Future>(reads: Reads, work: F) -> impl Future<Output = F::Output> {
+    pub fn run<F: Future>(reads: ReadScopeKind, work: F) -> impl Future<Output = F::Output> {
         CURRENT.scope(Arc::new(ReadScope { reads, turn: OnceLock::new(), barriers: Mutex::default() }), work)
     }
 

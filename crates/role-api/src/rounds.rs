@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 
 /// The newest round of requests `Q` with the response `A`. Only requests with equal keys share a round.
-pub struct Rounds<K, Q, A>(Mutex<Option<Round<K, Q, A>>>);
+pub struct RequestRounds<K, Q, A>(Mutex<Option<Round<K, Q, A>>>);
 
 /// When a round is sent.
 #[derive(Clone, Copy, Debug)]
@@ -27,13 +27,13 @@ struct Round<K, Q, A> {
     unsent: Arc<Mutex<Option<(K, Vec<Q>)>>>,
 }
 
-impl<K, Q, A> Default for Rounds<K, Q, A> {
-    fn default() -> Rounds<K, Q, A> {
-        Rounds(Mutex::new(None))
+impl<K, Q, A> Default for RequestRounds<K, Q, A> {
+    fn default() -> RequestRounds<K, Q, A> {
+        RequestRounds(Mutex::new(None))
     }
 }
 
-impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 'static> Rounds<K, Q, A> {
+impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 'static> RequestRounds<K, Q, A> {
     /// Adds `request` to a round that is not sent yet. Returns the round's response, and the position of `request` in
     /// it. The round is dropped with its last read.
     pub async fn join(
@@ -96,7 +96,7 @@ mod tests {
 
     /// Each read has a key and a time of arrival. `expected` has the time at which its round is sent, and its position.
     async fn check(answer_ms: u64, reads: &[(u8, u64)], expected: &[(u128, usize)]) {
-        let rounds = Rounds::default();
+        let rounds = RequestRounds::default();
         let began = Instant::now();
         let send = move |_, _| {
             let sent_ms = began.elapsed().as_millis();

@@ -7,24 +7,24 @@ use model::TenantId;
 use relabel::Rule;
 use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
-use crate::Answer;
+use crate::RpcFuture;
 
 /// A scraper. Each method returns only what this scraper knows, and only about the jobs that write as one of `tenants`.
 pub trait ScrapingNode: Send + Sync + 'static {
     /// Returns the targets that `wanted` selects.
-    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot>;
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot>;
 
     /// Returns the names of all scrape pools.
-    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>>;
+    fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>>;
 
     /// Returns the `relabel_configs` of a scrape pool, or `None` if the scraper does not have the pool.
-    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>>;
+    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>>;
 
     /// Returns the metadata of one metric family, or of all, for each target.
-    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>>;
+    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>>;
 
     /// Waits for the next scrape of a target. Returns `None` at once if the scraper does not have the target.
-    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>>;
+    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>>;
 }
 
 /// Finds the scrapers of a cluster.

@@ -9,7 +9,7 @@ use model::{TenantId, TimeRange, TimestampMs};
 use replication::manifest::BlockName;
 use storage::{ForeignBlocks, ImportedBlock, PartitionSet, SelectError, SelectRequest, SeriesBatch};
 
-use crate::{Answer, LabelRequest, TaskNode};
+use crate::{LabelRequest, RpcFuture, TaskNode};
 
 /// Series from blocks.
 pub struct StoreSeries {
@@ -61,7 +61,7 @@ impl IndexEntry {
 
 /// The blocks of a tenant in a time range.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Index {
+pub struct TenantBlockIndex {
     /// One entry per block.
     pub entries: Vec<IndexEntry>,
     /// The age of the listing from which this was read.
@@ -87,25 +87,25 @@ pub struct BlockOutline {
 /// Serves blocks of the bucket. A store loads any block on request, whether it owns it or not.
 pub trait Store: Send + Sync + 'static {
     /// Returns series of these blocks.
-    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries>;
+    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries>;
 
     /// Returns label names or values of these blocks.
-    fn labels(&self, blocks: Vec<BlockName>, question: LabelRequest) -> Answer<StoreLabels>;
+    fn labels(&self, blocks: Vec<BlockName>, question: LabelRequest) -> RpcFuture<StoreLabels>;
 
     /// Returns a manifest by its name. Fails if it does not exist.
-    fn manifest(&self, tenant: TenantId, name: String) -> Answer<ManifestReply>;
+    fn manifest(&self, tenant: TenantId, name: String) -> RpcFuture<ManifestReply>;
 
     /// Returns manifests with their names, to save calls. The caller uses [`Store::manifest`] for those that are
     /// missing.
-    fn manifests(&self, _tenant: TenantId, _names: Vec<String>) -> Answer<Vec<(String, ManifestReply)>> {
+    fn manifests(&self, _tenant: TenantId, _names: Vec<String>) -> RpcFuture<Vec<(String, ManifestReply)>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
     /// Lists the blocks in a time range.
-    fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index>;
+    fn index(&self, tenant: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex>;
 
     /// Describes those of the blocks that the store has listed. A store of an earlier version describes none.
-    fn describe(&self, _blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
+    fn describe(&self, _blocks: Vec<BlockName>) -> RpcFuture<Vec<(BlockName, BlockOutline)>> {
         Box::pin(std::future::ready(Ok(Vec::new())))
     }
 }

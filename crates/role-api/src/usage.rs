@@ -5,12 +5,12 @@ use std::sync::Arc;
 use bytes::Bytes;
 use cluster::{NodeId, Role};
 
-use crate::Answer;
+use crate::RpcFuture;
 
 /// A node that evaluates queries.
 pub trait UsageNode: Send + Sync + 'static {
     /// Merges the changes of the caller's table, and returns its own. `None` from a version that records nothing.
-    fn exchange(&self, request: Bytes) -> Answer<Option<Bytes>>;
+    fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>>;
 }
 
 /// Finds the queriers and rulers of a cluster.

@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use process::task;
 use promql::{parse_expr, quoted};
 use promql_engine::Value;
-use role_api::{ReadScope, Reads};
+use role_api::{ReadScope, ReadScopeKind};
 use rules::{
     AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, RuleResult,
     Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
@@ -475,7 +475,7 @@ impl GroupLoop {
         if scope.alerts {
             self.update_holds(slot.at).await;
         }
-        let is_owner = ReadScope::run(Reads::OfRuleGroup, self.evaluate_rules(slot, scope)).await;
+        let is_owner = ReadScope::run(ReadScopeKind::OfRuleGroup, self.evaluate_rules(slot, scope)).await;
         if is_owner && scope.alerts && scope.notifies {
             self.announce_holds(slot.at).await;
         }

@@ -10,7 +10,7 @@ use futures::{FutureExt, StreamExt, stream};
 use model::{DurationMs, Labels, SampleValue, SeriesId, TenantId, TimeRange, TimestampMs, stale_nan};
 use parking_lot::Mutex;
 use process::Process;
-use role_api::{Answer, ScrapingNode};
+use role_api::{RpcFuture, ScrapingNode};
 use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series};
 use target_status::{ActiveTarget, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 use tenants::{TenantConfig, Tenants, TenantsFile};
@@ -52,25 +52,25 @@ impl Queryable for Outside {
 }
 
 impl ScrapingNode for Outside {
-    fn targets(&self, _: &[TenantId], _: TargetFilter) -> Answer<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], _: TargetFilter) -> RpcFuture<TargetsSnapshot> {
         let active =
             self.targets.lock().clone().into_iter().map(|labels| ActiveTarget { labels, ..Default::default() });
         ready(Ok(TargetsSnapshot { active: active.collect(), ..Default::default() })).boxed()
     }
 
-    fn scrape_pools(&self, _: &[TenantId]) -> Answer<Vec<String>> {
+    fn scrape_pools(&self, _: &[TenantId]) -> RpcFuture<Vec<String>> {
         pending().boxed()
     }
 
-    fn relabel_rules(&self, _: &[TenantId], _: String) -> Answer<Option<Vec<relabel::Rule>>> {
+    fn relabel_rules(&self, _: &[TenantId], _: String) -> RpcFuture<Option<Vec<relabel::Rule>>> {
         pending().boxed()
     }
 
-    fn metadata(&self, _: &[TenantId], _: Option<String>) -> Answer<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], _: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
         pending().boxed()
     }
 
-    fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+    fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
         pending().boxed()
     }
 }

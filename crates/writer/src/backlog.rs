@@ -9,7 +9,7 @@ use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use model::{DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
-use role_api::{Members, Unanswered};
+use role_api::{Members, RpcError};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
@@ -20,12 +20,12 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// otherwise a sender with a longer backoff would get a retryable error forever.
 const CONFIRM_INTERVAL: DurationMs = DurationMs::secs(30);
 
-type OutageStart = Result<Option<TimestampMs>, Unanswered>;
+type OutageStart = Result<Option<TimestampMs>, RpcError>;
 type Answers = Vec<(GroupId, OutageStart)>;
 
 /// The start of the outage that most members of a group report. A member that was the only one down reports an outage
 /// too, but is outvoted. Members that do not respond do not count against an outage.
-pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<TimestampMs>, Unanswered> {
+pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<TimestampMs>, RpcError> {
     let all = &group.newest().members;
     let majority = all.len() / 2 + 1;
     let mut calls: FuturesUnordered<_> =
@@ -42,7 +42,7 @@ pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<Ti
     }
     starts.sort_by_key(|start| std::cmp::Reverse(start.unwrap_or(TimestampMs::MAX)));
     let unanswered =
-        || Unanswered(format!("not enough replicas of group {} say whether old samples are accepted", group.id()));
+        || RpcError(format!("not enough replicas of group {} say whether old samples are accepted", group.id()));
     starts.get(all.len().saturating_sub(majority)).copied().ok_or_else(unanswered)
 }
 
@@ -92,7 +92,7 @@ impl Backlog {
         if let Some(failover) = map.failover().filter(|failover| map.writes_to(tenant, failover.group))
             && map.group(failover.group).is_some_and(|group| is_skipped(&map, group))
         {
-            return Err(Unanswered(format!(
+            return Err(RpcError(format!(
                 "group {} has failed over, and the tenant has no other group",
                 failover.group
             )));

@@ -26,7 +26,7 @@ use process::task;
 use replication::replica::{NotNow, PushReply};
 use replication::writer::{Effect, SubmitError, WriteRequestId, Writer as Core};
 use replication::{GroupEntry, Payload, ProtocolRules, acks_needed, is_newer};
-use role_api::{Members, Unanswered};
+use role_api::{Members, RpcError};
 use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio::task::AbortHandle;
@@ -551,7 +551,7 @@ impl Inner {
     }
 
     /// Keeps a reply for all requests in the batch.
-    fn note_reply(&self, (group, seq): Key, from: &ReplicaId, reply: &Result<PushReply, Unanswered>) {
+    fn note_reply(&self, (group, seq): Key, from: &ReplicaId, reply: &Result<PushReply, RpcError>) {
         let Some(id) = self.core.request_of(group, seq) else { return };
         let requests = self.coalescing.requests_in(id).unwrap_or(std::slice::from_ref(&id));
         let requests = requests.iter().filter_map(|request| self.requests.get(request));

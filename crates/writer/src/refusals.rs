@@ -3,7 +3,7 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replication::replica::{NotNow, PushReply};
-use role_api::Unanswered;
+use role_api::RpcError;
 
 /// Why a replica did not accept a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl Refusal {
     }
 
     /// `None` if the batch was accepted.
-    pub(crate) fn of(reply: &Result<PushReply, Unanswered>) -> Option<Refusal> {
+    pub(crate) fn of(reply: &Result<PushReply, RpcError>) -> Option<Refusal> {
         match reply {
             Err(_) => Some(Refusal::Unanswered),
             Ok(PushReply::Ok(_)) => None,

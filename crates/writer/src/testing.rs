@@ -16,7 +16,8 @@ use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, SealReply};
 use replication::{GroupEntry, Position};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, Members, SelectReply, Unanswered,
+    FetchReply, FetchRequest, HeadCardinality, LabelReply, LabelRequest, Member, Members, RpcError, RpcFuture,
+    SelectReply,
 };
 use storage::SelectRequest;
 use tokio::sync::watch;
@@ -160,57 +161,62 @@ impl ControlPlaneModel {
 /// A member that replies to batches with a function, and fails all other requests.
 pub struct PushOnly<F>(pub F);
 
-fn unanswered<T: Send + 'static>() -> Answer<T> {
-    futures::future::ready(Err(Unanswered("this member only answers pushes".to_owned()))).boxed()
+fn unanswered<T: Send + 'static>() -> RpcFuture<T> {
+    futures::future::ready(Err(RpcError("this member only answers pushes".to_owned()))).boxed()
 }
 
-impl<F: Fn(GroupEntry, Batch) -> Answer<PushReply> + Send + Sync + 'static> Member for PushOnly<F> {
-    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
+impl<F: Fn(GroupEntry, Batch) -> RpcFuture<PushReply> + Send + Sync + 'static> Member for PushOnly<F> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> RpcFuture<PushReply> {
         (self.0)(entry, batch)
     }
 
-    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> RpcFuture<Vec<Option<PushReply>>> {
         let replies = FuturesOrdered::from_iter(batches.into_iter().map(|batch| self.push(entry.clone(), batch)));
         replies.map_ok(Some).try_collect().boxed()
     }
 
-    fn list(&self, _puller: ReplicaId, _entry: GroupEntry, _after: Position) -> Answer<ListReply> {
+    fn list(&self, _puller: ReplicaId, _entry: GroupEntry, _after: Position) -> RpcFuture<ListReply> {
         unanswered()
     }
 
-    fn fetch(&self, _fetch: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, _fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         unanswered()
     }
 
-    fn seal(&self, _entry: GroupEntry, _start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _entry: GroupEntry, _start: TimestampMs) -> RpcFuture<SealReply> {
         unanswered()
     }
 
-    fn select(&self, _entry: GroupEntry, _request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, _entry: GroupEntry, _request: SelectRequest) -> RpcFuture<SelectReply> {
         unanswered()
     }
 
-    fn select_alone(&self, _entry: GroupEntry, _request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, _entry: GroupEntry, _request: SelectRequest) -> RpcFuture<SelectReply> {
         unanswered()
     }
 
-    fn vouch(&self, _entry: GroupEntry, _range: TimeRange, _after: Position) -> Answer<Voucher> {
+    fn vouch(&self, _entry: GroupEntry, _range: TimeRange, _after: Position) -> RpcFuture<Voucher> {
         unanswered()
     }
 
-    fn labels(&self, _entry: GroupEntry, _question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, _entry: GroupEntry, _question: LabelRequest) -> RpcFuture<LabelReply> {
         unanswered()
     }
 
-    fn exemplars(&self, _tenant: TenantId, _range: TimeRange, _sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(
+        &self,
+        _tenant: TenantId,
+        _range: TimeRange,
+        _sets: Vec<Vec<Matcher>>,
+    ) -> RpcFuture<Vec<ExemplarSeries>> {
         unanswered()
     }
 
-    fn metadata(&self, _tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, _tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         unanswered()
     }
 
-    fn cardinality(&self, _tenant: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, _tenant: TenantId) -> RpcFuture<HeadCardinality> {
         unanswered()
     }
 }

@@ -12,7 +12,7 @@ use model::TimestampMs;
 use process::{Process, clock};
 use replication::GroupEntry;
 use replication::replica::{NotNow, PushReply};
-use role_api::Answer;
+use role_api::RpcFuture;
 use tokio::sync::Semaphore;
 use tower::ServiceExt;
 use writer::testing::{ACCEPTED, PushOnly, alone};
@@ -43,7 +43,7 @@ fn slow_distributor(
     may: Arc<Semaphore>,
     process: &Process,
 ) -> Arc<Distributor> {
-    let push = move |_: GroupEntry, _: Batch| -> Answer<PushReply> {
+    let push = move |_: GroupEntry, _: Batch| -> RpcFuture<PushReply> {
         let reply = reply.clone();
         let may = may.clone();
         arrived.add_permits(1);
@@ -120,7 +120,7 @@ async fn zstd_is_a_refusal_unless_the_sender_falls_back_to_snappy() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_problem_about_rejected_samples_names_sender_job_and_series() {
     let process = small_process();
-    let accept = |_: GroupEntry, _: Batch| -> Answer<PushReply> { std::future::ready(Ok(ACCEPTED)).boxed() };
+    let accept = |_: GroupEntry, _: Batch| -> RpcFuture<PushReply> { std::future::ready(Ok(ACCEPTED)).boxed() };
     let writer = alone(Arc::new(PushOnly(accept)), writer::Limits::default()).with_health(&process.health);
     let distributor = Distributor::new(Arc::new(writer), LIMITS, &process);
     let series = |job: &str, offset_ms| {

@@ -88,14 +88,14 @@ impl Worker {
 #[cfg(test)]
 mod tests {
     use replication::replica::PushReply;
-    use role_api::Answer;
+    use role_api::RpcFuture;
     use writer::testing::{PushOnly, alone};
 
     use super::*;
 
     fn workers(cores: Option<fn() -> f64>) -> Workers {
         let push =
-            |_: replication::GroupEntry, _: batch::Batch| -> Answer<PushReply> { std::future::pending().boxed() };
+            |_: replication::GroupEntry, _: batch::Batch| -> RpcFuture<PushReply> { std::future::pending().boxed() };
         let writer = alone(Arc::new(PushOnly(push)), writer::Limits::default());
         Workers::new(Arc::new(writer), &Limits { cores, ..Limits::default() }, &Tenants::default())
     }

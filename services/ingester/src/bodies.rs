@@ -11,7 +11,7 @@ use model::{SeriesId, TenantId};
 use parking_lot::Mutex;
 use remote_write_sender::PeerPosition;
 use replication::{Position, Record};
-use role_api::{Definitions, FetchReply, FetchRequest, Unanswered};
+use role_api::{DefinitionBatches, FetchReply, FetchRequest, RpcError};
 use storage::chain;
 use wal::Lookup;
 
@@ -87,7 +87,7 @@ impl Bodies {
         head: &Head,
         fetch: &FetchRequest,
         synced: Position,
-    ) -> Result<Option<FetchReply>, Unanswered> {
+    ) -> Result<Option<FetchReply>, RpcError> {
         let definitions = self.definitions(head, fetch);
         let defined: usize = definitions.iter().map(|batch| batch.bytes().len()).sum();
         let bytes_max = FETCHED_BYTES_MAX - defined;
@@ -95,7 +95,7 @@ impl Bodies {
         let positions = &fetch.positions[..synced_count];
         let mut batches = self.read_cache(positions, bytes_max);
         if batches.is_empty() {
-            batches = self.read_log(positions, bytes_max).map_err(|e| Unanswered(chain(&e)))?;
+            batches = self.read_log(positions, bytes_max).map_err(|e| RpcError(chain(&e)))?;
         }
         Ok((!batches.is_empty()).then_some(FetchReply { batches, definitions }))
     }
@@ -160,7 +160,7 @@ impl Bodies {
     }
 
     /// Returns the requested definitions that the head has, as many as fit.
-    fn definitions(&self, head: &Head, fetch: &FetchRequest) -> Definitions {
+    fn definitions(&self, head: &Head, fetch: &FetchRequest) -> DefinitionBatches {
         let mut batches = Vec::new();
         let mut builders = BTreeMap::<TenantId, BatchBuilder>::new();
         let mut bytes = 0;

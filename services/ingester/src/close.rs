@@ -27,7 +27,7 @@ use replication::manifest::{BlockName, Manifest};
 use replication::range::end_of;
 use replication::replica::{ReplicaEffects, SealReply};
 use replication::{GroupEntry, ProtocolRules};
-use role_api::{Answer, Members, Unanswered};
+use role_api::{Members, RpcError, RpcFuture};
 use tokio::sync::Mutex;
 use tracing::{debug, info, warn};
 use ulid::Ulid;
@@ -78,7 +78,7 @@ pub enum CloseError {
     LossUnrecorded {
         start: TimestampMs,
         #[source]
-        source: Unanswered,
+        source: RpcError,
     },
     #[error("cut block of tenant {tenant}")]
     Cut {
@@ -101,7 +101,7 @@ pub enum CloseError {
 
 /// Records in the cluster map that acknowledged samples of a time range were lost. Later responses for the range carry
 /// a warning.
-pub type RecordLoss = Arc<dyn Fn(TimeRange) -> Answer<()> + Send + Sync>;
+pub type RecordLoss = Arc<dyn Fn(TimeRange) -> RpcFuture<()> + Send + Sync>;
 
 /// Closes the ranges of an ingester.
 pub struct Closer {

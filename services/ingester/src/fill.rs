@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster::{GenerationNumber, NodeId, Replica as ReplicaId};
 use replication::fill::Filler;
 use replication::replica::ReplicaEffects;
-use role_api::{Answer, Members};
+use role_api::{Members, RpcFuture};
 use tokio::sync::watch;
 use tracing::{info, warn};
 
@@ -21,7 +21,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const LEARNER_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Reports to the control plane that this replica holds everything that was acknowledged before this generation.
-pub type ReportFilled = Arc<dyn Fn(GenerationNumber) -> Answer<()> + Send + Sync>;
+pub type ReportFilled = Arc<dyn Fn(GenerationNumber) -> RpcFuture<()> + Send + Sync>;
 
 impl Ingester {
     /// Fills the replica whenever it is an unfilled member, until stopped.

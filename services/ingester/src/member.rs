@@ -10,11 +10,11 @@ use model::{ExemplarSeries, Matcher, Metadata, TenantId, TimeRange, TimestampMs}
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{GroupEntry, Position};
-use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, SelectReply, SnapshotReply,
-    Unanswered,
-};
 use role_api::{ChangesReply, ChangesRequest};
+use role_api::{
+    FetchReply, FetchRequest, HeadCardinality, LabelReply, LabelRequest, Member, RpcError, RpcFuture, SelectReply,
+    SnapshotReply,
+};
 use storage::{PartitionSet, SelectRequest};
 
 use crate::Ingester;
@@ -27,7 +27,7 @@ use crate::queryable;
 impl Ingester {
     /// Submits a read to the core, which decides what this replica may return for a time range. The reply comes when
     /// everything that it depends on is durable, which is usually at once.
-    fn read(&self, entry: &GroupEntry, range: TimeRange) -> Answer<ReadReply> {
+    fn read(&self, entry: &GroupEntry, range: TimeRange) -> RpcFuture<ReadReply> {
         if let Err(failed) = self.check_complete() {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -36,34 +36,34 @@ impl Ingester {
     }
 
     /// Fails if the head could not apply all WAL records, or the WAL has lost its end.
-    pub(crate) fn check_complete(&self) -> Result<(), Unanswered> {
+    pub(crate) fn check_complete(&self) -> Result<(), RpcError> {
         self.check_end(0)?;
-        self.shared.failures.lock().apply.clone().map_or(Ok(()), |why| Err(Unanswered(why)))
+        self.shared.failures.lock().apply.clone().map_or(Ok(()), |why| Err(RpcError(why)))
     }
 
     /// See [`Ingester::lost_end`].
-    fn check_end(&self, held_by_a_peer: Position) -> Result<(), Unanswered> {
-        self.shared.check_end(held_by_a_peer).map_err(|damage| Unanswered(damage.to_string()))
+    fn check_end(&self, held_by_a_peer: Position) -> Result<(), RpcError> {
+        self.shared.check_end(held_by_a_peer).map_err(|damage| RpcError(damage.to_string()))
     }
 
-    fn response<T: Send + 'static>(&self, reply: tokio::sync::oneshot::Receiver<T>) -> Answer<T> {
+    fn response<T: Send + 'static>(&self, reply: tokio::sync::oneshot::Receiver<T>) -> RpcFuture<T> {
         let shared = self.shared.clone();
-        async move { reply.await.map_err(|_| Unanswered(log_failed(&shared).0)) }.boxed()
+        async move { reply.await.map_err(|_| RpcError(log_failed(&shared).0)) }.boxed()
     }
 }
 
 /// Runs work that locks the head or reads files on a thread that may block.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, Unanswered> {
-    tokio::task::spawn_blocking(work).await.map_err(|e| Unanswered(e.to_string()))
+async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, RpcError> {
+    tokio::task::spawn_blocking(work).await.map_err(|e| RpcError(e.to_string()))
 }
 
 impl Member for Ingester {
-    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> RpcFuture<PushReply> {
         let response = self.submit_batch(&entry, batch);
         async { Ok(response.wait().await) }.boxed()
     }
 
-    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> RpcFuture<Vec<Option<PushReply>>> {
         let responses = Vec::from_iter(batches.into_iter().map(|batch| self.queue_batch(&entry, batch)));
         self.shared.wake.notify_one();
         async {
@@ -76,7 +76,7 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> RpcFuture<ListReply> {
         if let Err(failed) = self.check_end(after) {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -91,10 +91,10 @@ impl Member for Ingester {
         self.response(reply)
     }
 
-    fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         if fetch.group != self.group {
             let why = format!("{} is a member of group {}, not {}", self.replica, self.group, fetch.group);
-            return futures::future::ready(Err(Unanswered(why))).boxed();
+            return futures::future::ready(Err(RpcError(why))).boxed();
         }
         let shared = self.shared.clone();
         async move {
@@ -108,7 +108,7 @@ impl Member for Ingester {
         Some(self.head().clone())
     }
 
-    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
         if let Err(failed) = self.check_complete() {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -116,7 +116,7 @@ impl Member for Ingester {
         let shared = self.shared.clone();
         let head = self.head().clone();
         async move {
-            let failed = || Unanswered(log_failed(&shared).0);
+            let failed = || RpcError(log_failed(&shared).0);
             let reply = reply.await.map_err(|_| failed())?;
             // The reply counts everything that is synced, and some of it may not be applied yet.
             let settled = shared.lock().settled();
@@ -127,12 +127,12 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> RpcFuture<SealReply> {
         let sealed = self.seal_at(Some(entry), start, self.closing_window(), (self.clock)());
-        async { sealed.await.map_err(|e| Unanswered(e.0)) }.boxed()
+        async { sealed.await.map_err(|e| RpcError(e.0)) }.boxed()
     }
 
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let guard = self.reads.begin();
         let reply = self.read(&entry, request.range);
         let head = self.head().clone();
@@ -147,7 +147,7 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let shared = self.shared.clone();
         let pulls = self.pulls.clone();
         let range = request.range;
@@ -158,7 +158,7 @@ impl Member for Ingester {
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
             let reply =
                 shared.submit(Waiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
-            let reply = reply.await.map_err(|_| Unanswered(log_failed(&shared).0))?;
+            let reply = reply.await.map_err(|_| RpcError(log_failed(&shared).0))?;
             let series = match reply {
                 ReadReply::Held { .. } => guard.attach(queryable::select(shared.head.clone(), request)),
                 ReadReply::Stale(_) => futures::stream::empty().boxed(),
@@ -168,7 +168,7 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher> {
         if let Err(failed) = self.check_end(after) {
             return futures::future::ready(Err(failed)).boxed();
         }
@@ -176,7 +176,7 @@ impl Member for Ingester {
         self.response(reply)
     }
 
-    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> RpcFuture<Option<ChangesReply>> {
         let shared = self.shared.clone();
         let pulls = self.pulls.clone();
         let replica = self.replica.incarnation;
@@ -187,13 +187,13 @@ impl Member for Ingester {
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
             let reply =
                 shared.submit(Waiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
-            let reply = reply.await.map_err(|_| Unanswered(log_failed(&shared).0))?;
+            let reply = reply.await.map_err(|_| RpcError(log_failed(&shared).0))?;
             Ok(Some(ChangesReply { reply, vouched, head: head_changes(&shared, replica, &tenant, &since) }))
         }
         .boxed()
     }
 
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply> {
         let guard = self.reads.begin();
         let reply = self.read(&entry, question.query.range);
         let head = self.head().clone();
@@ -209,7 +209,7 @@ impl Member for Ingester {
                         None => head.label_names(&query),
                     })
                     .await?
-                    .map_err(|e| Unanswered(e.to_string()))?
+                    .map_err(|e| RpcError(e.to_string()))?
                 }
             };
             Ok(LabelReply { reply, values })
@@ -222,7 +222,7 @@ impl Member for Ingester {
         entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
-    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
         let guard = self.reads.begin();
         let reply = self.read(&entry, range);
         let head = self.head().clone();
@@ -234,33 +234,33 @@ impl Member for Ingester {
         .boxed()
     }
 
-    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         let head: Arc<head::Head> = self.head().clone();
         blocking(move || head.exemplars(&tenant, range, &sets)).boxed()
     }
 
-    fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         let head = self.head().clone();
         blocking(move || head.metadata(&tenant)).boxed()
     }
 
-    fn outage(&self) -> Answer<Option<TimestampMs>> {
+    fn outage(&self) -> RpcFuture<Option<TimestampMs>> {
         futures::future::ready(Ok(self.outage_start())).boxed()
     }
 
-    fn limits(&self) -> Answer<role_api::LimitStatus> {
+    fn limits(&self) -> RpcFuture<role_api::LimitStatus> {
         futures::future::ready(Ok(self.limit_status())).boxed()
     }
 
-    fn tenant_limits(&self, tenants: Vec<TenantId>) -> Answer<Vec<role_api::TenantStatus>> {
+    fn tenant_limits(&self, tenants: Vec<TenantId>) -> RpcFuture<Vec<role_api::TenantStatus>> {
         futures::future::ready(Ok(self.tenant_status(tenants))).boxed()
     }
 
-    fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, tenant: TenantId) -> RpcFuture<HeadCardinality> {
         let head = self.head().clone();
         blocking(move || {
             let head::TenantStats { series_count, chunk_count, bounds } = head.stats_of(&tenant);
-            Cardinality { series_count, chunk_count, bounds, labels: head.label_values_counted(&tenant) }
+            HeadCardinality { series_count, chunk_count, bounds, labels: head.label_values_counted(&tenant) }
         })
         .boxed()
     }

@@ -13,8 +13,8 @@ use replication::alone::Voucher;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
 use replication::{GroupEntry, Position, takes_part};
 use role_api::{
-    Answer, Cardinality, ChangesReply, ChangesRequest, FetchReply, FetchRequest, LabelReply, LabelRequest, Member,
-    SelectReply, SendingStatus, SnapshotReply, Unanswered,
+    ChangesReply, ChangesRequest, FetchReply, FetchRequest, HeadCardinality, LabelReply, LabelRequest, Member,
+    RpcError, RpcFuture, SelectReply, SendingStatus, SnapshotReply,
 };
 use storage::{PartitionSet, SelectRequest};
 
@@ -41,8 +41,8 @@ pub(crate) fn entry_of(map: &ClusterMap, replica: &Replica) -> Option<GroupEntry
     map.groups().iter().find(|group| takes_part(group, replica)).map(|group| Arc::new(group.clone()))
 }
 
-fn not_a_member<T: Send + 'static>() -> Answer<T> {
-    futures::future::ready(Err(Unanswered("this ingester is a member of no group".to_owned()))).boxed()
+fn not_a_member<T: Send + 'static>() -> RpcFuture<T> {
+    futures::future::ready(Err(RpcError("this ingester is a member of no group".to_owned()))).boxed()
 }
 
 impl MemberSlot {
@@ -68,35 +68,35 @@ impl MemberSlot {
     }
 
     /// The ingester, if it can serve queries for `range`.
-    fn reader<T: Send + 'static>(&self, range: TimeRange) -> Result<&Arc<Ingester>, Answer<T>> {
+    fn reader<T: Send + 'static>(&self, range: TimeRange) -> Result<&Arc<Ingester>, RpcFuture<T>> {
         let ingester = self.ingester().ok_or_else(not_a_member)?;
         match self.unrecorded_loss(range) {
-            Some(reason) => Err(futures::future::ready(Err(Unanswered(reason))).boxed()),
+            Some(reason) => Err(futures::future::ready(Err(RpcError(reason))).boxed()),
             None => Ok(ingester),
         }
     }
 }
 
 impl Member for MemberSlot {
-    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> RpcFuture<PushReply> {
         match self.ingester() {
             Some(ingester) => ingester.push(entry, batch),
             None => futures::future::ready(Ok(PushReply::NotNow(NotNow::NoMember))).boxed(),
         }
     }
 
-    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> RpcFuture<Vec<Option<PushReply>>> {
         match self.ingester() {
             Some(ingester) => ingester.push_many(entry, batches),
             None => futures::future::ready(Ok(Vec::new())).boxed(),
         }
     }
 
-    fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> RpcFuture<ListReply> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.list(puller, entry, after))
     }
 
-    fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.fetch(fetch))
     }
 
@@ -104,44 +104,44 @@ impl Member for MemberSlot {
         self.ingester()?.series_index()
     }
 
-    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.snapshot(entry))
     }
 
-    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> RpcFuture<SealReply> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.seal(entry, start))
     }
 
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         match self.reader(request.range) {
             Ok(ingester) => Member::select(&**ingester, entry, request),
             Err(answer) => answer,
         }
     }
 
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         match self.reader(request.range) {
             Ok(ingester) => ingester.select_alone(entry, request),
             Err(answer) => answer,
         }
     }
 
-    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.vouch(entry, range, after))
     }
 
-    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> RpcFuture<Option<ChangesReply>> {
         match self.reader(request.range) {
             Ok(ingester) => ingester.changes(entry, request),
             Err(answer) => answer,
         }
     }
 
-    fn sending(&self, status: SendingStatus) -> Answer<Option<SendingStatus>> {
+    fn sending(&self, status: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
         self.statuses.exchange(status).map_or_else(not_a_member, |own| futures::future::ready(Ok(Some(own))).boxed())
     }
 
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply> {
         match self.reader(question.query.range) {
             Ok(ingester) => ingester.labels(entry, question),
             Err(answer) => answer,
@@ -153,34 +153,34 @@ impl Member for MemberSlot {
         entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
-    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
         match self.reader(range) {
             Ok(ingester) => Member::partitions(&**ingester, entry, tenant, range),
             Err(answer) => answer,
         }
     }
 
-    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.exemplars(tenant, range, sets))
     }
 
-    fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.metadata(tenant))
     }
 
-    fn outage(&self) -> Answer<Option<TimestampMs>> {
+    fn outage(&self) -> RpcFuture<Option<TimestampMs>> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.outage())
     }
 
-    fn limits(&self) -> Answer<role_api::LimitStatus> {
+    fn limits(&self) -> RpcFuture<role_api::LimitStatus> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.limits())
     }
 
-    fn tenant_limits(&self, tenants: Vec<TenantId>) -> Answer<Vec<role_api::TenantStatus>> {
+    fn tenant_limits(&self, tenants: Vec<TenantId>) -> RpcFuture<Vec<role_api::TenantStatus>> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.tenant_limits(tenants))
     }
 
-    fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, tenant: TenantId) -> RpcFuture<HeadCardinality> {
         self.ingester().map_or_else(not_a_member, |ingester| ingester.cardinality(tenant))
     }
 }

@@ -17,7 +17,7 @@ use futures::future::BoxFuture;
 use process::{Process, task};
 use proto::v1::{HomesReport, MemberStatus, Replication, SeriesMemory};
 use remote_write_sender::DestinationTransport;
-use role_api::{Answer, Member, Members};
+use role_api::{Member, Members, RpcFuture};
 use storage::chain;
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
@@ -50,7 +50,7 @@ pub struct NodeConfig {
     /// Whether the data directory had a cluster map when the node started.
     pub had_map: bool,
     /// Sends a command to the control plane.
-    pub report: Arc<dyn Fn(ClusterCommand) -> Answer<()> + Send + Sync>,
+    pub report: Arc<dyn Fn(ClusterCommand) -> RpcFuture<()> + Send + Sync>,
     pub members: Arc<dyn Members>,
     /// Called with [`Node::member`] before the node makes its first call.
     pub on_start: Box<dyn Fn(Arc<dyn Member>) + Send + Sync>,

@@ -17,7 +17,7 @@ use replication::puller::{FetchedBodies, PullRequest, PullStep, Puller};
 use replication::range::range_of;
 use replication::replica::ListReply;
 use replication::{GroupEntry, Position, ReplicaWalState};
-use role_api::{Answer, FetchRequest, Member, Members, Rounds, Unanswered};
+use role_api::{FetchRequest, Member, Members, RequestRounds, RpcError, RpcFuture};
 use storage::SelectError;
 use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
@@ -133,7 +133,7 @@ pub(crate) struct Pulls {
     /// The peers' latencies for list and voucher requests. Lists keep them current without queries. No other lock is
     /// taken while this one is held.
     pub(crate) latencies: Mutex<PeerLatencies>,
-    pub(crate) vouching: Rounds<GroupEntry, TimeRange, Vouchers>,
+    pub(crate) vouching: RequestRounds<GroupEntry, TimeRange, Vouchers>,
     /// Whether a pull has found missing records since the last pause.
     has_missed: AtomicBool,
     /// Held shared while pulled batches are queued for the WAL, and exclusively while ranges are freed early.
@@ -234,7 +234,7 @@ pub(crate) enum PullError {
     #[error("the peer's address is unknown")]
     UnknownAddress,
     #[error("no answer: {0}")]
-    Unanswered(#[from] Unanswered),
+    Unanswered(#[from] RpcError),
     #[error("no answer in time")]
     Timeout,
     #[error("read the samples of the peer: {0}")]
@@ -539,6 +539,6 @@ impl Ingester {
     }
 }
 
-pub(crate) async fn within<T>(timeout: Duration, answer: Answer<T>) -> Result<T, PullError> {
+pub(crate) async fn within<T>(timeout: Duration, answer: RpcFuture<T>) -> Result<T, PullError> {
     Ok(tokio::time::timeout(timeout, answer).await.map_err(|_| PullError::Timeout)??)
 }

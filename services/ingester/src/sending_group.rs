@@ -7,7 +7,7 @@ use futures::FutureExt;
 use model::DurationMs;
 use remote_write_sender::{SenderGroup, SenderMembership, WalCoverage, first_member_up};
 use replication::takes_part;
-use role_api::{Answer, Members, SendingStatus, Unanswered};
+use role_api::{Members, RpcError, RpcFuture, SendingStatus};
 use tokio::sync::watch;
 
 use crate::{Ingester, PeerStatus};
@@ -47,10 +47,10 @@ impl SenderGroup for SendingGroup {
         }
     }
 
-    fn exchange(&self, peer: &Replica, own: SendingStatus) -> Answer<Option<SendingStatus>> {
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
         match self.members.member(peer) {
             Some(member) => member.sending(own),
-            None => futures::future::ready(Err(Unanswered(format!("the address of {peer} is unknown")))).boxed(),
+            None => futures::future::ready(Err(RpcError(format!("the address of {peer} is unknown")))).boxed(),
         }
     }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use cluster::{ClusterCommand, ClusterMap, Hole, Replica};
 use futures::FutureExt;
 use model::TimestampMs;
-use role_api::{Answer, Member, Members, Unanswered};
+use role_api::{Member, Members, RpcError, RpcFuture};
 use tokio::sync::watch;
 
 use crate::{Ingester, RecordLoss, snapshot_after_loss};
@@ -25,9 +25,9 @@ impl SingleMember {
     pub async fn record_losses(
         &self,
         map: watch::Receiver<Arc<ClusterMap>>,
-        propose: impl Fn(ClusterCommand) -> Answer<()> + Send + Sync + 'static,
+        propose: impl Fn(ClusterCommand) -> RpcFuture<()> + Send + Sync + 'static,
         now: TimestampMs,
-    ) -> Result<RecordLoss, Unanswered> {
+    ) -> Result<RecordLoss, RpcError> {
         let ingester = self.0.clone();
         let group = self.0.entry().id();
         let copy_holes = move || ingester.set_holes(map.borrow().holes().of(group).to_vec());

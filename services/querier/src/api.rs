@@ -430,7 +430,7 @@ impl Api {
         let encoding = if compressed { Encoding::of_request(&parts.headers) } else { Encoding::Identity };
         let result = match self.read_form(&parts, body).await {
             Ok(form) => {
-                let answer = role_api::ReadScope::run(role_api::Reads::OfRequest, endpoint(self, &form)).await;
+                let answer = role_api::ReadScope::run(role_api::ReadScopeKind::OfRequest, endpoint(self, &form)).await;
                 answer.and_then(|answer| held::count(self, &form.caller, answer))
             }
             Err(error) => Err(error),

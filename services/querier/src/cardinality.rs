@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::METRIC_NAME;
-use role_api::Cardinality;
+use role_api::HeadCardinality;
 
 use crate::{Ranking, TsdbStatus};
 
@@ -13,7 +13,7 @@ type Values<'a> = BTreeMap<&'a str, u64>;
 impl TsdbStatus {
     /// Merges the cardinality of groups, which have no series in common. Rankings have at most `limit` entries. Takes a
     /// while, so it must run on a compute thread.
-    pub fn of(groups: &[Cardinality], limit: usize) -> TsdbStatus {
+    pub fn of(groups: &[HeadCardinality], limit: usize) -> TsdbStatus {
         let mut labels: BTreeMap<&str, Values<'_>> = BTreeMap::new();
         for (name, values) in groups.iter().flat_map(|group| &group.labels) {
             let known = labels.entry(name).or_default();
@@ -63,14 +63,14 @@ mod tests {
     use super::*;
 
     /// Parses labels like `a=x:2 a=y:1`. A name may occur several times.
-    fn group(series_count: u64, bounds: Option<(i64, i64)>, pairs: &str) -> Cardinality {
+    fn group(series_count: u64, bounds: Option<(i64, i64)>, pairs: &str) -> HeadCardinality {
         let pair = |text: &str| {
             let (pair, count) = text.split_once(':').unwrap();
             let (name, value) = pair.split_once('=').unwrap();
             (name.to_owned(), vec![(value.to_owned(), count.parse().unwrap())])
         };
         let bounds = bounds.map(|(mint, maxt)| (TimestampMs(mint), TimestampMs(maxt)));
-        Cardinality { series_count, chunk_count: 10, bounds, labels: pairs.split_whitespace().map(pair).collect() }
+        HeadCardinality { series_count, chunk_count: 10, bounds, labels: pairs.split_whitespace().map(pair).collect() }
     }
 
     fn shown(ranking: &Ranking) -> String {

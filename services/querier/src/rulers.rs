@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use model::{TenantId, TimestampMs};
-use role_api::{EvaluatingNode, EvaluatingNodes, RulerStatus, Unanswered};
+use role_api::{EvaluatingNode, EvaluatingNodes, RpcError, RulerStatus};
 use rules::GroupStatus;
 use tokio::time::error::Elapsed;
 
@@ -19,7 +19,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 /// Rulers that are queried at the same time. Limits memory.
 pub(crate) const CONCURRENT_REQUESTS_MAX: usize = 16;
 
-type StatusReply = Result<Vec<RulerStatus>, Unanswered>;
+type StatusReply = Result<Vec<RulerStatus>, RpcError>;
 
 /// Queries all rulers that are up.
 pub struct ClusterRules(Arc<dyn EvaluatingNodes>);

@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, stream};
 use model::TenantId;
 use relabel::Rule;
-use role_api::{Answer, ScrapingNode, ScrapingNodes};
+use role_api::{RpcFuture, ScrapingNode, ScrapingNodes};
 use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::{TargetSource, WithWarnings};
@@ -28,7 +28,7 @@ pub struct ClusterScrapers {
 type ScraperReply<T> = (String, T);
 
 /// Calls one scraper with an argument.
-type Call<A, T> = fn(&Arc<dyn ScrapingNode>, A) -> Answer<T>;
+type Call<A, T> = fn(&Arc<dyn ScrapingNode>, A) -> RpcFuture<T>;
 
 impl ClusterScrapers {
     /// Finds the scrapers with `scrapers`.

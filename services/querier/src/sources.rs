@@ -8,7 +8,7 @@ use deletions::DeletionRequest;
 use futures::future::BoxFuture;
 use model::{DurationMs, ExemplarSeries, Labels, Matcher, Metadata, TenantId, TimeRange, TimestampMs};
 use relabel::Rule;
-use role_api::Cardinality;
+use role_api::HeadCardinality;
 pub use role_api::{AlertmanagerUrls, RulerStatus};
 use storage::SelectError;
 pub use target_status::{
@@ -196,7 +196,7 @@ pub trait StatusSource: ProcessSource {
         Box::new(|_| false)
     }
     /// Cardinality of recent data, from one replica of each group of ingesters.
-    fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>>;
+    fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<HeadCardinality>>>;
     /// The blocks that queries read, oldest first, each as a JSON object with the fields of its `meta.json`.
     fn blocks(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>>;
     /// The use of the limits for series, by the number of the group of ingesters. By default there are none.

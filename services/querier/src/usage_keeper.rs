@@ -13,7 +13,7 @@ use limits::{Memory, MemoryPurpose};
 use model::DurationMs;
 use parking_lot::Mutex;
 use process::clock;
-use role_api::{Answer, Unanswered, UsageNode, UsageNodes};
+use role_api::{RpcError, RpcFuture, UsageNode, UsageNodes};
 use tokio::sync::watch;
 use tracing::{debug, warn};
 use usage::{Peer, Table};
@@ -141,7 +141,7 @@ impl UsageKeeper {
         Some(format!("node {name} did not respond, its latest uses may be missing: {reason}"))
     }
 
-    async fn exchange_pages(&self, name: &NodeId, node: &dyn UsageNode) -> Result<(), Unanswered> {
+    async fn exchange_pages(&self, name: &NodeId, node: &dyn UsageNode) -> Result<(), RpcError> {
         let mut peer = self.peers.lock().get(name).copied().unwrap_or_default();
         loop {
             let Some(response) = node.exchange(peer.request(&self.table).into()).await? else {
@@ -149,7 +149,7 @@ impl UsageKeeper {
                 self.table.on_earlier_version(clock::now() + EXCHANGE_INTERVAL);
                 return Ok(());
             };
-            let is_complete = peer.on_response(&self.table, &response).map_err(|e| Unanswered(storage::chain(&e)))?;
+            let is_complete = peer.on_response(&self.table, &response).map_err(|e| RpcError(storage::chain(&e)))?;
             self.peers.lock().insert(name.clone(), peer);
             if is_complete {
                 return Ok(());
@@ -159,12 +159,12 @@ impl UsageKeeper {
 }
 
 impl UsageNode for UsageKeeper {
-    fn exchange(&self, request: Bytes) -> Answer<Option<Bytes>> {
+    fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>> {
         let table = self.table.clone();
         async move {
             let answered = tokio::task::spawn_blocking(move || table.answer(&request)).await;
-            let answered = answered.map_err(|panicked| Unanswered(panicked.to_string()))?;
-            answered.map(|response| Some(response.into())).map_err(|e| Unanswered(storage::chain(&e)))
+            let answered = answered.map_err(|panicked| RpcError(panicked.to_string()))?;
+            answered.map(|response| Some(response.into())).map_err(|e| RpcError(storage::chain(&e)))
         }
         .boxed()
     }

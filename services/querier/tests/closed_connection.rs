@@ -33,8 +33,8 @@ use replication::quorum::ReplicaFlags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{GroupEntry, Position};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
-    SelectReply, Store, StoreLabels, StoreSeries, Unanswered,
+    FetchReply, FetchRequest, HeadCardinality, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member, RpcError,
+    RpcFuture, SelectReply, Store, StoreLabels, StoreSeries, TenantBlockIndex,
 };
 use server::Server;
 use sources::FakeProcess;
@@ -78,7 +78,7 @@ impl Endless {
         series.boxed()
     }
 
-    fn selected(&self, entry: &GroupEntry) -> Answer<SelectReply> {
+    fn selected(&self, entry: &GroupEntry) -> RpcFuture<SelectReply> {
         let flags = ReplicaFlags { generation: entry.newest().number, filled: true };
         let reply = ReadReply::Held { flags, dropped: Vec::new(), watermark: TimestampMs::MIN };
         let selected = SelectReply { reply, vouched: Vec::new(), series: self.series() };
@@ -96,74 +96,74 @@ fn one(number: u32) -> Series {
     Series { id: SeriesId(u128::from(number)), labels, chunks: vec![chunk] }
 }
 
-fn unanswered<T: Send + 'static>() -> Answer<T> {
-    Box::pin(async { Err(Unanswered("it knows series only".to_owned())) })
+fn unanswered<T: Send + 'static>() -> RpcFuture<T> {
+    Box::pin(async { Err(RpcError("it knows series only".to_owned())) })
 }
 
 impl Member for Endless {
-    fn select(&self, entry: GroupEntry, _: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, _: SelectRequest) -> RpcFuture<SelectReply> {
         self.selected(&entry)
     }
 
-    fn select_alone(&self, entry: GroupEntry, _: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, _: SelectRequest) -> RpcFuture<SelectReply> {
         self.selected(&entry)
     }
 
-    fn push(&self, _: GroupEntry, _: Batch) -> Answer<PushReply> {
+    fn push(&self, _: GroupEntry, _: Batch) -> RpcFuture<PushReply> {
         unanswered()
     }
 
-    fn list(&self, _: Replica, _: GroupEntry, _: Position) -> Answer<ListReply> {
+    fn list(&self, _: Replica, _: GroupEntry, _: Position) -> RpcFuture<ListReply> {
         unanswered()
     }
 
-    fn fetch(&self, _: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, _: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         unanswered()
     }
 
-    fn seal(&self, _: GroupEntry, _: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _: GroupEntry, _: TimestampMs) -> RpcFuture<SealReply> {
         unanswered()
     }
 
-    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> Answer<Voucher> {
+    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> RpcFuture<Voucher> {
         unanswered()
     }
 
-    fn labels(&self, _: GroupEntry, _: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, _: GroupEntry, _: LabelRequest) -> RpcFuture<LabelReply> {
         unanswered()
     }
 
-    fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         unanswered()
     }
 
-    fn metadata(&self, _: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, _: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         unanswered()
     }
 
-    fn cardinality(&self, _: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, _: TenantId) -> RpcFuture<HeadCardinality> {
         unanswered()
     }
 }
 
 impl Store for Endless {
-    fn select(&self, blocks: Vec<BlockName>, _: SelectRequest) -> Answer<StoreSeries> {
+    fn select(&self, blocks: Vec<BlockName>, _: SelectRequest) -> RpcFuture<StoreSeries> {
         let selected = StoreSeries { served: blocks, series: self.series() };
         Box::pin(async { Ok(selected) })
     }
 
-    fn labels(&self, _: Vec<BlockName>, _: LabelRequest) -> Answer<StoreLabels> {
+    fn labels(&self, _: Vec<BlockName>, _: LabelRequest) -> RpcFuture<StoreLabels> {
         unanswered()
     }
 
-    fn manifest(&self, _: TenantId, _: String) -> Answer<ManifestReply> {
+    fn manifest(&self, _: TenantId, _: String) -> RpcFuture<ManifestReply> {
         unanswered()
     }
 
     /// Lists a block from another system, which every query about its time reads.
-    fn index(&self, _: TenantId, range: TimeRange) -> Answer<Index> {
+    fn index(&self, _: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
         let entries = vec![IndexEntry { block: 1, origin: None, range, unreadable: None }];
-        Box::pin(async { Ok(Index { entries, age: Duration::ZERO, ..Index::default() }) })
+        Box::pin(async { Ok(TenantBlockIndex { entries, age: Duration::ZERO, ..TenantBlockIndex::default() }) })
     }
 }
 

@@ -15,7 +15,7 @@ use futures::FutureExt;
 use futures::future::ready;
 use model::TenantId;
 use parking_lot::Mutex;
-use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiResponse, Unanswered};
+use role_api::{EvaluatingNode, RpcError, RpcFuture, RulerStatus, RulesApiRequest, RulesApiResponse};
 use rule_runner::Manager;
 use tokio::time::Instant;
 use tower::ServiceExt;
@@ -50,12 +50,12 @@ impl ForQueriers {
 }
 
 impl EvaluatingNode for ForQueriers {
-    fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>> {
+    fn status(&self, tenants: &[TenantId]) -> RpcFuture<Vec<RulerStatus>> {
         let status = |tenant| self.rules.get().map(|rules| rules.status(tenant)).unwrap_or_default();
         ready(Ok(tenants.iter().map(status).collect())).boxed()
     }
 
-    fn announce(&self, querier_url: String) -> Answer<bool> {
+    fn announce(&self, querier_url: String) -> RpcFuture<bool> {
         let mut querier = self.querier.lock();
         if querier.as_ref().is_none_or(|(url, at)| *url == querier_url || at.elapsed() > QUERIER_SILENCE_MAX) {
             if let Some(rules) = self.rules.get().filter(|_| self.links_to_querier.load(Ordering::Relaxed)) {
@@ -66,31 +66,31 @@ impl EvaluatingNode for ForQueriers {
         ready(Ok(self.rules_api.get().is_some())).boxed()
     }
 
-    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
+    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> RpcFuture<Option<RulesApiResponse>> {
         let Some(api) = self.rules_api.get().cloned() else { return ready(Ok(None)).boxed() };
         if !self.voter.has_vote() {
-            return ready(Err(Unanswered("a node without a vote lacks the stored rule groups".to_owned()))).boxed();
+            return ready(Err(RpcError("a node without a vote lacks the stored rule groups".to_owned()))).boxed();
         }
         // This ruler would not know the limit for a new group. The querier tries the next ruler.
         let needs_limit = request.method == "POST";
         if !self.rules.get().is_some_and(|rules| !needs_limit || rules.tenants().current().runs(tenant)) {
-            return ready(Err(Unanswered("--tenants.file of this ruler does not have the tenant".to_owned()))).boxed();
+            return ready(Err(RpcError("--tenants.file of this ruler does not have the tenant".to_owned()))).boxed();
         }
         answer(api, tenant.clone(), request).map(|answered| answered.map(Some)).boxed()
     }
 }
 
-async fn answer(api: Router, tenant: TenantId, request: RulesApiRequest) -> Result<RulesApiResponse, Unanswered> {
+async fn answer(api: Router, tenant: TenantId, request: RulesApiRequest) -> Result<RulesApiResponse, RpcError> {
     let RulesApiRequest { method, path, origin, body } = request;
     let mut request = Request::builder().method(method.as_str()).uri(path).extension(Owner(tenant));
     if let Some(origin) = origin {
         request = request.header(header::ORIGIN, origin);
     }
-    let request = request.body(Body::from(body)).map_err(|e| Unanswered(e.to_string()))?;
+    let request = request.body(Body::from(body)).map_err(|e| RpcError(e.to_string()))?;
     let Ok(response) = api.oneshot(request).await;
     let (parts, body) = response.into_parts();
     // The body is in memory already.
-    let body = to_bytes(body, usize::MAX).await.map_err(|e| Unanswered(e.to_string()))?;
+    let body = to_bytes(body, usize::MAX).await.map_err(|e| RpcError(e.to_string()))?;
     let content_type = parts.headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok());
     Ok(RulesApiResponse {
         status: parts.status.as_u16().into(),

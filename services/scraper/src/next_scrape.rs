@@ -9,7 +9,7 @@ use std::sync::Arc;
 use config::RelabelAction;
 use exposition::{Entry, LabelsScratch, Parser, Series};
 use model::{Labels, TimestampMs, date};
-use role_api::Unanswered;
+use role_api::RpcError;
 use target_status::{DroppingRule, Fate, NextScrape, NextScrapeRequest, RefusalReason, ScrapedLine};
 use tokio::sync::oneshot;
 
@@ -53,8 +53,8 @@ pub(crate) fn choose<'a>(
 }
 
 /// Waits until the loop has finished a scrape.
-pub(crate) async fn wait(scrape_loop: Arc<ScrapeLoop>, search: String) -> Result<NextScrape, Unanswered> {
-    let busy = |_| Unanswered(format!("{WAITERS_MAX} requests already wait for scrapes; try again later"));
+pub(crate) async fn wait(scrape_loop: Arc<ScrapeLoop>, search: String) -> Result<NextScrape, RpcError> {
+    let busy = |_| RpcError(format!("{WAITERS_MAX} requests already wait for scrapes; try again later"));
     let permit = scrape_loop.shared.waiter_permits.clone().try_acquire_owned().map_err(busy)?;
     let (sender, finished) = oneshot::channel();
     {
@@ -66,14 +66,14 @@ pub(crate) async fn wait(scrape_loop: Arc<ScrapeLoop>, search: String) -> Result
     let health = scrape_loop.shared.health.clone();
     // The sender ends with the loop.
     drop(scrape_loop);
-    let finished = finished.await.map_err(|_| Unanswered("the target has changed or moved; try again".to_owned()))?;
+    let finished = finished.await.map_err(|_| RpcError("the target has changed or moved; try again".to_owned()))?;
     let explained = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         // Mask first, because a truncated secret would not be recognised.
         let quote = |text: &str| limits::quote(&health.masked(text)).into_owned();
         NextScrape { scrape_url, ..explain(&finished, &search, &quote) }
     });
-    explained.await.map_err(|error| Unanswered(error.to_string()))
+    explained.await.map_err(|error| RpcError(error.to_string()))
 }
 
 fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScrape {

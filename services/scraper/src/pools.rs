@@ -7,7 +7,7 @@ use futures::FutureExt;
 use model::TenantId;
 use parking_lot::Mutex;
 use relabel::Rule;
-use role_api::{Answer, ScrapingNode, Unanswered};
+use role_api::{RpcError, RpcFuture, ScrapingNode};
 use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
 use crate::Scraper;
@@ -87,28 +87,28 @@ impl Scraper {
         &self,
         tenants: &[TenantId],
         read: impl FnOnce(&Pools, &[TenantId]) -> T + Send + 'static,
-    ) -> Answer<T> {
+    ) -> RpcFuture<T> {
         let pools = self.pools().clone();
         let tenants = tenants.to_vec();
         let done = tokio::task::spawn_blocking(move || read(&pools, &tenants));
-        done.map(|done| done.map_err(|e| Unanswered(e.to_string()))).boxed()
+        done.map(|done| done.map_err(|e| RpcError(e.to_string()))).boxed()
     }
 }
 
 impl ScrapingNode for Scraper {
-    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot> {
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
         self.read(tenants, move |pools, tenants| pools.targets(tenants, &wanted))
     }
 
-    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>> {
+    fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>> {
         self.read(tenants, Pools::names)
     }
 
-    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
         self.read(tenants, move |pools, tenants| pools.relabel_rules(tenants, &scrape_pool))
     }
 
-    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
         self.read(tenants, move |pools, tenants| {
             let mut all = pools.metadata(tenants);
             all.retain(|m| family.as_ref().is_none_or(|f| *f == m.family));
@@ -116,7 +116,7 @@ impl ScrapingNode for Scraper {
         })
     }
 
-    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
         let search = request.search.clone();
         let found = self.read(tenants, move |pools, tenants| pools.scrape_loop(tenants, &request));
         async move {

@@ -14,7 +14,7 @@ use cluster::GroupId;
 use futures::StreamExt;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
-use role_api::{Index, IndexEntry};
+use role_api::{IndexEntry, TenantBlockIndex};
 use tokio::time::Instant;
 use tracing::warn;
 use ulid::Ulid;
@@ -206,7 +206,7 @@ impl Catalog {
     }
 
     /// The blocks of a tenant in a range; `None` before the first listing.
-    pub(crate) fn index(&self, tenant: &TenantId, range: TimeRange) -> Option<Index> {
+    pub(crate) fn index(&self, tenant: &TenantId, range: TimeRange) -> Option<TenantBlockIndex> {
         let cluster = (self.cluster)();
         let tenancy = self.bucket.tenancy();
         let known = self.known.lock();
@@ -238,7 +238,7 @@ impl Catalog {
         }
         entries.sort_unstable_by_key(|entry| entry.block);
         imported.sort_unstable_by_key(|imported| imported.block);
-        Some(Index { entries, age, imported, foreign: known.foreign.of(tenant, range, tenancy) })
+        Some(TenantBlockIndex { entries, age, imported, foreign: known.foreign.of(tenant, range, tenancy) })
     }
 
     /// Whether the last listing had each of these blocks, or a compacted block that contains it.

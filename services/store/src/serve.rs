@@ -13,7 +13,9 @@ use futures::stream::BoxStream;
 use model::{TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::manifest::BlockName;
-use role_api::{Answer, BlockOutline, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries, Unanswered};
+use role_api::{
+    BlockOutline, LabelRequest, ManifestReply, RpcError, RpcFuture, Store, StoreLabels, StoreSeries, TenantBlockIndex,
+};
 use storage::{PartitionSet, SelectError, SelectRequest, SeriesBatch};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, watch};
 use tracing::{info, warn};
@@ -171,11 +173,11 @@ impl BlockStore {
         &self,
         tenant: &TenantId,
         blocks: Vec<BlockName>,
-    ) -> Result<(OpenBlocks, OwnedSemaphorePermit), Unanswered> {
+    ) -> Result<(OpenBlocks, OwnedSemaphorePermit), RpcError> {
         if blocks.len() > BLOCKS_PER_REQUEST_MAX {
-            return Err(Unanswered(format!("more than {BLOCKS_PER_REQUEST_MAX} blocks in one request")));
+            return Err(RpcError(format!("more than {BLOCKS_PER_REQUEST_MAX} blocks in one request")));
         }
-        let closing = |_| Unanswered("the store is stopping".to_owned());
+        let closing = |_| RpcError("the store is stopping".to_owned());
         let permit = self.0.requests.clone().acquire_owned().await.map_err(closing)?;
         let names = blocks.into_iter().map(Ulid).collect();
         Ok((self.0.catalog.open_all(tenant, names).await, permit))
@@ -198,13 +200,13 @@ impl BlockStore {
     /// Returns a manifest, usually from the cache, because manifests do not change. But if blocks of a manifest were
     /// deleted, the manifest may have been deleted as well, and the range closed again under the same name. So it is
     /// then read again.
-    async fn manifest_of(&self, tenant: &TenantId, name: String) -> Result<Arc<Manifest>, Unanswered> {
+    async fn manifest_of(&self, tenant: &TenantId, name: String) -> Result<Arc<Manifest>, RpcError> {
         let cached = self.0.manifests.lock().get(&name);
         if let Some(cached) = cached.filter(|cached| self.0.catalog.has_all(blocks_of(cached, tenant))) {
             return Ok(cached);
         }
-        let read = self.0.catalog.bucket().manifest_named(&name).await.map_err(|e| Unanswered(storage::chain(&e)))?;
-        let manifest = read.ok_or_else(|| Unanswered(format!("there is no manifest {name}")))?;
+        let read = self.0.catalog.bucket().manifest_named(&name).await.map_err(|e| RpcError(storage::chain(&e)))?;
+        let manifest = read.ok_or_else(|| RpcError(format!("there is no manifest {name}")))?;
         Ok(self.0.manifests.lock().insert(name, manifest))
     }
 }
@@ -216,7 +218,7 @@ fn names(opened: &OpenBlocks) -> Vec<BlockName> {
 }
 
 impl Store for BlockStore {
-    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries> {
+    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries> {
         let this = self.clone();
         async move {
             let (opened, _permit) = this.open(&request.tenant, blocks).await?;
@@ -228,7 +230,7 @@ impl Store for BlockStore {
         .boxed()
     }
 
-    fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> Answer<StoreLabels> {
+    fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> RpcFuture<StoreLabels> {
         let this = self.clone();
         async move {
             let (opened, _permit) = this.open(&request.query.tenant, blocks).await?;
@@ -241,7 +243,7 @@ impl Store for BlockStore {
                     Some(name) => block.label_values(&name, &query.matcher_sets),
                     None => block.label_names(&query.matcher_sets),
                 });
-                match read.await.map_err(|e| Unanswered(e.to_string()))? {
+                match read.await.map_err(|e| RpcError(e.to_string()))? {
                     Ok(found) => {
                         values.extend(found);
                         served.extend(serving.names.iter().map(|ulid| ulid.0));
@@ -255,13 +257,13 @@ impl Store for BlockStore {
         .boxed()
     }
 
-    fn manifest(&self, tenant: TenantId, name: String) -> Answer<ManifestReply> {
+    fn manifest(&self, tenant: TenantId, name: String) -> RpcFuture<ManifestReply> {
         let this = self.clone();
         async move {
             let manifest = this.manifest_of(&tenant, name).await?;
             let mut blocks = Vec::new();
             for block in blocks_of(&manifest, &tenant) {
-                let ulid: Ulid = block.ulid.parse().map_err(|_| Unanswered(format!("block {:?}", block.ulid)))?;
+                let ulid: Ulid = block.ulid.parse().map_err(|_| RpcError(format!("block {:?}", block.ulid)))?;
                 // Ingesters refer to a range for a day after they closed it, even if its blocks are gone.
                 if this.0.catalog.has(ulid) || !this.0.catalog.is_deleted(&tenant, ulid, manifest.end).await {
                     blocks.push(ulid.0);
@@ -273,7 +275,7 @@ impl Store for BlockStore {
         .boxed()
     }
 
-    fn describe(&self, blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
+    fn describe(&self, blocks: Vec<BlockName>) -> RpcFuture<Vec<(BlockName, BlockOutline)>> {
         let outline = |name: BlockName| {
             let meta = self.0.catalog.served_for(Ulid(name))?;
             let listed =
@@ -285,9 +287,9 @@ impl Store for BlockStore {
         futures::future::ready(Ok(outlines)).boxed()
     }
 
-    fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index> {
+    fn index(&self, tenant: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
         let found = self.0.catalog.index(&tenant, range);
-        let unlisted = || Unanswered("the bucket could not be listed yet".to_owned());
+        let unlisted = || RpcError("the bucket could not be listed yet".to_owned());
         futures::future::ready(found.ok_or_else(unlisted)).boxed()
     }
 }

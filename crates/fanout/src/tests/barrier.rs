@@ -1,6 +1,6 @@
 //! Counts the calls of reads that share a scope, and checks that they lack nothing.
 
-use role_api::{ReadScope, Reads};
+use role_api::{ReadScope, ReadScopeKind};
 use storage::{DividedSelection, RevisionRequest, Size};
 
 use super::*;
@@ -42,7 +42,7 @@ async fn a_node_with_all_roles_asks_one_peer_for_all_selectors_of_a_request() {
             cluster.label_values("n", query).await.unwrap();
         };
         ReadScope::run(
-            Reads::OfRequest,
+            ReadScopeKind::OfRequest,
             futures::future::join(futures::stream::iter(selectors).buffered(5).count(), labels),
         )
         .await;
@@ -68,7 +68,7 @@ async fn a_rule_group_asks_peers_again_after_a_write_and_after_a_second() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         assert_eq!(three_rules().await, "1 changes g0m0, 3 select g0m0");
     };
-    ReadScope::run(Reads::OfRuleGroup, group).await;
+    ReadScope::run(ReadScopeKind::OfRuleGroup, group).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -80,7 +80,7 @@ async fn a_replica_alone_is_no_quorum_and_a_released_one_is_vouched_for_each_tim
         fault(&mut fake.fake_cluster.lock(), 1, Fault::None);
         read_all(&fake, &cluster, RECENT).await;
     };
-    ReadScope::run(Reads::OfRuleGroup, group).await;
+    ReadScope::run(ReadScopeKind::OfRuleGroup, group).await;
 
     let (fake, cluster, _map) = start(None);
     fake.fake_cluster
@@ -95,7 +95,7 @@ async fn a_replica_alone_is_no_quorum_and_a_released_one_is_vouched_for_each_tim
         read_all(&fake, &cluster, RECENT).await;
         read_all(&fake, &cluster, RECENT).await;
     };
-    ReadScope::run(Reads::OfRuleGroup, group).await;
+    ReadScope::run(ReadScopeKind::OfRuleGroup, group).await;
     assert_eq!(take_calls(&fake), "1 changes g0m0, 2 select g0m0, 2 vouch");
 }
 
@@ -115,7 +115,7 @@ async fn after_a_revision_only_a_replica_with_a_mark_answers_without_a_new_barri
         assert_eq!(revision([0, 2]).await, "1 select g0m0");
         assert_eq!(revision([1, 2]).await, "1 changes g0m0, 1 select g0m0");
     };
-    ReadScope::run(Reads::OfRequest, revisions).await;
+    ReadScope::run(ReadScopeKind::OfRequest, revisions).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -129,7 +129,7 @@ async fn a_member_of_the_only_group_reads_a_week_from_its_own_store_without_task
         (0..4).for_each(|_| fake_cluster.close(GroupId(0)));
         fake_cluster.groups.get_mut(&GroupId(0)).unwrap().members.values_mut().for_each(|m| m.dropped = 4);
     }
-    ReadScope::run(Reads::OfRequest, read_all(&fake, &cluster, span(BASE, NOW))).await;
+    ReadScope::run(ReadScopeKind::OfRequest, read_all(&fake, &cluster, span(BASE, NOW))).await;
     assert_eq!(take_calls(&fake), "1 changes g0m2, 1 index g0m2, 1 manifests g0m2, 2 select g0m2");
     for (days, is_own) in [(7, true), (8, false)] {
         let divided = cluster.divide(request(span(NOW - days * 24 * HOUR, NOW)), Size::Unknown).await;
@@ -158,7 +158,7 @@ async fn reads_behind_a_barrier_are_complete_or_say_what_is_missing() {
                     assert!(faults == Faults::Any || warnings.is_empty(), "seed {seed}: {warnings:?}");
                 }
             };
-            ReadScope::run(Reads::OfRuleGroup, reads).await;
+            ReadScope::run(ReadScopeKind::OfRuleGroup, reads).await;
             assert_eq!(case.fake.live.load(Ordering::SeqCst), 0, "seed {seed}: a call is still in progress");
         }
     }

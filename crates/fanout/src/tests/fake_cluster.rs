@@ -24,11 +24,11 @@ use replication::quorum::ReplicaFlags;
 use replication::range::{RANGE, span_of};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{GroupEntry, Position};
-use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply,
-    MapSummary, Member, Members, SelectReply, Store, StoreLabels, StoreSeries, Stores, Unanswered,
-};
 use role_api::{ChangesReply, ChangesRequest};
+use role_api::{
+    FetchReply, FetchRequest, HeadCardinality, IndexEntry, LabelReply, LabelRequest, ManifestReply, MapSummary, Member,
+    Members, RpcError, RpcFuture, SelectReply, Store, StoreLabels, StoreSeries, Stores, TenantBlockIndex,
+};
 use storage::{Chunk, ChunkEncoding, HeadChanges, LogMark, SelectError, SelectRequest, Series, SeriesBatch};
 
 pub(crate) const HOUR: i64 = 3_600_000;
@@ -436,14 +436,14 @@ fn streamed(batches: Vec<SeriesBatch>, fault: Fault, damaged: bool, live: Live) 
 }
 
 /// Returns `answer`, delayed or failed according to the fault.
-fn answered<T: Send + 'static>(fault: Fault, live: Live, answer: impl FnOnce() -> T + Send + 'static) -> Answer<T> {
+fn answered<T: Send + 'static>(fault: Fault, live: Live, answer: impl FnOnce() -> T + Send + 'static) -> RpcFuture<T> {
     async move {
         let _live = live;
         match fault {
             Fault::NeverAnswers => futures::future::pending().await,
             Fault::Unknown | Fault::Fails => {
                 tokio::time::sleep(Duration::from_millis(3)).await;
-                return Err(Unanswered("refused".to_owned()));
+                return Err(RpcError("refused".to_owned()));
             }
             Fault::Slow(ms) => tokio::time::sleep(Duration::from_millis(ms)).await,
             Fault::None | Fault::BreaksOff(_) | Fault::Silent(_) => {
@@ -528,20 +528,20 @@ fn vouched(
 }
 
 impl Member for FakeMember {
-    fn push(&self, _: GroupEntry, _: batch::Batch) -> Answer<PushReply> {
+    fn push(&self, _: GroupEntry, _: batch::Batch) -> RpcFuture<PushReply> {
         unreachable!("reads only")
     }
-    fn list(&self, _: ReplicaId, _: GroupEntry, _: Position) -> Answer<ListReply> {
+    fn list(&self, _: ReplicaId, _: GroupEntry, _: Position) -> RpcFuture<ListReply> {
         unreachable!("reads only")
     }
-    fn fetch(&self, _: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, _: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         unreachable!("reads only")
     }
-    fn seal(&self, _: GroupEntry, _: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _: GroupEntry, _: TimestampMs) -> RpcFuture<SealReply> {
         unreachable!("reads only")
     }
 
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let fault = self.fault("select");
         let fake = self.fake.clone();
         let group = self.group;
@@ -552,7 +552,7 @@ impl Member for FakeMember {
         })
     }
 
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let fault = self.fault("select");
         let fake = self.fake.clone();
         let group = self.group;
@@ -565,7 +565,7 @@ impl Member for FakeMember {
         })
     }
 
-    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> RpcFuture<Option<ChangesReply>> {
         let fake = self.fake.clone();
         let group = self.group;
         let id = self.id.clone();
@@ -586,11 +586,11 @@ impl Member for FakeMember {
         })
     }
 
-    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> Answer<Voucher> {
+    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> RpcFuture<Voucher> {
         unreachable!("queriers do not call it")
     }
 
-    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply> {
         let fault = self.fault("labels");
         let fake = self.fake.clone();
         let group = self.group;
@@ -601,7 +601,7 @@ impl Member for FakeMember {
         })
     }
 
-    fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         let fault = self.fault("exemplars");
         let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
@@ -612,7 +612,7 @@ impl Member for FakeMember {
         })
     }
 
-    fn metadata(&self, _: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, _: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         let fault = self.fault("metadata");
         let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
@@ -620,12 +620,12 @@ impl Member for FakeMember {
         })
     }
 
-    fn cardinality(&self, _: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, _: TenantId) -> RpcFuture<HeadCardinality> {
         let fault = self.fault("cardinality");
         let id = self.id.clone();
         answered(fault, Live::new(&self.fake.live), move || {
             let labels = vec![("group".to_owned(), vec![(id.node.as_str()[..2].to_owned(), 1)])];
-            Cardinality { labels, ..Cardinality::default() }
+            HeadCardinality { labels, ..HeadCardinality::default() }
         })
     }
 }
@@ -668,13 +668,13 @@ impl FakeStore {
     }
 }
 
-fn manifest(fake: &Fake, name: &str) -> Result<ManifestReply, Unanswered> {
+fn manifest(fake: &Fake, name: &str) -> Result<ManifestReply, RpcError> {
     let mut parts = name.split('/').skip(1).map(|part| part.parse::<i64>().unwrap());
     let group = parts.next().unwrap();
     let number = parts.next().unwrap();
     let fake_cluster = fake.fake_cluster.lock();
     let group = &fake_cluster.groups[&GroupId(u32::try_from(group).unwrap())];
-    let blocks = group.manifests.get(&number).ok_or(Unanswered("no such manifest".to_owned()))?.clone();
+    let blocks = group.manifests.get(&number).ok_or(RpcError("no such manifest".to_owned()))?.clone();
     Ok(ManifestReply { start: start_of(number), blocks, hole: false })
 }
 
@@ -710,7 +710,7 @@ fn serve_blocks(
 }
 
 impl Store for FakeStore {
-    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries> {
+    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries> {
         let fault = self.fault("select");
         let fake = self.fake.clone();
         let id = self.id.clone();
@@ -721,7 +721,7 @@ impl Store for FakeStore {
         })
     }
 
-    fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> Answer<StoreLabels> {
+    fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> RpcFuture<StoreLabels> {
         let fault = self.fault("labels");
         let fake = self.fake.clone();
         let id = self.id.clone();
@@ -731,14 +731,14 @@ impl Store for FakeStore {
         })
     }
 
-    fn manifests(&self, _: TenantId, names: Vec<String>) -> Answer<Vec<(String, ManifestReply)>> {
+    fn manifests(&self, _: TenantId, names: Vec<String>) -> RpcFuture<Vec<(String, ManifestReply)>> {
         let fake = self.fake.clone();
         answered(self.fault("manifests"), Live::new(&self.fake.live), move || {
             names.into_iter().filter_map(|name| Some((name.clone(), manifest(&fake, &name).ok()?))).collect()
         })
     }
 
-    fn manifest(&self, _: TenantId, name: String) -> Answer<ManifestReply> {
+    fn manifest(&self, _: TenantId, name: String) -> RpcFuture<ManifestReply> {
         let fake = self.fake.clone();
         let found = async move { manifest(&fake, &name) };
         let late = answered(self.fault("manifest"), Live::new(&self.fake.live), || ());
@@ -749,7 +749,7 @@ impl Store for FakeStore {
         .boxed()
     }
 
-    fn index(&self, _: TenantId, range: TimeRange) -> Answer<Index> {
+    fn index(&self, _: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
         let fake = self.fake.clone();
         let id = self.id.clone();
         answered(self.fault("index"), Live::new(&self.fake.live), move || {
@@ -762,7 +762,11 @@ impl Store for FakeStore {
                 range: block.range,
                 unreadable: state.unreadable.contains(name).then(|| "damaged".to_owned()),
             };
-            Index { entries: listed.map(entry).collect(), age: state.index_age, ..Index::default() }
+            TenantBlockIndex {
+                entries: listed.map(entry).collect(),
+                age: state.index_age,
+                ..TenantBlockIndex::default()
+            }
         })
     }
 }

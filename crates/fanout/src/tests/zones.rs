@@ -1,6 +1,6 @@
 //! Reads of a node that prefers its own zone.
 
-use role_api::{ReadScope, Reads};
+use role_api::{ReadScope, ReadScopeKind};
 use storage::{LogMark, RevisionRequest};
 
 use super::barrier::{read_all, start, take_calls};
@@ -25,7 +25,7 @@ fn take_selections(fake: &Fake) -> [usize; 3] {
 async fn selections_rules_label_lookups_and_tasks_go_to_the_own_zone() {
     let (fake, cluster, _map) = start_in_zone(1);
     for turn in 0..3 {
-        for reads in [Reads::OfRequest, Reads::OfRuleGroup] {
+        for reads in [ReadScopeKind::OfRequest, ReadScopeKind::OfRuleGroup] {
             ReadScope::run(reads, read_all(&fake, &cluster, RECENT)).await;
             assert_eq!(take_selections(&fake), [0, 1, 0]);
         }
@@ -49,7 +49,7 @@ async fn a_cached_query_reads_from_the_own_zone_whichever_replicas_have_its_mark
             cluster.revision(&request).await.unwrap();
             read_all(&fake, &cluster, RECENT).await;
         };
-        ReadScope::run(Reads::OfRequest, refresh).await;
+        ReadScope::run(ReadScopeKind::OfRequest, refresh).await;
         assert_eq!(take_selections(&fake), [1, 0, 0], "{marked:?}");
     }
 }

@@ -13,11 +13,11 @@ use proto::v1::{Frame, PushRequest, RequestFields};
 use replication::alone::{Voucher, VoucherExtent};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{GroupEntry, Position};
-use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, LimitStatus, Member, SelectReply,
-    SendingStatus, SnapshotReply, TenantStatus, Unanswered,
-};
 use role_api::{ChangesReply, ChangesRequest};
+use role_api::{
+    FetchReply, FetchRequest, HeadCardinality, LabelReply, LabelRequest, LimitStatus, Member, RpcError, RpcFuture,
+    SelectReply, SendingStatus, SnapshotReply, TenantStatus,
+};
 use storage::{PartitionSet, SelectRequest};
 use tokio::sync::watch;
 
@@ -88,7 +88,7 @@ impl Remote {
         }
     }
 
-    async fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Result<Vec<Option<PushReply>>, Unanswered> {
+    async fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Result<Vec<Option<PushReply>>, RpcError> {
         let link = &self.replication_link;
         let timeout = link.limits.push_timeout;
         let call = async {
@@ -109,7 +109,7 @@ impl Remote {
         Ok(replies)
     }
 
-    async fn push(&self, entry: GroupEntry, batch: Batch) -> Result<PushReply, Unanswered> {
+    async fn push(&self, entry: GroupEntry, batch: Batch) -> Result<PushReply, RpcError> {
         let mut response = self.push_message(&entry, self.message(&batch, self.id_bytes.get())).await?;
         if response == PushResponse::SendFullIds {
             self.id_bytes.record_miss();
@@ -129,7 +129,7 @@ impl Remote {
         }
     }
 
-    async fn push_message(&self, entry: &GroupEntry, message: Bytes) -> Result<PushResponse, Unanswered> {
+    async fn push_message(&self, entry: &GroupEntry, message: Bytes) -> Result<PushResponse, RpcError> {
         let (named, sent_entry) = self.sent_entry.name(entry);
         let batch = proto::seal(message);
         let mut response = self.push_once(&named, !sent_entry, batch.clone()).await?;
@@ -142,7 +142,7 @@ impl Remote {
         Ok(response)
     }
 
-    async fn push_once(&self, named: &NamedEntry, with_entry: bool, batch: Frame) -> Result<PushResponse, Unanswered> {
+    async fn push_once(&self, named: &NamedEntry, with_entry: bool, batch: Frame) -> Result<PushResponse, RpcError> {
         self.traffic.pushed_bytes.inc_by(batch.payload.len() as u64);
         let request = PushRequest {
             to: Some(self.replication_link.to.clone()),
@@ -161,7 +161,7 @@ impl Remote {
         &self,
         fetch: FetchRequest,
         known: Option<Arc<dyn SeriesIndex>>,
-    ) -> Result<Option<FetchReply>, Unanswered> {
+    ) -> Result<Option<FetchReply>, RpcError> {
         let mut reply = self.fetch_once(&fetch, known).await?;
         if matches!(reply, Err(ParseError::UnknownIds)) {
             self.traffic.id_misses.inc();
@@ -174,7 +174,7 @@ impl Remote {
         &self,
         fetch: &FetchRequest,
         known: Option<Arc<dyn SeriesIndex>>,
-    ) -> Result<Result<Option<FetchReply>, ParseError>, Unanswered> {
+    ) -> Result<Result<Option<FetchReply>, ParseError>, RpcError> {
         let link = &self.replication_link;
         let timeout = link.limits.stream_timeout;
         let id_bytes = if known.is_some() { short_ids::FETCHED } else { ShortIdBytes::FULL };
@@ -204,17 +204,17 @@ impl Remote {
 }
 
 impl Member for RemoteMember {
-    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> RpcFuture<PushReply> {
         let remote = self.0.clone();
         Box::pin(async move { remote.push(entry, batch).await })
     }
 
-    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, entry: GroupEntry, batches: Vec<Batch>) -> RpcFuture<Vec<Option<PushReply>>> {
         let remote = self.0.clone();
         Box::pin(async move { remote.push_many(entry, batches).await })
     }
 
-    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> RpcFuture<ListReply> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -223,19 +223,19 @@ impl Member for RemoteMember {
         })
     }
 
-    fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         let remote = self.0.clone();
         Box::pin(async move { remote.fetch(fetch, None).await })
     }
 
-    fn fetch_known(&self, fetch: FetchRequest, known: Arc<dyn SeriesIndex>) -> Answer<Option<FetchReply>> {
+    fn fetch_known(&self, fetch: FetchRequest, known: Arc<dyn SeriesIndex>) -> RpcFuture<Option<FetchReply>> {
         let remote = self.0.clone();
         // A caller that requests definitions lacks some of the series.
         let known = fetch.define.is_empty().then_some(known);
         Box::pin(async move { remote.fetch(fetch, known).await })
     }
 
-    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -244,7 +244,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> RpcFuture<SealReply> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -253,7 +253,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
@@ -265,7 +265,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn select_small(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_small(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let this = self.clone();
         Box::pin(async move {
             let limits = round_limits(&this.0.map.borrow());
@@ -278,7 +278,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
@@ -290,7 +290,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -303,7 +303,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> Answer<Option<ChangesReply>> {
+    fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> RpcFuture<Option<ChangesReply>> {
         let link = self.link();
         let remote = self.0.clone();
         Box::pin(async move {
@@ -322,7 +322,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn sending(&self, status: SendingStatus) -> Answer<Option<SendingStatus>> {
+    fn sending(&self, status: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
         let link = self.0.replication_link.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -339,7 +339,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn labels(&self, entry: GroupEntry, label_request: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, label_request: LabelRequest) -> RpcFuture<LabelReply> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -357,7 +357,7 @@ impl Member for RemoteMember {
         entry: GroupEntry,
         tenant: TenantId,
         range: TimeRange,
-    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -371,7 +371,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -382,7 +382,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -394,7 +394,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn outage(&self) -> Answer<Option<TimestampMs>> {
+    fn outage(&self) -> RpcFuture<Option<TimestampMs>> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -407,7 +407,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn limits(&self) -> Answer<LimitStatus> {
+    fn limits(&self) -> RpcFuture<LimitStatus> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -419,7 +419,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn tenant_limits(&self, tenants: Vec<TenantId>) -> Answer<Vec<TenantStatus>> {
+    fn tenant_limits(&self, tenants: Vec<TenantId>) -> RpcFuture<Vec<TenantStatus>> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -432,7 +432,7 @@ impl Member for RemoteMember {
         })
     }
 
-    fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, tenant: TenantId) -> RpcFuture<HeadCardinality> {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -440,7 +440,7 @@ impl Member for RemoteMember {
             let mut client = client(&link);
             let (((series_count, chunk_count), bounds), reading) =
                 link.stream::<CardinalityHead>(timeout, client.cardinality(request)).await?;
-            Ok(Cardinality { series_count, chunk_count, bounds, labels: reading.collect().await? })
+            Ok(HeadCardinality { series_count, chunk_count, bounds, labels: reading.collect().await? })
         })
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use model::TenantId;
 use proto::Channel;
 use proto::v1::rules_client::RulesClient;
-use role_api::{Answer, EvaluatingNode, RulerStatus, RulesApiRequest, RulesApiResponse, Unanswered};
+use role_api::{EvaluatingNode, RpcError, RpcFuture, RulerStatus, RulesApiRequest, RulesApiResponse};
 
 use super::NodeLink;
 use crate::MESSAGE_BYTES_MAX;
@@ -23,7 +23,7 @@ fn client(link: &NodeLink) -> RulesClient<Channel> {
 }
 
 impl EvaluatingNode for RemoteRuler {
-    fn status(&self, tenants: &[TenantId]) -> Answer<Vec<RulerStatus>> {
+    fn status(&self, tenants: &[TenantId]) -> RpcFuture<Vec<RulerStatus>> {
         let link = self.0.clone();
         let tenants = tenants.to_vec();
         Box::pin(async move {
@@ -59,7 +59,7 @@ impl EvaluatingNode for RemoteRuler {
         })
     }
 
-    fn announce(&self, querier_url: String) -> Answer<bool> {
+    fn announce(&self, querier_url: String) -> RpcFuture<bool> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -68,7 +68,7 @@ impl EvaluatingNode for RemoteRuler {
         })
     }
 
-    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
+    fn configure(&self, tenant: &TenantId, request: RulesApiRequest) -> RpcFuture<Option<RulesApiResponse>> {
         let link = self.0.clone();
         let tenant = tenant.clone();
         Box::pin(async move {
@@ -85,6 +85,6 @@ impl EvaluatingNode for RemoteRuler {
     }
 }
 
-fn decode_pieces<R: WireRecord>(link: &NodeLink, pieces: &[Bytes]) -> Result<R, Unanswered> {
+fn decode_pieces<R: WireRecord>(link: &NodeLink, pieces: &[Bytes]) -> Result<R, RpcError> {
     decode(&Bytes::from(pieces.concat())).map_err(|error| link.unanswered(&error))
 }

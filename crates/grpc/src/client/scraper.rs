@@ -7,7 +7,7 @@ use model::TenantId;
 use proto::Channel;
 use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
-use role_api::{Answer, ScrapingNode, Unanswered};
+use role_api::{RpcError, RpcFuture, ScrapingNode};
 use target_status::{
     NextScrape, NextScrapeRequest, Question, ReadError, TargetFilter, TargetMetadata, TargetsSnapshot, read,
     with_tenants,
@@ -31,7 +31,7 @@ impl RemoteScraper {
         tenants: &[TenantId],
         question: Question,
         read: fn(&str) -> Result<T, ReadError>,
-    ) -> Answer<T> {
+    ) -> RpcFuture<T> {
         let link = self.0.clone();
         let query = with_tenants(&question.query(), tenants);
         Box::pin(async move {
@@ -42,21 +42,21 @@ impl RemoteScraper {
             let pieces: Vec<Bytes> = reading.collect().await?;
             let text =
                 String::from_utf8(pieces.concat()).map_err(|_| link.unanswered(&"the answer is not valid UTF-8"))?;
-            read(&text).map_err(|error| Unanswered(error.to_string()))
+            read(&text).map_err(|error| RpcError(error.to_string()))
         })
     }
 }
 
 impl ScrapingNode for RemoteScraper {
-    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot> {
+    fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
         self.ask(tenants, Question::Targets(wanted), read::targets)
     }
 
-    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>> {
+    fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>> {
         self.ask(tenants, Question::ScrapePools, read::scrape_pools)
     }
 
-    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+    fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
         self.ask(tenants, Question::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
             Ok(rules) => Ok(Some(rules)),
             // The scraper has no such pool.
@@ -65,11 +65,11 @@ impl ScrapingNode for RemoteScraper {
         })
     }
 
-    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+    fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
         self.ask(tenants, Question::Metadata(family), read::metadata)
     }
 
-    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+    fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
         self.ask(tenants, Question::NextScrape(request), read::next_scrape)
     }
 }

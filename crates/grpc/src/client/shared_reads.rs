@@ -8,7 +8,7 @@ use cluster::ClusterMap;
 use futures::FutureExt;
 use model::Matcher;
 use replication::GroupEntry;
-use role_api::{ChangesReply, ChangesRequest, ReadScope, Reads, RoundLimits, Rounds, Unanswered};
+use role_api::{ChangesReply, ChangesRequest, ReadScope, ReadScopeKind, RequestRounds, RoundLimits, RpcError};
 use storage::SelectRequest;
 
 use super::NodeLink;
@@ -22,7 +22,7 @@ const WAIT_MAX: Duration = Duration::from_millis(50);
 const MATCHER_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 2 / SELECTIONS_MAX;
 
 /// A response for each request. Empty if the replica has an earlier version.
-type Responses<R> = Result<Arc<Vec<R>>, Unanswered>;
+type Responses<R> = Result<Arc<Vec<R>>, RpcError>;
 
 /// Rules have rounds of their own, so that no dashboard delays them.
 #[derive(Default)]
@@ -33,8 +33,8 @@ pub(super) struct SharedReads {
 
 #[derive(Default)]
 struct ReadRounds {
-    selections: Rounds<GroupEntry, SelectRequest, Responses<Vec<Bytes>>>,
-    changes: Rounds<GroupEntry, ChangesRequest, Responses<Option<ChangesReply>>>,
+    selections: RequestRounds<GroupEntry, SelectRequest, Responses<Vec<Bytes>>>,
+    changes: RequestRounds<GroupEntry, ChangesRequest, Responses<Option<ChangesReply>>>,
 }
 
 /// With one group, a read takes few calls, and only reads that begin together share one.
@@ -51,7 +51,7 @@ impl SharedReads {
         limits: RoundLimits,
         entry: GroupEntry,
         request: SelectRequest,
-    ) -> Result<Vec<Bytes>, Unanswered> {
+    ) -> Result<Vec<Bytes>, RpcError> {
         if request.matchers.iter().chain(&request.narrowed_by).map(Matcher::memory).sum::<usize>() > MATCHER_BYTES_MAX {
             return Ok(Vec::new());
         }
@@ -67,7 +67,7 @@ impl SharedReads {
         limits: RoundLimits,
         entry: GroupEntry,
         request: ChangesRequest,
-    ) -> Result<Option<ChangesReply>, Unanswered> {
+    ) -> Result<Option<ChangesReply>, RpcError> {
         let send = |entry, requests| changes_many(link, entry, requests).boxed();
         let (responses, at) = self.rounds().changes.join(entry, request, limits, send).await;
         Ok(responses?.get(at).cloned().flatten())
@@ -75,8 +75,8 @@ impl SharedReads {
 
     fn rounds(&self) -> &ReadRounds {
         match ReadScope::current().map(|scope| scope.reads) {
-            Some(Reads::OfRuleGroup) => &self.of_rules,
-            Some(Reads::OfRequest) | None => &self.of_requests,
+            Some(ReadScopeKind::OfRuleGroup) => &self.of_rules,
+            Some(ReadScopeKind::OfRequest) | None => &self.of_requests,
         }
     }
 }

@@ -9,7 +9,9 @@ use proto::Channel;
 use proto::v1::store_client::StoreClient;
 use proto::v1::{ManifestsRequest, TenantManifest};
 use replication::manifest::BlockName;
-use role_api::{Answer, BlockOutline, Index, LabelRequest, ManifestReply, Store, StoreLabels, StoreSeries};
+use role_api::{
+    BlockOutline, LabelRequest, ManifestReply, RpcFuture, Store, StoreLabels, StoreSeries, TenantBlockIndex,
+};
 use storage::SelectRequest;
 use tonic::Code;
 
@@ -26,7 +28,7 @@ fn client(link: &NodeLink) -> StoreClient<Channel> {
 }
 
 impl Store for RemoteStore {
-    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries> {
+    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.time_for(&request);
@@ -40,7 +42,7 @@ impl Store for RemoteStore {
         })
     }
 
-    fn labels(&self, blocks: Vec<BlockName>, label_request: LabelRequest) -> Answer<StoreLabels> {
+    fn labels(&self, blocks: Vec<BlockName>, label_request: LabelRequest) -> RpcFuture<StoreLabels> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -51,7 +53,7 @@ impl Store for RemoteStore {
         })
     }
 
-    fn manifest(&self, tenant: TenantId, name: String) -> Answer<ManifestReply> {
+    fn manifest(&self, tenant: TenantId, name: String) -> RpcFuture<ManifestReply> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -60,7 +62,7 @@ impl Store for RemoteStore {
         })
     }
 
-    fn manifests(&self, tenant: TenantId, names: Vec<String>) -> Answer<Vec<(String, ManifestReply)>> {
+    fn manifests(&self, tenant: TenantId, names: Vec<String>) -> RpcFuture<Vec<(String, ManifestReply)>> {
         let link = self.0.clone();
         Box::pin(async move {
             let request = ManifestsRequest { to: Some(link.to.clone()), tenant: tenant.as_str().to_owned(), names };
@@ -71,7 +73,7 @@ impl Store for RemoteStore {
         })
     }
 
-    fn describe(&self, blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
+    fn describe(&self, blocks: Vec<BlockName>) -> RpcFuture<Vec<(BlockName, BlockOutline)>> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;
@@ -84,7 +86,7 @@ impl Store for RemoteStore {
         })
     }
 
-    fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index> {
+    fn index(&self, tenant: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
@@ -97,10 +99,10 @@ impl Store for RemoteStore {
             if is_older {
                 let request = link.framed(&asked, timeout);
                 let (age, reading) = link.stream::<Duration>(timeout, client.index(request)).await?;
-                return Ok(Index { entries: reading.collect().await?, age, ..Index::default() });
+                return Ok(TenantBlockIndex { entries: reading.collect().await?, age, ..TenantBlockIndex::default() });
             }
             let ((age, imported, foreign), reading) = full?;
-            Ok(Index { entries: reading.collect().await?, age, imported, foreign })
+            Ok(TenantBlockIndex { entries: reading.collect().await?, age, imported, foreign })
         })
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use proto::v1::usage_client::UsageClient;
-use role_api::{Answer, UsageNode};
+use role_api::{RpcFuture, UsageNode};
 
 use super::NodeLink;
 use crate::MESSAGE_BYTES_MAX;
@@ -13,7 +13,7 @@ use crate::MESSAGE_BYTES_MAX;
 pub(crate) struct RemoteUsage(pub(crate) Arc<NodeLink>);
 
 impl UsageNode for RemoteUsage {
-    fn exchange(&self, request: Bytes) -> Answer<Option<Bytes>> {
+    fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>> {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.short_timeout;

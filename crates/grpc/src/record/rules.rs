@@ -36,9 +36,9 @@ fields! {
     RulesApiRequest { method: String, path: String, origin: Option<String>, body: String }
     RulesApiResponse { status: u32, content_type: String, body: String }
     role_api::TenantStatus {
-        tenant: model::TenantId, series: u64, exemplars: u64, metadata: u64, refused: Vec<role_api::RefusedMetric>,
+        tenant: model::TenantId, series: u64, exemplars: u64, metadata: u64, refused: Vec<role_api::RejectedMetric>,
     }
-    role_api::RefusedMetric {
+    role_api::RejectedMetric {
         job: String, metric: String, label: String, series: u64, refusals: u64, last_refused: model::TimestampMs, why: String,
     }
     RulerStatus { groups: Vec<Arc<GroupStatus>>, alertmanagers: AlertmanagerUrls; loaded_groups }

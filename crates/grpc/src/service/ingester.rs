@@ -15,7 +15,7 @@ use proto::v1::{PeerReply, PeerRequest, PushRequest, VoucherPage};
 use replication::alone::VoucherExtent;
 use replication::replica::PushReply;
 use replication::{GroupEntry, Position};
-use role_api::{Answer, ChangesRequest, FetchRequest, LabelRequest, Member, SelectReply, SendingStatus};
+use role_api::{ChangesRequest, FetchRequest, LabelRequest, Member, RpcFuture, SelectReply, SendingStatus};
 use storage::SelectRequest;
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 use tonic::{Request, Response, Status};
@@ -246,7 +246,7 @@ impl Ingester for IngesterService {
         check_round(&requests)?;
         let call = narrowed_by::read(call, &mut requests).await?;
         let member = self.member.clone();
-        let responses: Answer<Vec<Vec<Bytes>>> = Box::pin(async move {
+        let responses: RpcFuture<Vec<Vec<Bytes>>> = Box::pin(async move {
             let mut responses = Vec::new();
             for request in requests {
                 responses.push(small_response(&*member, entry.clone(), request).await);

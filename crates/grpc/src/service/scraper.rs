@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures::FutureExt;
 use proto::v1::PeerRequest;
 use proto::v1::scraper_server::{Scraper, ScraperServer};
-use role_api::{ScrapingNode, Unanswered};
+use role_api::{RpcError, ScrapingNode};
 use target_status::{Question, answer, split_tenants};
 use tonic::{Request, Response, Status};
 
@@ -42,7 +42,7 @@ impl Scraper for ScraperService {
 
 /// Responds to a GET request of the HTTP API about targets, with the JSON of the HTTP API. All released versions use
 /// this format between nodes.
-async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) -> Result<String, Unanswered> {
+async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) -> Result<String, RpcError> {
     let (tenants, query) = match split_tenants(&query) {
         Ok(split) => split,
         Err(error) => return Ok(answer::refusal(&error.to_string())),
@@ -65,15 +65,15 @@ async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) ->
 }
 
 /// Writes JSON on a thread that may block, because ten thousand targets take tens of milliseconds.
-async fn write_json<T: Send + 'static>(value: T, json: fn(&T) -> String) -> Result<String, Unanswered> {
-    tokio::task::spawn_blocking(move || json(&value)).await.map_err(|error| Unanswered(error.to_string()))
+async fn write_json<T: Send + 'static>(value: T, json: fn(&T) -> String) -> Result<String, RpcError> {
+    tokio::task::spawn_blocking(move || json(&value)).await.map_err(|error| RpcError(error.to_string()))
 }
 
 #[cfg(test)]
 mod tests {
     use model::TenantId;
     use relabel::Rule;
-    use role_api::Answer;
+    use role_api::RpcFuture;
     use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 
     use super::*;
@@ -81,28 +81,28 @@ mod tests {
     /// A scraper with the pool `p`, which has no targets.
     struct NoTargets;
 
-    fn ready<T: Send + 'static>(value: T) -> Answer<T> {
+    fn ready<T: Send + 'static>(value: T) -> RpcFuture<T> {
         futures::future::ready(Ok(value)).boxed()
     }
 
     impl ScrapingNode for NoTargets {
-        fn targets(&self, _: &[TenantId], _: TargetFilter) -> Answer<TargetsSnapshot> {
+        fn targets(&self, _: &[TenantId], _: TargetFilter) -> RpcFuture<TargetsSnapshot> {
             ready(TargetsSnapshot { dropped_counts: [("p".to_owned(), 0)].into(), ..TargetsSnapshot::default() })
         }
 
-        fn scrape_pools(&self, _: &[TenantId]) -> Answer<Vec<String>> {
+        fn scrape_pools(&self, _: &[TenantId]) -> RpcFuture<Vec<String>> {
             ready(vec!["p".to_owned()])
         }
 
-        fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+        fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
             ready((scrape_pool == "p").then(Vec::new))
         }
 
-        fn metadata(&self, _: &[TenantId], _: Option<String>) -> Answer<Vec<TargetMetadata>> {
+        fn metadata(&self, _: &[TenantId], _: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
             ready(Vec::new())
         }
 
-        fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+        fn next_scrape(&self, _: &[TenantId], _: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
             ready(None)
         }
     }

@@ -7,7 +7,7 @@ use model::{TenantId, TimeRange};
 use proto::v1::store_server::{Store as StoreRpc, StoreServer};
 use proto::v1::{ManifestsReply, ManifestsRequest, PeerReply, PeerRequest, TenantManifest};
 use replication::manifest::BlockName;
-use role_api::{Index, IndexEntry, LabelRequest, Store, StoreSeries};
+use role_api::{IndexEntry, LabelRequest, Store, StoreSeries, TenantBlockIndex};
 use storage::{ForeignBlocks, ForeignCause, SelectRequest};
 use tonic::{Request, Response, Status};
 
@@ -90,7 +90,7 @@ impl StoreRpc for StoreService {
 
     async fn index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (tenant, range)) = self.gate.admit::<(TenantId, TimeRange)>(request)?;
-        let Index { mut entries, age, foreign, .. } = call.wait(self.store.index(tenant, range)).await?;
+        let TenantBlockIndex { mut entries, age, foreign, .. } = call.wait(self.store.index(tenant, range)).await?;
         // Queriers that call this method support only external labels, so they must treat these blocks as unreadable.
         let unreadable = |blocks: ForeignBlocks| IndexEntry {
             block: blocks.block,
@@ -105,7 +105,7 @@ impl StoreRpc for StoreService {
 
     async fn full_index(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, (tenant, range)) = self.gate.admit::<(TenantId, TimeRange)>(request)?;
-        let Index { entries, age, imported, foreign } = call.wait(self.store.index(tenant, range)).await?;
+        let TenantBlockIndex { entries, age, imported, foreign } = call.wait(self.store.index(tenant, range)).await?;
         Ok(call.stream(messages(&(age, imported, foreign), entries)))
     }
 }

@@ -7,7 +7,7 @@ use cluster::{GenerationNumber, Role};
 use futures::StreamExt;
 use model::{ExemplarSeries, SeriesId, TimestampMs};
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
-use role_api::{FetchRequest, Member, ScrapingNode, ScrapingNodes as _, Store, Stores as _, Unanswered};
+use role_api::{FetchRequest, Member, RpcError, ScrapingNode, ScrapingNodes as _, Store, Stores as _};
 use storage::SelectError;
 use target_status::{ActiveTarget, TargetFilter, TargetsSnapshot};
 
@@ -44,7 +44,7 @@ async fn pushes_and_replies_arrive_unchanged() {
     }
     // A failed call is reported with the name of the member and the reason.
     fake.push_replies.lock().push_back(PushReply::Full { limit_bytes: 0 });
-    let Err(Unanswered(why)) = member.push(entry, batch(9, 3)).await else { panic!("the log is closed") };
+    let Err(RpcError(why)) = member.push(entry, batch(9, 3)).await else { panic!("the log is closed") };
     assert_eq!(why, format!("a at {}: the log is closed", node.address));
 }
 

@@ -8,7 +8,7 @@ use proto::v1::ingester_client::IngesterClient;
 use proto::v1::{Frame, PeerRequest, PushRequest, Recipient};
 use proto::{Channel, Dialer};
 use replication::replica::PushReply;
-use role_api::{Members as _, Unanswered};
+use role_api::{Members as _, RpcError};
 use tokio::sync::watch;
 use tonic::Code;
 
@@ -43,7 +43,7 @@ async fn calls_for_another_cluster_node_or_incarnation_have_no_effect() {
             member.metadata(select_request().tenant).await.map(drop),
         ];
         for error in errors {
-            let Err(Unanswered(why)) = error else { panic!("refused: {expected}") };
+            let Err(RpcError(why)) = error else { panic!("refused: {expected}") };
             assert!(why.ends_with(expected), "{why}");
         }
     }

@@ -26,8 +26,8 @@ use replication::quorum::ReplicaFlags;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{BatchKey, GroupEntry, Position, PositionContent};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member,
-    Members, ScrapingNode, SelectReply, SnapshotReply, Store, StoreLabels, StoreSeries, Unanswered,
+    FetchReply, FetchRequest, HeadCardinality, IndexEntry, LabelReply, LabelRequest, ManifestReply, Member, Members,
+    RpcError, RpcFuture, ScrapingNode, SelectReply, SnapshotReply, Store, StoreLabels, StoreSeries, TenantBlockIndex,
 };
 use server::{Limits as ServerLimits, Server};
 use storage::{
@@ -223,7 +223,7 @@ impl Drop for Active {
 }
 
 impl Fake {
-    fn answer<T: Send + 'static>(&self, request: String, value: T) -> Answer<T> {
+    fn answer<T: Send + 'static>(&self, request: String, value: T) -> RpcFuture<T> {
         self.requests.lock().push(request);
         let work = Active::begin(&self.active);
         let hangs = self.hangs;
@@ -253,22 +253,22 @@ impl Fake {
 }
 
 impl Member for Fake {
-    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> RpcFuture<PushReply> {
         let ok = PushReply::Ok(entry.newest().number);
         self.pushed.lock().push((entry, batch.bytes().clone()));
         let reply = self.push_replies.lock().pop_front().unwrap_or(ok);
         if reply == (PushReply::Full { limit_bytes: 0 }) {
-            return Box::pin(async { Err(Unanswered("the log is closed".into())) });
+            return Box::pin(async { Err(RpcError("the log is closed".into())) });
         }
         self.answer("push".into(), reply)
     }
 
-    fn push_many(&self, _: GroupEntry, batches: Vec<Batch>) -> Answer<Vec<Option<PushReply>>> {
+    fn push_many(&self, _: GroupEntry, batches: Vec<Batch>) -> RpcFuture<Vec<Option<PushReply>>> {
         let replies = batches.iter().map(|batch| Some(PushReply::Ok(GenerationNumber(batch.header().seq))));
         self.answer("push many".into(), replies.collect())
     }
 
-    fn changes(&self, _: GroupEntry, request: role_api::ChangesRequest) -> Answer<Option<role_api::ChangesReply>> {
+    fn changes(&self, _: GroupEntry, request: role_api::ChangesRequest) -> RpcFuture<Option<role_api::ChangesReply>> {
         let reply = |mark: &storage::LogMark| {
             let head = storage::HeadChanges { mark: *mark, held_from: TimestampMs(0), appended_from: None };
             role_api::ChangesReply { reply: held(), vouched: Vec::new(), head }
@@ -280,11 +280,11 @@ impl Member for Fake {
         self.index.clone()
     }
 
-    fn sending(&self, status: role_api::SendingStatus) -> Answer<Option<role_api::SendingStatus>> {
+    fn sending(&self, status: role_api::SendingStatus) -> RpcFuture<Option<role_api::SendingStatus>> {
         self.answer("sending".into(), Some(status))
     }
 
-    fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> RpcFuture<ListReply> {
         let batch = PositionContent::Batch {
             key: BatchKey { writer: 7, seq: 9 },
             bounds: Some((TimestampMs(1), TimestampMs(2))),
@@ -298,7 +298,7 @@ impl Member for Fake {
         self.answer(format!("list {puller} {entry:?} {after}"), reply)
     }
 
-    fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         let there = fetch.positions.first().is_some_and(|first| *first > 0);
         let fetched = there.then(|| FetchReply {
             batches: match &self.logged {
@@ -310,7 +310,7 @@ impl Member for Fake {
         self.answer(format!("fetch {fetch:?}"), fetched)
     }
 
-    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
         let head = SnapshotHead {
             of: replica("a", 1),
             flags: ReplicaFlags { generation: entry.newest().number, filled: true },
@@ -324,7 +324,7 @@ impl Member for Fake {
         self.answer(format!("snapshot {entry:?}"), SnapshotReply { reply: Ok(head), tenants })
     }
 
-    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> RpcFuture<SealReply> {
         let reply = match start.0 {
             0 => SealReply::Early,
             1 => SealReply::Stale(entry.clone()),
@@ -336,17 +336,17 @@ impl Member for Fake {
         self.answer(format!("seal {entry:?} {start}"), reply)
     }
 
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let selected = SelectReply { reply: held(), vouched: Vec::new(), series: self.stream() };
         self.answer(format!("select {entry:?} {request:?}"), selected)
     }
 
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let selected = SelectReply { reply: held(), vouched: vouched(&entry), series: self.stream() };
         self.answer(format!("select alone {entry:?} {request:?}"), selected)
     }
 
-    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher> {
         let listed = PositionContent::Batch { key: BatchKey { writer: 7, seq: after }, bounds: None };
         let voucher = Voucher {
             reply: held(),
@@ -356,20 +356,20 @@ impl Member for Fake {
         self.answer(format!("vouch {entry:?} {range:?} {after}"), voucher)
     }
 
-    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply> {
         let reply = ReadReply::Stale(entry.clone());
         self.answer(format!("labels {entry:?} {request:?}"), LabelReply { reply, values: self.values.clone() })
     }
 
-    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         self.answer(format!("exemplars {tenant} {range:?} {sets:?}"), self.exemplars.clone())
     }
 
-    fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         self.answer(format!("metadata {tenant}"), metadata())
     }
 
-    fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, tenant: TenantId) -> RpcFuture<HeadCardinality> {
         let mut whole = cardinality();
         let others = whole.labels.drain(1..3).flat_map(|(_, values)| values).collect::<Vec<_>>();
         whole.labels[0].1.extend(others);
@@ -393,10 +393,10 @@ pub(super) fn metadata() -> BTreeMap<String, Metadata> {
 }
 
 /// A label with three hundred values, which takes several items, and one with a single value.
-pub(super) fn cardinality() -> Cardinality {
+pub(super) fn cardinality() -> HeadCardinality {
     let piece = |from: u64| ("a".into(), (from..from + 100).map(|n| (format!("v{n}"), n + 1)).collect());
     let labels = vec![piece(0), piece(100), piece(200), ("b".into(), vec![("ü".into(), 9)])];
-    Cardinality { series_count: 7, chunk_count: 8, bounds: Some((TimestampMs(-1), TimestampMs(2))), labels }
+    HeadCardinality { series_count: 7, chunk_count: 8, bounds: Some((TimestampMs(-1), TimestampMs(2))), labels }
 }
 
 pub(super) fn exemplars(count: i64) -> ExemplarSeries {
@@ -409,25 +409,25 @@ pub(super) fn exemplars(count: i64) -> ExemplarSeries {
 }
 
 impl Store for Fake {
-    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries> {
+    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries> {
         let selected = StoreSeries { served: blocks.clone(), series: self.stream() };
         self.answer(format!("select {blocks:?} {request:?}"), selected)
     }
 
-    fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> Answer<StoreLabels> {
+    fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> RpcFuture<StoreLabels> {
         let labels = StoreLabels { served: blocks.clone(), values: self.values.clone() };
         self.answer(format!("labels {blocks:?} {request:?}"), labels)
     }
 
-    fn manifest(&self, tenant: TenantId, name: String) -> Answer<ManifestReply> {
+    fn manifest(&self, tenant: TenantId, name: String) -> RpcFuture<ManifestReply> {
         let answer = ManifestReply { start: TimestampMs(7), blocks: vec![u128::MAX, 3], hole: true };
         if name == "none" {
-            return Box::pin(async { Err(Unanswered("there is no such manifest".into())) });
+            return Box::pin(async { Err(RpcError("there is no such manifest".into())) });
         }
         self.answer(format!("manifest {tenant} {name}"), answer)
     }
 
-    fn index(&self, tenant: TenantId, range: TimeRange) -> Answer<Index> {
+    fn index(&self, tenant: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
         let ours =
             IndexEntry { block: 5, origin: Some((cluster::GroupId(2), TimestampMs(9))), range, unreadable: None };
         let foreign = IndexEntry { block: 6, origin: None, range, unreadable: Some("no index".into()) };
@@ -436,32 +436,32 @@ impl Store for Fake {
         let entries = vec![ours, foreign];
         let age = Duration::from_millis(1234);
         let foreign = vec![storage::ForeignBlocks { cause, range, block: 3, path: "a/b".into() }];
-        let index = Index { entries, age, imported, foreign };
+        let index = TenantBlockIndex { entries, age, imported, foreign };
         self.answer(format!("index {tenant} {range:?}"), index)
     }
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, _: &[TenantId], wanted: TargetFilter) -> Answer<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
         self.answer(format!("targets {wanted:?}"), self.targets.clone())
     }
 
-    fn scrape_pools(&self, tenants: &[TenantId]) -> Answer<Vec<String>> {
+    fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>> {
         self.answer(format!("scrape pools of {}", tenants[0]), self.values.clone())
     }
 
-    fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+    fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
         let rules = self.values.contains(&scrape_pool).then(Vec::new);
         self.answer(format!("relabel rules {scrape_pool}"), rules)
     }
 
-    fn metadata(&self, _: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
         let all =
             metadata().into_iter().map(|(family, metadata)| TargetMetadata { target: labels("m"), family, metadata });
         self.answer(format!("metadata of targets {family:?}"), all.collect())
     }
 
-    fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+    fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
         self.answer("next scrape".to_owned(), Some(NextScrape { labels: request.labels, ..NextScrape::default() }))
     }
 }

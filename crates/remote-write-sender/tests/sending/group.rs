@@ -16,7 +16,7 @@ use remote_write_sender::{
     Dependencies, GroupMember, Options, RemoteWriteSender, SampleWal, SenderGroup, SenderMembership, SenderMetrics,
     Statuses, WalCoverage, send_for_group,
 };
-use role_api::{Answer, SendingStatus, Unanswered};
+use role_api::{RpcError, RpcFuture, SendingStatus};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
@@ -91,10 +91,10 @@ impl SenderGroup for View {
         }
     }
 
-    fn exchange(&self, peer: &Replica, own: SendingStatus) -> Answer<Option<SendingStatus>> {
+    fn exchange(&self, peer: &Replica, own: SendingStatus) -> RpcFuture<Option<SendingStatus>> {
         let members = self.0.lock().unwrap();
         let peer = &members[(0..members.len()).find(|n| replica(*n) == *peer).unwrap()];
-        let silence = || Unanswered("no answer".to_owned());
+        let silence = || RpcError("no answer".to_owned());
         let reply = match &peer.process {
             _ if peer.is_cut_off || members[self.1].is_cut_off => return std::future::pending().boxed(),
             _ if peer.is_earlier_version => Ok(None),

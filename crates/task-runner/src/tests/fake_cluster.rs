@@ -23,7 +23,8 @@ use replication::range::{RANGE, span_of};
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{GroupEntry, Position};
 use role_api::{
-    Answer, BlockOutline, Cardinality, FetchReply, FetchRequest, Index, IndexEntry, LabelReply, LabelRequest,
+    BlockOutline, FetchReply, FetchRequest, HeadCardinality, IndexEntry, LabelReply, LabelRequest, RpcFuture,
+    TenantBlockIndex,
 };
 use role_api::{ManifestReply, Member, Members, SelectReply, Store, StoreLabels, StoreSeries, Stores};
 use role_api::{TaskMessage, TaskNode, TaskRequest};
@@ -322,7 +323,7 @@ impl Fake {
     }
 }
 
-fn ready<T: Send + 'static>(value: T) -> Answer<T> {
+fn ready<T: Send + 'static>(value: T) -> RpcFuture<T> {
     std::future::ready(Ok(value)).boxed()
 }
 
@@ -350,7 +351,7 @@ struct FakeMember {
 }
 
 impl FakeMember {
-    fn answer(&self, entry: &GroupEntry, request: &SelectRequest, is_alone: bool) -> Answer<SelectReply> {
+    fn answer(&self, entry: &GroupEntry, request: &SelectRequest, is_alone: bool) -> RpcFuture<SelectReply> {
         let mut world = self.fake.call("select");
         let reply = world.reply(self.group, entry, request.range);
         let lags = world.first_lags && self.number == 0;
@@ -362,11 +363,11 @@ impl FakeMember {
 }
 
 impl Member for FakeMember {
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         self.answer(&entry, &request, false)
     }
 
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         self.answer(&entry, &request, true)
     }
 
@@ -375,46 +376,46 @@ impl Member for FakeMember {
         entry: GroupEntry,
         _: TenantId,
         range: TimeRange,
-    ) -> Answer<Option<(ReadReply, PartitionSet)>> {
+    ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
         let world = self.fake.call("partitions");
         let lags = world.first_lags && self.number == 0;
         let held = if lags { PartitionSet::default() } else { partitions_of(&world.heads[self.group].held, range) };
         ready((!world.is_released).then(|| (world.reply(self.group, &entry, range), held)))
     }
 
-    fn push(&self, _: GroupEntry, _: batch::Batch) -> Answer<PushReply> {
+    fn push(&self, _: GroupEntry, _: batch::Batch) -> RpcFuture<PushReply> {
         unreachable!("queries do not call it")
     }
 
-    fn list(&self, _: Replica, _: GroupEntry, _: Position) -> Answer<ListReply> {
+    fn list(&self, _: Replica, _: GroupEntry, _: Position) -> RpcFuture<ListReply> {
         unreachable!("queries do not call it")
     }
 
-    fn fetch(&self, _: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, _: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         unreachable!("queries do not call it")
     }
 
-    fn seal(&self, _: GroupEntry, _: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, _: GroupEntry, _: TimestampMs) -> RpcFuture<SealReply> {
         unreachable!("queries do not call it")
     }
 
-    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> Answer<Voucher> {
+    fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> RpcFuture<Voucher> {
         unreachable!("queries do not call it")
     }
 
-    fn labels(&self, _: GroupEntry, _: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, _: GroupEntry, _: LabelRequest) -> RpcFuture<LabelReply> {
         unreachable!("queries do not call it")
     }
 
-    fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         unreachable!("queries do not call it")
     }
 
-    fn metadata(&self, _: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, _: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         unreachable!("queries do not call it")
     }
 
-    fn cardinality(&self, _: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, _: TenantId) -> RpcFuture<HeadCardinality> {
         unreachable!("queries do not call it")
     }
 }
@@ -434,7 +435,7 @@ impl Members for Fake {
 }
 
 impl Store for Fake {
-    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> Answer<StoreSeries> {
+    fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries> {
         let mut world = self.call("select blocks");
         let mut held = Held::new();
         for (id, samples) in blocks.iter().flat_map(|name| &world.served(*name).held) {
@@ -443,26 +444,26 @@ impl Store for Fake {
         ready(StoreSeries { served: blocks, series: world.series(&held, &request) })
     }
 
-    fn labels(&self, _: Vec<BlockName>, _: LabelRequest) -> Answer<StoreLabels> {
+    fn labels(&self, _: Vec<BlockName>, _: LabelRequest) -> RpcFuture<StoreLabels> {
         unreachable!("queries do not call it")
     }
 
-    fn manifest(&self, _: TenantId, name: String) -> Answer<ManifestReply> {
+    fn manifest(&self, _: TenantId, name: String) -> RpcFuture<ManifestReply> {
         let [group, number] = [0, 1].map(|at| name.split('/').nth(at).unwrap().parse::<usize>().unwrap());
         let blocks = vec![self.world().heads[group].dropped[number]];
         ready(ManifestReply { start: TimestampMs(number as i64 * RANGE.0), blocks, hole: false })
     }
 
-    fn index(&self, _: TenantId, range: TimeRange) -> Answer<Index> {
+    fn index(&self, _: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
         let world = self.call("index");
         let listed =
             (0..).zip(&world.blocks).filter(|(_, block)| block.merged.is_none() && block.range.overlaps(&range));
         let entries =
             listed.map(|(block, of)| IndexEntry { block, origin: of.origin, range: of.range, unreadable: None });
-        ready(Index { entries: entries.collect(), ..Index::default() })
+        ready(TenantBlockIndex { entries: entries.collect(), ..TenantBlockIndex::default() })
     }
 
-    fn describe(&self, blocks: Vec<BlockName>) -> Answer<Vec<(BlockName, BlockOutline)>> {
+    fn describe(&self, blocks: Vec<BlockName>) -> RpcFuture<Vec<(BlockName, BlockOutline)>> {
         let world = self.call("describe");
         let outline = |Block { held, range, .. }: &Block| BlockOutline {
             partitions: partitions_of(held, *range),

@@ -9,7 +9,7 @@ use futures::future::Shared;
 use limits::Reservation;
 use replication::GroupEntry;
 use replication::replica::PushReply;
-use role_api::{Answer, Member, Members, Unanswered};
+use role_api::{Member, Members, RpcError, RpcFuture};
 
 use super::Key;
 
@@ -17,7 +17,7 @@ use super::Key;
 const SHARED_BYTES_MAX: usize = 2 * BATCH_BYTES_MAX;
 const SHARED_BATCHES_MAX: usize = 256;
 
-type SharedReplies = Shared<Answer<Arc<Vec<Option<PushReply>>>>>;
+type SharedReplies = Shared<RpcFuture<Arc<Vec<Option<PushReply>>>>>;
 
 /// A call that sends a batch to a replica, after the definitions that the replica requested.
 pub(crate) struct PushCall {
@@ -36,7 +36,7 @@ pub(crate) struct CallResult {
     pub(super) key: Key,
     pub(super) from: ReplicaId,
     pub(super) number: u64,
-    pub(super) reply: Result<PushReply, Unanswered>,
+    pub(super) reply: Result<PushReply, RpcError>,
 }
 
 impl PushCall {
@@ -46,12 +46,12 @@ impl PushCall {
         let number = self.number;
         let reply = match members.member(&self.to) {
             Some(member) => self.push(&*member).await,
-            None => Err(Unanswered("its address is unknown".to_owned())),
+            None => Err(RpcError("its address is unknown".to_owned())),
         };
         CallResult { key, from, number, reply }
     }
 
-    async fn push(self, member: &dyn Member) -> Result<PushReply, Unanswered> {
+    async fn push(self, member: &dyn Member) -> Result<PushReply, RpcError> {
         if let Some((replies, at)) = self.shared
             && let Some(Some(reply)) = replies.await?.get(at)
         {

@@ -6,7 +6,7 @@ use model::{SeriesId, TimestampMs};
 use parking_lot::Mutex;
 use replication::replica::{NotNow, PushReply};
 use replication::writer::QuorumWriteOutcome;
-use role_api::Unanswered;
+use role_api::RpcError;
 use tokio::sync::Notify;
 
 use super::LimitedSeries;
@@ -54,7 +54,7 @@ impl EventQueue {
         std::mem::take(&mut self.events.lock().1)
     }
 
-    pub(super) fn note_reply(&self, group: GroupId, from: &ReplicaId, reply: &Result<PushReply, Unanswered>) {
+    pub(super) fn note_reply(&self, group: GroupId, from: &ReplicaId, reply: &Result<PushReply, RpcError>) {
         let Replies { acknowledged, unavailable, limit_bytes, rejected } = &mut self.events.lock().1;
         match reply {
             Err(error) => *unavailable = Some(format!("{from}: {error}")),

@@ -10,7 +10,7 @@ use harness::Random;
 use model::{DurationMs, TenantId, TimestampMs};
 use replication::GroupEntry;
 use replication::replica::{NotNow, PushReply};
-use role_api::Answer;
+use role_api::RpcFuture;
 use storage::{AppendError, AppendOutcome, RejectReason};
 use tokio::sync::watch;
 use tokio::task::{JoinError, JoinHandle};
@@ -308,7 +308,7 @@ async fn an_invalid_request_fails_alone() {
     let mut plane = ControlPlaneModel::new(1, 3, 64);
     plane.place();
     let (_map, receiver) = watch::channel(plane.map());
-    let push = |_: GroupEntry, batch: batch::Batch| -> Answer<PushReply> {
+    let push = |_: GroupEntry, batch: batch::Batch| -> RpcFuture<PushReply> {
         async move {
             tokio::time::sleep(2 * MS).await;
             let is_invalid = samples_of(&batch).iter().any(|(series, _)| *series == id(5));

@@ -5,7 +5,7 @@ use std::time::Duration;
 use cluster::GroupId;
 use futures::{FutureExt, StreamExt};
 use model::{TenantId, TimeRange};
-use role_api::{Barrier, ReadScope, Reads};
+use role_api::{Barrier, ReadScope, ReadScopeKind};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::support::{Fixture, Mode, NOW, Samples};
@@ -89,7 +89,7 @@ async fn a_barrier_outlives_a_write_only_if_its_replica_has_acknowledged_it() {
         ReadScope::include_write();
         assert!(scope.barriers.lock().by_group.is_empty(), "no writer has reported this write");
     };
-    ReadScope::run(Reads::OfRuleGroup, rules).await;
+    ReadScope::run(ReadScopeKind::OfRuleGroup, rules).await;
 }
 
 #[tokio::test(start_paused = true)]

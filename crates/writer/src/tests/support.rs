@@ -10,7 +10,7 @@ use futures::FutureExt;
 use model::{Labels, SeriesId, TenantId, TimestampMs};
 use replication::replica::{NotNow, PushReply};
 use replication::{GroupEntry, Payload, is_newer};
-use role_api::{Answer, Member, Members, Unanswered};
+use role_api::{Member, Members, RpcError, RpcFuture};
 use storage::{AppendError, AppendOutcome, Appender, SampleSource};
 use tokio::sync::watch;
 
@@ -186,7 +186,7 @@ impl Members for Nodes {
     fn member(&self, replica: &ReplicaId) -> Option<Arc<dyn Member>> {
         let node = self.by_name(&replica.node);
         let me = replica.clone();
-        let push = move |entry: GroupEntry, batch: Batch| -> Answer<PushReply> {
+        let push = move |entry: GroupEntry, batch: Batch| -> RpcFuture<PushReply> {
             let open = Open::new(&node, batch.bytes().len());
             let node = node.clone();
             let me = me.clone();
@@ -195,12 +195,12 @@ impl Members for Nodes {
                 let mode = node.lock().unwrap().mode.clone();
                 match mode {
                     Mode::Stopped => futures::future::pending().await,
-                    Mode::Dead => return Err(Unanswered("connection refused".to_owned())),
+                    Mode::Dead => return Err(RpcError("connection refused".to_owned())),
                     Mode::Slow(time) => tokio::time::sleep(time).await,
                     Mode::Well | Mode::Says(_) | Mode::AnswerLost => {}
                 }
                 let reply = node.lock().unwrap().push(&me, &entry, &batch);
-                if matches!(mode, Mode::AnswerLost) { Err(Unanswered("lost".to_owned())) } else { Ok(reply) }
+                if matches!(mode, Mode::AnswerLost) { Err(RpcError("lost".to_owned())) } else { Ok(reply) }
             }
             .boxed()
         };

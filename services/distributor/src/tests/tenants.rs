@@ -28,7 +28,7 @@ fn recording(tenancy: Tenancy, may: usize) -> (Arc<Distributor>, Arc<parking_lot
     let may = Arc::new(Semaphore::new(may));
     let record = seen.clone();
     let gate = may.clone();
-    let push = move |_: GroupEntry, batch: Batch| -> Answer<PushReply> {
+    let push = move |_: GroupEntry, batch: Batch| -> RpcFuture<PushReply> {
         record.lock().push(batch.tenant().to_string());
         gate.clone().acquire_owned().map(|_| Ok(ACCEPTED)).boxed()
     };

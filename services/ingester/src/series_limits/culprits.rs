@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use head::{Head, UsageKey};
 use model::{DurationMs, Labels, METRIC_NAME, Matcher, SeriesId, TenantId, TimestampMs};
-use role_api::RefusedMetric;
+use role_api::RejectedMetric;
 use tracing::warn;
 
 /// A metric that was not rejected for this long is not listed any more.
@@ -53,7 +53,7 @@ pub(super) struct Refusal<'a> {
 }
 
 struct Culprit {
-    status: RefusedMetric,
+    status: RejectedMetric,
     limit: Limit,
     examined: TimestampMs,
 }
@@ -87,16 +87,16 @@ impl Culprits {
         self.0.iter().flat_map(|(id, of)| of.counts.iter().map(|(limit, count)| (id.clone(), *limit, *count))).collect()
     }
 
-    pub(super) fn most_refused(&self, head: &Head, now: TimestampMs) -> Vec<RefusedMetric> {
+    pub(super) fn most_refused(&self, head: &Head, now: TimestampMs) -> Vec<RejectedMetric> {
         listed(head, self.0.iter(), now, |_| true)
     }
 
-    pub(super) fn most_refused_of(&self, head: &Head, tenant: &TenantId, now: TimestampMs) -> Vec<RefusedMetric> {
+    pub(super) fn most_refused_of(&self, head: &Head, tenant: &TenantId, now: TimestampMs) -> Vec<RejectedMetric> {
         listed(head, self.0.get_key_value(tenant).into_iter(), now, |_| true)
     }
 
     /// The most rejected metrics, except those that only the limit of their own tenant rejects.
-    pub(super) fn most_refused_for_lack_of_room(&self, head: &Head, now: TimestampMs) -> Vec<RefusedMetric> {
+    pub(super) fn most_refused_for_lack_of_room(&self, head: &Head, now: TimestampMs) -> Vec<RejectedMetric> {
         listed(head, self.0.iter(), now, |limit| !matches!(limit, Limit::TenantSeries(_)))
     }
 }
@@ -106,7 +106,7 @@ fn listed<'a>(
     tenants: impl Iterator<Item = (&'a TenantId, &'a OfTenant)>,
     now: TimestampMs,
     is_wanted: impl Fn(Limit) -> bool,
-) -> Vec<RefusedMetric> {
+) -> Vec<RejectedMetric> {
     let all = tenants.flat_map(|(id, of)| of.by_metric.iter().map(move |(key, culprit)| (id, key, culprit)));
     let mut recent: Vec<_> = all
         .filter(|(_, _, culprit)| now - culprit.status.last_refused < LISTED_FOR && is_wanted(culprit.limit))
@@ -114,7 +114,7 @@ fn listed<'a>(
         .collect();
     recent.sort_by(|(_, _, a), (_, _, b)| (b.refusals, &a.job, &a.metric).cmp(&(a.refusals, &b.job, &b.metric)));
     let most = recent.into_iter().take(LISTED_MAX);
-    most.map(|(id, key, status)| RefusedMetric { series: head.size_of(id, *key).series, ..status.clone() }).collect()
+    most.map(|(id, key, status)| RejectedMetric { series: head.size_of(id, *key).series, ..status.clone() }).collect()
 }
 
 impl OfTenant {
@@ -153,7 +153,7 @@ impl OfTenant {
 }
 
 /// Describes the metric of `first`, from similar rejected series and from the metric's series in the head.
-fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> RefusedMetric {
+fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> RejectedMetric {
     let job = first.get("job").unwrap_or_default();
     let metric = first.metric_name().unwrap_or_default();
     let held =
@@ -165,11 +165,11 @@ fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> 
     let label = values.iter().max_by_key(|(_, values)| values.len());
     let label = label.filter(|(_, values)| values.len() >= BLAMED_VALUES_MIN).map_or("", |(name, _)| name);
     let [job, metric, label] = [job, metric, label].map(|name| name.chars().take(NAME_CHARS_MAX).collect::<String>());
-    RefusedMetric { job, metric, label, ..RefusedMetric::default() }
+    RejectedMetric { job, metric, label, ..RejectedMetric::default() }
 }
 
 fn message(
-    RefusedMetric { job, metric, label, series, .. }: &RefusedMetric,
+    RejectedMetric { job, metric, label, series, .. }: &RejectedMetric,
     tenant: Option<&str>,
     limit: Limit,
 ) -> String {

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use health::{Problem, ProblemName};
 use model::DurationMs;
-use role_api::{LimitStatus, RefusedMetric};
+use role_api::{LimitStatus, RejectedMetric};
 
 use crate::Ingester;
 
@@ -116,8 +116,8 @@ impl Ingester {
 }
 
 /// One problem for all metrics, so that small ones that are rejected beside the largest do not displace its alert.
-fn of_refused(refused: &[&RefusedMetric]) -> Option<Problem> {
-    let RefusedMetric { job, metric, label, series, .. } = refused.iter().max_by_key(|metric| metric.series)?;
+fn of_refused(refused: &[&RejectedMetric]) -> Option<Problem> {
+    let RejectedMetric { job, metric, label, series, .. } = refused.iter().max_by_key(|metric| metric.series)?;
     let others = if refused.len() > 1 { ", and of smaller metrics," } else { "" };
     let description = format!(
         "New series of metric {metric:?} of job {job:?}{others} are rejected. It has {series} series in an ingester."

@@ -29,7 +29,7 @@ use object_store::{
 };
 use parking_lot::Mutex;
 use replication::range::{RANGE, due_at, range_of};
-use role_api::Unanswered;
+use role_api::RpcError;
 use storage::{LabelQuery, Queryable as _, SelectRequest, SeriesBatch, Shard, WantedLabels, WantedSamples};
 
 use super::test_group::*;
@@ -234,7 +234,7 @@ impl Closers {
         let losses = self.losses.clone();
         let record: RecordLoss = Arc::new(move |range| {
             let recorded = losses.lock().as_mut().map(|losses| losses.push(range));
-            Box::pin(async move { recorded.ok_or_else(|| Unanswered("no ruler".to_owned())) })
+            Box::pin(async move { recorded.ok_or_else(|| RpcError("no ruler".to_owned())) })
         });
         let closer = Closer::new(self.group.node(n), members, blocks, scratch, ClusterId(7), record);
         (store, Arc::new(closer))

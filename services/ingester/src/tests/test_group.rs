@@ -22,8 +22,8 @@ use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply};
 use replication::{GroupEntry, Position};
 use role_api::{
-    Answer, Cardinality, FetchReply, FetchRequest, LabelReply, LabelRequest, Member, Members, SelectReply,
-    SnapshotReply, Unanswered,
+    FetchReply, FetchRequest, HeadCardinality, LabelReply, LabelRequest, Member, Members, RpcError, RpcFuture,
+    SelectReply, SnapshotReply,
 };
 use storage::{SelectRequest, Shard, WantedLabels, WantedSamples};
 use tokio::sync::watch;
@@ -423,11 +423,11 @@ struct Link {
 impl Link {
     fn call<T: Send + 'static>(
         &self,
-        call: impl FnOnce(&Ingester) -> Answer<T> + Send + 'static,
-    ) -> BoxFuture<'static, Result<T, Unanswered>> {
+        call: impl FnOnce(&Ingester) -> RpcFuture<T> + Send + 'static,
+    ) -> BoxFuture<'static, Result<T, RpcError>> {
         let fault = self.network.faults.lock().get(&(self.from, self.to)).copied().unwrap_or_default();
         let node = self.network.nodes.lock().get(&self.to).cloned();
-        let lost = || Err(Unanswered("the network is cut".to_owned()));
+        let lost = || Err(RpcError("the network is cut".to_owned()));
         async move {
             let Some(node) = node.filter(|_| fault != Fault::Cut) else { return lost() };
             if let Fault::Delayed(delay) = fault {
@@ -441,45 +441,45 @@ impl Link {
 }
 
 impl Member for Link {
-    fn push(&self, entry: GroupEntry, batch: Batch) -> Answer<PushReply> {
+    fn push(&self, entry: GroupEntry, batch: Batch) -> RpcFuture<PushReply> {
         self.call(move |node| node.push(entry, batch))
     }
-    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> Answer<ListReply> {
+    fn list(&self, puller: ReplicaId, entry: GroupEntry, after: Position) -> RpcFuture<ListReply> {
         self.network.lists.fetch_add(1, Ordering::SeqCst);
         self.call(move |node| node.list(puller, entry, after))
     }
-    fn fetch(&self, fetch: FetchRequest) -> Answer<Option<FetchReply>> {
+    fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
         self.call(move |node| node.fetch(fetch))
     }
-    fn snapshot(&self, entry: GroupEntry) -> Answer<SnapshotReply> {
+    fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
         self.call(move |node| node.snapshot(entry))
     }
-    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> Answer<SealReply> {
+    fn seal(&self, entry: GroupEntry, start: TimestampMs) -> RpcFuture<SealReply> {
         self.call(move |node| node.seal(entry, start))
     }
-    fn select(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         self.network.selects.fetch_add(1, Ordering::SeqCst);
         self.call(move |node| node.select(entry, request))
     }
-    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> Answer<SelectReply> {
+    fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         self.call(move |node| node.select_alone(entry, request))
     }
-    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> Answer<Voucher> {
+    fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher> {
         self.call(move |node| node.vouch(entry, range, after))
     }
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> Answer<LabelReply> {
+    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply> {
         self.call(move |node| node.labels(entry, question))
     }
-    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Answer<Vec<ExemplarSeries>> {
+    fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         self.call(move |node| node.exemplars(tenant, range, sets))
     }
-    fn outage(&self) -> Answer<Option<TimestampMs>> {
+    fn outage(&self) -> RpcFuture<Option<TimestampMs>> {
         self.call(|node| node.outage())
     }
-    fn metadata(&self, tenant: TenantId) -> Answer<BTreeMap<String, Metadata>> {
+    fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         self.call(move |node| node.metadata(tenant))
     }
-    fn cardinality(&self, tenant: TenantId) -> Answer<Cardinality> {
+    fn cardinality(&self, tenant: TenantId) -> RpcFuture<HeadCardinality> {
         self.call(move |node| node.cardinality(tenant))
     }
 }

@@ -21,7 +21,7 @@ use ingester::{
 use model::{DurationMs, TimestampMs};
 use process::{Process, task};
 use remote_write_sender::RemoteWriteSender;
-use role_api::Unanswered;
+use role_api::RpcError;
 use storage::{ImportedBlocks, Queryable, Union};
 use tenant_access::Access;
 use tokio::sync::{Notify, watch};
@@ -104,7 +104,7 @@ impl LocalStorage {
         let voter = control_plane.clone();
         let propose = move |command| {
             let voter = voter.clone();
-            async move { single::propose(&voter, command).await.map_err(|e| Unanswered(storage::chain(&e))) }.boxed()
+            async move { single::propose(&voter, command).await.map_err(|e| RpcError(storage::chain(&e))) }.boxed()
         };
         let record_loss = member.record_losses(control_plane.map(), propose, inputs.now).await;
         let record_loss = record_loss.context("record a loss of samples")?;

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use grpc::{IngesterService, RejectedBatches};
 use ingester::NodeConfig;
 use proto::v1::{BoundBucket, IngesterStatus};
-use role_api::Unanswered;
+use role_api::RpcError;
 use tokio::sync::watch;
 
 use super::wiring::{remote_write_transport, watch_bucket};
@@ -154,7 +154,7 @@ fn node_config(
         had_map: member.had_map,
         report: Arc::new(move |command| {
             let reporter = reporter.clone();
-            async move { reporter.report(&command).await.map_err(|e| Unanswered(storage::chain(&e))) }.boxed()
+            async move { reporter.report(&command).await.map_err(|e| RpcError(storage::chain(&e))) }.boxed()
         }),
         members: member.connections.clone(),
         on_start: Box::new(move |member| connections.set_own(&replica, |own| own.member = Some(member))),

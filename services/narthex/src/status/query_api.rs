@@ -15,7 +15,7 @@ use querier::{
     BuildInfo, Lifecycle, Notification, ProcessSource, PublicSettings, Readiness, RuntimeInfo, StatusSource, WalReplay,
     WithWarnings,
 };
-use role_api::{Cardinality, Member};
+use role_api::{HeadCardinality, Member};
 use tokio::sync::watch;
 
 use super::process::ProcessStatus;
@@ -152,7 +152,7 @@ impl StatusSource for QueryApiStatus {
         Box::new(move |metric| filters.iter().any(|filter| filter.may_keep(metric)))
     }
 
-    fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>> {
+    fn cardinality(&self, tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<HeadCardinality>>> {
         let tenant = tenant.clone();
         match &self.recent {
             RecentSamples::Local(local) => {

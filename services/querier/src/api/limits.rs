@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use json::{put_list, put_text, put_uint};
 use limits::{BudgetUsage, Memory};
 use model::{TenantId, date};
-use role_api::{RefusedMetric, TenantStatus};
+use role_api::{RejectedMetric, TenantStatus};
 use tenants::TenantsFile;
 
 use super::Api;
@@ -126,8 +126,8 @@ fn number(out: &mut Vec<u8>, before: &str, number: u64) {
     put_uint(out, number);
 }
 
-fn put_refused(out: &mut Vec<u8>, refused: &RefusedMetric) {
-    let RefusedMetric { job, metric, label, series, refusals, last_refused, why } = refused;
+fn put_refused(out: &mut Vec<u8>, refused: &RejectedMetric) {
+    let RejectedMetric { job, metric, label, series, refusals, last_refused, why } = refused;
     for (before, text) in [
         ("{\"job\":", job),
         (",\"metric\":", metric),
@@ -150,11 +150,11 @@ mod tests {
     #[test]
     fn the_use_and_the_refusals_of_a_tenant_are_summed_over_groups() {
         let [a, idle] = ["a", "idle"].map(|name| TenantId::new(name).unwrap());
-        let refused = |(metric, n): &(&str, u64)| RefusedMetric {
+        let refused = |(metric, n): &(&str, u64)| RejectedMetric {
             metric: (*metric).to_owned(),
             series: *n,
             refusals: *n,
-            ..RefusedMetric::default()
+            ..RejectedMetric::default()
         };
         let status = |tenant: &TenantId, n: u64, metrics: &[(&str, u64)]| TenantStatus {
             tenant: tenant.clone(),

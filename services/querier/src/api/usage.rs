@@ -9,7 +9,7 @@ use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs};
 use process::{clock, task};
 use promql::ast::Expr;
 use promql_engine::{QueryParams, Reservation};
-use role_api::Cardinality;
+use role_api::HeadCardinality;
 use storage::{LabelQuery, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 use usage::{MetricReport, Question, ReadTimes, Source, Stored, Uses};
 
@@ -162,7 +162,7 @@ fn late() -> ApiError {
 }
 
 /// The time that the heads hold.
-fn recent(groups: &[Cardinality]) -> TimeRange {
+fn recent(groups: &[HeadCardinality]) -> TimeRange {
     let bounds = || groups.iter().filter_map(|group| group.bounds);
     let mint = bounds().map(|(mint, _)| mint).min().unwrap_or_default();
     let maxt = bounds().map(|(_, maxt)| maxt).max().unwrap_or_default();
@@ -170,7 +170,7 @@ fn recent(groups: &[Cardinality]) -> TimeRange {
 }
 
 /// The names of all metrics, with their numbers of series.
-fn metrics(groups: Vec<Cardinality>) -> Vec<(String, u64)> {
+fn metrics(groups: Vec<HeadCardinality>) -> Vec<(String, u64)> {
     let mut counts: HashMap<String, u64> = HashMap::new();
     let labels = groups.into_iter().flat_map(|group| group.labels);
     for (name, series) in labels.filter(|(label, _)| label == METRIC_NAME).flat_map(|(_, values)| values) {

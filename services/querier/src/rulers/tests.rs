@@ -2,28 +2,28 @@
 
 use cluster::NodeId;
 use model::DurationMs;
-use role_api::{Answer, EvaluatingNode, RulesApiRequest, RulesApiResponse, Unanswered};
+use role_api::{EvaluatingNode, RpcError, RpcFuture, RulesApiRequest, RulesApiResponse};
 use rules::Timing;
 
 use super::*;
 
-struct Fake(Result<RulerStatus, Unanswered>);
+struct Fake(Result<RulerStatus, RpcError>);
 
 impl EvaluatingNode for Fake {
-    fn status(&self, _: &[TenantId]) -> Answer<Vec<RulerStatus>> {
+    fn status(&self, _: &[TenantId]) -> RpcFuture<Vec<RulerStatus>> {
         futures::future::ready(self.0.clone().map(|status| vec![status])).boxed()
     }
 
-    fn announce(&self, _: String) -> Answer<bool> {
+    fn announce(&self, _: String) -> RpcFuture<bool> {
         futures::future::ready(Ok(false)).boxed()
     }
 
-    fn configure(&self, _: &TenantId, _: RulesApiRequest) -> Answer<Option<RulesApiResponse>> {
+    fn configure(&self, _: &TenantId, _: RulesApiRequest) -> RpcFuture<Option<RulesApiResponse>> {
         futures::future::ready(Ok(None)).boxed()
     }
 }
 
-struct Rulers(Option<Vec<Result<RulerStatus, Unanswered>>>);
+struct Rulers(Option<Vec<Result<RulerStatus, RpcError>>>);
 
 impl EvaluatingNodes for Rulers {
     fn rulers(&self) -> Option<Vec<(NodeId, Arc<dyn EvaluatingNode>)>> {
@@ -34,7 +34,7 @@ impl EvaluatingNodes for Rulers {
     }
 }
 
-fn ruler(groups: &[(&str, i64)], alertmanager: &str) -> Result<RulerStatus, Unanswered> {
+fn ruler(groups: &[(&str, i64)], alertmanager: &str) -> Result<RulerStatus, RpcError> {
     let group = |(name, started): &(&str, i64)| {
         let timing = Some(Timing { started: TimestampMs(*started), seconds: 0.0 });
         let file = "r.yml".to_owned();
@@ -52,7 +52,7 @@ fn ruler(groups: &[(&str, i64)], alertmanager: &str) -> Result<RulerStatus, Unan
 
 #[tokio::test]
 async fn the_groups_of_all_rulers_are_shown_once_and_a_silent_ruler_is_named() {
-    let silent = Err(Unanswered("connection refused".to_owned()));
+    let silent = Err(RpcError("connection refused".to_owned()));
     let rulers = vec![ruler(&[("x", 5), ("z", 5)], "http://m"), ruler(&[("x", 7), ("y", 6)], "http://m"), silent];
     let rules = ClusterRules::new(Arc::new(Rulers(Some(rulers))));
     let groups = rules.status(&[TenantId::anonymous()]).await;

@@ -1,7 +1,7 @@
 //! Scrapers that respond, fail or hang.
 
 use cluster::NodeId;
-use role_api::Unanswered;
+use role_api::RpcError;
 use target_status::{ActiveTarget, DroppedTarget};
 
 use super::*;
@@ -13,33 +13,33 @@ enum Fake {
 }
 
 impl Fake {
-    fn answer<T: Send + 'static>(&self, of: impl FnOnce(&TargetsSnapshot) -> T) -> Answer<T> {
+    fn answer<T: Send + 'static>(&self, of: impl FnOnce(&TargetsSnapshot) -> T) -> RpcFuture<T> {
         match self {
             Fake::Answers(snapshot) => futures::future::ready(Ok(of(snapshot))).boxed(),
-            Fake::Fails(why) => futures::future::ready(Err(Unanswered((*why).to_owned()))).boxed(),
+            Fake::Fails(why) => futures::future::ready(Err(RpcError((*why).to_owned()))).boxed(),
             Fake::Hangs => futures::future::pending().boxed(),
         }
     }
 }
 
 impl ScrapingNode for Fake {
-    fn targets(&self, _: &[TenantId], _: TargetFilter) -> Answer<TargetsSnapshot> {
+    fn targets(&self, _: &[TenantId], _: TargetFilter) -> RpcFuture<TargetsSnapshot> {
         self.answer(TargetsSnapshot::clone)
     }
 
-    fn scrape_pools(&self, _: &[TenantId]) -> Answer<Vec<String>> {
+    fn scrape_pools(&self, _: &[TenantId]) -> RpcFuture<Vec<String>> {
         self.answer(|snapshot| snapshot.dropped_counts.keys().cloned().collect())
     }
 
-    fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> Answer<Option<Vec<Rule>>> {
+    fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
         self.answer(|snapshot| snapshot.dropped_counts.contains_key(&scrape_pool).then(Vec::new))
     }
 
-    fn metadata(&self, _: &[TenantId], family: Option<String>) -> Answer<Vec<TargetMetadata>> {
+    fn metadata(&self, _: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
         self.answer(|_| vec![TargetMetadata { family: family.unwrap_or("f".to_owned()), ..Default::default() }])
     }
 
-    fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> Answer<Option<NextScrape>> {
+    fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
         self.answer(|snapshot| snapshot.dropped_counts.contains_key(&request.scrape_pool).then(NextScrape::default))
     }
 }

@@ -4,10 +4,10 @@ use usage::{Question, Reason, Source, State};
 use super::*;
 
 /// A ruler that returns this response to every call.
-struct Fixed(Result<Option<Bytes>, Unanswered>);
+struct Fixed(Result<Option<Bytes>, RpcError>);
 
 impl UsageNode for Fixed {
-    fn exchange(&self, _: Bytes) -> Answer<Option<Bytes>> {
+    fn exchange(&self, _: Bytes) -> RpcFuture<Option<Bytes>> {
         futures::future::ready(self.0.clone()).boxed()
     }
 }
@@ -60,6 +60,6 @@ async fn an_earlier_version_hides_what_is_unused_and_a_failure_is_a_warning() {
     assert_eq!(beside_earlier.refresh().await, [""; 0]);
     assert_eq!(state(&beside_earlier), (State::Unknown, Reason::EarlierVersion));
 
-    let cut_off = querier(Arc::new(Fixed(Err(Unanswered("refused".to_owned())))));
+    let cut_off = querier(Arc::new(Fixed(Err(RpcError("refused".to_owned())))));
     assert_eq!(cut_off.refresh().await, ["node ruler did not respond, its latest uses may be missing: refused"]);
 }

@@ -12,7 +12,7 @@ use querier::{
     WalReplay, WithWarnings,
 };
 use relabel::Rule;
-use role_api::Cardinality;
+use role_api::HeadCardinality;
 use rules::GroupStatus;
 
 #[derive(Default)]
@@ -120,14 +120,14 @@ impl StatusSource for FakeProcess {
         self.external_labels.clone().unwrap_or_else(|| Labels::from_pairs([("cluster", "golden")]).unwrap())
     }
 
-    fn cardinality(&self, _tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<Cardinality>>> {
+    fn cardinality(&self, _tenant: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<HeadCardinality>>> {
         if let Some(countings) = &self.endless_countings {
             countings.fetch_add(1, Ordering::SeqCst);
             return Box::pin(std::future::pending());
         }
         let values = || vec![("a".to_owned(), 2), ("b".to_owned(), 1)];
         let labels = vec![("__name__".to_owned(), values()), ("job".to_owned(), values())];
-        self.with_warnings(vec![Cardinality { labels, ..Cardinality::default() }])
+        self.with_warnings(vec![HeadCardinality { labels, ..HeadCardinality::default() }])
     }
 
     fn blocks(&self, _: &TenantId) -> BoxFuture<'static, WithWarnings<Vec<String>>> {

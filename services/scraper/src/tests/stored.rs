@@ -5,7 +5,7 @@ use std::sync::Arc;
 use batch::Batch;
 use replication::GroupEntry;
 use replication::replica::{NotNow, PushReply};
-use role_api::Answer;
+use role_api::RpcFuture;
 use writer::testing::{PushOnly, alone};
 
 use super::support::{Reply, ScraperFixture, TestServer, job, until};
@@ -76,7 +76,7 @@ async fn a_staleness_marker_is_stored_even_if_the_replica_forgot_its_series() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_write_that_times_out_is_told_from_a_rejected_one() {
     let server = TestServer::start(|_| Reply::text("a 1\n")).await;
-    let hang = |_: GroupEntry, _: Batch| -> Answer<PushReply> { Box::pin(std::future::pending()) };
+    let hang = |_: GroupEntry, _: Batch| -> RpcFuture<PushReply> { Box::pin(std::future::pending()) };
     let writer = Arc::new(alone(Arc::new(PushOnly(hang)), writer::Limits::default()));
     let fixture = ScraperFixture::with(|_, settings, process| {
         Scraper::new(writer, settings, Limits::default(), process, cluster::ClusterId(0)).unwrap()

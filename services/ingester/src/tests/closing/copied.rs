@@ -19,7 +19,7 @@ async fn start(closers: &Closers, storage: &Path, bucket: &str) -> (Closer, Arc<
     let losses = closers.losses.clone();
     let record: RecordLoss = Arc::new(move |range| {
         let recorded = losses.lock().as_mut().map(|losses| losses.push(range));
-        Box::pin(async move { recorded.ok_or_else(|| Unanswered("no ruler".to_owned())) })
+        Box::pin(async move { recorded.ok_or_else(|| RpcError("no ruler".to_owned())) })
     });
     let closer = Closer::new(node, members, blocks.clone(), storage.join("cut"), ClusterId(7), record);
     (closer.reopening(Arc::new(|| TimestampMs::MAX)), blocks)

@@ -86,7 +86,7 @@ impl TargetSource for LocalSources {
         request: NextScrapeRequest,
     ) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {
         let answer = role_api::ScrapingNode::next_scrape(&*self.scraper, tenants, request);
-        let failed = |error: role_api::Unanswered| WithWarnings { value: None, warnings: vec![error.to_string()] };
+        let failed = |error: role_api::RpcError| WithWarnings { value: None, warnings: vec![error.to_string()] };
         answer.map(move |answer| answer.map_or_else(failed, WithWarnings::from)).boxed()
     }
 }
