@@ -20,11 +20,11 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::commits::{CommitOutcome, Commits, Evaluation, Propose};
+use crate::commits::{CommitOutcome, Commits, EvaluationCommit, Propose};
 use crate::gaps::Recorders;
-use crate::grid::{GRID_KEY, Grid};
-use crate::group_loop::{FAILOVER_MAX, MISSED_ALERTS_MAX, Term};
-use crate::outages::Outages;
+use crate::grid::{EvaluationGrid, GRID_KEY};
+use crate::group_loop::{FAILOVER_MAX, MISSED_ALERTS_MAX, OwnershipTerm};
+use crate::outages::OutageDetector;
 use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
@@ -34,7 +34,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The control plane, as one ruler sees it at the moment.
-pub trait ControlPlane: Send + Sync {
+pub trait ControlPlaneView: Send + Sync {
     /// Whether the ruler receives the decisions of the control plane. If it can only send, it must not get more groups.
     fn is_current(&self) -> bool;
 
@@ -64,7 +64,7 @@ pub struct ClusterRuler {
     pub process: u64,
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub rule_groups: watch::Receiver<Arc<RuleGroups>>,
-    pub control_plane: Arc<dyn ControlPlane>,
+    pub control_plane: Arc<dyn ControlPlaneView>,
     /// Finds out whether the failure of a scraper was covered, and which scrapes are buffered.
     pub scrapers: Arc<dyn covering::CoveringTransport>,
     pub propose: Propose,
@@ -77,10 +77,10 @@ pub struct ClusterGroups {
     commits: Commits,
     /// `None` until the rule files are loaded. Until then the ruler reports nothing, because the control plane deletes
     /// the state of a group that no ruler has.
-    pub(crate) definitions: watch::Sender<Option<Arc<Definitions>>>,
+    pub(crate) definitions: watch::Sender<Option<Arc<GroupDefinitions>>>,
 }
 
-pub(crate) struct Definitions {
+pub(crate) struct GroupDefinitions {
     pub(crate) groups: BTreeMap<RuleGroupId, GroupDefinition>,
     keys: HashSet<GroupKey>,
     recorders: Arc<Recorders>,
@@ -103,7 +103,7 @@ impl ClusterGroups {
         let recorders = Arc::new(Recorders::new(&groups));
         let keys = groups.iter().map(key_of).collect();
         let groups = groups.into_iter().map(|group| (id_of(&group), group)).collect();
-        self.definitions.send_replace(Some(Arc::new(Definitions { groups, keys, recorders, digest, tenants })));
+        self.definitions.send_replace(Some(Arc::new(GroupDefinitions { groups, keys, recorders, digest, tenants })));
     }
 
     pub(crate) fn loaded_groups(&self, tenant: &TenantId) -> Option<NonZeroU32> {
@@ -124,10 +124,10 @@ impl ClusterGroups {
         let mut definitions = self.definitions.subscribe();
         let mut map = self.ruler.map.clone();
         let mut rule_groups = self.ruler.rule_groups.clone();
-        let mut outages = Outages::default();
+        let mut outages = OutageDetector::default();
         // The assignment that the runner was last given. Several things can change at once, so the cause of a wake-up
         // says nothing.
-        let mut assigned: Option<(Arc<Definitions>, (u64, bool))> = None;
+        let mut assigned: Option<(Arc<GroupDefinitions>, (u64, bool))> = None;
         let mut connected_at = runner.now();
         let mut was_losing_scrapes = false;
         runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
@@ -201,7 +201,7 @@ impl ClusterGroups {
 
     /// Whether the groups were chosen before this process knew that tenants are on. A report of them would delete the
     /// alerts of the tenants' groups.
-    fn lacks_tenants(&self, defined: &Definitions) -> bool {
+    fn lacks_tenants(&self, defined: &GroupDefinitions) -> bool {
         self.ruler.map.borrow().features().contains(Feature::Tenants) && defined.tenants.is_behind(true)
     }
 
@@ -215,7 +215,7 @@ impl ClusterGroups {
 
     /// Whether this ruler is cut off or its clock is wrong, and each of its groups can go to a ruler that does better.
     /// Otherwise the ruler continues, by the time of the cluster. So a wrong clock is less serious than being cut off.
-    fn yields_to_better_ruler(&self, defined: &Definitions, groups: &RuleGroups) -> bool {
+    fn yields_to_better_ruler(&self, defined: &GroupDefinitions, groups: &RuleGroups) -> bool {
         let ClusterRuler { replica, clock, control_plane, .. } = &self.ruler;
         let is_cut_off = control_plane.stands_by(&replica.node);
         if !is_cut_off && clock.offset().is_none() {
@@ -261,7 +261,7 @@ impl ClusterGroups {
             let Some(group) = groups.group(*id) else { return false };
             let changes = definition.stored_keys().filter_map(|key| by_rule.remove(&key)).flatten().collect();
             let tenant = definition.tenant.clone();
-            committing.push(commits.commit(Evaluation {
+            committing.push(commits.commit(EvaluationCommit {
                 tenant,
                 group: *id,
                 term: group.term,
@@ -292,7 +292,7 @@ impl ClusterGroups {
         }
     }
 
-    fn report(&self, defined: &Definitions) -> RulerReport {
+    fn report(&self, defined: &GroupDefinitions) -> RulerReport {
         let groups = defined.groups.keys().copied().collect();
         RulerReport { process: self.ruler.process, is_leaving: false, digest: defined.digest, groups }
     }
@@ -301,7 +301,7 @@ impl ClusterGroups {
     fn assigned(
         &self,
         runner: &Runner,
-        defined: &Definitions,
+        defined: &GroupDefinitions,
         groups: &RuleGroups,
         connected_at: TimeNs,
     ) -> Vec<AssignedGroup> {
@@ -318,12 +318,20 @@ impl ClusterGroups {
             let states = states_of(&group.alerts);
             let mut deletions = states.deletions(definition);
             deletions.retain(|change| change.rule != GRID_KEY);
-            let grid = Grid::of(group);
+            let grid = EvaluationGrid::of(group);
             // No majority has evaluated the group, and all-in-one nodes store no scrapes without one.
             let due = TimeNs(evaluated_at) + definition.interval + runner.shared.evaluation_lag(definition);
             let was_unscraped = is_equal_node && connected_at.is_past(due, FAILOVER_MAX);
-            let term =
-                Term { group: id, number, commits, evaluated_at, takes_over: true, was_unscraped, deletions, grid };
+            let term = OwnershipTerm {
+                group: id,
+                number,
+                commits,
+                evaluated_at,
+                takes_over: true,
+                was_unscraped,
+                deletions,
+                grid,
+            };
             AssignedGroup { definition: definition.clone(), term, states }
         });
         assigned.collect()

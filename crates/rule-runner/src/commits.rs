@@ -59,7 +59,7 @@ pub(crate) enum CommitOutcome {
 
 /// An evaluation of a group.
 #[derive(Debug)]
-pub(crate) struct Evaluation {
+pub(crate) struct EvaluationCommit {
     pub(crate) tenant: TenantId,
     pub(crate) group: RuleGroupId,
     pub(crate) term: u64,
@@ -70,7 +70,7 @@ pub(crate) struct Evaluation {
 }
 
 enum Message {
-    Evaluated(Evaluation, Option<oneshot::Sender<CommitOutcome>>),
+    Evaluated(EvaluationCommit, Option<oneshot::Sender<CommitOutcome>>),
     /// The task responds after one attempt to send everything.
     Flush(oneshot::Sender<()>),
 }
@@ -100,7 +100,7 @@ impl Commits {
 
     /// Commits an evaluation. Waits only if alerts have changed, and not for long. If `at` is `before`, nothing was
     /// evaluated, and the caller wants to know whether it still may: then it waits, too.
-    pub(crate) async fn commit(&self, evaluation: Evaluation) -> CommitOutcome {
+    pub(crate) async fn commit(&self, evaluation: EvaluationCommit) -> CommitOutcome {
         if evaluation.changes.is_empty() && evaluation.at != evaluation.before {
             drop(self.inbox.send(Message::Evaluated(evaluation, None)).await);
             return CommitOutcome::Yes;
@@ -207,8 +207,8 @@ impl Committer {
         }
     }
 
-    fn add(&mut self, evaluation: Evaluation, waiting: Option<oneshot::Sender<CommitOutcome>>) {
-        let Evaluation { tenant, group, term, at, before, changes } = evaluation;
+    fn add(&mut self, evaluation: EvaluationCommit, waiting: Option<oneshot::Sender<CommitOutcome>>) {
+        let EvaluationCommit { tenant, group, term, at, before, changes } = evaluation;
         // The task of an earlier term completes its evaluation while that of the next term runs already. If it displaced
         // the newer commit, the newer task would end, and no ruler would evaluate the group.
         if self.pending.get(&group).is_some_and(|pending| pending.term > term) {

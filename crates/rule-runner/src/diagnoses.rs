@@ -164,7 +164,7 @@ mod tests {
     use tokio::time::sleep;
 
     use super::*;
-    use crate::{Dependencies, Runner, SavedStates, Settings, StorageError};
+    use crate::{Dependencies, Runner, RunnerSettings, SavedStates, StorageError};
 
     /// A query takes 10 ms.
     #[derive(Default)]
@@ -224,7 +224,7 @@ mod tests {
             window: Box::new(|| DurationMs::ZERO),
             tenants: Tenants::default(),
         };
-        let runner = Runner::new(Settings::default(), dependencies, SavedStates::default(), &Process::default());
+        let runner = Runner::new(RunnerSettings::default(), dependencies, SavedStates::default(), &Process::default());
         let group = |(n, name)| format!("{{name: g{n}, interval: 10s, rules: [{{record: {name}, expr: x}}]}}");
         let text = format!("groups: [{}]", Vec::from_iter(names.iter().enumerate().map(group)).join(","));
         runner.apply(rules::load("r.yml", &text, &LoadOptions::default()).unwrap().groups, DurationMs::ZERO).await;

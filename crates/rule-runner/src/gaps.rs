@@ -15,7 +15,7 @@ use promql::{ParseOptions, parse_expr};
 use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
 
 use self::outage_log::OutageLog;
-use crate::assignment::{ControlPlane, id_of};
+use crate::assignment::{ControlPlaneView, id_of};
 
 /// How long the outage of a host is kept. Bounds the list of hosts, whose addresses may change with each start. Longer
 /// than any hold.
@@ -23,11 +23,11 @@ const HOST_OUTAGE_RETENTION: DurationMs = DurationMs::hours(1);
 
 /// The outages that a process knows of.
 #[derive(Default)]
-pub(crate) struct Gaps {
+pub(crate) struct OutageTracker {
     /// The lock is held only briefly, and never across an await.
     state: Mutex<State>,
     /// Not set in a single process.
-    control_plane: OnceLock<Arc<dyn ControlPlane>>,
+    control_plane: OnceLock<Arc<dyn ControlPlaneView>>,
     next_number: AtomicU64,
 }
 
@@ -87,14 +87,14 @@ enum Window {
 type NameMatchers = Vec<Matcher>;
 
 /// Publishes the outages of a group to the rules of this process, until it is dropped or the group starts again.
-pub(crate) struct GroupGaps {
-    all: Arc<Gaps>,
+pub(crate) struct GroupOutages {
+    all: Arc<OutageTracker>,
     group: RuleGroupId,
     number: u64,
 }
 
-impl Gaps {
-    pub(crate) fn connect(&self, control_plane: Arc<dyn ControlPlane>) {
+impl OutageTracker {
+    pub(crate) fn connect(&self, control_plane: Arc<dyn ControlPlaneView>) {
         self.control_plane.get_or_init(|| control_plane);
     }
 
@@ -157,11 +157,11 @@ impl Gaps {
         update(&TenantId::anonymous(), &mut state.outages);
     }
 
-    pub(crate) fn group(self: &Arc<Gaps>, definition: &GroupDefinition) -> GroupGaps {
+    pub(crate) fn group(self: &Arc<OutageTracker>, definition: &GroupDefinition) -> GroupOutages {
         let group = id_of(definition);
         let number = self.next_number.fetch_add(1, Ordering::Relaxed);
         self.state.lock().groups.insert(group, (number, HashMap::new()));
-        GroupGaps { all: Arc::clone(self), group, number }
+        GroupOutages { all: Arc::clone(self), group, number }
     }
 
     /// The outages of the recording rules that `rule` reads, directly or through others, and the storage outages of the
@@ -364,7 +364,7 @@ fn windows(rule: &RuleDefinition) -> Vec<Window> {
     windows.collect()
 }
 
-impl GroupGaps {
+impl GroupOutages {
     pub(crate) fn set(&self, rule: RuleKey, gap: Option<Gap>) {
         let mut state = self.all.state.lock();
         if let Some((_, gaps)) = state.groups.get_mut(&self.group).filter(|(number, _)| *number == self.number) {
@@ -376,7 +376,7 @@ impl GroupGaps {
     }
 }
 
-impl Drop for GroupGaps {
+impl Drop for GroupOutages {
     fn drop(&mut self) {
         let groups = &mut self.all.state.lock().groups;
         if groups.get(&self.group).is_some_and(|(number, _)| *number == self.number) {
@@ -397,7 +397,7 @@ mod tests {
                     {alert: B, expr: 'rate(x[1h])'}, {alert: C, expr: 'rate(x[1h]) > y'}, {alert: D, expr: 'rate(x[2m:])'}, \
                     {alert: E, expr: 'rate(x[2m * 2])'}]}";
         let group = load_group("n", text, &LoadOptions::default()).unwrap().0;
-        let gaps = Gaps::default();
+        let gaps = OutageTracker::default();
         gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
         let windows = group.rules.iter().map(|rule| gaps.shortest_window(&group, rule, DurationMs::mins(5)));
         assert_eq!(Vec::from_iter(windows), [1, 1, 1, 60, 5, 2, 0].map(DurationMs::mins));
@@ -408,7 +408,7 @@ mod tests {
         let [a, b] = ["a", "b"].map(|name| TenantId::new(name).unwrap());
         let text = "{name: g, rules: [{record: r, expr: up}, {alert: A, expr: r}]}";
         let group = load_group("n", text, &LoadOptions { tenant: a.clone(), ..LoadOptions::default() }).unwrap().0;
-        let gaps = Arc::new(Gaps::default());
+        let gaps = Arc::new(OutageTracker::default());
         gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
         let of_group = gaps.group(&group);
         of_group.set(group.rule_key(0), Some(Gap::open(TimeNs(1))));
@@ -432,7 +432,7 @@ mod tests {
             group.apply_tenants(&file);
             group
         });
-        let gaps = Gaps::default();
+        let gaps = OutageTracker::default();
         gaps.set_recorders(Arc::new(Recorders::new(&groups)));
         let [recording, alerting] = &groups;
         assert!(recording.failure.is_some() && recording.granted_sources.is_empty());
@@ -457,7 +457,7 @@ mod tests {
             group.apply_tenants(&file);
             group
         });
-        let gaps = Arc::new(Gaps::default());
+        let gaps = Arc::new(OutageTracker::default());
         gaps.set_recorders(Arc::new(Recorders::new(&groups)));
         let of_a = gaps.group(&groups[0]);
         of_a.set(groups[0].rule_key(0), Some(Gap::open(TimeNs(1))));

@@ -9,7 +9,7 @@ use rules::{GroupDefinition, TimeNs};
 use tracing::warn;
 
 use crate::problems::group_name;
-use crate::runner::Shared;
+use crate::runner::RunnerShared;
 
 /// The alert of one group about a missing grant. A fix replaces the group, and this value with it. The alert then
 /// expires.
@@ -25,7 +25,7 @@ struct Firing {
 
 impl GrantAlert {
     /// Raises or repeats the alert after the evaluation at `at`.
-    pub(crate) fn update(&mut self, shared: &Shared, group: &GroupDefinition, at: TimeNs) {
+    pub(crate) fn update(&mut self, shared: &RunnerShared, group: &GroupDefinition, at: TimeNs) {
         if !group.lacks_grant() {
             return;
         }

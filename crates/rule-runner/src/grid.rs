@@ -19,7 +19,7 @@ const NARROW_AFTER: u32 = 3;
 const LEVEL_MAX: u32 = 16;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Grid {
+pub(crate) struct EvaluationGrid {
     /// The group is evaluated every 2^level intervals.
     level: u32,
     /// The level closest to `level` among those that the last `streak` evaluations have needed.
@@ -27,14 +27,14 @@ pub(crate) struct Grid {
     streak: u32,
 }
 
-impl Grid {
+impl EvaluationGrid {
     /// The grid that the previous owner has committed.
-    pub(crate) fn of(group: &RuleGroupRecord) -> Grid {
+    pub(crate) fn of(group: &RuleGroupRecord) -> EvaluationGrid {
         let read = || {
-            let (key, _) = Grid::default().to_change().to_entry();
+            let (key, _) = EvaluationGrid::default().to_change().to_entry();
             let alert = AlertChange::from_entry(&key, group.alerts.get(&key)?).ok()?.alert?;
             let number = |name: &str| alert.annotations.get(name)?.parse().ok().filter(|n: &u32| *n <= LEVEL_MAX);
-            Some(Grid { level: number("level")?, wanted: number("wanted")?, streak: number("streak")? })
+            Some(EvaluationGrid { level: number("level")?, wanted: number("wanted")?, streak: number("streak")? })
         };
         read().unwrap_or_default()
     }
@@ -43,7 +43,11 @@ impl Grid {
         let numbers = [("level", self.level), ("wanted", self.wanted), ("streak", self.streak)];
         let annotations = numbers.map(|(name, number)| (name.to_owned(), number.to_string())).into();
         let alert = Alert { state: AlertState::Inactive, ..Alert::new(Labels::empty(), annotations, 0.0, TimeNs(0)) };
-        AlertChange { rule: GRID_KEY, labels: Labels::empty(), alert: (self != Grid::default()).then_some(alert) }
+        AlertChange {
+            rule: GRID_KEY,
+            labels: Labels::empty(),
+            alert: (self != EvaluationGrid::default()).then_some(alert),
+        }
     }
 
     /// Records how long an evaluation took. Returns what has to be committed with it.
@@ -93,7 +97,7 @@ mod tests {
 
     /// The seconds that evaluations take at an interval of 2 seconds, and the level after each.
     fn check<const N: usize>(seconds: [u64; N], levels: [u32; N]) {
-        let mut grid = Grid::default();
+        let mut grid = EvaluationGrid::default();
         let level_after = |took| {
             grid.record(Duration::from_secs(took), DurationMs::secs(2));
             grid.level

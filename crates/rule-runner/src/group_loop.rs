@@ -31,19 +31,19 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use crate::blind::BlindGroup;
-use crate::commits::{CommitOutcome, Commits, Evaluation};
+use crate::commits::{CommitOutcome, Commits, EvaluationCommit};
 use crate::diagnoses::GroupDiagnoses;
 use crate::empty_selectors::EmptySelectorSeries;
-use crate::gaps::GroupGaps;
+use crate::gaps::GroupOutages;
 use crate::grant_alert::GrantAlert;
-use crate::grid::Grid;
+use crate::grid::EvaluationGrid;
 use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
 use crate::pace::Pace;
 use crate::problems::named;
-use crate::retries::Retries;
-use crate::runner::Shared;
-use crate::senders::{Announcement, InputHolds};
+use crate::retries::EvaluationRetries;
+use crate::runner::RunnerShared;
+use crate::senders::{HoldAnnouncement, InputHolds};
 use crate::storage::keep_usage_recorded;
 use crate::{Storage, StorageError};
 
@@ -74,7 +74,7 @@ pub(crate) const MISSED_ALERTS_MAX: DurationMs = DurationMs::mins(10);
 pub(crate) const FAILOVER_MAX: DurationMs = DurationMs::secs(15);
 
 /// This ruler's ownership of a group, which lasts until the cluster assigns the group to another ruler.
-pub(crate) struct Term {
+pub(crate) struct OwnershipTerm {
     pub(crate) group: RuleGroupId,
     pub(crate) number: u64,
     pub(crate) commits: Commits,
@@ -87,7 +87,7 @@ pub(crate) struct Term {
     pub(crate) was_unscraped: bool,
     /// To be committed with the first evaluation: the alerts of rules that the group no longer has are deleted.
     pub(crate) deletions: Vec<AlertChange>,
-    pub(crate) grid: Grid,
+    pub(crate) grid: EvaluationGrid,
 }
 
 /// Which rules are evaluated, and whether their alerts are sent.
@@ -102,7 +102,7 @@ const EVERYTHING: Scope = Scope { alerts: true, notifies: true };
 /// A group and what its task needs.
 pub(crate) struct GroupLoop {
     group: Group,
-    shared: Arc<Shared>,
+    shared: Arc<RunnerShared>,
     tenant: TenantId,
     /// The storage of `tenant`.
     storage: Arc<dyn Storage>,
@@ -125,13 +125,13 @@ pub(crate) struct GroupLoop {
     /// Pending writes, which no rule had to read yet.
     unwritten: Vec<Write>,
     /// `None` in a single process.
-    term: Option<Term>,
+    term: Option<OwnershipTerm>,
     /// Changes of alerts since the last commit to the cluster.
     uncommitted: Vec<AlertChange>,
     /// Becomes true when the group must stop.
     stop: watch::Receiver<bool>,
     /// The attempts of the current evaluation.
-    retries: Arc<Retries>,
+    retries: Arc<EvaluationRetries>,
     /// How long the group has waited for nodes, for commits and made up evaluations since it was last on time, in
     /// nanoseconds. The evaluations that became due meanwhile are late, but not skipped.
     delay: i64,
@@ -141,10 +141,10 @@ pub(crate) struct GroupLoop {
     is_repeating: bool,
     pace: Pace,
     blind: BlindGroup,
-    gaps: GroupGaps,
+    gaps: GroupOutages,
     /// The holds of the current evaluation.
     holds: Option<InputHolds>,
-    announcement: Announcement,
+    announcement: HoldAnnouncement,
     grant_alert: GrantAlert,
     keep_firing: KeepFiring,
     host_reads: host_outages::HostReads,
@@ -155,11 +155,11 @@ pub(crate) struct StoppedGroup {
     pub(crate) group: Group,
     /// Time of the last evaluation, in nanoseconds.
     pub(crate) evaluated_at: i64,
-    pub(crate) grid: Grid,
+    pub(crate) grid: EvaluationGrid,
 }
 
 /// The result of a rule's query.
-struct RuleAnswer {
+struct RuleQueryResult {
     rule: usize,
     result: Result<Value, StorageError>,
     trace: Trace,
@@ -169,16 +169,16 @@ struct RuleAnswer {
 }
 
 /// The time of the last evaluation, if the term takes the group over.
-fn last_of_previous_owner(term: &Term) -> Option<TimeNs> {
+fn last_of_previous_owner(term: &OwnershipTerm) -> Option<TimeNs> {
     (term.takes_over && term.evaluated_at != RuleGroupRecord::NEVER).then_some(TimeNs(term.evaluated_at))
 }
 
 impl GroupLoop {
     pub(crate) fn new(
         group: Group,
-        shared: Arc<Shared>,
+        shared: Arc<RunnerShared>,
         status: Arc<Mutex<Arc<GroupStatus>>>,
-        mut term: Option<Term>,
+        mut term: Option<OwnershipTerm>,
         stop: watch::Receiver<bool>,
     ) -> GroupLoop {
         let definition = Arc::clone(group.definition());
@@ -214,7 +214,7 @@ impl GroupLoop {
             is_small: vec![false; definition.rules.len()],
             shared_reads: Arc::new(SharedReads::new(shared_selectors.iter().map(|s| s.matchers.clone()))),
             shared_selectors,
-            retries: Arc::new(Retries::none(stop.clone(), Arc::clone(&shared.gaps))),
+            retries: Arc::new(EvaluationRetries::none(stop.clone(), Arc::clone(&shared.gaps))),
             group,
             shared,
             status,
@@ -224,7 +224,7 @@ impl GroupLoop {
             stop,
             delay: 0,
             holds: None,
-            announcement: Announcement::default(),
+            announcement: HoldAnnouncement::default(),
             grant_alert: GrantAlert::default(),
             template_steps_left: 0,
             is_repeating: false,
@@ -340,8 +340,8 @@ impl GroupLoop {
     }
 
     /// A single process skips as Prometheus does, so its grid has all times.
-    fn grid(&self) -> Grid {
-        self.term.as_ref().map_or_else(Grid::default, |term| term.grid)
+    fn grid(&self) -> EvaluationGrid {
+        self.term.as_ref().map_or_else(EvaluationGrid::default, |term| term.grid)
     }
 
     /// The evaluation after the one at `last`. Of those that were due at `on_time`, all but the newest are skipped.
@@ -369,7 +369,7 @@ impl GroupLoop {
         let late_max = match &self.term {
             None => DurationMs::ZERO,
             // Rulers are late by different times, so only the grid skips.
-            Some(term) if term.grid != Grid::default() => DELAY_MAX,
+            Some(term) if term.grid != EvaluationGrid::default() => DELAY_MAX,
             Some(_) => LATE_MAX,
         };
         TimeNs(now.0 - self.delay).min(now - late_max)
@@ -386,13 +386,13 @@ impl GroupLoop {
         let before = term.evaluated_at;
         let changes = Vec::new();
         let nothing =
-            Evaluation { tenant: self.tenant.clone(), group: term.group, term: term.number, at, before, changes };
+            EvaluationCommit { tenant: self.tenant.clone(), group: term.group, term: term.number, at, before, changes };
         let commits = term.commits.clone();
         self.commit(&commits, nothing).await
     }
 
     /// Returns false if another ruler evaluates the group.
-    async fn commit(&mut self, commits: &Commits, evaluation: Evaluation) -> bool {
+    async fn commit(&mut self, commits: &Commits, evaluation: EvaluationCommit) -> bool {
         let began = self.shared.now();
         let committed = commits.commit(evaluation).await;
         self.add_delay(began);
@@ -499,8 +499,8 @@ impl GroupLoop {
         let started = Instant::now();
         // If the storage has failed for long, waiting for it would only delay the rules that do not need it.
         self.retries = Arc::new(match self.term.is_some() && !self.retries.has_given_up() {
-            true => Retries::new(self.stop.clone(), Arc::clone(&self.shared.gaps)),
-            false => Retries::none(self.stop.clone(), Arc::clone(&self.shared.gaps)),
+            true => EvaluationRetries::new(self.stop.clone(), Arc::clone(&self.shared.gaps)),
+            false => EvaluationRetries::none(self.stop.clone(), Arc::clone(&self.shared.gaps)),
         });
         let definition = Arc::clone(self.group.definition());
         self.template_steps_left = EVALUATION_STEPS_MAX;
@@ -561,7 +561,7 @@ impl GroupLoop {
         // If this ruler stops before the storage responds, the next owner repeats the evaluation.
         let is_broken_off = self.retries.has_given_up() && *self.stop.borrow();
         term.evaluated_at = if is_broken_off { before } else { at.0 };
-        let evaluation = Evaluation {
+        let evaluation = EvaluationCommit {
             tenant: self.tenant.clone(),
             group: term.group,
             term: term.number,
@@ -656,7 +656,7 @@ impl GroupLoop {
     }
 
     /// Runs the query of a rule.
-    fn query(&self, rule: usize, at: TimeNs) -> impl Future<Output = RuleAnswer> + use<> {
+    fn query(&self, rule: usize, at: TimeNs) -> impl Future<Output = RuleQueryResult> + use<> {
         let shared = Arc::clone(&self.shared);
         let definition = Arc::clone(self.group.definition());
         let reads = Arc::clone(&self.shared_reads);
@@ -668,7 +668,7 @@ impl GroupLoop {
             let started = Instant::now();
             let trace = Trace::default();
             if let Some(failure) = &definition.failure {
-                return RuleAnswer {
+                return RuleQueryResult {
                     rule,
                     result: Err(StorageError::Failed(failure.clone())),
                     trace,
@@ -699,13 +699,13 @@ impl GroupLoop {
                     "evaluating a rule failed"
                 );
             }
-            RuleAnswer { rule, result, trace, started_at, seconds: started.elapsed().as_secs_f64() }
+            RuleQueryResult { rule, result, trace, started_at, seconds: started.elapsed().as_secs_f64() }
         }
     }
 
     /// Processes the result of a rule's query. Returns the duration of the rule's evaluation in seconds.
-    async fn act_on_answer(&mut self, answered: RuleAnswer, at: TimeNs) -> f64 {
-        let RuleAnswer { rule, result, trace, started_at, seconds } = answered;
+    async fn act_on_answer(&mut self, answered: RuleQueryResult, at: TimeNs) -> f64 {
+        let RuleQueryResult { rule, result, trace, started_at, seconds } = answered;
         let started = Instant::now();
         self.metrics.evaluations.inc();
         let has_queries = self.has_queries(rule);
@@ -856,7 +856,7 @@ impl GroupLoop {
     }
 }
 
-impl Shared {
+impl RunnerShared {
     /// Reads the series `ALERTS_FOR_STATE` of an alerting rule at `now`.
     async fn states_before(
         &self,

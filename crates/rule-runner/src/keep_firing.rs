@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use rules::{GroupStatus, TimeNs};
 use tokio::sync::watch;
 
-use crate::runner::Shared;
+use crate::runner::RunnerShared;
 
 /// The shortest pause between two checks.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
@@ -20,7 +20,7 @@ const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
 /// Clones share the time of the last notifications.
 #[derive(Clone)]
 pub(crate) struct KeepFiring {
-    shared: Arc<Shared>,
+    shared: Arc<RunnerShared>,
     /// The group's status. It has only those changes of alerts that are stored.
     status: Arc<Mutex<Arc<GroupStatus>>>,
     /// The time of the last notifications, in nanoseconds. Firing alerts expire three periods after it at the earliest.
@@ -30,7 +30,7 @@ pub(crate) struct KeepFiring {
 impl KeepFiring {
     /// `evaluated_at` is the last evaluation of a previous owner. The alerts are as old, however often owners change.
     pub(crate) fn new(
-        shared: Arc<Shared>,
+        shared: Arc<RunnerShared>,
         status: Arc<Mutex<Arc<GroupStatus>>>,
         evaluated_at: Option<TimeNs>,
     ) -> KeepFiring {

@@ -44,10 +44,10 @@ mod storage;
 mod stored_groups;
 
 pub use alert_log::{AlertLog, AlertLogError, CommitError, SavedStates};
-pub use assignment::{ClusterGroups, ClusterRuler, ControlPlane};
+pub use assignment::{ClusterGroups, ClusterRuler, ControlPlaneView};
 pub use commits::{Propose, ProposeError};
-pub use manager::{AlertState, Components, Manager, OpenError, Options};
-pub use runner::{Dependencies, Runner, SendAlerts, Settings, StorageOf};
+pub use manager::{AlertStateStore, Components, Manager, OpenError, Options};
+pub use runner::{Dependencies, Runner, RunnerSettings, SendAlerts, StorageOf};
 pub use storage::{EvaluatorStorage, QueryOptions, Storage, StorageError};
 pub use stored_groups::check_stored_interval;
 

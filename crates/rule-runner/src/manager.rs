@@ -33,12 +33,12 @@ use writer::Writer;
 use crate::alert_thread::AlertThread;
 use crate::problem_alerts::ProblemAlerts;
 use crate::problems;
-use crate::sources::{self, LoadError, Sources};
+use crate::sources::{self, LoadError, RuleSources};
 use crate::stand_in::StandIn;
 use crate::stored_groups::StoredGroups;
 use crate::{
     AlertLog, AlertLogError, ClusterGroups, ClusterRuler, Dependencies, EvaluatorStorage, QueryOptions, Runner,
-    SavedStates, Settings,
+    RunnerSettings, SavedStates,
 };
 
 /// Evaluates the rules of the configuration and those that users have created over the API. Sends their alerts.
@@ -73,38 +73,38 @@ pub enum OpenError {
 
 /// The rules of the current configuration and of monitoring objects.
 struct ConfiguredRules {
-    sources: Arc<Sources>,
+    sources: Arc<RuleSources>,
     query_offset: DurationMs,
 }
 
 /// Where the state of alerts is kept.
-pub enum AlertState<'a> {
+pub enum AlertStateStore<'a> {
     /// In a folder of the only process.
     Folder(&'a Path),
     /// In the control plane, which also decides what this ruler evaluates.
     Cluster(ClusterRuler),
 }
 
-impl AlertState<'_> {
+impl AlertStateStore<'_> {
     /// A scrape is written within half a second. In a cluster, covering for a failed scraper takes two more.
     pub fn default_evaluation_lag(&self) -> DurationMs {
         match self {
-            AlertState::Folder(_) => DurationMs(500),
-            AlertState::Cluster(_) => DurationMs::secs(3),
+            AlertStateStore::Folder(_) => DurationMs(500),
+            AlertStateStore::Cluster(_) => DurationMs::secs(3),
         }
     }
 }
 
 /// Settings from flags.
 pub struct Options {
-    pub settings: Settings,
+    pub settings: RunnerSettings,
     pub notifier: notifier::Options,
     pub queries: QueryOptions,
 }
 
 /// What rules need from the process.
 pub struct Components<'a> {
-    pub state: AlertState<'a>,
+    pub state: AlertStateStore<'a>,
     pub active_config: &'a Arc<ActiveConfig>,
     pub evaluator: Evaluator,
     pub writer: Arc<Writer>,
@@ -124,15 +124,15 @@ impl Manager {
         let Components { state, active_config, evaluator, writer, stored, tenants, receivers, discovery, process } =
             components;
         let clock = match &state {
-            AlertState::Folder(_) => ClusterClock::new(clock::now),
-            AlertState::Cluster(ruler) => ruler.clock.clone(),
+            AlertStateStore::Folder(_) => ClusterClock::new(clock::now),
+            AlertStateStore::Cluster(ruler) => ruler.clock.clone(),
         };
         let (log, saved, cluster) = match state {
-            AlertState::Folder(folder) => {
+            AlertStateStore::Folder(folder) => {
                 let (log, saved) = AlertLog::open(Arc::new(RealDisk), folder)?;
                 (Some(log), saved, None)
             }
-            AlertState::Cluster(ruler) => (None, SavedStates::default(), Some(ClusterGroups::new(ruler))),
+            AlertStateStore::Cluster(ruler) => (None, SavedStates::default(), Some(ClusterGroups::new(ruler))),
         };
         let environment = discovery.environment.clone();
         let user_agent = discovery.user_agent.clone();

@@ -8,7 +8,7 @@ use model::DurationMs;
 use rules::{Gap, TimeNs};
 use tracing::{info, warn};
 
-use crate::gaps::Gaps;
+use crate::gaps::OutageTracker;
 use crate::runner::Runner;
 
 /// The map shows a failure when the lease of the node has ended.
@@ -20,7 +20,7 @@ const TAKEOVER_LEAD: DurationMs = DurationMs::secs(20);
 
 /// Follows the cluster map.
 #[derive(Default)]
-pub(crate) struct Outages {
+pub(crate) struct OutageDetector {
     /// The scrapers that were up in the last map.
     scrapers: BTreeSet<NodeId>,
     /// When the last scraper ceased to be up.
@@ -29,7 +29,7 @@ pub(crate) struct Outages {
     outdated: Option<(TimeNs, TimeNs)>,
 }
 
-impl Outages {
+impl OutageDetector {
     /// Records an outage if scrapers have failed since the last [`Outages::observe`], unless the others have covered them.
     pub(crate) async fn observe_failures(
         &self,
@@ -73,7 +73,7 @@ impl Outages {
         is_current: bool,
         loses_scrapes: bool,
         now: TimeNs,
-        gaps: &Gaps,
+        gaps: &OutageTracker,
     ) {
         if !is_current {
             self.outdated = Some((self.outdated_since(now), now));

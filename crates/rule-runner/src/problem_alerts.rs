@@ -17,7 +17,7 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
-use crate::runner::Shared;
+use crate::runner::RunnerShared;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The process has stalled if a task waits for this many checks. Unlike time, they do not pass while it is suspended.
@@ -204,7 +204,7 @@ impl Alert {
     }
 }
 
-impl Shared {
+impl RunnerShared {
     /// Sends a problem of a rule group to its owner, with further annotations.
     pub(crate) fn send_problem(
         &self,

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::StorageError;
-use crate::gaps::Gaps;
+use crate::gaps::OutageTracker;
 use crate::scrape_buffers::ScrapeBuffers;
 
 /// How long an evaluation retries. Another ruler takes over within this time, if it is this ruler that has failed.
@@ -35,7 +35,7 @@ pub(crate) enum Overcome {
 }
 
 /// The attempts of one evaluation.
-pub(crate) struct Retries {
+pub(crate) struct EvaluationRetries {
     /// `None` allows only one attempt.
     deadline: Option<Mutex<Instant>>,
     stop: watch::Receiver<bool>,
@@ -43,20 +43,23 @@ pub(crate) struct Retries {
     has_given_up: AtomicBool,
     query_failed_at: Mutex<Option<Instant>>,
     overcome: Mutex<Option<Overcome>>,
-    gaps: Arc<Gaps>,
+    gaps: Arc<OutageTracker>,
 }
 
-impl Retries {
+impl EvaluationRetries {
     /// Allows retries for some time, or until `stop` is true.
-    pub(crate) fn new(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
-        Retries { deadline: Some(Mutex::new(Instant::now() + PATIENCE)), ..Retries::none(stop, gaps) }
+    pub(crate) fn new(stop: watch::Receiver<bool>, gaps: Arc<OutageTracker>) -> EvaluationRetries {
+        EvaluationRetries {
+            deadline: Some(Mutex::new(Instant::now() + PATIENCE)),
+            ..EvaluationRetries::none(stop, gaps)
+        }
     }
 
     /// Allows no retries.
-    pub(crate) fn none(stop: watch::Receiver<bool>, gaps: Arc<Gaps>) -> Retries {
+    pub(crate) fn none(stop: watch::Receiver<bool>, gaps: Arc<OutageTracker>) -> EvaluationRetries {
         let has_failed = AtomicBool::new(false);
         let has_given_up = AtomicBool::new(false);
-        Retries {
+        EvaluationRetries {
             deadline: None,
             stop,
             has_failed,

@@ -21,13 +21,13 @@ use tracing::{info, warn};
 use crate::alert_log::{AlertLog, SavedStates};
 use crate::blind::BlindRules;
 use crate::diagnoses::DiagnosisBudget;
-use crate::gaps::{Gaps, Recorders};
-use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, StoppedGroup, Term, external_url};
+use crate::gaps::{OutageTracker, Recorders};
+use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, OwnershipTerm, StoppedGroup, external_url};
 use crate::metrics::AlerterMetrics;
 use crate::pace::LateGroups;
 use crate::problems::{self, named};
 use crate::scrape_buffers::ScrapeBuffers;
-use crate::senders::Senders;
+use crate::senders::SenderTracker;
 use crate::storage::Storage;
 
 /// How often the alert WAL records that groups are being evaluated. After a restart, the time without evaluations is
@@ -45,7 +45,7 @@ const TEMPLATE_THREADS_MAX: usize = 256;
 
 /// Settings from flags.
 #[derive(Clone, Debug)]
-pub struct Settings {
+pub struct RunnerSettings {
     /// The URL of the server for users.
     pub external_url: String,
     /// Minimum time between two notifications of the same firing alert.
@@ -72,9 +72,9 @@ pub struct Settings {
     pub sends_problems: bool,
 }
 
-impl Default for Settings {
-    fn default() -> Settings {
-        Settings {
+impl Default for RunnerSettings {
+    fn default() -> RunnerSettings {
+        RunnerSettings {
             external_url: String::new(),
             resend_delay: DurationMs::mins(1),
             for_outage_tolerance: DurationMs::hours(1),
@@ -111,8 +111,8 @@ pub struct Dependencies {
 }
 
 /// The common state of all groups.
-pub(crate) struct Shared {
-    pub(crate) settings: Settings,
+pub(crate) struct RunnerShared {
+    pub(crate) settings: RunnerSettings,
     pub(crate) external_url: ExternalUrl,
     pub(crate) storage: StorageOf,
     send: SendAlerts,
@@ -121,9 +121,9 @@ pub(crate) struct Shared {
     pub(crate) blind: BlindRules,
     pub(crate) late: LateGroups,
     pub(crate) diagnosis_budget: DiagnosisBudget,
-    pub(crate) gaps: Arc<Gaps>,
+    pub(crate) gaps: Arc<OutageTracker>,
     pub(crate) scrape_buffers: ScrapeBuffers,
-    pub(crate) senders: Senders,
+    pub(crate) senders: SenderTracker,
     /// This process knows no outage before this time.
     pub(crate) started_at: TimeNs,
     /// True while the ruler has no majority. Another one may then have resolved its alerts, so it repeats none that it
@@ -148,7 +148,7 @@ pub(crate) struct Shared {
     window: Box<dyn Fn() -> DurationMs + Send + Sync>,
 }
 
-impl Shared {
+impl RunnerShared {
     pub(crate) fn now(&self) -> TimeNs {
         (self.clock)()
     }
@@ -218,7 +218,7 @@ pub(crate) fn key_of(group: &GroupDefinition) -> GroupKey {
 /// A group that a ruler evaluates from now on.
 pub(crate) struct AssignedGroup {
     pub(crate) definition: GroupDefinition,
-    pub(crate) term: Term,
+    pub(crate) term: OwnershipTerm,
     /// The state of the group when the term began.
     pub(crate) states: AlertStates,
 }
@@ -241,7 +241,7 @@ struct RunningGroup {
 /// removed group end two intervals later. [`Runner::stop`] stops all groups without ending their series, and closes the
 /// alert WAL.
 pub struct Runner {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<RunnerShared>,
     /// The lock is held only briefly, and never across an await.
     groups: RwLock<BTreeMap<GroupKey, RunningGroup>>,
     /// The stored state of a previous process, until the first call of [`Runner::apply`].
@@ -252,7 +252,7 @@ pub struct Runner {
 
 impl Runner {
     /// Creates a runner without groups. [`AlertLog::open`] returns `saved`.
-    pub fn new(settings: Settings, dependencies: Dependencies, saved: SavedStates, process: &Process) -> Runner {
+    pub fn new(settings: RunnerSettings, dependencies: Dependencies, saved: SavedStates, process: &Process) -> Runner {
         let blind = BlindRules::default();
         let reported = blind.clone();
         process.health.add_source(move || reported.failing().map(problems::rules_lack_data));
@@ -261,14 +261,14 @@ impl Runner {
         process.health.add_source(move || listed.problems());
         // At least two threads, so that a tenant's share leaves one to the others.
         let threads = std::thread::available_parallelism().map_or(1, std::num::NonZero::get).max(2);
-        let shared = Shared {
+        let shared = RunnerShared {
             link_url: Mutex::new(settings.external_url.trim_end_matches('/').into()),
             blind,
             late,
             diagnosis_budget: DiagnosisBudget::default(),
             gaps: Arc::default(),
             scrape_buffers: ScrapeBuffers::default(),
-            senders: Senders::new(&process.health),
+            senders: SenderTracker::new(&process.health),
             started_at: (dependencies.now)(),
             is_alone: AtomicBool::new(false),
             external_url: external_url(&settings.external_url),
@@ -305,7 +305,7 @@ impl Runner {
         *self.shared.link_url.lock() = url.into();
     }
 
-    pub(crate) fn gaps(&self) -> &Gaps {
+    pub(crate) fn gaps(&self) -> &OutageTracker {
         &self.shared.gaps
     }
 
@@ -381,11 +381,11 @@ impl Runner {
 
     /// Creates a group with the state that its previous owner committed. Evaluations that are made up do not count as
     /// downtime.
-    fn taken_over(&self, definition: Arc<GroupDefinition>, term: &Term, states: &AlertStates) -> Group {
+    fn taken_over(&self, definition: Arc<GroupDefinition>, term: &OwnershipTerm, states: &AlertStates) -> Group {
         if term.evaluated_at == RuleGroupRecord::NEVER {
             return Group::new(definition);
         }
-        let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
+        let RunnerSettings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
         let now = self.shared.now();
         let last = TimeNs(term.evaluated_at);
         if now.is_past(last, for_outage_tolerance) {
@@ -397,7 +397,7 @@ impl Runner {
     }
 
     /// Starts the task of a group. `before` is the same group before a reload.
-    fn start(&self, first: Group, before: Option<RunningGroup>, mut term: Option<Term>) -> RunningGroup {
+    fn start(&self, first: Group, before: Option<RunningGroup>, mut term: Option<OwnershipTerm>) -> RunningGroup {
         let (stop, stopping) = watch::channel(false);
         let definition = Arc::clone(first.definition());
         let number = term.as_ref().map_or(0, |term| term.number);
@@ -429,7 +429,7 @@ impl Runner {
     /// Creates a group at the start of the process.
     fn first(&self, definition: &Arc<GroupDefinition>, saved: &SavedStates) -> Group {
         let now = self.shared.now();
-        let Settings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
+        let RunnerSettings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
         if saved.alive_at.is_some_and(|alive_at| now.is_past(alive_at, UNNOTICED_STOP)) {
             self.shared.record_stop(definition, now);
         }

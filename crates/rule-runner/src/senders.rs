@@ -22,18 +22,18 @@ use receivers::Receivers;
 use rules::{Alert, Group, GroupDefinition, TimeNs};
 use sites::{Freshness, Sites};
 
-use crate::runner::Shared;
-pub(crate) use announcement::{Announcement, HeldAlert};
-use backlogs::{Backlog, Backlogs};
+use crate::runner::RunnerShared;
+pub(crate) use announcement::{HeldAlert, HoldAnnouncement};
+use backlogs::{Backlogs, SenderBacklog};
 use holds::SenderHolds;
-use inputs::Input;
 pub(crate) use inputs::InputHolds;
+use inputs::TenantInput;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum number of tenants whose sites a group reads at the same time.
 const CONCURRENT_SURVEYS_MAX: usize = 16;
 
-pub(crate) struct Senders {
+pub(crate) struct SenderTracker {
     /// No alert is held until this is set.
     pub(crate) sites: OnceLock<Arc<Sites>>,
     /// The lock is held only briefly, and never across an await.
@@ -42,14 +42,14 @@ pub(crate) struct Senders {
     problems: Arc<Mutex<Vec<Weak<Problem>>>>,
 }
 
-impl Senders {
-    pub(crate) fn new(health: &ProblemRegistry) -> Senders {
+impl SenderTracker {
+    pub(crate) fn new(health: &ProblemRegistry) -> SenderTracker {
         let problems = Arc::<Mutex<Vec<Weak<Problem>>>>::default();
         let listed = Arc::clone(&problems);
         health.add_source(move || {
             Vec::from_iter(listed.lock().iter().filter_map(Weak::upgrade).map(Arc::unwrap_or_clone))
         });
-        Senders { sites: OnceLock::new(), backlogs: Mutex::default(), problems }
+        SenderTracker { sites: OnceLock::new(), backlogs: Mutex::default(), problems }
     }
 
     /// Lists a problem until the result is dropped.
@@ -62,7 +62,7 @@ impl Senders {
     }
 }
 
-impl Shared {
+impl RunnerShared {
     /// Follows the nodes that receive writes. It never ends.
     pub(crate) async fn watch_receivers(&self, receivers: &Receivers) {
         loop {
@@ -101,7 +101,7 @@ impl Shared {
         for tenant in self.sender_tenants(definition) {
             let name = file.name(&tenant).to_owned();
             let is_owner = tenant == definition.tenant;
-            holds.inputs.insert(name, Input { tenant, is_owner, holds: SenderHolds::default() });
+            holds.inputs.insert(name, TenantInput { tenant, is_owner, holds: SenderHolds::default() });
         }
         let mut running = FuturesOrdered::new();
         let mut surveyed: Vec<SenderHolds> = Vec::new();
@@ -149,7 +149,7 @@ impl Shared {
         if restored.iter().any(|alert| !sites.remembers_pushes(alert.active_at.to_ms()) || was_held(alert)) {
             sites.assume_pushes(tenant);
         }
-        if has_waiting || backlog == Some(Backlog::Possible) {
+        if has_waiting || backlog == Some(SenderBacklog::Possible) {
             sites.survey(tenant, Freshness::Newest).await;
         } else if has_site_alerts {
             sites.survey(tenant, Freshness::Usual).await;
@@ -158,7 +158,7 @@ impl Shared {
         let unread_site_labels = if complete.is_none() && !restored.is_empty() { site_labels } else { Vec::new() };
         let survey = complete.unwrap_or(last);
         let only_scrapes = survey.has_own_targets() && survey.sites().is_empty();
-        let has_backlog = backlog.is_some_and(|backlog| backlog == Backlog::Expected || !only_scrapes);
+        let has_backlog = backlog.is_some_and(|backlog| backlog == SenderBacklog::Expected || !only_scrapes);
         let file = self.tenants.current();
         SenderHolds {
             survey,

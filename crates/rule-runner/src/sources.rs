@@ -29,7 +29,7 @@ pub(crate) enum LoadError {
 
 /// The groups of rule files and of monitoring objects.
 #[derive(Clone, Default)]
-pub(crate) struct Sources {
+pub(crate) struct RuleSources {
     pub(crate) files: RuleFiles,
     /// The settings by which the files were read.
     pub(crate) tenants: Arc<TenantsFile>,
@@ -38,22 +38,22 @@ pub(crate) struct Sources {
     options: LoadOptions,
 }
 
-impl Sources {
+impl RuleSources {
     /// Reads the files that `patterns` match, and those of tenants.
     pub(crate) fn reloaded(
         &self,
         patterns: &[String],
         tenants: Arc<TenantsFile>,
         options: LoadOptions,
-    ) -> Result<Sources, LoadError> {
+    ) -> Result<RuleSources, LoadError> {
         let files = self.files.reloaded(patterns, &tenants, &options).map_err(LoadError::Invalid)?;
-        Ok(Sources { files, tenants, objects: Vec::new(), options })
+        Ok(RuleSources { files, tenants, objects: Vec::new(), options })
     }
 
     /// Reads the files of tenants.
-    pub(crate) fn with_tenants(&self, tenants: Arc<TenantsFile>) -> Sources {
+    pub(crate) fn with_tenants(&self, tenants: Arc<TenantsFile>) -> RuleSources {
         let files = self.files.with_tenants(&tenants, &self.options);
-        Sources { files, tenants, objects: self.objects.clone(), options: self.options.clone() }
+        RuleSources { files, tenants, objects: self.objects.clone(), options: self.options.clone() }
     }
 
     /// The number of the default tenant's groups in files.
@@ -206,7 +206,7 @@ mod tests {
         let groups = |name: &str| format!("groups: [{}]", group(name));
         std::fs::write(&file, groups("file")).unwrap();
         let sources =
-            Sources::default().reloaded(&[file.clone(), file.clone()], Arc::default(), LoadOptions::default());
+            RuleSources::default().reloaded(&[file.clone(), file.clone()], Arc::default(), LoadOptions::default());
         let mut sources = sources.unwrap();
         let object = |name: &str, text| MonitoringObject { name: name.to_owned(), wants: Contribution::Rules(text) };
         sources.set_objects(&[object("bad", groups("bad").replace("'1'", "'('")), object("good", groups("good"))]);
@@ -232,10 +232,10 @@ mod tests {
     #[test]
     fn a_stored_group_beyond_a_limit_is_listed_with_the_reason() {
         let stored = stored(&[("anonymous", "n", "fast"), ("anonymous", "n", "invalid")]);
-        let groups = Sources::default().merge(&stored, &StoredGroups::default()).0;
+        let groups = RuleSources::default().merge(&stored, &StoredGroups::default()).0;
         assert_eq!((groups[0].interval, &groups[0].failure), (DurationMs(1), &None), "tenants are off");
         let tenants = Arc::new(TenantsFile { enabled: true, ..TenantsFile::default() });
-        let groups = Sources::default().with_tenants(tenants).merge(&stored, &StoredGroups::default()).0;
+        let groups = RuleSources::default().with_tenants(tenants).merge(&stored, &StoredGroups::default()).0;
         assert_eq!(
             groups[0].failure.as_deref(),
             Some("the interval of the rule group is 1ms, and must be at least 1s")
@@ -254,7 +254,7 @@ mod tests {
         let loaded = StoredGroups::new(budget.clone());
         let merge = |names: &[&str]| {
             let stored = stored(&Vec::from_iter(names.iter().map(|name| ("anonymous", "n", *name))));
-            Sources::default().merge(&stored, &loaded).0
+            RuleSources::default().merge(&stored, &loaded).0
         };
         let first = merge(&["larger"]);
         let both = merge(&["large", "larger", "small"]);

@@ -18,7 +18,7 @@ use rules::TimeNs;
 use tokio::time::{Instant, sleep};
 
 use crate::ClusterGroups;
-use crate::assignment::{Definitions, states_of};
+use crate::assignment::{GroupDefinitions, states_of};
 use crate::runner::Runner;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ impl StandIn<'_> {
     /// Sends changes at once, and all alerts as often as their owner would.
     fn send_undelivered(
         &self,
-        defined: &Definitions,
+        defined: &GroupDefinitions,
         mut before: HashMap<RuleGroupId, Sent>,
     ) -> HashMap<RuleGroupId, Sent> {
         let ruler = &self.cluster.ruler;
@@ -92,7 +92,7 @@ impl StandIn<'_> {
         sent
     }
 
-    async fn renew(&self, defined: &Definitions, alone_for: Duration) {
+    async fn renew(&self, defined: &GroupDefinitions, alone_for: Duration) {
         let ruler = &self.cluster.ruler;
         let shared = &self.runner.shared;
         let now = shared.now();

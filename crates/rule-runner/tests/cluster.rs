@@ -29,8 +29,8 @@ use promql::ast::Expr;
 use promql_engine::Value;
 use proto::v1::{Clocks, Standby};
 use rule_runner::{
-    ClusterGroups, ClusterRuler, ControlPlane, Dependencies, Propose, ProposeError, Runner, SavedStates, Settings,
-    Storage, StorageError,
+    ClusterGroups, ClusterRuler, ControlPlaneView, Dependencies, Propose, ProposeError, Runner, RunnerSettings,
+    SavedStates, Storage, StorageError,
 };
 use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation};
 use rules::{GroupDefinition, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
@@ -246,7 +246,7 @@ fn no_answer() -> StorageError {
     StorageError::Unavailable("no answer".to_owned())
 }
 
-impl ControlPlane for Connection {
+impl ControlPlaneView for Connection {
     fn is_current(&self) -> bool {
         true
     }
@@ -443,8 +443,12 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         tenants: tenants::Tenants::default(),
     };
     let evaluation_lag = *simulated.evaluation_lag.lock().unwrap();
-    let settings =
-        Settings { resend_delay: DurationMs::secs(30), evaluation_lag, expands_inline: true, ..Settings::default() };
+    let settings = RunnerSettings {
+        resend_delay: DurationMs::secs(30),
+        evaluation_lag,
+        expands_inline: true,
+        ..RunnerSettings::default()
+    };
     let process = Process::default();
     let runner = Runner::new(settings, dependencies, SavedStates::default(), &process);
     let groups_of_ruler = ClusterGroups::new(ruler);

@@ -21,7 +21,7 @@ use notifier::{AlertmanagerClient, AlertmanagerTransport, Notifier, NotifierMetr
 use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value as Answer;
-use rule_runner::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
+use rule_runner::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
 use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation, StoredSample};
 use rules::{GroupDefinition, GroupStatus, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
 use serde_json::{Value, json};
@@ -167,13 +167,13 @@ fn start(
     notifier: Option<Arc<Notifier>>,
     concurrent_rules_max: usize,
 ) -> Running {
-    let settings = Settings {
+    let settings = RunnerSettings {
         external_url: "http://prom.example:9090".to_owned(),
         resend_delay: duration(&config["resend_delay"], DurationMs::mins(1)),
         for_outage_tolerance: duration(&config["for_outage_tolerance"], DurationMs::hours(1)),
         for_grace_period: duration(&config["for_grace_period"], DurationMs::mins(10)),
         concurrent_rules_max,
-        ..Settings::default()
+        ..RunnerSettings::default()
     };
     let sending = Arc::clone(fixture);
     let clock = Arc::clone(fixture);

@@ -15,7 +15,7 @@ use membership::{CallError, ClusterClock, NodeReachability, NodeSummaries, Repor
 use model::TenantId;
 use process::Process;
 use role_api::EvaluatingNode;
-use rule_runner::{AlertState, ClusterRuler, ControlPlane, Manager, Propose, ProposeError};
+use rule_runner::{AlertStateStore, ClusterRuler, ControlPlaneView, Manager, Propose, ProposeError};
 use tokio::sync::watch;
 use tonic::service::RoutesBuilder;
 
@@ -68,9 +68,9 @@ impl Ruler {
         clock: ClusterClock,
         summaries: NodeSummaries,
         scrapers: Arc<dyn covering::CoveringTransport>,
-    ) -> AlertState<'static> {
+    ) -> AlertStateStore<'static> {
         let node = self.control_plane.node();
-        AlertState::Cluster(ClusterRuler {
+        AlertStateStore::Cluster(ClusterRuler {
             replica: reporter.replica(),
             process: rand::random(),
             map,
@@ -111,7 +111,7 @@ struct Voter {
     summaries: NodeSummaries,
 }
 
-impl ControlPlane for Voter {
+impl ControlPlaneView for Voter {
     fn is_current(&self) -> bool {
         self.node.map_age().is_some_and(|age| age < MAP_AGE_MAX)
     }

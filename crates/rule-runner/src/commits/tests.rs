@@ -65,8 +65,8 @@ fn changes(count: usize) -> Vec<AlertChange> {
     (0..count).map(change).collect()
 }
 
-fn evaluation(group: u64, at: i64, alerts: usize) -> Evaluation {
-    Evaluation {
+fn evaluation(group: u64, at: i64, alerts: usize) -> EvaluationCommit {
+    EvaluationCommit {
         tenant: TenantId::anonymous(),
         group: RuleGroupId(group),
         term: 1,
@@ -132,7 +132,7 @@ async fn without_a_leader_alerts_wait_ten_seconds_once_and_their_state_is_commit
 #[tokio::test(start_paused = true)]
 async fn a_late_evaluation_of_an_earlier_term_does_not_supersede_the_current_term() {
     let (control_plane, commits) = ControlPlane::start();
-    let current = commits.commit(Evaluation { term: 2, ..evaluation(1, 30, 1) });
+    let current = commits.commit(EvaluationCommit { term: 2, ..evaluation(1, 30, 1) });
     let late = commits.commit(evaluation(1, 20, 1));
     assert_eq!(tokio::join!(current, late), (CommitOutcome::Yes, CommitOutcome::Superseded));
     assert_eq!(control_plane.take(), [[(1, 30, 1)]]);
@@ -149,7 +149,7 @@ async fn a_tenant_over_its_share_costs_no_commit_of_another() {
     let commit = |tenant, group, alerts| {
         let tenant = TenantId::new(tenant).unwrap();
         let group = RuleGroupId(group);
-        commits.commit(Evaluation { tenant, group, term: 1, at: 1, before: 1, changes: changes(alerts) })
+        commits.commit(EvaluationCommit { tenant, group, term: 1, at: 1, before: 1, changes: changes(alerts) })
     };
     let committed = tokio::join!(commit("large", 1, 3), commit("small", 2, 1), commit("quiet", 3, 0));
     assert_eq!(committed, (CommitOutcome::NotYet, CommitOutcome::Yes, CommitOutcome::Yes));

@@ -16,7 +16,7 @@ use rules::{LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
 use tenants::TENANT_LABEL;
 use tokio::time::{Instant, sleep};
 
-use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
+use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
 
 const RULES: &str = "groups:
 - name: global
@@ -43,7 +43,7 @@ struct World {
 }
 
 impl World {
-    async fn start(settings: Settings) -> (Arc<World>, Runner) {
+    async fn start(settings: RunnerSettings) -> (Arc<World>, Runner) {
         let world = Arc::new(World { began: Instant::now(), has_recorded_series: true.into(), ends: Mutex::default() });
         let [storage, clock, alertmanager] = [(); 3].map(|()| Arc::clone(&world));
         let receive = move |tenant: &TenantId, alerts: Vec<Notification>| {
@@ -61,7 +61,7 @@ impl World {
             window: Box::new(|| DurationMs::ZERO),
             tenants: tenants::Tenants::default(),
         };
-        let settings = Settings { expands_inline: true, ..settings };
+        let settings = RunnerSettings { expands_inline: true, ..settings };
         let runner = Runner::new(settings, dependencies, SavedStates::default(), &Process::default());
         grant(&runner, "prod, retired").await;
         assert_eq!(world.firing_after(60).await.len(), 8);
@@ -123,7 +123,7 @@ impl Storage for World {
 
 #[tokio::test(start_paused = true)]
 async fn the_owner_is_notified_at_once_and_the_alerts_of_other_sources_fire_for_an_hour() {
-    let (world, _runner) = World::start(Settings::default()).await;
+    let (world, _runner) = World::start(RunnerSettings::default()).await;
     assert!(world.firing_after(16).await.contains(&SOURCE_NOT_GRANTED.to_owned()));
     assert_eq!(world.firing_after(284).await, HELD);
     for _ in 0..329 {
@@ -134,7 +134,7 @@ async fn the_owner_is_notified_at_once_and_the_alerts_of_other_sources_fire_for_
 
 #[tokio::test(start_paused = true)]
 async fn no_held_alert_resolves_when_the_grant_returns() {
-    let (world, runner) = World::start(Settings::default()).await;
+    let (world, runner) = World::start(RunnerSettings::default()).await;
     assert_eq!(world.firing_after(600).await, HELD);
     grant(&runner, "prod, retired").await;
     // Each recording rule needs an evaluation.
@@ -147,6 +147,6 @@ async fn no_held_alert_resolves_when_the_grant_returns() {
 
 #[tokio::test(start_paused = true)]
 async fn without_holds_the_owner_is_still_notified() {
-    let (world, _runner) = World::start(Settings { holds_alerts: false, ..Settings::default() }).await;
+    let (world, _runner) = World::start(RunnerSettings { holds_alerts: false, ..RunnerSettings::default() }).await;
     assert_eq!(world.firing_after(300).await, [SOURCE_NOT_GRANTED]);
 }

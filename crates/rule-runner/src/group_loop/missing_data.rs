@@ -5,7 +5,7 @@ use rules::{Gap, TimeNs};
 
 use super::{FAILOVER_MAX, GroupLoop};
 use crate::StorageError;
-use crate::commits::Evaluation;
+use crate::commits::EvaluationCommit;
 use crate::retries::Overcome;
 
 /// A process that wakes up later than this was suspended.
@@ -82,7 +82,7 @@ impl GroupLoop {
         if !changes.is_empty() {
             // The end of the evaluation shows whether another ruler has the group.
             term.commits
-                .commit(Evaluation {
+                .commit(EvaluationCommit {
                     tenant: self.tenant.clone(),
                     group: term.group,
                     term: term.number,

@@ -10,7 +10,7 @@ use role_api::ReadScope;
 use rules::TimeNs;
 use tokio::time::Instant;
 
-use super::{GroupLoop, RuleAnswer};
+use super::{GroupLoop, RuleQueryResult};
 
 /// Maximum number of rules that are queried together. Each takes a query slot.
 const RULES_MAX: usize = 8;
@@ -41,7 +41,7 @@ impl GroupLoop {
     }
 
     /// Remembers for the next evaluation whether a rule is small.
-    pub(super) fn record_size(&mut self, answer: &RuleAnswer) {
+    pub(super) fn record_size(&mut self, answer: &RuleQueryResult) {
         let tasks = || Vec::from_iter(answer.trace.slices().into_iter().flat_map(|slice| slice.tasks));
         self.is_small[answer.rule] = ReadScope::spans_groups() && answer.result.is_ok() && have_read_little(&tasks());
     }
@@ -50,14 +50,14 @@ impl GroupLoop {
     pub(super) async fn evaluate_small(&mut self, batch: &[usize], at: TimeNs) -> f64 {
         let started = Instant::now();
         let queries = FuturesOrdered::from_iter(batch.iter().map(|rule| self.query(*rule, at)));
-        let answers: Vec<RuleAnswer> = queries.collect().await;
+        let answers: Vec<RuleQueryResult> = queries.collect().await;
         answers.iter().for_each(|answer| self.record_size(answer));
         // The queries have overlapped, and their durations should add up to that of the group.
         let summed: f64 = answers.iter().map(|answer| answer.seconds).sum();
         let share = (started.elapsed().as_secs_f64() / summed).min(1.0);
         let mut of_rules = 0.0;
         for answer in answers {
-            of_rules += self.act_on_answer(RuleAnswer { seconds: answer.seconds * share, ..answer }, at).await;
+            of_rules += self.act_on_answer(RuleQueryResult { seconds: answer.seconds * share, ..answer }, at).await;
         }
         of_rules
     }

@@ -15,7 +15,7 @@ use role_api::ReadScope;
 use rules::{GroupDefinition, Health, LoadOptions, RejectedSample, TimeNs, Write, load};
 use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 
-use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
+use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
 
 /// Responds after a second, and records how many queries were running when each began.
 #[derive(Clone, Default)]
@@ -62,7 +62,7 @@ impl Storage for SlowStorage {
     }
 }
 
-fn runner(storage: &SlowStorage, settings: Settings, tenants: &Tenants) -> Runner {
+fn runner(storage: &SlowStorage, settings: RunnerSettings, tenants: &Tenants) -> Runner {
     let began = tokio::time::Instant::now();
     let of_rules = Arc::new(storage.clone());
     let dependencies = Dependencies {
@@ -82,7 +82,8 @@ async fn evaluate(concurrent_rules_max: usize) -> Vec<(String, usize)> {
                  {record: c, expr: z}, {record: d, expr: a + b}]}]";
     let groups = load("r.yml", rules, &LoadOptions::default()).unwrap().groups;
     let storage = SlowStorage::default();
-    let runner = runner(&storage, Settings { concurrent_rules_max, ..Settings::default() }, &Tenants::default());
+    let runner =
+        runner(&storage, RunnerSettings { concurrent_rules_max, ..RunnerSettings::default() }, &Tenants::default());
     runner.apply(groups, DurationMs::ZERO).await;
     while storage.seen.lock().len() < 4 {
         tokio::time::sleep(Duration::from_secs(1)).await;
@@ -103,7 +104,7 @@ async fn independent_rules_run_at_the_same_time_if_that_is_allowed() {
 #[tokio::test(start_paused = true)]
 async fn a_group_evaluates_all_its_rules_again_after_a_panic_within_an_evaluation() {
     let storage = SlowStorage { panics_once: Arc::new(true.into()), ..SlowStorage::default() };
-    let runner = runner(&storage, Settings::default(), &Tenants::default());
+    let runner = runner(&storage, RunnerSettings::default(), &Tenants::default());
     let rules = "groups: [{name: g, interval: 1m, rules: [{record: a, expr: x}, {record: b, expr: y}]}]";
     runner.apply(load("r.yml", rules, &LoadOptions::default()).unwrap().groups, DurationMs::ZERO).await;
     tokio::time::sleep(Duration::from_secs(125)).await;
@@ -128,7 +129,7 @@ async fn slow_templates_block_no_thread_of_tokio_and_no_other_tenant() {
     let mut groups = Vec::from_iter((0..300).map(|name| group(&slow, name, 100)));
     groups.push(group(&other, 0, 2));
     let tenants = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
-    let runner = runner(&SlowStorage::default(), Settings::default(), &tenants);
+    let runner = runner(&SlowStorage::default(), RunnerSettings::default(), &tenants);
     runner.apply(groups, DurationMs::ZERO).await;
     while runner.groups(&other)[0].rules[0].health != Health::Good {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -142,7 +143,7 @@ async fn rules_use_up_the_rate_of_senders_and_fail_only_if_they_exceed_it_alone(
     let limits = TenantLimits { max_samples_per_second: Some(1), ..TenantLimits::default() };
     let listed = [(tenant.clone(), TenantConfig { limits, ..TenantConfig::default() })].into();
     let tenants = Tenants::new(TenantsFile { enabled: true, tenants: listed, ..TenantsFile::default() });
-    let runner = runner(&SlowStorage::default(), Settings::default(), &tenants);
+    let runner = runner(&SlowStorage::default(), RunnerSettings::default(), &tenants);
     let group = |name| group_of(&tenant, &format!("{{name: g{name}, interval: 2s, rules: [{{record: r, expr: x}}]}}"));
     let errors = || Vec::from_iter(runner.groups(&tenant).iter().filter_map(|group| group.rules[0].last_error.clone()));
     runner.apply((0..20).map(group).collect(), DurationMs::ZERO).await;
@@ -159,7 +160,7 @@ async fn rules_use_up_the_rate_of_senders_and_fail_only_if_they_exceed_it_alone(
 #[tokio::test(start_paused = true)]
 async fn the_rules_of_a_failing_group_have_its_reason_and_run_no_query() {
     let storage = SlowStorage::default();
-    let runner = runner(&storage, Settings::default(), &Tenants::default());
+    let runner = runner(&storage, RunnerSettings::default(), &Tenants::default());
     let text = "{name: g, rules: [{alert: A, expr: 'f(', labels: {a: b}}]}";
     let group = rules::load_failing_group("n", text, &LoadOptions::default(), "why".to_owned()).unwrap();
     runner.apply(vec![group], DurationMs::ZERO).await;
@@ -187,7 +188,7 @@ async fn rules_and_their_alerts_return_to_the_present_when_a_clock_that_was_ahea
         window: Box::new(|| DurationMs::ZERO),
         tenants: Tenants::default(),
     };
-    let runner = Runner::new(Settings::default(), dependencies, SavedStates::default(), &Process::default());
+    let runner = Runner::new(RunnerSettings::default(), dependencies, SavedStates::default(), &Process::default());
     let group = group_of(&TenantId::anonymous(), "{name: g, interval: 10s, rules: [{alert: A, expr: x, for: 5m}]}");
     runner.apply(vec![group], DurationMs::ZERO).await;
     tokio::time::sleep(Duration::from_secs(640)).await;

@@ -12,7 +12,7 @@ use rules::{GroupDefinition, TimeNs};
 use tracing::warn;
 
 use crate::problems::group_name;
-use crate::runner::Shared;
+use crate::runner::RunnerShared;
 
 pub(super) const ANNOUNCE_AFTER: DurationMs = DurationMs::mins(4);
 /// The description names at most so many rules, and gives as many reasons.
@@ -31,7 +31,7 @@ pub(crate) struct HeldAlert {
 }
 
 #[derive(Default)]
-pub(crate) struct Announcement(Option<Warning>);
+pub(crate) struct HoldAnnouncement(Option<Warning>);
 
 struct Warning {
     /// The problem is listed until this is dropped.
@@ -41,13 +41,19 @@ struct Warning {
     sent_at: TimeNs,
 }
 
-impl Announcement {
+impl HoldAnnouncement {
     pub(crate) fn is_active(&self) -> bool {
         self.0.is_some()
     }
 
     /// Raises, repeats or resolves the warning after the evaluation at `at`.
-    pub(crate) fn update(&mut self, shared: &Shared, group: &GroupDefinition, mut held: Vec<HeldAlert>, at: TimeNs) {
+    pub(crate) fn update(
+        &mut self,
+        shared: &RunnerShared,
+        group: &GroupDefinition,
+        mut held: Vec<HeldAlert>,
+        at: TimeNs,
+    ) {
         self.retain_due(shared, &mut held, at);
         let before = self.0.take();
         if held.is_empty() {
@@ -69,7 +75,7 @@ impl Announcement {
         }
     }
 
-    fn retain_due(&self, shared: &Shared, held: &mut Vec<HeldAlert>, at: TimeNs) {
+    fn retain_due(&self, shared: &RunnerShared, held: &mut Vec<HeldAlert>, at: TimeNs) {
         held.retain(|alert| {
             let (is_recovering, recovering_at) = {
                 let backlogs = shared.senders.backlogs.lock();
@@ -90,7 +96,7 @@ impl Announcement {
 }
 
 impl Warning {
-    fn send(&self, shared: &Shared, group: &GroupDefinition, ends_at: TimeNs) {
+    fn send(&self, shared: &RunnerShared, group: &GroupDefinition, ends_at: TimeNs) {
         let count = BTreeMap::from([("count".to_owned(), self.count.to_string())]);
         shared.send_problem(&group.tenant, &self.problem, count, self.starts_at..ends_at);
     }

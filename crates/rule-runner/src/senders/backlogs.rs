@@ -23,7 +23,7 @@ const PROGRESS_TIMEOUT: DurationMs = DurationMs::secs(30);
 type Reports = [(NodeId, Result<WriteReport, ReceiverFetchError>)];
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Backlog {
+pub(crate) enum SenderBacklog {
     /// Narthex was down, and does not know whether the tenant has senders.
     #[default]
     Possible,
@@ -35,13 +35,13 @@ pub(crate) enum Backlog {
 pub(crate) struct Backlogs {
     /// The tenants in the last reports, each with the nodes that have recently received its writes.
     receivers: HashMap<TenantId, BTreeSet<NodeId>>,
-    outages: HashMap<TenantId, Outage>,
+    outages: HashMap<TenantId, SenderOutage>,
     /// When each tenant was last [recovering](Backlogs::is_recovering), for as long as that delays an announcement.
     recovering_at: HashMap<TenantId, TimeNs>,
 }
 
 #[derive(Default)]
-struct Outage {
+struct SenderOutage {
     /// When senders were last known to be held up.
     since: TimeNs,
     /// The start of the minute in which `absent` waits.
@@ -51,7 +51,7 @@ struct Outage {
     /// Whether no receiver has been up since `down_at`.
     awaits_receiver: bool,
     shrank_at: Option<TimeNs>,
-    backlog: Backlog,
+    backlog: SenderBacklog,
     lost_nodes: BTreeSet<NodeId>,
     /// When a receiver was last down, the first write arrived, or the lag last shrank.
     changed_at: TimeNs,
@@ -67,7 +67,7 @@ struct Lags {
 }
 
 impl Backlogs {
-    pub(crate) fn of(&self, tenant: &TenantId) -> Option<Backlog> {
+    pub(crate) fn of(&self, tenant: &TenantId) -> Option<SenderBacklog> {
         self.outages.get(tenant).map(|outage| outage.backlog)
     }
 
@@ -138,18 +138,18 @@ impl Backlogs {
         self.recovering_at.extend(recovering.map(|(tenant, _)| (tenant.clone(), now)));
     }
 
-    fn begin(&mut self, tenant: &TenantId, now: TimeNs) -> &mut Outage {
-        let is_known = self.receivers.contains_key(tenant) || self.of(tenant) == Some(Backlog::Expected);
-        let backlog = if is_known { Backlog::Expected } else { Backlog::Possible };
+    fn begin(&mut self, tenant: &TenantId, now: TimeNs) -> &mut SenderOutage {
+        let is_known = self.receivers.contains_key(tenant) || self.of(tenant) == Some(SenderBacklog::Expected);
+        let backlog = if is_known { SenderBacklog::Expected } else { SenderBacklog::Possible };
         // The loss of another receiver does not renew the first minute.
-        let new = || Outage { first_minute_from: now, ..Outage::default() };
+        let new = || SenderOutage { first_minute_from: now, ..SenderOutage::default() };
         let before = self.outages.remove(tenant).unwrap_or_else(new);
-        let outage = Outage { since: now, backlog, changed_at: now, lags: None, ..before };
+        let outage = SenderOutage { since: now, backlog, changed_at: now, lags: None, ..before };
         self.outages.entry(tenant.clone()).or_insert(outage)
     }
 }
 
-impl Outage {
+impl SenderOutage {
     fn is_draining(&self, now: TimeNs) -> bool {
         self.shrank_at.is_some_and(|at| !now.is_past(at, PROGRESS_TIMEOUT))
     }
@@ -182,7 +182,7 @@ impl Outage {
     }
 
     fn record_lag(&mut self, lag: DurationMs, now: TimeNs) {
-        self.backlog = Backlog::Expected;
+        self.backlog = SenderBacklog::Expected;
         let lag = lag.max(USUAL_LAG);
         if self.lags.is_none_or(|lags| lags.low_since_peak.0 - lag.0 >= PROGRESS_MIN.0) {
             self.changed_at = now;
@@ -212,30 +212,30 @@ fn writes_of<'a>(reports: &'a Reports, tenant: &'a TenantId) -> impl Iterator<It
 mod tests {
     use super::*;
 
-    type Answer = Result<WriteReport, ReceiverFetchError>;
+    type ReportResult = Result<WriteReport, ReceiverFetchError>;
 
-    fn writing(idle: i64, lag: i64) -> Answer {
+    fn writing(idle: i64, lag: i64) -> ReportResult {
         let writes =
             TenantWrites { idle: DurationMs::secs(idle), lag: Some(DurationMs::secs(lag)), ..Default::default() };
         Ok([(TenantId::anonymous(), writes)].into())
     }
 
-    fn unused() -> Answer {
+    fn unused() -> ReportResult {
         Ok(WriteReport::new())
     }
 
     /// The first second without an outage, if two nodes give these responses from second 1 on. Before, the first got
     /// writes.
-    fn end(cause: impl Fn(&mut Backlogs), answers: impl Fn(i64) -> [Answer; 2]) -> i64 {
+    fn end(cause: impl Fn(&mut Backlogs), answers: impl Fn(i64) -> [ReportResult; 2]) -> i64 {
         first_second(cause, answers, |backlogs, _| backlogs.of(&TenantId::anonymous()).is_none())
     }
 
     fn first_second(
         cause: impl Fn(&mut Backlogs),
-        answers: impl Fn(i64) -> [Answer; 2],
+        answers: impl Fn(i64) -> [ReportResult; 2],
         is_reached: impl Fn(&Backlogs, TimeNs) -> bool,
     ) -> i64 {
-        let named = |answers: [Answer; 2]| {
+        let named = |answers: [ReportResult; 2]| {
             Vec::from_iter(["a", "b"].map(|name| NodeId::new(name).unwrap()).into_iter().zip(answers))
         };
         let mut backlogs = Backlogs::default();
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn an_orderly_stop_is_an_outage_only_for_a_tenant_without_another_receiver() {
         let node = |name| NodeId::new(name).unwrap();
-        for (other, expected) in [(writing(0, 1), None), (unused(), Some(Backlog::Expected))] {
+        for (other, expected) in [(writing(0, 1), None), (unused(), Some(SenderBacklog::Expected))] {
             let mut backlogs = Backlogs::default();
             backlogs.observe(&[(node("a"), writing(0, 1)), (node("b"), other.clone())], TimeNs(0));
             backlogs.observe(&[(node("b"), other)], TimeNs(0) + DurationMs::secs(2));

@@ -188,7 +188,7 @@ mod tests {
     use sites::Delays;
 
     use super::*;
-    use crate::senders::inputs::{Input, InputHolds};
+    use crate::senders::inputs::{InputHolds, TenantInput};
 
     fn labels(text: &str) -> Labels {
         Labels::from_pairs(text.split(' ').filter_map(|pair| pair.split_once('='))).unwrap()
@@ -318,7 +318,7 @@ mod tests {
     #[test]
     fn an_alert_over_several_tenants_waits_only_for_its_source() {
         let input = |name: &str, holds: SenderHolds| {
-            (name.to_owned(), Input { tenant: TenantId::new(name).unwrap(), is_owner: name == "p", holds })
+            (name.to_owned(), TenantInput { tenant: TenantId::new(name).unwrap(), is_owner: name == "p", holds })
         };
         let inputs = [
             input("a", holds(1015, vec![site("cluster=eu", 900), site("cluster=us", 900)])),

@@ -17,11 +17,11 @@ const STORED_TENANT_LABEL: &str = "original___tenant_id__";
 #[derive(Debug, Default)]
 pub(crate) struct InputHolds {
     /// The inputs by their value of [`TENANT_LABEL`].
-    pub(super) inputs: BTreeMap<String, Input>,
+    pub(super) inputs: BTreeMap<String, TenantInput>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) struct Input {
+pub(super) struct TenantInput {
     pub(super) tenant: TenantId,
     pub(super) is_owner: bool,
     pub(super) holds: SenderHolds,
@@ -29,7 +29,7 @@ pub(super) struct Input {
 
 struct Hold<'a> {
     name: &'a str,
-    input: &'a Input,
+    input: &'a TenantInput,
     reason: Arc<str>,
 }
 
@@ -68,12 +68,12 @@ impl InputHolds {
         Some(HeldAlert { reason: hold.naming_source(&held.reason), ..held })
     }
 
-    pub(super) fn may_come_from(&self, alert: &Labels, input: &Input) -> bool {
+    pub(super) fn may_come_from(&self, alert: &Labels, input: &TenantInput) -> bool {
         self.source_of(alert).is_none_or(|(_, source)| source.tenant == input.tenant)
     }
 
     /// The input that an alert comes from. `None` if it may come from any input.
-    fn source_of(&self, alert: &Labels) -> Option<(&String, &Input)> {
+    fn source_of(&self, alert: &Labels) -> Option<(&String, &TenantInput)> {
         if self.inputs.len() == 1 {
             return self.inputs.first_key_value();
         }
@@ -86,7 +86,7 @@ impl InputHolds {
     }
 
     fn firing_hold<'a>(&'a self, alert: &Labels, missed_at: TimeNs) -> Option<Hold<'a>> {
-        let hold = |(name, input): (&'a String, &'a Input)| {
+        let hold = |(name, input): (&'a String, &'a TenantInput)| {
             Some(Hold { name, input, reason: input.holds.keeps_firing(alert, missed_at)? })
         };
         if let Some(source) = self.source_of(alert) {

@@ -9,7 +9,7 @@ use std::ops::Range;
 use harness::Random;
 use model::Labels;
 
-use crate::Settings;
+use crate::RunnerSettings;
 use world::{Event, FAILOVER_TIMEOUT, History, SECONDS, Scenario, Sender, play};
 
 const WARNING: &str = "NarthexAlertsHeld";
@@ -137,8 +137,8 @@ async fn holds_differ_from_prometheus_only_on_evidence_and_never_silently() {
     let mut violations = Vec::new();
     for seed in harness::seeds(20) {
         let scenario = draw(seed);
-        let held = play(&scenario, Settings::default()).await;
-        let plain = play(&scenario, Settings { holds_alerts: false, ..Settings::default() }).await;
+        let held = play(&scenario, RunnerSettings::default()).await;
+        let plain = play(&scenario, RunnerSettings { holds_alerts: false, ..RunnerSettings::default() }).await;
         let found = [
             false_resolution(&held),
             late_resolution(&scenario, &held, &plain),
@@ -168,7 +168,7 @@ fn partition(cut: Range<i64>) -> Scenario {
 #[tokio::test(start_paused = true)]
 async fn a_hold_is_announced_while_its_site_is_overdue() {
     let scenario = partition(601..1200);
-    let history = play(&scenario, Settings::default()).await;
+    let history = play(&scenario, RunnerSettings::default()).await;
     // The site has its info from second 750, and the lookback ends at 900.
     for (group, due) in [("Recorded", 750), ("Threshold", 900)] {
         let (first, last) = history.span(WARNING, ("subject", &subject(group))).unwrap();
@@ -176,10 +176,10 @@ async fn a_hold_is_announced_while_its_site_is_overdue() {
     }
     assert_eq!(history.span(WARNING, ("subject", &subject("Gone"))), None, "the return of a site raises no warning");
 
-    let unsent = play(&scenario, Settings { sends_problems: false, ..Settings::default() }).await;
+    let unsent = play(&scenario, RunnerSettings { sends_problems: false, ..RunnerSettings::default() }).await;
     assert_eq!((unsent.warning(), false_resolution(&unsent)), (None, None));
     assert!(unsent.problems.contains(WARNING));
-    let plain = play(&scenario, Settings { holds_alerts: false, ..Settings::default() }).await;
+    let plain = play(&scenario, RunnerSettings { holds_alerts: false, ..RunnerSettings::default() }).await;
     assert!(false_resolution(&plain).is_some() && !plain.problems.contains(WARNING));
 }
 
@@ -188,7 +188,7 @@ async fn a_new_ruler_resolves_nothing_until_it_has_read_the_sites() {
     for at in [610, 1000] {
         let scenario =
             Scenario { event: Event::Restart(at..at + 2), unreadable: at..at + 400, ..partition(601..SECONDS) };
-        assert_eq!(false_resolution(&play(&scenario, Settings::default()).await), None);
+        assert_eq!(false_resolution(&play(&scenario, RunnerSettings::default()).await), None);
     }
 }
 
@@ -196,7 +196,7 @@ async fn a_new_ruler_resolves_nothing_until_it_has_read_the_sites() {
 async fn a_partition_of_a_source_tenant_resolves_no_federated_alert() {
     let scenario =
         Scenario { owner: "platform", is_federated: true, event: Event::Restart(1000..1030), ..partition(601..1400) };
-    let history = play(&scenario, Settings::default()).await;
+    let history = play(&scenario, RunnerSettings::default()).await;
     assert_eq!(false_resolution(&history), None);
     assert!(history.span(WARNING, ("subject", "r.yml;Threshold in tenant platform")).is_some());
     assert!(history.held_because.iter().any(|reason| reason.starts_with("Tenant shop: ")));
@@ -205,11 +205,11 @@ async fn a_partition_of_a_source_tenant_resolves_no_federated_alert() {
 #[tokio::test(start_paused = true)]
 async fn held_because_names_no_site_of_a_tenant_that_the_rule_does_not_read() {
     // The model gives all tenants the same series, but only `shop` has sites.
-    let plain = play(&Scenario { owner: "platform", ..partition(601..1400) }, Settings::default()).await;
+    let plain = play(&Scenario { owner: "platform", ..partition(601..1400) }, RunnerSettings::default()).await;
     assert!(false_resolution(&plain).is_some());
     assert!(plain.held_because.is_empty() && plain.warning().is_none(), "{:?}", plain.held_because);
     let scenario = Scenario { owner: "stranger", is_federated: true, ..partition(601..1400) };
-    let ungranted = play(&scenario, Settings::default()).await;
+    let ungranted = play(&scenario, RunnerSettings::default()).await;
     assert!(ungranted.held_because.is_empty());
     let names = BTreeSet::from_iter(ungranted.firing.iter().flatten().map(|alert| alert.get("alertname")));
     assert_eq!(names, [Some("NarthexSourceNotGranted")].into());
@@ -222,7 +222,7 @@ async fn a_federated_alert_waits_for_the_backlog_of_its_source_after_failed_writ
     // The backlog then outlasts the settling time of the outage.
     scenario.senders[0].speed = 3;
     for holds_alerts in [true, false] {
-        let history = play(&scenario, Settings { holds_alerts, ..Settings::default() }).await;
+        let history = play(&scenario, RunnerSettings { holds_alerts, ..RunnerSettings::default() }).await;
         let is_resolved = history.resolved.iter().any(|(_, alert)| name(alert) == "Total");
         assert_eq!(is_resolved, !holds_alerts, "{:?}", history.resolved);
     }

@@ -3,7 +3,7 @@
 use clap::{ArgAction, Args};
 use model::DurationMs;
 use querier::ApiOptions;
-use rule_runner::{QueryOptions, Settings};
+use rule_runner::{QueryOptions, RunnerSettings};
 
 use super::query_flags::CONCURRENT_RULES;
 use super::{QueryFlags, WebFlags, model_duration};
@@ -82,7 +82,7 @@ impl RuleFlags {
         api: &ApiOptions,
         default_lag: DurationMs,
     ) -> rule_runner::Options {
-        let settings = Settings {
+        let settings = RunnerSettings {
             external_url: web.external_url(),
             resend_delay: self.resend_delay,
             for_outage_tolerance: self.for_outage_tolerance,

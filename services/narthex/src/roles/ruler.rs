@@ -5,7 +5,7 @@ use anyhow::Context;
 use clap::Args;
 use cluster::Role;
 use process::task;
-use rule_runner::{AlertState, Components, Manager};
+use rule_runner::{AlertStateStore, Components, Manager};
 use tracing::info;
 
 use crate::flags::{
@@ -92,7 +92,7 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
     };
     let alerts_folder = node.flags.storage.path.join("alerts");
     let (state, stored) = match &node.mode {
-        Mode::Single(local) => (AlertState::Folder(&alerts_folder), local.control_plane.stored_rules()),
+        Mode::Single(local) => (AlertStateStore::Folder(&alerts_folder), local.control_plane.stored_rules()),
         Mode::Cluster(member) => {
             let Member { reporter, reach, clock, summaries, .. } = &**member;
             let state = member.ruler().alert_state(

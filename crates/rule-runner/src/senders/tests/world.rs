@@ -22,7 +22,7 @@ use tenants::Tenants;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
 
-use crate::{Dependencies, Runner, SavedStates, Settings, Storage, StorageError};
+use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
 
 pub(super) const SECONDS: i64 = 2000;
 pub(super) const FAILOVER_TIMEOUT: i64 = 30;
@@ -110,7 +110,7 @@ struct Ruler {
     watch: JoinHandle<()>,
 }
 
-pub(super) async fn play(scenario: &Scenario, settings: Settings) -> History {
+pub(super) async fn play(scenario: &Scenario, settings: RunnerSettings) -> History {
     let world = Arc::new(World {
         began: Instant::now(),
         unwritable: if let Event::FullDisk(full) = &scenario.event { full.clone() } else { 0..0 },
@@ -209,7 +209,7 @@ impl Sender {
 }
 
 impl Ruler {
-    async fn start(world: &Arc<World>, scenario: &Scenario, settings: &Settings, saved: SavedStates) -> Ruler {
+    async fn start(world: &Arc<World>, scenario: &Scenario, settings: &RunnerSettings, saved: SavedStates) -> Ruler {
         let [of_process, clock, storage, alertmanager, receiver] = [(); 5].map(|()| Arc::clone(world));
         let process = Process { clock: Arc::new(move || of_process.now().to_ms()), ..Process::default() };
         let pairs = format!("{{enabled: {}, failover_timeout: {FAILOVER_TIMEOUT}s}}", scenario.has_pairs);
@@ -233,7 +233,8 @@ impl Ruler {
             window: Box::new(|| DurationMs::ZERO),
             tenants,
         };
-        let runner = Runner::new(Settings { expands_inline: true, ..settings.clone() }, dependencies, saved, &process);
+        let runner =
+            Runner::new(RunnerSettings { expands_inline: true, ..settings.clone() }, dependencies, saved, &process);
         runner.shared.senders.sites.get_or_init(|| Arc::clone(&sites));
         let options = LoadOptions {
             tenant: owner.clone(),
