@@ -159,7 +159,7 @@ mod tests {
     use process::Process;
     use promql::ast::Expr;
     use promql_engine::Value;
-    use rules::{LoadOptions, Reason, RejectedSample, RuleDefinition, TimeNs, Write};
+    use rules::{DiagnosisReason, LoadOptions, RejectedSample, RuleDefinition, TimeNs, Write};
     use tenants::Tenants;
     use tokio::time::sleep;
 
@@ -194,11 +194,18 @@ mod tests {
             sleep(Duration::from_millis(10)).map(|()| Ok(value)).boxed()
         }
 
-        fn why_empty<'a>(&'a self, rule: &'a RuleDefinition, _: TimestampMs) -> BoxFuture<'a, Vec<Reason>> {
+        fn why_empty<'a>(&'a self, rule: &'a RuleDefinition, _: TimestampMs) -> BoxFuture<'a, Vec<DiagnosisReason>> {
             self.diagnoses.lock().push(Instant::now());
             let [kind, text, code] = [(); 3].map(|()| rule.name.clone());
-            let reason =
-                Reason { kind, all_is_well: rule.name == "well", text, code, from: 0, to: 0, fixes: Vec::new() };
+            let reason = DiagnosisReason {
+                kind,
+                all_is_well: rule.name == "well",
+                text,
+                code,
+                from: 0,
+                to: 0,
+                fixes: Vec::new(),
+            };
             sleep(self.diagnosis_time).map(|()| vec![reason]).boxed()
         }
 

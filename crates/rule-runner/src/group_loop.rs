@@ -22,8 +22,8 @@ use promql::{parse_expr, quoted};
 use promql_engine::Value;
 use role_api::{ReadScope, ReadScopeKind};
 use rules::{
-    AlertChange, EVALUATION_STEPS_MAX, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition, RuleResult,
-    Schedule, SharedSelector, Slot, TimeNs, Timing, Write,
+    AlertChange, EVALUATION_STEPS_MAX, EvaluationTiming, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition,
+    RuleResult, Schedule, SharedSelector, Slot, TimeNs, Write,
 };
 use template::ExternalUrl;
 use tokio::sync::watch;
@@ -537,7 +537,7 @@ impl GroupLoop {
         if scope.notifies {
             self.keep_firing.sent(slot.at);
         }
-        let timing = Timing { started: started_at.to_ms(), seconds: started.elapsed().as_secs_f64() };
+        let timing = EvaluationTiming { started: started_at.to_ms(), seconds: started.elapsed().as_secs_f64() };
         self.group.took(timing);
         self.metrics.group_duration.observe(timing.seconds);
         self.metrics.last_duration.set(timing.seconds);
@@ -723,7 +723,8 @@ impl GroupLoop {
             }
         }
         self.act_on(rule, at, result, has_queries).await;
-        let timing = Timing { started: started_at.to_ms(), seconds: seconds + started.elapsed().as_secs_f64() };
+        let timing =
+            EvaluationTiming { started: started_at.to_ms(), seconds: seconds + started.elapsed().as_secs_f64() };
         self.group.rule_took(rule, timing);
         self.metrics.rule_duration.observe(timing.seconds);
         timing.seconds

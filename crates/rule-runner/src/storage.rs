@@ -11,7 +11,7 @@ use model::{Clock, DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, Times
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::{QueryError, QueryParams, Value};
-use rules::{GroupDefinition, Reason, RejectedSample, RuleDefinition, RuleSample, Write};
+use rules::{DiagnosisReason, GroupDefinition, RejectedSample, RuleDefinition, RuleSample, Write};
 use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
 use tokio::time::Instant;
 use writer::Writer;
@@ -96,7 +96,7 @@ pub trait Storage: Send + Sync + 'static {
     }
 
     /// Why the query of a rule has no results at the time `at`.
-    fn why_empty<'a>(&'a self, _rule: &'a RuleDefinition, _at: TimestampMs) -> BoxFuture<'a, Vec<Reason>> {
+    fn why_empty<'a>(&'a self, _rule: &'a RuleDefinition, _at: TimestampMs) -> BoxFuture<'a, Vec<DiagnosisReason>> {
         std::future::ready(Vec::new()).boxed()
     }
 
@@ -154,7 +154,7 @@ impl Storage for EvaluatorStorage {
         Arc::new(EvaluatorStorage { evaluator, ..Arc::unwrap_or_clone(self) })
     }
 
-    fn why_empty<'a>(&'a self, rule: &'a RuleDefinition, at: TimestampMs) -> BoxFuture<'a, Vec<Reason>> {
+    fn why_empty<'a>(&'a self, rule: &'a RuleDefinition, at: TimestampMs) -> BoxFuture<'a, Vec<DiagnosisReason>> {
         let deadline = Instant::now() + self.options.timeout.min(DIAGNOSIS_TIMEOUT);
         let inquiry = Inquiry::new(&self.evaluator, &self.tenant, self.params(at), deadline);
         let may_be_empty = rule.may_be_empty();

@@ -73,7 +73,7 @@ pub struct Notification {
 
 /// `for` (`hold`) and `keep_firing_for` of the rule.
 #[derive(Clone, Copy, Debug)]
-pub struct Delays {
+pub struct AlertDelays {
     pub hold: DurationMs,
     pub keep_firing_for: DurationMs,
 }
@@ -102,7 +102,7 @@ impl Alert {
     }
 
     /// The alert after an evaluation that returned its element. `seen` has the new value and annotations.
-    pub fn seen(&self, seen: Alert, delays: Delays, at: TimeNs) -> Alert {
+    pub fn seen(&self, seen: Alert, delays: AlertDelays, at: TimeNs) -> Alert {
         // A resolved alert starts again.
         let begun = if self.is_active() {
             Alert { value: seen.value, annotations: seen.annotations, keep_firing_since: None, ..self.clone() }
@@ -113,7 +113,7 @@ impl Alert {
     }
 
     /// The alert after an evaluation that did not return its element. `None` if the alert can be deleted.
-    pub fn unseen(&self, delays: Delays, at: TimeNs) -> Option<Alert> {
+    pub fn unseen(&self, delays: AlertDelays, at: TimeNs) -> Option<Alert> {
         match self.state {
             AlertState::Pending => None,
             AlertState::Firing => {
@@ -132,7 +132,7 @@ impl Alert {
 
     /// Sets the state to pending or firing, depending on how long the alert has been active. After a reload with a
     /// longer `for`, a firing alert can become pending.
-    pub fn held(self, delays: Delays, at: TimeNs) -> Alert {
+    pub fn held(self, delays: AlertDelays, at: TimeNs) -> Alert {
         match (self.state, at.is_past(self.active_at, delays.hold)) {
             (AlertState::Pending, true) => Alert { state: AlertState::Firing, fired_at: Some(at), ..self },
             (AlertState::Firing, false) => Alert { state: AlertState::Pending, ..self },

@@ -10,7 +10,7 @@ use crate::reason::Diagnosis;
 
 /// The result of the last evaluation of a rule.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Health {
+pub enum RuleHealth {
     /// The rule was not evaluated yet.
     #[default]
     Unknown,
@@ -18,20 +18,20 @@ pub enum Health {
     Bad,
 }
 
-impl Health {
+impl RuleHealth {
     /// The value in the API.
     pub fn as_str(self) -> &'static str {
         match self {
-            Health::Unknown => "unknown",
-            Health::Good => "ok",
-            Health::Bad => "err",
+            RuleHealth::Unknown => "unknown",
+            RuleHealth::Good => "ok",
+            RuleHealth::Bad => "err",
         }
     }
 }
 
 /// When an evaluation started, and how long it took.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub struct Timing {
+pub struct EvaluationTiming {
     pub started: TimestampMs,
     /// The duration in seconds.
     pub seconds: f64,
@@ -49,7 +49,7 @@ pub struct GroupStatus {
     /// The names of the tenants that a federated group reads. Empty for other groups.
     pub source_tenants: Vec<TenantId>,
     /// The last evaluation.
-    pub timing: Option<Timing>,
+    pub timing: Option<EvaluationTiming>,
     /// In the order of evaluation.
     pub rules: Vec<RuleStatus>,
 }
@@ -63,11 +63,11 @@ pub struct RuleStatus {
     pub query: Arc<str>,
     /// Labels of rule and group as written.
     pub labels: BTreeMap<String, String>,
-    pub health: Health,
+    pub health: RuleHealth,
     /// The error of the last evaluation.
     pub last_error: Option<String>,
     /// The last evaluation.
-    pub timing: Option<Timing>,
+    pub timing: Option<EvaluationTiming>,
     /// The additional fields of alerting rules.
     pub alerting: Option<AlertingStatus>,
     /// Sorted by their text.

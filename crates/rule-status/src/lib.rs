@@ -6,8 +6,8 @@ mod group;
 mod reason;
 mod time;
 
-pub use alert::{Alert, AlertState, Delays, Notification};
+pub use alert::{Alert, AlertDelays, AlertState, Notification};
 pub use delivery::{Delivery, DeliverySlot};
-pub use group::{AlertingStatus, EmptySelector, GroupStatus, Health, RuleStatus, Timing};
-pub use reason::{Diagnosis, Fix, Reason};
+pub use group::{AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus, RuleHealth, RuleStatus};
+pub use reason::{Diagnosis, DiagnosisReason, QueryFix};
 pub use time::{TimeNs, nanos};

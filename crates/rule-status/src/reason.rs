@@ -7,11 +7,11 @@ use model::TimestampMs;
 pub struct Diagnosis {
     /// The time of the query that is explained.
     pub at: TimestampMs,
-    pub reasons: Vec<Reason>,
+    pub reasons: Vec<DiagnosisReason>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reason {
+pub struct DiagnosisReason {
     /// The kind of reason. It is a string, so that a querier can pass on the kinds of newer rulers.
     pub kind: String,
     pub all_is_well: bool,
@@ -22,12 +22,12 @@ pub struct Reason {
     /// The start and the end of that part, in UTF-16 units.
     pub from: usize,
     pub to: usize,
-    pub fixes: Vec<Fix>,
+    pub fixes: Vec<QueryFix>,
 }
 
 /// Another query that has been run. It has either another expression or another time.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fix {
+pub struct QueryFix {
     pub text: String,
     pub expression: Option<String>,
     pub time: Option<TimestampMs>,

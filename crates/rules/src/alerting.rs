@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use model::{Labels, LabelsBuilder, METRIC_NAME, SampleValue};
 use promql_engine::{Value, VectorSample};
-use rule_status::{Alert, Delays, TimeNs};
+use rule_status::{Alert, AlertDelays, TimeNs};
 use template::{ExternalUrl, Query, Sample};
 
 use crate::definition::{AlertingDefinition, GroupDefinition, RuleDefinition};
@@ -50,8 +50,8 @@ pub(crate) struct Evaluation<'a> {
 }
 
 impl AlertingDefinition {
-    pub(crate) fn delays(&self) -> Delays {
-        Delays { hold: self.hold, keep_firing_for: self.keep_firing_for }
+    pub(crate) fn delays(&self) -> AlertDelays {
+        AlertDelays { hold: self.hold, keep_firing_for: self.keep_firing_for }
     }
 }
 

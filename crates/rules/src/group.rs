@@ -9,7 +9,7 @@ use std::sync::Arc;
 use limits::Reservation;
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql_engine::{Value, VectorSample};
-use rule_status::{Alert, AlertState, Notification, TimeNs, Timing};
+use rule_status::{Alert, AlertState, EvaluationTiming, Notification, TimeNs};
 
 use crate::alerting::{Alerts, Evaluation};
 use crate::collisions::Collisions;
@@ -40,7 +40,7 @@ pub struct Group {
     /// Series of rules that a reload removed. The next evaluation writes staleness markers for them.
     removed_series: Vec<Labels>,
     collisions: Collisions,
-    timing: Option<Timing>,
+    timing: Option<EvaluationTiming>,
 }
 
 /// The state of a rule.

@@ -54,8 +54,8 @@ pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, lo
 pub use preview::{Episode, Preview, PreviewError, PreviewOptions, PreviewOutcome};
 pub use restore::ForState;
 pub use rule_status::{
-    Alert, AlertState, AlertingStatus, Delivery, Diagnosis, EmptySelector, Fix, GroupStatus, Health, Notification,
-    Reason, RuleStatus, TimeNs, Timing,
+    Alert, AlertState, AlertingStatus, Delivery, Diagnosis, DiagnosisReason, EmptySelector, EvaluationTiming,
+    GroupStatus, Notification, QueryFix, RuleHealth, RuleStatus, TimeNs,
 };
 pub use schedule::{Schedule, Slot};
 pub use sending::SendSettings;

@@ -14,7 +14,7 @@ use promql::ast::{
 };
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{QueryParams, Reservation, Value, VectorSample};
-use rule_status::{Fix, Reason};
+use rule_status::{DiagnosisReason, QueryFix};
 
 use super::{Inquiry, aggregate, call};
 use crate::{EvaluateError, QueryOutcome};
@@ -62,7 +62,7 @@ struct Finding {
     verdict: Verdict,
     pos: Pos,
     text: String,
-    fixes: Vec<Fix>,
+    fixes: Vec<QueryFix>,
 }
 
 /// The limit or the missing data that prevents an explanation.
@@ -86,7 +86,7 @@ struct Search<'a> {
 
 impl Inquiry {
     /// Returns no reasons if the expression is not empty. If any reason is a fault, all are.
-    pub async fn why_empty(&self, query: EmptyQuery<'_>) -> Vec<Reason> {
+    pub async fn why_empty(&self, query: EmptyQuery<'_>) -> Vec<DiagnosisReason> {
         if !matches!(query.expr.value_type(), ValueType::Vector | ValueType::Matrix) {
             return Vec::new();
         }
@@ -100,7 +100,7 @@ impl Inquiry {
         };
         let worst = findings.iter().map(rank).max();
         findings.retain(|finding| Some(rank(finding)) == worst);
-        let mut reasons: Vec<Reason> = Vec::new();
+        let mut reasons: Vec<DiagnosisReason> = Vec::new();
         for reason in findings.into_iter().map(|finding| finding.into_reason(query.text)) {
             if reasons.len() < REASONS_MAX && reasons.iter().all(|other| other.text != reason.text) {
                 reasons.push(reason);
@@ -115,9 +115,9 @@ impl Finding {
         Finding { kind, verdict, pos: part.pos, text, fixes: Vec::new() }
     }
 
-    fn into_reason(self, query: &str) -> Reason {
+    fn into_reason(self, query: &str) -> DiagnosisReason {
         let units = |bytes| query[..query.floor_char_boundary(bytes)].encode_utf16().count();
-        Reason {
+        DiagnosisReason {
             kind: self.kind.to_owned(),
             all_is_well: self.verdict == Verdict::Well,
             text: shortened(&self.text).into_owned(),
@@ -306,25 +306,25 @@ impl Search<'_> {
     }
 
     /// Offers to replace `part`, if `corrected` has series.
-    async fn replacing(&mut self, text: String, part: &Expr, corrected: &Expr, at: TimestampMs) -> Option<Fix> {
+    async fn replacing(&mut self, text: String, part: &Expr, corrected: &Expr, at: TimestampMs) -> Option<QueryFix> {
         self.has_series(corrected, at).await.ok().filter(|has_series| *has_series)?;
         self.editing(text, part.pos, &corrected.to_string()).await
     }
 
     /// Offers to replace a piece of the text, if the whole expression can then be evaluated.
-    async fn editing(&mut self, text: String, piece: Pos, replacement: &str) -> Option<Fix> {
+    async fn editing(&mut self, text: String, piece: Pos, replacement: &str) -> Option<QueryFix> {
         let old = self.query.text;
         let expression = [old.get(..piece.start)?, replacement, old.get(piece.end..)?].concat();
         let expr = self.parse(expression.clone()).await.ok()?;
         self.series(&expr, self.query.at).await.ok()?;
-        Some(Fix { text: shortened(&text).into_owned(), expression: Some(expression), time: None })
+        Some(QueryFix { text: shortened(&text).into_owned(), expression: Some(expression), time: None })
     }
 
     /// Offers a part that has series at the time `at`.
-    fn showing(&self, text: &str, part: &Expr, at: TimestampMs) -> Option<Fix> {
+    fn showing(&self, text: &str, part: &Expr, at: TimestampMs) -> Option<QueryFix> {
         let Pos { start, end } = without_parentheses(part).pos;
         let expression = self.query.text.get(start..end).filter(|_| at == self.query.at)?;
-        Some(Fix { text: text.to_owned(), expression: Some(expression.to_owned()), time: None })
+        Some(QueryFix { text: text.to_owned(), expression: Some(expression.to_owned()), time: None })
     }
 
     /// The caller has checked the features that the expression uses, and corrections add none.

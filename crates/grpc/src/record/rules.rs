@@ -8,8 +8,8 @@ use cluster::codec::Encoder;
 use model::{DurationMs, Labels, TimestampMs};
 use role_api::{AlertmanagerUrls, RulerStatus, RulesApiRequest, RulesApiResponse};
 use rule_status::{
-    Alert, AlertState, AlertingStatus, Diagnosis, EmptySelector, Fix, GroupStatus, Health, Reason, RuleStatus, TimeNs,
-    Timing,
+    Alert, AlertState, AlertingStatus, Diagnosis, DiagnosisReason, EmptySelector, EvaluationTiming, GroupStatus,
+    QueryFix, RuleHealth, RuleStatus, TimeNs,
 };
 
 use super::{RecordSource, WireRecord, impossible};
@@ -44,17 +44,17 @@ fields! {
     RulerStatus { groups: Vec<Arc<GroupStatus>>, alertmanagers: AlertmanagerUrls; loaded_groups }
     AlertmanagerUrls { active: Vec<String>, dropped: Vec<String> }
     GroupStatus {
-        file: String, name: String, interval: DurationMs, limit: i64, timing: Option<Timing>, rules: Vec<RuleStatus>;
+        file: String, name: String, interval: DurationMs, limit: i64, timing: Option<EvaluationTiming>, rules: Vec<RuleStatus>;
         source_tenants
     }
     RuleStatus {
-        name: String, query: Arc<str>, labels: BTreeMap<String, String>, health: Health, last_error: Option<String>,
-        timing: Option<Timing>, alerting: Option<AlertingStatus>; empty_selectors, diagnosis
+        name: String, query: Arc<str>, labels: BTreeMap<String, String>, health: RuleHealth, last_error: Option<String>,
+        timing: Option<EvaluationTiming>, alerting: Option<AlertingStatus>; empty_selectors, diagnosis
     }
     EmptySelector { selector: Arc<str>, since: TimestampMs, has_matched: bool }
-    Diagnosis { at: TimestampMs, reasons: Vec<Reason> }
-    Reason { kind: String, all_is_well: bool, text: String, code: String, from: usize, to: usize, fixes: Vec<Fix> }
-    Fix { text: String, expression: Option<String>, time: Option<TimestampMs> }
+    Diagnosis { at: TimestampMs, reasons: Vec<DiagnosisReason> }
+    DiagnosisReason { kind: String, all_is_well: bool, text: String, code: String, from: usize, to: usize, fixes: Vec<QueryFix> }
+    QueryFix { text: String, expression: Option<String>, time: Option<TimestampMs> }
     AlertingStatus {
         hold: DurationMs, keep_firing_for: DurationMs, annotations: BTreeMap<String, String>, alerts: Vec<Alert>,
     }
@@ -63,7 +63,7 @@ fields! {
         fired_at: Option<TimeNs>, keep_firing_since: Option<TimeNs>, resolved_at: Option<TimeNs>,
         last_sent_at: Option<TimeNs>; delivery, held_because
     }
-    Timing { started: TimestampMs, seconds: f64 }
+    EvaluationTiming { started: TimestampMs, seconds: f64 }
 }
 
 impl WireRecord for f64 {
@@ -102,22 +102,22 @@ impl WireRecord for TimeNs {
     }
 }
 
-impl WireRecord for Health {
+impl WireRecord for RuleHealth {
     const BYTES_MIN: usize = 1;
 
     fn put(&self, out: &mut Encoder) {
         out.u8(match self {
-            Health::Unknown => 0,
-            Health::Good => 1,
-            Health::Bad => 2,
+            RuleHealth::Unknown => 0,
+            RuleHealth::Good => 1,
+            RuleHealth::Bad => 2,
         });
     }
 
-    fn get(from: &mut RecordSource<'_>) -> Result<Health, DecodeError> {
+    fn get(from: &mut RecordSource<'_>) -> Result<RuleHealth, DecodeError> {
         match from.decoder.u8()? {
-            0 => Ok(Health::Unknown),
-            1 => Ok(Health::Good),
-            2 => Ok(Health::Bad),
+            0 => Ok(RuleHealth::Unknown),
+            1 => Ok(RuleHealth::Good),
+            2 => Ok(RuleHealth::Bad),
             found => Err(impossible("a rule's health", found)),
         }
     }
@@ -181,7 +181,7 @@ mod tests {
             delivery: Default::default(),
             held_because: None,
         };
-        let timing = Some(Timing { started: TimestampMs(4), seconds: 0.5 });
+        let timing = Some(EvaluationTiming { started: TimestampMs(4), seconds: 0.5 });
         let hold = DurationMs(5);
         let keep_firing_for = DurationMs(6);
         let alerts = vec![alert];
@@ -189,7 +189,7 @@ mod tests {
             name: "A".to_owned(),
             query: "up == 0".into(),
             labels: annotations.clone(),
-            health: Health::Bad,
+            health: RuleHealth::Bad,
             last_error: Some("late".to_owned()),
             timing,
             alerting: Some(AlertingStatus { hold, keep_firing_for, annotations, alerts }),
@@ -250,9 +250,9 @@ mod tests {
         Arc::make_mut(&mut hinted.groups[0]).rules[0].empty_selectors.push(empty);
         assert_eq!(encode(&hinted), bytes, "released versions read this record");
         let mut diagnosed = hinted.clone();
-        let fixes = vec![Fix { text: "Use b".to_owned(), expression: Some("b".to_owned()), time: None }];
+        let fixes = vec![QueryFix { text: "Use b".to_owned(), expression: Some("b".to_owned()), time: None }];
         let [kind, text, code] = ["noMetric", "There is no a.", "a"].map(str::to_owned);
-        let reasons = vec![Reason { kind, all_is_well: false, text, code, from: 1, to: 2, fixes }];
+        let reasons = vec![DiagnosisReason { kind, all_is_well: false, text, code, from: 1, to: 2, fixes }];
         let diagnosis = Diagnosis { at: TimestampMs(9), reasons };
         Arc::make_mut(&mut diagnosed.groups[0]).rules[0].diagnosis = Some(Arc::new(diagnosis));
         let all = vec![status.clone(), diagnosed];

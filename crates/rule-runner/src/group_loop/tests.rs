@@ -12,7 +12,7 @@ use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
 use role_api::ReadScope;
-use rules::{GroupDefinition, Health, LoadOptions, RejectedSample, TimeNs, Write, load};
+use rules::{GroupDefinition, LoadOptions, RejectedSample, RuleHealth, TimeNs, Write, load};
 use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 
 use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
@@ -131,7 +131,7 @@ async fn slow_templates_block_no_thread_of_tokio_and_no_other_tenant() {
     let tenants = Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() });
     let runner = runner(&SlowStorage::default(), RunnerSettings::default(), &tenants);
     runner.apply(groups, DurationMs::ZERO).await;
-    while runner.groups(&other)[0].rules[0].health != Health::Good {
+    while runner.groups(&other)[0].rules[0].health != RuleHealth::Good {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     assert!(runner.groups(&slow).iter().all(|group| group.timing.is_none()), "none of them has finished");

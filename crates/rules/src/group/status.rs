@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::Matcher;
-use rule_status::{AlertingStatus, GroupStatus, Health, RuleStatus, TimeNs, Timing};
+use rule_status::{AlertingStatus, EvaluationTiming, GroupStatus, RuleHealth, RuleStatus, TimeNs};
 
 use super::{Group, RuleState};
 use crate::definition::RuleDefinition;
@@ -11,26 +11,26 @@ use crate::definition::RuleDefinition;
 /// The result of the last evaluation of a rule.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    health: Health,
+    health: RuleHealth,
     last_error: Option<String>,
-    timing: Option<Timing>,
+    timing: Option<EvaluationTiming>,
 }
 
 impl Outcome {
     pub(super) fn fail(&mut self, error: String) {
-        self.health = Health::Bad;
+        self.health = RuleHealth::Bad;
         self.last_error = Some(limits::shortened(&error).into_owned());
     }
 
     pub(super) fn succeed(&mut self) {
-        self.health = Health::Good;
+        self.health = RuleHealth::Good;
         self.last_error = None;
     }
 }
 
 impl Group {
     /// Records the duration of a rule's evaluation.
-    pub fn rule_took(&mut self, rule: usize, timing: Timing) {
+    pub fn rule_took(&mut self, rule: usize, timing: EvaluationTiming) {
         self.rules[rule].status.timing = Some(timing);
     }
 
@@ -41,7 +41,7 @@ impl Group {
     }
 
     /// Records the duration of the group's evaluation.
-    pub fn took(&mut self, timing: Timing) {
+    pub fn took(&mut self, timing: EvaluationTiming) {
         self.timing = Some(timing);
     }
 

@@ -4,7 +4,7 @@ use promql_engine::{Value, promqltest};
 
 use super::*;
 use crate::simulation::{Settings, Simulation};
-use crate::{Group, Health, LoadOptions, load_group, load_group_within};
+use crate::{Group, LoadOptions, RuleHealth, load_group, load_group_within};
 
 const FIRST: TimestampMs = TimestampMs(120_000);
 
@@ -54,7 +54,7 @@ fn live(definition: &Arc<GroupDefinition>, script: &str, count: u64) -> (Vec<Epi
         let at = FIRST + DurationMs(definition.interval.0 * evaluation);
         simulation.evaluate(&mut group, TimeNs::from(at));
         let status = group.rule_status(0);
-        failures += usize::from(status.health == Health::Bad);
+        failures += usize::from(status.health == RuleHealth::Bad);
         let mut firing = status.alerting.unwrap().alerts;
         firing.retain(|alert| alert.state == AlertState::Firing);
         for open in episodes.iter_mut().filter(|episode| episode.resolved_at.is_none()) {

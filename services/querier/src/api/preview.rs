@@ -13,8 +13,8 @@ use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs, 
 use promql::numbers::format_e;
 use promql_engine::{Interrupt, QueryError, QueryParams, Reservation, Value};
 use rules::{
-    Episode, ExternalUrl, GroupDefinition, LoadOptions, Preview, PreviewError, PreviewOptions, PreviewOutcome, Reason,
-    RuleDefinition, RuleError,
+    DiagnosisReason, Episode, ExternalUrl, GroupDefinition, LoadOptions, Preview, PreviewError, PreviewOptions,
+    PreviewOutcome, RuleDefinition, RuleError,
 };
 use storage::{SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tokio::time::Instant;
@@ -207,7 +207,7 @@ impl Run<'_> {
     }
 
     /// For each outcome whose rule was never pending, why its last evaluation was empty.
-    async fn reasons(&self, outcomes: &[(usize, PreviewOutcome)]) -> Result<Vec<Vec<Reason>>, ApiError> {
+    async fn reasons(&self, outcomes: &[(usize, PreviewOutcome)]) -> Result<Vec<Vec<DiagnosisReason>>, ApiError> {
         let inquiry = reasons::inquiry(self.api, self.form, &self.view, &self.evaluator, self.deadline)?;
         let at = self.last - self.group.query_offset.unwrap_or_else(&*self.api.options.rule_query_offset);
         let mut all = Vec::new();
@@ -418,7 +418,7 @@ fn episode_bytes(episode: &Episode) -> usize {
     TIMES_AND_NAMES + episode.labels.as_packed().len() + super::rules::map_bytes(&episode.annotations)
 }
 
-fn put_rule(out: &mut Vec<u8>, rule: &RuleDefinition, outcome: &PreviewOutcome, reasons: &[Reason]) {
+fn put_rule(out: &mut Vec<u8>, rule: &RuleDefinition, outcome: &PreviewOutcome, reasons: &[DiagnosisReason]) {
     out.extend_from_slice(b"{\"name\":");
     put_text(out, &rule.name);
     out.extend_from_slice(b",\"firings\":");

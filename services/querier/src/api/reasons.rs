@@ -3,7 +3,7 @@
 use evaluator::{Evaluator, Inquiry};
 use model::{DurationMs, TimestampMs};
 use promql_engine::QueryParams;
-use rules::{Fix, Reason};
+use rules::{DiagnosisReason, QueryFix};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -27,21 +27,21 @@ pub(super) fn inquiry(
     Ok(Inquiry::new(evaluator, view.tenant(), params, deadline))
 }
 
-pub(super) fn as_json(reasons: &[Reason]) -> Value {
-    let of_fix = |Fix { text, expression, time }: &Fix| match time {
+pub(super) fn as_json(reasons: &[DiagnosisReason]) -> Value {
+    let of_fix = |QueryFix { text, expression, time }: &QueryFix| match time {
         Some(time) => json!({"text": text, "time": DurationMs(time.0).as_secs_f64()}),
         None => json!({"text": text, "expression": expression}),
     };
-    let of_reason = |Reason { kind, all_is_well, text, code, from, to, fixes }: &Reason| {
+    let of_reason = |DiagnosisReason { kind, all_is_well, text, code, from, to, fixes }: &DiagnosisReason| {
         let fixes: Vec<Value> = fixes.iter().map(of_fix).collect();
         json!({"kind": kind, "allIsWell": all_is_well, "text": text, "code": code, "from": from, "to": to, "fixes": fixes})
     };
     reasons.iter().map(of_reason).collect()
 }
 
-pub(super) fn json_bytes(reasons: &[Reason]) -> usize {
-    let of_fix = |fix: &Fix| ITEM_BYTES + fix.text.len() + fix.expression.as_ref().map_or(0, String::len);
-    let of_reason = |reason: &Reason| {
+pub(super) fn json_bytes(reasons: &[DiagnosisReason]) -> usize {
+    let of_fix = |fix: &QueryFix| ITEM_BYTES + fix.text.len() + fix.expression.as_ref().map_or(0, String::len);
+    let of_reason = |reason: &DiagnosisReason| {
         ITEM_BYTES + reason.text.len() + reason.code.len() + reason.fixes.iter().map(of_fix).sum::<usize>()
     };
     reasons.iter().map(of_reason).sum()

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use json::{NO_DATE, put_date, put_int, put_labels, put_list, put_number, put_text, put_tree};
 use model::Matcher;
 use promql::numbers::format_e;
-use rules::{Alert, AlertingStatus, EmptySelector, GroupStatus, RuleStatus, Timing};
+use rules::{Alert, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus, RuleStatus};
 use sha2::{Digest, Sha256};
 
 use super::Api;
@@ -345,7 +345,7 @@ fn put_alert(out: &mut Vec<u8>, tenant: Option<&str>, alert: &Alert) {
     out.push(b'}');
 }
 
-fn put_timing(out: &mut Vec<u8>, timing: Option<Timing>) {
+fn put_timing(out: &mut Vec<u8>, timing: Option<EvaluationTiming>) {
     out.extend_from_slice(b",\"evaluationTime\":");
     put_number(out, timing.map_or(0.0, |timing| timing.seconds));
     out.extend_from_slice(b",\"lastEvaluation\":");

@@ -3,7 +3,7 @@
 use cluster::NodeId;
 use model::DurationMs;
 use role_api::{EvaluatingNode, RpcError, RpcFuture, RulesApiRequest, RulesApiResponse};
-use rules::Timing;
+use rules::EvaluationTiming;
 
 use super::*;
 
@@ -36,7 +36,7 @@ impl EvaluatingNodes for Rulers {
 
 fn ruler(groups: &[(&str, i64)], alertmanager: &str) -> Result<RulerStatus, RpcError> {
     let group = |(name, started): &(&str, i64)| {
-        let timing = Some(Timing { started: TimestampMs(*started), seconds: 0.0 });
+        let timing = Some(EvaluationTiming { started: TimestampMs(*started), seconds: 0.0 });
         let file = "r.yml".to_owned();
         let name = (*name).to_owned();
         let interval = DurationMs::mins(1);

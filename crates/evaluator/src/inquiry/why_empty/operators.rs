@@ -6,7 +6,7 @@ use model::{Labels, METRIC_NAME, TimestampMs};
 use promql::ast::{AggregateOp, Binary, BinaryOp, Cardinality, Expr, ExprKind, Pos, ValueType, VectorMatching};
 use promql::numbers::format_g;
 use promql_engine::VectorSample;
-use rule_status::Fix;
+use rule_status::QueryFix;
 
 use super::selectors::reads_alerts;
 use super::{Finding, Findings, Obstacle, Search, Verdict, needs_floats, without_parentheses};
@@ -192,7 +192,7 @@ impl Search<'_> {
         binary: &Binary,
         relaxed: &Binary,
         at: TimestampMs,
-    ) -> Option<Fix> {
+    ) -> Option<QueryFix> {
         let mut best = None;
         let mut best_count = 0;
         for (text, matching) in candidates {

@@ -2,7 +2,7 @@
 
 use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, date};
 use promql::ast::{AggregateOp, Expr, ExprKind, VectorSelector};
-use rule_status::Fix;
+use rule_status::QueryFix;
 use storage::LabelQuery;
 
 use super::{FIXES_MAX, Finding, Findings, Obstacle, Search, Verdict, literal};
@@ -238,7 +238,7 @@ impl Search<'_> {
         let mut finding = Finding::new("ended", self.absent(), part, text);
         if used.selector.at.is_none() && self.has_series(part, at - age).await.unwrap_or(false) {
             let time = Some(self.query.at - age);
-            finding.fixes.push(Fix { text: "Go to that time".to_owned(), expression: None, time });
+            finding.fixes.push(QueryFix { text: "Go to that time".to_owned(), expression: None, time });
         }
         // The metric may have been renamed.
         if metric_of(&used.selector.matchers).is_some()
@@ -286,7 +286,7 @@ impl Search<'_> {
         self.similar(metric, names).await
     }
 
-    async fn using_metrics(&mut self, used: Use<'_>, names: &[String]) -> Vec<Fix> {
+    async fn using_metrics(&mut self, used: Use<'_>, names: &[String]) -> Vec<QueryFix> {
         let mut fixes = Vec::new();
         let Some(index) = used.selector.matchers.iter().position(|m| m.name() == METRIC_NAME) else { return fixes };
         let mut with_results = 0;
@@ -362,7 +362,7 @@ impl Search<'_> {
         Ok(finding)
     }
 
-    async fn leaving_out(&mut self, used: Use<'_>, index: usize) -> Option<Fix> {
+    async fn leaving_out(&mut self, used: Use<'_>, index: usize) -> Option<QueryFix> {
         let corrected = used.changing(index, None);
         if !is_selective(&corrected.selectors()[0].matchers) {
             return None;
