@@ -159,7 +159,7 @@ mod tests {
     use process::Process;
     use promql::ast::Expr;
     use promql_engine::Value;
-    use rules::{DiagnosisReason, LoadOptions, RejectedSample, RuleDefinition, TimeNs, Write};
+    use rules::{DiagnosisReason, LoadOptions, RejectedSample, RuleDefinition, RuleWrite, TimeNs};
     use tenants::Tenants;
     use tokio::time::sleep;
 
@@ -209,7 +209,10 @@ mod tests {
             sleep(self.diagnosis_time).map(|()| vec![reason]).boxed()
         }
 
-        fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+        fn write<'a>(
+            &'a self,
+            writes: &'a [RuleWrite],
+        ) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
             futures::future::ready(Ok(vec![Vec::new(); writes.len()])).boxed()
         }
 

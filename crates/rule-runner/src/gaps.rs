@@ -12,7 +12,7 @@ use model::{DurationMs, MatchOp, Matcher, TenantId};
 use parking_lot::Mutex;
 use promql::ast::{DurationExpr, Expr, ExprKind};
 use promql::{ParseOptions, parse_expr};
-use rules::{Gap, GroupDefinition, RuleDefinition, RuleKey, TimeNs};
+use rules::{GroupDefinition, Outage, RuleDefinition, RuleKey, TimeNs};
 
 use self::outage_log::OutageLog;
 use crate::assignment::{ControlPlaneView, id_of};
@@ -40,10 +40,10 @@ struct State {
     /// The outages that the rules of a named tenant have met. Its own load may be the cause, so they concern no other.
     tenant_outages: HashMap<TenantId, OutageLog>,
     /// The last covered failure of each host with an all-in-one node. No other node reaches its `localhost` targets.
-    host_outages: HashMap<String, Gap>,
+    host_outages: HashMap<String, Outage>,
     recorders: Arc<Recorders>,
     /// The groups that this process evaluates, each with the number of its [`GroupGaps`].
-    groups: HashMap<RuleGroupId, (u64, HashMap<RuleKey, Gap>)>,
+    groups: HashMap<RuleGroupId, (u64, HashMap<RuleKey, Outage>)>,
 }
 
 /// The recording rules of all groups by tenant and name, whichever ruler evaluates them.
@@ -108,12 +108,12 @@ impl OutageTracker {
     }
 
     /// Records a time in which samples were not scraped or not stored.
-    pub(crate) fn add_outage(&self, gap: Gap) {
+    pub(crate) fn add_outage(&self, gap: Outage) {
         self.state.lock().logs().for_each(|log| log.add(gap));
     }
 
     /// Records an outage that has ended, and that the rules of a tenant have met.
-    pub(crate) fn add_outage_of(&self, tenant: &TenantId, gap: Gap) {
+    pub(crate) fn add_outage_of(&self, tenant: &TenantId, gap: Outage) {
         let mut state = self.state.lock();
         if tenant.is_anonymous() {
             state.outages.add(gap);
@@ -123,13 +123,13 @@ impl OutageTracker {
     }
 
     /// Records an outage that concerns only the alerts over the targets of this host.
-    pub(crate) fn add_host_outage(&self, host: &str, gap: Gap) {
+    pub(crate) fn add_host_outage(&self, host: &str, gap: Outage) {
         let outages = &mut self.state.lock().host_outages;
         outages.retain(|_, old| !gap.since.is_past(old.since, HOST_OUTAGE_RETENTION));
         outages.insert(host.to_owned(), gap.join(outages.get(host).copied()));
     }
 
-    pub(crate) fn host_outages(&self) -> Vec<(String, Gap)> {
+    pub(crate) fn host_outages(&self) -> Vec<(String, Outage)> {
         self.state.lock().host_outages.iter().map(|(host, gap)| (host.clone(), *gap)).collect()
     }
 
@@ -143,7 +143,7 @@ impl OutageTracker {
     pub(crate) fn set_failed_groups(&self, map: &ClusterMap, failed: &[GroupId], since: TimeNs, now: TimeNs) {
         let update =
             |tenant: &TenantId, log: &mut OutageLog| match failed.iter().any(|group| map.writes_to(tenant, *group)) {
-                true => log.add(Gap::open(since)),
+                true => log.add(Outage::open(since)),
                 false => log.close(now),
             };
         let mut state = self.state.lock();
@@ -171,13 +171,13 @@ impl OutageTracker {
         group: &GroupDefinition,
         rule: &RuleDefinition,
         default_offset: DurationMs,
-    ) -> Vec<Gap> {
+    ) -> Vec<Outage> {
         let recorders = Arc::clone(&self.state.lock().recorders);
         let read = recorders.read_by(group, rule);
         let direct = group.tenants_read_by(rule);
         let indirect = read.iter().flat_map(|recorder| &recorder.tenants);
         let offsets = QueryOffsets::new(group, &read, default_offset);
-        let mut gaps: Vec<Gap> = Vec::new();
+        let mut gaps: Vec<Outage> = Vec::new();
         for tenant in BTreeSet::from_iter(indirect.chain(&direct).chain([&group.tenant])) {
             let state = self.state.lock();
             let logs = [Some(state.outages_of(tenant)), state.tenant_outages.get(tenant)];
@@ -247,11 +247,11 @@ impl OutageTracker {
         Some(all)
     }
 
-    fn of_recorder(&self, Recorder { group, key, .. }: &Recorder) -> Option<Gap> {
+    fn of_recorder(&self, Recorder { group, key, .. }: &Recorder) -> Option<Outage> {
         let local = self.state.lock().groups.get(group).map(|(_, gaps)| gaps.get(key).copied());
         local.unwrap_or_else(|| {
-            let key = Gap::entry_key(*key);
-            Gap::from_entry(&key, &self.control_plane.get()?.committed(*group, &key)?)
+            let key = Outage::entry_key(*key);
+            Outage::from_entry(&key, &self.control_plane.get()?.committed(*group, &key)?)
         })
     }
 }
@@ -269,7 +269,7 @@ impl QueryOffsets {
     }
 
     /// Missing samples affect the rule from when the first of these queries reaches them, until the last has passed them.
-    pub(crate) fn shift(self, outage: Gap) -> Gap {
+    pub(crate) fn shift(self, outage: Outage) -> Outage {
         outage.in_query_time(self.smallest, self.largest)
     }
 }
@@ -365,7 +365,7 @@ fn windows(rule: &RuleDefinition) -> Vec<Window> {
 }
 
 impl GroupOutages {
-    pub(crate) fn set(&self, rule: RuleKey, gap: Option<Gap>) {
+    pub(crate) fn set(&self, rule: RuleKey, gap: Option<Outage>) {
         let mut state = self.all.state.lock();
         if let Some((_, gaps)) = state.groups.get_mut(&self.group).filter(|(number, _)| *number == self.number) {
             match gap {
@@ -411,8 +411,8 @@ mod tests {
         let gaps = Arc::new(OutageTracker::default());
         gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
         let of_group = gaps.group(&group);
-        of_group.set(group.rule_key(0), Some(Gap::open(TimeNs(1))));
-        gaps.add_outage_of(&a, Gap::closed(TimeNs(2), TimeNs(3)));
+        of_group.set(group.rule_key(0), Some(Outage::open(TimeNs(1))));
+        gaps.add_outage_of(&a, Outage::closed(TimeNs(2), TimeNs(3)));
         let of_b = GroupDefinition { tenant: b, ..group.clone() };
         assert_eq!([&group, &of_b].map(|group| gaps.of_input(group, &group.rules[1], DurationMs::ZERO).len()), [2, 0]);
     }
@@ -460,8 +460,8 @@ mod tests {
         let gaps = Arc::new(OutageTracker::default());
         gaps.set_recorders(Arc::new(Recorders::new(&groups)));
         let of_a = gaps.group(&groups[0]);
-        of_a.set(groups[0].rule_key(0), Some(Gap::open(TimeNs(1))));
-        gaps.add_outage_of(&id("c"), Gap::closed(TimeNs(2), TimeNs(3)));
+        of_a.set(groups[0].rule_key(0), Some(Outage::open(TimeNs(1))));
+        gaps.add_outage_of(&id("c"), Outage::closed(TimeNs(2), TimeNs(3)));
         for (group, (count, senders)) in groups.iter().zip([(1, "c"), (2, "a b"), (0, "b"), (2, "a b p"), (0, "p")]) {
             assert_eq!(gaps.of_input(group, &group.rules[0], DurationMs::ZERO).len(), count, "{senders}");
             assert_eq!(gaps.sender_tenants(group, &group.rules[0]), BTreeSet::from_iter(senders.split(' ').map(id)));

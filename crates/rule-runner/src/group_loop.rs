@@ -22,8 +22,8 @@ use promql::{parse_expr, quoted};
 use promql_engine::Value;
 use role_api::{ReadScope, ReadScopeKind};
 use rules::{
-    AlertChange, EVALUATION_STEPS_MAX, EvaluationTiming, ForState, Group, GroupDefinition, GroupStatus, RuleDefinition,
-    RuleResult, Schedule, SharedSelector, Slot, TimeNs, Write,
+    AlertChange, EVALUATION_STEPS_MAX, EvaluationSchedule, EvaluationSlot, EvaluationTiming, ForState, GroupDefinition,
+    GroupStatus, RuleDefinition, RuleGroupState, RuleResult, RuleWrite, SharedSelector, TimeNs,
 };
 use template::ExternalUrl;
 use tokio::sync::watch;
@@ -101,7 +101,7 @@ const EVERYTHING: Scope = Scope { alerts: true, notifies: true };
 
 /// A group and what its task needs.
 pub(crate) struct GroupLoop {
-    group: Group,
+    group: RuleGroupState,
     shared: Arc<RunnerShared>,
     tenant: TenantId,
     /// The storage of `tenant`.
@@ -123,7 +123,7 @@ pub(crate) struct GroupLoop {
     shared_selectors: Vec<SharedSelector>,
     shared_reads: Arc<SharedReads>,
     /// Pending writes, which no rule had to read yet.
-    unwritten: Vec<Write>,
+    unwritten: Vec<RuleWrite>,
     /// `None` in a single process.
     term: Option<OwnershipTerm>,
     /// Changes of alerts since the last commit to the cluster.
@@ -152,7 +152,7 @@ pub(crate) struct GroupLoop {
 
 /// The state of a group that has stopped.
 pub(crate) struct StoppedGroup {
-    pub(crate) group: Group,
+    pub(crate) group: RuleGroupState,
     /// Time of the last evaluation, in nanoseconds.
     pub(crate) evaluated_at: i64,
     pub(crate) grid: EvaluationGrid,
@@ -175,7 +175,7 @@ fn last_of_previous_owner(term: &OwnershipTerm) -> Option<TimeNs> {
 
 impl GroupLoop {
     pub(crate) fn new(
-        group: Group,
+        group: RuleGroupState,
         shared: Arc<RunnerShared>,
         status: Arc<Mutex<Arc<GroupStatus>>>,
         mut term: Option<OwnershipTerm>,
@@ -345,7 +345,7 @@ impl GroupLoop {
     }
 
     /// The evaluation after the one at `last`. Of those that were due at `on_time`, all but the newest are skipped.
-    fn next_slot(&self, last: TimeNs, on_time: TimeNs) -> Slot {
+    fn next_slot(&self, last: TimeNs, on_time: TimeNs) -> EvaluationSlot {
         let definition = self.group.definition();
         let schedule = definition.schedule();
         let newest = self.grid().floor(schedule.next(last, on_time).at, definition.interval);
@@ -411,7 +411,7 @@ impl GroupLoop {
     /// Makes up the evaluations since the previous owner's last one, in order. Only the alerts of the newest evaluation
     /// are sent. A group that does not gain on the present skips to it. Returns the time of the last evaluation, or
     /// `None` if the group must stop.
-    async fn catch_up(&mut self, schedule: &Schedule, last: TimeNs) -> Option<TimeNs> {
+    async fn catch_up(&mut self, schedule: &EvaluationSchedule, last: TimeNs) -> Option<TimeNs> {
         let interval = self.group.definition().interval;
         let started = self.schedule_now();
         let oldest = started - self.shared.catch_up_max() + interval;
@@ -427,7 +427,7 @@ impl GroupLoop {
             let began = self.schedule_now();
             // The first time is before the last evaluation if the group had another interval.
             self.is_repeating = at == last;
-            if *self.stop.borrow() || at >= last && !self.evaluate(Slot { at, missed }, scope).await {
+            if *self.stop.borrow() || at >= last && !self.evaluate(EvaluationSlot { at, missed }, scope).await {
                 return None;
             }
             self.is_repeating = false;
@@ -449,7 +449,7 @@ impl GroupLoop {
                 at = newest;
             } else {
                 let on_time = if self.cannot_catch_up(at) { self.schedule_now() } else { at };
-                Slot { at, missed } = self.next_slot(at, on_time);
+                EvaluationSlot { at, missed } = self.next_slot(at, on_time);
             }
             evaluated += 1;
         }
@@ -471,7 +471,7 @@ impl GroupLoop {
     }
 
     /// Evaluates the rules in `scope`. Returns false if another ruler evaluates the group.
-    async fn evaluate(&mut self, slot: Slot, scope: Scope) -> bool {
+    async fn evaluate(&mut self, slot: EvaluationSlot, scope: Scope) -> bool {
         if scope.alerts {
             self.update_holds(slot.at).await;
         }
@@ -482,7 +482,7 @@ impl GroupLoop {
         is_owner
     }
 
-    async fn evaluate_rules(&mut self, slot: Slot, scope: Scope) -> bool {
+    async fn evaluate_rules(&mut self, slot: EvaluationSlot, scope: Scope) -> bool {
         self.metrics.iterations.inc_by(slot.missed + 1);
         self.metrics.missed.inc_by(slot.missed);
         if slot.missed > 0 {
@@ -615,7 +615,7 @@ impl GroupLoop {
 
     /// Evaluates the rules of a batch. Returns the sum of their durations in seconds.
     async fn evaluate_batch(&mut self, batch: &[usize], at: TimeNs) -> f64 {
-        let is_read = |write: &Write| batch.iter().any(|rule| self.reads[*rule].contains(&write.rule()));
+        let is_read = |write: &RuleWrite| batch.iter().any(|rule| self.reads[*rule].contains(&write.rule()));
         if batch.iter().any(|rule| self.has_queries(*rule)) || self.unwritten.iter().any(is_read) {
             self.write(at).await;
         }

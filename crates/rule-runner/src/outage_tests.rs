@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
-use rules::{Gap, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
+use rules::{LoadOptions, Notification, Outage, RejectedSample, RuleWrite, TimeNs, load};
 use tokio::time::{Instant, sleep};
 
 use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
@@ -83,7 +83,7 @@ impl Storage for Outside {
         }
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         ready(self.takes_writes.lock().then(|| vec![Vec::new(); writes.len()]).ok_or_else(no_quorum)).boxed()
     }
 
@@ -200,7 +200,7 @@ async fn an_alert_fires_on_while_no_samples_are_written_or_scraped() {
     for lacks_scrapers in [false, true] {
         let (outside, runner, _) = start(ONE_ALERT).await;
         let fail = |fails: bool| match lacks_scrapers {
-            true if fails => runner.gaps().add_outage(Gap::open(outside.now())),
+            true if fails => runner.gaps().add_outage(Outage::open(outside.now())),
             true => runner.gaps().set_failed_groups(&cluster::ClusterMap::default(), &[], outside.now(), outside.now()),
             false => *outside.takes_writes.lock() = !fails,
         };

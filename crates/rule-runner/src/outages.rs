@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use cluster::{ClusterMap, Feature, NodeId, NodeState, Role, is_loopback, live_scrapers, split_port};
 use model::DurationMs;
-use rules::{Gap, TimeNs};
+use rules::{Outage, TimeNs};
 use tracing::{info, warn};
 
 use crate::gaps::OutageTracker;
@@ -42,7 +42,7 @@ impl OutageDetector {
             return;
         }
         let now = runner.now();
-        let outage = Gap::closed(self.outdated_since(now) - LEASE, now).with_lost_scrapes();
+        let outage = Outage::closed(self.outdated_since(now) - LEASE, now).with_lost_scrapes();
         let names = Vec::from_iter(failed.iter().map(NodeId::as_str)).join(",");
         if covering::covered_since(scrapers, map, &failed).await.is_some() {
             info!(scrapers = names, "failed scrapers were covered");
@@ -86,9 +86,9 @@ impl OutageDetector {
         let is_unscraped = self.scrapers.is_empty() && (failed_scrapers(map).next().is_some() || is_last_stopped);
         let without_quorum = if is_current { membership::groups_without_quorum(map) } else { Vec::new() };
         if map.features().contains(Feature::Takeover) && map.unplaced().next().is_some() {
-            gaps.add_outage(Gap::open(now - TAKEOVER_LEAD));
+            gaps.add_outage(Outage::open(now - TAKEOVER_LEAD));
         } else if is_unscraped || loses_scrapes && without_quorum.iter().all(|group| map.has_failed_over(*group)) {
-            gaps.add_outage(Gap::open(now - LEASE).with_lost_scrapes());
+            gaps.add_outage(Outage::open(now - LEASE).with_lost_scrapes());
         } else {
             gaps.set_failed_groups(map, &without_quorum, now - LEASE, now);
         }

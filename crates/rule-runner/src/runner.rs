@@ -11,7 +11,9 @@ use model::{DurationMs, Labels, TenantId};
 use parking_lot::{Mutex, RwLock};
 use process::{Process, task};
 use promql::ParseOptions;
-use rules::{AlertChange, AlertStates, Group, GroupDefinition, GroupStatus, Notification, SendSettings, TimeNs};
+use rules::{
+    AlertChange, AlertStates, GroupDefinition, GroupStatus, Notification, RuleGroupState, SendSettings, TimeNs,
+};
 use template::ExternalUrl;
 use tenants::{FairSemaphore, Rates, Tenants};
 use tokio::sync::{Semaphore, watch};
@@ -330,7 +332,7 @@ impl Runner {
                     let definition = Arc::new(definition);
                     let first = match &saved {
                         Some(saved) => self.first(&definition, saved).with_gaps(&saved.states),
-                        None => Group::new(Arc::clone(&definition)),
+                        None => RuleGroupState::new(Arc::clone(&definition)),
                     };
                     self.start(first, before, None)
                 }
@@ -381,23 +383,33 @@ impl Runner {
 
     /// Creates a group with the state that its previous owner committed. Evaluations that are made up do not count as
     /// downtime.
-    fn taken_over(&self, definition: Arc<GroupDefinition>, term: &OwnershipTerm, states: &AlertStates) -> Group {
+    fn taken_over(
+        &self,
+        definition: Arc<GroupDefinition>,
+        term: &OwnershipTerm,
+        states: &AlertStates,
+    ) -> RuleGroupState {
         if term.evaluated_at == RuleGroupRecord::NEVER {
-            return Group::new(definition);
+            return RuleGroupState::new(definition);
         }
         let RunnerSettings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
         let now = self.shared.now();
         let last = TimeNs(term.evaluated_at);
         if now.is_past(last, for_outage_tolerance) {
-            return Group::started(definition);
+            return RuleGroupState::started(definition);
         }
         let made_up = if term.was_unscraped { DurationMs::ZERO } else { MISSED_ALERTS_MAX };
         let gap = DurationMs((now.to_ms() - last.to_ms()).0 - made_up.0).max(DurationMs::ZERO);
-        Group::resumed(definition, states, gap, for_grace_period)
+        RuleGroupState::resumed(definition, states, gap, for_grace_period)
     }
 
     /// Starts the task of a group. `before` is the same group before a reload.
-    fn start(&self, first: Group, before: Option<RunningGroup>, mut term: Option<OwnershipTerm>) -> RunningGroup {
+    fn start(
+        &self,
+        first: RuleGroupState,
+        before: Option<RunningGroup>,
+        mut term: Option<OwnershipTerm>,
+    ) -> RunningGroup {
         let (stop, stopping) = watch::channel(false);
         let definition = Arc::clone(first.definition());
         let number = term.as_ref().map_or(0, |term| term.number);
@@ -427,7 +439,7 @@ impl Runner {
     }
 
     /// Creates a group at the start of the process.
-    fn first(&self, definition: &Arc<GroupDefinition>, saved: &SavedStates) -> Group {
+    fn first(&self, definition: &Arc<GroupDefinition>, saved: &SavedStates) -> RuleGroupState {
         let now = self.shared.now();
         let RunnerSettings { for_outage_tolerance, for_grace_period, .. } = self.shared.settings;
         if saved.alive_at.is_some_and(|alive_at| now.is_past(alive_at, UNNOTICED_STOP)) {
@@ -436,9 +448,9 @@ impl Runner {
         match saved.alive_at {
             Some(alive_at) if !now.is_past(alive_at, for_outage_tolerance) => {
                 let gap = now.to_ms() - alive_at.to_ms();
-                Group::resumed(Arc::clone(definition), &saved.states, gap, for_grace_period)
+                RuleGroupState::resumed(Arc::clone(definition), &saved.states, gap, for_grace_period)
             }
-            _ => Group::started(Arc::clone(definition)),
+            _ => RuleGroupState::started(Arc::clone(definition)),
         }
     }
 

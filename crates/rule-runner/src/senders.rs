@@ -19,7 +19,7 @@ use health::{Problem, ProblemRegistry};
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
 use receivers::Receivers;
-use rules::{Alert, Group, GroupDefinition, TimeNs};
+use rules::{Alert, GroupDefinition, RuleGroupState, TimeNs};
 use sites::{Freshness, Sites};
 
 use crate::runner::RunnerShared;
@@ -93,7 +93,12 @@ impl RunnerShared {
     }
 
     /// The holds for the evaluation at `at`. Call it before the queries, so that they see all that a site has delivered.
-    pub(crate) async fn holds(&self, group: &Group, at: TimeNs, query_offset: DurationMs) -> Option<InputHolds> {
+    pub(crate) async fn holds(
+        &self,
+        group: &RuleGroupState,
+        at: TimeNs,
+        query_offset: DurationMs,
+    ) -> Option<InputHolds> {
         let definition = group.definition();
         let sites = self.senders.sites.get().filter(|_| self.settings.holds_alerts)?;
         let file = self.tenants.current();

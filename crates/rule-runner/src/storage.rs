@@ -11,7 +11,7 @@ use model::{Clock, DurationMs, Labels, METRIC_NAME, SampleValue, TenantId, Times
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::{QueryError, QueryParams, Value};
-use rules::{DiagnosisReason, GroupDefinition, RejectedSample, RuleDefinition, RuleSample, Write};
+use rules::{DiagnosisReason, GroupDefinition, RejectedSample, RuleDefinition, RuleSample, RuleWrite};
 use storage::{AppendError, AppendOutcome, Appender, ErrorClass, SampleSource};
 use tokio::time::Instant;
 use writer::Writer;
@@ -104,7 +104,7 @@ pub trait Storage: Send + Sync + 'static {
     fn record_usage(&self, _group: &GroupDefinition) {}
 
     /// Stores the samples of rules. Returns the rejected samples of each write.
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>>;
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>>;
 
     /// Writes staleness markers for series without samples after `at`.
     fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>>;
@@ -199,7 +199,7 @@ impl Storage for EvaluatorStorage {
         self.evaluate(self.evaluator.sharing(reads).tracing(trace.clone()), expr, text, at, None).boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
             let outcome = self.write_all(writes).await?;
             if outcome.rejections.is_empty() {
@@ -221,7 +221,7 @@ impl Storage for EvaluatorStorage {
     fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>> {
         async move {
             let ended = self.without_newer(series, at).await?;
-            self.write_all(&[Write::of_ended(ended, at)]).await.map(drop)
+            self.write_all(&[RuleWrite::of_ended(ended, at)]).await.map(drop)
         }
         .boxed()
     }
@@ -260,7 +260,7 @@ impl EvaluatorStorage {
         }
     }
 
-    async fn write_all(&self, writes: &[Write]) -> Result<AppendOutcome, StorageError> {
+    async fn write_all(&self, writes: &[RuleWrite]) -> Result<AppendOutcome, StorageError> {
         Ok(self.writer.write(&self.tenant, &Writes(writes), (self.now)()).await?)
     }
 
@@ -284,7 +284,7 @@ impl EvaluatorStorage {
 }
 
 /// Passes the samples of rules to the writer.
-struct Writes<'a>(&'a [Write]);
+struct Writes<'a>(&'a [RuleWrite]);
 
 impl SampleSource for Writes<'_> {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {

@@ -33,7 +33,7 @@ use rule_runner::{
     SavedStates, Storage, StorageError,
 };
 use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation};
-use rules::{GroupDefinition, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
+use rules::{GroupDefinition, LoadOptions, Notification, RejectedSample, RuleWrite, TimeNs, load};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -307,7 +307,7 @@ impl Storage for Connection {
         .boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
             self.answer().await?;
             for write in writes {

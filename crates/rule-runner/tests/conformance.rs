@@ -23,7 +23,7 @@ use promql::ast::Expr;
 use promql_engine::Value as Answer;
 use rule_runner::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
 use rules::simulation::{EvaluationOutput, Settings as SimulationSettings, Simulation, StoredSample};
-use rules::{GroupDefinition, GroupStatus, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
+use rules::{GroupDefinition, GroupStatus, LoadOptions, Notification, RejectedSample, RuleWrite, TimeNs, load};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
@@ -93,7 +93,7 @@ impl Storage for InMemory {
         .boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
             let mut all = Vec::new();
             for write in writes {

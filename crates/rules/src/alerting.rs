@@ -42,7 +42,7 @@ pub fn template_samples(value: Value) -> Result<Vec<Sample>, RuleError> {
 }
 
 /// An evaluation of an alerting rule.
-pub(crate) struct Evaluation<'a> {
+pub(crate) struct AlertEvaluation<'a> {
     pub(crate) group: &'a GroupDefinition,
     pub(crate) rule: &'a RuleDefinition,
     pub(crate) alerting: &'a AlertingDefinition,
@@ -55,7 +55,7 @@ impl AlertingDefinition {
     }
 }
 
-impl Evaluation<'_> {
+impl AlertEvaluation<'_> {
     /// The alerts after this evaluation, whose query returned `elements`. Active alerts without an element do not change
     /// if `is_kept` returns true. `texts` are the expanded templates of all elements.
     pub(crate) fn next_alerts(

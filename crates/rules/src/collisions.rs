@@ -11,12 +11,12 @@ use crate::group::RuleSample;
 
 /// The values that rules with the same series name wrote for one timestamp.
 #[derive(Debug, Default)]
-pub(crate) struct Collisions {
+pub(crate) struct SampleCollisions {
     at: TimestampMs,
     written: HashMap<Labels, SampleValue>,
 }
 
-impl Collisions {
+impl SampleCollisions {
     /// Removes samples from `samples` that differ from an earlier value for `at`. Returns the last error.
     pub(crate) fn refuse(&mut self, at: TimestampMs, samples: &mut Vec<RuleSample>) -> Option<String> {
         if at != self.at {

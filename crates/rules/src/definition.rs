@@ -10,7 +10,7 @@ use template::{ParseError, Template};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::error::RuleError;
-use crate::schedule::Schedule;
+use crate::schedule::EvaluationSchedule;
 
 #[derive(Clone, Debug)]
 pub struct GroupDefinition {
@@ -93,15 +93,15 @@ pub(crate) struct NamedTemplate {
 
 impl GroupDefinition {
     /// The times at which the group is evaluated.
-    pub fn schedule(&self) -> Schedule {
+    pub fn schedule(&self) -> EvaluationSchedule {
         if self.is_aligned {
-            return Schedule::aligned(self.interval);
+            return EvaluationSchedule::aligned(self.interval);
         }
         if self.tenant.is_anonymous() {
-            return Schedule::new(&self.file, &self.name, self.interval);
+            return EvaluationSchedule::new(&self.file, &self.name, self.interval);
         }
         // Many tenants may have the same groups.
-        Schedule::new(&format!("{}/{}", self.tenant, self.file), &self.name, self.interval)
+        EvaluationSchedule::new(&format!("{}/{}", self.tenant, self.file), &self.name, self.interval)
     }
 
     /// Identifies the group in all processes.

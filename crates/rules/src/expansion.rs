@@ -12,7 +12,7 @@ use template::{AlertData, Environment, Template};
 use crate::alerting::TemplateContext;
 use crate::definition::{GroupDefinition, NamedTemplate};
 use crate::error::RuleError;
-use crate::group::{Group, elements_of, value_of};
+use crate::group::{RuleGroupState, elements_of, value_of};
 use crate::holds::Holds;
 use crate::memory::{self, ANNOTATION_COPIES, LABEL_COPIES};
 
@@ -67,7 +67,7 @@ impl RuleResult {
 
     /// Reserves the alerts or series of the result from `budget`. The rule fails if they do not fit. Only growth counts,
     /// so a full budget fails no rule of `group` whose result keeps its size.
-    pub fn within(mut self, budget: &Budget, group: &Group) -> RuleResult {
+    pub fn within(mut self, budget: &Budget, group: &RuleGroupState) -> RuleResult {
         self.growth = Some(budget.reservation());
         self.held_bytes = group.reserved_bytes(self.rule);
         if let Ok(elements) = &self.elements {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use model::{DurationMs, Labels};
 use rule_status::{Alert, AlertState, TimeNs, nanos};
 
-use crate::group::Group;
+use crate::group::RuleGroupState;
 use crate::state::{AlertChange, AlertStates, RuleKey};
 
 /// An outage settles in this many times its length. A lost scrape matters for as long as it is in the window of a rule,
@@ -23,7 +23,7 @@ const RETENTION: DurationMs = DurationMs::mins(15);
 
 /// An outage: a period in which data was missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Gap {
+pub struct Outage {
     pub since: TimeNs,
     /// `None` while data is missing.
     pub until: Option<TimeNs>,
@@ -31,25 +31,29 @@ pub struct Gap {
     pub extra_length: DurationMs,
 }
 
-impl Gap {
-    pub fn open(since: TimeNs) -> Gap {
-        Gap { since, until: None, extra_length: DurationMs::ZERO }
+impl Outage {
+    pub fn open(since: TimeNs) -> Outage {
+        Outage { since, until: None, extra_length: DurationMs::ZERO }
     }
 
-    pub fn closed(since: TimeNs, until: TimeNs) -> Gap {
-        Gap { until: Some(until), ..Gap::open(since) }
+    pub fn closed(since: TimeNs, until: TimeNs) -> Outage {
+        Outage { until: Some(until), ..Outage::open(since) }
     }
 
     /// The same outage with the longest settling time. However short it is, it may have cost the only scrape of a
     /// minute.
-    pub fn with_lost_scrapes(self) -> Gap {
-        Gap { extra_length: SETTLING_TIME_MAX, ..self }
+    pub fn with_lost_scrapes(self) -> Outage {
+        Outage { extra_length: SETTLING_TIME_MAX, ..self }
     }
 
     /// The outage as queries with these offsets meet it. Its settling time stays the same.
-    pub fn in_query_time(self, smallest_offset: DurationMs, largest_offset: DurationMs) -> Gap {
+    pub fn in_query_time(self, smallest_offset: DurationMs, largest_offset: DurationMs) -> Outage {
         let extra_length = DurationMs(self.extra_length.0 - (largest_offset.0 - smallest_offset.0));
-        Gap { since: self.since + smallest_offset, until: self.until.map(|until| until + largest_offset), extra_length }
+        Outage {
+            since: self.since + smallest_offset,
+            until: self.until.map(|until| until + largest_offset),
+            extra_length,
+        }
     }
 
     /// Whether results at `at` are not affected any more.
@@ -62,24 +66,24 @@ impl Gap {
     }
 
     /// Merges two outages. If the earlier one had settled when the later one began, returns the later one.
-    pub fn join(self, other: Option<Gap>) -> Gap {
+    pub fn join(self, other: Option<Outage>) -> Outage {
         let Some(other) = other else { return self };
         let (earlier, later) = if self.since <= other.since { (self, other) } else { (other, self) };
         if earlier.is_settled(later.since) { later } else { self.union(other) }
     }
 
     /// One outage that spans both, and the time between them.
-    pub fn union(self, other: Gap) -> Gap {
+    pub fn union(self, other: Outage) -> Outage {
         let (earlier, later) = if self.since <= other.since { (self, other) } else { (other, self) };
         let until = earlier.until.zip(later.until).map(|(a, b)| a.max(b));
         // The length counts from the earlier of the two points from which each one counts.
         let of_later = DurationMs(later.extra_length.0 - (later.since.to_ms() - earlier.since.to_ms()).0);
-        Gap { since: earlier.since, until, extra_length: earlier.extra_length.max(of_later) }
+        Outage { since: earlier.since, until, extra_length: earlier.extra_length.max(of_later) }
     }
 
     /// The outage without any time after `latest`.
-    pub fn not_after(self, latest: TimeNs) -> Gap {
-        Gap { since: self.since.min(latest), until: self.until.map(|until| until.min(latest)), ..self }
+    pub fn not_after(self, latest: TimeNs) -> Outage {
+        Outage { since: self.since.min(latest), until: self.until.map(|until| until.min(latest)), ..self }
     }
 
     /// Whether the outage holds the alert in its state, although the evaluation at `at` has no element for it.
@@ -93,18 +97,18 @@ impl Gap {
 
     /// The key of the [entry](AlertChange::to_entry) with the outage of a rule.
     pub fn entry_key(rule: RuleKey) -> Vec<u8> {
-        Gap::change(rule, None).to_entry().0
+        Outage::change(rule, None).to_entry().0
     }
 
     /// Decodes the entry with this key.
-    pub fn from_entry(key: &[u8], state: &[u8]) -> Option<Gap> {
-        AlertChange::from_entry(key, state).ok()?.alert.as_ref().map(Gap::from_alert)
+    pub fn from_entry(key: &[u8], state: &[u8]) -> Option<Outage> {
+        AlertChange::from_entry(key, state).ok()?.alert.as_ref().map(Outage::from_alert)
     }
 
     /// An outage is stored as an alert of a rule that no group has. So versions that do not know outages read and
     /// delete it.
-    pub(crate) fn change(rule: RuleKey, gap: Option<Gap>) -> AlertChange {
-        let as_alert = |gap: Gap| Alert {
+    pub(crate) fn change(rule: RuleKey, gap: Option<Outage>) -> AlertChange {
+        let as_alert = |gap: Outage| Alert {
             state: AlertState::Inactive,
             resolved_at: gap.until,
             ..Alert::new(Labels::empty(), BTreeMap::new(), gap.extra_length.0 as f64, gap.since)
@@ -113,8 +117,8 @@ impl Gap {
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the value is a duration in whole milliseconds")]
-    fn from_alert(alert: &Alert) -> Gap {
-        Gap { since: alert.active_at, until: alert.resolved_at, extra_length: DurationMs(alert.value as i64) }
+    fn from_alert(alert: &Alert) -> Outage {
+        Outage { since: alert.active_at, until: alert.resolved_at, extra_length: DurationMs(alert.value as i64) }
     }
 }
 
@@ -127,31 +131,31 @@ impl RuleKey {
 
 /// The last outage of a rule.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct GapState {
-    pub(crate) current: Option<Gap>,
-    pub(crate) stored: Option<Gap>,
+pub(crate) struct OutageState {
+    pub(crate) current: Option<Outage>,
+    pub(crate) stored: Option<Outage>,
     /// The last evaluation that found the outage open.
     open_at: Option<TimeNs>,
 }
 
-impl GapState {
+impl OutageState {
     pub(crate) fn is_open(self) -> bool {
         self.current.is_some_and(|gap| gap.until.is_none())
     }
 }
 
-impl Group {
+impl RuleGroupState {
     /// Restores the stored outages of the rules.
-    pub fn with_gaps(mut self, states: &AlertStates) -> Group {
+    pub fn with_gaps(mut self, states: &AlertStates) -> RuleGroupState {
         for rule in 0..self.rules.len() {
             let alerts = states.of_rule(self.definition().rule_key(rule).of_gap());
-            let stored = alerts.and_then(|alerts| alerts.values().next()).map(Gap::from_alert);
-            self.rules[rule].gap = GapState { current: stored, stored, open_at: None };
+            let stored = alerts.and_then(|alerts| alerts.values().next()).map(Outage::from_alert);
+            self.rules[rule].gap = OutageState { current: stored, stored, open_at: None };
         }
         self
     }
 
-    pub fn gap(&self, rule: usize) -> Option<Gap> {
+    pub fn gap(&self, rule: usize) -> Option<Outage> {
         self.rules[rule].gap.current
     }
 
@@ -165,11 +169,11 @@ impl Group {
     ///
     /// A rule stores one outage. Of two separate ones, it keeps the earlier until that has settled, so the caller must
     /// pass the later one again.
-    pub fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {
+    pub fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Outage) {
         let state = &mut self.rules[rule].gap;
         let joined = gap.join(state.current);
         let is_pending =
-            |earlier: &Gap| earlier.since < joined.since && !earlier.is_settled(at) && !joined.has_begun(at);
+            |earlier: &Outage| earlier.since < joined.since && !earlier.is_settled(at) && !joined.has_begun(at);
         state.current = Some(state.current.into_iter().chain([gap]).find(is_pending).unwrap_or(joined));
         if gap.until.is_none() {
             state.open_at = Some(at);
@@ -179,10 +183,10 @@ impl Group {
     /// Closes, at `until`, the outages that the evaluation at `at` has not found open. Forgets old outages. Returns the
     /// rules whose outages have changed.
     pub fn close_gaps(&mut self, at: TimeNs, until: TimeNs) -> Vec<usize> {
-        let close = |(rule, GapState { current, open_at, .. }): (usize, &mut GapState)| {
+        let close = |(rule, OutageState { current, open_at, .. }): (usize, &mut OutageState)| {
             let gap = (*current)?;
             *current = match gap.until {
-                None if *open_at != Some(at) => Some(Gap { until: Some(until), ..gap }),
+                None if *open_at != Some(at) => Some(Outage { until: Some(until), ..gap }),
                 Some(end) if at.is_past(end, RETENTION) => None,
                 None | Some(_) => return None,
             };
@@ -196,10 +200,11 @@ impl Group {
     pub fn take_gap_changes(&mut self) -> Vec<AlertChange> {
         let mut changes = Vec::new();
         for rule in 0..self.rules.len() {
-            let matters = |_: &Gap| self.definition().rules[rule].alerting().is_none() || self.has_active_alerts(rule);
+            let matters =
+                |_: &Outage| self.definition().rules[rule].alerting().is_none() || self.has_active_alerts(rule);
             let gap = self.gap(rule).filter(matters);
             if std::mem::replace(&mut self.rules[rule].gap.stored, gap) != gap {
-                changes.push(Gap::change(self.definition().rule_key(rule), gap));
+                changes.push(Outage::change(self.definition().rule_key(rule), gap));
             }
         }
         changes

@@ -11,13 +11,13 @@ use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use promql_engine::{Value, VectorSample};
 use rule_status::{Alert, AlertState, EvaluationTiming, Notification, TimeNs};
 
-use crate::alerting::{Alerts, Evaluation};
-use crate::collisions::Collisions;
+use crate::alerting::{AlertEvaluation, Alerts};
+use crate::collisions::SampleCollisions;
 use crate::definition::{GroupDefinition, RuleDefinition};
 use crate::empty_selectors::SelectorStates;
 use crate::error::RuleError;
 use crate::expansion::RuleResult;
-use crate::gap::GapState;
+use crate::gap::OutageState;
 use crate::grants;
 use crate::holds::Holds;
 use crate::memory::{self, alert_bytes, series_bytes};
@@ -34,12 +34,12 @@ use crate::state::AlertChange;
 /// carries the state over to a changed definition, and [`Group::into_series`] returns the series to end when the group
 /// is removed. Only alerts and outages survive a restart, through the changes that the caller stores.
 #[derive(Debug)]
-pub struct Group {
+pub struct RuleGroupState {
     definition: Arc<GroupDefinition>,
     pub(crate) rules: Vec<RuleState>,
     /// Series of rules that a reload removed. The next evaluation writes staleness markers for them.
     removed_series: Vec<Labels>,
-    collisions: Collisions,
+    collisions: SampleCollisions,
     timing: Option<EvaluationTiming>,
 }
 
@@ -50,7 +50,7 @@ pub(crate) struct RuleState {
     /// Number of evaluations in which alerts stay active without their elements, because data may be missing after a
     /// start.
     pub(crate) settling: u8,
-    pub(crate) gap: GapState,
+    pub(crate) gap: OutageState,
     /// Whether series of alerts are not written yet, because their values from before the start must be read first.
     pub(crate) is_restoring: bool,
     /// Series written by the last evaluation.
@@ -59,7 +59,7 @@ pub(crate) struct RuleState {
     evaluated_at: Option<TimeNs>,
     /// Whether another rule of the group may write the same series.
     shares_name: bool,
-    status: status::Outcome,
+    status: status::RuleOutcome,
     selectors: SelectorStates,
     /// The memory of `alerts` and `series`.
     reservation: Option<Reservation>,
@@ -75,7 +75,7 @@ pub struct RuleSample {
 
 /// The consequences of a rule's query result. They take effect with [`Group::apply`].
 #[derive(Debug)]
-pub struct Decision {
+pub struct RuleDecision {
     rule: usize,
     at: TimeNs,
     /// Changes of alerts that must be stored to survive a restart.
@@ -97,7 +97,7 @@ struct RuleMemory {
 
 /// The samples and staleness markers that a rule writes in one evaluation.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Write {
+pub struct RuleWrite {
     rule: usize,
     /// The timestamp of all samples.
     pub at: TimestampMs,
@@ -114,10 +114,10 @@ pub struct RejectedSample {
     pub error: String,
 }
 
-impl Write {
+impl RuleWrite {
     /// Creates a write with staleness markers only.
-    pub fn of_ended(ended: Vec<Labels>, at: TimestampMs) -> Write {
-        Write { at, ended, ..Write::default() }
+    pub fn of_ended(ended: Vec<Labels>, at: TimestampMs) -> RuleWrite {
+        RuleWrite { at, ended, ..RuleWrite::default() }
     }
 
     /// Index of the rule in the group.
@@ -126,27 +126,27 @@ impl Write {
     }
 }
 
-impl Group {
+impl RuleGroupState {
     /// Creates a group that was added by a reload. The series of its alerts are written immediately.
-    pub fn new(definition: Arc<GroupDefinition>) -> Group {
+    pub fn new(definition: Arc<GroupDefinition>) -> RuleGroupState {
         let series_name = |rule: &RuleDefinition| (rule.alerting().is_some(), rule.name.clone());
         let mut names = HashSet::new();
         let shared: HashSet<_> =
             definition.rules.iter().map(series_name).filter(|name| !names.insert(name.clone())).collect();
         let state = |rule| RuleState { shares_name: shared.contains(&series_name(rule)), ..RuleState::default() };
-        Group {
+        RuleGroupState {
             rules: definition.rules.iter().map(state).collect(),
             definition,
             removed_series: Vec::new(),
-            collisions: Collisions::default(),
+            collisions: SampleCollisions::default(),
             timing: None,
         }
     }
 
     /// Applies a changed definition after a reload. Each rule continues the state of one old rule with the same name
     /// and labels.
-    pub fn reloaded(mut self, definition: Arc<GroupDefinition>) -> Group {
-        let mut new = Group::new(definition);
+    pub fn reloaded(mut self, definition: Arc<GroupDefinition>) -> RuleGroupState {
+        let mut new = RuleGroupState::new(definition);
         new.timing = self.timing.take();
         new.removed_series = self.removed_series;
         let mut old: Vec<Option<RuleState>> = self.rules.into_iter().map(Some).collect();
@@ -185,18 +185,18 @@ impl Group {
     }
 
     /// Determines the consequences of the query result of a rule.
-    pub fn decide(&self, result: RuleResult) -> Decision {
+    pub fn decide(&self, result: RuleResult) -> RuleDecision {
         assert!(result.is_expanded(), "templates are expanded first");
         let RuleResult { rule, at, elements, texts, growth, holds, .. } = result;
         let definition = &self.definition.rules[rule];
-        let unchanged = |samples| Decision { rule, at, changes: Vec::new(), alerts: None, samples, memory: None };
+        let unchanged = |samples| RuleDecision { rule, at, changes: Vec::new(), alerts: None, samples, memory: None };
         let elements = match elements {
             Ok(elements) => elements,
             Err(error) if self.definition.lacks_grant() => {
                 let alerts = &self.rules[rule].alerts;
                 let next = grants::hold_alerts(alerts, holds.as_deref(), at);
                 let changes = AlertChange::between(self.definition.rule_key(rule), alerts, &next);
-                return Decision { changes, alerts: Some(next), ..unchanged(Err(error)) };
+                return RuleDecision { changes, alerts: Some(next), ..unchanged(Err(error)) };
             }
             Err(error) => return unchanged(Err(error)),
         };
@@ -207,7 +207,7 @@ impl Group {
                     .and_then(|samples| self.definition.check_limit(samples.len(), "series").map(|()| samples));
             }
             Some(alerting) => {
-                let evaluation = Evaluation { group: &self.definition, rule: definition, alerting, at };
+                let evaluation = AlertEvaluation { group: &self.definition, rule: definition, alerting, at };
                 self.decide_alerts(&evaluation, holds.as_deref(), &elements, texts, &mut decision);
             }
         }
@@ -235,11 +235,11 @@ impl Group {
 
     fn decide_alerts(
         &self,
-        evaluation: &Evaluation<'_>,
+        evaluation: &AlertEvaluation<'_>,
         holds: Option<&dyn Holds>,
         elements: &[VectorSample],
         texts: Vec<String>,
-        decision: &mut Decision,
+        decision: &mut RuleDecision,
     ) {
         let state = &self.rules[decision.rule];
         let is_kept =
@@ -266,7 +266,7 @@ impl Group {
 
     /// Applies a decision. Returns what to write to the storage; pass it to [`Group::written`] or
     /// [`Group::write_failed`] afterwards. Returns `None` if the evaluation failed.
-    pub fn apply(&mut self, decision: Decision, default_offset: DurationMs) -> Option<Write> {
+    pub fn apply(&mut self, decision: RuleDecision, default_offset: DurationMs) -> Option<RuleWrite> {
         let at = self.query_time(decision.at, default_offset);
         let state = &mut self.rules[decision.rule];
         if let Some(RuleMemory { growth, bytes }) = decision.memory {
@@ -295,11 +295,11 @@ impl Group {
         if state.shares_name {
             self.collisions.retain_ended(&mut ended);
         }
-        Some(Write { rule: decision.rule, at, samples, ended })
+        Some(RuleWrite { rule: decision.rule, at, samples, ended })
     }
 
     /// Records the outcome of a write: the samples that the storage rejected.
-    pub fn written(&mut self, write: Write, refused: Vec<RejectedSample>) {
+    pub fn written(&mut self, write: RuleWrite, refused: Vec<RejectedSample>) {
         let state = &mut self.rules[write.rule];
         let lost: HashSet<usize> = refused.iter().filter_map(|refused| refused.sample).collect();
         let stored = write.samples.into_iter().enumerate().filter(|(index, _)| !lost.contains(index));
@@ -310,7 +310,7 @@ impl Group {
     }
 
     /// Records that a whole write failed. The next evaluation ends the same series.
-    pub fn write_failed(&mut self, write: Write, error: &impl Error) {
+    pub fn write_failed(&mut self, write: RuleWrite, error: &impl Error) {
         self.rules[write.rule].status.fail(error.to_string());
     }
 

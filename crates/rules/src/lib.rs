@@ -46,18 +46,18 @@ pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKi
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use error::RuleError;
 pub use expansion::{EVALUATION_STEPS_MAX, RuleResult};
-pub use gap::Gap;
+pub use gap::Outage;
 pub use grants::{GrantHolds, propagate_missing_grants};
-pub use group::{Decision, Group, RejectedSample, RuleSample, Write};
+pub use group::{RejectedSample, RuleDecision, RuleGroupState, RuleSample, RuleWrite};
 pub use holds::Holds;
 pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, load_group_within, load_wrapped};
-pub use preview::{Episode, Preview, PreviewError, PreviewOptions, PreviewOutcome};
+pub use preview::{AlertPreview, Episode, PreviewError, PreviewOptions, PreviewOutcome};
 pub use restore::ForState;
 pub use rule_status::{
     Alert, AlertState, AlertingStatus, Delivery, Diagnosis, DiagnosisReason, EmptySelector, EvaluationTiming,
     GroupStatus, Notification, QueryFix, RuleHealth, RuleStatus, TimeNs,
 };
-pub use schedule::{Schedule, Slot};
+pub use schedule::{EvaluationSchedule, EvaluationSlot};
 pub use sending::SendSettings;
 pub use state::{AlertChange, AlertStates, BadChanges, RuleKey};
 pub use template::ExternalUrl;

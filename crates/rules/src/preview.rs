@@ -14,7 +14,7 @@ use promql_engine::{Interrupt, QueryError, QueryParams, RangeSeries, Reservation
 use rule_status::{Alert, AlertState, TimeNs};
 use template::{ExternalUrl, Template};
 
-use crate::alerting::{Evaluation, TemplateContext};
+use crate::alerting::{AlertEvaluation, TemplateContext};
 use crate::definition::{AlertingDefinition, GroupDefinition, NamedTemplate, RuleDefinition};
 use crate::empty_selectors::reads_alerts;
 use crate::error::RuleError;
@@ -24,7 +24,7 @@ use crate::expansion::{EVALUATION_STEPS_MAX, Expansion};
 const ITEM_BYTES: usize = 512;
 
 /// The state of one alerting rule between the ranges that it is given.
-pub struct Preview {
+pub struct AlertPreview {
     templates: Templates,
     slots: Vec<Slot>,
     slot_by_labels: HashMap<Labels, usize>,
@@ -123,12 +123,12 @@ struct Templates {
     has_skipped_queries: Cell<bool>,
 }
 
-impl Preview {
+impl AlertPreview {
     /// `rule` is the index of an alerting rule. It starts without alerts, as if it had just been loaded.
-    pub fn new(group: Arc<GroupDefinition>, rule: usize, options: PreviewOptions) -> Preview {
+    pub fn new(group: Arc<GroupDefinition>, rule: usize, options: PreviewOptions) -> AlertPreview {
         let PreviewOptions { external_url, query_offset, episodes_max, memory, interrupt } = options;
         let query_offset = group.query_offset.unwrap_or(query_offset);
-        Preview {
+        AlertPreview {
             templates: Templates {
                 group,
                 rule,
@@ -376,7 +376,7 @@ impl Templates {
 
     fn labels(&mut self, element: &VectorSample, at: TimeNs) -> Result<Labels, PreviewError> {
         let texts = self.expand(&Arc::clone(&self.alerting().label_templates), element, at)?;
-        let evaluation = Evaluation { group: &self.group, rule: self.definition(), alerting: self.alerting(), at };
+        let evaluation = AlertEvaluation { group: &self.group, rule: self.definition(), alerting: self.alerting(), at };
         Ok(evaluation.labels_of(element, &mut texts.into_iter()))
     }
 

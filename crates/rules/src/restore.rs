@@ -9,9 +9,9 @@ use std::sync::Arc;
 use model::{DurationMs, Labels, TimestampMs};
 use rule_status::{AlertState, TimeNs, nanos};
 
-use crate::alerting::Evaluation;
+use crate::alerting::AlertEvaluation;
 use crate::definition::GroupDefinition;
-use crate::group::Group;
+use crate::group::RuleGroupState;
 use crate::state::{AlertChange, AlertStates};
 
 /// After this many evaluations, missing elements are no longer attributed to the restart. Recording rules need one
@@ -29,11 +29,11 @@ pub struct ForState {
     pub active_since: f64,
 }
 
-impl Group {
+impl RuleGroupState {
     /// Creates a group at the start of the process without stored alerts. Alerts are sent immediately, but their series
     /// are only written after the series from before the start were read.
-    pub fn started(definition: Arc<GroupDefinition>) -> Group {
-        let mut group = Group::new(definition);
+    pub fn started(definition: Arc<GroupDefinition>) -> RuleGroupState {
+        let mut group = RuleGroupState::new(definition);
         group.rules.iter_mut().for_each(|rule| rule.is_restoring = true);
         group
     }
@@ -46,8 +46,8 @@ impl Group {
         states: &AlertStates,
         gap: DurationMs,
         gap_max: DurationMs,
-    ) -> Group {
-        let mut group = Group::new(Arc::clone(&definition));
+    ) -> RuleGroupState {
+        let mut group = RuleGroupState::new(Arc::clone(&definition));
         for (index, rule) in definition.rules.iter().enumerate() {
             let (Some(alerting), Some(alerts)) = (rule.alerting(), states.of_rule(definition.rule_key(index))) else {
                 continue;
@@ -57,7 +57,7 @@ impl Group {
             if gap.0 > 2 * definition.interval.0 {
                 state.settling = SETTLING_EVALUATIONS;
             }
-            let evaluation = Evaluation { group: &definition, rule, alerting, at: TimeNs::default() };
+            let evaluation = AlertEvaluation { group: &definition, rule, alerting, at: TimeNs::default() };
             for alert in state.alerts.values_mut().filter(|alert| alert.is_active()) {
                 state.series.extend(evaluation.samples(alert).map(|sample| sample.labels));
                 if alert.state == AlertState::Pending && gap > gap_max {

@@ -8,30 +8,30 @@ use xxhash_rust::xxh64::xxh64;
 /// groups with the same interval are not evaluated at the same time, and a group keeps its times after restarts and on
 /// every node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Schedule {
+pub struct EvaluationSchedule {
     interval: i64,
     offset: i64,
 }
 
 /// A time at which a group is evaluated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Slot {
+pub struct EvaluationSlot {
     pub at: TimeNs,
     /// Number of evaluations that were skipped since the last one.
     pub missed: u64,
 }
 
-impl Schedule {
+impl EvaluationSchedule {
     /// Creates the schedule of the group `name` in `file`.
-    pub fn new(file: &str, name: &str, interval: DurationMs) -> Schedule {
+    pub fn new(file: &str, name: &str, interval: DurationMs) -> EvaluationSchedule {
         let interval = nanos(interval).max(1);
         let hash = hash(file, name) % interval.unsigned_abs();
-        Schedule { interval, offset: i64::try_from(hash).expect("below the interval") }
+        EvaluationSchedule { interval, offset: i64::try_from(hash).expect("below the interval") }
     }
 
     /// A schedule without an offset.
-    pub(crate) fn aligned(interval: DurationMs) -> Schedule {
-        Schedule { interval: nanos(interval).max(1), offset: 0 }
+    pub(crate) fn aligned(interval: DurationMs) -> EvaluationSchedule {
+        EvaluationSchedule { interval: nanos(interval).max(1), offset: 0 }
     }
 
     /// The offset of all times in nanoseconds.
@@ -46,15 +46,18 @@ impl Schedule {
     }
 
     /// The first evaluation of a group that is started at `now`.
-    pub fn first(&self, now: TimeNs) -> Slot {
-        Slot { at: TimeNs(self.last(now).0.saturating_add(self.interval)), missed: 0 }
+    pub fn first(&self, now: TimeNs) -> EvaluationSlot {
+        EvaluationSlot { at: TimeNs(self.last(now).0.saturating_add(self.interval)), missed: 0 }
     }
 
     /// The evaluation after the one at `last`, which ended at `now`. If that took longer than the interval, the most
     /// recent time that has passed is used immediately, and the times before it are skipped.
-    pub fn next(&self, last: TimeNs, now: TimeNs) -> Slot {
+    pub fn next(&self, last: TimeNs, now: TimeNs) -> EvaluationSlot {
         let missed = (now.since(last) / self.interval - 1).max(0);
-        Slot { at: TimeNs(last.0.saturating_add((missed + 1) * self.interval)), missed: missed.unsigned_abs() }
+        EvaluationSlot {
+            at: TimeNs(last.0.saturating_add((missed + 1) * self.interval)),
+            missed: missed.unsigned_abs(),
+        }
     }
 }
 

@@ -15,7 +15,7 @@ use template::{ExternalUrl, Sample};
 use crate::alerting::{TemplateContext, template_samples};
 use crate::collisions::duplicate_error;
 use crate::expansion::{EVALUATION_STEPS_MAX, RuleResult};
-use crate::group::{Group, RejectedSample};
+use crate::group::{RejectedSample, RuleGroupState};
 use crate::sending::SendSettings;
 use crate::state::AlertChange;
 
@@ -124,7 +124,7 @@ impl Simulation {
     }
 
     /// Advances the time to `at` and evaluates all rules of the group.
-    pub fn evaluate(&mut self, group: &mut Group, at: TimeNs) -> EvaluationOutput {
+    pub fn evaluate(&mut self, group: &mut RuleGroupState, at: TimeNs) -> EvaluationOutput {
         self.advance(at.to_ms());
         let mut done = EvaluationOutput::default();
         let external_url = self.settings.external_url.clone();
@@ -142,7 +142,7 @@ impl Simulation {
 
     fn evaluate_rule(
         &mut self,
-        group: &mut Group,
+        group: &mut RuleGroupState,
         rule: usize,
         at: TimeNs,
         steps_left: &mut usize,

@@ -8,8 +8,8 @@ use template::ExternalUrl;
 
 use crate::simulation::{EvaluationOutput, Settings, Simulation};
 use crate::{
-    Alert, AlertChange, AlertState, AlertStates, Gap, Group, GroupDefinition, LoadOptions, RuleResult, Schedule, Slot,
-    TemplateContext, TimeNs, load, shared_selectors,
+    Alert, AlertChange, AlertState, AlertStates, EvaluationSchedule, EvaluationSlot, GroupDefinition, LoadOptions,
+    Outage, RuleGroupState, RuleResult, TemplateContext, TimeNs, load, shared_selectors,
 };
 
 const FIRES: &str =
@@ -26,14 +26,14 @@ fn at(minutes: i64) -> TimeNs {
 /// A group, its series, and the stored state of alerts.
 struct Fixture {
     simulation: Simulation,
-    group: Group,
+    group: RuleGroupState,
     committed: AlertStates,
 }
 
 impl Fixture {
     fn new(text: &str, series: &str) -> Fixture {
         let simulation = Simulation::new(Settings::default(), &format!("load 1m\n  {series}\n"), TimestampMs(0));
-        let group = Group::new(definition(text));
+        let group = RuleGroupState::new(definition(text));
         Fixture { simulation: simulation.unwrap(), group, committed: AlertStates::default() }
     }
 
@@ -49,7 +49,7 @@ impl Fixture {
     fn restart(&mut self, gap: i64) {
         let gap = DurationMs::mins(gap);
         let gap_max = DurationMs::mins(10);
-        self.group = Group::resumed(Arc::clone(self.group.definition()), &self.committed, gap, gap_max);
+        self.group = RuleGroupState::resumed(Arc::clone(self.group.definition()), &self.committed, gap, gap_max);
     }
 
     fn alerts(&self) -> Vec<Alert> {
@@ -99,7 +99,7 @@ fn a_stored_gap_keeps_only_the_alerts_that_were_active_in_it() {
     for (until, expected) in [(2, None), (4, Some((AlertState::Pending, 3)))] {
         let mut fixture = Fixture::new(FIRES, "m 0 0 0 1 0x10");
         fixture.evaluate(3);
-        fixture.group.lacks_data(0, at(3), Gap::closed(at(1), at(until)));
+        fixture.group.lacks_data(0, at(3), Outage::closed(at(1), at(until)));
         fixture.group.take_gap_changes().into_iter().for_each(|change| fixture.committed.apply(change));
         assert_eq!(fixture.committed.deletions(fixture.group.definition()), []);
         assert_eq!(fixture.group.states().deletions(&definition("groups: [{name: g}]")).len(), 2);
@@ -181,10 +181,10 @@ fn damaged_changes_are_refused_or_read_and_never_panic() {
 
 #[test]
 fn a_slow_evaluation_is_followed_by_the_newest_slot() {
-    let schedule = Schedule::new("r.yml", "g", DurationMs::mins(1));
+    let schedule = EvaluationSchedule::new("r.yml", "g", DurationMs::mins(1));
     let first = schedule.first(at(0)).at;
     let after = |seconds: i64| {
-        let Slot { at, missed } = schedule.next(first, TimeNs(first.0 + seconds * 1_000_000_000));
+        let EvaluationSlot { at, missed } = schedule.next(first, TimeNs(first.0 + seconds * 1_000_000_000));
         (at.since(first) / 1_000_000_000, missed)
     };
     assert_eq!([0, 59, 60, 119, 120, 250].map(after), [(60, 0), (60, 0), (60, 0), (60, 0), (120, 1), (240, 3)]);
@@ -248,7 +248,7 @@ fn equal_groups_of_two_tenants_have_other_ids_keys_and_times() {
 fn templates_are_expanded_in_slices_until_the_steps_of_the_evaluation_are_used() {
     let heavy = "'{{ range 100000 }}{{ end }}'";
     let rule = format!("{{alert: A, expr: '1', annotations: {{a: {heavy}, b: {heavy}, c: {heavy}}}}}");
-    let mut group = Group::new(definition(&format!("groups: [{{name: g, rules: [{rule}]}}]")));
+    let mut group = RuleGroupState::new(definition(&format!("groups: [{{name: g, rules: [{rule}]}}]")));
     let url = ExternalUrl::default();
     let outside = TemplateContext { external_url: &url, query: &|_| Err(String::new()), on_expanded: &drop };
     for (mut steps_left, slices, is_failed) in [(10_000_000, 3, false), (1000, 1, true), (0, 1, true)] {
@@ -276,7 +276,12 @@ fn the_error_of_a_template_quotes_at_most_a_kibibyte() {
 }
 
 /// Evaluates the only rule for series with these values of the label `i`. Returns its error.
-fn evaluate_within(budget: &Budget, group: &mut Group, minute: i64, series: std::ops::Range<u32>) -> Option<String> {
+fn evaluate_within(
+    budget: &Budget,
+    group: &mut RuleGroupState,
+    minute: i64,
+    series: std::ops::Range<u32>,
+) -> Option<String> {
     let element = |i: u32| {
         let labels = Labels::from_pairs([("i", &*i.to_string())]).unwrap();
         promql_engine::VectorSample { labels, value: 1.0, histogram: None }
@@ -294,8 +299,8 @@ fn evaluate_within(budget: &Budget, group: &mut Group, minute: i64, series: std:
     group.status().rules.remove(0).last_error
 }
 
-fn group_with(rule: &str) -> Group {
-    Group::new(definition(&format!("groups: [{{name: g, rules: [{rule}]}}]")))
+fn group_with(rule: &str) -> RuleGroupState {
+    RuleGroupState::new(definition(&format!("groups: [{{name: g, rules: [{rule}]}}]")))
 }
 
 #[test]

@@ -15,7 +15,7 @@ use config::scheme::NameValidation;
 use harness::conformance::{self, compare, sorted};
 use model::DurationMs;
 use rules::simulation::{Settings, Simulation};
-use rules::{AlertState, Group, LoadOptions, Schedule, TimeNs, batches, load};
+use rules::{AlertState, EvaluationSchedule, LoadOptions, RuleGroupState, TimeNs, batches, load};
 use serde_json::{Value, json};
 
 /// Cases in which a template reads the first of several series, or an error names one. Prometheus returns series in the
@@ -70,8 +70,8 @@ fn check_evaluations(case: &Value) -> Result<(), String> {
         options.external_labels = labels(&config["external_labels"]);
     }
     let loaded = load("rules.yml", text(case, "rules"), &options).map_err(|e| format!("{e:?}"))?;
-    let groups = loaded.groups.into_iter().map(|group| (group.name.clone(), Group::new(Arc::new(group))));
-    let mut groups: BTreeMap<String, Group> = groups.collect();
+    let groups = loaded.groups.into_iter().map(|group| (group.name.clone(), RuleGroupState::new(Arc::new(group))));
+    let mut groups: BTreeMap<String, RuleGroupState> = groups.collect();
     let mut simulation = Simulation::new(settings, text(case, "load"), START).map_err(|e| e.to_string())?;
     for expected in case["evals"].as_array().unwrap() {
         let group = groups.get_mut(text(expected, "group")).unwrap();
@@ -164,8 +164,11 @@ fn with_floats(mut value: Value) -> Value {
 #[test]
 fn groups_run_at_the_times_of_prometheus() {
     check_all("grid.jsonl", |case| {
-        let schedule =
-            Schedule::new(text(case, "file"), text(case, "group"), duration(&case["interval"], DurationMs::ZERO));
+        let schedule = EvaluationSchedule::new(
+            text(case, "file"),
+            text(case, "group"),
+            duration(&case["interval"], DurationMs::ZERO),
+        );
         same("offset", schedule.offset_ns(), case["offset_ns"].as_i64().unwrap())?;
         case["slots"].as_array().unwrap().iter().try_for_each(|slot| {
             let [now, last] = [0, 1].map(|i| time(&slot[i]));
@@ -213,7 +216,7 @@ fn rules_that_users_run_load_and_evaluate() {
         let loaded = load(file, &text, &LoadOptions::default()).unwrap_or_else(|e| panic!("{file}: {e:?}"));
         let mut simulation = Simulation::new(Settings::default(), series, START).unwrap();
         for definition in loaded.groups {
-            let mut group = Group::new(Arc::new(definition));
+            let mut group = RuleGroupState::new(Arc::new(definition));
             for minutes in 0..10 {
                 simulation.evaluate(&mut group, TimeNs::from(START + DurationMs::mins(minutes)));
             }

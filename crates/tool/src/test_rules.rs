@@ -20,7 +20,7 @@ use promql::{ParseOptions, parse_metric};
 use promql_engine::promqltest::ScriptError;
 use regexp::Regexp;
 use rules::simulation::{Settings, Simulation};
-use rules::{AlertState, Group, LoadOptions, TimeNs, load};
+use rules::{AlertState, LoadOptions, RuleGroupState, TimeNs, load};
 
 use crate::console::{Console, Outcome};
 use crate::files;
@@ -241,7 +241,7 @@ impl Run<'_> {
         })
     }
 
-    fn groups(&self) -> Result<Vec<Group>, Vec<String>> {
+    fn groups(&self) -> Result<Vec<RuleGroupState>, Vec<String>> {
         let labels = self.test.external_labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let options = LoadOptions {
             unknown_keys: self.options.unknown_keys,
@@ -255,7 +255,7 @@ impl Run<'_> {
             let text = files::read(file).map_err(|e| vec![format!("{file}: {e}")])?;
             let loaded = load(file, &text, &options);
             let loaded = loaded.map_err(|errors| errors.iter().map(|e| e.prometheus_text()).collect::<Vec<_>>())?;
-            groups.extend(loaded.groups.into_iter().map(|group| Group::new(Arc::new(group))));
+            groups.extend(loaded.groups.into_iter().map(|group| RuleGroupState::new(Arc::new(group))));
         }
         groups.sort_by_key(|group| self.tests.order.get(&group.definition().name).copied().unwrap_or(0));
         Ok(groups)
@@ -265,7 +265,7 @@ impl Run<'_> {
     fn evaluate(
         &self,
         simulation: &mut Simulation,
-        groups: &mut [Group],
+        groups: &mut [RuleGroupState],
         errors: &mut Vec<String>,
     ) -> Result<(), Vec<String>> {
         let mut expected: BTreeMap<DurationMs, Vec<_>> = BTreeMap::new();
@@ -307,7 +307,7 @@ impl Run<'_> {
 }
 
 /// The errors of all rules in an evaluation.
-fn failures(group: &Group, at: TimeNs) -> Vec<String> {
+fn failures(group: &RuleGroupState, at: TimeNs) -> Vec<String> {
     let time = go_duration(at.0);
     let of_rule = |rule: rules::RuleStatus| {
         rule.last_error.map(|error| format!("    rule: {}, time: {time}, err: {error}", rule.name))
@@ -316,8 +316,8 @@ fn failures(group: &Group, at: TimeNs) -> Vec<String> {
 }
 
 /// The firing alerts of all rules with this name.
-fn fired(groups: &[Group], name: &str) -> Vec<Fired> {
-    let has_rule = |group: &&Group| group.definition().rules.iter().any(|rule| rule.name == name);
+fn fired(groups: &[RuleGroupState], name: &str) -> Vec<Fired> {
+    let has_rule = |group: &&RuleGroupState| group.definition().rules.iter().any(|rule| rule.name == name);
     let rules = groups.iter().filter(has_rule).flat_map(|group| group.status().rules);
     let alerting = rules.filter(|rule| rule.name == name).filter_map(|rule| rule.alerting);
     let alerts = alerting.flat_map(|alerting| alerting.alerts).filter(|alert| alert.state == AlertState::Firing);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 
 use model::DurationMs;
-use rules::{Gap, TimeNs};
+use rules::{Outage, TimeNs};
 
 /// Maximum number of outages that are kept. Outages that follow each other within their settling time are merged, so
 /// this many span more than any usual query offset.
@@ -13,14 +13,14 @@ const RETENTION: DurationMs = DurationMs::hours(24);
 
 /// The outages, oldest first. Only the last one can be open.
 #[derive(Clone, Default)]
-pub(super) struct OutageLog(VecDeque<Gap>);
+pub(super) struct OutageLog(VecDeque<Outage>);
 
 impl OutageLog {
-    pub(super) fn iter(&self) -> impl Iterator<Item = Gap> {
+    pub(super) fn iter(&self) -> impl Iterator<Item = Outage> {
         self.0.iter().copied()
     }
 
-    pub(super) fn add(&mut self, mut outage: Gap) {
+    pub(super) fn add(&mut self, mut outage: Outage) {
         // An outage can be reported after a later one, and then counts until the end of that one.
         while let Some(last) = self.0.back().copied().filter(|last| !last.is_settled(outage.since)) {
             self.0.pop_back();

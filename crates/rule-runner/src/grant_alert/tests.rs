@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use process::Process;
 use promql::ast::Expr;
 use promql_engine::{Value, VectorSample};
-use rules::{LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
+use rules::{LoadOptions, Notification, RejectedSample, RuleWrite, TimeNs, load};
 use tenants::TENANT_LABEL;
 use tokio::time::{Instant, sleep};
 
@@ -112,7 +112,7 @@ impl Storage for World {
         ready(Ok(Value::Vector { at, samples })).boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         ready(Ok(vec![Vec::new(); writes.len()])).boxed()
     }
 

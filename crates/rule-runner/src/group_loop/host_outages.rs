@@ -7,7 +7,7 @@ use cluster::split_port;
 use model::Matcher;
 use promql::{ParseOptions, parse_expr, quoted};
 use promql_engine::Value;
-use rules::{Gap, RuleKey, TimeNs};
+use rules::{Outage, RuleKey, TimeNs};
 use tokio::time::timeout;
 
 use super::GroupLoop;
@@ -21,7 +21,7 @@ pub(super) type HostReads = HashMap<(RuleKey, String, TimeNs), bool>;
 impl GroupLoop {
     /// The outages of the hosts on which an active alert of the rule may depend. An alert with an `instance` depends on
     /// that host. An alert without one depends on each host whose series the rule reads.
-    pub(super) async fn host_outages(&mut self, rule: usize, at: TimeNs) -> Vec<Gap> {
+    pub(super) async fn host_outages(&mut self, rule: usize, at: TimeNs) -> Vec<Outage> {
         let mut found = Vec::new();
         let outages = self.shared.gaps.host_outages();
         self.host_reads.retain(|(_, _, since), _| outages.iter().any(|(_, outage)| outage.since == *since));

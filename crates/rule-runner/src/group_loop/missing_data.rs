@@ -1,7 +1,7 @@
 //! Keeps the [outages](Gap) of the rules of a group up to date during its evaluations.
 
 use model::DurationMs;
-use rules::{Gap, TimeNs};
+use rules::{Outage, TimeNs};
 
 use super::{FAILOVER_MAX, GroupLoop};
 use crate::StorageError;
@@ -41,7 +41,7 @@ impl GroupLoop {
     pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
         if error.is_missing_data() {
             self.blind.mark(rule, at, error.to_string());
-            let gap = Gap::open(at + self.evaluation_lag()).in_query_time(DurationMs::ZERO, self.query_offset(at));
+            let gap = Outage::open(at + self.evaluation_lag()).in_query_time(DurationMs::ZERO, self.query_offset(at));
             self.lacks_data(rule, at, gap);
         }
     }
@@ -104,19 +104,19 @@ impl GroupLoop {
 
     /// Records that nothing was scraped or received in this time.
     fn record_stop(&self, since: TimeNs, now: TimeNs) {
-        self.shared.gaps.add_outage(Gap::closed(since, now).with_lost_scrapes());
+        self.shared.gaps.add_outage(Outage::closed(since, now).with_lost_scrapes());
         self.shared.record_stop(self.group.definition(), now);
     }
 
-    fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Gap) {
+    fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Outage) {
         self.group.lacks_data(rule, at, gap);
         self.show_gap(rule);
     }
 
     /// The outage from a failure that retries of the evaluation at `at` have overcome. If the storage itself has
     /// failed, the outage is also recorded for other groups.
-    fn overcome_gap(&self, at: TimeNs) -> Option<Gap> {
-        let gap = Gap::closed(at + self.evaluation_lag(), self.shared.now());
+    fn overcome_gap(&self, at: TimeNs) -> Option<Outage> {
+        let gap = Outage::closed(at + self.evaluation_lag(), self.shared.now());
         match self.retries.overcome()? {
             Overcome::Outage => self.shared.gaps.add_outage_of(&self.tenant, gap),
             Overcome::Unexplained => {}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use model::DurationMs;
 use promql::parse_expr;
-use rules::{Decision, Group, RuleResult, TemplateContext, TimeNs, Write, template_samples};
+use rules::{RuleDecision, RuleGroupState, RuleResult, RuleWrite, TemplateContext, TimeNs, template_samples};
 use tokio::runtime::Handle;
 
 use super::GroupLoop;
@@ -18,7 +18,7 @@ const MADE_UP_AFTER: DurationMs = DurationMs::mins(1);
 impl GroupLoop {
     /// Expands templates and decides, off Tokio's threads unless that is known to be little work. Tenants take turns
     /// after each slice.
-    pub(super) async fn decide(&mut self, mut result: RuleResult, at: TimeNs, has_queries: bool) -> Decision {
+    pub(super) async fn decide(&mut self, mut result: RuleResult, at: TimeNs, has_queries: bool) -> RuleDecision {
         while !result.is_expanded() {
             result = self.expand_slice(result, at, has_queries).await;
         }
@@ -26,7 +26,7 @@ impl GroupLoop {
             return self.group.decide(result);
         }
         let _cpu = self.shared.cpu.acquire(&self.tenant, 1).await;
-        let placeholder = Group::new(Arc::clone(self.group.definition()));
+        let placeholder = RuleGroupState::new(Arc::clone(self.group.definition()));
         let group = std::mem::replace(&mut self.group, placeholder);
         let decided =
             tokio::task::spawn_blocking(move || (catch_unwind(AssertUnwindSafe(|| group.decide(result))), group));
@@ -69,7 +69,7 @@ impl GroupLoop {
 
     /// Counts samples for the tenant's rate limit. Senders can retry a request, and rules cannot. So rules use up the
     /// rate of senders, and are rejected only if they exceed it alone.
-    pub(super) fn count_for_rate(&self, writes: &[Write], at: TimeNs) -> Result<(), StorageError> {
+    pub(super) fn count_for_rate(&self, writes: &[RuleWrite], at: TimeNs) -> Result<(), StorageError> {
         let shared = &self.shared;
         let Some(max) = shared.tenants.limits(&self.tenant).max_samples_per_second else { return Ok(()) };
         if shared.now().is_past(at, MADE_UP_AFTER) {

@@ -12,7 +12,7 @@ use process::Process;
 use promql::ast::Expr;
 use promql_engine::Value;
 use role_api::ReadScope;
-use rules::{GroupDefinition, LoadOptions, RejectedSample, RuleHealth, TimeNs, Write, load};
+use rules::{GroupDefinition, LoadOptions, RejectedSample, RuleHealth, RuleWrite, TimeNs, load};
 use tenants::{TenantConfig, TenantLimits, Tenants, TenantsFile};
 
 use crate::{Dependencies, Runner, RunnerSettings, SavedStates, Storage, StorageError};
@@ -53,7 +53,7 @@ impl Storage for SlowStorage {
         .boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         futures::future::ready(Ok(vec![Vec::new(); writes.len()])).boxed()
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{DurationMs, Labels, LabelsBuilder, MatchOp, TenantId, TimestampMs};
 use promql::ast::{Expr, ExprKind, VectorSelector};
-use rules::{Alert, AlertState, Gap, Holds, RuleDefinition, TimeNs};
+use rules::{Alert, AlertState, Holds, Outage, RuleDefinition, TimeNs};
 use sites::{ALLOWED_LAG_MAX, SILENCE_MAX, Site, State, Survey};
 
 use super::HeldAlert;
@@ -147,7 +147,7 @@ impl SenderHolds {
 
     fn has_hole_settled(&self, site: &Site, missed: TimestampMs) -> bool {
         let hole = site.hole.filter(|hole| hole.mint <= missed);
-        hole.is_none_or(|hole| Gap::closed(hole.mint.into(), hole.maxt.into()).is_settled(self.query_time()))
+        hole.is_none_or(|hole| Outage::closed(hole.mint.into(), hole.maxt.into()).is_settled(self.query_time()))
     }
 
     /// Whether the site's last delay has settled. After a backlog, other series may arrive later than `up`, and

@@ -5,18 +5,18 @@ use std::sync::Arc;
 use model::Matcher;
 use rule_status::{AlertingStatus, EvaluationTiming, GroupStatus, RuleHealth, RuleStatus, TimeNs};
 
-use super::{Group, RuleState};
+use super::{RuleGroupState, RuleState};
 use crate::definition::RuleDefinition;
 
 /// The result of the last evaluation of a rule.
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
+pub(super) struct RuleOutcome {
     health: RuleHealth,
     last_error: Option<String>,
     timing: Option<EvaluationTiming>,
 }
 
-impl Outcome {
+impl RuleOutcome {
     pub(super) fn fail(&mut self, error: String) {
         self.health = RuleHealth::Bad;
         self.last_error = Some(limits::shortened(&error).into_owned());
@@ -28,7 +28,7 @@ impl Outcome {
     }
 }
 
-impl Group {
+impl RuleGroupState {
     /// Records the duration of a rule's evaluation.
     pub fn rule_took(&mut self, rule: usize, timing: EvaluationTiming) {
         self.rules[rule].status.timing = Some(timing);

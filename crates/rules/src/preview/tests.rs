@@ -4,7 +4,7 @@ use promql_engine::{Value, promqltest};
 
 use super::*;
 use crate::simulation::{Settings, Simulation};
-use crate::{Group, LoadOptions, RuleHealth, load_group, load_group_within};
+use crate::{LoadOptions, RuleGroupState, RuleHealth, load_group, load_group_within};
 
 const FIRST: TimestampMs = TimestampMs(120_000);
 
@@ -31,7 +31,7 @@ fn preview(
     options: PreviewOptions,
 ) -> Result<PreviewOutcome, PreviewError> {
     let store = promqltest::load(script).unwrap();
-    let mut preview = Preview::new(Arc::clone(group), 0, options);
+    let mut preview = AlertPreview::new(Arc::clone(group), 0, options);
     let mut first = FIRST;
     for count in counts {
         let query = preview.query(first, *count);
@@ -47,7 +47,7 @@ fn preview(
 /// The episodes of the rule as a ruler evaluates it, and the number of failed evaluations.
 fn live(definition: &Arc<GroupDefinition>, script: &str, count: u64) -> (Vec<Episode>, usize) {
     let mut simulation = Simulation::new(Settings::default(), script, TimestampMs(0)).unwrap();
-    let mut group = Group::new(Arc::clone(definition));
+    let mut group = RuleGroupState::new(Arc::clone(definition));
     let mut episodes: Vec<Episode> = Vec::new();
     let mut failures = 0;
     for evaluation in 0..count.cast_signed() {

@@ -13,7 +13,7 @@ use model::{DurationMs, METRIC_NAME, Matcher, TenantId, TimeRange, TimestampMs, 
 use promql::numbers::format_e;
 use promql_engine::{Interrupt, QueryError, QueryParams, Reservation, Value};
 use rules::{
-    DiagnosisReason, Episode, ExternalUrl, GroupDefinition, LoadOptions, Preview, PreviewError, PreviewOptions,
+    AlertPreview, DiagnosisReason, Episode, ExternalUrl, GroupDefinition, LoadOptions, PreviewError, PreviewOptions,
     PreviewOutcome, RuleDefinition, RuleError,
 };
 use storage::{SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
@@ -233,7 +233,7 @@ impl Run<'_> {
             memory: self.memory.clone(),
             interrupt: self.interrupt.0.clone(),
         };
-        let preview = Preview::new(Arc::clone(&group), index, options);
+        let preview = AlertPreview::new(Arc::clone(&group), index, options);
         let first_query = query::query_params(self.api, self.form, preview.query(self.first, 1))?;
         let expr = super::blocked::check(self.api, self.form, rule.query.as_bytes(), rule.expr.clone()).await?;
         usage::record(self.api, self.form, expr, &first_query).await?;
@@ -267,7 +267,11 @@ impl Run<'_> {
 
     /// A query that is too large is repeated with fewer steps. So is one that fails, down to the single evaluations
     /// that a ruler would have failed.
-    async fn evaluate_all(&mut self, rule: &RuleDefinition, mut preview: Preview) -> Result<Preview, ApiError> {
+    async fn evaluate_all(
+        &mut self,
+        rule: &RuleDefinition,
+        mut preview: AlertPreview,
+    ) -> Result<AlertPreview, ApiError> {
         let interval = self.group.interval;
         let mut count_max = if rule.depends_on_range() { 1 } else { self.api.options.query_limits.steps_max.max(1) };
         let mut count = count_max;

@@ -44,7 +44,8 @@ async fn episodes_belong_to_one_of_the_rules_of_a_name() {
     let rules = "groups: [{name: g, rules: [{alert: A, expr: m}, {alert: A, expr: m, labels: {severity: critical}}, \
                  {alert: A, expr: m, labels: {severity: warning, team: '{{ $labels.t }}'}}]}]";
     let group = rules::load("r.yml", rules, &rules::LoadOptions::default()).unwrap().groups.remove(0);
-    let process = FakeProcess { groups: vec![rules::Group::new(group.into()).status().into()], ..Default::default() };
+    let process =
+        FakeProcess { groups: vec![rules::RuleGroupState::new(group.into()).status().into()], ..Default::default() };
     let (address, _) = start_process(stored, querier::ApiOptions::default(), process).await;
     for (labels, expected) in [
         ("", "plain warning"),

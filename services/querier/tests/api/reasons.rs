@@ -327,7 +327,8 @@ async fn an_offered_join_keeps_the_series_that_have_more_labels() {
 async fn a_mistyped_alertname_is_a_fault_and_a_quiet_alert_is_none() {
     let file = "groups: [{name: g, rules: [{alert: HostDown, expr: m}, {alert: HostsDown, expr: m}]}]";
     let group = rules::load("r.yml", file, &rules::LoadOptions::default()).unwrap().groups.remove(0);
-    let process = FakeProcess { groups: vec![rules::Group::new(group.into()).status().into()], ..Default::default() };
+    let process =
+        FakeProcess { groups: vec![rules::RuleGroupState::new(group.into()).status().into()], ..Default::default() };
     let of_sender = store(&[r#"ALERTS{alertname="PostDown"} 1x9"#]);
     let (address, _) = start_process(of_sender, ApiOptions::default(), process).await;
     for name in ["HostDown", "PostDown", "Unrelated"] {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{DurationMs, Labels, TimestampMs};
 use rules::simulation::{Settings, Simulation, StoredSample};
-use rules::{Group, GroupStatus, LoadOptions, TimeNs, load};
+use rules::{GroupStatus, LoadOptions, RuleGroupState, TimeNs, load};
 
 /// Enough for rules that read what others have written.
 const EVALUATIONS: i64 = 3;
@@ -23,7 +23,7 @@ pub(crate) fn evaluate(
     let options = LoadOptions { interval, external_labels, ..LoadOptions::default() };
     let text = |file: &str| std::fs::read_to_string(folder.join(file)).unwrap();
     let loaded = files.iter().flat_map(|file| load(file, &text(file), &options).unwrap().groups);
-    let mut groups: Vec<Group> = loaded.map(|definition| Group::new(Arc::new(definition))).collect();
+    let mut groups: Vec<RuleGroupState> = loaded.map(|definition| RuleGroupState::new(Arc::new(definition))).collect();
     groups.sort_by_key(|group| (group.definition().file.clone(), group.definition().name.clone()));
     let at = |evaluation: i64| TimestampMs(now.0 - (EVALUATIONS - evaluation) * interval.0);
     let mut simulation = Simulation::new(Settings::default(), series, at(0)).unwrap();

@@ -15,7 +15,7 @@ use promql::ast::Expr;
 use promql_engine::promqltest::Store;
 use promql_engine::{QueryParams, Value};
 use receivers::{TenantWrites, WriteReport};
-use rules::{Alert, AlertChange, GroupDefinition, LoadOptions, Notification, RejectedSample, TimeNs, Write, load};
+use rules::{Alert, AlertChange, GroupDefinition, LoadOptions, Notification, RejectedSample, RuleWrite, TimeNs, load};
 use sites::Sites;
 use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Series};
 use tenants::Tenants;
@@ -326,7 +326,7 @@ impl Storage for World {
             .boxed()
     }
 
-    fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
+    fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         if self.unwritable.contains(&self.now().to_secs()) {
             return ready(Err(StorageError::Unavailable("the disk is full".to_owned()))).boxed();
         }
