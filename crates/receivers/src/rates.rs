@@ -48,7 +48,7 @@ fn available(tenant: &TenantId, max: f64, others: &[Result<WriteReport, Receiver
 
 #[cfg(test)]
 mod tests {
-    use server::Client;
+    use server::RequestClient;
     use tenants::Rates;
 
     use super::*;
@@ -79,7 +79,7 @@ mod tests {
                 }
                 for _ in (0..demands[n] / 50).take_while(|_| rates.check(&tenant, share).is_ok()) {
                     rates.take(&tenant, 50, share);
-                    table.record_stored(&tenant, &Client::default(), 50);
+                    table.record_stored(&tenant, &RequestClient::default(), 50);
                     sums[n] += if second < 300 { 0 } else { 50 };
                 }
             }

@@ -8,7 +8,7 @@ use health::{Problem, ProblemName, Severity};
 use model::{DurationMs, TenantId};
 use parking_lot::{Mutex, MutexGuard};
 use proto::v1::{LastRefusal, SenderConnection};
-use server::Client;
+use server::RequestClient;
 use tenants::TenantsFile;
 use tokio::time::Instant;
 
@@ -58,7 +58,7 @@ struct Table {
 }
 
 struct Tenant {
-    rows: HashMap<Client, Row>,
+    rows: HashMap<RequestClient, Row>,
     /// The last request that was stored or throttled.
     active_at: Option<Instant>,
     samples: PeriodWindow<u64, 15>,
@@ -88,7 +88,7 @@ struct RecordedRejection {
 }
 
 impl WriteTable {
-    pub fn record_stored(&self, tenant: &TenantId, client: &Client, samples: u64) {
+    pub fn record_stored(&self, tenant: &TenantId, client: &RequestClient, samples: u64) {
         let now = Instant::now();
         let mut table = self.lock(now);
         let tenant = table.update_row(tenant, client, now, |row| *row.samples.current(now) += samples);
@@ -105,7 +105,7 @@ impl WriteTable {
     }
 
     /// Records a request that was rejected in whole or in part.
-    pub fn record_refused(&self, tenant: &TenantId, client: &Client, reason: &'static str, message: &str) {
+    pub fn record_refused(&self, tenant: &TenantId, client: &RequestClient, reason: &'static str, message: &str) {
         let now = Instant::now();
         let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
         let mut table = self.lock(now);
@@ -168,7 +168,7 @@ impl Table {
     fn update_row(
         &mut self,
         id: &TenantId,
-        client: &Client,
+        client: &RequestClient,
         now: Instant,
         update: impl FnOnce(&mut Row),
     ) -> &mut Tenant {
@@ -180,7 +180,7 @@ impl Table {
             throttling: None,
         });
         let has_room = self.row_count < ROWS_MAX || tenant.rows.len() < ROWS_PER_TENANT_MIN;
-        let key = if has_room || tenant.rows.contains_key(client) { client.clone() } else { Client::default() };
+        let key = if has_room || tenant.rows.contains_key(client) { client.clone() } else { RequestClient::default() };
         let row = tenant.rows.entry(key).or_insert_with(|| {
             self.row_count += 1;
             Row { requested_at: now, samples: PeriodWindow::new(now), refusals: BTreeMap::new(), last_refusal: None }
@@ -222,7 +222,7 @@ impl Tenant {
 }
 
 impl Row {
-    fn encode(&self, client: &Client, now: Instant) -> SenderConnection {
+    fn encode(&self, client: &RequestClient, now: Instant) -> SenderConnection {
         SenderConnection {
             token: client.token.clone().unwrap_or_default(),
             address: client.address.map(|address| address.to_string()).unwrap_or_default(),

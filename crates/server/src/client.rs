@@ -11,7 +11,7 @@ const HEADER_CHARS_MAX: usize = 128;
 
 /// The other end of a request. Behind a proxy, the address is the proxy's.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Client {
+pub struct RequestClient {
     pub address: Option<IpAddr>,
     pub user_agent: Option<String>,
     /// The name of the token with which the client writes.
@@ -22,9 +22,9 @@ pub struct Client {
 #[derive(Clone)]
 pub struct TokenName(pub String);
 
-impl Client {
-    pub fn of(headers: &HeaderMap, extensions: &Extensions) -> Client {
-        Client {
+impl RequestClient {
+    pub fn of(headers: &HeaderMap, extensions: &Extensions) -> RequestClient {
+        RequestClient {
             address: extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| peer.ip()),
             user_agent: short_header(headers, header::USER_AGENT.as_str()),
             token: extensions.get::<TokenName>().map(|TokenName(name)| name.clone()),
@@ -33,7 +33,7 @@ impl Client {
 }
 
 /// Formats as `10.0.0.7 (Prometheus/3.14.0) with the token eu`.
-impl fmt::Display for Client {
+impl fmt::Display for RequestClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.address {
             Some(address) => write!(f, "{address}")?,

@@ -63,7 +63,7 @@ impl ListenerMetrics {
 
 /// A request extension: the time since an earlier response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pause {
+pub enum IdleTime {
     /// The time since the last response on the same connection.
     SameConnection(Duration),
     /// The time since the last response on any closed connection, because some clients connect for each request.
@@ -75,7 +75,7 @@ pub(crate) struct Connections {
     shared: Arc<Shared>,
     /// The connections beyond the limit, oldest first. Dropping a sender closes its connection, unless that has got a
     /// permit meanwhile.
-    extra: VecDeque<(Weak<Slot>, oneshot::Sender<()>)>,
+    extra: VecDeque<(Weak<ConnectionSlot>, oneshot::Sender<()>)>,
 }
 
 struct Shared {
@@ -83,7 +83,7 @@ struct Shared {
     max: usize,
     permits: Arc<Semaphore>,
     /// Locked before the activity of a slot.
-    slots: Mutex<Vec<Weak<Slot>>>,
+    slots: Mutex<Vec<Weak<ConnectionSlot>>>,
     /// Requests that wait for a permit.
     waiting: AtomicUsize,
     reported_at: Mutex<Option<Instant>>,
@@ -93,7 +93,7 @@ struct Shared {
 }
 
 /// A connection's permit to stay open, and its activity.
-pub(crate) struct Slot {
+pub(crate) struct ConnectionSlot {
     permit: OnceLock<OwnedSemaphorePermit>,
     activity: Mutex<Activity>,
     close: Notify,
@@ -109,7 +109,7 @@ struct Activity {
 }
 
 /// Keeps a connection from counting as idle.
-pub(crate) struct OpenRequest(Arc<Slot>);
+pub(crate) struct OpenRequest(Arc<ConnectionSlot>);
 
 /// Counts a request in [`Shared::waiting`] until it is dropped.
 struct Waiting<'a>(&'a AtomicUsize);
@@ -123,11 +123,11 @@ impl Connections {
     }
 
     /// Returns the slot of a new connection, and a future that resolves when the connection must be closed.
-    pub(crate) fn admit(&mut self) -> (Arc<Slot>, impl Future<Output = ()> + use<>) {
+    pub(crate) fn admit(&mut self) -> (Arc<ConnectionSlot>, impl Future<Output = ()> + use<>) {
         let permit = self.shared.permits.clone().try_acquire_owned().map(OnceLock::from).unwrap_or_default();
         let activity =
             Mutex::new(Activity { requests: 0, since: Instant::now(), has_had_request: false, is_closing: false });
-        let slot = Arc::new(Slot { permit, activity, close: Notify::new(), shared: self.shared.clone() });
+        let slot = Arc::new(ConnectionSlot { permit, activity, close: Notify::new(), shared: self.shared.clone() });
         let evicted = (!slot.is_regular()).then(|| self.add_extra(&slot));
         let mut slots = self.shared.slots.lock();
         if slots.len() == slots.capacity() {
@@ -153,7 +153,7 @@ impl Connections {
         })
     }
 
-    fn add_extra(&mut self, slot: &Arc<Slot>) -> oneshot::Receiver<()> {
+    fn add_extra(&mut self, slot: &Arc<ConnectionSlot>) -> oneshot::Receiver<()> {
         self.shared.metrics.over_limit.inc();
         self.extra.retain(|(slot, _)| slot.upgrade().is_some_and(|slot| !slot.is_regular()));
         if self.extra.len() >= EXTRA_MAX {
@@ -196,7 +196,7 @@ impl Shared {
     }
 }
 
-impl Slot {
+impl ConnectionSlot {
     /// Whether the connection is within the limit.
     fn is_regular(&self) -> bool {
         self.permit.get().is_some()
@@ -208,10 +208,12 @@ impl Slot {
     }
 
     /// To be called before the request is opened.
-    pub(crate) fn pause(&self) -> Pause {
+    pub(crate) fn pause(&self) -> IdleTime {
         match self.answered_at() {
-            Some(at) => Pause::SameConnection(at.elapsed()),
-            None => Pause::NewConnection(self.shared.closed_answer_at.lock().map_or(Duration::MAX, |at| at.elapsed())),
+            Some(at) => IdleTime::SameConnection(at.elapsed()),
+            None => {
+                IdleTime::NewConnection(self.shared.closed_answer_at.lock().map_or(Duration::MAX, |at| at.elapsed()))
+            }
         }
     }
 
@@ -220,7 +222,7 @@ impl Slot {
         activity.has_had_request.then_some(activity.since)
     }
 
-    pub(crate) fn open_request(self: &Arc<Slot>) -> OpenRequest {
+    pub(crate) fn open_request(self: &Arc<ConnectionSlot>) -> OpenRequest {
         let mut activity = self.activity.lock();
         activity.requests += 1;
         activity.has_had_request = true;
@@ -265,7 +267,7 @@ impl Slot {
     }
 }
 
-impl Drop for Slot {
+impl Drop for ConnectionSlot {
     fn drop(&mut self) {
         let answered_at = self.answered_at();
         let mut latest = self.shared.closed_answer_at.lock();
@@ -309,10 +311,10 @@ mod tests {
         drop(first.open_request());
         sleep(IDLE_MIN).await;
         let second = connections.admit().0;
-        assert_eq!(first.pause(), Pause::SameConnection(IDLE_MIN));
-        assert_eq!(second.pause(), Pause::NewConnection(Duration::MAX));
+        assert_eq!(first.pause(), IdleTime::SameConnection(IDLE_MIN));
+        assert_eq!(second.pause(), IdleTime::NewConnection(Duration::MAX));
         drop(first);
-        assert_eq!(second.pause(), Pause::NewConnection(IDLE_MIN));
+        assert_eq!(second.pause(), IdleTime::NewConnection(IDLE_MIN));
     }
 
     #[tokio::test(start_paused = true)]

@@ -24,13 +24,13 @@ mod unknown_routes;
 mod web;
 
 pub use body::{BodyError, BodyReader, ReadTimeout, read_body, reserved_body};
-pub use client::{Client, TokenName, short_header};
+pub use client::{RequestClient, TokenName, short_header};
 pub use connection_pin::ConnectionPin;
-pub use connections::{ListenerMetrics, Pause, default_connections_max};
+pub use connections::{IdleTime, ListenerMetrics, default_connections_max};
 pub use foreign_pages::{refuse_foreign_pages, refuse_foreign_writes};
 pub use host::{host_name, reachable_address};
 pub use listen::{CONNECTION_AGE_MAX, Limits, ListenError, Probes, Server, status_only};
-pub use login::{Login, Tokens};
+pub use login::{LoginStatus, TokenChecker};
 pub use metrics_page::metrics_page;
 pub use offload::Offload;
 pub use route_prefix::RoutePrefix;

@@ -31,11 +31,11 @@ use tracing::{Instrument, Span, debug, error, warn};
 
 use crate::body::ReadTimeout;
 use crate::connection_pin::ConnectionPin;
-use crate::connections::{Connections, ListenerMetrics, OpenRequest, Slot};
+use crate::connections::{ConnectionSlot, Connections, ListenerMetrics, OpenRequest};
 use crate::raw_target::EscapedStream;
 use crate::stall::Stall;
 use crate::throttle::Throttle;
-use crate::{Client, Login, Tokens, Web, bind};
+use crate::{LoginStatus, RequestClient, TokenChecker, Web, bind};
 
 /// Largest accepted HTTP/2 frame. A batch of samples takes one or two of them, instead of a dozen of the default 16
 /// KiB.
@@ -123,7 +123,7 @@ pub struct Server {
 struct Settings {
     tls: Option<TlsAcceptor>,
     web: Option<Arc<Web>>,
-    tokens: Option<Arc<dyn Tokens>>,
+    tokens: Option<Arc<dyn TokenChecker>>,
     limits: Limits,
     connection_age_max: Option<Duration>,
     /// The buffer of [`Corked`].
@@ -174,7 +174,7 @@ impl Server {
     }
 
     /// Leaves requests without a password to the router, while it checks tokens.
-    pub fn with_tokens(mut self, tokens: Arc<dyn Tokens>) -> Server {
+    pub fn with_tokens(mut self, tokens: Arc<dyn TokenChecker>) -> Server {
         self.settings.tokens = Some(tokens);
         self
     }
@@ -265,7 +265,7 @@ struct Connection {
     peer: SocketAddr,
     router: Router,
     settings: Arc<Settings>,
-    slot: Arc<Slot>,
+    slot: Arc<ConnectionSlot>,
     stall: Stall,
     expires_at: Option<Instant>,
     /// Notified by an HTTP/2 response after `expires_at`.
@@ -415,11 +415,11 @@ impl Connection {
             let text = "all connections are taken (--web.max-connections)\n";
             return Ok((StatusCode::SERVICE_UNAVAILABLE, [(header::RETRY_AFTER, "1")], text).into_response());
         }
-        request.extensions_mut().insert(Login::NotNeeded);
+        request.extensions_mut().insert(LoginStatus::NotNeeded);
         let Some(web) = web else { return router.oneshot(request).await };
         let (login, headers) = match web.admit(request.headers(), tokens.as_deref()).await {
             // Return only the status, because the body names nodes and their problems.
-            Ok((Login::Missing, _)) | Err(_) if is_probe && probes.are_public => {
+            Ok((LoginStatus::Missing, _)) | Err(_) if is_probe && probes.are_public => {
                 return router.oneshot(request).await.map(status_only);
             }
             Ok(admitted) => admitted,
@@ -428,7 +428,7 @@ impl Connection {
                 let is_first = request.method().is_safe() && !request.headers().contains_key(header::AUTHORIZATION);
                 if refusal.status() == StatusCode::UNAUTHORIZED && !is_first && refused_passwords.admit(Instant::now())
                 {
-                    let client = Client::of(request.headers(), request.extensions()).to_string();
+                    let client = RequestClient::of(request.headers(), request.extensions()).to_string();
                     warn!(reason = "the password is wrong or missing", client, "request denied");
                 }
                 return Ok(*refusal);

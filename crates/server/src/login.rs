@@ -4,7 +4,7 @@ use axum::http::HeaderMap;
 
 /// The listener adds this to the extensions of each request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Login {
+pub enum LoginStatus {
     /// The listener has no users.
     NotNeeded,
     /// The request has the password of a user.
@@ -14,7 +14,7 @@ pub enum Login {
 }
 
 /// Credentials that the router checks, beside the passwords of the listener.
-pub trait Tokens: Send + Sync {
+pub trait TokenChecker: Send + Sync {
     /// Whether the router decides about requests with [`Login::Missing`] now.
     fn are_checked(&self) -> bool;
 

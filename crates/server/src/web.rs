@@ -21,7 +21,7 @@ use parking_lot::Mutex;
 use tokio_rustls::TlsAcceptor;
 use tracing::{error, warn};
 
-use crate::{Login, Tokens};
+use crate::{LoginStatus, TokenChecker};
 use auth::Passwords;
 
 mod auth;
@@ -146,8 +146,8 @@ impl Web {
     pub(crate) async fn admit(
         &self,
         headers: &HeaderMap,
-        tokens: Option<&dyn Tokens>,
-    ) -> Result<(Login, HeaderMap), Box<Response>> {
+        tokens: Option<&dyn TokenChecker>,
+    ) -> Result<(LoginStatus, HeaderMap), Box<Response>> {
         let current = match self.current() {
             Ok(current) => current,
             Err(e) => {
@@ -156,15 +156,15 @@ impl Web {
             }
         };
         let login = if current.users.is_empty() {
-            Login::NotNeeded
+            LoginStatus::NotNeeded
         } else if !tokens.is_some_and(|tokens| tokens.is_token(headers))
             && self.passwords.allow(&current.users, headers).await
         {
-            Login::User
+            LoginStatus::User
         } else {
-            Login::Missing
+            LoginStatus::Missing
         };
-        if login != Login::Missing || tokens.is_some_and(Tokens::are_checked) {
+        if login != LoginStatus::Missing || tokens.is_some_and(TokenChecker::are_checked) {
             return Ok((login, current.headers.clone()));
         }
         let mut more = current.headers.clone();

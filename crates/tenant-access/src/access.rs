@@ -8,7 +8,7 @@ use axum::http::HeaderMap;
 use cluster::{ClusterMap, Feature, Features, TenantsNews, TenantsReport, TenantsReporter};
 use parking_lot::{Mutex, RwLock};
 use receivers::WriteTable;
-use server::Login;
+use server::LoginStatus;
 use tenants::{Permission, TenancyPause, Tenants, TenantsFile};
 use tokio::sync::watch;
 use tracing::{error, info};
@@ -115,11 +115,11 @@ impl Access {
     /// Identifies the caller on a listener that is not behind the guard. Such listeners know no operators, so a header
     /// needs a token or `trust_header`.
     pub fn identify(&self, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
-        self.identify_after(Login::NotNeeded, headers, need)
+        self.identify_after(LoginStatus::NotNeeded, headers, need)
     }
 
     /// Like [`Access::identify`], for a listener with users, who may name any tenant.
-    pub fn identify_after(&self, login: Login, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
+    pub fn identify_after(&self, login: LoginStatus, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         let in_force = self.in_force();
         let caller = Identity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
         caller.map_err(|denied| self.unless_files_differ(denied)).inspect_err(|denied| self.0.metrics.count(denied))
@@ -229,7 +229,7 @@ impl TenantsReporter for Access {
     }
 }
 
-impl server::Tokens for Access {
+impl server::TokenChecker for Access {
     fn are_checked(&self) -> bool {
         matches!(self.in_force().mode, Mode::On | Mode::Paused(_))
     }

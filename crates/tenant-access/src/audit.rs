@@ -10,7 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use futures::TryStreamExt;
 use model::TenantId;
 use parking_lot::Mutex;
-use server::{Client, Login, short_header};
+use server::{LoginStatus, RequestClient, short_header};
 use tracing::info;
 
 use crate::access::InForce;
@@ -26,7 +26,7 @@ pub(crate) struct Record {
     request: String,
     /// The beginning of the form or rule group, as far as the handler has read it.
     body: Arc<Mutex<Vec<u8>>>,
-    client: Client,
+    client: RequestClient,
     /// The user of the password, the name of the token, or else `operator`.
     caller: Option<String>,
     /// The user that a gateway names. Narthex does not check it.
@@ -37,7 +37,7 @@ pub(crate) struct Record {
 
 impl Record {
     /// There is no record for a request that only reads, or writes samples.
-    pub(crate) fn begin(request: Request, in_force: &InForce, login: Login) -> (Request, Option<Record>) {
+    pub(crate) fn begin(request: Request, in_force: &InForce, login: LoginStatus) -> (Request, Option<Record>) {
         let path = request.uri().path();
         let has_text = path.starts_with("/api/v1/admin/") || path.contains("/config/v1/rules");
         let changes = has_text
@@ -63,8 +63,8 @@ impl Record {
         let record = Record {
             request: format!("{} {}", request.method(), config::without_secrets(&request.uri().to_string(), "xxxxx")),
             body: Arc::default(),
-            client: Client::of(headers, request.extensions()),
-            caller: user(headers).filter(|_| login == Login::User).or(token).or(operator),
+            client: RequestClient::of(headers, request.extensions()),
+            caller: user(headers).filter(|_| login == LoginStatus::User).or(token).or(operator),
             forwarded_user: short_header(headers, "x-forwarded-email")
                 .or_else(|| short_header(headers, "x-forwarded-user")),
             tenant,

@@ -3,7 +3,7 @@
 use std::time::Instant;
 
 use axum::extract::Request;
-use server::{Client, Throttle};
+use server::{RequestClient, Throttle};
 use tenants::Permission;
 use tracing::{debug, warn};
 
@@ -21,7 +21,7 @@ pub(crate) struct DenialLog {
 impl Access {
     pub(crate) fn record_denial(&self, denied: &Denial, request: &Request) {
         self.0.metrics.count(denied);
-        let mut client = Client::of(request.headers(), request.extensions());
+        let mut client = RequestClient::of(request.headers(), request.extensions());
         let route = routes::route(request.method(), request.uri().path());
         let is_write = route == Some(Route::Needs(Need::Right(Permission::Write)));
         let log = &self.0.denial_log;
@@ -38,7 +38,7 @@ impl Access {
     }
 
     /// Records a denied write for its tenant, which only a token identifies. Adds the token's name to `client`.
-    fn record_denied_write(&self, denied: &Denial, request: &Request, client: &mut Client) {
+    fn record_denied_write(&self, denied: &Denial, request: &Request, client: &mut RequestClient) {
         let Ok(Some(hash)) = identity::sent_hash(request.headers()) else { return };
         let (known, reason, message) = match denied {
             Denial::WrongCredentials => {

@@ -9,7 +9,7 @@ use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, StatusCode, Uri, Ve
 use axum::response::{IntoResponse, Response};
 use model::TenantId;
 use serde_json::{Value, json};
-use server::{Login, TokenName};
+use server::{LoginStatus, TokenName};
 use tenants::{FairSemaphore, Permission, TenancyPause};
 use tower::ServiceExt;
 
@@ -49,7 +49,7 @@ impl Guard {
         }
         let in_force = self.access.in_force();
         // The listener adds the result of basic authentication. Without it, the request is not authenticated.
-        let login = request.extensions().get().copied().unwrap_or(Login::Missing);
+        let login = request.extensions().get().copied().unwrap_or(LoginStatus::Missing);
         let (request, record) = Record::begin(request, &in_force, login);
         let response = self.judge(request, &in_force, login).await;
         if let Some(record) = record {
@@ -58,7 +58,7 @@ impl Guard {
         response
     }
 
-    async fn judge(&self, mut request: Request, in_force: &InForce, login: Login) -> Response {
+    async fn judge(&self, mut request: Request, in_force: &InForce, login: LoginStatus) -> Response {
         let route = routes::route(request.method(), request.uri().path());
         if route == Some(Route::Needs(Need::Right(Permission::Write))) {
             self.apply_thanos_header(in_force, request.headers_mut(), login);
@@ -76,7 +76,7 @@ impl Guard {
             };
             return self.with_cors(response, origin).await;
         }
-        if in_force.mode == Mode::Off && login != Login::Missing {
+        if in_force.mode == Mode::Off && login != LoginStatus::Missing {
             return self.pass(request).await;
         }
         if *method == Method::OPTIONS && path.starts_with("/api/v1/") {
@@ -111,13 +111,13 @@ impl Guard {
     }
 
     /// `THANOS-TENANT` stands for `X-Scope-OrgID` where that alone would name the tenant of a write.
-    fn apply_thanos_header(&self, in_force: &InForce, headers: &mut HeaderMap, login: Login) {
+    fn apply_thanos_header(&self, in_force: &InForce, headers: &mut HeaderMap, login: LoginStatus) {
         let file = &in_force.loaded.file;
         let names = identity::thanos_names(file, headers);
         if names.is_empty() {
             return;
         }
-        let token = identity::token(&in_force.loaded, headers).ok().flatten().filter(|_| login != Login::User);
+        let token = identity::token(&in_force.loaded, headers).ok().flatten().filter(|_| login != LoginStatus::User);
         // A gateway sets or removes only `X-Scope-OrgID`.
         if file.enabled && file.trust_header && file.operator_name.is_none() && token.is_none() {
             for name in names {
@@ -158,7 +158,7 @@ impl Guard {
         response
     }
 
-    fn refusal(&self, denied: Denial, request: &Request, login: Login) -> Response {
+    fn refusal(&self, denied: Denial, request: &Request, login: LoginStatus) -> Response {
         let denied = &self.access.unless_files_differ(denied);
         self.access.record_denial(denied, request);
         let body = json!({ "status": "error", "errorType": denied.error_type(), "error": denied.to_string() });
@@ -169,7 +169,7 @@ impl Guard {
         } else if denied.status() == StatusCode::UNAUTHORIZED {
             let scheme = request.headers().get(header::AUTHORIZATION).and_then(|value| value.as_bytes().get(..6));
             // `Basic` makes a browser prompt for a password, which helps neither a page with a token nor a known user.
-            if login != Login::User && !scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer")) {
+            if login != LoginStatus::User && !scheme.is_some_and(|scheme| scheme.eq_ignore_ascii_case(b"bearer")) {
                 add(header::WWW_AUTHENTICATE, "Basic realm=\"Narthex\"");
             }
             add(header::WWW_AUTHENTICATE, "Bearer realm=\"Narthex\"");
@@ -178,10 +178,10 @@ impl Guard {
     }
 }
 
-fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Login) -> Result<Caller, Denial> {
+fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: LoginStatus) -> Result<Caller, Denial> {
     let unlisted = routes::unlisted_tenants(request.method(), request.uri().path());
     let identity = match Identity::resolve(in_force, request.headers(), login, unlisted) {
-        Err(_) if route == Some(Route::Probe) && login == Login::NotNeeded => {
+        Err(_) if route == Some(Route::Probe) && login == LoginStatus::NotNeeded => {
             return Ok(Caller::new(Vec::new(), false));
         }
         identity => identity?,
@@ -209,7 +209,7 @@ async fn without_details(response: Response) -> Response {
 }
 
 /// The tenants that the credentials of a request may use.
-fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result<Value, Denial> {
+fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> Result<Value, Denial> {
     let file = &*in_force.loaded.file;
     let default = TenantId::anonymous();
     if in_force.mode == Mode::Paused(TenancyPause::FileMissing) {
@@ -225,7 +225,7 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: Login) -> Result
     let name = |id| if file.enabled { file.name(id) } else { TenantId::ANONYMOUS };
     let entry = |id| {
         let is_open = !file.enabled || (TenantId::is_anonymous(id) && !file.require_tenant);
-        let is_usable = !identity.is_operator || login == Login::User || file.trust_header || is_open;
+        let is_usable = !identity.is_operator || login == LoginStatus::User || file.trust_header || is_open;
         let rights =
             Permission::ALL.into_iter().filter(|right| is_usable && identity.has(*right)).map(Permission::as_str);
         json!({ "name": name(id), "rights": rights.collect::<Vec<_>>() })

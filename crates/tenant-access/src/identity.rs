@@ -4,7 +4,7 @@ use axum::http::{HeaderMap, HeaderValue};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use model::TenantId;
-use server::Login;
+use server::LoginStatus;
 use sha2::{Digest, Sha256};
 use tenants::{Permission, TenancyPause, TenantToken, TenantsFile};
 
@@ -68,14 +68,14 @@ pub(crate) struct Identity<'a> {
 }
 
 impl<'a> Identity<'a> {
-    pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: Login) -> Result<Identity<'a>, Denial> {
+    pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: LoginStatus) -> Result<Identity<'a>, Denial> {
         Identity::resolve(in_force, headers, login, Unlisted::Reject)
     }
 
     pub(crate) fn resolve(
         in_force: &'a InForce,
         headers: &HeaderMap,
-        login: Login,
+        login: LoginStatus,
         unlisted: Unlisted,
     ) -> Result<Identity<'a>, Denial> {
         let file = &*in_force.loaded.file;
@@ -90,21 +90,21 @@ impl<'a> Identity<'a> {
             is_undecided: false,
         };
         if !file.enabled {
-            let has_token = login != Login::User && headers.contains_key(AUTHORIZATION);
+            let has_token = login != LoginStatus::User && headers.contains_key(AUTHORIZATION);
             let is_undecided = mode != Mode::Off && (has_token || headers.contains_key(TENANT_HEADER));
             let is_missing = mode == Mode::Paused(TenancyPause::FileMissing);
             return match login {
-                Login::Missing if is_missing && has_token => Err(Denial::FileMissing),
-                Login::Missing => Err(Denial::NoCredentials),
-                Login::User => Ok(Identity { is_undecided, ..operator }),
-                Login::NotNeeded => {
+                LoginStatus::Missing if is_missing && has_token => Err(Denial::FileMissing),
+                LoginStatus::Missing => Err(Denial::NoCredentials),
+                LoginStatus::User => Ok(Identity { is_undecided, ..operator }),
+                LoginStatus::NotNeeded => {
                     Ok(Identity { is_undecided, is_operator: !(is_missing && is_undecided), ..operator })
                 }
             };
         }
         let TenantHeader { names, has_all } = parse_header(headers)?;
         let names_operator = file.operator_name.as_ref().is_some_and(|name| names.contains(name));
-        if login == Login::User {
+        if login == LoginStatus::User {
             return operator.with_operator_header(TenantHeader { names, has_all }, unlisted);
         }
         let tenant = Identity { named: Vec::new(), is_operator: false, ..operator };
@@ -113,7 +113,7 @@ impl<'a> Identity<'a> {
             Some((id, token)) if only(id) => Ok(Identity { named: vec![id.clone()], token: Some(token), ..tenant }),
             Some(_) => Err(Denial::OtherTenant),
             // `trust_header` does not replace the passwords of the listener.
-            None if login == Login::Missing => Err(Denial::NoCredentials),
+            None if login == LoginStatus::Missing => Err(Denial::NoCredentials),
             None if names_operator => operator.with_operator_header(TenantHeader { names, has_all }, unlisted),
             // Without users, an anonymous caller is an operator, but must not read the tenants that have tokens.
             None if has_all => Err(Denial::AllNeedsOperator),

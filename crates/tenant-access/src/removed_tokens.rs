@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use health::{Problem, ProblemName};
 use model::TenantId;
-use server::Client;
+use server::RequestClient;
 use tenants::{Permission, TenantToken, TenantsFile};
 use tokio::time::Instant;
 
@@ -25,7 +25,7 @@ pub(crate) struct RemovedTokens(VecDeque<RemovedToken>);
 struct RemovedToken {
     tenant: TenantId,
     token: TenantToken,
-    last_write: Option<(Instant, Client)>,
+    last_write: Option<(Instant, RequestClient)>,
 }
 
 impl RemovedTokens {
@@ -38,7 +38,7 @@ impl RemovedTokens {
     }
 
     /// Returns the token with this hash and its tenant, if it was removed.
-    pub(crate) fn record_write(&mut self, hash: &[u8; 32], client: &Client) -> Option<(TenantId, TenantToken)> {
+    pub(crate) fn record_write(&mut self, hash: &[u8; 32], client: &RequestClient) -> Option<(TenantId, TenantToken)> {
         let removed = self.0.iter_mut().find(|removed| removed.token.sha256 == *hash)?;
         removed.last_write = Some((Instant::now(), client.clone()));
         Some((removed.tenant.clone(), removed.token.clone()))

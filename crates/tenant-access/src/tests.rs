@@ -14,7 +14,7 @@ use cluster::{ClusterCommand, ClusterId, ClusterMap, Feature, ReplicatedState, T
 use model::TimestampMs;
 use process::Process;
 use serde_json::{Value, json};
-use server::Login::{self, Missing, NotNeeded, User};
+use server::LoginStatus::{self, Missing, NotNeeded, User};
 use tenants::{Permission, TenancyPause};
 use tokio::sync::watch;
 use tower::ServiceExt;
@@ -75,7 +75,7 @@ impl Node {
     }
 
     /// Sends a request through the guard. Every route responds with its caller and its URI.
-    async fn send(&self, login: Login, line: &str, headers: Headers<'_>) -> (u16, HeaderMap, String) {
+    async fn send(&self, login: LoginStatus, line: &str, headers: Headers<'_>) -> (u16, HeaderMap, String) {
         let routes = Router::new().fallback(|caller: Caller, uri: Uri| async move {
             let names: Vec<_> = caller.tenants().iter().map(model::TenantId::as_str).collect();
             let cors = [(header::ACCESS_CONTROL_ALLOW_HEADERS, "Accept"), (header::ACCESS_CONTROL_ALLOW_ORIGIN, "o")];
@@ -91,14 +91,14 @@ impl Node {
         (head.status.as_u16(), head.headers, String::from_utf8(to_bytes(body, 4096).await.unwrap().into()).unwrap())
     }
 
-    async fn check(&self, login: Login, cases: &[(&str, Headers<'_>, u16, &str)]) {
+    async fn check(&self, login: LoginStatus, cases: &[(&str, Headers<'_>, u16, &str)]) {
         for (line, headers, status, words) in cases {
             let (found, _, text) = self.send(login, line, headers).await;
             assert!(found == *status && text.contains(words), "{login:?} {line} {headers:?}: {found} {text}");
         }
     }
 
-    async fn listed(&self, login: Login, headers: Headers<'_>) -> Value {
+    async fn listed(&self, login: LoginStatus, headers: Headers<'_>) -> Value {
         let (_, _, text) = self.send(login, "GET /api/v1/status/tenants", headers).await;
         serde_json::from_str::<Value>(&text).unwrap()["data"].take()
     }

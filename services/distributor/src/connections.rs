@@ -4,7 +4,7 @@ use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
 use receivers::{TIMED_OUT, WriteTable};
-use server::Client;
+use server::RequestClient;
 use tenant_access::Caller;
 
 /// A response extension with the reason for a rejection.
@@ -22,7 +22,7 @@ pub(crate) fn refused(mut response: Response, reason: &'static str, message: Str
 
 pub(crate) async fn record_refusals(State(writes): State<WriteTable>, request: Request, next: Next) -> Response {
     let caller = Caller::of(request.extensions());
-    let client = Client::of(request.headers(), request.extensions());
+    let client = RequestClient::of(request.headers(), request.extensions());
     let mut pending = PendingRequest { writes, caller, client, outcome: Outcome::Cancelled };
     let response = next.run(request).await;
     pending.outcome = response.extensions().get::<Refused>().cloned().map_or(Outcome::Served, Outcome::Refused);
@@ -39,7 +39,7 @@ enum Outcome {
 struct PendingRequest {
     writes: WriteTable,
     caller: Caller,
-    client: Client,
+    client: RequestClient,
     outcome: Outcome,
 }
 

@@ -23,7 +23,7 @@ use process::{Process, clock};
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use server::{Client, ConnectionPin};
+use server::{ConnectionPin, RequestClient};
 use storage::{AppendError, AppendOutcome};
 
 use crate::Distributor;
@@ -119,7 +119,7 @@ impl OtlpReceiver {
                 return *response;
             }
         };
-        let client = Client::of(request.headers(), request.extensions());
+        let client = RequestClient::of(request.headers(), request.extensions());
         let received = self.clone().receive(distributor.clone(), tenant.clone(), request).await;
         let (outcome, report) = match received {
             Ok(written) => written,
@@ -161,7 +161,7 @@ impl OtlpReceiver {
     }
 
     /// Lists and logs why points are lost. Many senders show only the status of the response.
-    fn report(&self, tenant: &TenantId, client: &Client, reason: &str) {
+    fn report(&self, tenant: &TenantId, client: &RequestClient, reason: &str) {
         let now = clock::now();
         let reason = &*limits::quote(reason);
         let (subject, of_tenant) = match tenant.is_anonymous() {

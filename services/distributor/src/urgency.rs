@@ -6,7 +6,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use futures::FutureExt;
 use model::DurationMs;
-use server::{Client, Pause};
+use server::{IdleTime, RequestClient};
 use writer::{HOLD_TIME_MAX, Urgency, Writer};
 
 /// A proxy deals the requests of a busy sender to distributors in turn, so each sees the waits at the others as a pause.
@@ -21,22 +21,22 @@ const NEW_CONNECTION_LAG_MAX: DurationMs = DurationMs::mins(1);
 
 /// The client of a request, and its pause since the last response.
 pub(crate) struct Sender {
-    pub(crate) client: Client,
-    pause: Pause,
+    pub(crate) client: RequestClient,
+    pause: IdleTime,
 }
 
 impl Sender {
     pub(crate) fn of(request: &Request) -> Sender {
-        let pause = request.extensions().get().copied().unwrap_or(Pause::SameConnection(Duration::ZERO));
-        Sender { client: Client::of(request.headers(), request.extensions()), pause }
+        let pause = request.extensions().get().copied().unwrap_or(IdleTime::SameConnection(Duration::ZERO));
+        Sender { client: RequestClient::of(request.headers(), request.extensions()), pause }
     }
 
     /// `lag` is the age of the request's first sample.
     pub(crate) fn urgency(&self, lag: Option<DurationMs>) -> Urgency {
         let lag_max = match self.pause {
-            Pause::SameConnection(pause) if pause < PAUSE_MIN => return Urgency::Urgent,
-            Pause::NewConnection(pause) if pause < PAUSE_MIN => NEW_CONNECTION_LAG_MAX,
-            Pause::SameConnection(_) | Pause::NewConnection(_) => LAG_MAX,
+            IdleTime::SameConnection(pause) if pause < PAUSE_MIN => return Urgency::Urgent,
+            IdleTime::NewConnection(pause) if pause < PAUSE_MIN => NEW_CONNECTION_LAG_MAX,
+            IdleTime::SameConnection(_) | IdleTime::NewConnection(_) => LAG_MAX,
         };
         if lag >= Some(lag_max) { Urgency::Urgent } else { Urgency::CanWait }
     }
@@ -58,8 +58,8 @@ mod tests {
 
     #[test]
     fn old_samples_and_busy_connections_do_not_wait() {
-        let same = |ms| Pause::SameConnection(Duration::from_millis(ms));
-        let new = |ms| Pause::NewConnection(Duration::from_millis(ms));
+        let same = |ms| IdleTime::SameConnection(Duration::from_millis(ms));
+        let new = |ms| IdleTime::NewConnection(Duration::from_millis(ms));
         for (pause, lag_s, expected) in [
             (same(1000), 170, Urgency::CanWait),
             (same(1000), 180, Urgency::Urgent),

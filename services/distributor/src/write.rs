@@ -17,7 +17,7 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use remote_write::{DecodedCounts, WriteRequest, v2};
-use server::{BodyError, BodyReader, Client};
+use server::{BodyError, BodyReader, RequestClient};
 use storage::start_zeros::{NewestSamples, StartZeros};
 use storage::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection, SampleSource};
 use tenant_access::Caller;
@@ -416,7 +416,7 @@ impl Distributor {
     pub(crate) async fn store(
         &self,
         tenant: &TenantState,
-        client: &Client,
+        client: &RequestClient,
         urgency: Urgency,
         samples: &(impl SampleSource + Sync),
         now: TimestampMs,

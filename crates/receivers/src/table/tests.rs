@@ -6,8 +6,8 @@ fn tenant(name: &str) -> TenantId {
     TenantId::new(name).unwrap()
 }
 
-fn client(agent: impl ToString) -> Client {
-    Client { address: Some([10, 0, 0, 1].into()), user_agent: Some(agent.to_string()), token: None }
+fn client(agent: impl ToString) -> RequestClient {
+    RequestClient { address: Some([10, 0, 0, 1].into()), user_agent: Some(agent.to_string()), token: None }
 }
 
 #[tokio::test(start_paused = true)]

@@ -203,7 +203,7 @@ impl Distributor {
             let bytes = remote_write::decompress(&body).map_err(malformed)?;
             let now = clock::now();
             let plan = Some(&plan);
-            let client = server::Client::default();
+            let client = server::RequestClient::default();
             let mut reserve = |more: usize| {
                 worker.block_on(worker.release_cpu_if_pending(this.reserve(&mut share, bytes.len() + more)))
             };

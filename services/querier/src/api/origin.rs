@@ -2,11 +2,11 @@
 
 use axum::http::request::Parts;
 use json::put_text;
-use server::{Client, short_header};
+use server::{RequestClient, short_header};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Origin {
-    pub(crate) client: Client,
+    pub(crate) client: RequestClient,
     /// The dashboard and the panel, from Grafana's headers.
     pub(crate) dashboard: Option<String>,
     pub(crate) panel: Option<String>,
@@ -20,7 +20,7 @@ impl Origin {
     pub(crate) fn of(request: &Parts) -> Origin {
         let headers = &request.headers;
         Origin {
-            client: Client::of(headers, &request.extensions),
+            client: RequestClient::of(headers, &request.extensions),
             dashboard: short_header(headers, "x-dashboard-uid"),
             panel: short_header(headers, "x-panel-id"),
             is_background: headers.contains_key("x-narthex-background"),

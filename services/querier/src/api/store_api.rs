@@ -19,7 +19,7 @@ use promql_engine::Reservation;
 use read_protocol::RawSeries;
 use read_protocol::grpc::{self, GrpcCode, GrpcCompression};
 use read_protocol::store_api::{self, ENCODINGS, INFO_PATH, StoreAnnouncement, StoreApiMethod, StoreApiRequest};
-use server::Login;
+use server::LoginStatus;
 use storage::{LabelQuery, LabelQueryAnswer, WantedSamples};
 use tenant_access::{Access, Caller, Denial, Need, TENANT_HEADER};
 use tenants::{FairSemaphore, Permission};
@@ -128,7 +128,7 @@ impl StoreApi {
         // The announcement is the same for all tenants, and Thanos requests it without a tenant.
         let need = if method.is_some() { Need::Right(Permission::Read) } else { Need::Nothing };
         let caller =
-            &self.identify(parts.extensions.get().copied().unwrap_or(Login::NotNeeded), parts.headers, need)?;
+            &self.identify(parts.extensions.get().copied().unwrap_or(LoginStatus::NotNeeded), parts.headers, need)?;
         let _admitted = if method.is_some() { api.admission.admit(caller)? } else { None };
         let budget = api.bodies(caller);
         let body = server::read_body(&parts.extensions, body, grpc::REQUEST_BYTES_MAX, &budget).await;
@@ -158,7 +158,7 @@ impl StoreApi {
     }
 
     /// Thanos' header stands for `X-Scope-OrgID` if a call lacks that. Its default names no tenant, unless the file has it.
-    fn identify(&self, login: Login, mut headers: HeaderMap, need: Need) -> Result<Caller, Denial> {
+    fn identify(&self, login: LoginStatus, mut headers: HeaderMap, need: Need) -> Result<Caller, Denial> {
         let file = self.access.tenants().current();
         let is_default_listed = || {
             model::TenantId::new(THANOS_DEFAULT_TENANT)
