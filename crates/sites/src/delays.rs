@@ -7,7 +7,7 @@ pub const ALLOWED_LAG_MAX: DurationMs = DurationMs::secs(150);
 
 /// The last delays of a site. Sorted by lag, with at most one entry for each second up to [`ALLOWED_LAG_MAX`].
 #[derive(Clone, Debug, Default)]
-pub struct Delays(Vec<Delay>);
+pub struct SiteDelays(Vec<Delay>);
 
 /// The last delay for all allowances up to `lag_secs` that the previous entry does not cover.
 #[derive(Clone, Copy, Debug)]
@@ -18,9 +18,9 @@ struct Delay {
     until: Option<TimestampMs>,
 }
 
-impl Delays {
+impl SiteDelays {
     /// Adds a survey at `now`. `overdue_newest` is the site's newest `up`, or `None` if the site is not overdue.
-    pub fn next(&self, overdue_newest: Option<TimestampMs>, now: TimestampMs) -> Delays {
+    pub fn next(&self, overdue_newest: Option<TimestampMs>, now: TimestampMs) -> SiteDelays {
         let lag_secs = overdue_newest.map_or(0, |newest| capped_secs(now - newest));
         let mut delays = Vec::new();
         if let Some(from) = overdue_newest {
@@ -31,7 +31,7 @@ impl Delays {
         }
         let ended = self.0.iter().filter(|delay| delay.lag_secs > lag_secs);
         delays.extend(ended.map(|delay| Delay { until: delay.until.or(Some(now)), ..*delay }));
-        Delays(delays)
+        SiteDelays(delays)
     }
 
     /// The last time in which the site was overdue and exceeded the allowed lag: from its newest `up` then, to the survey

@@ -21,7 +21,7 @@ const DISTANCES_MAX: usize = 7;
 const REPLICA_AGE_MAX: DurationMs = DurationMs::mins(2);
 
 #[derive(Debug, Default)]
-pub(crate) struct Job {
+pub(crate) struct SiteJob {
     pub(crate) name: Option<String>,
     pub(crate) newest: TimestampMs,
     pub(crate) series: usize,
@@ -32,9 +32,9 @@ pub(crate) struct Job {
     pub(crate) replica_label: Option<&'static str>,
 }
 
-pub(crate) struct Jobs {
+pub(crate) struct SiteJobs {
     /// The jobs by site labels and `job`.
-    pub(crate) by_key: HashMap<Labels, Job>,
+    pub(crate) by_key: HashMap<Labels, SiteJob>,
     site_labels: Vec<String>,
     replica_labels: Vec<&'static str>,
     /// For the hash of a target, the hash of the first replica that has it.
@@ -48,10 +48,10 @@ pub(crate) fn key_of(labels: &Labels, site_labels: &[String]) -> Labels {
     labels.retain(|name| name == JOB || site_labels.iter().any(|site_label| site_label == name))
 }
 
-impl Jobs {
-    pub(crate) fn new(site_labels: Vec<String>, replica_labels: Vec<&'static str>) -> Jobs {
+impl SiteJobs {
+    pub(crate) fn new(site_labels: Vec<String>, replica_labels: Vec<&'static str>) -> SiteJobs {
         let hasher = RandomState::new();
-        Jobs { by_key: HashMap::new(), site_labels, replica_labels, replicas: HashMap::new(), hasher, bytes: 0 }
+        SiteJobs { by_key: HashMap::new(), site_labels, replica_labels, replicas: HashMap::new(), hasher, bytes: 0 }
     }
 
     /// The labels that [`Jobs::add`] reads, sorted.
@@ -69,8 +69,8 @@ impl Jobs {
         let is_recent = now - newest < REPLICA_AGE_MAX;
         let replica_label = if is_recent { self.differing_replica_label(&key, &series.labels) } else { None };
         let job = self.by_key.entry(key).or_insert_with_key(|key| {
-            self.bytes += key.as_packed().len() + size_of::<Job>();
-            Job { name: key.get(JOB).map(str::to_owned), ..Job::default() }
+            self.bytes += key.as_packed().len() + size_of::<SiteJob>();
+            SiteJob { name: key.get(JOB).map(str::to_owned), ..SiteJob::default() }
         });
         if self.bytes > BYTES_MAX {
             return Err(SelectError::Limit(format!("the jobs of the sites take more than {BYTES_MAX} bytes")));
@@ -85,7 +85,7 @@ impl Jobs {
     }
 
     /// Adds the jobs of the sites that only `older` has.
-    pub(crate) fn add_other_sites(&mut self, older: Jobs) {
+    pub(crate) fn add_other_sites(&mut self, older: SiteJobs) {
         let known: HashSet<Labels> = self.by_key.keys().map(|key| key.only(&self.site_labels)).collect();
         self.by_key.extend(older.by_key.into_iter().filter(|(key, _)| !known.contains(&key.only(&self.site_labels))));
     }
@@ -99,7 +99,7 @@ impl Jobs {
     }
 }
 
-impl Job {
+impl SiteJob {
     /// Lets a series stand for the job, unless it ends in a staleness marker.
     fn read_samples(&mut self, mut chunks: Vec<Chunk>) -> Result<(), SelectError> {
         chunks.sort_by_key(|chunk| chunk.maxt);

@@ -16,12 +16,12 @@ mod status;
 mod survey;
 mod watch;
 
-pub use delays::{ALLOWED_LAG_MAX, Delays};
+pub use delays::{ALLOWED_LAG_MAX, SiteDelays};
 pub use own_targets::Scrapers;
-pub use site::{SILENCE_MAX, Site, State};
+pub use site::{SILENCE_MAX, Site, SiteState};
 pub use skew::Skew;
-pub use status::Status;
-pub use survey::Survey;
+pub use status::SitesStatus;
+pub use survey::SiteSurvey;
 pub use watch::{Freshness, Options, Sites};
 
 /// The default of `--query.site-labels`.

@@ -6,18 +6,18 @@ use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
-use crate::{Survey, status};
+use crate::{SiteSurvey, status};
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
-pub(crate) struct Sender {
+pub(crate) struct SenderLabels {
     tenant: String,
     /// The label is not named `site`, which would be a site label of the alerts on this metric.
     sender: String,
 }
 
 pub(crate) struct Metrics {
-    overdue: Family<Sender, Gauge>,
-    shown: HashMap<Sender, i64>,
+    overdue: Family<SenderLabels, Gauge>,
+    shown: HashMap<SenderLabels, i64>,
 }
 
 impl Metrics {
@@ -30,7 +30,7 @@ impl Metrics {
     }
 
     /// Replaces all series. One that stays is never missing from a scrape.
-    pub(crate) fn show(&mut self, values: HashMap<Sender, i64>) {
+    pub(crate) fn show(&mut self, values: HashMap<SenderLabels, i64>) {
         for gone in self.shown.keys().filter(|sender| !values.contains_key(sender)) {
             self.overdue.remove(gone);
         }
@@ -41,11 +41,11 @@ impl Metrics {
     }
 }
 
-pub(crate) fn values(tenant: &str, survey: &Survey) -> Vec<(Sender, i64)> {
+pub(crate) fn values(tenant: &str, survey: &SiteSurvey) -> Vec<(SenderLabels, i64)> {
     let values = status::overdue(survey).map(|site| {
         let pairs = Vec::from_iter(site.labels.iter().map(|label| format!("{}={}", label.name, label.value)));
         let sender = pairs.join(",");
-        (Sender { tenant: tenant.to_owned(), sender }, (survey.at - site.due_at()).0 / 1000)
+        (SenderLabels { tenant: tenant.to_owned(), sender }, (survey.at - site.due_at()).0 / 1000)
     });
     values.collect()
 }

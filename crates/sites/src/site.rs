@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
 
-use crate::Delays;
-use crate::jobs::Job;
+use crate::SiteDelays;
+use crate::jobs::SiteJob;
 use crate::skew::{LagContext, Skew};
 
 /// A site that is silent for this long has ended, and is no longer listed.
@@ -21,7 +21,7 @@ const DEFAULT_INTERVAL: DurationMs = DurationMs::mins(1);
 
 /// The state of a site. The worst state sorts first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum State {
+pub enum SiteState {
     /// The site is overdue, and its newest `up` does not advance.
     Silent,
     /// The site is overdue, but its newest `up` advances.
@@ -30,17 +30,17 @@ pub enum State {
     Ended,
 }
 
-impl State {
+impl SiteState {
     pub fn is_overdue(self) -> bool {
-        matches!(self, State::Silent | State::Late)
+        matches!(self, SiteState::Silent | SiteState::Late)
     }
 
     pub fn as_str(self) -> &'static str {
         match self {
-            State::Silent => "silent",
-            State::Late => "late",
-            State::Current => "current",
-            State::Ended => "ended",
+            SiteState::Silent => "silent",
+            SiteState::Late => "late",
+            SiteState::Current => "current",
+            SiteState::Ended => "ended",
         }
     }
 }
@@ -60,7 +60,7 @@ pub struct Site {
     pub is_stale: bool,
     /// The last gap in the site's scrapes, after which it continued.
     pub hole: Option<TimeRange>,
-    pub delays: Delays,
+    pub delays: SiteDelays,
     pub skew: Skew,
     /// When `newest` last advanced although the site was overdue.
     pub advanced_at: Option<TimestampMs>,
@@ -72,7 +72,7 @@ impl Site {
     /// `before` is the same site in the previous survey.
     pub(crate) fn new(
         labels: Labels,
-        jobs: &[Job],
+        jobs: &[SiteJob],
         before: Option<&Site>,
         context: LagContext,
         now: TimestampMs,
@@ -90,7 +90,7 @@ impl Site {
             series: jobs.iter().map(|job| job.series).sum(),
             is_stale: jobs.iter().all(|job| job.live_at.is_none()),
             hole: jobs.iter().filter_map(|job| job.hole).max_by_key(|hole| hole.maxt),
-            delays: Delays::default(),
+            delays: SiteDelays::default(),
             skew: before.map(|before| before.skew.clone()).unwrap_or_default(),
             advanced_at: None,
             replica_label: jobs.iter().find_map(|job| job.replica_label),
@@ -107,15 +107,15 @@ impl Site {
         site
     }
 
-    pub fn state(&self, now: TimestampMs) -> State {
+    pub fn state(&self, now: TimestampMs) -> SiteState {
         if self.is_stale || !self.is_listed(now) {
-            State::Ended
+            SiteState::Ended
         } else if now < self.due_at() {
-            State::Current
+            SiteState::Current
         } else if self.advanced_at.is_some_and(|at| now - at < overdue_after(self.interval)) {
-            State::Late
+            SiteState::Late
         } else {
-            State::Silent
+            SiteState::Silent
         }
     }
 

@@ -4,14 +4,14 @@ use health::{Problem, ProblemName};
 use model::{DurationMs, TenantId, TimestampMs};
 use serde_json::{Value, json};
 
-use crate::{Site, Survey};
+use crate::{Site, SiteSurvey};
 
 /// Limits the problems and the series of metrics for one tenant.
 const REPORTED_MAX: usize = 100;
 
 /// The sites of a tenant, for `/api/v1/status/senders`.
 #[derive(Clone, Debug, Default)]
-pub struct Status {
+pub struct SitesStatus {
     /// The sites, worst first.
     pub sites: Vec<Value>,
     /// The tenant's site labels.
@@ -21,7 +21,7 @@ pub struct Status {
 }
 
 /// `unconfirmed_for` is the age of the survey, if the last read has failed.
-pub(crate) fn as_json(survey: &Survey, unconfirmed_for: Option<DurationMs>) -> Vec<Value> {
+pub(crate) fn as_json(survey: &SiteSurvey, unconfirmed_for: Option<DurationMs>) -> Vec<Value> {
     let as_json = |site| {
         let mut value = site_as_json(site, survey.at);
         if let Some(age) = unconfirmed_for {
@@ -33,11 +33,11 @@ pub(crate) fn as_json(survey: &Survey, unconfirmed_for: Option<DurationMs>) -> V
 }
 
 /// The worst of the overdue sites.
-pub(crate) fn overdue(survey: &Survey) -> impl Iterator<Item = &Site> {
+pub(crate) fn overdue(survey: &SiteSurvey) -> impl Iterator<Item = &Site> {
     worst_first(survey).into_iter().take_while(|site| site.state(survey.at).is_overdue()).take(REPORTED_MAX)
 }
 
-pub(crate) fn problems(tenant: &TenantId, survey: &Survey) -> Vec<Problem> {
+pub(crate) fn problems(tenant: &TenantId, survey: &SiteSurvey) -> Vec<Problem> {
     let advice = "Check the site's Prometheus and network connection. Its alerts keep their state. A retired site \
          is forgotten after an hour.";
     let problem = |site: &Site| {
@@ -81,7 +81,7 @@ fn naming(tenant: &TenantId) -> String {
 
 /// Sorts the sites, worst first. Current sites keep the order of their labels, so that the web UI does not reorder them
 /// at each refresh.
-fn worst_first(survey: &Survey) -> Vec<&Site> {
+fn worst_first(survey: &SiteSurvey) -> Vec<&Site> {
     let mut sites = Vec::from_iter(survey.sites().iter().filter(|site| site.is_listed(survey.at)));
     sites.sort_by_key(|site| {
         let state = site.state(survey.at);

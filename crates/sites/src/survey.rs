@@ -6,14 +6,14 @@ use model::{Labels, TimestampMs};
 use parking_lot::Mutex;
 
 use crate::Site;
-use crate::jobs::{JOB, Job, key_of};
+use crate::jobs::{JOB, SiteJob, key_of};
 use crate::skew::LagContext;
 
 /// Limits the memory of remembered look-ups.
 const LOOK_UPS_MAX: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub struct Survey {
+pub struct SiteSurvey {
     /// When the reading began.
     pub at: TimestampMs,
     /// The names of the site labels, sorted.
@@ -26,12 +26,17 @@ pub struct Survey {
     look_ups: Mutex<HashMap<Labels, Vec<usize>>>,
 }
 
-impl Survey {
+impl SiteSurvey {
     /// `own` has the site labels and `job` of Narthex' own targets.
-    pub fn new(at: TimestampMs, mut site_labels: Vec<String>, mut sites: Vec<Site>, own: HashSet<Labels>) -> Survey {
+    pub fn new(
+        at: TimestampMs,
+        mut site_labels: Vec<String>,
+        mut sites: Vec<Site>,
+        own: HashSet<Labels>,
+    ) -> SiteSurvey {
         site_labels.sort_unstable();
         sites.sort_by(|a, b| a.labels.cmp(&b.labels));
-        Survey { at, site_labels, sites, own, look_ups: Mutex::default() }
+        SiteSurvey { at, site_labels, sites, own, look_ups: Mutex::default() }
     }
 
     /// The survey after this one.
@@ -39,11 +44,11 @@ impl Survey {
         &self,
         at: TimestampMs,
         site_labels: Vec<String>,
-        jobs: HashMap<Labels, Job>,
+        jobs: HashMap<Labels, SiteJob>,
         own: HashSet<Labels>,
         context: LagContext,
-    ) -> Survey {
-        let mut by_site = BTreeMap::<Labels, Vec<Job>>::new();
+    ) -> SiteSurvey {
+        let mut by_site = BTreeMap::<Labels, Vec<SiteJob>>::new();
         for (key, job) in jobs.into_iter().filter(|(key, _)| !own.contains(key)) {
             by_site.entry(key.only(&site_labels)).or_default().push(job);
         }
@@ -52,7 +57,7 @@ impl Survey {
             let before = self.sites.binary_search_by(|site| site.labels.cmp(&labels)).ok();
             Site::new(labels, &jobs, before.map(|index| &self.sites[index]), context, at)
         });
-        Survey::new(at, site_labels, sites.collect(), own)
+        SiteSurvey::new(at, site_labels, sites.collect(), own)
     }
 
     pub fn sites(&self) -> &[Site] {

@@ -16,7 +16,7 @@ use target_status::{ActiveTarget, NextScrape, NextScrapeRequest, TargetFilter, T
 use tenants::{TenantConfig, Tenants, TenantsFile};
 use tokio::time::{Instant, timeout_at};
 
-use crate::{DEFAULT_LABELS, Delays, Options, Sites, Survey};
+use crate::{DEFAULT_LABELS, Options, SiteDelays, SiteSurvey, Sites};
 
 /// The storage and a scraper.
 #[derive(Default)]
@@ -119,7 +119,7 @@ impl Centre {
         self.outside.up.lock().entry(labels(series)).or_default().extend(samples);
     }
 
-    async fn run_until(&self, second: u64) -> Arc<Survey> {
+    async fn run_until(&self, second: u64) -> Arc<SiteSurvey> {
         let run = self
             .sites
             .run(|| ready(Vec::from_iter(self.pushing.iter().map(|tenant| (tenant.clone(), self.write_lag)))));
@@ -384,8 +384,9 @@ async fn a_slowly_shrinking_backlog_is_no_wrong_clock() {
 fn each_allowed_lag_has_its_own_last_delay() {
     let time = |second: i64| TimestampMs(second * 1000);
     let surveys = [(Some(0), 40), (Some(10), 300), (Some(230), 310), (None, 320), (Some(320), 370), (Some(345), 380)];
-    let delays =
-        surveys.into_iter().fold(Delays::default(), |delays, (newest, now)| delays.next(newest.map(time), time(now)));
+    let delays = surveys
+        .into_iter()
+        .fold(SiteDelays::default(), |delays, (newest, now)| delays.next(newest.map(time), time(now)));
     for (allowed, expected) in [(30, None), (50, Some((320, 380))), (60, Some((10, 320))), (150, Some((10, 310)))] {
         let expected = expected.map(|(from, to)| TimeRange::new(time(from), time(to)));
         assert_eq!(delays.last_beyond(DurationMs::secs(allowed)), expected, "{allowed}");

@@ -16,13 +16,13 @@ use storage::{ErrorClass, Missing, Queryable, SelectError, SelectRequest, Shard,
 use tenants::Tenants;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::jobs::{Jobs, REPLICA_LABELS};
+use crate::jobs::{REPLICA_LABELS, SiteJobs};
 use crate::metrics::{self, Metrics};
 use crate::own_targets::{OwnTargets, Scrapers};
 use crate::pushed::PushedTenants;
 use crate::site::FAR_BEHIND_FOR;
 use crate::skew::LagContext;
-use crate::{SILENCE_MAX, Status, Survey, status};
+use crate::{SILENCE_MAX, SiteSurvey, SitesStatus, status};
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(5);
 /// The usual time between two readings of a tenant.
@@ -102,7 +102,7 @@ struct Watch {
 
 #[derive(Clone, Default)]
 struct Reading {
-    survey: Arc<Survey>,
+    survey: Arc<SiteSurvey>,
     began: Option<Instant>,
     series: usize,
     /// Whether `survey` comes from a selection of `up`, or from one that exceeded a limit.
@@ -176,7 +176,7 @@ impl Sites {
     }
 
     /// The last survey, unless the tenant may have sites and its `up` has not been read yet.
-    pub fn complete_survey(&self, tenant: &TenantId) -> Option<Arc<Survey>> {
+    pub fn complete_survey(&self, tenant: &TenantId) -> Option<Arc<SiteSurvey>> {
         let Reading { survey, has_selected, .. } = self.watch(tenant).last.lock().clone();
         (has_selected || !self.has_pushed(tenant)).then_some(survey)
     }
@@ -188,23 +188,23 @@ impl Sites {
     }
 
     /// Returns the previous survey if the storage fails or is slow.
-    pub async fn survey(&self, tenant: &TenantId, freshness: Freshness) -> Arc<Survey> {
+    pub async fn survey(&self, tenant: &TenantId, freshness: Freshness) -> Arc<SiteSurvey> {
         self.refresh_unless_slow(tenant, freshness).await;
         self.last_survey(tenant)
     }
 
     /// Returns the last survey without reading the storage.
-    pub fn last_survey(&self, tenant: &TenantId) -> Arc<Survey> {
+    pub fn last_survey(&self, tenant: &TenantId) -> Arc<SiteSurvey> {
         Arc::clone(&self.watch(tenant).last.lock().survey)
     }
 
-    pub async fn status(&self, tenant: &TenantId) -> Status {
+    pub async fn status(&self, tenant: &TenantId) -> SitesStatus {
         self.refresh_unless_slow(tenant, Freshness::Newest).await;
         let Reading { survey, error, is_slow, .. } = self.watch(tenant).last.lock().clone();
         let unconfirmed_for = error.is_some().then(|| ((self.clock)() - survey.at).max(DurationMs::ZERO));
         let why = if is_slow { Some("reading it takes long".to_owned()) } else { error.map(|error| error.to_string()) };
         let warning = why.map(|why| format!("the list of sites may be outdated: {why}"));
-        Status { sites: status::as_json(&survey, unconfirmed_for), labels: self.labels(tenant), warning }
+        SitesStatus { sites: status::as_json(&survey, unconfirmed_for), labels: self.labels(tenant), warning }
     }
 
     /// Keeps surveys, problems and metrics up to date. `pushing` returns the tenants that have pushed lately, each with the
@@ -317,11 +317,11 @@ impl Sites {
         has_pushed: bool,
         before: &Reading,
         own_targets: &mut OwnTargets,
-    ) -> Result<(Survey, usize), SelectError> {
+    ) -> Result<(SiteSurvey, usize), SelectError> {
         let now = (self.clock)();
         let labels = self.labels(tenant);
-        let mut jobs = Jobs::new(labels.clone(), self.unmerged_replica_labels(tenant));
-        let mut older = Jobs::new(labels.clone(), Vec::new());
+        let mut jobs = SiteJobs::new(labels.clone(), self.unmerged_replica_labels(tenant));
+        let mut older = SiteJobs::new(labels.clone(), Vec::new());
         if !labels.is_empty() && has_pushed {
             self.select(tenant, TimeRange::new(now - SILENCE_MAX, now + AHEAD_MAX), now, &mut jobs).await?;
             self.select_far_behind(tenant, now, &mut older).await;
@@ -340,7 +340,7 @@ impl Sites {
     }
 
     /// Selects older `up` series while writes of that age arrive. They hold no alerts, so a failure does not fail the survey.
-    async fn select_far_behind(&self, tenant: &TenantId, now: TimestampMs, jobs: &mut Jobs) {
+    async fn select_far_behind(&self, tenant: &TenantId, now: TimestampMs, jobs: &mut SiteJobs) {
         let old_write_at = *self.watch(tenant).old_write_at.lock();
         if old_write_at.is_some_and(|at| at.elapsed() < FAR_BEHIND_FOR.to_std())
             && let Err(error) =
@@ -356,7 +356,7 @@ impl Sites {
         tenant: &TenantId,
         range: TimeRange,
         now: TimestampMs,
-        jobs: &mut Jobs,
+        jobs: &mut SiteJobs,
     ) -> Result<(), SelectError> {
         let mut selection = self.store.select(SelectRequest {
             tenant: tenant.clone(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{DurationMs, Labels, LabelsBuilder, MatchOp, TenantId, TimestampMs};
 use promql::ast::{Expr, ExprKind, VectorSelector};
 use rules::{Alert, AlertState, Holds, Outage, RuleDefinition, TimeNs};
-use sites::{ALLOWED_LAG_MAX, SILENCE_MAX, Site, State, Survey};
+use sites::{ALLOWED_LAG_MAX, SILENCE_MAX, Site, SiteState, SiteSurvey};
 
 use super::HeldAlert;
 
@@ -21,7 +21,7 @@ const UNREAD: &str = "This ruler has not been able to read the sites since it st
 /// What one evaluation of a group knows about the senders of one tenant.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct SenderHolds {
-    pub(super) survey: Arc<Survey>,
+    pub(super) survey: Arc<SiteSurvey>,
     /// The site labels, while restored alerts wait for the first read of `up`. Otherwise empty.
     pub(super) unread_site_labels: Vec<String>,
     pub(super) at: TimeNs,
@@ -136,7 +136,7 @@ impl SenderHolds {
     }
 
     fn is_lag_allowed(&self, site: &Site) -> bool {
-        site.state(self.judged_at()) == State::Current || self.judged_at() - site.newest < self.allowed_lag
+        site.state(self.judged_at()) == SiteState::Current || self.judged_at() - site.newest < self.allowed_lag
     }
 
     /// Whether a standby may be taking over the site. It delivers in steps, so the site may never be overdue.
@@ -185,7 +185,7 @@ fn equalities(selector: &VectorSelector) -> Labels {
 mod tests {
     use model::TimeRange;
     use promql::{ParseOptions, parse_expr};
-    use sites::Delays;
+    use sites::SiteDelays;
 
     use super::*;
     use crate::senders::inputs::{InputHolds, TenantInput};
@@ -210,7 +210,7 @@ mod tests {
 
     fn holds(second: i64, sites: Vec<Site>) -> SenderHolds {
         let names = vec!["cluster".to_owned(), "region".to_owned()];
-        let survey = Arc::new(Survey::new(time(second), names, sites, [labels("job=own region=x")].into()));
+        let survey = Arc::new(SiteSurvey::new(time(second), names, sites, [labels("job=own region=x")].into()));
         SenderHolds { survey, at: time(second).into(), interval: DurationMs::secs(15), ..SenderHolds::default() }
     }
 
@@ -220,8 +220,8 @@ mod tests {
     }
 
     /// Nothing newer than `from` arrived before `to`.
-    fn delayed(from: i64, to: i64) -> Delays {
-        Delays::default().next(Some(time(from)), time(to - 1)).next(None, time(to))
+    fn delayed(from: i64, to: i64) -> SiteDelays {
+        SiteDelays::default().next(Some(time(from)), time(to - 1)).next(None, time(to))
     }
 
     #[test]
