@@ -13,7 +13,7 @@ use futures::{FutureExt, StreamExt};
 use model::{Clock, DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::{Mutex, RwLock};
 use storage::{
-    ImportedBlock, ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
+    ImportedBlock, ImportedBlocks, LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest,
     Selection, SeriesBatch, chain,
 };
 use storage::{Revision, RevisionRequest, SeenBlocks};
@@ -413,7 +413,7 @@ impl Blocks {
     }
 
     /// Runs `read` on all blocks of the query. Warnings name the blocks that cannot be read.
-    fn labels(&self, query: LabelQuery, read: LabelRead) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn labels(&self, query: LabelQuery, read: LabelRead) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let this = self.clone();
         async move {
             let mut warnings: BTreeSet<String> = this.missing(&query.tenant, query.range).into_iter().collect();
@@ -430,7 +430,7 @@ impl Blocks {
                     Err(warning) => drop(warnings.insert(warning)),
                 }
             }
-            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
+            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
         }
         .boxed()
     }
@@ -503,11 +503,11 @@ impl Queryable for Blocks {
         true
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.labels(query, Arc::new(|block, query| block.label_names(&query.matcher_sets)))
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let name = name.to_owned();
         self.labels(query, Arc::new(move |block, query| block.label_values(&name, &query.matcher_sets)))
     }

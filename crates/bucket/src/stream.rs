@@ -11,7 +11,7 @@ use std::time::Instant;
 use block::{Block, MatchedSeries, ReadError, ReadMemory};
 use futures::StreamExt;
 use futures::stream::BoxStream;
-use storage::{Chunk, Merge, RecentReads, SelectError, SelectRequest, SeriesBatch, SourceError};
+use storage::{Chunk, RecentReads, SelectError, SelectRequest, SeriesBatch, SeriesMerge, SourceError};
 use tokio::sync::oneshot;
 
 use crate::BytesRead;
@@ -191,7 +191,7 @@ pub fn merged(
     if streams.len() == 1 {
         return streams.remove(0);
     }
-    let mut merge = Merge::new();
+    let mut merge = SeriesMerge::new();
     streams.into_iter().for_each(|stream| merge.add((), stream));
     futures::stream::unfold(Some(merge), |merge| async {
         let mut merge = merge?;

@@ -7,12 +7,12 @@ use compaction::without_deleted;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 use model::TimeRange;
-use storage::{DividedSelection, Division, Size};
+use storage::{DividedSelection, Division, SelectionSize};
 use storage::{
-    ImportedBlocks, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection,
+    ImportedBlocks, LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest, Selection,
     SeriesBatch, WantedLabels, WantedSamples,
 };
-use storage::{Part, Revision, RevisionRequest};
+use storage::{Revision, RevisionPart, RevisionRequest};
 
 use crate::tasks::without_deleted_tasks;
 use crate::{DeletedRange, DeletedSeries, Deletions};
@@ -143,7 +143,7 @@ impl Queryable for WithoutDeleted {
         self.store.has_tasks()
     }
 
-    fn divide(&self, request: SelectRequest, size: Size) -> Division {
+    fn divide(&self, request: SelectRequest, size: SelectionSize) -> Division {
         let deleted = self.matching(&request);
         if deleted.is_empty() {
             return self.store.divide(request, size);
@@ -168,9 +168,13 @@ impl Queryable for WithoutDeleted {
         let may_match = |deleted: &&DeletedRange| {
             request.selectors.iter().any(|matchers| deleted.may_match(&request.tenant, request.range, matchers))
         };
-        let part =
-            |deleted: &DeletedRange| Part { kind: "deletion", id: deleted.id.into(), version: 0, range: deleted.range };
-        let parts: Vec<Part> = self.deletions.current().iter().filter(may_match).map(part).collect();
+        let part = |deleted: &DeletedRange| RevisionPart {
+            kind: "deletion",
+            id: deleted.id.into(),
+            version: 0,
+            range: deleted.range,
+        };
+        let parts: Vec<RevisionPart> = self.deletions.current().iter().filter(may_match).map(part).collect();
         let of_store = self.store.revision(request);
         async move {
             let mut revision = of_store.await?;
@@ -180,11 +184,11 @@ impl Queryable for WithoutDeleted {
         .boxed()
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.store.label_names(query)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.store.label_values(name, query)
     }
 }
@@ -217,10 +221,10 @@ mod tests {
             let batches = [(1, "a"), (2, "b")].map(|series| Ok(vec![one(series)]));
             Selection::new(futures::stream::iter(batches).boxed(), Missing::from_iter(["something"]))
         }
-        fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
             unreachable!("not asked")
         }
-        fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
             unreachable!("not asked")
         }
     }

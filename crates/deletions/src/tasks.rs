@@ -5,7 +5,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use model::{Matcher, TenantId, TimeRange};
 use storage::{
-    DividedSelection, SelectRequest, Selection, Task, TaskResult, TaskSources, Tasks, WantedLabels, WantedSamples, Work,
+    DividedSelection, SelectRequest, Selection, Task, TaskResult, TaskSources, TaskWork, Tasks, WantedLabels,
+    WantedSamples,
 };
 
 use crate::filter::filter;
@@ -76,7 +77,7 @@ impl Task for FilteredTask {
         self.task.sources()
     }
 
-    fn run(&self, mut work: Work) -> BoxFuture<'static, Result<TaskResult, String>> {
+    fn run(&self, mut work: TaskWork) -> BoxFuture<'static, Result<TaskResult, String>> {
         work.deleted.extend(self.deleted.iter().map(|deleted| (deleted.matchers.to_vec(), deleted.range)));
         self.task.run(work)
     }

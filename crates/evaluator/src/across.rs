@@ -11,8 +11,8 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use model::{Labels, METRIC_NAME, MatchOp, Matcher, SeriesId, TenantId};
 use storage::{
-    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
-    Selection, SeriesBatch, Shard, Size, WantedLabels,
+    DividedSelection, Division, LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest,
+    Selection, SelectionSize, SeriesBatch, Shard, WantedLabels,
 };
 use tenants::{TENANT_LABEL, TenantsFile};
 
@@ -91,7 +91,7 @@ pub struct AcrossTenants {
     tenants: Arc<[NamedTenant]>,
 }
 
-type LabelFuture = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
+type LabelFuture = BoxFuture<'static, Result<LabelQueryResult, SelectError>>;
 
 impl AcrossTenants {
     pub fn new(store: Arc<dyn Queryable>, tenants: Vec<NamedTenant>) -> AcrossTenants {
@@ -121,7 +121,7 @@ impl AcrossTenants {
                 values.extend(shown(&tenant, answer.values));
                 warnings.extend(answer.warnings);
             }
-            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
+            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
         }
         .boxed()
     }
@@ -155,7 +155,7 @@ impl Queryable for AcrossTenants {
         self.store.has_tasks()
     }
 
-    fn divide(&self, request: SelectRequest, _: Size) -> Division {
+    fn divide(&self, request: SelectRequest, _: SelectionSize) -> Division {
         ready(DividedSelection::Whole { series: self.select(request), reason: "the query reads several tenants" })
             .boxed()
     }

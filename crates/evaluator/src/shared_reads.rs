@@ -9,8 +9,8 @@ use futures::stream::{self, BoxStream};
 use futures::{FutureExt, StreamExt};
 use model::{Matcher, TenantId, TimeRange};
 use storage::{
-    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest,
-    Selection, SeriesBatch, Size, WantedLabels, WantedSamples,
+    DividedSelection, Division, LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest,
+    Selection, SelectionSize, SeriesBatch, WantedLabels, WantedSamples,
 };
 
 /// Maximum number of series that [`SharedReads`] keeps. Protects memory: a series takes about 150 bytes, and its chunks
@@ -113,7 +113,7 @@ impl Queryable for SharingStore {
     }
 
     /// Tasks return no series that could be kept, so each query runs its own tasks.
-    fn divide(&self, request: SelectRequest, size: Size) -> Division {
+    fn divide(&self, request: SelectRequest, size: SelectionSize) -> Division {
         let Some(read) = self.reads.read(&request) else { return self.store.divide(request, size) };
         let store = Arc::clone(&self.store);
         let reads = Arc::clone(&self.reads);
@@ -143,11 +143,11 @@ impl Queryable for SharingStore {
         .boxed()
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.store.label_names(query)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.store.label_values(name, query)
     }
 }

@@ -12,7 +12,7 @@ use model::{TenantId, TimeRange, TimestampMs};
 use replication::GroupEntry;
 use replication::replica::ReadReply;
 use role_api::{Barrier, ChangesRequest, Member, ReadScope, ReadScopeKind, RpcFuture, Vouched};
-use storage::LogMark;
+use storage::WalMark;
 use tokio::time::Instant;
 
 use crate::cluster::FanoutState;
@@ -102,7 +102,7 @@ pub(crate) fn forget(scope: &ReadScope, group: GroupId) {
 ///
 /// A batch that a later read misses must follow one of the marks. That holds for a read behind a new barrier, and for a
 /// read from a replica that has a mark. A second revision adds no barrier, because its replica may have no mark in the first.
-pub(crate) fn on_revision(scope: &ReadScope, marks: &[LogMark], passed: Vec<Barrier>) {
+pub(crate) fn on_revision(scope: &ReadScope, marks: &[WalMark], passed: Vec<Barrier>) {
     let mut barriers = scope.barriers.lock();
     barriers.by_group.retain(|_, barrier| marks.iter().any(|mark| mark.replica == barrier.replica.incarnation.0));
     if !std::mem::replace(&mut barriers.has_revision, true) {

@@ -13,7 +13,7 @@ use parking_lot::Mutex;
 use replication::latency::PeerLatencies;
 use replication::live_members;
 use role_api::{LabelRequest, Member, Members, ReadScope, Stores, groups_to_read};
-use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection};
+use storage::{LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection};
 use storage::{Revision, RevisionRequest, SeenBlocks};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -180,7 +180,7 @@ impl Cluster {
         &self,
         name: Option<String>,
         query: LabelQuery,
-    ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    ) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let shared = self.shared.clone();
         async move {
             let gathered = gather(&shared, &SelectLabels(LabelRequest { name, query })).await;
@@ -188,7 +188,7 @@ impl Cluster {
             warnings.extend(gathered.foreign.iter().map(ToString::to_string));
             let values: BTreeSet<String> = gathered.parts().flatten().collect();
             shared.metrics.answered(!warnings.is_empty());
-            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
+            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
         }
         .boxed()
     }
@@ -207,7 +207,7 @@ impl Queryable for Cluster {
         true
     }
 
-    fn divide(&self, request: SelectRequest, size: storage::Size) -> storage::Division {
+    fn divide(&self, request: SelectRequest, size: storage::SelectionSize) -> storage::Division {
         crate::divide::divide(self.shared.clone(), request, size).boxed()
     }
 
@@ -215,11 +215,11 @@ impl Queryable for Cluster {
         crate::revision::revision(self.shared.clone(), request.clone()).boxed()
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.labels(None, query)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.labels(Some(name.to_owned()), query)
     }
 }

@@ -16,7 +16,7 @@ use replication::GroupEntry;
 use replication::manifest::BlockName;
 use replication::replica::ReadReply;
 use role_api::{Member, RpcFuture, Store};
-use storage::{Cut, DividedSelection, Missing, PartitionSet, SelectRequest, Size, Task, Tasks};
+use storage::{DividedSelection, Missing, PartitionSet, SelectRequest, SelectionSize, SliceBoundary, Task, Tasks};
 use tokio::sync::Notify;
 
 use crate::cluster::FanoutState;
@@ -31,11 +31,11 @@ use crate::task::{ClusterTask, DroppedRanges};
 /// If the sources are not known after this time, some group or store is silent. Tasks would wait for it once more.
 const TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(crate) async fn divide(shared: Arc<FanoutState>, request: SelectRequest, size: Size) -> DividedSelection {
-    if size == Size::Unknown && shared.node_with_all(request.range).is_some() {
+pub(crate) async fn divide(shared: Arc<FanoutState>, request: SelectRequest, size: SelectionSize) -> DividedSelection {
+    if size == SelectionSize::Unknown && shared.node_with_all(request.range).is_some() {
         return DividedSelection::Whole { series: stream::select(shared, request), reason: "this node has all series" };
     }
-    if size == Size::Unknown
+    if size == SelectionSize::Unknown
         && let Some(series) = select_if_few(&shared, &request).await
     {
         return DividedSelection::Whole { series, reason: "few series match" };
@@ -173,18 +173,18 @@ fn tasks_of(shared: &Arc<FanoutState>, request: &SelectRequest, gathered: Respon
 
 /// Finds the times at which to cut a query into slices: between the blocks of different days, where only heads have the
 /// samples, and around partition moves. Cuts only affect speed, so the moves may come from the cluster map.
-fn cuts(map: &ClusterMap, request: &SelectRequest, gathered: &ResponseSources<HeadReply>) -> Vec<Cut> {
+fn cuts(map: &ClusterMap, request: &SelectRequest, gathered: &ResponseSources<HeadReply>) -> Vec<SliceBoundary> {
     let range = request.range;
     let mut days: BTreeMap<i64, TimestampMs> = BTreeMap::new();
     for outline in gathered.outlines.values() {
         let first = days.entry(day_of(outline)).or_insert(outline.range.mint);
         *first = outline.range.mint.min(*first);
     }
-    let mut cuts: BTreeSet<Cut> = days.into_values().skip(1).map(Cut::Reaching).collect();
+    let mut cuts: BTreeSet<SliceBoundary> = days.into_values().skip(1).map(SliceBoundary::Reaching).collect();
     let has_head =
         gathered.members.iter().any(|(_, _, held)| held.as_ref().is_some_and(|held| held.1.lowest().is_some()));
     let end_of_blocks = gathered.outlines.values().map(|outline| outline.range.maxt).max();
-    cuts.extend(end_of_blocks.filter(|_| has_head).map(Cut::Beyond));
+    cuts.extend(end_of_blocks.filter(|_| has_head).map(SliceBoundary::Beyond));
     let home = map.homes().get(&request.tenant);
     let owners =
         (0..map.partition_count()).flat_map(|partition| map.ownership_in(home, PartitionId(partition)).into_owned());
@@ -192,6 +192,6 @@ fn cuts(map: &ClusterMap, request: &SelectRequest, gathered: &ResponseSources<He
         .map(|owner| owner.since)
         .chain(home.and_then(|home| home.since))
         .filter(|since| range.mint < *since && *since < range.maxt);
-    cuts.extend(moves.flat_map(|since| [Cut::Reaching(since), Cut::Beyond(since)]));
+    cuts.extend(moves.flat_map(|since| [SliceBoundary::Reaching(since), SliceBoundary::Beyond(since)]));
     cuts.into_iter().collect()
 }

@@ -15,7 +15,7 @@ use replication::manifest::BlockName;
 use replication::reader::{GroupReader, ReadTiming};
 use replication::{GroupEntry, ProtocolRules};
 use role_api::{ChangesReply, ChangesRequest, Member, ReadScope, RpcFuture, Store};
-use storage::{Part, Revision, RevisionRequest};
+use storage::{Revision, RevisionPart, RevisionRequest};
 use tokio::sync::Notify;
 
 use crate::barrier;
@@ -53,7 +53,7 @@ async fn of_all_groups(shared: &FanoutState, changes: &Changes) -> Option<Revisi
     revision.parts.extend(shared.seen_imported.parts(tenant, *range));
     if let Some(since) = shared.map().homes().get(tenant).and_then(|home| home.since) {
         let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-        revision.parts.insert(Part { kind: "home", id: 0, version: since.0.cast_unsigned(), range });
+        revision.parts.insert(RevisionPart { kind: "home", id: 0, version: since.0.cast_unsigned(), range });
     }
     let mut replies: Vec<(GroupId, ReplicaId, (GroupEntry, ChangesReply))> =
         gathered.members.into_iter().filter_map(|(group, from, part)| Some((group, from, part?))).collect();

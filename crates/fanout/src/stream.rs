@@ -8,7 +8,7 @@ use futures::StreamExt;
 use futures::stream::{BoxStream, FuturesUnordered};
 use replication::manifest::BlockName;
 use role_api::Store;
-use storage::{Merge, Missing, SelectError, SelectRequest, Selection, SeriesBatch, SourceError};
+use storage::{Missing, SelectError, SelectRequest, Selection, SeriesBatch, SeriesMerge, SourceError};
 use tracing::warn;
 
 use crate::busy::stream_of_group;
@@ -39,7 +39,7 @@ struct ResponseStream {
     missing: Missing,
     /// What this stream has added to `missing`.
     reported: Vec<MissingData>,
-    merge: Merge<Origin>,
+    merge: SeriesMerge<Origin>,
     series_returned: usize,
     /// The weight of the returned series. `None` if only some of the sources are read.
     weight_returned: Option<usize>,
@@ -167,7 +167,7 @@ impl ResponseStream {
             request,
             missing,
             reported: Vec::new(),
-            merge: Merge::new(),
+            merge: SeriesMerge::new(),
             series_returned: 0,
             weight_returned: None,
             index,

@@ -12,7 +12,7 @@ use replication::manifest::BlockName;
 use replication::reader::{GroupReader, ReadTiming};
 use replication::replica::ReadReply;
 use role_api::{HeadInput, Member, RpcError, SelectReply, Store, TaskInput, TaskNode, TaskRequest};
-use storage::{PartitionSet, SelectRequest, Selection, Sources, Task, TaskResult, TaskSources, Work};
+use storage::{PartitionSet, SelectRequest, Selection, SelectionSources, Task, TaskResult, TaskSources, TaskWork};
 
 use crate::Cluster;
 use crate::cluster::FanoutState;
@@ -96,11 +96,11 @@ impl Task for ClusterTask {
         }
     }
 
-    fn run(&self, work: Work) -> BoxFuture<'static, Result<TaskResult, String>> {
+    fn run(&self, work: TaskWork) -> BoxFuture<'static, Result<TaskResult, String>> {
         let shared = self.shared.clone();
         let groups = self.sources.groups.clone();
         let range = self.request.range;
-        let Work { query, deleted, is_rule, has_room } = work;
+        let TaskWork { query, deleted, is_rule, has_room } = work;
         let SelectRequest { tenant, series_max, deadline, .. } = self.request.clone();
         let nodes = self.nodes();
         let partitions = self.partitions.clone();
@@ -178,7 +178,7 @@ impl Cluster {
         groups: Vec<GroupId>,
         partitions: PartitionSet,
         request: SelectRequest,
-        sources: Sources,
+        sources: SelectionSources,
     ) -> Selection {
         let contents = blocks.iter().map(|(block, _)| (*block, vec![(None, request.range)])).collect();
         let blocks = blocks.into_iter().collect();

@@ -26,7 +26,9 @@ use harness::Random;
 use model::{Matcher, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use replication::range::RANGE;
-use storage::{LabelQuery, Queryable, SelectError, SelectRequest, Shard, Sources, WantedLabels, WantedSamples};
+use storage::{
+    LabelQuery, Queryable, SelectError, SelectRequest, SelectionSources, Shard, WantedLabels, WantedSamples,
+};
 use tokio::sync::watch;
 
 use self::fake_cluster::{BASE, BlockState, Fake, FakeCluster, Fault, HOUR, Held, NOW, RANGES, replica, start_of};
@@ -435,7 +437,7 @@ async fn a_selection_counts_what_each_node_returned() {
     });
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map);
-    let sources = Sources::new();
+    let sources = SelectionSources::new();
     let mut selection = cluster.select(SelectRequest { sources: Some(sources.clone()), ..request(span(BASE, NOW)) });
     let mut series = BTreeSet::new();
     while let Some(batch) = selection.next().await {

@@ -12,8 +12,8 @@ mod tests;
 use std::ops::Range;
 
 use model::{DurationMs, TimeRange, TimestampMs};
-use storage::chunks::{Charge, Sample, Writer, sample_bytes};
-use storage::values::Decoder;
+use storage::chunks::{Charge, ChunkListWriter, Sample, sample_bytes};
+use storage::values::SampleDecoder;
 use storage::{Chunk, SampleUse, SelectError};
 
 use runs::SampleRun;
@@ -54,7 +54,7 @@ pub(crate) fn merge(
     if used.is_some_and(SampleUse::is_counter) {
         counter::correct(&mut replicas, &runs, charge)?;
     }
-    let mut writer = Writer::new(charge);
+    let mut writer = ChunkListWriter::new(charge);
     for SampleRun { replica, samples } in runs {
         replicas[replica].write(samples, &mut writer)?;
     }
@@ -86,7 +86,7 @@ impl DecodedReplica {
         let mut intervals = Vec::new();
         for chunk in chunks {
             let start = samples.len();
-            for sample in Decoder::new(chunk.encoding, &chunk.data)? {
+            for sample in SampleDecoder::new(chunk.encoding, &chunk.data)? {
                 let sample = sample?;
                 let bytes = sample_bytes(&sample.1);
                 if bytes > size_of::<Sample>() {
@@ -124,7 +124,7 @@ impl DecodedReplica {
     }
 
     /// Chunks that are written whole and unchanged are not encoded again.
-    fn write(&mut self, samples: Range<usize>, writer: &mut Writer<'_>) -> Result<(), SelectError> {
+    fn write(&mut self, samples: Range<usize>, writer: &mut ChunkListWriter<'_>) -> Result<(), SelectError> {
         let first = self.chunk_of(samples.start);
         for chunk in self.chunks[first..].iter_mut().take_while(|chunk| chunk.samples.start < samples.end) {
             let part = chunk.samples.start.max(samples.start)..chunk.samples.end.min(samples.end);

@@ -1,8 +1,8 @@
 //! Turns the aggregates that Thanos keeps of old history into samples.
 
 use model::{DurationMs, SampleValue, TimeRange, TimestampMs};
-use storage::chunks::{Charge, Sample, Writer, sample_bytes};
-use storage::values::Decoder;
+use storage::chunks::{Charge, ChunkListWriter, Sample, sample_bytes};
+use storage::values::SampleDecoder;
 use storage::{Aggregates, Chunk, ChunkEncoding, SampleUse, SelectError};
 
 use crate::dedup::ReplicaChunks;
@@ -55,22 +55,23 @@ impl CoarseChunk {
 
     /// `None` if the chunk is empty or corrupt.
     fn first_timestamp(&self) -> Option<TimestampMs> {
-        let (at, _) = Decoder::new(self.values.0, &self.values.1).ok()?.next()?.ok()?;
+        let (at, _) = SampleDecoder::new(self.values.0, &self.values.1).ok()?.next()?.ok()?;
         Some(TimestampMs(at))
     }
 
     /// The first and the last timestamp. `None` if the chunk is empty or corrupt.
     pub(crate) fn span(&self) -> Option<(i64, i64)> {
-        let (last, _) = Decoder::new(self.values.0, &self.values.1).ok()?.map_while(Result::ok).last()?;
+        let (last, _) = SampleDecoder::new(self.values.0, &self.values.1).ok()?.map_while(Result::ok).last()?;
         Some((self.first_timestamp()?.0, last))
     }
 
     fn decode(&self, charge: Charge<'_>) -> Result<Vec<Point>, SelectError> {
         let invalid =
             |reason: &str| SelectError::Unreadable { what: "a downsampled chunk".into(), reason: reason.into() };
-        let mut counts = self.counts.as_ref().map(|(encoding, data)| Decoder::new(*encoding, data)).transpose()?;
+        let mut counts =
+            self.counts.as_ref().map(|(encoding, data)| SampleDecoder::new(*encoding, data)).transpose()?;
         let mut points: Vec<Point> = Vec::new();
-        for sample in Decoder::new(self.values.0, &self.values.1)? {
+        for sample in SampleDecoder::new(self.values.0, &self.values.1)? {
             let (at, mut value) = sample?;
             charge(2 * size_of::<Point>() + sample_bytes(&value))?;
             if let Some(counts) = &mut counts {
@@ -148,8 +149,11 @@ pub(crate) fn join(
     stops.extend(points.iter().map(|point| point.at));
     stops.sort_unstable();
 
-    let mut output =
-        Output { writer: Writer::new(charge), is_counter: used.is_some_and(SampleUse::is_counter), last: None };
+    let mut output = Output {
+        writer: ChunkListWriter::new(charge),
+        is_counter: used.is_some_and(SampleUse::is_counter),
+        last: None,
+    };
     let mut raw = raw.into_iter().peekable();
     for Point { at, value, resolution, step, raw: raw_value } in points {
         while let Some(chunk) = raw.next_if(|chunk| chunk.mint.0 < at) {
@@ -213,7 +217,7 @@ pub(crate) fn united(mut spans: Vec<(i64, i64)>) -> Vec<(i64, i64)> {
 /// Writes the samples of a replica. A downsampled counter includes the resets since the start of its chunk, so the
 /// samples after that chunk go on from there until the next reset.
 struct Output<'a> {
-    writer: Writer<'a>,
+    writer: ChunkListWriter<'a>,
     is_counter: bool,
     /// The last float that was written, and its raw value if that is known.
     last: Option<(f64, Option<f64>)>,
@@ -224,7 +228,7 @@ impl Output<'_> {
         if !self.is_counter {
             return self.writer.push_chunk(chunk);
         }
-        for sample in Decoder::new(chunk.encoding, &chunk.data)? {
+        for sample in SampleDecoder::new(chunk.encoding, &chunk.data)? {
             let sample = sample?;
             let raw = float(&sample.1);
             self.push(sample, None, raw)?;

@@ -10,7 +10,7 @@ use limits::{Budget, Exceeded, MemoryPurpose};
 use model::{DurationMs, Labels, Matcher, SeriesId, TimeRange, date};
 use parking_lot::Mutex;
 use promql_engine::{QueryError, Reservation};
-use storage::{Chunk, LabelQuery, Missing, Part, SampleUse, SelectError, SelectRequest, Sources};
+use storage::{Chunk, LabelQuery, Missing, RevisionPart, SampleUse, SelectError, SelectRequest, SelectionSources};
 
 use crate::ViewScope;
 use crate::downsampled::CoarseChunk;
@@ -35,7 +35,12 @@ pub(crate) trait ExternalSource: Send + Sync {
     ) -> BoxFuture<'a, Result<Vec<String>, SelectError>>;
 
     /// What the source's series depend on, for selectors of which one matches. `None` if results must not be cached.
-    fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &ViewContext) -> Option<Vec<Part>>;
+    fn revision(
+        &self,
+        range: TimeRange,
+        selectors: &[Vec<Matcher>],
+        context: &ViewContext,
+    ) -> Option<Vec<RevisionPart>>;
 }
 
 /// The settings and the accounts of one call to the view. Clones share the accounts.
@@ -48,7 +53,7 @@ pub(crate) struct ViewContext {
     pub(crate) missing: Missing,
     pub(crate) infos: Arc<Mutex<Infos>>,
     /// For `explain`.
-    pub(crate) sources: Option<Sources>,
+    pub(crate) sources: Option<SelectionSources>,
 }
 
 /// A part of the memory of queries. It is released when the last clone is dropped.

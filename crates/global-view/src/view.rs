@@ -15,8 +15,8 @@ use model::{DurationMs, MatchOp, Matcher, SeriesId, TenantId, TimeRange, Timesta
 use parking_lot::Mutex;
 use promql_engine::Reservation;
 use storage::{
-    DividedSelection, Division, LabelQuery, LabelQueryAnswer, Missing, Part, Queryable, Revision, RevisionRequest,
-    SampleUse, SelectError, SelectRequest, Selection, Size, WantedLabels, WantedSamples,
+    DividedSelection, Division, LabelQuery, LabelQueryResult, Missing, Queryable, Revision, RevisionPart,
+    RevisionRequest, SampleUse, SelectError, SelectRequest, Selection, SelectionSize, WantedLabels, WantedSamples,
 };
 
 use crate::dedup::widened;
@@ -24,7 +24,7 @@ use crate::merge::{MergeOutput, merge};
 use crate::source::{ExternalSource, Infos, ReplicatedSeries, SeriesCollector, ViewContext, ViewMemory};
 use crate::{Endpoints, ForeignBuckets, ReplicaLabels, downsampled};
 
-type ViewLabelFuture = BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
+type ViewLabelFuture = BoxFuture<'static, Result<LabelQueryResult, SelectError>>;
 
 /// What a process reads beside the cluster. The default is nothing.
 #[derive(Default)]
@@ -241,7 +241,7 @@ impl GlobalView {
             let (own, external) = try_join(own, external).await?;
             let values: BTreeSet<String> = own.values.into_iter().chain(external.into_iter().flatten()).collect();
             let warnings = [own.warnings, context.missing.to_vec()].concat();
-            Ok(LabelQueryAnswer { values: values.into_iter().collect(), warnings })
+            Ok(LabelQueryResult { values: values.into_iter().collect(), warnings })
         }
         .boxed()
     }
@@ -274,7 +274,7 @@ impl Queryable for GlobalView {
                 let mut hasher = DefaultHasher::new();
                 context.replica_labels.hash(&mut hasher);
                 let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-                parts.push(Part { kind: "replica labels", id: hasher.finish().into(), version: 0, range });
+                parts.push(RevisionPart { kind: "replica labels", id: hasher.finish().into(), version: 0, range });
             }
         }
         if let Account::Query(query) = &self.account {
@@ -292,10 +292,10 @@ impl Queryable for GlobalView {
         let own = self.own.revision(&RevisionRequest { range, ..request.clone() });
         async move {
             let own = own.await?;
-            let widen = |part: Part| {
+            let widen = |part: RevisionPart| {
                 let after = if part.kind == "deletion" { reach.0 } else { 0 };
                 let range = TimeRange::new(part.range.mint, TimestampMs(part.range.maxt.0.saturating_add(after)));
-                Part { range: widened(range), ..part }
+                RevisionPart { range: widened(range), ..part }
             };
             let parts = own.parts.into_iter().chain(parts).map(widen);
             let appended_from = own.appended_from.map(|at| widened(TimeRange::new(at, at)).mint);
@@ -321,7 +321,7 @@ impl Queryable for GlobalView {
 
     /// Reads the external sources first. Tasks do not see external series, so the selection is divided only if there
     /// are none.
-    fn divide(&self, request: SelectRequest, size: Size) -> Division {
+    fn divide(&self, request: SelectRequest, size: SelectionSize) -> Division {
         let Some(plan) = self.plan_select(&request) else { return self.own.divide(for_own(request), size) };
         let view = self.clone();
         async move {

@@ -5,7 +5,7 @@ use model::{SampleValue, join_values};
 use storage::ChunkEncoding;
 
 use crate::Error;
-use storage::values::{self, Cut, OpenHistograms};
+use storage::values::{self, ChunkCut, OpenHistograms};
 pub(crate) use storage::values::{CHUNK_ALIGN_MS, CHUNK_SAMPLES_MAX};
 
 use crate::chunk_files::{ChunkFiles, SealedChunk};
@@ -112,7 +112,7 @@ impl MemSeries {
         let open = self.rare.as_deref_mut().and_then(|rare| rare.open.as_mut());
         let counter_reset = match open.map(|open| open.push(t, &value)) {
             Some(Ok(())) => return Ok(()),
-            Some(Err(Cut(counter_reset))) => counter_reset,
+            Some(Err(ChunkCut(counter_reset))) => counter_reset,
             None => CounterReset::Unknown,
         };
         self.seal_histograms(files)?;

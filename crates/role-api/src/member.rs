@@ -10,7 +10,7 @@ use model::{ExemplarSeries, Matcher, Metadata, SeriesId, TenantId, TimeRange, Ti
 use replication::alone::Voucher;
 use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{GroupEntry, Position};
-use storage::{HeadChanges, LabelQuery, LogMark, PartitionSet, SelectError, SelectRequest, SeriesBatch};
+use storage::{HeadChanges, LabelQuery, PartitionSet, SelectError, SelectRequest, SeriesBatch, WalMark};
 
 use crate::{RpcError, RpcFuture, SendingStatus, TaskNode};
 
@@ -66,7 +66,7 @@ pub struct ChangesRequest {
     /// The time range of the query.
     pub range: TimeRange,
     /// Marks of earlier replies, of any replicas.
-    pub since: Vec<LogMark>,
+    pub since: Vec<WalMark>,
 }
 
 /// The reply to a [`ChangesRequest`].

@@ -105,7 +105,7 @@ impl SiteJob {
         chunks.sort_by_key(|chunk| chunk.maxt);
         let mut samples = Vec::new();
         for chunk in &chunks[chunks.len().saturating_sub(CHUNKS_MAX)..] {
-            for sample in storage::values::Decoder::new(chunk.encoding, &chunk.data)? {
+            for sample in storage::values::SampleDecoder::new(chunk.encoding, &chunk.data)? {
                 let (at, value) = sample?;
                 samples.push((TimestampMs(at), value.is_stale()));
             }

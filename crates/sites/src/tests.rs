@@ -11,7 +11,7 @@ use model::{DurationMs, Labels, SampleValue, SeriesId, TenantId, TimeRange, Time
 use parking_lot::Mutex;
 use process::Process;
 use role_api::{RpcFuture, ScrapingNode};
-use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series};
+use storage::{LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, Series};
 use target_status::{ActiveTarget, NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata, TargetsSnapshot};
 use tenants::{TenantConfig, Tenants, TenantsFile};
 use tokio::time::{Instant, timeout_at};
@@ -42,11 +42,11 @@ impl Queryable for Outside {
         )
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         pending().boxed()
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         pending().boxed()
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BinaryHeap;
 use chunkenc::DecodeError;
 use model::{SampleValue, TimeRange, TimestampMs, join};
 
-use crate::values::{self, CHUNK_SAMPLES_MAX, Decoder, EncodedChunk};
+use crate::values::{self, CHUNK_SAMPLES_MAX, EncodedChunk, SampleDecoder};
 use crate::{Chunk, ChunkEncoding, SelectError};
 
 /// Histograms of this many bytes are encoded even if they do not fill a chunk.
@@ -35,7 +35,7 @@ pub fn disjoint(mut chunks: Vec<Chunk>, charge: Charge<'_>) -> Result<Vec<Chunk>
     }
     chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
     chunks.dedup();
-    let mut writer = Writer::new(charge);
+    let mut writer = ChunkListWriter::new(charge);
     let mut rest = &chunks[..];
     while let Some(first) = rest.first() {
         let mut end = first.maxt;
@@ -60,7 +60,7 @@ pub fn unpacked(chunks: Vec<Chunk>, range: TimeRange, charge: Charge<'_>) -> Res
     if chunks.iter().all(|chunk| chunk.encoding != ChunkEncoding::Packed) {
         return Ok(chunks);
     }
-    let mut writer = Writer::new(charge);
+    let mut writer = ChunkListWriter::new(charge);
     for chunk in chunks {
         if chunk.encoding == ChunkEncoding::Packed {
             writer.pending = decode(&chunk)?;
@@ -109,17 +109,17 @@ pub fn sample_bytes(value: &SampleValue) -> usize {
 }
 
 /// Builds a list of chunks from samples and whole chunks that come in the order of time.
-pub struct Writer<'a> {
+pub struct ChunkListWriter<'a> {
     chunks: Vec<Chunk>,
     pending: Vec<Sample>,
     pending_bytes: usize,
     charge: Charge<'a>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> ChunkListWriter<'a> {
     /// `charge` gets the size of each new chunk.
-    pub fn new(charge: Charge<'a>) -> Writer<'a> {
-        Writer { chunks: Vec::new(), pending: Vec::new(), pending_bytes: 0, charge }
+    pub fn new(charge: Charge<'a>) -> ChunkListWriter<'a> {
+        ChunkListWriter { chunks: Vec::new(), pending: Vec::new(), pending_bytes: 0, charge }
     }
 
     /// Adds a sample.
@@ -158,14 +158,14 @@ impl<'a> Writer<'a> {
 
 /// Merges overlapping chunks into `writer`. Keeps one sample of each chunk in memory at a time, but all samples of a
 /// packed chunk.
-fn join_into(writer: &mut Writer<'_>, overlapping: &[Chunk], charge: Charge<'_>) -> Result<(), SelectError> {
+fn join_into(writer: &mut ChunkListWriter<'_>, overlapping: &[Chunk], charge: Charge<'_>) -> Result<(), SelectError> {
     let mut decoders = Vec::with_capacity(overlapping.len());
     let mut earliest = BinaryHeap::new();
     for chunk in overlapping {
         if chunk.encoding == ChunkEncoding::Packed {
             charge(usize::from(chunk.sample_count()) * size_of::<(i64, f64)>())?;
         }
-        let mut decoder = Decoder::new(chunk.encoding, &chunk.data)?;
+        let mut decoder = SampleDecoder::new(chunk.encoding, &chunk.data)?;
         if let Some((at, value)) = decoder.next().transpose()? {
             charge(DECODER_BYTES + 2 * sample_bytes(&value))?;
             earliest.push(Reverse((at, decoders.len())));

@@ -29,20 +29,21 @@ pub use append::{AppendError, AppendOutcome, ErrorClass, RejectReason, Rejection
 pub use appender::{Appender, SampleSource};
 pub use blocks::{ForeignBlocks, ForeignCause, ImportedBlock, ImportedBlocks};
 pub use cause::chain;
-pub use merge::{Merge, SourceError};
+pub use merge::{SeriesMerge, SourceError};
 pub use partition_set::{PARTITION_WORDS, PartitionSet};
 pub use recent_reads::RecentReads;
-pub use revision::{HeadChanges, LogMark, Part, Revision, RevisionRequest};
+pub use revision::{HeadChanges, Revision, RevisionPart, RevisionRequest, WalMark};
 pub use seen_blocks::SeenBlocks;
 pub use select::{
-    Aggregates, Chunk, ChunkEncoding, LINE_BYTES, LabelQuery, LabelQueryAnswer, Missing, Queryable, SampleUse,
+    Aggregates, Chunk, ChunkEncoding, LINE_BYTES, LabelQuery, LabelQueryResult, Missing, Queryable, SampleUse,
     SelectError, SelectRequest, Selection, Series, SeriesBatch, Shard, WantedLabels, WantedSamples, fetch,
     sum_of_lines,
 };
 pub use skeletons::{SKELETON_PERIOD, SkeletonBuilder};
-pub use sources::{SourceCounts, Sources};
+pub use sources::{SelectionSources, SourceCounts};
 pub use tasks::{
-    Cut, DividedSelection, Division, Size, Task, TaskCost, TaskResult, TaskSources, Tasks, Work, divide_beside,
+    DividedSelection, Division, SelectionSize, SliceBoundary, Task, TaskCost, TaskResult, TaskSources, TaskWork, Tasks,
+    divide_beside,
 };
 pub use union::Union;
 pub use windows::{SkeletonUse, StepWindows};

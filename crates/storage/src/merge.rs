@@ -28,7 +28,7 @@ pub struct SourceError<T> {
 }
 
 /// A merge of several sources. `T` is the caller's name for a source.
-pub struct Merge<T> {
+pub struct SeriesMerge<T> {
     sources: BTreeMap<usize, Source<T>>,
     next_number: usize,
     /// The sources whose next series is known, ordered by its id.
@@ -52,9 +52,9 @@ struct Source<T> {
     before: Option<SeriesId>,
 }
 
-impl<T> Default for Merge<T> {
-    fn default() -> Merge<T> {
-        Merge {
+impl<T> Default for SeriesMerge<T> {
+    fn default() -> SeriesMerge<T> {
+        SeriesMerge {
             sources: BTreeMap::new(),
             next_number: 0,
             heads: BinaryHeap::new(),
@@ -67,10 +67,10 @@ impl<T> Default for Merge<T> {
     }
 }
 
-impl<T> Merge<T> {
+impl<T> SeriesMerge<T> {
     /// Creates a merge without sources.
-    pub fn new() -> Merge<T> {
-        Merge::default()
+    pub fn new() -> SeriesMerge<T> {
+        SeriesMerge::default()
     }
 
     /// Adds a source. Its series before the current position are skipped.
@@ -295,7 +295,7 @@ mod tests {
         futures::stream::iter(items).boxed()
     }
 
-    fn next(merge: &mut Merge<&'static str>) -> Result<Vec<(u128, Vec<u8>)>, &'static str> {
+    fn next(merge: &mut SeriesMerge<&'static str>) -> Result<Vec<(u128, Vec<u8>)>, &'static str> {
         let batch = merge.next_batch().now_or_never().expect("all is there").map_err(|failed| failed.tag)?;
         let bytes = |s: &Series| s.chunks.iter().map(|c| c.data[0]).collect();
         Ok(batch.iter().map(|s| (s.id.0, bytes(s))).collect())
@@ -303,7 +303,7 @@ mod tests {
 
     #[test]
     fn failed_sources_can_be_replaced_without_gaps_or_duplicates() {
-        let mut merge = Merge::new();
+        let mut merge = SeriesMerge::new();
         merge.add("a", stream(vec![Ok(vec![series(1, &[1]), series(4, &[1])]), Ok(vec![series(5, &[1])])]));
         merge.add("b", stream(vec![Ok(vec![series(1, &[2]), series(3, &[2])]), Err(broken())]));
         assert_eq!(next(&mut merge), Ok(vec![(1, vec![1, 2]), (3, vec![2])]));
@@ -316,7 +316,7 @@ mod tests {
     #[test]
     fn sources_out_of_order_fail() {
         for ids in [[2, 1], [2, 2]] {
-            let mut merge = Merge::new();
+            let mut merge = SeriesMerge::new();
             merge.add("a", stream(vec![Ok(vec![series(ids[0], &[1])]), Ok(vec![series(ids[1], &[1])])]));
             assert_eq!(next(&mut merge), Ok(vec![(2, vec![1])]));
             assert_eq!(next(&mut merge), Err("a"));
@@ -326,7 +326,7 @@ mod tests {
 
     #[test]
     fn slow_sources_fail_and_the_others_continue() {
-        let mut merge = Merge::new();
+        let mut merge = SeriesMerge::new();
         merge.add("slow", futures::stream::pending().boxed());
         merge.add("quick", stream(vec![Ok(vec![series(1, &[1])])]));
         merge.add("gone", stream(vec![Ok(vec![series(1, &[2])])]));
@@ -341,7 +341,7 @@ mod tests {
 
     #[test]
     fn batches_are_bounded() {
-        let mut merge = Merge::new();
+        let mut merge = SeriesMerge::new();
         let many: SeriesBatch = (0..2000).map(|id| series(id, &[1])).collect();
         merge.add("a", stream(vec![Ok(many)]));
         let mut lengths = Vec::new();

@@ -15,23 +15,23 @@ pub struct RevisionRequest {
     /// The matchers of each selector of the query.
     pub selectors: Vec<Vec<Matcher>>,
     /// The marks of the revision that the new one will be compared with.
-    pub since: Vec<LogMark>,
+    pub since: Vec<WalMark>,
 }
 
 /// What a store holds in a time range. It is taken before a query reads, so that it misses no later change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revision {
     /// The blocks, deletions and heads that determine which samples exist.
-    pub parts: HashSet<Part>,
+    pub parts: HashSet<RevisionPart>,
     /// The progress of each head.
-    pub marks: Vec<LogMark>,
+    pub marks: Vec<WalMark>,
     /// The oldest sample that the heads have received after [`RevisionRequest::since`].
     pub appended_from: Option<TimestampMs>,
 }
 
 /// A block, a deletion or a head. If it changes other than by appends, it is another part.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Part {
+pub struct RevisionPart {
     /// The kind of the part. It separates the IDs of different kinds.
     pub kind: &'static str,
     /// The ID of the part within its kind.
@@ -44,7 +44,7 @@ pub struct Part {
 
 /// A position among the batches that a replica has applied since its start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LogMark {
+pub struct WalMark {
     /// The incarnation of the replica.
     pub replica: u64,
     /// Chosen at random at each start.
@@ -57,7 +57,7 @@ pub struct LogMark {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadChanges {
     /// The progress of the head.
-    pub mark: LogMark,
+    pub mark: WalMark,
     /// The start of its samples. It moves when the head drops a range.
     pub held_from: TimestampMs,
     /// Its oldest sample after the requested mark of the same run, if there is such a mark and such a sample.
@@ -68,7 +68,7 @@ impl Revision {
     /// Adds a head. `generation` is that of its group. Without an earlier mark of its run, the head is a new part.
     pub fn add_head(&mut self, head: HeadChanges, generation: u64) {
         let range = TimeRange::new(head.held_from, TimestampMs::MAX);
-        self.parts.insert(Part { kind: "head", id: head.mark.run.into(), version: generation, range });
+        self.parts.insert(RevisionPart { kind: "head", id: head.mark.run.into(), version: generation, range });
         self.marks.push(head.mark);
         self.appended_from = self.appended_from.into_iter().chain(head.appended_from).min();
     }
@@ -96,7 +96,10 @@ mod tests {
     fn the_earliest_change_within_the_range_counts() {
         let range = |mint, maxt| TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
         let of = |blocks: &[(i64, i64)], appended_from: Option<i64>| Revision {
-            parts: blocks.iter().map(|b| Part { kind: "block", id: 1, version: 0, range: range(b.0, b.1) }).collect(),
+            parts: blocks
+                .iter()
+                .map(|b| RevisionPart { kind: "block", id: 1, version: 0, range: range(b.0, b.1) })
+                .collect(),
             marks: Vec::new(),
             appended_from: appended_from.map(TimestampMs),
         };

@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use model::{TenantId, TimeRange, TimestampMs};
 
-use crate::Part;
+use crate::RevisionPart;
 
 /// Maximum number of remembered blocks of all tenants, including those that are gone. Beyond it, all are forgotten.
 const BLOCKS_MAX: usize = 1 << 18;
@@ -64,17 +64,18 @@ impl SeenBlocks {
     }
 
     /// The blocks in `range` that are listed or once were.
-    pub fn parts(&self, tenant: &TenantId, range: TimeRange) -> HashSet<Part> {
+    pub fn parts(&self, tenant: &TenantId, range: TimeRange) -> HashSet<RevisionPart> {
         let seen = self.lock();
         let known = seen.by_tenant.get(tenant).into_iter().flat_map(|of| of.range((range.mint, 0, TimestampMs::MIN)..));
-        let blocks = known.map(|((maxt, name, mint), presence)| Part {
+        let blocks = known.map(|((maxt, name, mint), presence)| RevisionPart {
             kind: "block",
             id: *name,
             version: presence.version,
             range: TimeRange::new(*mint, *maxt),
         });
         let always = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-        let reset = (seen.resets > 0).then_some(Part { kind: "blocks", id: 0, version: seen.resets, range: always });
+        let reset =
+            (seen.resets > 0).then_some(RevisionPart { kind: "blocks", id: 0, version: seen.resets, range: always });
         blocks.filter(|part| part.range.overlaps(&range)).chain(reset).collect()
     }
 

@@ -12,7 +12,9 @@ use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 
-use crate::{DividedSelection, Division, ErrorClass, Revision, RevisionRequest, Size, Sources, StepWindows};
+use crate::{
+    DividedSelection, Division, ErrorClass, Revision, RevisionRequest, SelectionSize, SelectionSources, StepWindows,
+};
 
 /// The encoding of a chunk. The numbers are those of Prometheus' chunk files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -272,7 +274,7 @@ pub struct SelectRequest {
     /// Time after which the response is no longer needed. With `None`, the responding component uses its own limit.
     pub deadline: Option<Instant>,
     /// Counts what each node returns. A store in this process has no nodes. It is not sent to other nodes.
-    pub sources: Option<Sources>,
+    pub sources: Option<SelectionSources>,
     /// Only series that also satisfy these can find a match in their join. A store may leave out the others, if it knows
     /// that they have no histograms and neither `__type__` nor `__unit__`. Empty unless [`Queryable::can_narrow`].
     pub narrowed_by: Vec<Matcher>,
@@ -325,7 +327,7 @@ pub struct LabelQuery {
 
 /// Names or values, and missing data.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct LabelQueryAnswer {
+pub struct LabelQueryResult {
     /// Names or values, sorted and unique.
     pub values: Vec<String>,
     /// Descriptions of missing data, for `warnings`.
@@ -557,14 +559,14 @@ pub trait Queryable: Send + Sync + 'static {
 
     /// Like [`Queryable::select`], but divides many series into tasks for the nodes that hold them. A store that adds
     /// to the series of another, or changes them, must not pass this call on unless its tasks do the same.
-    fn divide(&self, request: SelectRequest, _size: Size) -> Division {
+    fn divide(&self, request: SelectRequest, _size: SelectionSize) -> Division {
         let series = self.select(request);
         Box::pin(std::future::ready(DividedSelection::Whole { series, reason: "no other node has the series" }))
     }
 
     /// Returns label names.
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>>;
 
     /// Returns the values of the label `name`.
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>;
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>>;
 }

@@ -21,15 +21,15 @@ pub struct SourceCounts {
 
 /// Counts what each node returns for a selection, by name. Clones share the counts.
 #[derive(Clone, Debug)]
-pub struct Sources {
+pub struct SelectionSources {
     began: Instant,
     counts: Arc<Mutex<BTreeMap<String, SourceCounts>>>,
 }
 
-impl Sources {
+impl SelectionSources {
     /// Creates an empty list. Durations are measured from now on.
-    pub fn new() -> Sources {
-        Sources { began: Instant::now(), counts: Arc::default() }
+    pub fn new() -> SelectionSources {
+        SelectionSources { began: Instant::now(), counts: Arc::default() }
     }
 
     /// Adds what `node` returned.
@@ -56,8 +56,8 @@ impl Sources {
     }
 }
 
-impl Default for Sources {
-    fn default() -> Sources {
-        Sources::new()
+impl Default for SelectionSources {
+    fn default() -> SelectionSources {
+        SelectionSources::new()
     }
 }

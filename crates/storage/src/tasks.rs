@@ -12,7 +12,7 @@ use crate::{Missing, Queryable, SelectRequest, Selection};
 
 /// What the caller of [`Queryable::divide`] knows about a selection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Size {
+pub enum SelectionSize {
     /// The selection may have so few series that tasks cost more than they save.
     Unknown,
     /// The selection has many series.
@@ -42,12 +42,12 @@ pub struct Tasks {
     /// Data that no task has.
     pub missing: Missing,
     /// Times at which the sources change. Parts of a query between them have more, or more local, tasks.
-    pub cuts: Vec<Cut>,
+    pub cuts: Vec<SliceBoundary>,
 }
 
 /// Where a range query is best cut into slices.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Cut {
+pub enum SliceBoundary {
     /// Before the first step that reads a sample from this time on.
     Reaching(TimestampMs),
     /// Before the first step that reads no earlier sample.
@@ -60,7 +60,7 @@ pub trait Task: Send + Sync + 'static {
     fn sources(&self) -> TaskSources;
 
     /// Runs the task on another node. An error says why no node did; the caller then uses [`Task::select`].
-    fn run(&self, work: Work) -> BoxFuture<'static, Result<TaskResult, String>>;
+    fn run(&self, work: TaskWork) -> BoxFuture<'static, Result<TaskResult, String>>;
 
     /// Returns its series.
     fn select(&self) -> Selection;
@@ -79,7 +79,7 @@ pub struct TaskSources {
 
 /// What a node does with the series of a task.
 #[derive(Clone)]
-pub struct Work {
+pub struct TaskWork {
     /// The query and its leaf, as the engine has encoded them.
     pub query: Bytes,
     /// Samples to leave out: those of series that satisfy all matchers, within the range.
@@ -117,7 +117,12 @@ pub struct TaskCost {
 }
 
 /// Divides the merge of `own` and `foreign`. Tasks know nothing of `foreign`, so there are none if it has a series.
-pub fn divide_beside(own: Arc<dyn Queryable>, mut foreign: Selection, request: SelectRequest, size: Size) -> Division {
+pub fn divide_beside(
+    own: Arc<dyn Queryable>,
+    mut foreign: Selection,
+    request: SelectRequest,
+    size: SelectionSize,
+) -> Division {
     async move {
         let first_series = async {
             loop {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt};
 
-use crate::{DividedSelection, Division, Size, divide_beside};
-use crate::{LabelQuery, LabelQueryAnswer, Merge, Queryable, SelectError, SelectRequest, Selection, SourceError};
+use crate::{DividedSelection, Division, SelectionSize, divide_beside};
+use crate::{LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, SeriesMerge, SourceError};
 use crate::{Revision, RevisionRequest};
 
 /// Queries several stores and merges their responses series by series.
@@ -21,8 +21,8 @@ impl Union {
     }
 
     fn labels(
-        answers: Vec<BoxFuture<'static, Result<LabelQueryAnswer, SelectError>>>,
-    ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+        answers: Vec<BoxFuture<'static, Result<LabelQueryResult, SelectError>>>,
+    ) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         async move {
             let mut values = Vec::new();
             let mut warnings = Vec::new();
@@ -34,7 +34,7 @@ impl Union {
             // This sort merges sorted runs.
             values.sort();
             values.dedup();
-            Ok(LabelQueryAnswer { values, warnings })
+            Ok(LabelQueryResult { values, warnings })
         }
         .boxed()
     }
@@ -43,7 +43,7 @@ impl Union {
 impl Selection {
     /// Merges responses series by series.
     pub fn merged(selections: impl IntoIterator<Item = Selection>) -> Selection {
-        let mut merge = Merge::new();
+        let mut merge = SeriesMerge::new();
         let mut missing = Vec::new();
         for selection in selections {
             let (series, named) = selection.into_parts();
@@ -90,7 +90,7 @@ impl Queryable for Union {
         self.stores.iter().any(|store| store.has_tasks())
     }
 
-    fn divide(&self, request: SelectRequest, size: Size) -> Division {
+    fn divide(&self, request: SelectRequest, size: SelectionSize) -> Division {
         let Some(own) = self.stores.iter().position(|store| store.has_tasks()) else {
             let series = self.select(request);
             return std::future::ready(DividedSelection::Whole { series, reason: "no other node has the series" })
@@ -101,11 +101,11 @@ impl Queryable for Union {
         divide_beside(self.stores[own].clone(), foreign, request, size)
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         Union::labels(self.stores.iter().map(|s| s.label_names(query.clone())).collect())
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         Union::labels(self.stores.iter().map(|s| s.label_values(name, query.clone())).collect())
     }
 }
@@ -123,12 +123,12 @@ mod tests {
             let series = futures::stream::iter(self.0.clone().into_iter().map(Ok)).boxed();
             Selection::new(series, Missing::from_iter([self.1]))
         }
-        fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-            futures::future::ready(Ok(LabelQueryAnswer { values: vec!["a".into()], warnings: vec!["w".into()] }))
+        fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+            futures::future::ready(Ok(LabelQueryResult { values: vec!["a".into()], warnings: vec!["w".into()] }))
                 .boxed()
         }
-        fn label_values(&self, n: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-            futures::future::ready(Ok(LabelQueryAnswer { values: vec![n.into()], warnings: vec![] })).boxed()
+        fn label_values(&self, n: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+            futures::future::ready(Ok(LabelQueryResult { values: vec![n.into()], warnings: vec![] })).boxed()
         }
     }
 

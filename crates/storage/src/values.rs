@@ -53,7 +53,7 @@ enum Builder {
 }
 
 /// A histogram requires a new chunk. Contains what is known about a counter reset before it.
-pub struct Cut(pub CounterReset);
+pub struct ChunkCut(pub CounterReset);
 
 impl OpenHistograms {
     /// Starts a chunk. Returns `None` for a float.
@@ -95,7 +95,7 @@ impl OpenHistograms {
     }
 
     /// Appends a newer histogram, unless it requires a new chunk.
-    pub fn push(&mut self, t: i64, value: &SampleValue) -> Result<(), Cut> {
+    pub fn push(&mut self, t: i64, value: &SampleValue) -> Result<(), ChunkCut> {
         let ends = self.maxt.div_euclid(CHUNK_ALIGN_MS) != t.div_euclid(CHUNK_ALIGN_MS)
             || self.sample_count() >= CHUNK_SAMPLES_MAX
             || self.sample_count() >= HISTOGRAM_SAMPLES_MIN && self.bytes().len() >= HISTOGRAM_CHUNK_BYTES_AIM
@@ -103,17 +103,17 @@ impl OpenHistograms {
         match (&mut self.builder, value) {
             (Builder::Integer(builder), SampleValue::Histogram(h)) => {
                 if ends {
-                    return Err(Cut(builder.counter_reset_before(h)));
+                    return Err(ChunkCut(builder.counter_reset_before(h)));
                 }
-                builder.push(t, h).map_err(|needs| Cut(needs.counter_reset))?;
+                builder.push(t, h).map_err(|needs| ChunkCut(needs.counter_reset))?;
             }
             (Builder::Float(builder), SampleValue::FloatHistogram(h)) => {
                 if ends {
-                    return Err(Cut(builder.counter_reset_before(h)));
+                    return Err(ChunkCut(builder.counter_reset_before(h)));
                 }
-                builder.push(t, h).map_err(|needs| Cut(needs.counter_reset))?;
+                builder.push(t, h).map_err(|needs| ChunkCut(needs.counter_reset))?;
             }
-            _ => return Err(Cut(CounterReset::Unknown)),
+            _ => return Err(ChunkCut(CounterReset::Unknown)),
         }
         self.maxt = t;
         Ok(())
@@ -166,7 +166,7 @@ impl OpenHistograms {
 }
 
 /// Decodes the samples of a chunk one by one. Start timestamps are left out. After an error, it must not be used.
-pub struct Decoder<'a>(Reader<'a>);
+pub struct SampleDecoder<'a>(Reader<'a>);
 
 enum Reader<'a> {
     Xor(XorDecoder<'a>),
@@ -176,10 +176,10 @@ enum Reader<'a> {
     Float(Box<HistogramSamples<'a>>),
 }
 
-impl<'a> Decoder<'a> {
+impl<'a> SampleDecoder<'a> {
     /// Creates a decoder. Fails if the header is corrupt. A packed chunk is decoded at once.
-    pub fn new(encoding: ChunkEncoding, bytes: &'a [u8]) -> Result<Decoder<'a>, DecodeError> {
-        Ok(Decoder(match encoding {
+    pub fn new(encoding: ChunkEncoding, bytes: &'a [u8]) -> Result<SampleDecoder<'a>, DecodeError> {
+        Ok(SampleDecoder(match encoding {
             ChunkEncoding::Xor => Reader::Xor(XorDecoder::new(bytes)?),
             ChunkEncoding::Xor2 => Reader::Xor2(Xor2Decoder::new(bytes)?),
             ChunkEncoding::Histogram => Reader::Integer(Box::new(IntegerHistogramSamples::new(bytes))),
@@ -197,7 +197,7 @@ impl<'a> Decoder<'a> {
     }
 }
 
-impl Iterator for Decoder<'_> {
+impl Iterator for SampleDecoder<'_> {
     type Item = Result<(i64, SampleValue), DecodeError>;
 
     #[inline]
@@ -214,7 +214,7 @@ impl Iterator for Decoder<'_> {
 
 /// Decodes all samples of a chunk.
 pub fn decode(encoding: ChunkEncoding, bytes: &[u8]) -> Result<Vec<(i64, SampleValue)>, DecodeError> {
-    Decoder::new(encoding, bytes)?.collect()
+    SampleDecoder::new(encoding, bytes)?.collect()
 }
 
 /// Sorts and merges samples, and encodes them into chunks that do not overlap.
@@ -245,7 +245,7 @@ pub fn encode(mut samples: Vec<(i64, SampleValue)>) -> Vec<EncodedChunk> {
                 chunks.extend(finish_floats(&mut floats));
                 let cut = match histograms.as_mut().map(|open| open.push(t, &value)) {
                     Some(Ok(())) => continue,
-                    Some(Err(Cut(counter_reset))) => counter_reset,
+                    Some(Err(ChunkCut(counter_reset))) => counter_reset,
                     None => CounterReset::Unknown,
                 };
                 chunks.extend(histograms.take().map(OpenHistograms::finish));

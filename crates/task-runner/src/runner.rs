@@ -16,7 +16,7 @@ use limits::Budget;
 use process::ComputePool;
 use promql_engine::Reservation;
 use role_api::{Member, Store, TaskInput, TaskMessage, TaskNode, TaskRequest};
-use storage::{PartitionSet, SelectRequest, Selection, Sources, TaskCost};
+use storage::{PartitionSet, SelectRequest, Selection, SelectionSources, TaskCost};
 use tenants::Tenants;
 
 use crate::admission::TaskSlots;
@@ -61,7 +61,7 @@ struct Usage {
     series: QueryProgress,
     cpu: CpuTime,
     blocks: BytesRead,
-    sources: Sources,
+    sources: SelectionSources,
 }
 
 impl Usage {

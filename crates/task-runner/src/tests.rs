@@ -14,7 +14,7 @@ use model::{DurationMs, Labels, Matcher, SeriesId, TenantId, TimeRange, Timestam
 use process::ComputePool;
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{QueryParams, Value};
-use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Series, Union};
+use storage::{LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest, Selection, Series, Union};
 
 use fake_cluster::{Fake, HOUR, HOURS, PARTITIONS, SERIES, World};
 
@@ -227,11 +227,11 @@ impl Queryable for Foreign {
         Selection::new(futures::stream::iter([Ok(self.0.clone())]).boxed(), Missing::from_iter(["an endpoint is away"]))
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("queries do not call it")
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("queries do not call it")
     }
 }

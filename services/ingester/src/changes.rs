@@ -7,7 +7,7 @@ use cluster::Incarnation;
 use model::{TenantId, TimestampMs};
 use parking_lot::Mutex;
 use replication::Position;
-use storage::{HeadChanges, LogMark};
+use storage::{HeadChanges, WalMark};
 
 use crate::pipeline::Shared;
 
@@ -64,7 +64,7 @@ impl Oldest {
 
 /// Reports how a tenant's data in the head of `replica` has changed since a mark. Of the marks in `since`, only the one
 /// from this process run counts.
-pub(crate) fn head_changes(shared: &Shared, replica: Incarnation, tenant: &TenantId, since: &[LogMark]) -> HeadChanges {
+pub(crate) fn head_changes(shared: &Shared, replica: Incarnation, tenant: &TenantId, since: &[WalMark]) -> HeadChanges {
     let Changes { run, by_tenant } = &shared.changes;
     let since = since.iter().find(|mark| mark.run == *run);
     let (position, appended_from) = by_tenant.lock().get(tenant).map_or((0, None), |oldest| {
@@ -72,7 +72,7 @@ pub(crate) fn head_changes(shared: &Shared, replica: Incarnation, tenant: &Tenan
     });
     // Read after the position, so that it covers all batches up to there.
     let held_from = shared.head.time_bounds().map_or(TimestampMs::MAX, |(mint, _)| mint);
-    HeadChanges { mark: LogMark { replica: replica.0, run: *run, position }, held_from, appended_from }
+    HeadChanges { mark: WalMark { replica: replica.0, run: *run, position }, held_from, appended_from }
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@ use futures::stream::BoxStream;
 use futures::{FutureExt, StreamExt};
 use head::{Head, Order};
 use model::{Matcher, TimeRange, TimestampMs};
-use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, SeriesBatch};
+use storage::{LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest, Selection, SeriesBatch};
 use storage::{Revision, RevisionRequest};
 use tokio::sync::mpsc;
 
@@ -111,11 +111,11 @@ impl Queryable for Ingester {
         true
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.labels(query, |head, query| head.label_names(query))
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let name = name.to_owned();
         self.labels(query, move |head, query| head.label_values(&name, query))
     }
@@ -150,7 +150,7 @@ impl Ingester {
         &self,
         query: LabelQuery,
         list: impl FnOnce(&Head, &LabelQuery) -> Result<Vec<String>, SelectError> + Send + 'static,
-    ) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    ) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let head = self.head().clone();
         let warnings = self.lost(query.range);
         let guard = self.reads.begin();
@@ -167,7 +167,7 @@ impl Ingester {
                     listed.map_err(|e| SelectError::Unavailable(e.to_string()))?
                 }
             };
-            Ok(LabelQueryAnswer { values: values?, warnings })
+            Ok(LabelQueryResult { values: values?, warnings })
         }
         .boxed()
     }

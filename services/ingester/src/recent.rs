@@ -12,7 +12,7 @@ use model::{TenantId, TimestampMs};
 use parking_lot::Mutex;
 use replication::range::end_of;
 use storage::{
-    LabelQuery, LabelQueryAnswer, Queryable, Revision, RevisionRequest, SelectError, SelectRequest, Selection,
+    LabelQuery, LabelQueryResult, Queryable, Revision, RevisionRequest, SelectError, SelectRequest, Selection,
 };
 use ulid::Ulid;
 
@@ -69,11 +69,11 @@ impl Queryable for Recent {
         self.ingester.can_narrow(request)
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.ingester.label_names(query)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.ingester.label_values(name, query)
     }
 }

@@ -25,7 +25,7 @@ use promql_engine::{self as engine, Interrupt, QueryParams};
 use querier::{Api, ApiOptions, ApiSources};
 use sources::FakeProcess;
 use storage::{
-    Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series,
+    Chunk, ChunkEncoding, LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, Series,
 };
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -100,12 +100,12 @@ impl Queryable for Endless {
         batches.boxed().into()
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(async { Ok(LabelQueryAnswer::default()) })
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+        Box::pin(async { Ok(LabelQueryResult::default()) })
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(async { Ok(LabelQueryAnswer::default()) })
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+        Box::pin(async { Ok(LabelQueryResult::default()) })
     }
 }
 
@@ -123,13 +123,13 @@ impl Queryable for Finite {
     }
 
     /// The only name shows the limit of the query.
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let values = Vec::from_iter(query.limit.map(|limit| format!("limit_{limit}")));
-        Box::pin(async { Ok(LabelQueryAnswer { values, warnings: Vec::new() }) })
+        Box::pin(async { Ok(LabelQueryResult { values, warnings: Vec::new() }) })
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(async { Ok(LabelQueryAnswer::default()) })
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+        Box::pin(async { Ok(LabelQueryResult::default()) })
     }
 }
 
@@ -150,11 +150,11 @@ impl Queryable for Wide {
         stream::iter(batches).boxed().into()
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(std::future::ready(Ok(LabelQueryAnswer { values: self.texts(), warnings: Vec::new() })))
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+        Box::pin(std::future::ready(Ok(LabelQueryResult { values: self.texts(), warnings: Vec::new() })))
     }
 
-    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.label_names(query)
     }
 }

@@ -11,8 +11,8 @@ use futures::StreamExt;
 use model::{Labels, Matcher, SeriesId, TenantId, TimeRange, TimestampMs};
 use role_api::{LabelRequest, Store, StoreSeries};
 use storage::{
-    Chunk, ChunkEncoding, LabelQuery, Merge, SelectError, SelectRequest, Series, SeriesBatch, Shard, WantedLabels,
-    WantedSamples,
+    Chunk, ChunkEncoding, LabelQuery, SelectError, SelectRequest, Series, SeriesBatch, SeriesMerge, Shard,
+    WantedLabels, WantedSamples,
 };
 use ulid::Ulid;
 
@@ -153,7 +153,7 @@ fn sorted(mut ulids: Vec<Ulid>) -> Vec<Ulid> {
 }
 
 async fn directly(place: &TestBucket, blocks: &[Ulid], request: &SelectRequest) -> Answer {
-    let mut merge = Merge::new();
+    let mut merge = SeriesMerge::new();
     for ulid in blocks {
         let mut batches = Vec::new();
         let mut add = |batch: SeriesBatch| {

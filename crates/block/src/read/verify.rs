@@ -8,7 +8,7 @@ use std::sync::Arc;
 use chunkenc::{DecodeError, PackedValues};
 use model::{DurationMs, Labels, LabelsWriter, TimestampMs};
 use storage::ChunkEncoding;
-use storage::values::Decoder;
+use storage::values::SampleDecoder;
 
 use super::chunks::WantedChunk;
 use super::table::{ListRange, PostingsTable, Values};
@@ -225,7 +225,7 @@ impl Verifier<'_> {
             return Err(ChunkDefect::TooLarge);
         }
         let times: Vec<i64> =
-            Decoder::new(encoding, data)?.map(|sample| sample.map(|(t, _)| t)).collect::<Result<_, _>>()?;
+            SampleDecoder::new(encoding, data)?.map(|sample| sample.map(|(t, _)| t)).collect::<Result<_, _>>()?;
         let has_ends = times.first() == Some(&meta.mint.0) && times.last() == Some(&meta.maxt.0);
         if !has_ends || !times.is_sorted_by(|a, b| a < b) {
             return Err(ChunkDefect::Times);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use promql_engine::{Leaf, LeafWorker, Plan, QueryError, RESULT_BYTES_MAX, Reservation, TaskError};
-use storage::{DividedSelection, Missing, SelectError, Selection, Size, Task, TaskCost, TaskResult, Work};
+use storage::{DividedSelection, Missing, SelectError, Selection, SelectionSize, Task, TaskCost, TaskResult, TaskWork};
 use tokio::time::Instant;
 
 use super::run::{QueryRun, RunStop};
@@ -64,7 +64,7 @@ impl Evaluator {
             request.narrowed_by = plan.narrowed_by(leaf).to_vec();
         }
         let is_large = self.pushdown == Pushdown::Always || run.large == Some(&wanted.matchers[..]);
-        let size = if is_large { Size::Large } else { Size::Unknown };
+        let size = if is_large { SelectionSize::Large } else { SelectionSize::Unknown };
         let divided = match self.why_no_tasks(plan, leaf) {
             Some(reason) => DividedSelection::Whole { series: self.store.select(request), reason },
             None => self.store.divide(request, size).await,
@@ -196,7 +196,7 @@ impl Evaluator {
         let for_result = memory.clone();
         let has_room =
             Arc::new(move |bytes: usize| bytes <= RESULT_BYTES_MAX && for_result.grow_to(bytes as u64).is_ok());
-        let result = task.run(Work {
+        let result = task.run(TaskWork {
             query,
             deleted: Vec::new(),
             is_rule: self.memory.purpose() == limits::MemoryPurpose::Rules,

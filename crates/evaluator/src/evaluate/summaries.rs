@@ -14,7 +14,7 @@ use limits::{Budget, Memory, MemoryPurpose, Reservation};
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use parking_lot::Mutex;
 use promql_engine::{Leaf, Plan, QueryStats, Summaries};
-use storage::{Part, Queryable, Revision, RevisionRequest, SelectRequest, Selection};
+use storage::{Queryable, Revision, RevisionPart, RevisionRequest, SelectRequest, Selection};
 use tokio::time::Instant;
 
 use super::Evaluator;
@@ -108,7 +108,7 @@ impl SummaryCache {
         let bytes = 2 * size_of::<(Key, Stored, Entry)>()
             + key.text.len()
             + size_of_val(&*entry.leaves)
-            + parts * size_of::<Part>();
+            + parts * size_of::<RevisionPart>();
         let mut entries = self.entries.lock();
         if now >= entries.swept + SWEEP_INTERVAL {
             entries.by_query.retain(|_, stored| now < stored.expires);

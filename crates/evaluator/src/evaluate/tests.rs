@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 use futures::{StreamExt, stream};
 use model::{Labels, SeriesId, TimestampMs};
 use promql::{ParseOptions, parse_expr};
-use storage::{Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, SelectRequest, Selection, Series, SeriesBatch};
+use storage::{Chunk, ChunkEncoding, LabelQuery, LabelQueryResult, SelectRequest, Selection, Series, SeriesBatch};
 use tokio::sync::mpsc;
 
 use super::*;
@@ -75,12 +75,12 @@ impl<F: Fn() -> Selection + Send + Sync + 'static> Queryable for FakeStore<F> {
         self.0()
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(async { Ok(LabelQueryAnswer::default()) })
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+        Box::pin(async { Ok(LabelQueryResult::default()) })
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(async { Ok(LabelQueryAnswer::default()) })
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+        Box::pin(async { Ok(LabelQueryResult::default()) })
     }
 }
 
@@ -273,11 +273,11 @@ impl Queryable for NarrowingStore {
         self.can_narrow
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!()
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!()
     }
 }

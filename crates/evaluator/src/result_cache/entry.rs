@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::QueryOutcome;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use promql_engine::{self as engine, Annotations, QueryParams, QueryStats, RangeSeries, Severity};
-use storage::{Part, Revision};
+use storage::{Revision, RevisionPart};
 
 use crate::result_cache::reads::QueryReads;
 
@@ -113,7 +113,8 @@ impl CachedResult {
 
     pub(crate) fn memory_bytes(&self) -> u64 {
         let infos: usize = self.infos.of(Severity::Info).iter().map(|info| 2 * info.text.len() + 128).sum();
-        (ENTRY_BYTES + infos + self.revision.parts.capacity() * size_of::<Part>()) as u64 + series_bytes(&self.series)
+        (ENTRY_BYTES + infos + self.revision.parts.capacity() * size_of::<RevisionPart>()) as u64
+            + series_bytes(&self.series)
     }
 }
 

@@ -18,8 +18,8 @@ use prometheus_client::registry::Registry;
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{Limits, QueryParams, Value};
 use storage::{
-    Chunk, ChunkEncoding, HeadChanges, LabelQuery, LabelQueryAnswer, LogMark, Missing, Part, Queryable, Revision,
-    RevisionRequest, SelectError, SelectRequest, Selection, Series,
+    Chunk, ChunkEncoding, HeadChanges, LabelQuery, LabelQueryResult, Missing, Queryable, Revision, RevisionPart,
+    RevisionRequest, SelectError, SelectRequest, Selection, Series, WalMark,
 };
 
 use crate::result_cache::{CacheQuery, Options, ResultCache, Reuse};
@@ -33,7 +33,7 @@ struct State {
     /// The timestamp of each append since the start.
     log: Vec<i64>,
     run: u64,
-    parts: Vec<Part>,
+    parts: Vec<RevisionPart>,
     is_mute: bool,
     missing: Option<&'static str>,
     validations: usize,
@@ -50,7 +50,7 @@ impl State {
 
     fn add_part(&mut self, mint: i64, maxt: i64) {
         let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
-        self.parts.push(Part { kind: "test", id: self.parts.len() as u128, version: 0, range });
+        self.parts.push(RevisionPart { kind: "test", id: self.parts.len() as u128, version: 0, range });
     }
 }
 
@@ -94,18 +94,18 @@ impl Queryable for Store {
         state.validations += 1;
         let since = request.since.iter().find(|mark| mark.run == state.run);
         let appended_from = since.and_then(|mark| state.log[mark.position as usize..].iter().copied().min());
-        let mark = LogMark { replica: 1, run: state.run, position: state.log.len() as u64 };
+        let mark = WalMark { replica: 1, run: state.run, position: state.log.len() as u64 };
         let mut revision = Revision { parts: state.parts.iter().copied().collect(), ..Revision::default() };
         let head = HeadChanges { mark, held_from: TimestampMs(0), appended_from: appended_from.map(TimestampMs) };
         revision.add_head(head, 1);
         futures::future::ready((!state.is_mute).then_some(revision)).boxed()
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("not asked")
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("not asked")
     }
 }

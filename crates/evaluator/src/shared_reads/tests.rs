@@ -59,11 +59,11 @@ impl Queryable for CountingStore {
         Selection::new(stream::iter(batches).boxed(), self.missing.clone())
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("queries do not read names")
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("queries do not read values")
     }
 }

@@ -1,7 +1,7 @@
 //! Counts the calls of reads that share a scope, and checks that they lack nothing.
 
 use role_api::{ReadScope, ReadScopeKind};
-use storage::{DividedSelection, RevisionRequest, Size};
+use storage::{DividedSelection, RevisionRequest, SelectionSize};
 
 use super::*;
 
@@ -103,7 +103,7 @@ async fn a_replica_alone_is_no_quorum_and_a_released_one_is_vouched_for_each_tim
 async fn after_a_revision_only_a_replica_with_a_mark_answers_without_a_new_barrier() {
     let (fake, cluster, _map) = start(Some(0));
     let revision = async |marked: [u64; 2]| {
-        let since = marked.map(|run| storage::LogMark { replica: run + 1, run: run + 1, position: 0 }).to_vec();
+        let since = marked.map(|run| storage::WalMark { replica: run + 1, run: run + 1, position: 0 }).to_vec();
         let request = RevisionRequest { tenant: TenantId::anonymous(), range: RECENT, selectors: Vec::new(), since };
         cluster.revision(&request).await.unwrap();
         take_calls(&fake);
@@ -132,7 +132,7 @@ async fn a_member_of_the_only_group_reads_a_week_from_its_own_store_without_task
     ReadScope::run(ReadScopeKind::OfRequest, read_all(&fake, &cluster, span(BASE, NOW))).await;
     assert_eq!(take_calls(&fake), "1 changes g0m2, 1 index g0m2, 1 manifests g0m2, 2 select g0m2");
     for (days, is_own) in [(7, true), (8, false)] {
-        let divided = cluster.divide(request(span(NOW - days * 24 * HOUR, NOW)), Size::Unknown).await;
+        let divided = cluster.divide(request(span(NOW - days * 24 * HOUR, NOW)), SelectionSize::Unknown).await;
         assert_eq!(matches!(divided, DividedSelection::Whole { reason: "this node has all series", .. }), is_own);
     }
 }

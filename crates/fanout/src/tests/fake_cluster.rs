@@ -29,7 +29,7 @@ use role_api::{
     FetchReply, FetchRequest, HeadCardinality, IndexEntry, LabelReply, LabelRequest, ManifestReply, MapSummary, Member,
     Members, RpcError, RpcFuture, SelectReply, Store, StoreLabels, StoreSeries, Stores, TenantBlockIndex,
 };
-use storage::{Chunk, ChunkEncoding, HeadChanges, LogMark, SelectError, SelectRequest, Series, SeriesBatch};
+use storage::{Chunk, ChunkEncoding, HeadChanges, SelectError, SelectRequest, Series, SeriesBatch, WalMark};
 
 pub(crate) const HOUR: i64 = 3_600_000;
 /// Start of the first range.
@@ -578,7 +578,7 @@ impl Member for FakeMember {
             let since = request.since.iter().find(|mark| mark.run == run);
             let appended_from = since.and_then(|mark| member.applied[mark.position as usize..].iter().min());
             let head = HeadChanges {
-                mark: LogMark { replica: run, run, position: member.applied.len() as u64 },
+                mark: WalMark { replica: run, run, position: member.applied.len() as u64 },
                 held_from: start_of(member.dropped),
                 appended_from: appended_from.copied().map(TimestampMs),
             };

@@ -1,6 +1,6 @@
 //! Counts the calls of small selections.
 
-use storage::{DividedSelection, Size};
+use storage::{DividedSelection, SelectionSize};
 use tokio::time::Instant;
 
 use super::*;
@@ -30,7 +30,7 @@ async fn a_selection_that_was_small_takes_one_round_trip_until_it_grows() {
     read(&cluster, later.clone()).await.unwrap();
     assert_eq!(take_calls(&fake), (2, 0, 0));
     assert!(began.elapsed() < 2 * ROUND_TRIP, "both at once");
-    assert!(matches!(cluster.divide(later, Size::Unknown).await, DividedSelection::Whole { .. }));
+    assert!(matches!(cluster.divide(later, SelectionSize::Unknown).await, DividedSelection::Whole { .. }));
     assert_eq!(take_calls(&fake), (2, 0, 0), "the same for an aggregation");
 
     read(&cluster, SelectRequest { matchers: vec![Matcher::equal("a", "b")], ..request(RECENT) }).await.unwrap();

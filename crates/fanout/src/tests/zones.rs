@@ -1,7 +1,7 @@
 //! Reads of a node that prefers its own zone.
 
 use role_api::{ReadScope, ReadScopeKind};
-use storage::{LogMark, RevisionRequest};
+use storage::{RevisionRequest, WalMark};
 
 use super::barrier::{read_all, start, take_calls};
 use super::*;
@@ -43,7 +43,7 @@ async fn selections_rules_label_lookups_and_tasks_go_to_the_own_zone() {
 async fn a_cached_query_reads_from_the_own_zone_whichever_replicas_have_its_marks() {
     let (fake, cluster, _map) = start_in_zone(0);
     for marked in [&[][..], &[0, 1], &[0, 2], &[1, 2]] {
-        let since = marked.iter().map(|run: &u64| LogMark { replica: run + 1, run: run + 1, position: 0 }).collect();
+        let since = marked.iter().map(|run: &u64| WalMark { replica: run + 1, run: run + 1, position: 0 }).collect();
         let request = RevisionRequest { tenant: TenantId::anonymous(), range: RECENT, selectors: Vec::new(), since };
         let refresh = async {
             cluster.revision(&request).await.unwrap();

@@ -9,7 +9,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use model::{DurationMs, Matcher, TimeRange};
 use parking_lot::Mutex;
-use storage::{LabelQuery, Part, SelectError, SelectRequest, SeriesBatch, Shard, WantedSamples};
+use storage::{LabelQuery, RevisionPart, SelectError, SelectRequest, SeriesBatch, Shard, WantedSamples};
 
 use super::reading::{BlockReadFailure, SourceBlock};
 use super::{ForeignBuckets, Margin, Plan};
@@ -69,7 +69,12 @@ impl ExternalSource for ForeignBuckets {
         .boxed()
     }
 
-    fn revision(&self, range: TimeRange, selectors: &[Vec<Matcher>], context: &ViewContext) -> Option<Vec<Part>> {
+    fn revision(
+        &self,
+        range: TimeRange,
+        selectors: &[Vec<Matcher>],
+        context: &ViewContext,
+    ) -> Option<Vec<RevisionPart>> {
         let plan = self.plan(range, selectors, Margin::Samples);
         let part = |SourceBlock { block, .. }: &SourceBlock| {
             let mut reach = block.meta.range();
@@ -78,7 +83,7 @@ impl ExternalSource for ForeignBuckets {
                 context.infos.lock().add_downsampled(resolution, reach, range);
                 reach.maxt.0 = reach.maxt.0.saturating_add(RESOLUTION_MAX.0);
             }
-            Part { kind: "foreign block", id: block.meta.ulid.0, version: 0, range: reach }
+            RevisionPart { kind: "foreign block", id: block.meta.ulid.0, version: 0, range: reach }
         };
         plan.warnings.is_empty().then(|| plan.blocks.iter().map(part).collect())
     }

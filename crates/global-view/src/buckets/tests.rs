@@ -418,7 +418,7 @@ async fn the_own_store_divides_only_selections_without_foreign_series() {
     setup.block("old", "site=eu", &[("n=1", &[1])], &[]);
     let store = setup.open("layout: thanos").await;
     for (selector, is_foreign) in [("m", true), (r#"m{site="us"}"#, false), (r#"m{n="2"}"#, false)] {
-        let divided = store.view.divide(request(selector), storage::Size::Large).await;
+        let divided = store.view.divide(request(selector), storage::SelectionSize::Large).await;
         let storage::DividedSelection::Whole { series, reason } = divided else { panic!("blocks have no tasks") };
         assert_eq!((reason.contains("foreign"), series.count().await), (is_foreign, usize::from(is_foreign)));
     }

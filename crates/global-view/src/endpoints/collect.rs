@@ -9,7 +9,7 @@ use model::{Matcher, SeriesId, TimeRange};
 use read_protocol::RawSeries;
 use read_protocol::remote_read::RemoteReadQuery;
 use read_protocol::store_api::{StoreApiMethod, StoreApiRequest};
-use storage::{LabelQuery, Part, SampleUse, SelectError, Series, WantedSamples};
+use storage::{LabelQuery, RevisionPart, SampleUse, SelectError, Series, WantedSamples};
 
 use super::call::{CallError, EndpointReply};
 use super::coverage::Coverage;
@@ -85,7 +85,7 @@ impl ExternalSource for Endpoints {
     }
 
     /// Always `None`, because an endpoint cannot report what has changed.
-    fn revision(&self, _: TimeRange, _: &[Vec<Matcher>], _: &ViewContext) -> Option<Vec<Part>> {
+    fn revision(&self, _: TimeRange, _: &[Vec<Matcher>], _: &ViewContext) -> Option<Vec<RevisionPart>> {
         None
     }
 }

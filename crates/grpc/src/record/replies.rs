@@ -8,7 +8,7 @@ use replication::quorum::ReplicaFlags;
 use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply, SnapshotHead};
 use replication::{BatchKey, GroupEntry, PositionContent};
 use role_api::{ChangesReply, ChangesRequest, IndexEntry, ManifestReply, SnapshotReply};
-use storage::{ForeignBlocks, ForeignCause, HeadChanges, ImportedBlock, LogMark, SelectError};
+use storage::{ForeignBlocks, ForeignCause, HeadChanges, ImportedBlock, SelectError, WalMark};
 
 use super::{RecordSource, WireRecord, impossible};
 
@@ -142,7 +142,7 @@ macro_rules! parts {
 parts!(ReplicaFlags, 9, generation, filled);
 parts!(SnapshotHead, 52, of, flags, position, covers, sealed_before, dropped, watermark);
 parts!(SnapshotReply, 5, reply, tenants);
-parts!(LogMark, 24, replica, run, position);
+parts!(WalMark, 24, replica, run, position);
 parts!(HeadChanges, 33, mark, held_from, appended_from);
 parts!(ChangesRequest, 25, tenant, range, since);
 parts!(ChangesReply, 38, reply, vouched, head);

@@ -342,7 +342,7 @@ async fn validations_share_a_call_unless_the_replica_has_an_earlier_version() {
     let (member, entry) = member_at(&node.address, Limits::default());
     let validate = async |position| {
         let storage::SelectRequest { tenant, range, .. } = select_request();
-        let since = vec![storage::LogMark { replica: 1, run: 1, position }];
+        let since = vec![storage::WalMark { replica: 1, run: 1, position }];
         let reply = member.changes(entry.clone(), role_api::ChangesRequest { tenant, range, since }).await;
         assert_eq!(reply.unwrap().unwrap().head.mark.position, position);
     };

@@ -269,7 +269,7 @@ impl Member for Fake {
     }
 
     fn changes(&self, _: GroupEntry, request: role_api::ChangesRequest) -> RpcFuture<Option<role_api::ChangesReply>> {
-        let reply = |mark: &storage::LogMark| {
+        let reply = |mark: &storage::WalMark| {
             let head = storage::HeadChanges { mark: *mark, held_from: TimestampMs(0), appended_from: None };
             role_api::ChangesReply { reply: held(), vouched: Vec::new(), head }
         };

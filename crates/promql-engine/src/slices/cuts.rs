@@ -2,7 +2,7 @@
 
 use model::TimestampMs;
 use promql::ast::{AggregateOp, Expr, ExprKind};
-use storage::Cut;
+use storage::SliceBoundary;
 
 use super::{STEPS_MIN, steps};
 use crate::{Plan, QueryParams, QueryResult, Severity, invariant};
@@ -13,7 +13,7 @@ const SLICES_MAX: usize = 64;
 impl Plan {
     /// The slices of the query at `cuts`, which are times of the samples of `leaf`. Empty if the query must be evaluated
     /// in one piece. `expr` is the expression that was planned.
-    pub fn slices_at(&self, expr: &Expr, leaf: usize, cuts: &[Cut]) -> Vec<QueryParams> {
+    pub fn slices_at(&self, expr: &Expr, leaf: usize, cuts: &[SliceBoundary]) -> Vec<QueryParams> {
         let whole = self.params();
         let grid = self.state.planned.grid;
         // Which of equal values `topk` and `bottomk` select depends on how many values the query has.
@@ -24,9 +24,9 @@ impl Plan {
         let count = steps(whole);
         let range = self.leaves()[leaf].range;
         let steps_in = |ms: i64| ms.max(0).saturating_add(grid.step - 1) / grid.step;
-        let first_step = |cut: &Cut| match cut {
-            Cut::Reaching(at) => count - steps_in(range.maxt.0.saturating_sub(at.0)),
-            Cut::Beyond(at) => steps_in(at.0.saturating_sub(range.mint.0)),
+        let first_step = |cut: &SliceBoundary| match cut {
+            SliceBoundary::Reaching(at) => count - steps_in(range.maxt.0.saturating_sub(at.0)),
+            SliceBoundary::Beyond(at) => steps_in(at.0.saturating_sub(range.mint.0)),
         };
         let mut firsts: Vec<i64> = cuts.iter().map(first_step).collect();
         firsts.sort_unstable();

@@ -56,7 +56,7 @@ async fn a_peer_that_does_not_answer_is_asked_last_next_time() {
 async fn changes_that_are_vouched_for_include_a_late_sample_that_only_others_acknowledged() {
     let mut group = TestGroup::new();
     (0..3).for_each(|n| group.pull(n));
-    let changes = async |group: &TestGroup, since: Vec<storage::LogMark>| loop {
+    let changes = async |group: &TestGroup, since: Vec<storage::WalMark>| loop {
         let storage::SelectRequest { tenant, range, .. } = everything();
         let request = role_api::ChangesRequest { tenant, range, since: since.clone() };
         let reply = group.node(0).changes(group.entry.clone(), request).await.unwrap().unwrap();

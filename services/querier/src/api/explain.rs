@@ -16,7 +16,7 @@ use model::TimestampMs;
 use promql::ast::{Call, Edges, Expr, ExprKind, Pos};
 use promql_engine::{QueryParams, Value};
 use serde_json::json;
-use storage::{LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Sources};
+use storage::{LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, SelectionSources};
 use tokio::time::Instant;
 
 use super::answer::{Answer, ApiResult};
@@ -53,7 +53,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let mut warnings = Vec::new();
     for part in parts {
         let view = View::of(api, form)?;
-        let sources = Sources::new();
+        let sources = SelectionSources::new();
         let store = Arc::new(CountingStore { store: view.store().clone(), sources: sources.clone() });
         let params = query::query_params(api, form, QueryParams::instant(at))?;
         let timeout = deadline.saturating_duration_since(Instant::now());
@@ -101,7 +101,7 @@ async fn alert_names(api: &Api, form: &Form, deadline: Instant) -> Option<Vec<St
 /// A store that counts the series that each node returns.
 struct CountingStore {
     store: Arc<dyn Queryable>,
-    sources: Sources,
+    sources: SelectionSources,
 }
 
 impl Queryable for CountingStore {
@@ -113,11 +113,11 @@ impl Queryable for CountingStore {
         self.store.depends_on_function(tenant)
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.store.label_names(query)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.store.label_values(name, query)
     }
 }
@@ -176,7 +176,7 @@ impl Part<'_> {
         Expr { kind: ExprKind::Call(Call { function: "last_over_time", args: vec![range] }), pos }
     }
 
-    fn as_json(&self, text: &[u8], evaluated: &QueryOutcome, sources: &Sources) -> serde_json::Value {
+    fn as_json(&self, text: &[u8], evaluated: &QueryOutcome, sources: &SelectionSources) -> serde_json::Value {
         let Pos { start, end } = self.expr.pos;
         let series = match &evaluated.result.value {
             Value::Vector { samples, .. } => samples.len(),

@@ -20,7 +20,7 @@ use read_protocol::RawSeries;
 use read_protocol::grpc::{self, GrpcCode, GrpcCompression};
 use read_protocol::store_api::{self, ENCODINGS, INFO_PATH, StoreAnnouncement, StoreApiMethod, StoreApiRequest};
 use server::LoginStatus;
-use storage::{LabelQuery, LabelQueryAnswer, WantedSamples};
+use storage::{LabelQuery, LabelQueryResult, WantedSamples};
 use tenant_access::{Access, Caller, Denial, Need, TENANT_HEADER};
 use tenants::{FairSemaphore, Permission};
 use tokio::time::Instant;
@@ -239,7 +239,7 @@ impl StoreApi {
         request: StoreApiRequest,
         compression: GrpcCompression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
-        let LabelQueryAnswer { mut values, warnings } = self.find_texts(caller, &request).await?;
+        let LabelQueryResult { mut values, warnings } = self.find_texts(caller, &request).await?;
         if request.limit > 0 {
             values.truncate(request.limit as usize);
         }
@@ -255,12 +255,12 @@ impl StoreApi {
         Ok((only(self.api.compute(encode).await?), missing))
     }
 
-    async fn find_texts(&self, caller: &Caller, request: &StoreApiRequest) -> Result<LabelQueryAnswer, ApiError> {
+    async fn find_texts(&self, caller: &Caller, request: &StoreApiRequest) -> Result<LabelQueryResult, ApiError> {
         let is_removed = |name: &str| request.without_labels.iter().any(|removed| removed == name);
         let is_names = request.method == StoreApiMethod::LabelNames;
         let is_wanted = request.range.mint < request.range.maxt && (is_names || !is_removed(&request.label));
         let Some(matchers) = self.stored(&request.matchers).filter(|_| is_wanted) else {
-            return Ok(LabelQueryAnswer::default());
+            return Ok(LabelQueryResult::default());
         };
         let times = usage::ReadTimes::from_start(request.range.mint, process::clock::now());
         self.api.options.usage.table().record_selector(caller.tenants(), &matchers, usage::Source::Lookup, times);
@@ -272,7 +272,7 @@ impl StoreApi {
             return Ok(store.label_values(&request.label, query).await?);
         }
         // The announced labels exist if any series matches.
-        let LabelQueryAnswer { values: names, warnings } = store.label_names(query).await?;
+        let LabelQueryResult { values: names, warnings } = store.label_names(query).await?;
         let values = match announced {
             _ if names.is_empty() => Vec::new(),
             Some(value) => vec![value.to_owned()],
@@ -282,7 +282,7 @@ impl StoreApi {
                 all.into_iter().filter(|name| !is_removed(name)).collect()
             }
         };
-        Ok(LabelQueryAnswer { values, warnings })
+        Ok(LabelQueryResult { values, warnings })
     }
 }
 

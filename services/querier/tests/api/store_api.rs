@@ -17,7 +17,7 @@ use read_protocol::store_api::{self, ResponseItem, StoreApiMethod, StoreApiReque
 use read_protocol::{DecodeError, remote_read};
 use serde_json::json;
 use storage::{
-    Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series,
+    Chunk, ChunkEncoding, LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, Series,
 };
 use tenant_access::Access;
 use tower::ServiceExt;
@@ -115,11 +115,11 @@ impl Queryable for Row {
         Selection::new(stream::iter([Ok(batch)]).boxed(), storage::Missing::new())
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         Incomplete.label_names(query)
     }
 
-    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.label_names(query)
     }
 }
@@ -154,11 +154,11 @@ impl Queryable for Incomplete {
         Selection::new(stream::iter([Ok(batch)]).boxed(), ["group 1 is down"].into_iter().collect())
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-        Box::pin(async { Ok(LabelQueryAnswer { values: Vec::new(), warnings: vec!["group 1 is down".to_owned()] }) })
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+        Box::pin(async { Ok(LabelQueryResult { values: Vec::new(), warnings: vec!["group 1 is down".to_owned()] }) })
     }
 
-    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.label_names(query)
     }
 }
@@ -231,11 +231,11 @@ impl Queryable for Endless {
         stream::pending().boxed().into()
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         Box::pin(std::future::pending())
     }
 
-    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.label_names(query)
     }
 }

@@ -18,7 +18,7 @@ use querier::{Api, ApiOptions, ApiSources, ExemplarSource, MetadataSource};
 use read_protocol::{DecodeError, remote_read};
 use serde_json::{Value, json};
 use storage::{
-    LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Shard, WantedLabels,
+    LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest, Selection, Shard, WantedLabels,
     WantedSamples,
 };
 use tenant_access::{Access, Caller};
@@ -90,11 +90,11 @@ impl Queryable for Stores {
         Selection::new(batch.into_stream().boxed(), missing)
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.get(&query.tenant).label_names(query)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         self.get(&query.tenant).label_values(name, query)
     }
 }

@@ -11,7 +11,7 @@ use model::{Exemplar, ExemplarSeries, FloatHistogram, Labels, Matcher, SeriesId,
 use querier::ExemplarSource;
 use serde_json::Value;
 use storage::{
-    Chunk, ChunkEncoding, LabelQuery, LabelQueryAnswer, Queryable, SelectError, SelectRequest, Selection, Series,
+    Chunk, ChunkEncoding, LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, Series,
 };
 
 /// A sample of a series.
@@ -184,21 +184,21 @@ impl Queryable for MemoryStore {
         stream::iter(batches).boxed().into()
     }
 
-    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let names: BTreeSet<String> =
             self.labels_of(&query).into_iter().flat_map(Labels::iter).map(|l| l.name.to_owned()).collect();
         answer(names)
     }
 
-    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let values: BTreeSet<String> =
             self.labels_of(&query).into_iter().filter_map(|l| l.get(name)).map(str::to_owned).collect();
         answer(values)
     }
 }
 
-fn answer(values: BTreeSet<String>) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
-    let answer = LabelQueryAnswer { values: values.into_iter().collect(), warnings: Vec::new() };
+fn answer(values: BTreeSet<String>) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+    let answer = LabelQueryResult { values: values.into_iter().collect(), warnings: Vec::new() };
     Box::pin(async move { Ok(answer) })
 }
 

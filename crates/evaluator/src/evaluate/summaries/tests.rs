@@ -11,7 +11,7 @@ use process::ComputePool;
 use promql::{ParseOptions, parse_expr};
 use promql_engine::{QueryParams, Value};
 use storage::{
-    Chunk, HeadChanges, LabelQuery, LabelQueryAnswer, LogMark, Missing, SelectError, Series, SkeletonBuilder,
+    Chunk, HeadChanges, LabelQuery, LabelQueryResult, Missing, SelectError, Series, SkeletonBuilder, WalMark,
 };
 
 use super::*;
@@ -30,7 +30,7 @@ struct State {
     chunks: BTreeMap<i64, Vec<Chunk>>,
     /// The timestamp of each append.
     log: Vec<i64>,
-    parts: Vec<Part>,
+    parts: Vec<RevisionPart>,
     missing: Option<&'static str>,
     skeletons_read: usize,
     /// Appended after the next read.
@@ -46,7 +46,7 @@ impl State {
     fn delete(&mut self, series: i64, mint: i64, maxt: i64) {
         self.change(series).retain(|t, _| !(mint..maxt).contains(t));
         let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
-        self.parts.push(Part { kind: "deletion", id: self.parts.len() as u128, version: 0, range });
+        self.parts.push(RevisionPart { kind: "deletion", id: self.parts.len() as u128, version: 0, range });
     }
 
     fn change(&mut self, series: i64) -> &mut BTreeMap<i64, SampleValue> {
@@ -99,18 +99,18 @@ impl Queryable for Store {
     fn revision(&self, request: &RevisionRequest) -> BoxFuture<'static, Option<Revision>> {
         let state = self.0.lock();
         let oldest = request.since.first().and_then(|mark| state.log[mark.position as usize..].iter().min());
-        let mark = LogMark { replica: 1, run: 1, position: state.log.len() as u64 };
+        let mark = WalMark { replica: 1, run: 1, position: state.log.len() as u64 };
         let mut revision = Revision { parts: state.parts.iter().copied().collect(), ..Revision::default() };
         let appended_from = oldest.copied().map(TimestampMs);
         revision.add_head(HeadChanges { mark, held_from: TimestampMs(0), appended_from }, 1);
         futures::future::ready(Some(revision)).boxed()
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("not asked")
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         unreachable!("not asked")
     }
 }

@@ -4,7 +4,7 @@ use harness::{Random, conformance};
 use model::{DurationMs, SampleValue, TimestampMs};
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr};
-use storage::{Cut, Series, WantedLabels};
+use storage::{Series, SliceBoundary, WantedLabels};
 
 use super::FILES;
 use crate::limits::KEEPS_NO_ROWS;
@@ -92,8 +92,13 @@ impl Check<'_> {
     fn in_slices(&mut self, whole: &QueryParams, division: Division, random: &mut Random) -> Option<QueryResult> {
         let planned = plan(self.expr, whole.clone()).ok()?;
         let range = planned.leaves().first()?.range;
-        let mut cut = |cut: fn(TimestampMs) -> Cut| cut(TimestampMs(random.between(range.mint.0, range.maxt.0)));
-        let slices = planned.slices_at(self.expr, 0, &[cut(Cut::Reaching), cut(Cut::Beyond), cut(Cut::Reaching)]);
+        let mut cut =
+            |cut: fn(TimestampMs) -> SliceBoundary| cut(TimestampMs(random.between(range.mint.0, range.maxt.0)));
+        let slices = planned.slices_at(
+            self.expr,
+            0,
+            &[cut(SliceBoundary::Reaching), cut(SliceBoundary::Beyond), cut(SliceBoundary::Reaching)],
+        );
         let mut joined = slices.first().map(|_| Slices::joining(whole.clone()))?;
         for slice in slices {
             joined.add(self.evaluate(slice, division).ok().filter(QueryResult::can_be_joined)?).unwrap();

@@ -17,7 +17,7 @@ use promql_engine::{QueryParams, Value};
 use receivers::{TenantWrites, WriteReport};
 use rules::{Alert, AlertChange, GroupDefinition, LoadOptions, Notification, RejectedSample, RuleWrite, TimeNs, load};
 use sites::Sites;
-use storage::{LabelQuery, LabelQueryAnswer, Missing, Queryable, SelectError, SelectRequest, Selection, Series};
+use storage::{LabelQuery, LabelQueryResult, Missing, Queryable, SelectError, SelectRequest, Selection, Series};
 use tenants::Tenants;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep_until};
@@ -356,11 +356,11 @@ impl Queryable for World {
         Selection::new(stream::iter([batch]).boxed(), Missing::new())
     }
 
-    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_names(&self, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         pending().boxed()
     }
 
-    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryAnswer, SelectError>> {
+    fn label_values(&self, _: &str, _: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         pending().boxed()
     }
 }
