@@ -14,7 +14,7 @@ use storage::chain;
 use tenants::TenancyPause;
 use tracing::{debug, error, info};
 
-use crate::{Node, Remainder, Takeover, log_end, record_file};
+use crate::{Remainder, Takeover, TakeoverNode, log_end, record_file};
 
 const PROBLEM: ProblemName = ProblemName::Takeover;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -48,7 +48,7 @@ enum Obstacle {
 impl Takeover {
     /// Finishes the takeover, and lists the files of the single process as a problem while they exist. Can be cancelled
     /// at any step.
-    pub async fn run(self: Arc<Takeover>, node: Node) {
+    pub async fn run(self: Arc<Takeover>, node: TakeoverNode) {
         let remainder = self.remainder.lock().clone();
         if let Some(remainder) = remainder {
             let mut alert_attempts = 0;
@@ -79,7 +79,12 @@ impl Takeover {
         }
     }
 
-    async fn finish(&self, remainder: &Remainder, node: &Node, alert_attempts: &mut u32) -> Result<(), Obstacle> {
+    async fn finish(
+        &self,
+        remainder: &Remainder,
+        node: &TakeoverNode,
+        alert_attempts: &mut u32,
+    ) -> Result<(), Obstacle> {
         let Remainder { state, alerts, features, stored_at } = remainder;
         let map = node.map.borrow().clone();
         let cluster = map.cluster().ok_or(Obstacle::Nodes)?.to_string();
@@ -158,7 +163,7 @@ impl Takeover {
 
 /// Adds the rule groups that do not exist yet. Returns false if one is rejected: the compactor then retries it, and
 /// lists the cause.
-async fn add_rule_groups(groups: impl Iterator<Item = NewRuleGroup>, node: &Node) -> Result<bool, CallError> {
+async fn add_rule_groups(groups: impl Iterator<Item = NewRuleGroup>, node: &TakeoverNode) -> Result<bool, CallError> {
     let existing = node.reporter.stored_rule_groups().await?.unwrap_or_default();
     let mut has_all = true;
     for group in groups {

@@ -25,7 +25,7 @@ use tokio::sync::watch;
 /// The [`Record`], in the folder of the node. It exists once the takeover has ended.
 const RECORD_FILE: &str = "takeover.json";
 
-pub type Cause = Box<dyn std::error::Error + Send + Sync>;
+pub type TakeoverCause = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a node does not take its directory over.
 #[derive(Debug, thiserror::Error)]
@@ -37,7 +37,7 @@ pub enum Error {
     #[error(transparent)]
     Alerts(#[from] rule_runner::AlertLogError),
     #[error(transparent)]
-    Samples(Cause),
+    Samples(TakeoverCause),
     #[error("put the history into the bucket of --objstore.config-file")]
     Bucket(#[from] bucket::Error),
     #[error(
@@ -48,7 +48,7 @@ pub enum Error {
 }
 
 /// A copy of the WAL and the head of the single process, whose samples are to be cut into blocks.
-pub struct CopiedLog {
+pub struct CopiedWal {
     pub storage: PathBuf,
     /// The cluster map of the single process.
     pub map: Arc<ClusterMap>,
@@ -57,14 +57,14 @@ pub struct CopiedLog {
 }
 
 /// What the copied WAL has shown.
-pub struct LogSummary {
+pub struct WalSummary {
     pub newest_manifest: Option<ManifestId>,
     /// The time range in which the WAL has lost samples.
     pub lost: Option<TimeRange>,
 }
 
 /// What a takeover needs from its running node.
-pub struct Node {
+pub struct TakeoverNode {
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub reporter: Reporter,
     pub rules: Arc<Manager>,
@@ -94,12 +94,12 @@ struct Record {
     removable: Vec<String>,
     /// The end of the single process's WAL. It changes if a version that does not know the marker runs on the
     /// directory.
-    log_end: Option<LogEnd>,
+    log_end: Option<WalEnd>,
 }
 
 /// The name and the size in bytes of the last segment of a WAL.
 #[derive(PartialEq, Serialize, Deserialize)]
-struct LogEnd(String, u64);
+struct WalEnd(String, u64);
 
 /// What the control plane has yet to get.
 struct Remainder {
@@ -142,11 +142,11 @@ impl Takeover {
     }
 }
 
-fn log_end(storage: &Path) -> Option<LogEnd> {
+fn log_end(storage: &Path) -> Option<WalEnd> {
     let is_segment = |file: &fs::DirEntry| file.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
     let segments = fs::read_dir(storage.join("log")).ok()?.flatten().filter(is_segment);
     let last = segments.max_by_key(fs::DirEntry::file_name)?;
-    Some(LogEnd(last.file_name().to_string_lossy().into_owned(), last.metadata().ok()?.len()))
+    Some(WalEnd(last.file_name().to_string_lossy().into_owned(), last.metadata().ok()?.len()))
 }
 
 fn record_file(storage: &Path) -> PathBuf {

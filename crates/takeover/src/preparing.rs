@@ -16,7 +16,7 @@ use rule_runner::AlertLog;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use crate::{Cause, CopiedLog, Error, LogSummary, Record, Remainder, Takeover, log_end};
+use crate::{CopiedWal, Error, Record, Remainder, Takeover, TakeoverCause, WalSummary, log_end};
 
 /// Folder for temporary copies, inside the folder of the node.
 const SCRATCH: &str = "takeover";
@@ -32,7 +32,7 @@ impl Takeover {
         storage: &Path,
         incarnation: Incarnation,
         bucket: Bucket,
-        cut: impl AsyncFnOnce(CopiedLog) -> Result<LogSummary, Cause>,
+        cut: impl AsyncFnOnce(CopiedWal) -> Result<WalSummary, TakeoverCause>,
     ) -> Result<Takeover, Error> {
         let node = storage.join(NODE_FOLDER);
         // The folder of the node is the marker that makes a single process reject the directory.
@@ -52,7 +52,7 @@ async fn store(
     storage: &Path,
     incarnation: Incarnation,
     bucket: &Bucket,
-    cut: impl AsyncFnOnce(CopiedLog) -> Result<LogSummary, Cause>,
+    cut: impl AsyncFnOnce(CopiedWal) -> Result<WalSummary, TakeoverCause>,
 ) -> Result<(Record, Remainder), Error> {
     let scratch = storage.join(NODE_FOLDER).join(SCRATCH);
     let from = storage.to_owned();
@@ -70,8 +70,8 @@ async fn store(
     alert_log.close();
     let blocks = scratch.join("blocks");
     fs::create_dir(&blocks).map_err(data_dir::Error::io("create", &blocks))?;
-    let copied = CopiedLog { storage: scratch, map: map.clone(), blocks: blocks.clone() };
-    let LogSummary { newest_manifest, lost } = cut(copied).await.map_err(Error::Samples)?;
+    let copied = CopiedWal { storage: scratch, map: map.clone(), blocks: blocks.clone() };
+    let WalSummary { newest_manifest, lost } = cut(copied).await.map_err(Error::Samples)?;
 
     let has_local_blocks = bucket.inherit_history(storage, &cluster, newest_manifest).await?;
     let mut state = last_state(&map, &rules, bucket.state(&cluster).await?);

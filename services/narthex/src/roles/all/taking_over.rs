@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use cluster::{Features, Incarnation};
 use ingester::{EndedLog, LastBlocks, ReplayProgress};
-use takeover::{CopiedLog, LogSummary, Takeover};
+use takeover::{CopiedWal, Takeover, WalSummary};
 use tenant_access::Access;
 use tracing::warn;
 
@@ -42,11 +42,11 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
     let router = StartupRouter::new(progress.clone(), flags.web.page()).router();
     running.serve_http(listen_http(&flags.web, &Access::default(), process).await?, router);
 
-    let cut = async |CopiedLog { storage, map, blocks }| {
+    let cut = async |CopiedWal { storage, map, blocks }| {
         let sending = flags.remote_write.options();
         let log = EndedLog { storage, map, config, progress, sending, transport: remote_write_transport(), process };
         let LastBlocks { newest_manifest, lost } = log.write_last_blocks(blocks).await?;
-        Ok(LogSummary { newest_manifest, lost })
+        Ok(WalSummary { newest_manifest, lost })
     };
     let prepared = Takeover::prepare(path, incarnation, bucket, cut).await;
     running.close_listeners().await?;
@@ -56,7 +56,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
 /// Adds the takeover to the node. Call it after the roles are added.
 pub(super) fn add(node: &mut Node, takeover: Takeover) {
     let takeover = Arc::new(takeover);
-    let parts = takeover::Node {
+    let parts = takeover::TakeoverNode {
         map: node.map.clone(),
         reporter: node.member().reporter.clone(),
         rules: node.parts.rules.clone().expect("a node with all roles evaluates rules"),
