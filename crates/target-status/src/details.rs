@@ -13,14 +13,14 @@ pub struct JobStatus {
     pub found: u64,
     /// The targets that relabelling kept, but that cannot be scraped.
     pub refused: u64,
-    pub refused_examples: Vec<RefusedTarget>,
+    pub refused_examples: Vec<RejectedTarget>,
     pub discovery_errors: Vec<String>,
     /// Whether a mechanism has not looked for targets yet.
     pub is_discovering: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedTarget {
+pub struct RejectedTarget {
     /// The group of the target, such as `file:index`.
     pub source: String,
     pub error: String,
@@ -47,7 +47,7 @@ impl JobStatus {
 #[serde(rename_all = "camelCase", default)]
 pub struct ScrapeDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub last_error_kind: Option<ErrorKind>,
+    pub last_error_kind: Option<ScrapeErrorKind>,
     /// The line of the response that cannot be parsed, counted from 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_error_line: Option<usize>,
@@ -55,7 +55,7 @@ pub struct ScrapeDetails {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub last_response: Option<String>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub refused_samples: Vec<RefusedSamples>,
+    pub refused_samples: Vec<RejectedSamples>,
     /// The silent scraper that owns the target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub covering_for: Option<String>,
@@ -64,7 +64,7 @@ pub struct ScrapeDetails {
 /// Why a scrape failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum ErrorKind {
+pub enum ScrapeErrorKind {
     /// The name of the host was not resolved.
     Lookup,
     ConnectionRefused,
@@ -103,8 +103,8 @@ pub enum ErrorKind {
 
 /// The samples of one scrape that were not stored for one reason, although the scrape succeeded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RefusedSamples {
-    pub reason: RefusalReason,
+pub struct RejectedSamples {
+    pub reason: SampleRejectionReason,
     pub count: u64,
     /// The labels of one of their series.
     pub example: String,
@@ -112,7 +112,7 @@ pub struct RefusedSamples {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum RefusalReason {
+pub enum SampleRejectionReason {
     /// The series already has a value for that time.
     Duplicate,
     /// The series has a newer sample.

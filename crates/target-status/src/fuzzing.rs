@@ -1,6 +1,6 @@
 //! Entry points for fuzzing. They must return for any input.
 
-use crate::{Question, answer, read};
+use crate::{ScraperRequest, answer, read};
 
 /// Decodes the input as each type of response. Valid responses must not change when they are written and read again.
 pub fn fuzz_answer(bytes: &[u8]) {
@@ -30,7 +30,7 @@ pub fn fuzz_answer(bytes: &[u8]) {
 pub fn fuzz_question(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     let (path, query) = text.split_once('\n').unwrap_or((text, ""));
-    if let Ok(question) = Question::parse(path, query) {
-        assert_eq!(Question::parse(question.path(), &question.query()), Ok(question));
+    if let Ok(question) = ScraperRequest::parse(path, query) {
+        assert_eq!(ScraperRequest::parse(question.path(), &question.query()), Ok(question));
     }
 }

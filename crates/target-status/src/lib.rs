@@ -15,10 +15,10 @@ pub mod read;
 mod values;
 
 pub use details::{
-    ErrorKind, JOB_EXAMPLES_MAX, JobStatus, RefusalReason, RefusedSamples, RefusedTarget, ScrapeDetails,
+    JOB_EXAMPLES_MAX, JobStatus, RejectedSamples, RejectedTarget, SampleRejectionReason, ScrapeDetails, ScrapeErrorKind,
 };
-pub use next_scrape::{DroppingRule, Fate, NextScrape, NextScrapeRequest, ScrapedLine};
-pub use question::{Question, TargetFilter, UnknownQuestion, split_tenants, with_tenants};
+pub use next_scrape::{DroppingRule, NextScrape, NextScrapeRequest, SampleFate, ScrapedLine};
+pub use question::{ScraperRequest, ScraperRequestError, TargetFilter, split_tenants, with_tenants};
 pub use read::ReadError;
 pub use values::{ActiveTarget, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot};
 

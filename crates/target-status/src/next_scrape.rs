@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::RefusalReason;
+use crate::SampleRejectionReason;
 
 /// Selects a target, and lines of its response.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,14 +32,14 @@ pub struct NextScrape {
     /// Samples that storage rejected in a write that this scrape shared with others. They may be listed as stored.
     pub write_refusals: Vec<String>,
     /// The number of all lines that match the search, by fate.
-    pub counts: BTreeMap<Fate, u64>,
+    pub counts: BTreeMap<SampleFate, u64>,
     /// The first matching lines of each fate, in the order of the response.
     pub lines: Vec<ScrapedLine>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Fate {
+pub enum SampleFate {
     Stored,
     /// Another line has the same series and time, so only one value is stored.
     Mixed,
@@ -61,7 +61,7 @@ pub struct ScrapedLine {
     /// The line number, counted from 1.
     pub number: usize,
     pub text: String,
-    pub fate: Fate,
+    pub fate: SampleFate,
     /// The labels after relabelling.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub series: Option<String>,
@@ -69,7 +69,7 @@ pub struct ScrapedLine {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rule: Option<DroppingRule>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub reason: Option<RefusalReason>,
+    pub reason: Option<SampleRejectionReason>,
     /// Why the line is invalid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,

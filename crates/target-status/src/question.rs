@@ -18,7 +18,7 @@ pub struct TargetFilter {
 
 /// A request for the state of targets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Question {
+pub enum ScraperRequest {
     /// `targets`
     Targets(TargetFilter),
     /// `scrape_pools`
@@ -33,7 +33,7 @@ pub enum Question {
 
 /// Why a request is invalid, or cannot be served by a single scraper.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum UnknownQuestion {
+pub enum ScraperRequestError {
     /// The path is unknown.
     #[error("a scraper knows nothing of {0:?}")]
     Path(String),
@@ -76,65 +76,67 @@ impl TargetFilter {
     }
 }
 
-impl Question {
+impl ScraperRequest {
     /// The path below `/api/v1/`.
     pub fn path(&self) -> &'static str {
         match self {
-            Question::Targets(_) => "targets",
-            Question::ScrapePools => "scrape_pools",
-            Question::Metadata(_) => "targets/metadata",
-            Question::RelabelRules(_) => "targets/relabel_steps",
-            Question::NextScrape(_) => "next_scrape",
+            ScraperRequest::Targets(_) => "targets",
+            ScraperRequest::ScrapePools => "scrape_pools",
+            ScraperRequest::Metadata(_) => "targets/metadata",
+            ScraperRequest::RelabelRules(_) => "targets/relabel_steps",
+            ScraperRequest::NextScrape(_) => "next_scrape",
         }
     }
 
     /// The query, escaped.
     pub fn query(&self) -> String {
         match self {
-            Question::Targets(wanted) if wanted.scrape_pool.is_empty() => format!("state={}", wanted.state()),
-            Question::Targets(wanted) => {
+            ScraperRequest::Targets(wanted) if wanted.scrape_pool.is_empty() => format!("state={}", wanted.state()),
+            ScraperRequest::Targets(wanted) => {
                 format!("state={}&scrapePool={}", wanted.state(), escape(&wanted.scrape_pool))
             }
-            Question::ScrapePools | Question::Metadata(None) => String::new(),
-            Question::Metadata(Some(family)) => format!("metric={}", escape(family)),
-            Question::RelabelRules(pool) => format!("scrapePool={}&labels=%7B%7D", escape(pool)),
-            Question::NextScrape(request) => format!("request={}", escape(&serde_json::json!(request).to_string())),
+            ScraperRequest::ScrapePools | ScraperRequest::Metadata(None) => String::new(),
+            ScraperRequest::Metadata(Some(family)) => format!("metric={}", escape(family)),
+            ScraperRequest::RelabelRules(pool) => format!("scrapePool={}&labels=%7B%7D", escape(pool)),
+            ScraperRequest::NextScrape(request) => {
+                format!("request={}", escape(&serde_json::json!(request).to_string()))
+            }
         }
     }
 
     /// Parses a path and a query.
-    pub fn parse(path: &str, query: &str) -> Result<Question, UnknownQuestion> {
+    pub fn parse(path: &str, query: &str) -> Result<ScraperRequest, ScraperRequestError> {
         let known: &[&str] = match path {
             "targets" => &["state", "scrapePool"],
             "scrape_pools" => &[],
             "targets/metadata" => &["metric"],
             "targets/relabel_steps" => &["scrapePool", "labels"],
             "next_scrape" => &["request"],
-            _ => return Err(UnknownQuestion::Path(path.to_owned())),
+            _ => return Err(ScraperRequestError::Path(path.to_owned())),
         };
         let mut pairs = Vec::new();
         for pair in query.split('&').filter(|p| !p.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-            let name = unescaped(name).ok_or(UnknownQuestion::Query)?;
+            let name = unescaped(name).ok_or(ScraperRequestError::Query)?;
             if !known.contains(&name.as_str()) {
-                return Err(UnknownQuestion::Parameter(name));
+                return Err(ScraperRequestError::Parameter(name));
             }
-            pairs.push((name, unescaped(value).ok_or(UnknownQuestion::Query)?));
+            pairs.push((name, unescaped(value).ok_or(ScraperRequestError::Query)?));
         }
         let get = |name: &str| pairs.iter().find(|(n, _)| n == name).map_or(String::new(), |(_, v)| v.clone());
         Ok(match path {
-            "targets" => Question::Targets(TargetFilter::of(get("scrapePool"), &get("state"))),
-            "scrape_pools" => Question::ScrapePools,
-            "targets/metadata" => Question::Metadata(Some(get("metric")).filter(|family| !family.is_empty())),
-            "next_scrape" => {
-                Question::NextScrape(serde_json::from_str(&get("request")).map_err(|_| UnknownQuestion::Query)?)
-            }
-            _ if get("scrapePool").is_empty() => return Err(UnknownQuestion::Missing("scrapePool")),
+            "targets" => ScraperRequest::Targets(TargetFilter::of(get("scrapePool"), &get("state"))),
+            "scrape_pools" => ScraperRequest::ScrapePools,
+            "targets/metadata" => ScraperRequest::Metadata(Some(get("metric")).filter(|family| !family.is_empty())),
+            "next_scrape" => ScraperRequest::NextScrape(
+                serde_json::from_str(&get("request")).map_err(|_| ScraperRequestError::Query)?,
+            ),
+            _ if get("scrapePool").is_empty() => return Err(ScraperRequestError::Missing("scrapePool")),
             // With labels, the steps would contain outputs, which a scraper does not compute.
             _ if !matches!(get("labels").as_str(), "" | "{}") => {
-                return Err(UnknownQuestion::Parameter("labels".to_owned()));
+                return Err(ScraperRequestError::Parameter("labels".to_owned()));
             }
-            _ => Question::RelabelRules(get("scrapePool")),
+            _ => ScraperRequest::RelabelRules(get("scrapePool")),
         })
     }
 }
@@ -149,10 +151,10 @@ pub fn with_tenants(query: &str, tenants: &[TenantId]) -> String {
 }
 
 /// The inverse of [`with_tenants`].
-pub fn split_tenants(query: &str) -> Result<(Vec<TenantId>, &str), UnknownQuestion> {
+pub fn split_tenants(query: &str) -> Result<(Vec<TenantId>, &str), ScraperRequestError> {
     let Some(rest) = query.strip_prefix("tenants=") else { return Ok((vec![TenantId::anonymous()], query)) };
-    let (names, query) = rest.split_once('&').ok_or(UnknownQuestion::Query)?;
-    Ok((names.split('|').map(TenantId::new).collect::<Option<_>>().ok_or(UnknownQuestion::Query)?, query))
+    let (names, query) = rest.split_once('&').ok_or(ScraperRequestError::Query)?;
+    Ok((names.split('|').map(TenantId::new).collect::<Option<_>>().ok_or(ScraperRequestError::Query)?, query))
 }
 
 fn unescaped(text: &str) -> Option<String> {

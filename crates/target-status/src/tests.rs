@@ -24,10 +24,14 @@ fn target(pool: &str, url: &str) -> ActiveTarget {
         scrape_timeout: "10s".to_owned(),
         scraper: None,
         details: ScrapeDetails {
-            last_error_kind: Some(ErrorKind::InvalidLine),
+            last_error_kind: Some(ScrapeErrorKind::InvalidLine),
             last_error_line: Some(3),
             last_response: Some("a-b 1".to_owned()),
-            refused_samples: vec![RefusedSamples { reason: RefusalReason::TooOld, count: 2, example: "m".to_owned() }],
+            refused_samples: vec![RejectedSamples {
+                reason: SampleRejectionReason::TooOld,
+                count: 2,
+                example: "m".to_owned(),
+            }],
             covering_for: Some("a".to_owned()),
         },
     }
@@ -129,16 +133,17 @@ fn what_scrapers_hold_is_united_in_the_order_of_one() {
 fn kinds_of_later_versions_are_read() {
     let text = answer::targets(&snapshot()).replace("invalidLine", "new").replace("tooOld", "new");
     let details = read::targets(&text).unwrap().active.remove(0).details;
-    assert_eq!(details.last_error_kind, Some(ErrorKind::Other));
-    assert_eq!(details.refused_samples[0].reason, RefusalReason::Other);
+    assert_eq!(details.last_error_kind, Some(ScrapeErrorKind::Other));
+    assert_eq!(details.refused_samples[0].reason, SampleRejectionReason::Other);
 }
 
 #[test]
 fn the_next_scrape_travels_between_nodes() {
     let labels = [("a&b".to_owned(), "c=\"%".to_owned())].into();
-    let question = Question::NextScrape(NextScrapeRequest { labels, search: "a +".to_owned(), ..Default::default() });
-    assert_eq!(Question::parse(question.path(), &question.query()), Ok(question));
-    for scrape in [None, Some(NextScrape { counts: [(Fate::Stored, 2)].into(), ..NextScrape::default() })] {
+    let question =
+        ScraperRequest::NextScrape(NextScrapeRequest { labels, search: "a +".to_owned(), ..Default::default() });
+    assert_eq!(ScraperRequest::parse(question.path(), &question.query()), Ok(question));
+    for scrape in [None, Some(NextScrape { counts: [(SampleFate::Stored, 2)].into(), ..NextScrape::default() })] {
         assert_eq!(read::next_scrape(&answer::next_scrape(&scrape)), Ok(scrape));
     }
 }
@@ -147,19 +152,19 @@ fn the_next_scrape_travels_between_nodes() {
 fn questions_are_asked_and_understood() {
     let pool = "a b&c=%ä".to_owned();
     for (question, path, query) in [
-        (Question::Targets(TargetFilter::all()), "targets", "state=any"),
+        (ScraperRequest::Targets(TargetFilter::all()), "targets", "state=any"),
         (
-            Question::Targets(TargetFilter { scrape_pool: pool.clone(), active: true, dropped: false }),
+            ScraperRequest::Targets(TargetFilter { scrape_pool: pool.clone(), active: true, dropped: false }),
             "targets",
             "state=active&scrapePool=a%20b%26c%3D%25%C3%A4",
         ),
-        (Question::ScrapePools, "scrape_pools", ""),
-        (Question::Metadata(None), "targets/metadata", ""),
-        (Question::Metadata(Some("m".to_owned())), "targets/metadata", "metric=m"),
-        (Question::RelabelRules("p".to_owned()), "targets/relabel_steps", "scrapePool=p&labels=%7B%7D"),
+        (ScraperRequest::ScrapePools, "scrape_pools", ""),
+        (ScraperRequest::Metadata(None), "targets/metadata", ""),
+        (ScraperRequest::Metadata(Some("m".to_owned())), "targets/metadata", "metric=m"),
+        (ScraperRequest::RelabelRules("p".to_owned()), "targets/relabel_steps", "scrapePool=p&labels=%7B%7D"),
     ] {
         assert_eq!((question.path(), question.query().as_str()), (path, query));
-        assert_eq!(Question::parse(path, query), Ok(question));
+        assert_eq!(ScraperRequest::parse(path, query), Ok(question));
     }
     for (path, query, expected) in [
         ("query", "", "a scraper knows nothing of \"query\""),
@@ -173,7 +178,7 @@ fn questions_are_asked_and_understood() {
         ("targets", "state=%zz", "the query cannot be decoded"),
         ("targets", "state=%ff", "the query cannot be decoded"),
     ] {
-        assert_eq!(Question::parse(path, query).unwrap_err().to_string(), expected, "{path}?{query}");
+        assert_eq!(ScraperRequest::parse(path, query).unwrap_err().to_string(), expected, "{path}?{query}");
     }
 }
 
@@ -208,7 +213,7 @@ fn a_scraper_without_tenants_answers_only_for_the_default_tenant() {
         let tenants = Vec::from_iter(names.split('|').filter_map(model::TenantId::new));
         let query = crate::with_tenants("state=any", &tenants);
         assert_eq!(crate::split_tenants(&query), Ok((tenants, "state=any")));
-        assert_eq!(Question::parse("targets", &query).is_ok(), is_answered, "{query}");
+        assert_eq!(ScraperRequest::parse("targets", &query).is_ok(), is_answered, "{query}");
     }
     assert!(crate::split_tenants("tenants=a||b&").is_err());
 }

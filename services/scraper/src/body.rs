@@ -13,7 +13,7 @@ use exposition::{Sample, Staleness};
 use model::{
     DurationMs, Exemplar, HistogramError, Labels, Metadata, MetricType, SampleValue, SeriesId, TenantId, TimestampMs,
 };
-use target_status::RefusalReason;
+use target_status::SampleRejectionReason;
 use writer::AcceptedRange;
 
 use crate::families::Families;
@@ -95,7 +95,7 @@ pub(crate) struct Row {
 pub(crate) struct Refusal {
     /// As in [`Row`].
     pub(crate) line: u32,
-    pub(crate) reason: RefusalReason,
+    pub(crate) reason: SampleRejectionReason,
 }
 
 /// A native histogram to write.
@@ -434,7 +434,7 @@ impl Reader<'_> {
     }
 
     #[cold]
-    fn refuse(&mut self, reason: RefusalReason) {
+    fn refuse(&mut self, reason: SampleRejectionReason) {
         self.rows.refusals.push(Refusal { line: self.line(), reason });
     }
 
@@ -462,7 +462,7 @@ impl Reader<'_> {
         self.counts.post_relabel += 1;
         let timestamp = self.timestamp(histogram.as_ref().map_or(sample.timestamp, |h| h.timestamp));
         if repeated && timestamp.is_none() {
-            self.refuse(RefusalReason::Duplicate);
+            self.refuse(SampleRejectionReason::Duplicate);
             return Ok(None);
         }
         let is_taken = match histogram {
@@ -517,11 +517,11 @@ impl Reader<'_> {
         match timestamp {
             None => Some(self.context.at.0),
             Some(at) if at > self.context.admission.newest.0 => {
-                self.refuse(RefusalReason::TooFarInFuture);
+                self.refuse(SampleRejectionReason::TooFarInFuture);
                 None
             }
             Some(at) if at < self.context.admission.oldest.0 => {
-                self.refuse(RefusalReason::TooOld);
+                self.refuse(SampleRejectionReason::TooOld);
                 None
             }
             Some(at) => {

@@ -10,7 +10,7 @@ use config::RelabelAction;
 use exposition::{Entry, LabelsScratch, Parser, Series};
 use model::{Labels, TimestampMs, date};
 use role_api::RpcError;
-use target_status::{DroppingRule, Fate, NextScrape, NextScrapeRequest, RefusalReason, ScrapedLine};
+use target_status::{DroppingRule, NextScrape, NextScrapeRequest, SampleFate, SampleRejectionReason, ScrapedLine};
 use tokio::sync::oneshot;
 
 use crate::body::ReadError;
@@ -103,9 +103,9 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
             Ok(Some(_)) => continue,
             Ok(None) => return answer,
             Err(error) => {
-                let line = new_line(error.line, line_of(body, error.line), Fate::Invalid, quote);
+                let line = new_line(error.line, line_of(body, error.line), SampleFate::Invalid, quote);
                 // Count the invalid line even if it does not match the search, because no later line was read.
-                *answer.counts.entry(Fate::Invalid).or_default() += 1;
+                *answer.counts.entry(SampleFate::Invalid).or_default() += 1;
                 answer.lines.push(ScrapedLine { error: Some(quote(&error.to_string())), ..line });
                 return answer;
             }
@@ -138,7 +138,7 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
 /// What has become of the sample lines of a body, by [`crate::body::Row::line`].
 struct Fates {
     is_stored: bool,
-    refused: HashMap<u32, RefusalReason>,
+    refused: HashMap<u32, SampleRejectionReason>,
     mixed: HashSet<u32>,
     histograms: HashSet<u32>,
 }
@@ -156,14 +156,14 @@ impl Fates {
         }
     }
 
-    fn of_line(&self, line: u32, labels: &Result<Option<Labels>, ReadError>) -> Fate {
+    fn of_line(&self, line: u32, labels: &Result<Option<Labels>, ReadError>) -> SampleFate {
         match labels {
-            Err(_) => Fate::Invalid,
-            Ok(None) => Fate::Dropped,
-            Ok(Some(_)) if self.refused.contains_key(&line) => Fate::Refused,
-            Ok(Some(_)) if !self.is_stored => Fate::Discarded,
-            Ok(Some(_)) if self.mixed.contains(&line) => Fate::Mixed,
-            Ok(Some(_)) => Fate::Stored,
+            Err(_) => SampleFate::Invalid,
+            Ok(None) => SampleFate::Dropped,
+            Ok(Some(_)) if self.refused.contains_key(&line) => SampleFate::Refused,
+            Ok(Some(_)) if !self.is_stored => SampleFate::Discarded,
+            Ok(Some(_)) if self.mixed.contains(&line) => SampleFate::Mixed,
+            Ok(Some(_)) => SampleFate::Stored,
         }
     }
 }
@@ -174,13 +174,13 @@ fn relabel(scrape: &Scrape, series: &Series<'_>, exposed: &mut LabelsScratch) ->
 }
 
 /// Counts a line, and returns whether it is listed.
-fn count(counts: &mut BTreeMap<Fate, u64>, fate: Fate) -> bool {
+fn count(counts: &mut BTreeMap<SampleFate, u64>, fate: SampleFate) -> bool {
     let count = counts.entry(fate).or_default();
     *count += 1;
     *count <= LINES_MAX
 }
 
-fn new_line(number: usize, text: &[u8], fate: Fate, quote: Quote<'_>) -> ScrapedLine {
+fn new_line(number: usize, text: &[u8], fate: SampleFate, quote: Quote<'_>) -> ScrapedLine {
     let text = quote(&String::from_utf8_lossy(text));
     ScrapedLine { number, text, fate, series: None, rule: None, reason: None, error: None }
 }

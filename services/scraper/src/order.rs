@@ -7,7 +7,7 @@ use std::collections::hash_map::Entry;
 
 use foldhash::fast::RandomState;
 use model::{SampleValue, SeriesId};
-use target_status::RefusalReason;
+use target_status::SampleRejectionReason;
 
 use crate::body::{Refusal, Row, Rows};
 
@@ -76,12 +76,12 @@ impl NewestSamples {
             // A repeat may bring a new exemplar, and the last write may have failed.
             Ordering::Equal if value.means(&newest.value) => true,
             Ordering::Equal => {
-                refusals.push(Refusal { line: row.line, reason: RefusalReason::Duplicate });
+                refusals.push(Refusal { line: row.line, reason: SampleRejectionReason::Duplicate });
                 false
             }
             Ordering::Less if older == OlderSamples::Keep => true,
             Ordering::Less => {
-                refusals.push(Refusal { line: row.line, reason: RefusalReason::OutOfOrder });
+                refusals.push(Refusal { line: row.line, reason: SampleRejectionReason::OutOfOrder });
                 false
             }
         };
@@ -106,6 +106,6 @@ mod tests {
             let value = SampleValue::Histogram(Box::new(Histogram { count, sum: f64::NAN, ..Histogram::default() }));
             assert_eq!(newest.admit(&row, &value, OlderSamples::Drop, &mut refusals), is_written);
         }
-        assert!(matches!(refusals[..], [Refusal { line: 1, reason: RefusalReason::Duplicate }]));
+        assert!(matches!(refusals[..], [Refusal { line: 1, reason: SampleRejectionReason::Duplicate }]));
     }
 }

@@ -11,7 +11,9 @@ use model::{DurationMs, Labels, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
 use proto::v1::JobTargets;
-use target_status::{ActiveTarget, ErrorKind, JOB_EXAMPLES_MAX, JobStatus, RefusedTarget, ScrapeDetails, TargetFilter};
+use target_status::{
+    ActiveTarget, JOB_EXAMPLES_MAX, JobStatus, RejectedTarget, ScrapeDetails, ScrapeErrorKind, TargetFilter,
+};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tracing::{error, info};
@@ -71,7 +73,7 @@ pub(crate) struct Pool {
 #[derive(Default)]
 struct RefusedTargets {
     count: u64,
-    examples: Vec<RefusedTarget>,
+    examples: Vec<RejectedTarget>,
     /// Hashes of the targets' errors, each of which is logged once.
     logged: HashSet<u64>,
 }
@@ -252,7 +254,7 @@ impl Pool {
             let previous = handed_over.remove(&hash);
             let forced_error = match duty {
                 Duty::Scrape => over_limit.clone(),
-                Duty::ReportDown(error) => Some((ErrorKind::NodeDown, error)),
+                Duty::ReportDown(error) => Some((ScrapeErrorKind::NodeDown, error)),
                 Duty::Remote => {
                     self.remote.insert(hash, target);
                     self.handed_over.extend(previous.map(|previous| (hash, previous)));
@@ -332,7 +334,10 @@ impl Pool {
         let limit = self.settings.config.limits.targets;
         (limit > 0 && count as u64 > limit).then(|| {
             self.shared.metrics.over_target_limit.inc();
-            (ErrorKind::Limit, format!("target_limit exceeded (number of targets: {count}, limit: {limit})").into())
+            (
+                ScrapeErrorKind::Limit,
+                format!("target_limit exceeded (number of targets: {count}, limit: {limit})").into(),
+            )
         })
     }
 
@@ -398,7 +403,7 @@ impl Pool {
             self.refused.count += 1;
             if self.refused.examples.len() < JOB_EXAMPLES_MAX {
                 let source = limits::shortened(&httpclient::without_password(&group.source)).into_owned();
-                self.refused.examples.push(RefusedTarget { source, error });
+                self.refused.examples.push(RejectedTarget { source, error });
             }
         }
     }

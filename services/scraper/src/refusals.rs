@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use exposition::{Entry, LabelsScratch, Parser};
-use target_status::{RefusalReason, RefusedSamples};
+use target_status::{RejectedSamples, SampleRejectionReason};
 
 use crate::body::Refusal;
 use crate::coalesce::WriteOutcome;
@@ -13,17 +13,17 @@ use crate::source::Scrape;
 pub(crate) fn all<'a>(scrape: &'a Scrape, written: Option<&'a WriteOutcome>) -> impl Iterator<Item = Refusal> + 'a {
     let limited = written.and_then(|written| written.refused.as_ref());
     let rows = limited.into_iter().flat_map(|limited| scrape.rows.all().filter(|row| limited.0.contains(&row.id)));
-    let of_ingesters = rows.map(|row| Refusal { line: row.line, reason: RefusalReason::SeriesLimit });
+    let of_ingesters = rows.map(|row| Refusal { line: row.line, reason: SampleRejectionReason::SeriesLimit });
     scrape.rows.refusals.iter().copied().chain(of_ingesters)
 }
 
 /// Counts the rejections by reason. Parses the body again, up to the last example.
-pub(crate) fn summary(scrape: &Scrape, written: Option<&WriteOutcome>) -> Vec<RefusedSamples> {
-    let mut by_reason: BTreeMap<RefusalReason, (u32, u64)> = BTreeMap::new();
+pub(crate) fn summary(scrape: &Scrape, written: Option<&WriteOutcome>) -> Vec<RejectedSamples> {
+    let mut by_reason: BTreeMap<SampleRejectionReason, (u32, u64)> = BTreeMap::new();
     for Refusal { line, reason } in all(scrape, written) {
         by_reason.entry(reason).or_insert((line, 0)).1 += 1;
     }
-    let summarize = |(reason, (line, count))| RefusedSamples {
+    let summarize = |(reason, (line, count))| RejectedSamples {
         reason,
         count,
         example: series_of(scrape, line).unwrap_or_default(),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use exposition::{LinesError, ParseErrorKind};
 use httpclient::{BodyError, FetchCause, FetchError};
-use target_status::{ErrorKind, ScrapeDetails};
+use target_status::{ScrapeDetails, ScrapeErrorKind};
 
 use crate::body::ReadError;
 use crate::room::NoRoom;
@@ -15,12 +15,12 @@ const QUOTE_BYTES_MAX: usize = 256;
 const MASKED_BYTES_MAX: usize = 8 << 10;
 
 /// An error that every scrape of a target gets, without a request.
-pub(crate) type ForcedError = (ErrorKind, Arc<str>);
+pub(crate) type ForcedError = (ScrapeErrorKind, Arc<str>);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ScrapeError {
     #[error("{1}")]
-    Forced(ErrorKind, Arc<str>),
+    Forced(ScrapeErrorKind, Arc<str>),
     #[error(transparent)]
     Fetch(#[from] FetchError),
     #[error(transparent)]
@@ -45,7 +45,7 @@ impl ScrapeError {
         let kind = self.kind(body);
         let line = match self {
             ScrapeError::Read(ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error)))
-                if kind == ErrorKind::InvalidLine =>
+                if kind == ScrapeErrorKind::InvalidLine =>
             {
                 Some(error.line)
             }
@@ -53,7 +53,7 @@ impl ScrapeError {
         };
         let quoted = match (self, kind, line) {
             (ScrapeError::Status { body_start, .. }, ..) => body_start.as_slice(),
-            (_, ErrorKind::WebPage | ErrorKind::ContentType, _) => body,
+            (_, ScrapeErrorKind::WebPage | ScrapeErrorKind::ContentType, _) => body,
             // A body whose histograms were converted ends before the line.
             (ScrapeError::Read(ReadError::Parse(_)), _, Some(line)) => line_of(body, line),
             _ => &[],
@@ -69,56 +69,56 @@ impl ScrapeError {
         }
     }
 
-    fn kind(&self, body: &[u8]) -> ErrorKind {
+    fn kind(&self, body: &[u8]) -> ScrapeErrorKind {
         match self {
             ScrapeError::Forced(kind, _) => *kind,
             ScrapeError::Fetch(error) => kind_of_fetch(error),
-            ScrapeError::Body(BodyError::TooLong { .. }) => ErrorKind::Limit,
-            ScrapeError::Body(BodyError::Gzip(_)) => ErrorKind::InvalidBody,
-            ScrapeError::Body(BodyError::Connection(_)) => ErrorKind::Connection,
-            ScrapeError::Timeout(_) => ErrorKind::Timeout,
-            ScrapeError::LookupTimeout { .. } => ErrorKind::Lookup,
-            ScrapeError::Status { code: 401 | 403, .. } => ErrorKind::AccessDenied,
-            ScrapeError::Status { code: 404, .. } => ErrorKind::NotFound,
-            ScrapeError::Status { .. } => ErrorKind::HttpStatus,
+            ScrapeError::Body(BodyError::TooLong { .. }) => ScrapeErrorKind::Limit,
+            ScrapeError::Body(BodyError::Gzip(_)) => ScrapeErrorKind::InvalidBody,
+            ScrapeError::Body(BodyError::Connection(_)) => ScrapeErrorKind::Connection,
+            ScrapeError::Timeout(_) => ScrapeErrorKind::Timeout,
+            ScrapeError::LookupTimeout { .. } => ScrapeErrorKind::Lookup,
+            ScrapeError::Status { code: 401 | 403, .. } => ScrapeErrorKind::AccessDenied,
+            ScrapeError::Status { code: 404, .. } => ScrapeErrorKind::NotFound,
+            ScrapeError::Status { .. } => ScrapeErrorKind::HttpStatus,
             ScrapeError::Read(error) => kind_of_read(error, body),
-            ScrapeError::NoRoom(_) => ErrorKind::Memory,
-            ScrapeError::Panicked => ErrorKind::Other,
+            ScrapeError::NoRoom(_) => ScrapeErrorKind::Memory,
+            ScrapeError::Panicked => ScrapeErrorKind::Other,
         }
     }
 }
 
-fn kind_of_fetch(error: &FetchError) -> ErrorKind {
+fn kind_of_fetch(error: &FetchError) -> ScrapeErrorKind {
     match error.cause() {
-        FetchCause::Credentials => ErrorKind::Credentials,
-        FetchCause::Lookup => ErrorKind::Lookup,
-        FetchCause::ConnectionRefused => ErrorKind::ConnectionRefused,
-        FetchCause::Unreachable => ErrorKind::Unreachable,
-        FetchCause::Timeout => ErrorKind::Timeout,
-        FetchCause::Proxy => ErrorKind::Proxy,
-        FetchCause::Tls => ErrorKind::Tls,
-        FetchCause::Connection => ErrorKind::Connection,
-        FetchCause::Other => ErrorKind::Other,
+        FetchCause::Credentials => ScrapeErrorKind::Credentials,
+        FetchCause::Lookup => ScrapeErrorKind::Lookup,
+        FetchCause::ConnectionRefused => ScrapeErrorKind::ConnectionRefused,
+        FetchCause::Unreachable => ScrapeErrorKind::Unreachable,
+        FetchCause::Timeout => ScrapeErrorKind::Timeout,
+        FetchCause::Proxy => ScrapeErrorKind::Proxy,
+        FetchCause::Tls => ScrapeErrorKind::Tls,
+        FetchCause::Connection => ScrapeErrorKind::Connection,
+        FetchCause::Other => ScrapeErrorKind::Other,
     }
 }
 
-fn kind_of_read(error: &ReadError, body: &[u8]) -> ErrorKind {
+fn kind_of_read(error: &ReadError, body: &[u8]) -> ScrapeErrorKind {
     match error {
         ReadError::Parse(_) | ReadError::ContentType(_) if body.trim_ascii_start().starts_with(b"<") => {
-            ErrorKind::WebPage
+            ScrapeErrorKind::WebPage
         }
         ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error))
             if *error.kind == ParseErrorKind::NoEof =>
         {
-            ErrorKind::InvalidBody
+            ScrapeErrorKind::InvalidBody
         }
-        ReadError::Parse(_) | ReadError::Lines(LinesError::Parse(_)) => ErrorKind::InvalidLine,
-        ReadError::ContentType(_) => ErrorKind::ContentType,
-        ReadError::Lines(_) | ReadError::Histogram(_) => ErrorKind::InvalidBody,
-        ReadError::Series(error) if error.is_limit() => ErrorKind::Limit,
-        ReadError::Series(_) | ReadError::Labels(_) => ErrorKind::InvalidSeries,
-        ReadError::SampleLimit | ReadError::BucketLimit => ErrorKind::Limit,
-        ReadError::CacheFull(_) => ErrorKind::Other,
+        ReadError::Parse(_) | ReadError::Lines(LinesError::Parse(_)) => ScrapeErrorKind::InvalidLine,
+        ReadError::ContentType(_) => ScrapeErrorKind::ContentType,
+        ReadError::Lines(_) | ReadError::Histogram(_) => ScrapeErrorKind::InvalidBody,
+        ReadError::Series(error) if error.is_limit() => ScrapeErrorKind::Limit,
+        ReadError::Series(_) | ReadError::Labels(_) => ScrapeErrorKind::InvalidSeries,
+        ReadError::SampleLimit | ReadError::BucketLimit => ScrapeErrorKind::Limit,
+        ReadError::CacheFull(_) => ScrapeErrorKind::Other,
     }
 }
 

@@ -9,7 +9,7 @@ use httpclient::{BodyError, HeaderName, HeaderValue, Inflate, header};
 use model::{Clock, DurationMs, TenantId, TimestampMs};
 use parking_lot::Mutex;
 use process::task;
-use target_status::{RefusalReason, RefusedSamples, ScrapeDetails, TargetHealth};
+use target_status::{RejectedSamples, SampleRejectionReason, ScrapeDetails, TargetHealth};
 use tokio::sync::{Semaphore, SemaphorePermit, oneshot, watch};
 use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
@@ -209,7 +209,7 @@ async fn body_start(mut response: httpclient::Response) -> Option<Vec<u8>> {
     body.finish().ok()
 }
 
-async fn summarize_refusals(scrape: &Arc<Scrape>, written: &Option<WriteOutcome>) -> Vec<RefusedSamples> {
+async fn summarize_refusals(scrape: &Arc<Scrape>, written: &Option<WriteOutcome>) -> Vec<RejectedSamples> {
     if scrape.body.len() <= INLINE_BODY_BYTES_MAX || refusals::all(scrape, written.as_ref()).next().is_none() {
         return refusals::summary(scrape, written.as_ref());
     }
@@ -538,8 +538,8 @@ impl ScrapeLoop {
         let metrics = &self.shared.metrics;
         for refusal in &rows.refusals {
             match refusal.reason {
-                RefusalReason::Duplicate => metrics.duplicates.inc(),
-                RefusalReason::OutOfOrder => metrics.out_of_order.inc(),
+                SampleRejectionReason::Duplicate => metrics.duplicates.inc(),
+                SampleRejectionReason::OutOfOrder => metrics.out_of_order.inc(),
                 _ => metrics.out_of_bounds.inc(),
             };
         }
@@ -555,13 +555,13 @@ impl ScrapeLoop {
     }
 
     /// Records the rejected samples, and logs the reasons that begin or end.
-    fn set_refused(&self, now: Vec<RefusedSamples>) {
+    fn set_refused(&self, now: Vec<RejectedSamples>) {
         let before = std::mem::replace(&mut self.status.lock().details.refused_samples, now.clone());
-        let lacks = |all: &[RefusedSamples], one: &RefusedSamples| all.iter().all(|other| other.reason != one.reason);
-        for RefusedSamples { reason, count, example } in now.iter().filter(|one| lacks(&before, one)) {
+        let lacks = |all: &[RejectedSamples], one: &RejectedSamples| all.iter().all(|other| other.reason != one.reason);
+        for RejectedSamples { reason, count, example } in now.iter().filter(|one| lacks(&before, one)) {
             warn!(target = %self.shown_url(), ?reason, count, example, "samples of a target are refused");
         }
-        for RefusedSamples { reason, .. } in before.iter().filter(|one| lacks(&now, one)) {
+        for RejectedSamples { reason, .. } in before.iter().filter(|one| lacks(&now, one)) {
             info!(target = %self.shown_url(), ?reason, "samples of a target are no longer refused");
         }
     }

@@ -9,7 +9,7 @@ use proto::v1::scraper_client::ScraperClient;
 use relabel::Rule;
 use role_api::{RpcError, RpcFuture, ScrapingNode};
 use target_status::{
-    NextScrape, NextScrapeRequest, Question, ReadError, TargetFilter, TargetMetadata, TargetsSnapshot, read,
+    NextScrape, NextScrapeRequest, ReadError, ScraperRequest, TargetFilter, TargetMetadata, TargetsSnapshot, read,
     with_tenants,
 };
 
@@ -29,7 +29,7 @@ impl RemoteScraper {
     fn ask<T: Send + 'static>(
         &self,
         tenants: &[TenantId],
-        question: Question,
+        question: ScraperRequest,
         read: fn(&str) -> Result<T, ReadError>,
     ) -> RpcFuture<T> {
         let link = self.0.clone();
@@ -49,15 +49,15 @@ impl RemoteScraper {
 
 impl ScrapingNode for RemoteScraper {
     fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
-        self.ask(tenants, Question::Targets(wanted), read::targets)
+        self.ask(tenants, ScraperRequest::Targets(wanted), read::targets)
     }
 
     fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>> {
-        self.ask(tenants, Question::ScrapePools, read::scrape_pools)
+        self.ask(tenants, ScraperRequest::ScrapePools, read::scrape_pools)
     }
 
     fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
-        self.ask(tenants, Question::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
+        self.ask(tenants, ScraperRequest::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
             Ok(rules) => Ok(Some(rules)),
             // The scraper has no such pool.
             Err(ReadError::Refused(_)) => Ok(None),
@@ -66,10 +66,10 @@ impl ScrapingNode for RemoteScraper {
     }
 
     fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
-        self.ask(tenants, Question::Metadata(family), read::metadata)
+        self.ask(tenants, ScraperRequest::Metadata(family), read::metadata)
     }
 
     fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
-        self.ask(tenants, Question::NextScrape(request), read::next_scrape)
+        self.ask(tenants, ScraperRequest::NextScrape(request), read::next_scrape)
     }
 }

@@ -7,7 +7,7 @@ use futures::FutureExt;
 use proto::v1::PeerRequest;
 use proto::v1::scraper_server::{Scraper, ScraperServer};
 use role_api::{RpcError, ScrapingNode};
-use target_status::{Question, answer, split_tenants};
+use target_status::{ScraperRequest, answer, split_tenants};
 use tonic::{Request, Response, Status};
 
 use super::{CallGate, ReplyStream, ServingNode, pieces};
@@ -47,17 +47,19 @@ async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) ->
         Ok(split) => split,
         Err(error) => return Ok(answer::refusal(&error.to_string())),
     };
-    match Question::parse(&path, query) {
-        Ok(Question::Targets(wanted)) => write_json(scraper.targets(&tenants, wanted).await?, answer::targets).await,
-        Ok(Question::ScrapePools) => Ok(answer::scrape_pools(&scraper.scrape_pools(&tenants).await?)),
-        Ok(Question::Metadata(family)) => {
+    match ScraperRequest::parse(&path, query) {
+        Ok(ScraperRequest::Targets(wanted)) => {
+            write_json(scraper.targets(&tenants, wanted).await?, answer::targets).await
+        }
+        Ok(ScraperRequest::ScrapePools) => Ok(answer::scrape_pools(&scraper.scrape_pools(&tenants).await?)),
+        Ok(ScraperRequest::Metadata(family)) => {
             write_json(scraper.metadata(&tenants, family).await?, |all| answer::metadata(all)).await
         }
-        Ok(Question::RelabelRules(pool)) => Ok(match scraper.relabel_rules(&tenants, pool.clone()).await? {
+        Ok(ScraperRequest::RelabelRules(pool)) => Ok(match scraper.relabel_rules(&tenants, pool.clone()).await? {
             Some(rules) => answer::relabel_rules(&rules),
             None => answer::refusal(&format!("scrape pool {pool:?} not found")),
         }),
-        Ok(Question::NextScrape(request)) => {
+        Ok(ScraperRequest::NextScrape(request)) => {
             write_json(scraper.next_scrape(&tenants, request).await?, answer::next_scrape).await
         }
         Err(error) => Ok(answer::refusal(&error.to_string())),

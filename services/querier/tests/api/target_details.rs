@@ -8,7 +8,7 @@ use axum::http::Request;
 use http_body_util::BodyExt;
 use querier::{ApiOptions, DroppedTarget};
 use serde_json::{Value, json};
-use target_status::{ErrorKind, JobStatus};
+use target_status::{JobStatus, ScrapeErrorKind};
 use tenant_access::Caller;
 use tower::ServiceExt;
 
@@ -26,7 +26,7 @@ enum Client {
 async fn get(client: Client, route: &str) -> Value {
     let mut process = scraping_process();
     let details = &mut process.targets.active[2].details;
-    details.last_error_kind = Some(ErrorKind::WebPage);
+    details.last_error_kind = Some(ScrapeErrorKind::WebPage);
     details.last_response = Some("<secret>".to_owned());
     let job = JobStatus { discovery_errors: vec!["/etc/secret".to_owned()], ..JobStatus::default() };
     process.targets.jobs.insert("a".to_owned(), job);

@@ -56,7 +56,7 @@ fn the_memory_of_earlier_bodies_does_not_change_the_samples() {
 
 fn older_and_revised(rows: &Rows) -> (usize, usize) {
     let count = |reason| rows.refusals.iter().filter(|refusal| refusal.reason == reason).count();
-    (count(RefusalReason::OutOfOrder), count(RefusalReason::Duplicate))
+    (count(SampleRejectionReason::OutOfOrder), count(SampleRejectionReason::Duplicate))
 }
 
 /// Reads each body at its second. Returns the samples as second and value, or count of a histogram.

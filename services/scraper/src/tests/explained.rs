@@ -2,7 +2,7 @@
 
 use model::TenantId;
 use role_api::ScrapingNode;
-use target_status::{ErrorKind, Fate, NextScrape, NextScrapeRequest, RefusalReason, ScrapeDetails};
+use target_status::{NextScrape, NextScrapeRequest, SampleFate, SampleRejectionReason, ScrapeDetails, ScrapeErrorKind};
 
 use super::support::{Reply, ScraperFixture, TestServer, job, until};
 use crate::next_scrape::WAITERS_MAX;
@@ -33,7 +33,7 @@ async fn next_scrape(fixture: &ScraperFixture, search: &str) -> NextScrape {
     panic!("every scrape timed out");
 }
 
-fn fates(scrape: &NextScrape) -> Vec<(usize, Fate)> {
+fn fates(scrape: &NextScrape) -> Vec<(usize, SampleFate)> {
     scrape.lines.iter().map(|line| (line.number, line.fate)).collect()
 }
 
@@ -42,25 +42,31 @@ async fn an_error_has_a_kind_and_quotes_the_response() {
     let failing = |status: &str, body: &str| Reply { status: status.to_owned(), ..Reply::text(body) };
     let long = "x".repeat(9000);
     for (settings, reply, kind, line, quote) in [
-        ("", Reply::text("a 1\nqueue-depth 1\nb 1\n"), ErrorKind::InvalidLine, Some(2), Some("queue-depth 1")),
+        ("", Reply::text("a 1\nqueue-depth 1\nb 1\n"), ScrapeErrorKind::InvalidLine, Some(2), Some("queue-depth 1")),
         (
             "convert_classic_histograms_to_nhcb: true",
             Reply::text("a 1\nb-c 1\n"),
-            ErrorKind::InvalidLine,
+            ScrapeErrorKind::InvalidLine,
             Some(2),
             None,
         ),
-        ("", Reply::text("\n<html>Sign in"), ErrorKind::WebPage, None, Some("<html>Sign in")),
-        ("", Reply::of("text/html", "<html>"), ErrorKind::WebPage, None, Some("<html>")),
-        ("", Reply::of("application/json", "{}"), ErrorKind::ContentType, None, Some("{}")),
-        ("", Reply::of("application/openmetrics-text", "a 1\n"), ErrorKind::InvalidBody, None, None),
-        ("", Reply::text("a{b=\"1\",b=\"2\"} 1\n"), ErrorKind::InvalidSeries, None, None),
-        ("", failing("500 Oops", "no tls certificate\n"), ErrorKind::HttpStatus, None, Some("no tls certificate")),
-        ("", failing("403 Forbidden", &long), ErrorKind::AccessDenied, None, Some(&long[..256])),
-        ("", Reply::status("404 Not Found"), ErrorKind::NotFound, None, None),
-        ("", Reply::hang(), ErrorKind::Timeout, None, None),
-        ("sample_limit: 1", Reply::text("a 1\nb 1\n"), ErrorKind::Limit, None, None),
-        ("authorization: {credentials_file: missing-token}", Reply::text(""), ErrorKind::Credentials, None, None),
+        ("", Reply::text("\n<html>Sign in"), ScrapeErrorKind::WebPage, None, Some("<html>Sign in")),
+        ("", Reply::of("text/html", "<html>"), ScrapeErrorKind::WebPage, None, Some("<html>")),
+        ("", Reply::of("application/json", "{}"), ScrapeErrorKind::ContentType, None, Some("{}")),
+        ("", Reply::of("application/openmetrics-text", "a 1\n"), ScrapeErrorKind::InvalidBody, None, None),
+        ("", Reply::text("a{b=\"1\",b=\"2\"} 1\n"), ScrapeErrorKind::InvalidSeries, None, None),
+        (
+            "",
+            failing("500 Oops", "no tls certificate\n"),
+            ScrapeErrorKind::HttpStatus,
+            None,
+            Some("no tls certificate"),
+        ),
+        ("", failing("403 Forbidden", &long), ScrapeErrorKind::AccessDenied, None, Some(&long[..256])),
+        ("", Reply::status("404 Not Found"), ScrapeErrorKind::NotFound, None, None),
+        ("", Reply::hang(), ScrapeErrorKind::Timeout, None, None),
+        ("sample_limit: 1", Reply::text("a 1\nb 1\n"), ScrapeErrorKind::Limit, None, None),
+        ("authorization: {credentials_file: missing-token}", Reply::text(""), ScrapeErrorKind::Credentials, None, None),
     ] {
         let server = TestServer::start(move |_| reply.clone()).await;
         let fixture = ScraperFixture::start(&job(&format!("    {settings}\n"), &[&server.address])).await;
@@ -93,7 +99,7 @@ async fn a_closed_port_is_told_from_a_closed_proxy() {
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = socket.local_addr().unwrap().to_string();
     let proxy = format!("    proxy_url: http://{address}\n");
-    for (settings, kind) in [("", ErrorKind::ConnectionRefused), (proxy.as_str(), ErrorKind::Proxy)] {
+    for (settings, kind) in [("", ScrapeErrorKind::ConnectionRefused), (proxy.as_str(), ScrapeErrorKind::Proxy)] {
         let fixture = ScraperFixture::start(&job(settings, &[&address])).await;
         details(&fixture, &format!("{kind:?}"), |details| details.last_error_kind == Some(kind)).await;
     }
@@ -122,8 +128,8 @@ async fn each_line_has_its_fate_and_refused_samples_are_counted() {
                  {action: drop, source_labels: [__name__], regex: go_.*}]\n";
     let fixture = ScraperFixture::start(&job(rules, &[&server.address])).await;
     let scrape = next_scrape(&fixture, "").await;
-    use Fate::{Dropped, Mixed, Refused, Stored};
-    use RefusalReason::{Duplicate, OutOfOrder, TooFarInFuture, TooOld};
+    use SampleFate::{Dropped, Mixed, Refused, Stored};
+    use SampleRejectionReason::{Duplicate, OutOfOrder, TooFarInFuture, TooOld};
     let expected = [
         (2, Stored),
         (3, Refused),
@@ -167,11 +173,14 @@ async fn a_long_response_is_cut_and_its_invalid_line_is_shown() {
     let server = TestServer::start(move |_| Reply::text(body.clone())).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     let scrape = next_scrape(&fixture, "").await;
-    assert_eq!(scrape.counts, [(Fate::Invalid, 1), (Fate::Discarded, 2000)].into());
+    assert_eq!(scrape.counts, [(SampleFate::Invalid, 1), (SampleFate::Discarded, 2000)].into());
     assert_eq!(scrape.lines.len(), 501);
     assert_eq!(scrape.lines[500].text, "queue-depth 1");
     assert_eq!(scrape.lines[500].error.as_ref(), Some(&scrape.error));
-    assert_eq!(fates(&next_scrape(&fixture, "\"1999\"").await), [(2000, Fate::Discarded), (2001, Fate::Invalid)]);
+    assert_eq!(
+        fates(&next_scrape(&fixture, "\"1999\"").await),
+        [(2000, SampleFate::Discarded), (2001, SampleFate::Invalid)]
+    );
 }
 
 #[tokio::test]
