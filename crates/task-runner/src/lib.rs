@@ -10,7 +10,7 @@ mod runner;
 
 pub use admission::Limits;
 pub use metrics::Metrics;
-pub use runner::{OwnStore, Runner, Runners, Source};
+pub use runner::{OwnStore, Runner, Runners, TaskSource};
 
 #[cfg(test)]
 mod tests;

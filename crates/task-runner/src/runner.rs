@@ -35,7 +35,7 @@ const COMPUTE_QUEUE_MAX: usize = 256;
 pub type OwnStore = Box<dyn Fn(BytesRead) -> Arc<dyn Store> + Send + Sync>;
 
 /// Where a node gets the series of its tasks.
-pub enum Source {
+pub enum TaskSource {
     /// An ingester reads its head.
     Head { replica: Replica, member: Arc<dyn Member> },
     /// A store reads the blocks that are placed on it, and fetches the chunks of other sources from `cluster`.
@@ -47,7 +47,7 @@ pub enum Source {
 pub struct Runner(Arc<Shared>);
 
 struct Shared {
-    source: Source,
+    source: TaskSource,
     pool: ComputePool,
     memory: Budget,
     admission: TaskSlots,
@@ -78,7 +78,7 @@ impl Usage {
 impl Runner {
     /// Starts the threads. Tasks share `memory`.
     pub fn start(
-        source: Source,
+        source: TaskSource,
         limits: Limits,
         memory: Budget,
         tenants: Tenants,
@@ -177,22 +177,22 @@ impl Shared {
         usage: &Usage,
     ) -> Result<Selection, TaskRejection> {
         match (&self.source, input) {
-            (Source::Head { replica, member }, TaskInput::Head(head)) => {
+            (TaskSource::Head { replica, member }, TaskInput::Head(head)) => {
                 let series = fanout::select_of_head(replica, &**member, head, partitions, request).await;
                 series.map_err(|unanswered| TaskRejection::Here(unanswered.0))
             }
-            (Source::Blocks { node, store, cluster }, TaskInput::Blocks { blocks, groups }) => {
+            (TaskSource::Blocks { node, store, cluster }, TaskInput::Blocks { blocks, groups }) => {
                 let own = (node.clone(), store(usage.blocks.clone()));
                 Ok(cluster.select_of_task(own, blocks, groups, partitions, request, usage.sources.clone()))
             }
-            (Source::Head { .. }, TaskInput::Blocks { .. }) | (Source::Blocks { .. }, TaskInput::Head(_)) => {
+            (TaskSource::Head { .. }, TaskInput::Blocks { .. }) | (TaskSource::Blocks { .. }, TaskInput::Head(_)) => {
                 Err(TaskRejection::Here("the task is for a node of another role".to_owned()))
             }
         }
     }
 
     fn cost(&self, usage: &Usage, state_bytes: usize) -> TaskCost {
-        let is_own = |name: &str| matches!(&self.source, Source::Blocks { node, .. } if node.as_str() == name);
+        let is_own = |name: &str| matches!(&self.source, TaskSource::Blocks { node, .. } if node.as_str() == name);
         let fetched: u64 =
             usage.sources.counts().iter().filter(|(name, _)| !is_own(name)).map(|(_, of)| of.bytes).sum();
         TaskCost {

@@ -31,7 +31,7 @@ use role_api::{TaskMessage, TaskNode, TaskRequest};
 use storage::{Chunk, ChunkEncoding, PartitionSet, SelectError, SelectRequest, Series, SeriesBatch};
 use tokio::sync::watch;
 
-use crate::{Limits, Metrics, Runner, Source};
+use crate::{Limits, Metrics, Runner, TaskSource};
 
 pub(super) const HOUR: i64 = 3_600_000;
 /// Each series has a sample in the middle of each of these hours.
@@ -254,15 +254,15 @@ pub(super) struct Fake {
 impl Fake {
     pub(super) fn start(seed: u64) -> Fake {
         let fake = Fake { world: Arc::new(Mutex::new(World::new(seed))), runners: Arc::default(), is_in_store: false };
-        let heads = (0..6)
-            .map(|n| replica(n / 3, n % 3))
-            .map(|replica| (replica.node.clone(), Source::Head { member: fake.member(&replica).unwrap(), replica }));
+        let heads = (0..6).map(|n| replica(n / 3, n % 3)).map(|replica| {
+            (replica.node.clone(), TaskSource::Head { member: fake.member(&replica).unwrap(), replica })
+        });
         let blocks = stores().map(|node| {
             let own = fake.clone();
             let store: crate::OwnStore = Box::new(move |_| Arc::new(own.clone()));
             (
                 node.clone(),
-                Source::Blocks { node, store, cluster: Fake { is_in_store: true, ..fake.clone() }.cluster() },
+                TaskSource::Blocks { node, store, cluster: Fake { is_in_store: true, ..fake.clone() }.cluster() },
             )
         });
         let start = |source| {

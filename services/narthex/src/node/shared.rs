@@ -15,7 +15,7 @@ use querier::UsageKeeper;
 use receivers::{ReceiverPeers, Receivers};
 use role_api::TaskNode;
 use scraper::ProcessSettings;
-use task_runner::{Runner, Runners, Source};
+use task_runner::{Runner, Runners, TaskSource};
 use writer::Writer;
 
 use super::{Mode, Node};
@@ -217,7 +217,11 @@ impl Node {
     }
 
     /// Runs the tasks of queriers over `source`. An ingester is added before a store.
-    pub(crate) fn run_tasks(&mut self, source: Source, limits: fn(usize) -> task_runner::Limits) -> anyhow::Result<()> {
+    pub(crate) fn run_tasks(
+        &mut self,
+        source: TaskSource,
+        limits: fn(usize) -> task_runner::Limits,
+    ) -> anyhow::Result<()> {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         let memory = self.process.memory.budget(MemoryPurpose::Queries);
         let metrics = self.shared.task_metrics.clone();

@@ -74,7 +74,7 @@ pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Resul
     node.process.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
     let service = IngesterService::server(member.own.clone(), ingester.member(), Some(node.map.clone()), refused);
     node.parts.services.add_service(service);
-    let source = task_runner::Source::Head { replica: member.own.replica.clone(), member: ingester.member() };
+    let source = task_runner::TaskSource::Head { replica: member.own.replica.clone(), member: ingester.member() };
     node.run_tasks(source, task_runner::Limits::of_ingester)?;
     let [for_reasons, for_notes, for_status, for_leaving] = [(); 4].map(|()| ingester.clone());
     if node.has_all_roles() {

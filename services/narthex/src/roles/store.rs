@@ -76,9 +76,9 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
 }
 
 /// A task on a store also reads heads, and blocks that are placed on other stores.
-fn task_source(node: &Node, store: &BlockStore) -> task_runner::Source {
+fn task_source(node: &Node, store: &BlockStore) -> task_runner::TaskSource {
     let store = store.clone();
-    task_runner::Source::Blocks {
+    task_runner::TaskSource::Blocks {
         node: node.member().own.replica.node.clone(),
         store: Box::new(move |bytes| Arc::new(store.counting(bytes))),
         cluster: node.cluster_reader(ReadTimeouts::default(), fanout::Metrics::default()),
