@@ -1,6 +1,6 @@
 //! Calls functions and methods: checks the number of arguments and converts them to the parameter types.
 
-use crate::execute::{ExecResult, Machine, Place};
+use crate::execute::{ExecResult, Interpreter, Place};
 use crate::functions::{Call, Function};
 use crate::literal::Number;
 use crate::methods::Method;
@@ -20,7 +20,7 @@ pub(crate) fn struct_field(of: &Value, name: &str) -> Option<Value> {
     }
 }
 
-impl<'t> Machine<'t, '_, '_> {
+impl<'t> Interpreter<'t, '_, '_> {
     /// Calls a function. Errors of the function name `place`.
     pub(crate) fn call_function(
         &mut self,

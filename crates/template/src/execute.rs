@@ -188,7 +188,7 @@ impl Items {
 /// Expands the template for `dot`.
 pub(crate) fn execute<'t>(source: &'t Source<'t>, dot: Value, context: &mut Context<'_>) -> Result<Vec<u8>, String> {
     let tree = source.trees.get(source.name.as_bytes()).ok_or("template: no such template")?;
-    let mut machine = Machine {
+    let mut machine = Interpreter {
         source,
         tree,
         context,
@@ -204,7 +204,7 @@ pub(crate) fn execute<'t>(source: &'t Source<'t>, dot: Value, context: &mut Cont
     Ok(machine.out)
 }
 
-pub(crate) struct Machine<'t, 'c, 'o> {
+pub(crate) struct Interpreter<'t, 'c, 'o> {
     pub(crate) source: &'t Source<'t>,
     /// The template that is being executed.
     tree: &'t Tree,
@@ -218,7 +218,7 @@ pub(crate) struct Machine<'t, 'c, 'o> {
     template_depth: usize,
 }
 
-impl<'t> Machine<'t, '_, '_> {
+impl<'t> Interpreter<'t, '_, '_> {
     /// Sets the node that subsequent errors name.
     pub(crate) fn at(&mut self, place: Place<'t>) {
         self.place = Some(place);
