@@ -15,9 +15,9 @@ use tracing::{error, info};
 
 use crate::denials::DenialLog;
 use crate::file::LoadedFile;
-use crate::identity::{self, Identity};
+use crate::identity::{self, RequestIdentity};
 use crate::metrics::AccessMetrics;
-use crate::reload::Source;
+use crate::reload::TenantsFileSource;
 use crate::removed_tokens::RemovedTokens;
 use crate::{Caller, Denial};
 
@@ -40,10 +40,10 @@ pub enum Need {
 /// it. An invalid reload keeps the previous file in force. `Access` persists nothing: after a restart, the file and the
 /// cluster map determine the mode again.
 #[derive(Clone, Default)]
-pub struct Access(pub(crate) Arc<Shared>);
+pub struct Access(pub(crate) Arc<AccessState>);
 
 #[derive(Default)]
-pub(crate) struct Shared {
+pub(crate) struct AccessState {
     tenants: Tenants,
     /// Locked for writing while `tenants` is set, so that services know a tenant before its first request. Taken
     /// before the map is borrowed.
@@ -59,7 +59,7 @@ pub(crate) struct Shared {
     pub(crate) removed_tokens: Mutex<RemovedTokens>,
     pub(crate) denial_log: DenialLog,
     writes: WriteTable,
-    pub(crate) source: Option<Source>,
+    pub(crate) source: Option<TenantsFileSource>,
     pub(crate) metrics: AccessMetrics,
 }
 
@@ -68,13 +68,13 @@ pub(crate) struct InForce {
     pub(crate) loaded: Arc<LoadedFile>,
     /// The file that was accepted last. It is `loaded`, unless it waits to switch tenants off.
     pub(crate) newest: Arc<LoadedFile>,
-    pub(crate) mode: Mode,
+    pub(crate) mode: TenancyMode,
     /// Whether the cluster map has [`Feature::FederatedRules`].
     has_federated_rules: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Mode {
+pub(crate) enum TenancyMode {
     #[default]
     Off,
     /// The file does not enable tenants, and the node has no cluster map yet that shows whether the cluster does.
@@ -83,22 +83,22 @@ pub(crate) enum Mode {
     On,
 }
 
-impl Mode {
-    fn of(file: &TenantsFile, map: Option<&ClusterMap>, may_switch_off: impl Fn() -> bool) -> Mode {
+impl TenancyMode {
+    fn of(file: &TenantsFile, map: Option<&ClusterMap>, may_switch_off: impl Fn() -> bool) -> TenancyMode {
         match (file.enabled, map.is_some_and(|map| map.features().contains(Feature::Tenants))) {
-            (true, true) => Mode::On,
-            (true, false) => Mode::Paused(TenancyPause::Waiting),
-            (false, is_recorded) if file.switched_off && (!is_recorded || may_switch_off()) => Mode::Off,
-            (false, true) => Mode::Paused(TenancyPause::FileMissing),
-            (false, false) if map.is_some_and(|map| map.cluster().is_none()) => Mode::NoMap,
-            (false, false) => Mode::Off,
+            (true, true) => TenancyMode::On,
+            (true, false) => TenancyMode::Paused(TenancyPause::Waiting),
+            (false, is_recorded) if file.switched_off && (!is_recorded || may_switch_off()) => TenancyMode::Off,
+            (false, true) => TenancyMode::Paused(TenancyPause::FileMissing),
+            (false, false) if map.is_some_and(|map| map.cluster().is_none()) => TenancyMode::NoMap,
+            (false, false) => TenancyMode::Off,
         }
     }
 }
 
 impl Access {
-    pub(crate) fn new(source: Source, loaded: LoadedFile, metrics: AccessMetrics) -> Access {
-        let access = Access(Arc::new(Shared { source: Some(source), metrics, ..Shared::default() }));
+    pub(crate) fn new(source: TenantsFileSource, loaded: LoadedFile, metrics: AccessMetrics) -> Access {
+        let access = Access(Arc::new(AccessState { source: Some(source), metrics, ..AccessState::default() }));
         access.publish(Some(Arc::new(loaded)));
         access
     }
@@ -121,7 +121,7 @@ impl Access {
     /// Like [`Access::identify`], for a listener with users, who may name any tenant.
     pub fn identify_after(&self, login: LoginStatus, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         let in_force = self.in_force();
-        let caller = Identity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
+        let caller = RequestIdentity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
         caller.map_err(|denied| self.unless_files_differ(denied)).inspect_err(|denied| self.0.metrics.count(denied))
     }
 
@@ -135,7 +135,7 @@ impl Access {
 
     /// Why this process rejects all reads and writes, if it does.
     pub fn refusal(&self) -> Option<Denial> {
-        (self.in_force().mode == Mode::Paused(TenancyPause::FileMissing)).then_some(Denial::FileMissing)
+        (self.in_force().mode == TenancyMode::Paused(TenancyPause::FileMissing)).then_some(Denial::FileMissing)
     }
 
     /// The settings under the newest cluster map. A request does not wait for the task that follows the map.
@@ -154,7 +154,7 @@ impl Access {
         if let Some(loaded) = new {
             in_force.newest = loaded;
         }
-        let waits = in_force.newest.file.switched_off && before == Mode::On && !self.may_switch_off();
+        let waits = in_force.newest.file.switched_off && before == TenancyMode::On && !self.may_switch_off();
         if !waits && !Arc::ptr_eq(&in_force.loaded, &in_force.newest) {
             self.0.removed_tokens.lock().on_reload(&in_force.loaded, &in_force.newest);
             in_force.loaded = in_force.newest.clone();
@@ -162,7 +162,7 @@ impl Access {
         }
         in_force.mode = self.mode_of(&in_force.loaded.file);
         // A process that is its own control plane sees the feature before the reload that enabled it has finished.
-        if in_force.mode == Mode::Paused(TenancyPause::FileMissing)
+        if in_force.mode == TenancyMode::Paused(TenancyPause::FileMissing)
             && let Some(next) = self.0.source.as_ref().and_then(|source| source.next.lock().take())
         {
             (in_force.mode, is_new) = (self.mode_of(&next.file), true);
@@ -172,7 +172,7 @@ impl Access {
         in_force.has_federated_rules = self.has_federated_rules();
         let file = &in_force.loaded.file;
         let mode = in_force.mode;
-        let pause = if let Mode::Paused(pause) = mode { Some(pause) } else { None };
+        let pause = if let TenancyMode::Paused(pause) = mode { Some(pause) } else { None };
         let are_grants_waiting = !in_force.has_federated_rules && file.has_grants();
         let published = self.0.tenants.current();
         if is_new || pause != published.pause || are_grants_waiting != published.are_grants_waiting {
@@ -187,18 +187,20 @@ impl Access {
         }
         match mode {
             _ if mode == before => {}
-            Mode::On => info!("tenants are on"),
-            Mode::Off if file.switched_off => info!("tenants are switched off"),
-            Mode::Paused(_) if file.switched_off => info!("switched_off waits until no node has tenants on"),
-            Mode::Paused(TenancyPause::FileMissing) => error!("{}: it refuses reads and writes", Denial::FileMissing),
-            Mode::Off | Mode::NoMap | Mode::Paused(TenancyPause::Waiting) => {}
+            TenancyMode::On => info!("tenants are on"),
+            TenancyMode::Off if file.switched_off => info!("tenants are switched off"),
+            TenancyMode::Paused(_) if file.switched_off => info!("switched_off waits until no node has tenants on"),
+            TenancyMode::Paused(TenancyPause::FileMissing) => {
+                error!("{}: it refuses reads and writes", Denial::FileMissing)
+            }
+            TenancyMode::Off | TenancyMode::NoMap | TenancyMode::Paused(TenancyPause::Waiting) => {}
         }
         in_force.clone()
     }
 
-    fn mode_of(&self, file: &TenantsFile) -> Mode {
+    fn mode_of(&self, file: &TenantsFile) -> TenancyMode {
         let map = self.0.map.get().map(watch::Receiver::borrow);
-        Mode::of(file, map.as_deref().map(|map| &**map), || self.may_switch_off())
+        TenancyMode::of(file, map.as_deref().map(|map| &**map), || self.may_switch_off())
     }
 
     fn has_federated_rules(&self) -> bool {
@@ -231,7 +233,7 @@ impl TenantsReporter for Access {
 
 impl server::TokenChecker for Access {
     fn are_checked(&self) -> bool {
-        matches!(self.in_force().mode, Mode::On | Mode::Paused(_))
+        matches!(self.in_force().mode, TenancyMode::On | TenancyMode::Paused(_))
     }
 
     fn is_token(&self, headers: &HeaderMap) -> bool {

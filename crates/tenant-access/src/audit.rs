@@ -14,7 +14,7 @@ use server::{LoginStatus, RequestClient, short_header};
 use tracing::info;
 
 use crate::access::InForce;
-use crate::identity::{ALL_TENANTS, Identity};
+use crate::identity::{ALL_TENANTS, RequestIdentity};
 use crate::routes;
 
 /// Limit of the target and of the body in the line. A longer one ends with `...`.
@@ -22,7 +22,7 @@ const QUOTED_BYTES_MAX: usize = 8 << 10;
 
 /// An audit record. It is logged when it is dropped, because a request can take effect although its client has
 /// disconnected.
-pub(crate) struct Record {
+pub(crate) struct AuditRecord {
     request: String,
     /// The beginning of the form or rule group, as far as the handler has read it.
     body: Arc<Mutex<Vec<u8>>>,
@@ -35,9 +35,9 @@ pub(crate) struct Record {
     status: Option<u16>,
 }
 
-impl Record {
+impl AuditRecord {
     /// There is no record for a request that only reads, or writes samples.
-    pub(crate) fn begin(request: Request, in_force: &InForce, login: LoginStatus) -> (Request, Option<Record>) {
+    pub(crate) fn begin(request: Request, in_force: &InForce, login: LoginStatus) -> (Request, Option<AuditRecord>) {
         let path = request.uri().path();
         let has_text = path.starts_with("/api/v1/admin/") || path.contains("/config/v1/rules");
         let changes = has_text
@@ -49,7 +49,7 @@ impl Record {
         }
         let headers = request.headers();
         let identity =
-            Identity::resolve(in_force, headers, login, routes::unlisted_tenants(request.method(), path)).ok();
+            RequestIdentity::resolve(in_force, headers, login, routes::unlisted_tenants(request.method(), path)).ok();
         let token = identity.as_ref().and_then(|identity| identity.token).map(|token| format!("token {}", token.name));
         let operator = identity.as_ref().filter(|identity| identity.is_operator).map(|_| "operator".to_owned());
         let tenant = identity.map(|identity| {
@@ -60,7 +60,7 @@ impl Record {
             let named = if identity.named.is_empty() { vec![TenantId::anonymous()] } else { identity.named };
             named.iter().map(|id| file.name(id)).collect::<Vec<_>>().join("|")
         });
-        let record = Record {
+        let record = AuditRecord {
             request: format!("{} {}", request.method(), config::without_secrets(&request.uri().to_string(), "xxxxx")),
             body: Arc::default(),
             client: RequestClient::of(headers, request.extensions()),
@@ -87,7 +87,7 @@ impl Record {
     }
 }
 
-impl Drop for Record {
+impl Drop for AuditRecord {
     fn drop(&mut self) {
         let body = quoted(&self.body.lock());
         info!(

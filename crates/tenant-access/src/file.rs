@@ -17,7 +17,7 @@ pub(crate) const FILE_BYTES_MAX: u64 = 16 << 20;
 
 /// Why a tenants file is not used.
 #[derive(Debug, thiserror::Error)]
-pub enum FileError {
+pub enum TenantsFileError {
     #[error("read {path}: {cause}")]
     Read { path: PathBuf, cause: io::Error },
     #[error("{path} has more than {} MiB", FILE_BYTES_MAX >> 20)]
@@ -27,7 +27,7 @@ pub enum FileError {
 }
 
 /// Reads and checks a file as a process does at its start.
-pub fn check_file(path: &Path) -> Result<Arc<TenantsFile>, FileError> {
+pub fn check_file(path: &Path) -> Result<Arc<TenantsFile>, TenantsFileError> {
     Ok(LoadedFile::parse(path, &read(path)?, None)?.file)
 }
 
@@ -42,10 +42,14 @@ pub(crate) struct LoadedFile {
 
 impl LoadedFile {
     /// `in_force` is the previous file, if tenants are on.
-    pub(crate) fn parse(path: &Path, text: &str, in_force: Option<&TenantsFile>) -> Result<LoadedFile, FileError> {
+    pub(crate) fn parse(
+        path: &Path,
+        text: &str,
+        in_force: Option<&TenantsFile>,
+    ) -> Result<LoadedFile, TenantsFileError> {
         let dir = path.parent().unwrap_or(Path::new("")).to_string_lossy();
         let parsed = in_force.map_or_else(|| parse_tenants(text, &dir), |old| parse_next_tenants(text, &dir, old));
-        let file = parsed.map_err(|cause| FileError::Refused { path: path.to_owned(), cause })?;
+        let file = parsed.map_err(|cause| TenantsFileError::Refused { path: path.to_owned(), cause })?;
         let mut tokens = HashMap::new();
         for (id, tenant) in &file.tenants {
             tokens.extend(tenant.tokens.iter().map(|token| (token.sha256, (id.clone(), token.clone()))));
@@ -54,12 +58,12 @@ impl LoadedFile {
     }
 }
 
-pub(crate) fn read(path: &Path) -> Result<String, FileError> {
-    let failed = |cause| FileError::Read { path: path.to_owned(), cause };
+pub(crate) fn read(path: &Path) -> Result<String, TenantsFileError> {
+    let failed = |cause| TenantsFileError::Read { path: path.to_owned(), cause };
     let mut bytes = Vec::new();
     File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)).map_err(failed)?;
     if bytes.len() as u64 > FILE_BYTES_MAX {
-        return Err(FileError::TooLarge { path: path.to_owned() });
+        return Err(TenantsFileError::TooLarge { path: path.to_owned() });
     }
     config::text_of(bytes).map_err(failed)
 }

@@ -13,9 +13,9 @@ use server::{LoginStatus, TokenName};
 use tenants::{FairSemaphore, Permission, TenancyPause};
 use tower::ServiceExt;
 
-use crate::access::{InForce, Mode};
-use crate::audit::Record;
-use crate::identity::{self, AllTenants, Identity, TENANT_HEADER};
+use crate::access::{InForce, TenancyMode};
+use crate::audit::AuditRecord;
+use crate::identity::{self, AllTenants, RequestIdentity, TENANT_HEADER};
 use crate::routes::{self, Route};
 use crate::{Access, Caller, Denial, Need};
 
@@ -50,7 +50,7 @@ impl Guard {
         let in_force = self.access.in_force();
         // The listener adds the result of basic authentication. Without it, the request is not authenticated.
         let login = request.extensions().get().copied().unwrap_or(LoginStatus::Missing);
-        let (request, record) = Record::begin(request, &in_force, login);
+        let (request, record) = AuditRecord::begin(request, &in_force, login);
         let response = self.judge(request, &in_force, login).await;
         if let Some(record) = record {
             record.end(response.status());
@@ -76,7 +76,7 @@ impl Guard {
             };
             return self.with_cors(response, origin).await;
         }
-        if in_force.mode == Mode::Off && login != LoginStatus::Missing {
+        if in_force.mode == TenancyMode::Off && login != LoginStatus::Missing {
             return self.pass(request).await;
         }
         if *method == Method::OPTIONS && path.starts_with("/api/v1/") {
@@ -85,7 +85,7 @@ impl Guard {
         if (self.is_page)(&request) {
             return self.pass(request).await;
         }
-        let is_counted = in_force.mode == Mode::On
+        let is_counted = in_force.mode == TenancyMode::On
             && request.version() < Version::HTTP_2
             && matches!(route, Some(Route::Needs(Need::Right(_))));
         let admitted = admit(in_force, route, &request, login).and_then(|caller| {
@@ -180,7 +180,7 @@ impl Guard {
 
 fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: LoginStatus) -> Result<Caller, Denial> {
     let unlisted = routes::unlisted_tenants(request.method(), request.uri().path());
-    let identity = match Identity::resolve(in_force, request.headers(), login, unlisted) {
+    let identity = match RequestIdentity::resolve(in_force, request.headers(), login, unlisted) {
         Err(_) if route == Some(Route::Probe) && login == LoginStatus::NotNeeded => {
             return Ok(Caller::new(Vec::new(), false));
         }
@@ -212,11 +212,11 @@ async fn without_details(response: Response) -> Response {
 fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> Result<Value, Denial> {
     let file = &*in_force.loaded.file;
     let default = TenantId::anonymous();
-    if in_force.mode == Mode::Paused(TenancyPause::FileMissing) {
+    if in_force.mode == TenancyMode::Paused(TenancyPause::FileMissing) {
         return Err(Denial::FileMissing);
     }
-    let enabled = in_force.mode == Mode::On;
-    let identity = match Identity::of(in_force, headers, login) {
+    let enabled = in_force.mode == TenancyMode::On;
+    let identity = match RequestIdentity::of(in_force, headers, login) {
         Err(Denial::NoCredentials) => {
             return Ok(json!({ "enabled": enabled, "operator": false, "default": TenantId::ANONYMOUS, "tenants": [] }));
         }

@@ -8,7 +8,7 @@ use server::LoginStatus;
 use sha2::{Digest, Sha256};
 use tenants::{Permission, TenancyPause, TenantToken, TenantsFile};
 
-use crate::access::{InForce, Mode};
+use crate::access::{InForce, TenancyMode};
 use crate::file::LoadedFile;
 use crate::{Caller, Denial, Need};
 
@@ -54,9 +54,9 @@ struct TenantHeader {
 }
 
 /// Who has sent a request, whatever its route.
-pub(crate) struct Identity<'a> {
+pub(crate) struct RequestIdentity<'a> {
     file: &'a TenantsFile,
-    mode: Mode,
+    mode: TenancyMode,
     /// Stored names, sorted and unique. Empty if the request has neither header nor token.
     pub(crate) named: Vec<TenantId>,
     pub(crate) token: Option<&'a TenantToken>,
@@ -67,9 +67,13 @@ pub(crate) struct Identity<'a> {
     is_undecided: bool,
 }
 
-impl<'a> Identity<'a> {
-    pub(crate) fn of(in_force: &'a InForce, headers: &HeaderMap, login: LoginStatus) -> Result<Identity<'a>, Denial> {
-        Identity::resolve(in_force, headers, login, Unlisted::Reject)
+impl<'a> RequestIdentity<'a> {
+    pub(crate) fn of(
+        in_force: &'a InForce,
+        headers: &HeaderMap,
+        login: LoginStatus,
+    ) -> Result<RequestIdentity<'a>, Denial> {
+        RequestIdentity::resolve(in_force, headers, login, Unlisted::Reject)
     }
 
     pub(crate) fn resolve(
@@ -77,10 +81,10 @@ impl<'a> Identity<'a> {
         headers: &HeaderMap,
         login: LoginStatus,
         unlisted: Unlisted,
-    ) -> Result<Identity<'a>, Denial> {
+    ) -> Result<RequestIdentity<'a>, Denial> {
         let file = &*in_force.loaded.file;
         let mode = in_force.mode;
-        let operator = Identity {
+        let operator = RequestIdentity {
             file,
             mode,
             named: Vec::new(),
@@ -91,14 +95,14 @@ impl<'a> Identity<'a> {
         };
         if !file.enabled {
             let has_token = login != LoginStatus::User && headers.contains_key(AUTHORIZATION);
-            let is_undecided = mode != Mode::Off && (has_token || headers.contains_key(TENANT_HEADER));
-            let is_missing = mode == Mode::Paused(TenancyPause::FileMissing);
+            let is_undecided = mode != TenancyMode::Off && (has_token || headers.contains_key(TENANT_HEADER));
+            let is_missing = mode == TenancyMode::Paused(TenancyPause::FileMissing);
             return match login {
                 LoginStatus::Missing if is_missing && has_token => Err(Denial::FileMissing),
                 LoginStatus::Missing => Err(Denial::NoCredentials),
-                LoginStatus::User => Ok(Identity { is_undecided, ..operator }),
+                LoginStatus::User => Ok(RequestIdentity { is_undecided, ..operator }),
                 LoginStatus::NotNeeded => {
-                    Ok(Identity { is_undecided, is_operator: !(is_missing && is_undecided), ..operator })
+                    Ok(RequestIdentity { is_undecided, is_operator: !(is_missing && is_undecided), ..operator })
                 }
             };
         }
@@ -107,10 +111,12 @@ impl<'a> Identity<'a> {
         if login == LoginStatus::User {
             return operator.with_operator_header(TenantHeader { names, has_all }, unlisted);
         }
-        let tenant = Identity { named: Vec::new(), is_operator: false, ..operator };
+        let tenant = RequestIdentity { named: Vec::new(), is_operator: false, ..operator };
         let only = |id: &TenantId| !has_all && names.iter().all(|name| name.as_str() == file.name(id));
         match token(&in_force.loaded, headers)? {
-            Some((id, token)) if only(id) => Ok(Identity { named: vec![id.clone()], token: Some(token), ..tenant }),
+            Some((id, token)) if only(id) => {
+                Ok(RequestIdentity { named: vec![id.clone()], token: Some(token), ..tenant })
+            }
             Some(_) => Err(Denial::OtherTenant),
             // `trust_header` does not replace the passwords of the listener.
             None if login == LoginStatus::Missing => Err(Denial::NoCredentials),
@@ -118,28 +124,36 @@ impl<'a> Identity<'a> {
             // Without users, an anonymous caller is an operator, but must not read the tenants that have tokens.
             None if has_all => Err(Denial::AllNeedsOperator),
             None if names.is_empty() && file.operator_name.is_some() => Err(Denial::NoTenant),
-            None if names.is_empty() => Ok(Identity { is_operator: true, ..tenant }),
+            None if names.is_empty() => Ok(RequestIdentity { is_operator: true, ..tenant }),
             // To name the default tenant gives no more than to name none.
             None if file.trust_header || (only(&TenantId::anonymous()) && !file.require_tenant) => {
-                Ok(Identity { named: stored(file, names, Unlisted::Reject)?, ..tenant })
+                Ok(RequestIdentity { named: stored(file, names, Unlisted::Reject)?, ..tenant })
             }
             None => Err(Denial::UntrustedHeader),
         }
     }
 
     /// Adds the tenants that an authenticated operator names.
-    fn with_operator_header(self, header: TenantHeader, unlisted: Unlisted) -> Result<Identity<'a>, Denial> {
+    fn with_operator_header(self, header: TenantHeader, unlisted: Unlisted) -> Result<RequestIdentity<'a>, Denial> {
         let file = self.file;
         let TenantHeader { mut names, has_all } = header;
         names.retain(|name| Some(name) != file.operator_name.as_ref());
         if !has_all {
-            return Ok(Identity { named: stored(file, names, unlisted)?, all_tenants: AllTenants::Permitted, ..self });
+            return Ok(RequestIdentity {
+                named: stored(file, names, unlisted)?,
+                all_tenants: AllTenants::Permitted,
+                ..self
+            });
         }
         if !names.is_empty() {
             return Err(Denial::AllWithTenant);
         }
         // A parsed file always has the default tenant.
-        Ok(Identity { named: file.tenants.keys().cloned().collect(), all_tenants: AllTenants::Requested, ..self })
+        Ok(RequestIdentity {
+            named: file.tenants.keys().cloned().collect(),
+            all_tenants: AllTenants::Requested,
+            ..self
+        })
     }
 
     pub(crate) fn reads_all(&self) -> bool {
@@ -163,18 +177,18 @@ impl<'a> Identity<'a> {
 
     fn check(&self, right: Permission) -> Result<(), Denial> {
         match self.mode {
-            Mode::Off => Ok(()),
-            Mode::NoMap if self.is_undecided => Err(Denial::NoMap),
-            Mode::NoMap => Ok(()),
-            Mode::Paused(TenancyPause::FileMissing) => Err(Denial::FileMissing),
+            TenancyMode::Off => Ok(()),
+            TenancyMode::NoMap if self.is_undecided => Err(Denial::NoMap),
+            TenancyMode::NoMap => Ok(()),
+            TenancyMode::Paused(TenancyPause::FileMissing) => Err(Denial::FileMissing),
             _ if self.named.is_empty() && self.file.require_tenant => Err(Denial::NoTenant),
             _ if !self.has(right) => Err(Denial::MissingRight(right)),
             _ if self.reads_all() && right != Permission::Read => Err(Denial::AllOnlyReads),
             _ if self.named.len() > 1 && right != Permission::Read => Err(Denial::SeveralTenants),
-            Mode::Paused(TenancyPause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => {
+            TenancyMode::Paused(TenancyPause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => {
                 Err(Denial::NotOnYet)
             }
-            Mode::Paused(TenancyPause::Waiting) | Mode::On => Ok(()),
+            TenancyMode::Paused(TenancyPause::Waiting) | TenancyMode::On => Ok(()),
         }
     }
 }

@@ -24,6 +24,6 @@ mod tests;
 pub use access::{Access, Need};
 pub use caller::Caller;
 pub use denied::Denial;
-pub use file::{FileError, check_file};
+pub use file::{TenantsFileError, check_file};
 pub use identity::{ALL_TENANTS, TENANT_HEADER, token_hash};
 pub use reload::{EnableFeatures, ReloadError};

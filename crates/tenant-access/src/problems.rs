@@ -8,7 +8,7 @@ use cluster::{Feature, Features, TenantsReporter};
 use health::{Problem, ProblemName, ProblemRegistry};
 
 use crate::Access;
-use crate::access::Mode;
+use crate::access::TenancyMode;
 
 /// How long a write with an ignored header is reported as a problem.
 const IGNORED_HEADER_LASTS: Duration = Duration::from_secs(300);
@@ -87,7 +87,7 @@ fn problems(access: &Access) -> Vec<Problem> {
             "Their settings have no effect until then. See features in /api/v1/status/cluster for what blocks them.";
         Problem::warning(ProblemName::TenantsFileWaiting, "", description, advice)
     });
-    let still_on = (file.switched_off && in_force.mode != Mode::Off).then(|| {
+    let still_on = (file.switched_off && in_force.mode != TenancyMode::Off).then(|| {
         let description =
             "The tenants file has `switched_off: true`, which waits until no node has multi-tenancy enabled.";
         Problem::warning(ProblemName::TenantsFileWaiting, "switched_off", description, "Give all nodes the same file.")

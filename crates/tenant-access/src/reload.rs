@@ -13,10 +13,10 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::sync::watch;
 use tracing::{error, info};
 
-use crate::access::{Mode, wanted_features};
+use crate::access::{TenancyMode, wanted_features};
 use crate::file::{self, LoadedFile};
 use crate::metrics::AccessMetrics;
-use crate::{Access, FileError, problems};
+use crate::{Access, TenantsFileError, problems};
 
 /// How often the file is read. A change counts when two reads in a row agree, so that a file is not used while it is
 /// being written.
@@ -35,7 +35,7 @@ pub type EnableFeatures = Box<dyn Fn(Vec<Feature>) -> BoxFuture<'static, Result<
 #[derive(Debug, thiserror::Error)]
 pub enum ReloadError {
     #[error("--tenants.file: {0}")]
-    File(FileError),
+    File(TenantsFileError),
     #[error("--tenants.file: record its features in the data directory: {0}")]
     Enable(Cause),
     #[error("listen for SIGHUP")]
@@ -45,7 +45,7 @@ pub enum ReloadError {
 }
 
 /// The file of a process.
-pub(crate) struct Source {
+pub(crate) struct TenantsFileSource {
     path: PathBuf,
     /// Held during a reload, so that there is one at a time.
     reloading: tokio::sync::Mutex<()>,
@@ -67,7 +67,7 @@ impl Access {
                 let loaded = file::read(path).and_then(|text| LoadedFile::parse(path, &text, None));
                 let loaded = loaded.map_err(ReloadError::File)?;
                 let (reloading, enable, next, error) = Default::default();
-                let source = Source { path: path.to_owned(), reloading, enable, next, error };
+                let source = TenantsFileSource { path: path.to_owned(), reloading, enable, next, error };
                 let checksum = loaded.checksum;
                 let access = Access::new(source, loaded, AccessMetrics::register(&process.metrics));
                 drop(task::spawn("tenants file", access.clone().follow_file(path.to_owned(), checksum, hang_ups)));
@@ -139,12 +139,12 @@ impl Access {
         self.0.source.as_ref().is_some_and(|source| source.error.lock().is_some())
     }
 
-    async fn load(&self, source: &Source) -> Result<(), ReloadError> {
+    async fn load(&self, source: &TenantsFileSource) -> Result<(), ReloadError> {
         let in_force = self.in_force();
         let path = source.path.clone();
         let has_map = self.0.map.get().is_some_and(|map| map.borrow().cluster().is_some());
         // While the map is known to lack the feature, the operator may still take the request back.
-        let may_be_on = in_force.mode == Mode::On || !has_map;
+        let may_be_on = in_force.mode == TenancyMode::On || !has_map;
         let parse = move || {
             let text = file::read(&path)?;
             let is_new = file::checksum(&text) != in_force.newest.checksum;
@@ -189,7 +189,7 @@ impl Access {
     }
 }
 
-impl Source {
+impl TenantsFileSource {
     async fn enable_for(&self, loaded: &LoadedFile) -> Result<(), ReloadError> {
         let Some(enable) = self.enable.get() else { return Ok(()) };
         enable(wanted_features(&loaded.file).iter().collect()).await.map_err(ReloadError::Enable)

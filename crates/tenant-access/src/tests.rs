@@ -19,7 +19,7 @@ use tenants::{Permission, TenancyPause};
 use tokio::sync::watch;
 use tower::ServiceExt;
 
-use crate::{Access, Caller, Denial, FileError, Need, check_file, token_hash};
+use crate::{Access, Caller, Denial, Need, TenantsFileError, check_file, token_hash};
 
 const ORG: &str = "x-scope-orgid";
 const AUTH: &str = "authorization";
@@ -436,7 +436,7 @@ async fn behind_a_gateway_a_request_without_a_tenant_is_a_problem_until_operator
 fn a_tenants_file_has_at_most_16_mib() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(crate::file::FILE_BYTES_MAX + 1).unwrap();
-    assert!(matches!(check_file(file.path()), Err(FileError::TooLarge { .. })));
+    assert!(matches!(check_file(file.path()), Err(TenantsFileError::TooLarge { .. })));
 }
 
 #[tokio::test]
