@@ -14,7 +14,7 @@ pub use config::tenants::{
 pub use limits::{FairSemaphore, Permit};
 use model::TenantId;
 pub use pair_labels::unlikely_pair_labels;
-pub use rate::{Backlog, Rates};
+pub use rate::{BacklogPermit, Rates};
 use tokio::sync::watch;
 
 /// A handle to the settings in force. The default has tenants off.

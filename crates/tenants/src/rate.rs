@@ -24,7 +24,7 @@ pub struct Rates(Mutex<HashMap<TenantId, TokenBucket>>);
 /// An admitted request with old samples. Until it is dropped, other backlogs see its samples as taken. Otherwise the
 /// concurrent requests of one sender could empty the bucket.
 #[derive(Debug)]
-pub struct Backlog<'a> {
+pub struct BacklogPermit<'a> {
     rates: &'a Rates,
     tenant: &'a TenantId,
     samples: u64,
@@ -46,9 +46,9 @@ impl Rates {
         tenant: &'a TenantId,
         samples: u64,
         samples_per_second: f64,
-    ) -> Result<Backlog<'a>, Duration> {
+    ) -> Result<BacklogPermit<'a>, Duration> {
         self.0.lock().entry(tenant.clone()).or_default().admit_backlog(samples, samples_per_second, Instant::now())?;
-        Ok(Backlog { rates: self, tenant, samples })
+        Ok(BacklogPermit { rates: self, tenant, samples })
     }
 
     /// Lets the bucket fill at the rate that other nodes leave, if that is above this node's share. Its size stays, so
@@ -63,7 +63,7 @@ impl Rates {
     }
 }
 
-impl Drop for Backlog<'_> {
+impl Drop for BacklogPermit<'_> {
     fn drop(&mut self) {
         if let Some(bucket) = self.rates.0.lock().get_mut(self.tenant) {
             bucket.backlog_pending -= self.samples;

@@ -13,7 +13,7 @@ use prometheus_client::metrics::family::Family;
 use receivers::WriteTable;
 use remote_write::v2::KnownFamilies;
 use storage::AppendOutcome;
-use tenants::{Backlog, Tenants};
+use tenants::{BacklogPermit, Tenants};
 
 use crate::write::Refusal;
 
@@ -119,7 +119,7 @@ impl TenantStates {
         tenant: &'a TenantState,
         lag: Option<DurationMs>,
         count_samples: impl FnOnce() -> u64,
-    ) -> Result<Option<Backlog<'a>>, Refusal> {
+    ) -> Result<Option<BacklogPermit<'a>>, Refusal> {
         let rate = lag.filter(|lag| *lag >= BACKLOG_AGE).and_then(|_| self.rate(tenant));
         let Some((max, share)) = rate else { return Ok(None) };
         let admitted = self.tenancy.tenants.rates().admit_backlog(&tenant.id, count_samples(), share);
