@@ -17,9 +17,9 @@ use serde_json::Value;
 use transfer::{BlockBuilder, Connection, Progress, Scratch};
 use ulid::Ulid;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
-use evaluation::{Evaluation, stored_samples};
+use evaluation::{RuleEvaluation, stored_samples};
 
 /// Pause between two reads of a sample that queries do not see yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -27,7 +27,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const LIVE_LOOKBACK: DurationMs = DurationMs::hours(1);
 
 #[derive(Clone, Debug)]
-pub struct Backfill {
+pub struct OnlineBackfill {
     pub files: Vec<String>,
     pub load: LoadOptions,
     pub start: TimestampMs,
@@ -65,10 +65,10 @@ struct Probe {
     at: TimestampMs,
 }
 
-impl Backfill {
-    pub fn run(&self, server: &Connection, console: &mut Console<'_>) -> io::Result<Outcome> {
+impl OnlineBackfill {
+    pub fn run(&self, server: &Connection, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         match self.fill(server, console) {
-            Ok(()) => Ok(Outcome::Good),
+            Ok(()) => Ok(CommandOutcome::Good),
             Err(error) => console.fail(format!("FAILED: {}", storage::chain(&error))),
         }
     }
@@ -86,7 +86,7 @@ impl Backfill {
             }
             let probes = store(server, &mut evaluations, range, scratch.path())?;
             self.until_visible(server, &probes)?;
-            for Evaluation { rule, new_samples, old_samples, differences, .. } in evaluations {
+            for RuleEvaluation { rule, new_samples, old_samples, differences, .. } in evaluations {
                 writeln!(console.out, "{}: {new_samples} samples stored, {old_samples} were there before", rule.name)?;
                 differences.report(rule, server, console)?;
                 if new_samples + old_samples == 0 {
@@ -140,14 +140,14 @@ impl Backfill {
         loaded: &Value,
         range: TimeRange,
         console: &mut Console<'_>,
-    ) -> Result<Evaluation<'a>, Error> {
+    ) -> Result<RuleEvaluation<'a>, Error> {
         let is_same = |live: &&Value| live["name"] == *rule.name && live["query"] == *rule.query;
         let mut loaded_groups = loaded["groups"].as_array().into_iter().flatten();
         let live = loaded_groups.find_map(|group| Some((group, group["rules"].as_array()?.iter().find(is_same)?)));
         let end = range.maxt.min(self.now - group.query_offset.unwrap_or_default());
         let Some((live_group, live_rule)) = live else {
             writeln!(console.err, "{} is not loaded. If you load it later, run this again to leave no gap", rule.name)?;
-            let mut evaluation = Evaluation::new(server, rule, group.interval, end);
+            let mut evaluation = RuleEvaluation::new(server, rule, group.interval, end);
             evaluation.is_loaded = false;
             return Ok(evaluation);
         };
@@ -162,7 +162,7 @@ impl Backfill {
                 .max();
         }
         let end = newest.map_or(end, |newest| end.min(TimestampMs(newest + 1)));
-        Ok(Evaluation::new(server, rule, interval.unwrap_or(group.interval), end))
+        Ok(RuleEvaluation::new(server, rule, interval.unwrap_or(group.interval), end))
     }
 
     /// In a cluster, queries see a block when a store has listed it. The next level of rules must wait for that.
@@ -188,7 +188,7 @@ impl Backfill {
 /// Uploads a block for each day with new results of rules that do not read each other.
 fn store(
     server: &Connection,
-    evaluations: &mut [Evaluation<'_>],
+    evaluations: &mut [RuleEvaluation<'_>],
     range: TimeRange,
     scratch: &Path,
 ) -> Result<Vec<Probe>, Error> {

@@ -6,14 +6,14 @@ use std::io;
 use model::TimestampMs;
 use serde::Deserialize;
 
-use crate::console::{Console, Outcome};
-use crate::query::{self, Client, Fields};
+use crate::console::{CommandOutcome, Console};
+use crate::query::{self, Fields, HttpSender};
 use crate::usage::printable;
 
 /// Maximum number of related metrics that the output names.
 const RELATED_MAX: usize = 3;
 
-pub struct Changes {
+pub struct ChangesOptions {
     pub url: String,
     pub selector: String,
     pub start: TimestampMs,
@@ -34,8 +34,8 @@ struct Row {
     related_count: usize,
 }
 
-impl Changes {
-    pub fn run(&self, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
+impl ChangesOptions {
+    pub fn run(&self, send: HttpSender<'_>, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let [start, end] = [self.start, self.end].map(|time| query::shown(query::seconds(time.0)));
         let fields: Fields =
             vec![("match[]", self.selector.clone()), ("start", start), ("end", end), ("limit", self.limit.to_string())];
@@ -51,7 +51,7 @@ impl Changes {
             writeln!(console.err, "warning: {}", printable(warning))?;
         }
         if self.prints_json {
-            return writeln!(console.out, "{data}").map(|()| Outcome::Good);
+            return writeln!(console.out, "{data}").map(|()| CommandOutcome::Good);
         }
         let rows: Vec<Row> = match serde_json::from_value(data) {
             Ok(rows) => rows,
@@ -78,6 +78,6 @@ impl Changes {
                 writeln!(console.out, "    likewise {}{rest}", printable(&named.join(", ")))?;
             }
         }
-        Ok(Outcome::Good)
+        Ok(CommandOutcome::Good)
     }
 }

@@ -12,8 +12,8 @@ use model::quote::Quoted;
 use model::{DurationMs, LabelsBuilder};
 use relabel::Verdict;
 
-use crate::check_rules::{Findings, RuleLint, check_files};
-use crate::console::{Console, Outcome};
+use crate::check_rules::{RuleFindings, RuleLint, check_files};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
 
 /// Checks that depend on other parts of the binary.
@@ -52,8 +52,8 @@ pub fn run(
     checks: &ConfigChecks,
     targets: TargetChecks<'_>,
     console: &mut Console<'_>,
-) -> io::Result<Outcome> {
-    let mut findings = Findings::default();
+) -> io::Result<CommandOutcome> {
+    let mut findings = RuleFindings::default();
     for file in files {
         writeln!(console.out, "Checking {file}")?;
         let mut warnings = Vec::new();
@@ -91,7 +91,7 @@ pub fn run(
                         "  To replace %{{NAME}} with an environment variable, add --config.expand-env"
                     )?;
                 }
-                findings = Findings { any: true, errors: true, ..findings };
+                findings = RuleFindings { any: true, errors: true, ..findings };
                 ConfigReferences::default()
             }
         };

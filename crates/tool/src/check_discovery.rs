@@ -8,7 +8,7 @@ use model::Labels;
 use serde::Serialize;
 
 use crate::check_config;
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 
 /// A discovered target.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,7 +54,7 @@ pub fn job(
 }
 
 /// Prints each target once, as JSON.
-pub fn print(mut targets: Vec<DiscoveredTarget>, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn print(mut targets: Vec<DiscoveredTarget>, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     fn map(labels: &Labels) -> BTreeMap<&str, &str> {
         labels.iter().map(|label| (label.name, label.value)).collect()
     }
@@ -66,5 +66,5 @@ pub fn print(mut targets: Vec<DiscoveredTarget>, console: &mut Console<'_>) -> i
         error: error.as_deref(),
     });
     serde_json::to_writer_pretty(&mut *console.out, &Vec::from_iter(printed))?;
-    writeln!(console.out).map(|()| Outcome::Good)
+    writeln!(console.out).map(|()| CommandOutcome::Good)
 }

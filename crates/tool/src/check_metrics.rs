@@ -5,7 +5,7 @@ use std::io::{self, Read};
 
 use config::scheme::NameValidation;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::metrics_text::{Family, Type, label_names, parse, repeated};
 
 /// Options of the check.
@@ -36,11 +36,11 @@ const PREFIXES: &[&str] = &[
 const ABBREVIATIONS: &[&str] = &["s", "ms", "us", "ns", "sec", "b", "kb", "mb", "gb", "tb", "pb", "m", "h", "d"];
 
 /// Checks metrics in the text format.
-pub fn run(input: &mut dyn Read, checks: MetricChecks, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(input: &mut dyn Read, checks: MetricChecks, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     if !checks.lint && !checks.extended {
         writeln!(console.err, "error: at least one of --extended or linting must be enabled")?;
         writeln!(console.err, "Use --extended for cardinality analysis, or remove --lint=none to enable linting")?;
-        return Ok(Outcome::Failed);
+        return Ok(CommandOutcome::Failed);
     }
     let mut text = Vec::new();
     input.read_to_end(&mut text)?;
@@ -51,17 +51,17 @@ pub fn run(input: &mut dyn Read, checks: MetricChecks, console: &mut Console<'_>
         Err(e) => {
             let doing = if checks.lint { "linting" } else { "parsing text to metric families" };
             writeln!(console.err, "error while {doing}: {e}")?;
-            return Ok(Outcome::Failed);
+            return Ok(CommandOutcome::Failed);
         }
     };
-    let mut outcome = Outcome::Good;
+    let mut outcome = CommandOutcome::Good;
     if checks.lint {
         for (name, family) in &families {
             let mut problems = problems(name, family);
             problems.sort();
             problems.iter().try_for_each(|problem| writeln!(console.err, "{name} {problem}"))?;
             if !problems.is_empty() {
-                outcome = Outcome::Lint;
+                outcome = CommandOutcome::Lint;
             }
         }
     }

@@ -9,7 +9,7 @@ use config::rule_files::UnknownKeys;
 use model::quote::Quoted;
 use rules::{GroupDefinition, LoadOptions, LoadedFile, load};
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
 
 /// Options of the check.
@@ -51,7 +51,7 @@ impl RuleLint {
 
 /// The results of all checks so far.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Findings {
+pub(crate) struct RuleFindings {
     /// Whether there were any problems.
     pub(crate) any: bool,
     /// Whether there were problems that a server would reject.
@@ -60,20 +60,25 @@ pub(crate) struct Findings {
     pub(crate) drops_label: bool,
 }
 
-impl Findings {
-    pub(crate) fn outcome(self, lint_is_fatal: bool) -> Outcome {
+impl RuleFindings {
+    pub(crate) fn outcome(self, lint_is_fatal: bool) -> CommandOutcome {
         match self {
-            Findings { errors: true, .. } => Outcome::Failed,
-            Findings { drops_label: true, .. } => Outcome::Lint,
-            Findings { any: true, .. } if lint_is_fatal => Outcome::Lint,
-            Findings { .. } => Outcome::Good,
+            RuleFindings { errors: true, .. } => CommandOutcome::Failed,
+            RuleFindings { drops_label: true, .. } => CommandOutcome::Lint,
+            RuleFindings { any: true, .. } if lint_is_fatal => CommandOutcome::Lint,
+            RuleFindings { .. } => CommandOutcome::Good,
         }
     }
 }
 
 /// Checks rule files. Without any, it checks standard input (`stdin`).
-pub fn run(files: &[String], stdin: &mut dyn Read, lint: &RuleLint, console: &mut Console<'_>) -> io::Result<Outcome> {
-    let mut findings = Findings::default();
+pub fn run(
+    files: &[String],
+    stdin: &mut dyn Read,
+    lint: &RuleLint,
+    console: &mut Console<'_>,
+) -> io::Result<CommandOutcome> {
+    let mut findings = RuleFindings::default();
     if files.is_empty() {
         writeln!(console.out, "Checking standard input")?;
         let mut text = Vec::new();
@@ -92,7 +97,7 @@ pub fn run(files: &[String], stdin: &mut dyn Read, lint: &RuleLint, console: &mu
 pub(crate) fn check_files(
     files: &[String],
     lint: &RuleLint,
-    findings: &mut Findings,
+    findings: &mut RuleFindings,
     console: &mut Console<'_>,
 ) -> io::Result<()> {
     for file in files {
@@ -114,7 +119,7 @@ fn load_groups(file: &str, text: &str, lint: &RuleLint) -> Result<LoadedFile, Ve
 fn report(
     loaded: Result<LoadedFile, Vec<String>>,
     lint: &RuleLint,
-    findings: &mut Findings,
+    findings: &mut RuleFindings,
     console: &mut Console<'_>,
 ) -> io::Result<()> {
     let LoadedFile { groups, has_ignored_documents } = match loaded {
@@ -122,7 +127,7 @@ fn report(
         Err(errors) => {
             writeln!(console.err, "  FAILED:")?;
             errors.iter().try_for_each(|error| writeln!(console.err, "{error}"))?;
-            *findings = Findings { any: true, errors: true, ..*findings };
+            *findings = RuleFindings { any: true, errors: true, ..*findings };
             return Ok(());
         }
     };

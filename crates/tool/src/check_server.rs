@@ -4,8 +4,8 @@ use std::io;
 
 use transfer::Endpoint;
 
-use crate::console::{Console, Outcome};
-use crate::query::{Call, Client};
+use crate::console::{CommandOutcome, Console};
+use crate::query::{HttpCall, HttpSender};
 
 /// The endpoint that is probed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,12 +15,12 @@ pub enum Probe {
 }
 
 /// Succeeds if the server at `url` responds with 200.
-pub fn run(url: &str, probe: Probe, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(url: &str, probe: Probe, send: HttpSender<'_>, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     let path = match probe {
         Probe::Healthy => "/-/healthy",
         Probe::Ready => "/-/ready",
     };
-    let reply = match send(&Call { url: Endpoint::new(url, path).with_query(""), form: None }) {
+    let reply = match send(&HttpCall { url: Endpoint::new(url, path).with_query(""), form: None }) {
         Ok(reply) => reply,
         Err(problem) => return console.fail(problem),
     };
@@ -28,5 +28,5 @@ pub fn run(url: &str, probe: Probe, send: Client<'_>, console: &mut Console<'_>)
     if reply.status != 200 {
         return console.fail(format!("check failed: URL={url}, status={}\n{text}", reply.status).trim_end());
     }
-    writeln!(console.err, "  SUCCESS:  {text}").map(|()| Outcome::Good)
+    writeln!(console.err, "  SUCCESS:  {text}").map(|()| CommandOutcome::Good)
 }

@@ -11,7 +11,7 @@ use config::rule_files::{RuleChecks, parse_rules};
 use config::tenants::TenantsFile;
 use transfer::Connection;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
 
 /// Checks tenants files. `load` reads one as a server does. `server` reports what their retentions would remove.
@@ -20,8 +20,8 @@ pub fn run<E: Display>(
     load: fn(&Path) -> Result<Arc<TenantsFile>, E>,
     server: Option<&Connection>,
     console: &mut Console<'_>,
-) -> io::Result<Outcome> {
-    let mut outcome = Outcome::Good;
+) -> io::Result<CommandOutcome> {
+    let mut outcome = CommandOutcome::Good;
     for path in paths {
         match load(Path::new(path)) {
             Ok(file) => {
@@ -37,9 +37,9 @@ pub fn run<E: Display>(
                     writeln!(console.err, "  WARNING: {warning}")?;
                 }
                 if let Some(server) = server
-                    && preview::run(&file, server, console)? == Outcome::Failed
+                    && preview::run(&file, server, console)? == CommandOutcome::Failed
                 {
-                    outcome = Outcome::Failed;
+                    outcome = CommandOutcome::Failed;
                 }
             }
             Err(error) => outcome = console.fail(format!("{path} FAILED: {error}"))?,

@@ -6,7 +6,7 @@ use std::path::Path;
 use config::http_client::ValueSource;
 use config::parse_web;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
 
 /// Checks web configurations. `load` returns an error if a server cannot use a valid file.
@@ -14,14 +14,14 @@ pub fn run(
     files: &[String],
     load: &dyn Fn(&Path) -> Result<(), String>,
     console: &mut Console<'_>,
-) -> io::Result<Outcome> {
-    let mut outcome = Outcome::Good;
+) -> io::Result<CommandOutcome> {
+    let mut outcome = CommandOutcome::Good;
     for file in files {
         match check(file, load) {
             Ok(()) => writeln!(console.err, "{file} SUCCESS")?,
             Err(error) => {
                 writeln!(console.err, "{file} FAILED: {error}")?;
-                outcome = Outcome::Failed;
+                outcome = CommandOutcome::Failed;
             }
         }
     }

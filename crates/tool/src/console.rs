@@ -12,27 +12,27 @@ pub struct Console<'a> {
 
 impl Console<'_> {
     /// Prints why a command has failed.
-    pub fn fail(&mut self, problem: impl Display) -> io::Result<Outcome> {
-        writeln!(self.err, "{problem}").map(|()| Outcome::Failed)
+    pub fn fail(&mut self, problem: impl Display) -> io::Result<CommandOutcome> {
+        writeln!(self.err, "{problem}").map(|()| CommandOutcome::Failed)
     }
 }
 
 /// The result of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CommandOutcome {
     Good,
     Failed,
     /// Lint errors, if the user requested a separate exit code.
     Lint,
 }
 
-impl Outcome {
+impl CommandOutcome {
     /// The exit code, as in promtool.
     pub fn exit_code(self) -> u8 {
         match self {
-            Outcome::Good => 0,
-            Outcome::Failed => 1,
-            Outcome::Lint => 3,
+            CommandOutcome::Good => 0,
+            CommandOutcome::Failed => 1,
+            CommandOutcome::Lint => 3,
         }
     }
 }

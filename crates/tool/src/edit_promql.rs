@@ -6,7 +6,7 @@ use model::{METRIC_NAME, Matcher};
 use promql::ast::VectorSelector;
 use promql::{ParseOptions, parse_expr, pretty};
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 
 /// What to do with each selector.
 #[derive(Clone, Debug)]
@@ -19,7 +19,7 @@ pub enum Edit {
 }
 
 /// Prints the edited expression, formatted.
-pub fn run(query: &str, edit: &Edit, options: &ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(query: &str, edit: &Edit, options: &ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     let mut expr = match parse_expr(query, options) {
         Ok(expr) => expr,
         Err(errors) => return console.fail(errors),
@@ -27,7 +27,7 @@ pub fn run(query: &str, edit: &Edit, options: &ParseOptions, console: &mut Conso
     for selector in expr.selectors_mut() {
         edit_selector(selector, edit);
     }
-    writeln!(console.out, "{}", pretty(&expr)).map(|()| Outcome::Good)
+    writeln!(console.out, "{}", pretty(&expr)).map(|()| CommandOutcome::Good)
 }
 
 fn edit_selector(selector: &mut VectorSelector, edit: &Edit) {

@@ -8,14 +8,14 @@ pub(crate) struct Suite {
     pub(crate) name: String,
     /// When the tests started.
     pub(crate) timestamp: String,
-    pub(crate) cases: Vec<Case>,
+    pub(crate) cases: Vec<JunitCase>,
     /// Why the tests could not be completed.
     pub(crate) error: Option<String>,
 }
 
 /// The result of a test.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Case {
+pub(crate) struct JunitCase {
     pub(crate) name: String,
     pub(crate) failures: Vec<String>,
 }
@@ -29,7 +29,7 @@ pub(crate) fn document(suites: &[Suite]) -> String {
 fn suite(suite: &Suite) -> String {
     let mut cases = suite.cases.clone();
     if suite.error.is_some() && cases.is_empty() {
-        cases.push(Case { name: "unknown".to_owned(), failures: Vec::new() });
+        cases.push(JunitCase { name: "unknown".to_owned(), failures: Vec::new() });
     }
     let last = cases.len();
     let mut out = format!(

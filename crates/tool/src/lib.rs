@@ -31,4 +31,4 @@ pub mod token;
 pub mod tsdb;
 pub mod usage;
 
-pub use console::{Console, Outcome};
+pub use console::{CommandOutcome, Console};

@@ -10,8 +10,8 @@ use rules::LoadOptions;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::console::{Console, Outcome};
-use crate::query::{self, Client, Fields};
+use crate::console::{CommandOutcome, Console};
+use crate::query::{self, Fields, HttpSender};
 use crate::usage::printable;
 use crate::{files, reasons};
 
@@ -62,7 +62,7 @@ struct Preview {
 type LoadedPreview = Option<Result<Preview, String>>;
 
 impl PreviewRules {
-    pub fn run(&self, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub fn run(&self, send: HttpSender<'_>, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let groups = match self.read_files() {
             Ok(groups) => groups,
             Err(problem) => return console.fail(problem),
@@ -73,7 +73,7 @@ impl PreviewRules {
             Err(problem) => return console.fail(format!("list the loaded rules: {problem}")),
         };
         warn(&list_warnings, &mut warned, console)?;
-        let mut outcome = Outcome::Good;
+        let mut outcome = CommandOutcome::Good;
         let mut listed = Vec::new();
         let all = groups.iter().flat_map(|(file, group)| group.rules.iter().map(move |rule| (file, group, rule)));
         let records = all.clone().filter(|(.., rule)| !matches!(rule.kind, RuleKind::Alerting { .. }));
@@ -107,7 +107,7 @@ impl PreviewRules {
             }
             if let Some(max) = self.firings_max.filter(|max| new.firings > *max) {
                 writeln!(console.err, "{file}: {name} would have fired more often than --max-firings={max}")?;
-                outcome = if outcome == Outcome::Failed { outcome } else { Outcome::Lint };
+                outcome = if outcome == CommandOutcome::Failed { outcome } else { CommandOutcome::Lint };
             }
             let old = old.map(|old| match old {
                 Ok(old) => json!({"firings": old.firings, "firingSeconds": old.firing_seconds}),
@@ -119,7 +119,7 @@ impl PreviewRules {
         }
         if self.prints_json {
             writeln!(console.out, "{}", Value::Array(listed))?;
-        } else if listed.is_empty() && outcome == Outcome::Good {
+        } else if listed.is_empty() && outcome == CommandOutcome::Good {
             writeln!(console.err, "the files have no alerting rules")?;
         }
         Ok(outcome)
@@ -133,7 +133,7 @@ impl PreviewRules {
         Ok(groups)
     }
 
-    fn loaded_groups(&self, send: Client<'_>) -> Result<(Vec<LoadedGroup>, Vec<String>), String> {
+    fn loaded_groups(&self, send: HttpSender<'_>) -> Result<(Vec<LoadedGroup>, Vec<String>), String> {
         let fields: Fields = vec![("exclude_alerts", "true".to_owned())];
         let (mut data, warnings) = query::get(&self.url, "/api/v1/rules", &fields, send)?;
         let groups = data.get_mut("groups").map(Value::take).unwrap_or_default();
@@ -161,7 +161,7 @@ impl PreviewRules {
         group: &RuleGroup,
         rule: &Rule,
         loaded: &[LoadedGroup],
-        send: Client<'_>,
+        send: HttpSender<'_>,
     ) -> Result<(Preview, LoadedPreview), String> {
         let labels = group.labels_of(rule);
         let alone = |rule, interval, limit| RuleGroup {
@@ -201,7 +201,7 @@ impl PreviewRules {
     }
 
     /// Each rule has a request of its own, and so the whole timeout of a query.
-    fn preview(&self, group: &RuleGroup, send: Client<'_>) -> Result<Preview, String> {
+    fn preview(&self, group: &RuleGroup, send: HttpSender<'_>) -> Result<Preview, String> {
         let [start, end] = [self.start, self.end].map(|time| query::shown(query::seconds(time.0)));
         let mut fields: Fields = vec![("group", group.to_yaml()), ("start", start), ("end", end)];
         if !self.prints_json {

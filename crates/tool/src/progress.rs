@@ -9,7 +9,7 @@ const INTERVAL: Duration = Duration::from_millis(250);
 const STEPS: u64 = 256;
 
 /// A progress line, which disappears when it is dropped. Without a terminal nothing is shown.
-pub(crate) struct Progress {
+pub(crate) struct ProgressLine {
     what: &'static str,
     total: u64,
     done: u64,
@@ -18,17 +18,17 @@ pub(crate) struct Progress {
     is_visible: bool,
 }
 
-impl Progress {
-    pub(crate) fn new(what: &'static str, total: u64) -> Progress {
+impl ProgressLine {
+    pub(crate) fn new(what: &'static str, total: u64) -> ProgressLine {
         let written = stderr().is_terminal().then(Instant::now);
-        Progress { what, total, done: 0, written, is_visible: false }
+        ProgressLine { what, total, done: 0, written, is_visible: false }
     }
 
     /// Progress for a command whose results go to standard output. If that is a terminal, the results show the
     /// progress, and no line is written.
-    pub(crate) fn of_output(what: &'static str, total: u64) -> Progress {
-        let progress = Progress::new(what, total);
-        if stdout().is_terminal() { Progress { written: None, ..progress } } else { progress }
+    pub(crate) fn of_output(what: &'static str, total: u64) -> ProgressLine {
+        let progress = ProgressLine::new(what, total);
+        if stdout().is_terminal() { ProgressLine { written: None, ..progress } } else { progress }
     }
 
     pub(crate) fn step(&mut self) {
@@ -45,7 +45,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for ProgressLine {
     fn drop(&mut self) {
         if self.is_visible {
             // Clears the line.

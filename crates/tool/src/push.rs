@@ -9,24 +9,24 @@ use model::{Labels, LabelsBuilder, Metadata, SampleValue, TimestampMs};
 use remote_write::{SentItem, SentValue, compress, encode_metadata, encode_v1, encode_v2};
 use transfer::Endpoint;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
-use crate::query::Reply;
+use crate::query::HttpReply;
 
 /// The version of remote write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Message {
+pub enum WriteVersion {
     V1,
     V2,
 }
 
 /// Options of the command.
 #[derive(Clone, Debug)]
-pub struct Push {
+pub struct PushOptions {
     pub url: String,
     /// Appended to `url`, unless that ends with it. Mimir's `/api/v1/push` counts as `/api/v1/write`.
     pub path: String,
-    pub message: Message,
+    pub message: WriteVersion,
     /// Added to each series that lacks them. A series' own `job` becomes `exported_job`.
     pub labels: Vec<(String, String)>,
     /// The time of samples without a timestamp.
@@ -35,13 +35,13 @@ pub struct Push {
 
 /// A `POST` request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Post {
+pub struct PushPost {
     pub url: String,
     pub headers: [(&'static str, &'static str); 3],
     pub body: Vec<u8>,
 }
 
-type Client<'a> = &'a dyn Fn(Post) -> Result<Reply, String>;
+type Client<'a> = &'a dyn Fn(PushPost) -> Result<HttpReply, String>;
 
 #[derive(Debug, thiserror::Error)]
 enum PushError {
@@ -57,19 +57,19 @@ enum PushError {
 
 /// Sends each file in a request of its own. Without files, it sends `stdin`.
 pub fn run(
-    push: &Push,
+    push: &PushOptions,
     files: &[String],
     stdin: &mut dyn Read,
     send: Client<'_>,
     console: &mut Console<'_>,
-) -> io::Result<Outcome> {
+) -> io::Result<CommandOutcome> {
     if files.is_empty() {
         let mut text = Vec::new();
         stdin.read_to_end(&mut text)?;
         writeln!(console.out, "Parsing standard input")?;
         return report(push.send(text, send), "metrics", console);
     }
-    let mut outcome = Outcome::Good;
+    let mut outcome = CommandOutcome::Good;
     for file in files {
         let of_file = match fs::read(file) {
             Ok(text) => {
@@ -78,30 +78,30 @@ pub fn run(
             }
             Err(e) => console.fail(format!("  FAILED: open {file}: {}", files::reason(&e)))?,
         };
-        if of_file != Outcome::Good {
+        if of_file != CommandOutcome::Good {
             outcome = of_file;
         }
     }
     Ok(outcome)
 }
 
-fn report(sent: Result<(), PushError>, what: &str, console: &mut Console<'_>) -> io::Result<Outcome> {
+fn report(sent: Result<(), PushError>, what: &str, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     match sent {
-        Ok(()) => writeln!(console.out, "  SUCCESS: {what} pushed to remote write.").map(|()| Outcome::Good),
+        Ok(()) => writeln!(console.out, "  SUCCESS: {what} pushed to remote write.").map(|()| CommandOutcome::Good),
         Err(error) => console.fail(format!("  FAILED: {error}")),
     }
 }
 
-impl Push {
+impl PushOptions {
     fn send(&self, text: Vec<u8>, send: Client<'_>) -> Result<(), PushError> {
         let (items, metadata) = self.parse(text)?;
         let (content_type, version, body) = match self.message {
-            Message::V1 => {
+            WriteVersion::V1 => {
                 // Two messages in a row are one with the fields of both.
                 let metadata = encode_metadata(metadata.iter().map(|(family, metadata)| (family.as_str(), metadata)));
                 ("application/x-protobuf", "0.1.0", [encode_v1(&items), metadata].concat())
             }
-            Message::V2 => (
+            WriteVersion::V2 => (
                 "application/x-protobuf;proto=io.prometheus.write.v2.Request",
                 "2.0.0",
                 encode_v2(&items, |name| metadata.get(name).cloned()),
@@ -112,8 +112,8 @@ impl Push {
             ("content-encoding", "snappy"),
             ("x-prometheus-remote-write-version", version),
         ];
-        let Reply { status, body } =
-            send(Post { url: self.url(), headers, body: compress(&body) }).map_err(PushError::Unanswered)?;
+        let HttpReply { status, body } =
+            send(PushPost { url: self.url(), headers, body: compress(&body) }).map_err(PushError::Unanswered)?;
         match status {
             200..300 => Ok(()),
             _ => Err(PushError::Refused { status, text: String::from_utf8_lossy(&body).trim().to_owned() }),

@@ -13,13 +13,13 @@ use promql::quoted;
 use serde_json::Value;
 use transfer::Endpoint;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::reasons;
 use crate::usage::printable;
 
 /// A request. Times are written as seconds since the Unix epoch or in RFC 3339. If they are empty, defaults apply.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Question {
+pub enum ApiQuery {
     /// Evaluates an expression at a time, by default now.
     Instant { expr: String, time: String },
     /// Evaluates an expression over a time range, by default the last five minutes.
@@ -49,7 +49,7 @@ pub enum Question {
 
 /// The format of the printed response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum PrintFormat {
     /// One line per sample.
     Promql,
     /// The JSON of the server.
@@ -58,7 +58,7 @@ pub enum Format {
 
 /// An HTTP request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Call {
+pub struct HttpCall {
     pub url: String,
     /// The form to send with `POST`. `None` for a `GET` request.
     pub form: Option<String>,
@@ -66,32 +66,32 @@ pub struct Call {
 
 /// An HTTP response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Reply {
+pub struct HttpReply {
     pub status: u16,
     /// The uncompressed body.
     pub body: Vec<u8>,
 }
 
 /// Sends a request. The error is that of the connection.
-pub type Client<'a> = &'a dyn Fn(&Call) -> Result<Reply, String>;
+pub type HttpSender<'a> = &'a dyn Fn(&HttpCall) -> Result<HttpReply, String>;
 
 /// Sends a request to the server at `url` and prints the response. `send` is the HTTP client.
 pub fn run(
     url: &str,
-    question: &Question,
-    format: Format,
+    question: &ApiQuery,
+    format: PrintFormat,
     now: TimestampMs,
-    send: Client<'_>,
+    send: HttpSender<'_>,
     console: &mut Console<'_>,
-) -> io::Result<Outcome> {
+) -> io::Result<CommandOutcome> {
     let fields = match question.fields(now) {
         Ok(fields) => fields,
         Err(problem) => {
             writeln!(console.err, "{problem}")?;
-            return Ok(Outcome::Failed);
+            return Ok(CommandOutcome::Failed);
         }
     };
-    let is_labels = matches!(question, Question::Labels { .. });
+    let is_labels = matches!(question, ApiQuery::Labels { .. });
     let reply = ask(&Endpoint::new(url, &question.path()), &form(&fields), !is_labels, send);
     let answered = reply.and_then(|reply| answer::data(&reply));
     let mut is_empty = false;
@@ -105,17 +105,17 @@ pub fn run(
         Ok(text) => {
             console.out.write_all(text.as_bytes())?;
             // Scripts read JSON, and should not pay for further queries.
-            if is_empty && format == Format::Promql {
+            if is_empty && format == PrintFormat::Promql {
                 let fields = [fields, vec![("only", "reasons".to_owned())]].concat();
                 // Prometheus has no such route.
                 let (explained, _) = post(url, "/api/v1/explain", &fields, send).unwrap_or_default();
                 reasons::print("no series", &explained, console.err)?;
             }
-            Ok(Outcome::Good)
+            Ok(CommandOutcome::Good)
         }
         Err(problem) => {
             writeln!(console.err, "query error: {problem}")?;
-            Ok(Outcome::Failed)
+            Ok(CommandOutcome::Failed)
         }
     }
 }
@@ -125,45 +125,55 @@ pub(crate) fn matrix(
     url: &str,
     path: &str,
     fields: &Fields,
-    send: Client<'_>,
+    send: HttpSender<'_>,
 ) -> Result<(Vec<print::Series>, Vec<String>), String> {
     let (data, warnings) = post(url, path, fields, send)?;
     Ok((print::matrix(&data)?, warnings))
 }
 
 /// Returns the data and the warnings of an endpoint.
-pub(crate) fn post(url: &str, path: &str, fields: &Fields, send: Client<'_>) -> Result<(Value, Vec<String>), String> {
+pub(crate) fn post(
+    url: &str,
+    path: &str,
+    fields: &Fields,
+    send: HttpSender<'_>,
+) -> Result<(Value, Vec<String>), String> {
     let data = answer::data(&ask(&Endpoint::new(url, path), &form(fields), true, send)?)?;
     Ok((data.json, data.warnings))
 }
 
 /// As [`post`], for an endpoint that only has `GET`.
-pub(crate) fn get(url: &str, path: &str, fields: &Fields, send: Client<'_>) -> Result<(Value, Vec<String>), String> {
+pub(crate) fn get(
+    url: &str,
+    path: &str,
+    fields: &Fields,
+    send: HttpSender<'_>,
+) -> Result<(Value, Vec<String>), String> {
     let data = answer::data(&ask(&Endpoint::new(url, path), &form(fields), false, send)?)?;
     Ok((data.json, data.warnings))
 }
 
 /// Sends a `POST` request if `posts` is true and the server supports it, otherwise a `GET` request.
-fn ask(endpoint: &Endpoint, form: &str, posts: bool, send: Client<'_>) -> Result<Reply, String> {
+fn ask(endpoint: &Endpoint, form: &str, posts: bool, send: HttpSender<'_>) -> Result<HttpReply, String> {
     const REFUSES_POST: [u16; 3] = [403, 405, 501];
     if posts {
-        let reply = send(&Call { url: endpoint.with_query(""), form: Some(form.to_owned()) })?;
+        let reply = send(&HttpCall { url: endpoint.with_query(""), form: Some(form.to_owned()) })?;
         if !REFUSES_POST.contains(&reply.status) {
             return Ok(reply);
         }
     }
-    send(&Call { url: endpoint.with_query(form), form: None })
+    send(&HttpCall { url: endpoint.with_query(form), form: None })
 }
 
 pub(crate) type Fields = Vec<(&'static str, String)>;
 
-impl Question {
+impl ApiQuery {
     fn path(&self) -> String {
         match self {
-            Question::Instant { .. } => "/api/v1/query".to_owned(),
-            Question::Range { .. } => "/api/v1/query_range".to_owned(),
-            Question::Series { .. } => "/api/v1/series".to_owned(),
-            Question::Labels { name, .. } => format!("/api/v1/label/{}/values", escape(name)),
+            ApiQuery::Instant { .. } => "/api/v1/query".to_owned(),
+            ApiQuery::Range { .. } => "/api/v1/query_range".to_owned(),
+            ApiQuery::Series { .. } => "/api/v1/series".to_owned(),
+            ApiQuery::Labels { name, .. } => format!("/api/v1/label/{}/values", escape(name)),
         }
     }
 
@@ -171,11 +181,11 @@ impl Question {
     fn fields(&self, now_ms: TimestampMs) -> Result<Fields, String> {
         let now = seconds(now_ms.0);
         match self {
-            Question::Instant { expr, time } => {
+            ApiQuery::Instant { expr, time } => {
                 let time = time_or(time, now, now_ms, "evaluation")?;
                 Ok(vec![("query", expr.clone()), ("time", shown(time))])
             }
-            Question::Range { expr, start, end, step_seconds } => {
+            ApiQuery::Range { expr, start, end, step_seconds } => {
                 const SPAN_SECONDS: i64 = 300;
                 const STEPS: i64 = 250;
                 let end = time_or(end, now, now_ms, "end")?;
@@ -192,7 +202,7 @@ impl Question {
                 );
                 Ok(vec![("query", expr.clone()), ("start", shown(start)), ("end", shown(end)), ("step", step)])
             }
-            Question::Series { matches, start, end } | Question::Labels { matches, start, end, .. } => {
+            ApiQuery::Series { matches, start, end } | ApiQuery::Labels { matches, start, end, .. } => {
                 // Promtool uses the same range.
                 const ALL_SECONDS: i64 = 9999 * 3600;
                 let start = time_or(start, ApiTime { seconds: now.seconds - ALL_SECONDS, ..now }, now_ms, "start")?;

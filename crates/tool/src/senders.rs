@@ -52,12 +52,12 @@ struct Connection {
     token: String,
     idle_seconds: f64,
     samples_per_second: f64,
-    last_refusal: Option<Refusal>,
+    last_refusal: Option<LastRejection>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "camelCase")]
-struct Refusal {
+struct LastRejection {
     reason: String,
     message: String,
     age_seconds: f64,
@@ -96,7 +96,7 @@ fn write_senders(out: &mut String, senders: &Senders) -> fmt::Result {
         let [address, token, user_agent] = [address, token, user_agent].map(cell);
         let idle = duration(connection.idle_seconds);
         writeln!(out, "{state:8} {idle:>9} {samples_per_second:>10.1}  {address:15}  {token:12}  {user_agent}")?;
-        if let Some(Refusal { reason, message, age_seconds }) = &connection.last_refusal {
+        if let Some(LastRejection { reason, message, age_seconds }) = &connection.last_refusal {
             writeln!(out, "  {reason}, {} ago: {}", duration(*age_seconds), printable(message))?;
         }
     }

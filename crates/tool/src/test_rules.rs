@@ -22,9 +22,9 @@ use regexp::Regexp;
 use rules::simulation::{Settings, Simulation};
 use rules::{AlertState, LoadOptions, RuleGroupState, TimeNs, load};
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
-use crate::junit::{self, Case, Suite};
+use crate::junit::{self, JunitCase, Suite};
 use crate::text::go_duration;
 use compare::Fired;
 
@@ -48,7 +48,7 @@ pub struct TestOptions {
 /// The results of all files.
 #[derive(Debug)]
 pub struct Tested {
-    pub outcome: Outcome,
+    pub outcome: CommandOutcome,
     /// The results as JUnit XML.
     pub junit: String,
 }
@@ -60,11 +60,11 @@ pub fn run(files: &[String], options: &TestOptions, console: &mut Console<'_>) -
             Ok(regexp) => Some(regexp),
             Err(e) => {
                 writeln!(console.err, "--run: {e}")?;
-                return Ok(Tested { outcome: Outcome::Failed, junit: junit::document(&[]) });
+                return Ok(Tested { outcome: CommandOutcome::Failed, junit: junit::document(&[]) });
             }
         },
     };
-    let mut outcome = Outcome::Good;
+    let mut outcome = CommandOutcome::Good;
     let mut suites = Vec::new();
     for file in files {
         let mut suite = Suite { name: file.clone(), ..Suite::default() };
@@ -74,7 +74,7 @@ pub fn run(files: &[String], options: &TestOptions, console: &mut Console<'_>) -
             writeln!(console.out, "  SUCCESS\n")?;
             continue;
         }
-        outcome = Outcome::Failed;
+        outcome = CommandOutcome::Failed;
         writeln!(console.err, "  FAILED:")?;
         for error in errors {
             writeln!(console.err, "{error}")?;
@@ -118,7 +118,7 @@ fn run_file(
             writeln!(console.err, "DEBUG: Test {name} finished, took {}", go_duration(took))?;
         }
         errors.extend(failures.iter().cloned());
-        suite.cases.push(Case { name, failures });
+        suite.cases.push(JunitCase { name, failures });
     }
     Ok(errors)
 }

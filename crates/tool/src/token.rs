@@ -4,7 +4,7 @@ use std::io;
 
 use config::tenants::Permission;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 
 /// Lets scanners of secrets recognise a token.
 const PREFIX: &str = "narthex_";
@@ -16,7 +16,7 @@ pub fn run(
     random: [u8; 32],
     hash: fn(&[u8]) -> [u8; 32],
     console: &mut Console<'_>,
-) -> io::Result<Outcome> {
+) -> io::Result<CommandOutcome> {
     let token = format!("{PREFIX}{}", hex(random));
     let rights: Vec<&str> =
         Permission::ALL.into_iter().filter(|right| rights.contains(right)).map(Permission::as_str).collect();
@@ -26,7 +26,7 @@ pub fn run(
     let name = serde_json::Value::from(name);
     let sha256 = hex(hash(token.as_bytes()));
     writeln!(console.out, "- {{name: {name}, sha256: {sha256}, rights: [{}]}}", rights.join(", "))?;
-    Ok(Outcome::Good)
+    Ok(CommandOutcome::Good)
 }
 
 fn hex(bytes: [u8; 32]) -> String {

@@ -18,7 +18,7 @@ use model::TimestampMs;
 use promql::ParseErrors;
 use ulid::Ulid;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::text::go_duration;
 
 /// Why a command ends early.
@@ -53,19 +53,19 @@ impl From<ParseErrors> for Stop {
     }
 }
 
-fn end(result: Result<(), Stop>, console: &mut Console<'_>) -> io::Result<Outcome> {
+fn end(result: Result<(), Stop>, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     match result {
-        Ok(()) => Ok(Outcome::Good),
+        Ok(()) => Ok(CommandOutcome::Good),
         Err(Stop::Output(error)) => Err(error),
         Err(Stop::Said(problem)) => {
             writeln!(console.err, "{problem}")?;
-            Ok(Outcome::Failed)
+            Ok(CommandOutcome::Failed)
         }
     }
 }
 
 /// Prints a table of the blocks in `path`.
-pub fn list(path: &Path, human_readable: bool, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn list(path: &Path, human_readable: bool, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     let listed = open_all(path).and_then(|blocks| {
         let rows = blocks.iter().map(|(folder, block)| row(folder, block.meta(), human_readable));
         Ok(write_rows(true, &rows.collect::<Vec<_>>(), console.out)?)

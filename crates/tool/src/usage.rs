@@ -9,7 +9,7 @@ use usage::{MetricReport, Report, SelectorReport, State};
 
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-pub struct Request<'a> {
+pub struct UsageRequest<'a> {
     pub metric: Option<&'a str>,
     pub labels: &'a [String],
     pub limit: usize,
@@ -35,7 +35,7 @@ struct Envelope {
     warnings: Vec<String>,
 }
 
-impl Request<'_> {
+impl UsageRequest<'_> {
     /// Returns the text, and the server's warnings.
     pub fn run(&self, connection: &Connection) -> Result<(String, Vec<String>), UsageError> {
         let response = match connection.get(&self.path()) {

@@ -12,7 +12,7 @@ use tool::check_config::{self, ConfigChecks, TargetChecks};
 use tool::check_metrics::{self, MetricChecks};
 use tool::check_rules::{self, RuleLint};
 use tool::test_rules::{self, TestOptions};
-use tool::{Console, Outcome, check_discovery, check_tenants, check_web_config};
+use tool::{CommandOutcome, Console, check_discovery, check_tenants, check_web_config};
 
 const RULES: &str = r#"
 groups:
@@ -46,7 +46,7 @@ impl Folder {
     }
 
     /// Runs a command. Returns the outcome, standard output and standard error.
-    fn run(&self, command: impl FnOnce(&mut Console<'_>) -> Outcome) -> (Outcome, String, String) {
+    fn run(&self, command: impl FnOnce(&mut Console<'_>) -> CommandOutcome) -> (CommandOutcome, String, String) {
         let mut out = Vec::new();
         let mut err = Vec::new();
         let outcome = command(&mut Console { out: &mut out, err: &mut err });
@@ -59,7 +59,7 @@ fn lint(options: &str, is_fatal: bool, console: &mut Console<'_>) -> RuleLint {
     RuleLint::new(options, is_fatal, UnknownKeys::Refuse, LoadOptions::default(), console).unwrap()
 }
 
-fn check_rules(folder: &Folder, file: &str, options: &str) -> (Outcome, String, String) {
+fn check_rules(folder: &Folder, file: &str, options: &str) -> (CommandOutcome, String, String) {
     folder.run(|console| {
         let lint = lint(options, true, console);
         check_rules::run(&[folder.path(file)], &mut [].as_slice(), &lint, console).unwrap()
@@ -73,7 +73,7 @@ fn a_missing_mechanism_of_discovery_is_named_for_its_job() {
     for (job, expected) in [("a", "  WARNING: aws_sd_configs is not supported yet and does nothing\n"), ("b", "")] {
         let (_, _, warnings) = folder.run(|console| {
             assert!(check_discovery::job(&folder.path("p.yml"), job, &|_| None, None, console).unwrap().is_some());
-            Outcome::Good
+            CommandOutcome::Good
         });
         assert_eq!(warnings, expected);
     }
@@ -93,15 +93,15 @@ fn rule_files_are_checked() {
              - {record: x, expr: up, for: 1m}\n- name: g\n",
         ),
     ]);
-    let good = (Outcome::Good, "Checking DIR/good.yml\n  SUCCESS: 2 rules found\n\n".to_owned(), String::new());
+    let good = (CommandOutcome::Good, "Checking DIR/good.yml\n  SUCCESS: 2 rules found\n\n".to_owned(), String::new());
     assert_eq!(check_rules(&folder, "good.yml", "duplicate-rules"), good);
     let twice = "  FAILED:\nlint error 1 duplicate rule(s) found.\nMetric: a\nLabel(s):\n\tx: y\n\
                  Might cause inconsistency while recording expressions\n";
     let printed = "WARNING: unknown lint option: \"else\"\nChecking DIR/twice.yml\n\n";
-    let expected = (Outcome::Lint, printed.to_owned(), twice.to_owned());
+    let expected = (CommandOutcome::Lint, printed.to_owned(), twice.to_owned());
     assert_eq!(check_rules(&folder, "twice.yml", "all,else"), expected);
     let (outcome, _, errors) = check_rules(&folder, "bad.yml", "none");
-    assert_eq!(outcome, Outcome::Failed);
+    assert_eq!(outcome, CommandOutcome::Failed);
     assert_eq!(
         errors,
         "  FAILED:\n\
@@ -120,14 +120,19 @@ fn rules_on_standard_input_have_no_file_name() {
         check_rules::run(&[], &mut "groups: [{name: ''}]".as_bytes(), &lint, console).unwrap()
     });
     let errors = "  FAILED:\n0:0: Groupname must not be empty\n".to_owned();
-    assert_eq!(found, (Outcome::Failed, "Checking standard input\n".to_owned(), errors));
+    assert_eq!(found, (CommandOutcome::Failed, "Checking standard input\n".to_owned(), errors));
 }
 
-fn check_config(folder: &Folder, file: &str, syntax_only: bool) -> (Outcome, String, String) {
+fn check_config(folder: &Folder, file: &str, syntax_only: bool) -> (CommandOutcome, String, String) {
     check_config_of(folder, file, syntax_only, false)
 }
 
-fn check_config_of(folder: &Folder, file: &str, syntax_only: bool, for_agent: bool) -> (Outcome, String, String) {
+fn check_config_of(
+    folder: &Folder,
+    file: &str,
+    syntax_only: bool,
+    for_agent: bool,
+) -> (CommandOutcome, String, String) {
     let targets = TargetChecks {
         supported: &|_| Ok(()),
         without_effect: &|config| config.unsupported.iter().filter(|b| b.block == "runtime").cloned().collect(),
@@ -162,11 +167,11 @@ fn a_configuration_for_an_agent_only_scrapes_and_forwards() {
         ("remote_read: [{url: 'http://a'}]", Some("remote_read")),
     ] {
         let folder = Folder::with(&[("a.yml", text)]);
-        assert_eq!(check_config_of(&folder, "a.yml", true, false).0, Outcome::Good, "{text}");
+        assert_eq!(check_config_of(&folder, "a.yml", true, false).0, CommandOutcome::Good, "{text}");
         let (outcome, _, errors) = check_config_of(&folder, "a.yml", true, true);
         let expected =
             field.map_or(String::new(), |field| format!("  FAILED: field {field} is not allowed in agent mode\n"));
-        assert_eq!((outcome == Outcome::Good, errors), (field.is_none(), expected), "{text}");
+        assert_eq!((outcome == CommandOutcome::Good, errors), (field.is_none(), expected), "{text}");
     }
 }
 
@@ -183,7 +188,7 @@ fn configurations_are_checked_with_the_files_that_they_name() {
         ("tls.yml", "scrape_configs: [{job_name: a, tls_config: {cert_file: a, key_file: b}}]"),
     ]);
     let (outcome, printed, errors) = check_config(&folder, "good.yml", false);
-    assert_eq!(outcome, Outcome::Lint);
+    assert_eq!(outcome, CommandOutcome::Lint);
     assert_eq!(
         printed,
         "Checking DIR/good.yml\n  WARNING: file \"DIR/no.yml\" for file_sd in scrape job \"a\" does not exist\n  \
@@ -198,12 +203,12 @@ fn configurations_are_checked_with_the_files_that_they_name() {
         ("tls.yml", "error checking client cert file \"DIR/a\": stat DIR/a: no such file or directory"),
     ] {
         let (outcome, _, errors) = check_config(&folder, file, false);
-        assert_eq!((outcome, errors), (Outcome::Failed, format!("  FAILED: {error}\n")), "{file}");
+        assert_eq!((outcome, errors), (CommandOutcome::Failed, format!("  FAILED: {error}\n")), "{file}");
     }
-    assert_eq!(check_config(&folder, "tls.yml", true).0, Outcome::Good);
+    assert_eq!(check_config(&folder, "tls.yml", true).0, CommandOutcome::Good);
 }
 
-fn test_rules(folder: &Folder, file: &str, change: impl FnOnce(&mut TestOptions)) -> (Outcome, String, String) {
+fn test_rules(folder: &Folder, file: &str, change: impl FnOnce(&mut TestOptions)) -> (CommandOutcome, String, String) {
     let mut options = TestOptions {
         run: Vec::new(),
         diff: false,
@@ -241,7 +246,7 @@ tests:
 fn tests_of_rules_pass() {
     let folder = Folder::with(&[("rules.yml", RULES), ("good.yml", GOOD_TEST)]);
     let found = test_rules(&folder, "good.yml", |_| ());
-    assert_eq!(found, (Outcome::Good, "  SUCCESS\n\n".to_owned(), String::new()));
+    assert_eq!(found, (CommandOutcome::Good, "  SUCCESS\n\n".to_owned(), String::new()));
 }
 
 #[test]
@@ -261,7 +266,7 @@ tests:
 "#;
     let folder = Folder::with(&[("rules.yml", RULES), ("bad.yml", bad)]);
     let (outcome, printed, errors) = test_rules(&folder, "bad.yml", |_| ());
-    assert_eq!((outcome, printed.as_str()), (Outcome::Failed, "\n\n\n\n\n"));
+    assert_eq!((outcome, printed.as_str()), (CommandOutcome::Failed, "\n\n\n\n\n"));
     assert_eq!(
         errors,
         "  FAILED:\n    name: bad,\n    alertname: Down, time: 2m, \n        exp:[\n            0:\n              \
@@ -273,7 +278,7 @@ tests:
          2:5: parse error: unexpected character inside braces: '0'\n"
     );
     let (outcome, ..) = test_rules(&folder, "bad.yml", |options| options.run.push("^goo".to_owned()));
-    assert_eq!(outcome, Outcome::Good);
+    assert_eq!(outcome, CommandOutcome::Good);
     let (_, _, diff) = test_rules(&folder, "bad.yml", |options| options.diff = true);
     assert!(diff.contains("\"job\": \x1b[0;33m\"b\" => \"a\"\x1b[0m,"), "{diff}");
 }
@@ -293,9 +298,9 @@ fn metrics_are_held_against_the_conventions() {
                     reqSeconds non-histogram metrics should not have \"le\" label\n";
     let counts = "Metric        Cardinality    Percentage    \na_total       2              66.67%        \n\
                   reqSeconds    1              33.33%        \nTotal         3              100%          \n";
-    assert_eq!(check(page, true), (Outcome::Lint, counts.to_owned(), problems.to_owned()));
+    assert_eq!(check(page, true), (CommandOutcome::Lint, counts.to_owned(), problems.to_owned()));
     let without_texts = "# HELP a\n# TYPE a\n# HELP a Help.\na 1\n";
-    assert_eq!(check(without_texts, false), (Outcome::Good, String::new(), String::new()));
+    assert_eq!(check(without_texts, false), (CommandOutcome::Good, String::new(), String::new()));
     for (page, error) in [
         ("a\n", "expected float as value, got \"\""),
         ("{\"a\n\"} 1\n", "label name \"a\" contains unescaped new-line"),
@@ -307,7 +312,7 @@ fn metrics_are_held_against_the_conventions() {
         ("a 1 5 x\n", "spurious string after timestamp: \" x\""),
     ] {
         let error = format!("error while linting: text format parsing error in line 1: {error}\n");
-        assert_eq!(check(page, false), (Outcome::Failed, String::new(), error), "{page}");
+        assert_eq!(check(page, false), (CommandOutcome::Failed, String::new(), error), "{page}");
     }
 }
 
@@ -323,7 +328,7 @@ fn web_configurations_are_checked() {
     let errors = "DIR/good.yml SUCCESS\n\
                   DIR/bad.yml FAILED: crypto/bcrypt: hashedSecret too short to be a bcrypted password\n\
                   DIR/tls.yml FAILED: failed to read cert_file (DIR/a.pem): open DIR/a.pem: no such file or directory\n";
-    assert_eq!(found, (Outcome::Failed, String::new(), errors.to_owned()));
+    assert_eq!(found, (CommandOutcome::Failed, String::new(), errors.to_owned()));
 }
 
 #[test]
@@ -331,7 +336,7 @@ fn checks_warn_of_what_has_no_effect() {
     let rules = format!("{RULES}---\n{RULES}");
     let folder = Folder::with(&[("a.yml", "rule_files: [r.yml]\nruntime: {gogc: 50}"), ("r.yml", &rules)]);
     let (outcome, out, err) = check_config(&folder, "a.yml", false);
-    assert_eq!(outcome, Outcome::Good);
+    assert_eq!(outcome, CommandOutcome::Good);
     assert!(out.contains("  WARNING: runtime is not supported by Narthex and has no effect\n"), "{out}");
     assert_eq!(err, "  WARNING: only the first YAML document counts; the rules after `---` do nothing\n");
 }
@@ -346,10 +351,10 @@ fn an_input_series_may_repeat_a_value_for_ever() {
     let options = TestOptions { run: Vec::new(), diff: false, debug: false, unknown_keys, promql, now: TimestampMs(0) };
     let (outcome, _, err) =
         folder.run(|console| test_rules::run(&[folder.path("t.yml")], &options, console).unwrap().outcome);
-    assert_eq!((outcome, err.as_str()), (Outcome::Good, ""));
+    assert_eq!((outcome, err.as_str()), (CommandOutcome::Good, ""));
 }
 
-fn check_tenants(tenants: &str, rules: &str) -> (Outcome, String, String) {
+fn check_tenants(tenants: &str, rules: &str) -> (CommandOutcome, String, String) {
     let folder = Folder::with(&[("tenants.yml", tenants), ("r.yml", rules)]);
     let load = |path: &std::path::Path| {
         config::tenants::parse_tenants(&fs::read_to_string(path).unwrap(), "").map(std::sync::Arc::new)
@@ -364,9 +369,9 @@ fn a_source_without_a_grant_fails_the_check_of_the_tenants_file() {
     let check = |sources| check_tenants(tenants, &format!("groups: [{{name: g, source_tenants: {sources}}}]"));
     let error = "DIR/tenants.yml FAILED: DIR/r.yml: group g: source tenant retired is not in allowed_source_tenants of \
                  tenant p in the tenants file\n";
-    assert_eq!(check("[prod, retired]"), (Outcome::Failed, String::new(), error.to_owned()));
+    assert_eq!(check("[prod, retired]"), (CommandOutcome::Failed, String::new(), error.to_owned()));
     let (outcome, _, warnings) = check("[prod, p]");
-    assert_eq!((outcome, warnings.as_str()), (Outcome::Good, ""));
+    assert_eq!((outcome, warnings.as_str()), (CommandOutcome::Good, ""));
     assert!(check("[prod").2.contains("WARNING: cannot check the source_tenants of DIR/r.yml"));
 }
 
@@ -375,10 +380,10 @@ fn settings_that_silently_do_nothing_get_a_warning() {
     let (outcome, _, warnings) =
         check_tenants("defaults:\n  ha_pairs:\n    enabled: true\n    cluster_label: a, b", "");
     let expected = "  WARNING: cluster_label names the single label \"a, b\": write a list as [a, b]\n";
-    assert_eq!((outcome, warnings.as_str()), (Outcome::Good, expected));
+    assert_eq!((outcome, warnings.as_str()), (CommandOutcome::Good, expected));
 
     let rules = "groups: [{name: g, rules: [{alert: A, expr: up, annotations: {narthex_hold: never}}]}]";
     let (outcome, _, warnings) = check_rules(&Folder::with(&[("r.yml", rules)]), "r.yml", "");
     let expected = "  WARNING: narthex_hold of rule A in group g has no effect: \"never\" is neither true nor false\n";
-    assert_eq!((outcome, warnings.as_str()), (Outcome::Good, expected));
+    assert_eq!((outcome, warnings.as_str()), (CommandOutcome::Good, expected));
 }

@@ -9,42 +9,42 @@ use promql::ParseOptions;
 use remote_write::{SentItem, SentValue, decompress, encode_v1};
 use rules::LoadOptions;
 use serde_json::json;
-use tool::changes::Changes;
+use tool::changes::ChangesOptions;
 use tool::check_server::{self, Probe};
 use tool::edit_promql::{self, Edit};
 use tool::preview_rules::PreviewRules;
-use tool::push::{self, Message, Push};
-use tool::query::analyze::{self, Analysis};
-use tool::query::{Call, Reply};
-use tool::tsdb::backfill::{self, Backfill};
-use tool::tsdb::dump::{self, Dump, Form};
-use tool::{Console, Outcome};
+use tool::push::{self, PushOptions, WriteVersion};
+use tool::query::analyze::{self, HistogramAnalysis};
+use tool::query::{HttpCall, HttpReply};
+use tool::tsdb::backfill::{self, OfflineBackfill};
+use tool::tsdb::dump::{self, Dump, DumpForm};
+use tool::{CommandOutcome, Console};
 use ulid::Ulid;
 
 /// Returns the outcome, standard output and standard error.
-fn run(command: impl FnOnce(&mut Console<'_>) -> io::Result<Outcome>) -> (Outcome, String, String) {
+fn run(command: impl FnOnce(&mut Console<'_>) -> io::Result<CommandOutcome>) -> (CommandOutcome, String, String) {
     let mut out = Vec::new();
     let mut err = Vec::new();
     let outcome = command(&mut Console { out: &mut out, err: &mut err }).unwrap();
     (outcome, String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }
 
-fn matrix(series: &str) -> Reply {
+fn matrix(series: &str) -> HttpReply {
     let body = format!(r#"{{"status":"success","data":{{"resultType":"matrix","result":[{series}]}}}}"#);
-    Reply { status: 200, body: body.into() }
+    HttpReply { status: 200, body: body.into() }
 }
 
 #[test]
 fn a_probe_succeeds_only_with_status_200() {
-    let server = |call: &Call| match call.url.as_str() {
-        "http://a:1/-/healthy" => Ok(Reply { status: 200, body: b"healthy".into() }),
-        "http://a:1/-/ready" => Ok(Reply { status: 503, body: b"starting".into() }),
+    let server = |call: &HttpCall| match call.url.as_str() {
+        "http://a:1/-/healthy" => Ok(HttpReply { status: 200, body: b"healthy".into() }),
+        "http://a:1/-/ready" => Ok(HttpReply { status: 503, body: b"starting".into() }),
         _ => Err("connection refused".to_owned()),
     };
     for (url, probe, outcome, expected) in [
-        ("http://a:1/", Probe::Healthy, Outcome::Good, "  SUCCESS:  healthy\n"),
-        ("a:1", Probe::Ready, Outcome::Failed, "check failed: URL=a:1, status=503\nstarting\n"),
-        ("b:1", Probe::Healthy, Outcome::Failed, "connection refused\n"),
+        ("http://a:1/", Probe::Healthy, CommandOutcome::Good, "  SUCCESS:  healthy\n"),
+        ("a:1", Probe::Ready, CommandOutcome::Failed, "check failed: URL=a:1, status=503\nstarting\n"),
+        ("b:1", Probe::Healthy, CommandOutcome::Failed, "connection refused\n"),
     ] {
         assert_eq!(run(|c| check_server::run(url, probe, &server, c)), (outcome, String::new(), expected.to_owned()));
     }
@@ -74,17 +74,22 @@ fn pushed_samples_get_the_labels_and_the_current_time() {
         item(&[("__name__", "b"), ("job", "promtool")], 5, 2.0),
     ];
     for (url, route, status, outcome) in [
-        ("http://a:1", "write", 204, Outcome::Good),
-        ("a:1/api/v1/write", "write", 400, Outcome::Failed),
-        ("http://a:1/api/v1/push", "push", 204, Outcome::Good),
+        ("http://a:1", "write", 204, CommandOutcome::Good),
+        ("a:1/api/v1/write", "write", 400, CommandOutcome::Failed),
+        ("http://a:1/api/v1/push", "push", 204, CommandOutcome::Good),
     ] {
         let labels = vec![("job".to_owned(), "promtool".to_owned())];
-        let push =
-            Push { url: url.into(), path: "/api/v1/write".into(), message: Message::V1, labels, now: TimestampMs(7) };
-        let server = |post: push::Post| {
+        let push = PushOptions {
+            url: url.into(),
+            path: "/api/v1/write".into(),
+            message: WriteVersion::V1,
+            labels,
+            now: TimestampMs(7),
+        };
+        let server = |post: push::PushPost| {
             assert_eq!(post.url, format!("http://a:1/api/v1/{route}"));
             assert_eq!(decompress(&post.body).unwrap(), encode_v1(&expected));
-            Ok(Reply { status, body: Vec::new() })
+            Ok(HttpReply { status, body: Vec::new() })
         };
         assert_eq!(run(|c| push::run(&push, &[], &mut "a{job=\"own\"} 1\nb 2 5".as_bytes(), &server, c)).0, outcome);
     }
@@ -98,8 +103,12 @@ fn populated_buckets_are_counted() {
         {"metric":{"__name__":"c_bucket","le":"2"},"values":[[1,"0"],[2,"0"]]},
         {"metric":{"__name__":"n"},"histograms":[[1,{"count":"0","sum":"0"}],
             [2,{"count":"1","sum":"1","buckets":[[0,"1","2","1"]]}]]}"#;
-    let analysis =
-        Analysis { url: "a:1".into(), matches: vec!["m".into()], duration: DurationMs::hours(1), time: "2".into() };
+    let analysis = HistogramAnalysis {
+        url: "a:1".into(),
+        matches: vec!["m".into()],
+        duration: DurationMs::hours(1),
+        time: "2".into(),
+    };
     let (_, out, _) = run(|c| analyze::run(&analysis, TimestampMs(0), &|_| Ok(matrix(series)), c));
     assert!(out.contains("- n (native): 0/0.500/1\n- c_bucket{} (classic): 1/1.500/2/3\n"), "{out}");
     assert!(out.ends_with("- max populated: 2/2.000/2\n- total: 3/3.000/3\n"), "{out}");
@@ -113,13 +122,13 @@ fn the_past_of_recording_rules_becomes_blocks_although_one_rule_fails() {
     let rules = "[{record: r, expr: good, labels: {a: b}}, {record: s, expr: bad}, {alert: A, expr: good}]";
     std::fs::write(&file, format!("groups: [{{name: g, interval: 1h, rules: {rules}}}]")).unwrap();
     let starts = RefCell::new(Vec::new());
-    let server = |call: &Call| {
+    let server = |call: &HttpCall| {
         let form = call.form.as_deref().unwrap();
         let start = form.strip_prefix("query=good&start=").ok_or("refused")?.split('&').next().unwrap();
         starts.borrow_mut().push((start.parse::<f64>().unwrap() * 1000.0).round());
         Ok(matrix(&format!(r#"{{"metric":{{"__name__":"good","a":"x"}},"values":[[{start},"42"]]}}"#)))
     };
-    let backfill = Backfill {
+    let backfill = OfflineBackfill {
         url: "a:1".into(),
         files: vec![file.to_str().unwrap().into()],
         load: LoadOptions::default(),
@@ -133,10 +142,10 @@ fn the_past_of_recording_rules_becomes_blocks_although_one_rule_fails() {
     };
     let mut names = (1..).map(Ulid);
     let (outcome, _, err) = run(|c| backfill::run(&backfill, &server, &mut || names.next().unwrap(), c));
-    assert_eq!((outcome, err.lines().count()), (Outcome::Failed, 2), "{err}");
+    assert_eq!((outcome, err.lines().count()), (CommandOutcome::Failed, 2), "{err}");
     let [first, second] = starts.borrow()[..] else { panic!("{starts:?}") };
     assert!((7_200_000.0..10_800_000.0).contains(&first) && second == first + 7_200_000.0, "{first} {second}");
-    let dump = Dump { path: output, min_time: 0, max_time: i64::MAX, matches: vec!["r".into()], form: Form::Prom };
+    let dump = Dump { path: output, min_time: 0, max_time: i64::MAX, matches: vec!["r".into()], form: DumpForm::Prom };
     let expected = format!("{{__name__=\"r\", a=\"b\"}} 42 {first}\n{{__name__=\"r\", a=\"b\"}} 42 {second}\n");
     assert_eq!(run(|c| dump::run(&dump, c)).1, expected);
 }
@@ -156,7 +165,7 @@ fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
         json!({"name": "r", "query": "x"}),
     ];
     let previews = RefCell::new(0);
-    let server = |call: &Call| {
+    let server = |call: &HttpCall| {
         let data = match &call.form {
             None => json!({"groups": [{"name": "g", "interval": 60, "limit": 0, "rules": rules}]}),
             Some(form) => {
@@ -166,7 +175,7 @@ fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
             }
         };
         let warnings = Vec::from_iter(call.form.as_ref().map(|_| "a block is missing"));
-        Ok(Reply { status: 200, body: json!({"data": data, "warnings": warnings}).to_string().into() })
+        Ok(HttpReply { status: 200, body: json!({"data": data, "warnings": warnings}).to_string().into() })
     };
     let preview = |prints_json, firings_max| PreviewRules {
         url: "a:1".into(),
@@ -179,30 +188,31 @@ fn a_preview_compares_each_alert_with_the_loaded_rule_of_its_name() {
     };
     let text = "A: 14 times, now 3; for 2h20m in all, now 30m\nB: 3 times, now 3; for 30m in all, now 30m\n\
                 C: never, not loaded\n";
-    let expected = (Outcome::Good, text.to_owned(), "warning: a block is missing\n".to_owned());
+    let expected = (CommandOutcome::Good, text.to_owned(), "warning: a block is missing\n".to_owned());
     assert_eq!(run(|c| preview(false, Some(14)).run(&server, c)), expected);
     assert_eq!(*previews.borrow(), 4, "an unchanged rule is evaluated once");
 
     let (outcome, out, err) = run(|c| preview(true, Some(13)).run(&server, c));
     assert!(
-        outcome == Outcome::Lint && err.ends_with("A would have fired more often than --max-firings=13\n"),
+        outcome == CommandOutcome::Lint && err.ends_with("A would have fired more often than --max-firings=13\n"),
         "{err}"
     );
     let listed: serde_json::Value = serde_json::from_str(&out).unwrap();
     assert_eq!([&listed[0]["preview"]["firings"], &listed[0]["loaded"]["firings"]], [14, 3]);
 
     for status in [403, 404] {
-        let released = |call: &Call| match call.url.contains("/api/v1/preview") {
-            true => Ok(Reply { status, body: Vec::new() }),
+        let released = |call: &HttpCall| match call.url.contains("/api/v1/preview") {
+            true => Ok(HttpReply { status, body: Vec::new() }),
             false => server(call),
         };
         assert_eq!(run(|c| preview(false, None).run(&released, c)).1, text);
     }
 
-    let older =
-        |call: &Call| if call.form.is_some() { Ok(Reply { status: 404, body: Vec::new() }) } else { server(call) };
+    let older = |call: &HttpCall| {
+        if call.form.is_some() { Ok(HttpReply { status: 404, body: Vec::new() }) } else { server(call) }
+    };
     let (outcome, _, err) = run(|c| preview(false, None).run(&older, c));
-    assert!(outcome == Outcome::Failed && err.contains("the server has no previews"), "{err}");
+    assert!(outcome == CommandOutcome::Failed && err.contains("the server has no previews"), "{err}");
 }
 
 #[test]
@@ -215,7 +225,7 @@ fn a_preview_shows_a_rule_whose_loaded_version_fails_and_tells_rules_of_one_name
     let loaded = |query, s| json!({"name": "A", "query": query, "duration": 0, "keepFiringFor": 0, "labels": {"s": s}});
     let group =
         json!({"name": "g", "interval": 60, "limit": 0, "rules": [loaded("broken", "page"), loaded("gone", "mail")]});
-    let server = |call: &Call| {
+    let server = |call: &HttpCall| {
         let never = json!({"interval": 60, "rules": [{"firings": 0, "firingSeconds": 0}]});
         let (status, body) = match &call.form {
             None => (200, json!({"data": {"groups": [group]}, "warnings": ["a ruler is down"]})),
@@ -225,7 +235,7 @@ fn a_preview_shows_a_rule_whose_loaded_version_fails_and_tells_rules_of_one_name
             Some(form) if form.contains("gone") => (200, json!({"data": never, "warnings": ["no samples"]})),
             Some(_) => (200, json!({"data": never})),
         };
-        Ok(Reply { status, body: body.to_string().into() })
+        Ok(HttpReply { status, body: body.to_string().into() })
     };
     let preview = PreviewRules {
         url: "a:1".into(),
@@ -241,7 +251,7 @@ fn a_preview_shows_a_rule_whose_loaded_version_fails_and_tells_rules_of_one_name
                warning: the loaded rule A{s=\"page\"}: execution: duplicates\n\
                warning: the loaded rule A{s=\"mail\"}: no samples\n\
                warning: the loaded rule B: it may be missing from the server's list\n";
-    assert_eq!(run(|c| preview.run(&server, c)), (Outcome::Good, out.to_owned(), err.to_owned()));
+    assert_eq!(run(|c| preview.run(&server, c)), (CommandOutcome::Good, out.to_owned(), err.to_owned()));
 }
 
 #[test]
@@ -257,7 +267,7 @@ fn a_preview_prints_reasons_and_warns_of_changed_recording_rules() {
         "groups": [{"name": "g", "interval": 60, "limit": 0, "rules": loaded}],
         "interval": 60, "rules": [{"firings": 0, "firingSeconds": 0, "reasons": reasons}],
     });
-    let server = |_: &Call| Ok(Reply { status: 200, body: json!({"data": data}).to_string().into() });
+    let server = |_: &HttpCall| Ok(HttpReply { status: 200, body: json!({"data": data}).to_string().into() });
     let preview = PreviewRules {
         url: "a:1".into(),
         files: vec![file.to_str().unwrap().into()],
@@ -270,7 +280,10 @@ fn a_preview_prints_reasons_and_warns_of_changed_recording_rules() {
     let err = "warning: the recording rule changed differs from the loaded one, whose stored results the previews read\n\
                warning: the recording rule new is not loaded, and previews read only stored results\n\
                warning: A: No b.\n    Use a: a\n";
-    assert_eq!(run(|c| preview.run(&server, c)), (Outcome::Good, "A: never, not loaded\n".to_owned(), err.to_owned()));
+    assert_eq!(
+        run(|c| preview.run(&server, c)),
+        (CommandOutcome::Good, "A: never, not loaded\n".to_owned(), err.to_owned())
+    );
 }
 
 #[test]
@@ -281,15 +294,15 @@ fn changes_are_printed_with_their_series_and_related_metrics() {
         {"at": 61.5, "text": "f began.", "labels": {"l": "\n"}, "series": 1, "expression": "count(f)",
          "related": [], "relatedCount": 0},
     ]);
-    let server = |call: &Call| {
+    let server = |call: &HttpCall| {
         assert_eq!(call.form.as_deref(), Some("match%5B%5D=a&start=0&end=90&limit=5"));
-        Ok(Reply { status: 200, body: json!({"data": rows, "warnings": ["w"]}).to_string().into() })
+        Ok(HttpReply { status: 200, body: json!({"data": rows, "warnings": ["w"]}).to_string().into() })
     };
     let [start, end] = [0, 90_000].map(TimestampMs);
-    let changes = Changes { url: "a:1".into(), selector: "a".into(), start, end, limit: 5, prints_json: false };
+    let changes = ChangesOptions { url: "a:1".into(), selector: "a".into(), start, end, limit: 5, prints_json: false };
     let out = "1970-01-01T00:01:00Z  a rose.\n    rate(a[1m]) and 2 more series\n    likewise b, c, d and 6 more\n\
                1970-01-01T00:01:01Z  f began.\n    l=\"\\n\"\n";
-    assert_eq!(run(|c| changes.run(&server, c)), (Outcome::Good, out.to_owned(), "warning: w\n".to_owned()));
-    let (outcome, _, err) = run(|c| changes.run(&|_| Ok(Reply { status: 404, body: Vec::new() }), c));
-    assert!(outcome == Outcome::Failed && err.contains("the server lists no changes"), "{err}");
+    assert_eq!(run(|c| changes.run(&server, c)), (CommandOutcome::Good, out.to_owned(), "warning: w\n".to_owned()));
+    let (outcome, _, err) = run(|c| changes.run(&|_| Ok(HttpReply { status: 404, body: Vec::new() }), c));
+    assert!(outcome == CommandOutcome::Failed && err.contains("the server lists no changes"), "{err}");
 }

@@ -42,7 +42,7 @@ use tool::check_metrics::{self, MetricChecks};
 use tool::check_rules::{self, RuleLint};
 use tool::check_server::Probe;
 use tool::test_rules::{self, TestOptions};
-use tool::{Console, Outcome};
+use tool::{CommandOutcome, Console};
 use tool::{check_tenants, check_web_config};
 
 use crate::environment;
@@ -201,7 +201,7 @@ struct CheckTenants {
 }
 
 impl CheckTenants {
-    fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
+    fn run(&self, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         match self.url.as_ref().map(|url| self.connection.connect(url)).transpose() {
             Ok(server) => check_tenants::run(&self.files, tenant_access::check_file, server.as_ref(), console),
             Err(problem) => console.fail(format!("{problem:#}")),
@@ -314,7 +314,7 @@ impl Tool {
         program: fn() -> clap::Command,
         stdin: &mut dyn Read,
         console: &mut Console<'_>,
-    ) -> io::Result<Outcome> {
+    ) -> io::Result<CommandOutcome> {
         let promql = self.promql(console)?;
         match &self.task {
             Task::Backfill(backfill) => backfill.run(promql, console),
@@ -348,7 +348,7 @@ impl Tool {
             | Task::Usage(_) => {
                 unreachable!("`run` handles it, because its errors are not promtool's")
             }
-            Task::Manual(manual) => manual.run(program(), console.out).map(|()| Outcome::Good),
+            Task::Manual(manual) => manual.run(program(), console.out).map(|()| CommandOutcome::Good),
             Task::Preview(preview) => preview.run(promql, console),
             Task::Promql(edit) => edit.run(&promql, console),
             Task::Push(push) => push.run(stdin, console),
@@ -395,7 +395,7 @@ impl Lint {
 }
 
 impl CheckConfig {
-    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let options: Vec<&str> = self.lint.lint.split(',').collect();
         let is_off = options.contains(&"none");
         let checks_interval = !is_off && options.iter().any(|o| matches!(*o, "all" | "too-long-scrape-interval"));
@@ -431,7 +431,7 @@ impl CheckConfig {
 }
 
 impl Test {
-    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let TestKind::Rules(test) = &self.kind;
         let options = TestOptions {
             run: test.run.clone(),

@@ -25,7 +25,7 @@ const LOOKBACK_MS: i64 = DurationMs::mins(5).0;
 /// The samples of a series, sorted by time.
 pub(super) type Samples = Vec<(i64, SampleValue)>;
 
-pub(super) struct Evaluation<'a> {
+pub(super) struct RuleEvaluation<'a> {
     pub(super) rule: &'a RuleDefinition,
     /// Neither `new_samples` nor `old_samples` counts staleness markers.
     pub(super) new_samples: u64,
@@ -42,7 +42,7 @@ pub(super) struct Evaluation<'a> {
 }
 
 #[derive(Deserialize)]
-struct Answer {
+struct MatrixResponse {
     data: Matrix,
 }
 
@@ -85,14 +85,14 @@ pub(super) fn stored_samples(
     Ok(stored)
 }
 
-impl<'a> Evaluation<'a> {
+impl<'a> RuleEvaluation<'a> {
     pub(super) fn new(
         server: &'a Connection,
         rule: &'a RuleDefinition,
         interval: DurationMs,
         end: TimestampMs,
     ) -> Self {
-        Evaluation {
+        RuleEvaluation {
             rule,
             new_samples: 0,
             old_samples: 0,
@@ -195,7 +195,7 @@ impl<'a> Evaluation<'a> {
     /// The results under the labels of the rule.
     fn series_of(&self, answer: &[u8]) -> Result<BTreeMap<Labels, Samples>, Error> {
         let mut results = BTreeMap::<Labels, Samples>::new();
-        for series in serde_json::from_slice::<Answer>(answer).map_err(unreadable)?.data.result {
+        for series in serde_json::from_slice::<MatrixResponse>(answer).map_err(unreadable)?.data.result {
             if series.histograms.is_some() {
                 return Err(Error::OldServer);
             }

@@ -9,12 +9,12 @@ use serde::Deserialize;
 use serde_json::json;
 use transfer::Connection;
 
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 
 const ANSWER_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Deserialize)]
-struct Answer {
+struct PreviewResponse {
     data: Preview,
 }
 
@@ -37,7 +37,7 @@ enum PreviewError {
     Answer(#[from] serde_json::Error),
 }
 
-pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     // Keyed by line and selector. An entry of `defaults` is in use if any tenant uses it.
     let mut is_unused = BTreeMap::new();
     let mut removes = false;
@@ -69,7 +69,7 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
             "  WARNING: retention_by_series in line {line} decides for no stored series: {selector}"
         )?;
     }
-    Ok(Outcome::Good)
+    Ok(CommandOutcome::Good)
 }
 
 /// The server looks only one day ahead, and only at the blocks of its last round.
@@ -93,7 +93,7 @@ fn ask(
         "retention_by_series": Vec::from_iter(entries.iter().map(entry)),
     });
     let answer = server.post_json("/api/v1/status/retention", &proposal)?.read(ANSWER_BYTES_MAX)?;
-    Ok(serde_json::from_slice::<Answer>(&answer)?.data)
+    Ok(serde_json::from_slice::<PreviewResponse>(&answer)?.data)
 }
 
 #[cfg(test)]

@@ -8,12 +8,12 @@ use model::{DurationMs, METRIC_NAME, TimestampMs};
 use promql::numbers::parse_float;
 
 use super::print::{At, Bucket, Series, metric_text, pairs};
-use super::{Client, matrix, seconds, shown, time_or};
-use crate::console::{Console, Outcome};
+use super::{HttpSender, matrix, seconds, shown, time_or};
+use crate::console::{CommandOutcome, Console};
 
 /// Options of the command.
 #[derive(Clone, Debug)]
-pub struct Analysis {
+pub struct HistogramAnalysis {
     pub url: String,
     /// Selectors of series.
     pub matches: Vec<String>,
@@ -40,7 +40,12 @@ struct Spread {
 }
 
 /// Prints a line for each histogram, and then summaries of the native and of the classic ones.
-pub fn run(analysis: &Analysis, now: TimestampMs, send: Client<'_>, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(
+    analysis: &HistogramAnalysis,
+    now: TimestampMs,
+    send: HttpSender<'_>,
+    console: &mut Console<'_>,
+) -> io::Result<CommandOutcome> {
     let time = match time_or(&analysis.time, seconds(now.0), now, "evaluation") {
         Ok(time) => shown(time),
         Err(problem) => return console.fail(problem),
@@ -73,7 +78,7 @@ pub fn run(analysis: &Analysis, now: TimestampMs, send: Client<'_>, console: &mu
     heading("Aggregated bucket stats", console)?;
     writeln!(console.out, "Min/avg/max over all histograms above.")?;
     summarise("Native", &native, console)?;
-    summarise("Classic", &classic, console).map(|()| Outcome::Good)
+    summarise("Classic", &classic, console).map(|()| CommandOutcome::Good)
 }
 
 fn heading(text: &str, console: &mut Console<'_>) -> io::Result<()> {

@@ -3,9 +3,9 @@
 use serde::Deserialize;
 use serde_json::Value;
 
-use super::Reply;
+use super::HttpReply;
 
-pub(super) struct Data {
+pub(super) struct ApiPayload {
     pub(super) json: Value,
     pub(super) warnings: Vec<String>,
 }
@@ -24,7 +24,7 @@ struct Envelope {
     warnings: Vec<String>,
 }
 
-pub(super) fn data(reply: &Reply) -> Result<Data, String> {
+pub(super) fn data(reply: &HttpReply) -> Result<ApiPayload, String> {
     // Prometheus only describes errors as JSON with these statuses.
     let is_refusal = matches!(reply.status, 400 | 422);
     if !is_refusal && reply.status / 100 != 2 {
@@ -42,6 +42,6 @@ pub(super) fn data(reply: &Reply) -> Result<Data, String> {
     match envelope.status.as_str() {
         "error" => Err(format!("{}: {}", envelope.error_type, envelope.error)),
         "success" if is_refusal => Err("bad_response: inconsistent body for response code".to_owned()),
-        _ => Ok(Data { json: envelope.data, warnings: envelope.warnings }),
+        _ => Ok(ApiPayload { json: envelope.data, warnings: envelope.warnings }),
     }
 }

@@ -9,7 +9,7 @@ use promql::numbers::{format_f, format_g, parse_float};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
-use super::{Format, Question};
+use super::{ApiQuery, PrintFormat};
 use crate::text::{json_labels, json_string};
 use crate::usage::printable;
 
@@ -74,36 +74,36 @@ pub(super) fn matrix(data: &Value) -> Result<Vec<Series>, String> {
 }
 
 /// Formats the `data` of a response.
-pub(super) fn text(question: &Question, data: &Value, format: Format) -> Result<String, String> {
+pub(super) fn text(question: &ApiQuery, data: &Value, format: PrintFormat) -> Result<String, String> {
     let mut text = match (question, format) {
-        (Question::Series { .. }, Format::Promql) => {
+        (ApiQuery::Series { .. }, PrintFormat::Promql) => {
             let found: Option<Vec<Metric>> = read(data)?;
             return Ok(found.iter().flatten().map(|labels| format!("{{{}}}\n", pairs(labels).join(", "))).collect());
         }
-        (Question::Labels { .. }, Format::Promql) => {
+        (ApiQuery::Labels { .. }, PrintFormat::Promql) => {
             let found: Option<Vec<String>> = read(data)?;
             return Ok(found.iter().flatten().map(|value| printable(value) + "\n").collect());
         }
-        (Question::Series { .. } | Question::Labels { .. }, Format::Json) => json_text(data),
-        (Question::Instant { .. } | Question::Range { .. }, _) => {
+        (ApiQuery::Series { .. } | ApiQuery::Labels { .. }, PrintFormat::Json) => json_text(data),
+        (ApiQuery::Instant { .. } | ApiQuery::Range { .. }, _) => {
             let queried: QueryData = read(data)?;
             match (queried.kind.as_str(), format) {
-                ("scalar", Format::Promql) => {
+                ("scalar", PrintFormat::Promql) => {
                     let At(at, value) = read(&queried.result)?;
                     format!("scalar: {}", value_text(at, value))
                 }
-                ("scalar", Format::Json) => {
+                ("scalar", PrintFormat::Json) => {
                     let At(at, value) = read(&queried.result)?;
                     value_json(at, value)
                 }
-                ("vector", Format::Promql) => lines(&read::<Vec<Series>>(&queried.result)?, vector_text),
-                ("matrix", Format::Promql) => {
+                ("vector", PrintFormat::Promql) => lines(&read::<Vec<Series>>(&queried.result)?, vector_text),
+                ("matrix", PrintFormat::Promql) => {
                     let mut found: Vec<Series> = read(&queried.result)?;
                     found.sort_by(|a, b| order(&a.metric, &b.metric));
                     lines(&found, matrix_text)
                 }
-                ("vector", Format::Json) => list(&read::<Vec<Series>>(&queried.result)?, vector_json),
-                ("matrix", Format::Json) => list(&read::<Vec<Series>>(&queried.result)?, matrix_json),
+                ("vector", PrintFormat::Json) => list(&read::<Vec<Series>>(&queried.result)?, vector_json),
+                ("matrix", PrintFormat::Json) => list(&read::<Vec<Series>>(&queried.result)?, matrix_json),
                 (other, _) => return Err(format!("unexpected value type {}", Quoted(other.as_bytes()))),
             }
         }

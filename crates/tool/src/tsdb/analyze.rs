@@ -11,13 +11,13 @@ use promql::parse_selector;
 use storage::values;
 
 use super::{Stop, end, folder_of, names, open};
-use crate::console::{Console, Outcome};
-use crate::progress::Progress;
+use crate::console::{CommandOutcome, Console};
+use crate::progress::ProgressLine;
 use crate::text::go_duration;
 
 /// Options of the command.
 #[derive(Clone, Debug)]
-pub struct Analysis {
+pub struct BlockAnalysis {
     pub path: PathBuf,
     /// The ULID of the block. Empty for the newest one.
     pub block: String,
@@ -30,7 +30,7 @@ pub struct Analysis {
 }
 
 /// Prints statistics of a block.
-pub fn run(analysis: &Analysis, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(analysis: &BlockAnalysis, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     let printed = analyze(analysis, console);
     end(printed, console)
 }
@@ -50,7 +50,7 @@ impl Share {
     }
 }
 
-fn analyze(analysis: &Analysis, console: &mut Console<'_>) -> Result<(), Stop> {
+fn analyze(analysis: &BlockAnalysis, console: &mut Console<'_>) -> Result<(), Stop> {
     let matchers = if analysis.selector.is_empty() { Vec::new() } else { parse_selector(&analysis.selector)? };
     let block = chosen(analysis)?;
     let out = &mut *console.out;
@@ -65,7 +65,7 @@ fn analyze(analysis: &Analysis, console: &mut Console<'_>) -> Result<(), Stop> {
     let found = block.postings(&matchers)?;
     // Statistics by label name, and by value.
     let mut labels: BTreeMap<String, (Share, BTreeMap<String, Share>)> = BTreeMap::new();
-    let mut progress = Progress::new("reading series", found.len() as u64);
+    let mut progress = ProgressLine::new("reading series", found.len() as u64);
     for series in &found {
         progress.step();
         let (of_series, chunks) = block.series(*series)?;
@@ -132,7 +132,7 @@ fn analyze(analysis: &Analysis, console: &mut Console<'_>) -> Result<(), Stop> {
     Ok(())
 }
 
-fn chosen(analysis: &Analysis) -> Result<Block, Stop> {
+fn chosen(analysis: &BlockAnalysis) -> Result<Block, Stop> {
     let name = if analysis.block.is_empty() {
         let newest = names(&analysis.path)?.last().copied();
         newest.ok_or_else(|| Stop::Said("no blocks found".to_owned()))?.to_string()
@@ -159,7 +159,7 @@ fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(),
     let mut bytes = [Vec::new(), Vec::new()];
     let mut buckets = Vec::new();
     let mut total = 0;
-    let mut progress = Progress::new("reading chunks", found.len() as u64);
+    let mut progress = ProgressLine::new("reading chunks", found.len() as u64);
     for series in found {
         progress.step();
         for chunk in block.read_series(*series)?.1 {

@@ -11,11 +11,11 @@ use ulid::Ulid;
 
 use super::create::{BySeries, range_ms, write};
 use super::{Stop, end, folder_of, reason, row, write_rows};
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 use crate::files;
-use crate::progress::Progress;
+use crate::progress::ProgressLine;
 use crate::query::print::At;
-use crate::query::{Client, matrix, seconds, shown, time_or};
+use crate::query::{HttpSender, matrix, seconds, shown, time_or};
 
 /// The default end is this long ago, because a server still holds newer samples in its head.
 const END_AGO: DurationMs = DurationMs::hours(3);
@@ -24,7 +24,7 @@ const STEPS_MAX: i64 = 10_000;
 
 /// Options of the command.
 #[derive(Clone, Debug)]
-pub struct Backfill {
+pub struct OfflineBackfill {
     /// The server that has the samples which the rules read.
     pub url: String,
     pub files: Vec<String>,
@@ -44,17 +44,22 @@ pub struct Backfill {
 /// Writes one block for each time range, with the series of all rules. A rule that fails stops no other. `name` returns
 /// the name of each block.
 pub fn run(
-    backfill: &Backfill,
-    send: Client<'_>,
+    backfill: &OfflineBackfill,
+    send: HttpSender<'_>,
     name: &mut dyn FnMut() -> Ulid,
     console: &mut Console<'_>,
-) -> io::Result<Outcome> {
+) -> io::Result<CommandOutcome> {
     let made = backfill.create(send, name, console);
     end(made, console)
 }
 
-impl Backfill {
-    fn create(&self, send: Client<'_>, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> Result<(), Stop> {
+impl OfflineBackfill {
+    fn create(
+        &self,
+        send: HttpSender<'_>,
+        name: &mut dyn FnMut() -> Ulid,
+        console: &mut Console<'_>,
+    ) -> Result<(), Stop> {
         let whole = self.range()?;
         let groups = self.groups()?;
         let all = groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule)));
@@ -83,7 +88,7 @@ impl Backfill {
                 continue;
             }
             let name = name();
-            let mut progress = Progress::of_output("writing a block", series.len() as u64);
+            let mut progress = ProgressLine::of_output("writing a block", series.len() as u64);
             write(&folder, name, series, &mut progress)?;
             if !self.quiet {
                 let folder = folder.join(name.to_string());
@@ -126,7 +131,7 @@ impl Backfill {
         group: &GroupDefinition,
         rule: &RuleDefinition,
         range: TimeRange,
-        send: Client<'_>,
+        send: HttpSender<'_>,
         into: &mut BySeries,
         console: &mut Console<'_>,
     ) -> Result<(), Stop> {

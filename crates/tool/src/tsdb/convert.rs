@@ -15,14 +15,14 @@ use model::TimestampMs;
 use ulid::Ulid;
 
 use super::{Stop, bytes_of, bytes_text, end, folder_of, names, open, reason};
-use crate::console::{Console, Outcome};
+use crate::console::{CommandOutcome, Console};
 
 const DELETIONS_WARNING: &str = "WARNING: this is the bucket of a server, and its list of deletions is missing or may \
     be out of date. Samples that were deleted with delete_series can return in the converted blocks. To be sure, \
     convert while the server and its compactor run, or convert a snapshot.";
 
 #[derive(Clone, Debug)]
-pub struct Conversion {
+pub struct BlockConversion {
     pub from: PathBuf,
     pub to: PathBuf,
     /// Parquet is written in its newest version.
@@ -32,12 +32,20 @@ pub struct Conversion {
 
 /// Converts each block into one with a new name from `name`, and changes nothing in `from`. A second run continues
 /// where the first one ended.
-pub fn run(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(
+    conversion: &BlockConversion,
+    name: &mut dyn FnMut() -> Ulid,
+    console: &mut Console<'_>,
+) -> io::Result<CommandOutcome> {
     let converted = convert_all(conversion, name, console);
     end(converted, console)
 }
 
-fn convert_all(conversion: &Conversion, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> Result<(), Stop> {
+fn convert_all(
+    conversion: &BlockConversion,
+    name: &mut dyn FnMut() -> Ulid,
+    console: &mut Console<'_>,
+) -> Result<(), Stop> {
     let from = folder_of(&conversion.from);
     let to = folder_of(&conversion.to);
     let found = metas(&conversion.from, console)?;

@@ -14,8 +14,8 @@ use storage::values;
 use ulid::Ulid;
 
 use super::{Stop, end, folder_of, reason, row, write_rows};
-use crate::console::{Console, Outcome};
-use crate::progress::Progress;
+use crate::console::{CommandOutcome, Console};
+use crate::progress::ProgressLine;
 
 /// Options of the command.
 #[derive(Clone, Debug)]
@@ -39,7 +39,11 @@ pub(super) type BySeries = BTreeMap<Labels, Vec<(i64, SampleValue)>>;
 
 /// Creates blocks. The samples can be in any order, and take 32 bytes of memory each. `name` returns the name of each
 /// block.
-pub fn run(creation: &Creation, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(
+    creation: &Creation,
+    name: &mut dyn FnMut() -> Ulid,
+    console: &mut Console<'_>,
+) -> io::Result<CommandOutcome> {
     let made = create(creation, name, console);
     end(made, console)
 }
@@ -51,7 +55,8 @@ fn create(creation: &Creation, name: &mut dyn FnMut() -> Ulid, console: &mut Con
     fs::create_dir_all(&creation.output).map_err(|e| said("create output dir: mkdir", &creation.output, &e))?;
     let folder = folder_of(&creation.output);
     let mut with_header = true;
-    let mut progress = Progress::of_output("writing blocks", blocks.values().map(|series| series.len() as u64).sum());
+    let mut progress =
+        ProgressLine::of_output("writing blocks", blocks.values().map(|series| series.len() as u64).sum());
     for series in blocks.into_values() {
         let name = name();
         write(&folder, name, series, &mut progress)?;
@@ -93,7 +98,7 @@ fn read(text: &[u8], creation: &Creation) -> Result<BTreeMap<i64, BySeries>, Str
     let mut blocks: BTreeMap<i64, BySeries> = BTreeMap::new();
     let mut parser = Parser::new(ExpositionFormat::OpenMetrics, text);
     let mut scratch = LabelsScratch::new();
-    let mut progress = Progress::new("reading samples", text.iter().filter(|b| **b == b'\n').count() as u64);
+    let mut progress = ProgressLine::new("reading samples", text.iter().filter(|b| **b == b'\n').count() as u64);
     while let Some(entry) = parser.next().map_err(|e| next(format!("next: {e} (line {})", e.line)))? {
         progress.step();
         let Entry::Series(series) = entry else { continue };
@@ -120,7 +125,7 @@ fn with_labels(labels: Labels, more: &[(String, String)]) -> Labels {
     builder.build()
 }
 
-pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &mut Progress) -> Result<(), Stop> {
+pub(super) fn write(folder: &Path, name: Ulid, mut series: BySeries, progress: &mut ProgressLine) -> Result<(), Stop> {
     let mut symbols = SymbolsBuilder::new();
     let mut first = i64::MAX;
     let mut last = i64::MIN;

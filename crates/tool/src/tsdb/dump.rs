@@ -10,13 +10,13 @@ use promql::{format_histogram, parse_selector};
 use storage::values;
 
 use super::{Stop, end, open_all};
-use crate::console::{Console, Outcome};
-use crate::progress::Progress;
+use crate::console::{CommandOutcome, Console};
+use crate::progress::ProgressLine;
 use crate::text::json_labels;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Form {
+pub enum DumpForm {
     /// One line per sample, such as `{__name__="up"} 1 1609954636000`.
     Prom,
     /// The labels of each series as JSON.
@@ -35,11 +35,11 @@ pub struct Dump {
     pub max_time: i64,
     /// Selectors. A series is printed if it matches any of them.
     pub matches: Vec<String>,
-    pub form: Form,
+    pub form: DumpForm,
 }
 
 /// Prints the samples in all blocks, sorted by labels and time.
-pub fn run(dump: &Dump, console: &mut Console<'_>) -> io::Result<Outcome> {
+pub fn run(dump: &Dump, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
     // The WAL folders of Prometheus and of Narthex.
     let has_log = ["wal", "log"].iter().any(|name| has_files(&dump.path.join(name)));
     if has_log {
@@ -91,7 +91,7 @@ fn print(dump: &Dump, console: &mut Console<'_>) -> Result<(), Stop> {
         }
     }
     let series_count: usize = sources.iter().map(|source| source.series.len()).sum();
-    let mut progress = Progress::of_output("printing series", series_count as u64);
+    let mut progress = ProgressLine::of_output("printing series", series_count as u64);
     while let Some(labels) =
         sources.iter().filter_map(|source| source.next.as_ref()).map(|(labels, _)| labels).min().cloned()
     {
@@ -111,7 +111,7 @@ fn print(dump: &Dump, console: &mut Console<'_>) -> Result<(), Stop> {
         samples.retain(|(at, _)| (dump.min_time..=dump.max_time).contains(at));
         write_series(&labels, joined(samples), dump.form, console)?;
     }
-    if dump.form == Form::OpenMetrics {
+    if dump.form == DumpForm::OpenMetrics {
         writeln!(console.out, "# EOF")?;
     }
     Ok(())
@@ -134,17 +134,17 @@ fn joined(mut samples: Vec<(i64, SampleValue)>) -> Vec<(i64, SampleValue)> {
 fn write_series(
     labels: &Labels,
     samples: Vec<(i64, SampleValue)>,
-    form: Form,
+    form: DumpForm,
     console: &mut Console<'_>,
 ) -> io::Result<()> {
-    if form == Form::SeriesJson {
+    if form == DumpForm::SeriesJson {
         return if samples.is_empty() {
             Ok(())
         } else {
             writeln!(console.out, "{}", json_labels(labels.iter().map(|label| (label.name, label.value))))
         };
     }
-    let series = if form == Form::OpenMetrics {
+    let series = if form == DumpForm::OpenMetrics {
         let rest = labels.without_metric_name().to_string().replace("\", ", "\",");
         format!("{}{rest}", labels.metric_name().unwrap_or_default())
     } else {
@@ -153,11 +153,11 @@ fn write_series(
     for (at, value) in samples {
         let value = match (value, form) {
             (SampleValue::Float(f), _) => format_g(f),
-            (_, Form::OpenMetrics) => continue,
+            (_, DumpForm::OpenMetrics) => continue,
             (SampleValue::Histogram(h), _) => format_histogram(&h.to_float()),
             (SampleValue::FloatHistogram(h), _) => format_histogram(&h),
         };
-        if form == Form::OpenMetrics {
+        if form == DumpForm::OpenMetrics {
             let sign = if at < 0 { "-" } else { "" };
             let ms = at.unsigned_abs();
             writeln!(console.out, "{series} {value} {sign}{}.{:03}", ms / 1000, ms % 1000)?;

@@ -2,9 +2,9 @@ use std::path::PathBuf;
 
 use model::DurationMs;
 
-use super::analyze::Analysis;
+use super::analyze::BlockAnalysis;
 use super::create::Creation;
-use super::dump::{Dump, Form};
+use super::dump::{Dump, DumpForm};
 use super::*;
 
 const PAGE: &str = r#"# TYPE http_requests_total counter
@@ -17,7 +17,7 @@ up{job="x"} NaN 1609994636
 "#;
 
 /// The output of a command, with numbers instead of block names.
-fn said(run: impl FnOnce(&mut Console<'_>) -> io::Result<Outcome>) -> (Outcome, String) {
+fn said(run: impl FnOnce(&mut Console<'_>) -> io::Result<CommandOutcome>) -> (CommandOutcome, String) {
     let mut out = Vec::new();
     let mut err = Vec::new();
     let outcome = run(&mut Console { out: &mut out, err: &mut err }).unwrap();
@@ -25,7 +25,7 @@ fn said(run: impl FnOnce(&mut Console<'_>) -> io::Result<Outcome>) -> (Outcome, 
     (outcome, String::from_utf8(out).unwrap())
 }
 
-fn create(page: &str, folder: &Path) -> (Outcome, String) {
+fn create(page: &str, folder: &Path) -> (CommandOutcome, String) {
     let input = folder.join("page");
     fs::write(&input, page).unwrap();
     let creation = Creation {
@@ -44,7 +44,7 @@ fn create(page: &str, folder: &Path) -> (Outcome, String) {
     said(|console| create::run(&creation, &mut name, console))
 }
 
-fn dump(path: PathBuf, matches: &[&str], form: Form) -> (Outcome, String) {
+fn dump(path: PathBuf, matches: &[&str], form: DumpForm) -> (CommandOutcome, String) {
     let matches = matches.iter().map(|selector| (*selector).to_owned()).collect();
     let dump = Dump { path, min_time: i64::MIN, max_time: i64::MAX, matches, form };
     said(|console| dump::run(&dump, console))
@@ -65,23 +65,23 @@ fn blocks_are_made_of_a_page_listed_and_printed_again() {
         "00000000030000000000000000  1609994636000  1609994636001  1ms          1            1            1",
     ];
     let (outcome, printed) = create(PAGE, folder.path());
-    assert_eq!((outcome, without_sizes(printed)), (Outcome::Good, table.map(str::to_owned).to_vec()));
+    assert_eq!((outcome, without_sizes(printed)), (CommandOutcome::Good, table.map(str::to_owned).to_vec()));
     let (outcome, printed) = said(|console| list(&data, false, console));
-    assert_eq!((outcome, without_sizes(printed)), (Outcome::Good, table.map(str::to_owned).to_vec()));
+    assert_eq!((outcome, without_sizes(printed)), (CommandOutcome::Good, table.map(str::to_owned).to_vec()));
     let all = ["{__name__=~'(?s:.*)'}"];
     assert_eq!(
-        dump(data.clone(), &all, Form::Prom).1,
+        dump(data.clone(), &all, DumpForm::Prom).1,
         "{__name__=\"http_requests_total\", code=\"200\", service=\"user\"} 123 1609954636000\n\
          {__name__=\"http_requests_total\", code=\"200\", service=\"user\"} 124.5 1609954696123\n\
          {__name__=\"http_requests_total\", code=\"500\", service=\"a b\"} 1e+30 1609964636000\n\
          {__name__=\"up\", job=\"x\"} 1 1609954636000\n\
          {__name__=\"up\", job=\"x\"} NaN 1609994636000\n"
     );
-    assert_eq!(dump(data.clone(), &["up", "{code='500'}", "up"], Form::SeriesJson).1.lines().count(), 2);
-    let (_, page) = dump(data, &all, Form::OpenMetrics);
+    assert_eq!(dump(data.clone(), &["up", "{code='500'}", "up"], DumpForm::SeriesJson).1.lines().count(), 2);
+    let (_, page) = dump(data, &all, DumpForm::OpenMetrics);
     let again = tempfile::tempdir().unwrap();
     create(&page, again.path());
-    assert_eq!(dump(again.path().join("data"), &all, Form::OpenMetrics).1, page);
+    assert_eq!(dump(again.path().join("data"), &all, DumpForm::OpenMetrics).1, page);
 }
 
 #[test]
@@ -98,9 +98,9 @@ fn a_block_is_analyzed() {
     let folder = tempfile::tempdir().unwrap();
     create(PAGE, folder.path());
     let path = folder.path().join("data");
-    let mut analysis = Analysis { path, block: String::new(), limit: 20, extended: true, selector: String::new() };
+    let mut analysis = BlockAnalysis { path, block: String::new(), limit: 20, extended: true, selector: String::new() };
     let (outcome, printed) = said(|console| analyze::run(&analysis, console));
-    assert_eq!(outcome, Outcome::Good);
+    assert_eq!(outcome, CommandOutcome::Good);
     // The output of promtool, whose order of equal entries is random.
     let expected = "Block ID: 00000000030000000000000000
 Duration: 1ms
@@ -149,14 +149,17 @@ buckets per histogram chunk: N/A
 ";
     assert_eq!(printed, expected);
     analysis.block = "x".to_owned();
-    assert_eq!(said(|console| analyze::run(&analysis, console)), (Outcome::Failed, "invalid block ID x\n".to_owned()));
+    assert_eq!(
+        said(|console| analyze::run(&analysis, console)),
+        (CommandOutcome::Failed, "invalid block ID x\n".to_owned())
+    );
 }
 
 #[test]
 fn pages_that_cannot_be_blocks_are_refused() {
     let folder = tempfile::tempdir().unwrap();
     let problem = |page| create(page, folder.path());
-    let failed = |text: &str| (Outcome::Failed, format!("getting min and max timestamp: {text}\n"));
+    let failed = |text: &str| (CommandOutcome::Failed, format!("getting min and max timestamp: {text}\n"));
     assert_eq!(problem("a 1\n# EOF\n"), failed("expected timestamp for series got none"));
     assert_eq!(problem("a 1 1\n"), failed("next: data does not end with # EOF (line 2)"));
     assert!(!folder.path().join("data").exists());
@@ -167,7 +170,7 @@ fn pages_saved_on_windows_are_read() {
     let blocks = |text: &str| {
         let folder = tempfile::tempdir().unwrap();
         let (outcome, table) = create(text, folder.path());
-        assert_eq!(outcome, Outcome::Good, "{text:?}: {table}");
+        assert_eq!(outcome, CommandOutcome::Good, "{text:?}: {table}");
         table
     };
     let expected = blocks(PAGE);
@@ -188,14 +191,14 @@ fn dump_says_that_it_leaves_out_the_log_of_either_program() {
         let folder = tempfile::tempdir().unwrap();
         fs::create_dir(folder.path().join(log)).unwrap();
         fs::write(folder.path().join(log).join("00000000"), "x").unwrap();
-        let (_, said) = dump(folder.path().to_owned(), &["up"], Form::Prom);
+        let (_, said) = dump(folder.path().to_owned(), &["up"], DumpForm::Prom);
         assert_eq!(said, "samples that are not in blocks yet are left out\n", "{log}");
     }
 }
 
-fn convert(from: &Path, to: &Path, format: block::Format) -> (Outcome, String) {
+fn convert(from: &Path, to: &Path, format: block::Format) -> (CommandOutcome, String) {
     let conversion =
-        convert::Conversion { from: from.to_owned(), to: to.to_owned(), format, now: model::TimestampMs(0) };
+        convert::BlockConversion { from: from.to_owned(), to: to.to_owned(), format, now: model::TimestampMs(0) };
     said(|console| convert::run(&conversion, &mut Ulid::generate, console))
 }
 
@@ -204,12 +207,12 @@ fn blocks_become_parquet_and_return_with_the_same_samples() {
     let folder = tempfile::tempdir().unwrap();
     let [data, parquet, back] = ["data", "parquet", "back"].map(|name| folder.path().join(name));
     create(PAGE, folder.path());
-    let samples = |path: &Path| dump(path.to_owned(), &["{__name__=~'.+'}"], Form::Prom);
+    let samples = |path: &Path| dump(path.to_owned(), &["{__name__=~'.+'}"], DumpForm::Prom);
     for (from, to, format) in [(&data, &parquet, block::Format::Parquet), (&parquet, &back, block::Format::Prometheus)]
     {
         for expected in [" is now ", " was converted before"] {
             let (outcome, printed) = convert(from, to, format);
-            assert_eq!((outcome, printed.matches(expected).count()), (Outcome::Good, 3), "{printed}");
+            assert_eq!((outcome, printed.matches(expected).count()), (CommandOutcome::Good, 3), "{printed}");
         }
         let versions: Vec<_> = open_all(to).ok().unwrap().iter().map(|(_, block)| block.meta().version).collect();
         assert_eq!(versions, [if format.is_parquet() { 3 } else { 1 }; 3]);
@@ -226,8 +229,8 @@ fn the_conversion_of_a_bucket_applies_its_deletions() {
     fs::create_dir_all(data.join("closed/c")).unwrap();
     fs::write(data.join("closed/c/state.json"), format!(r#"{{"cluster": "c", "deletions": [{deletion}]}}"#)).unwrap();
     let (outcome, printed) = convert(&data, &parquet, block::Format::Parquet);
-    assert_eq!((outcome, printed.contains("WARNING")), (Outcome::Good, false), "{printed}");
-    let (_, left) = dump(parquet, &["up"], Form::Prom);
+    assert_eq!((outcome, printed.contains("WARNING")), (CommandOutcome::Good, false), "{printed}");
+    let (_, left) = dump(parquet, &["up"], DumpForm::Prom);
     assert_eq!(left, "{__name__=\"up\", job=\"x\"} NaN 1609994636000\n");
 }
 
@@ -241,7 +244,11 @@ fn the_conversion_of_a_bucket_without_a_state_warns_that_deleted_samples_return(
             fs::create_dir(data.join("closed")).unwrap();
         }
         let (outcome, printed) = convert(&data, &parquet, block::Format::Parquet);
-        assert_eq!((outcome, printed.contains("deleted with delete_series")), (Outcome::Good, is_bucket), "{printed}");
+        assert_eq!(
+            (outcome, printed.contains("deleted with delete_series")),
+            (CommandOutcome::Good, is_bucket),
+            "{printed}"
+        );
     }
 }
 
@@ -252,7 +259,7 @@ fn a_conversion_names_each_block_that_it_leaves_out_or_cannot_read() {
     create(PAGE, folder.path());
     let [first, second, third] = [1, 2, 3].map(|made| Ulid::from_parts(made, 0).to_string());
     let run = |to: &Path| convert(&data, to, block::Format::Parquet);
-    assert_eq!(run(&data), (Outcome::Failed, "the converted blocks need a folder of their own\n".to_owned()));
+    assert_eq!(run(&data), (CommandOutcome::Failed, "the converted blocks need a folder of their own\n".to_owned()));
     fs::remove_file(data.join(&first).join("meta.json")).unwrap();
     fs::write(data.join(&second).join("deletion-mark.json"), "{}").unwrap();
     fs::write(data.join(&third).join("chunks/000001"), "damaged!").unwrap();
@@ -260,6 +267,6 @@ fn a_conversion_names_each_block_that_it_leaves_out_or_cannot_read() {
         "{first} is left out: it has no meta.json\n{second} is left out: it is replaced, or marked for deletion\n\
          convert block {third}: read block {third}: chunks/000001 is damaged at 0: magic number is 64616d61\n"
     );
-    assert_eq!(run(&parquet), (Outcome::Failed, expected));
+    assert_eq!(run(&parquet), (CommandOutcome::Failed, expected));
     assert_eq!(fs::read_dir(&parquet).unwrap().count(), 0);
 }

@@ -7,8 +7,8 @@ use model::{DurationMs, TimestampMs};
 use process::clock;
 use promql::ParseOptions;
 use rules::LoadOptions;
-use tool::backfill::Backfill;
-use tool::{Console, Outcome};
+use tool::backfill::OnlineBackfill;
+use tool::{CommandOutcome, Console};
 
 use super::connection::ConnectionFlags;
 use super::preview::time;
@@ -39,11 +39,11 @@ pub(super) struct BackfillFlags {
 }
 
 impl BackfillFlags {
-    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         if self.eval_interval == DurationMs::ZERO {
             return console.fail("--eval-interval must not be 0");
         }
-        let backfill = Backfill {
+        let backfill = OnlineBackfill {
             files: self.files.clone(),
             load: LoadOptions { promql, interval: self.eval_interval, ..LoadOptions::default() },
             start: self.start,

@@ -4,8 +4,8 @@ use std::io;
 
 use clap::Args;
 use model::TimestampMs;
-use tool::changes::Changes;
-use tool::{Console, Outcome};
+use tool::changes::ChangesOptions;
+use tool::{CommandOutcome, Console};
 
 use super::connection::{ConnectionFlags, QUERY_TIMEOUT};
 use super::preview::{Format, time};
@@ -35,8 +35,8 @@ pub(super) struct ChangesFlags {
 }
 
 impl ChangesFlags {
-    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
-        let changes = Changes {
+    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
+        let changes = ChangesOptions {
             url: self.url.clone(),
             selector: self.selector.clone(),
             start: self.start,

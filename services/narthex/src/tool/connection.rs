@@ -12,9 +12,9 @@ use config::HttpClientConfig;
 use httpclient::header::{AUTHORIZATION, CONTENT_TYPE};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue};
 use tokio::runtime::Runtime;
-use tool::push::Post;
-use tool::query::{Call, Reply};
-use tool::{Console, Outcome};
+use tool::push::PushPost;
+use tool::query::{HttpCall, HttpReply};
+use tool::{CommandOutcome, Console};
 
 use crate::environment;
 
@@ -79,8 +79,8 @@ impl ConnectionFlags {
         headers: &[Header],
         timeout: Duration,
         console: &mut Console<'_>,
-        command: impl FnOnce(&Connection, &mut Console<'_>) -> io::Result<Outcome>,
-    ) -> io::Result<Outcome> {
+        command: impl FnOnce(&Connection, &mut Console<'_>) -> io::Result<CommandOutcome>,
+    ) -> io::Result<CommandOutcome> {
         let client = match self.client() {
             Ok(client) => client,
             Err(problem) => return console.fail(format!("Failed to load HTTP config file: {problem}")),
@@ -144,25 +144,25 @@ impl ConnectionFlags {
 }
 
 impl Connection {
-    pub(super) fn send(&self, call: &Call) -> Result<Reply, String> {
+    pub(super) fn send(&self, call: &HttpCall) -> Result<HttpReply, String> {
         let Some(form) = &call.form else { return self.exchange(Method::GET, &call.url, HeaderMap::new(), Vec::new()) };
         let headers = [(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))];
         self.exchange(Method::POST, &call.url, HeaderMap::from_iter(headers), form.clone().into_bytes())
     }
 
-    pub(super) fn post(&self, Post { url, headers, body }: Post) -> Result<Reply, String> {
+    pub(super) fn post(&self, PushPost { url, headers, body }: PushPost) -> Result<HttpReply, String> {
         let headers = headers.map(|(name, value)| (HeaderName::from_static(name), HeaderValue::from_static(value)));
         self.exchange(Method::POST, &url, HeaderMap::from_iter(headers), body)
     }
 
-    fn exchange(&self, method: Method, url: &str, own: HeaderMap, body: Vec<u8>) -> Result<Reply, String> {
+    fn exchange(&self, method: Method, url: &str, own: HeaderMap, body: Vec<u8>) -> Result<HttpReply, String> {
         let mut headers = HeaderMap::from_iter(self.headers.iter().cloned());
         headers.extend(own);
         let answered = async {
             let response = self.client.send(method, url, &headers, body.into()).await.map_err(|e| e.to_string())?;
             let status = response.status().as_u16();
             let body = response.read(usize::MAX, 0).await.map_err(|e| e.to_string())?;
-            Ok(Reply { status, body })
+            Ok(HttpReply { status, body })
         };
         let timed = self.runtime.block_on(async { tokio::time::timeout(self.timeout, answered).await });
         timed.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))

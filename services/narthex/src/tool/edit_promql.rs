@@ -6,7 +6,7 @@ use clap::{Subcommand, ValueEnum};
 use model::{MatchOp, Matcher};
 use promql::ParseOptions;
 use tool::edit_promql::{self, Edit};
-use tool::{Console, Outcome};
+use tool::{CommandOutcome, Console};
 
 #[derive(Subcommand, Debug, Clone)]
 pub(super) enum Promql {
@@ -56,7 +56,7 @@ pub(super) enum Operator {
 }
 
 impl Promql {
-    pub(super) fn run(&self, options: &ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, options: &ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let (query, edit) = match self {
             Promql::Format { query } => (query, Edit::Nothing),
             Promql::LabelMatchers(LabelMatchers::Delete { query, name }) => (query, Edit::Delete(name.clone())),

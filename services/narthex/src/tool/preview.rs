@@ -8,7 +8,7 @@ use process::clock;
 use promql::ParseOptions;
 use rules::LoadOptions;
 use tool::preview_rules::PreviewRules;
-use tool::{Console, Outcome};
+use tool::{CommandOutcome, Console};
 
 use super::connection::{ConnectionFlags, QUERY_TIMEOUT};
 
@@ -49,7 +49,7 @@ pub(super) enum Format {
 }
 
 impl Preview {
-    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let Preview::Rules(flags) = self;
         let preview = PreviewRules {
             url: flags.url.clone(),

@@ -8,7 +8,7 @@ use config::ScrapeConfig;
 use discovery::{Discovery, TargetGroups};
 use tool::check_discovery::{self, DiscoveredTarget};
 use tool::check_server::{self, Probe};
-use tool::{Console, Outcome};
+use tool::{CommandOutcome, Console};
 
 use super::connection::ConnectionFlags;
 use crate::environment;
@@ -43,7 +43,7 @@ pub(super) struct CheckDiscovery {
 }
 
 impl CheckServer {
-    pub(super) fn run(&self, probe: Probe, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, probe: Probe, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         self.connection.with(&[], PROBE_TIMEOUT, console, |connection, console| {
             check_server::run(&self.url, probe, &|call| connection.send(call), console)
         })
@@ -51,12 +51,12 @@ impl CheckServer {
 }
 
 impl CheckDiscovery {
-    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let variable: config::EnvironmentLookup<'_> = &environment::variable;
         let Some(job) =
             check_discovery::job(&self.file, &self.job, variable, self.expand_env.then_some(variable), console)?
         else {
-            return Ok(Outcome::Failed);
+            return Ok(CommandOutcome::Failed);
         };
         let rules = match relabel::compile(&job.relabel_configs) {
             Ok(rules) => rules,

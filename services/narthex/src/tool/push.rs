@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum};
 use process::clock;
-use tool::push::{self, Message};
-use tool::{Console, Outcome};
+use tool::push::{self, WriteVersion};
+use tool::{CommandOutcome, Console};
 
 use super::connection::{ConnectionFlags, Header, header};
 use super::tsdb::label;
@@ -60,11 +60,16 @@ enum MessageName {
 }
 
 impl Push {
-    pub(super) fn run(&self, stdin: &mut dyn Read, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, stdin: &mut dyn Read, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let PushKind::Metrics(Metrics { url, files, labels, timeout, headers, message, path }) = &self.kind;
-        let message = if *message == MessageName::V1 { Message::V1 } else { Message::V2 };
-        let push =
-            push::Push { url: url.clone(), path: path.clone(), message, labels: labels.clone(), now: clock::now() };
+        let message = if *message == MessageName::V1 { WriteVersion::V1 } else { WriteVersion::V2 };
+        let push = push::PushOptions {
+            url: url.clone(),
+            path: path.clone(),
+            message,
+            labels: labels.clone(),
+            now: clock::now(),
+        };
         self.connection.with(headers, *timeout, console, |connection, console| {
             push::run(&push, files, stdin, &|post| connection.post(post), console)
         })

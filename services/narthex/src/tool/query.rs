@@ -6,9 +6,9 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use model::DurationMs;
 use process::clock;
-use tool::query::analyze::{self, Analysis};
-use tool::query::{self, Format, Question};
-use tool::{Console, Outcome};
+use tool::query::analyze::{self, HistogramAnalysis};
+use tool::query::{self, ApiQuery, PrintFormat};
+use tool::{CommandOutcome, Console};
 
 use super::connection::{ConnectionFlags, Header, QUERY_TIMEOUT, header};
 use crate::flags::{duration, model_duration};
@@ -162,37 +162,37 @@ struct Analyze {
 }
 
 impl Query {
-    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
-        let (server, headers, question): (&str, &[Header], Question) = match &self.kind {
+    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
+        let (server, headers, question): (&str, &[Header], ApiQuery) = match &self.kind {
             QueryKind::Instant(Instant { expression: Expression { server, expr, headers }, time }) => {
-                (server, headers, Question::Instant { expr: expr.clone(), time: time.clone() })
+                (server, headers, ApiQuery::Instant { expr: expr.clone(), time: time.clone() })
             }
             QueryKind::Range(Range { expression: Expression { server, expr, headers }, span, step }) => {
                 let start = span.start.clone();
                 let end = span.end.clone();
                 let step_seconds = step.map(|step| step.as_secs_f64());
-                (server, headers, Question::Range { expr: expr.clone(), start, end, step_seconds })
+                (server, headers, ApiQuery::Range { expr: expr.clone(), start, end, step_seconds })
             }
             QueryKind::Series(Series { server, selectors, span }) => {
                 let start = span.start.clone();
                 let end = span.end.clone();
-                (server, &[], Question::Series { matches: selectors.matches.clone(), start, end })
+                (server, &[], ApiQuery::Series { matches: selectors.matches.clone(), start, end })
             }
             QueryKind::Labels(Labels { server, name, matches, span }) => {
                 let start = span.start.clone();
                 let end = span.end.clone();
-                (server, &[], Question::Labels { name: name.clone(), matches: matches.clone(), start, end })
+                (server, &[], ApiQuery::Labels { name: name.clone(), matches: matches.clone(), start, end })
             }
             QueryKind::Analyze(Analyze { server, duration, time, selectors, .. }) => {
                 let url = server.clone();
                 let matches = selectors.matches.clone();
-                let analysis = Analysis { url, matches, duration: *duration, time: time.clone() };
+                let analysis = HistogramAnalysis { url, matches, duration: *duration, time: time.clone() };
                 return self.connection.with(&[], QUERY_TIMEOUT, console, |connection, console| {
                     analyze::run(&analysis, clock::now(), &|call| connection.send(call), console)
                 });
             }
         };
-        let format = if self.format == OutputFormat::Json { Format::Json } else { Format::Promql };
+        let format = if self.format == OutputFormat::Json { PrintFormat::Json } else { PrintFormat::Promql };
         self.connection.with(headers, QUERY_TIMEOUT, console, |connection, console| {
             query::run(server, &question, format, clock::now(), &|call| connection.send(call), console)
         })

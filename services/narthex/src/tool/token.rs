@@ -4,7 +4,7 @@ use std::io;
 
 use clap::Args;
 use config::tenants::Permission;
-use tool::{Console, Outcome};
+use tool::{CommandOutcome, Console};
 
 #[derive(Args, Debug, Clone)]
 pub(super) struct NewToken {
@@ -17,7 +17,7 @@ pub(super) struct NewToken {
 }
 
 impl NewToken {
-    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         // This generator is a cryptographic one, seeded by the operating system.
         tool::token::run(&self.name, &self.rights, rand::random(), tenant_access::token_hash, console)
     }

@@ -9,13 +9,13 @@ use model::DurationMs;
 use process::clock;
 use promql::ParseOptions;
 use rules::LoadOptions;
-use tool::tsdb::analyze::{self, Analysis};
-use tool::tsdb::backfill::{self, Backfill};
-use tool::tsdb::convert::{self, Conversion, Format};
+use tool::tsdb::analyze::{self, BlockAnalysis};
+use tool::tsdb::backfill::{self, OfflineBackfill};
+use tool::tsdb::convert::{self, BlockConversion, Format};
 use tool::tsdb::create::{self, Creation};
-use tool::tsdb::dump::{self, Dump, Form};
+use tool::tsdb::dump::{self, Dump, DumpForm};
 use tool::tsdb::list;
-use tool::{Console, Outcome};
+use tool::{CommandOutcome, Console};
 use ulid::Ulid;
 
 use super::connection::{ConnectionFlags, QUERY_TIMEOUT};
@@ -194,23 +194,23 @@ pub(super) fn label(text: &str) -> Result<(String, String), String> {
 }
 
 impl Tsdb {
-    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+    pub(super) fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         match self {
             Tsdb::List(List { path, human_readable }) => list(path, *human_readable, console),
             Tsdb::Analyze(Analyze { path, block, limit, extended, selector }) => {
                 let path = path.clone();
                 let block = block.clone();
                 let selector = selector.clone();
-                analyze::run(&Analysis { path, block, limit: *limit, extended: *extended, selector }, console)
+                analyze::run(&BlockAnalysis { path, block, limit: *limit, extended: *extended, selector }, console)
             }
             Tsdb::Dump(DumpSamples { selection, format }) => {
-                let form = if *format == DumpFormat::Prom { Form::Prom } else { Form::SeriesJson };
+                let form = if *format == DumpFormat::Prom { DumpForm::Prom } else { DumpForm::SeriesJson };
                 selection.dump(form, console)
             }
-            Tsdb::DumpOpenmetrics(selection) => selection.dump(Form::OpenMetrics, console),
+            Tsdb::DumpOpenmetrics(selection) => selection.dump(DumpForm::OpenMetrics, console),
             Tsdb::CreateBlocksFrom(create) => create.run(promql, console),
             Tsdb::Convert(Convert { format, from, to }) => convert::run(
-                &Conversion { from: from.clone(), to: to.clone(), format: *format, now: clock::now() },
+                &BlockConversion { from: from.clone(), to: to.clone(), format: *format, now: clock::now() },
                 &mut block_name,
                 console,
             ),
@@ -219,7 +219,7 @@ impl Tsdb {
 }
 
 impl Selection {
-    fn dump(&self, form: Form, console: &mut Console<'_>) -> io::Result<Outcome> {
+    fn dump(&self, form: DumpForm, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let dump = Dump {
             path: self.path.clone(),
             min_time: self.min_time.unwrap_or(i64::MIN),
@@ -232,15 +232,15 @@ impl Selection {
 }
 
 impl CreateBlocks {
-    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
+    fn run(&self, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         match &self.source {
             BlockSource::Openmetrics(source) => self.convert(source, console),
             BlockSource::Rules(source) => self.backfill(source, promql, console),
         }
     }
 
-    fn backfill(&self, source: &Rules, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<Outcome> {
-        let backfill = Backfill {
+    fn backfill(&self, source: &Rules, promql: ParseOptions, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
+        let backfill = OfflineBackfill {
             url: source.url.clone(),
             files: source.files.clone(),
             load: LoadOptions { promql, interval: source.interval, ..LoadOptions::default() },
@@ -260,7 +260,7 @@ impl CreateBlocks {
         })
     }
 
-    fn convert(&self, source: &Openmetrics, console: &mut Console<'_>) -> io::Result<Outcome> {
+    fn convert(&self, source: &Openmetrics, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
         let creation = Creation {
             input: source.input.clone(),
             output: source.output.clone(),

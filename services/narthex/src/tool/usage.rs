@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use anyhow::Context;
 use clap::Args;
 use process::clock;
-use tool::usage::Request;
+use tool::usage::UsageRequest;
 
 use super::connection::ConnectionFlags;
 
@@ -34,7 +34,7 @@ impl UsageFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
         let since = self.since.as_ref().map(|text| transfer::parse_time(text, clock::now())).transpose();
         let since = since.context("--since")?;
-        let request = Request { metric: self.metric.as_deref(), labels: &self.labels, limit: self.limit, since };
+        let request = UsageRequest { metric: self.metric.as_deref(), labels: &self.labels, limit: self.limit, since };
         let (text, warnings) = request.run(&self.connection.connect(&self.url)?)?;
         print_answer(&text, &warnings)
     }
