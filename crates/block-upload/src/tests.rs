@@ -15,7 +15,7 @@ use tenant_access::Caller;
 use tenants::Tenants;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
-use transfer::{AcceptedLoss, BlockBuilder, Connection, Progress, RawSeries, Uploaded};
+use transfer::{AcceptedLoss, BlockBuilder, Connection, RawSeries, TransferProgress, Uploaded};
 use ulid::Ulid;
 
 use crate::{Options, Uploads};
@@ -102,7 +102,7 @@ impl Harness {
     }
 
     fn upload(&self, tenant: &'static str, meta: &BlockMeta) -> Result<Uploaded, transfer::Error> {
-        transfer::upload(&self.connect(tenant), &self.path(meta), meta, None, &Progress::hidden())
+        transfer::upload(&self.connect(tenant), &self.path(meta), meta, None, &TransferProgress::hidden())
     }
 
     /// One step of an upload. Returns the status.
@@ -151,7 +151,8 @@ fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
     let limits = transfer::upload_limits(&rig.connect("a")).unwrap();
     assert_eq!((limits.retention, limits.retention_min), (Some(DurationMs(100 * HOUR)), Some(DurationMs(1))));
     let meta = rig.block(1, 3, NOW - HOUR);
-    let is_uploaded = |tenant| transfer::is_uploaded(&rig.connect(tenant), meta.ulid, &Progress::hidden()).unwrap();
+    let is_uploaded =
+        |tenant| transfer::is_uploaded(&rig.connect(tenant), meta.ulid, &TransferProgress::hidden()).unwrap();
     assert_eq!(rig.upload("a", &meta).unwrap(), Uploaded::Stored);
     assert_eq!((is_uploaded("a"), is_uploaded("b")), (true, false));
     assert_eq!(rig.upload("a", &meta).unwrap(), Uploaded::Held);
@@ -170,7 +171,7 @@ fn a_block_that_would_expire_or_push_out_others_is_refused_unless_the_loss_is_ac
     let accepting = |loss, meta: &BlockMeta| {
         let mut connection = rig.connect("b");
         connection.accept_loss(loss);
-        transfer::upload(&connection, &rig.path(meta), meta, None, &Progress::hidden()).ok()
+        transfer::upload(&connection, &rig.path(meta), meta, None, &TransferProgress::hidden()).ok()
     };
     let old = rig.block(1, 1, NOW - 101 * HOUR);
     rig.check_refused("b", &old, "the retention of 4d4h would remove it");

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
 
 use model::{DurationMs, TimestampMs, date};
-use transfer::Progress;
+use transfer::TransferProgress;
 
 use crate::check::Checker;
 use crate::input;
@@ -63,7 +63,7 @@ pub fn run(workers: &[Servers], options: &Options) -> Result<ComparisonReport, E
     let servers = &workers[0];
     let scope = ComparisonScope::discover(servers, options)?;
     let planner = Planner { scope: &scope, options, reference: &servers.reference };
-    let mut progress = Progress::new("resolve variables", groups.len() as u64, "queries");
+    let mut progress = TransferProgress::new("resolve variables", groups.len() as u64, "queries");
     let mut planned = Vec::new();
     for group in &groups {
         planned.extend(planner.plan(group));
@@ -82,7 +82,7 @@ fn check_all(
     options: &Options,
     planned: &[PlannedQuery],
 ) -> Vec<CheckedQuery> {
-    let mut progress = Progress::new("compare", planned.len() as u64, "queries");
+    let mut progress = TransferProgress::new("compare", planned.len() as u64, "queries");
     let next = &AtomicUsize::new(0);
     let mut checked = BTreeMap::new();
     std::thread::scope(|threads| {

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs, date};
 use rules::{GroupDefinition, LoadOptions, RuleDefinition};
 use serde_json::Value;
-use transfer::{BlockBuilder, Connection, Progress, Scratch};
+use transfer::{BlockBuilder, Connection, ScratchFolder, TransferProgress};
 use ulid::Ulid;
 
 use crate::console::{CommandOutcome, Console};
@@ -78,7 +78,7 @@ impl OnlineBackfill {
         let levels = order::levels(&groups).map_err(Error::Input)?;
         let range = self.range(server, console)?;
         let loaded = transfer::api_data(server, "/api/v1/rules?type=record")?;
-        let scratch = Scratch::new(&std::env::temp_dir())?;
+        let scratch = ScratchFolder::new(&std::env::temp_dir())?;
         for level in levels {
             let mut evaluations = Vec::new();
             for (group, rule) in level {
@@ -115,7 +115,7 @@ impl OnlineBackfill {
         let limits = match transfer::upload_limits(server) {
             // Other errors of the first request mean a wrong URL, token or flag, so they end the command at once.
             Err(transfer::Error::Refused { status: 503, .. }) => {
-                transfer::with_retries(&Progress::new("backfill", 0, ""), || transfer::upload_limits(server))?
+                transfer::with_retries(&TransferProgress::new("backfill", 0, ""), || transfer::upload_limits(server))?
             }
             limits => limits?,
         };
@@ -168,7 +168,8 @@ impl OnlineBackfill {
     /// In a cluster, queries see a block when a store has listed it. The next level of rules must wait for that.
     fn until_visible(&self, server: &Connection, probes: &[Probe]) -> Result<(), Error> {
         let deadline = Instant::now() + self.compare_timeout;
-        let mut progress = Progress::new("waiting for queries to see the blocks", probes.len() as u64, "blocks");
+        let mut progress =
+            TransferProgress::new("waiting for queries to see the blocks", probes.len() as u64, "blocks");
         for Probe { labels, at } in probes {
             let selector = Vec::from_iter(labels.iter().map(|label| Matcher::equal(label.name, label.value)));
             let range = TimeRange::new(*at, *at + DurationMs(1));
@@ -193,7 +194,7 @@ fn store(
     scratch: &Path,
 ) -> Result<Vec<Probe>, Error> {
     let steps = transfer::days(range).count() * evaluations.len();
-    let mut progress = Progress::new("backfill", steps as u64, "samples");
+    let mut progress = TransferProgress::new("backfill", steps as u64, "samples");
     let mut probes = Vec::new();
     for day in transfer::days(range) {
         // Each block gets a new name, so that results which were deleted can be computed again.

@@ -19,10 +19,10 @@ pub use api::{api_data, match_query};
 pub use blocks::BlockBuilder;
 pub use connection::{Connection, Endpoint, Response};
 pub use error::Error;
-pub use progress::Progress;
-pub use read::{Reader, View, is_victoria, sample_count};
+pub use progress::TransferProgress;
+pub use read::{Reader, SeriesView, is_victoria, sample_count};
 pub use read_protocol::RawSeries;
-pub use scratch::Scratch;
+pub use scratch::ScratchFolder;
 pub use time::{DAY, TimeError, days, parse_time};
 pub use upload::{
     AcceptedLoss, UploadLimits, Uploaded, is_uploaded, series_retentions, upload, upload_limits, with_retries,

@@ -10,7 +10,7 @@ const BAR_INTERVAL: Duration = Duration::from_millis(250);
 const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A progress display. The bar disappears when this value is dropped.
-pub struct Progress {
+pub struct TransferProgress {
     what: String,
     unit: &'static str,
     steps_total: u64,
@@ -27,22 +27,22 @@ enum Output {
     Bar(ProgressBar),
 }
 
-impl Progress {
+impl TransferProgress {
     /// The work has `steps_total` steps, which give the percentage and the time left. The rate is that of items, whose
     /// plural is `unit`.
-    pub fn new(what: &str, steps_total: u64, unit: &'static str) -> Progress {
+    pub fn new(what: &str, steps_total: u64, unit: &'static str) -> TransferProgress {
         let output = if stderr().is_terminal() {
             let style = ProgressStyle::with_template("{bar:20} {wide_msg}").expect("a valid template");
             Output::Bar(ProgressBar::new(steps_total).with_style(style))
         } else {
             Output::Lines
         };
-        Progress::with(what, steps_total, unit, output)
+        TransferProgress::with(what, steps_total, unit, output)
     }
 
     /// Shows nothing.
-    pub fn hidden() -> Progress {
-        Progress::with("", 0, "", Output::Hidden)
+    pub fn hidden() -> TransferProgress {
+        TransferProgress::with("", 0, "", Output::Hidden)
     }
 
     pub fn advance(&mut self, steps: u64, items: u64) {
@@ -78,13 +78,22 @@ impl Progress {
         }
     }
 
-    fn with(what: &str, steps_total: u64, unit: &'static str, output: Output) -> Progress {
+    fn with(what: &str, steps_total: u64, unit: &'static str, output: Output) -> TransferProgress {
         let now = Instant::now();
-        Progress { what: what.to_owned(), unit, steps_total, steps: 0, items: 0, started: now, shown: now, output }
+        TransferProgress {
+            what: what.to_owned(),
+            unit,
+            steps_total,
+            steps: 0,
+            items: 0,
+            started: now,
+            shown: now,
+            output,
+        }
     }
 
     fn line(&self, elapsed: Duration) -> String {
-        let Progress { what, unit, .. } = self;
+        let TransferProgress { what, unit, .. } = self;
         let scaled = |n: u128, by: u64, per: u128| u64::try_from(n * u128::from(by) / per.max(1)).unwrap_or(u64::MAX);
         let percent = scaled(100, self.steps, self.steps_total.into()).min(100);
         let rate = HumanCount(scaled(1000, self.items, elapsed.as_millis()));
@@ -97,7 +106,7 @@ impl Progress {
     }
 }
 
-impl Drop for Progress {
+impl Drop for TransferProgress {
     fn drop(&mut self) {
         if let Output::Bar(bar) = &self.output {
             bar.finish_and_clear();
@@ -111,7 +120,7 @@ mod tests {
 
     #[test]
     fn a_line_has_the_rate_and_the_time_left_of_this_run() {
-        let mut progress = Progress::with("export", 10, "samples", Output::Hidden);
+        let mut progress = TransferProgress::with("export", 10, "samples", Output::Hidden);
         assert_eq!(progress.line(Duration::ZERO), "export: 0 %, 0 samples, 0/s");
         progress.skip(6);
         progress.advance(1, 120_000);

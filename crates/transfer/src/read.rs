@@ -18,8 +18,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 pub use self::victoria::is_victoria;
 use crate::connection::shown;
-use crate::slices::Slices;
-use crate::{Connection, Error, Progress, Response};
+use crate::slices::ReadSlices;
+use crate::{Connection, Error, Response, TransferProgress};
 
 const PATH: &str = "/api/v1/read";
 /// The default of Prometheus' client. Servers end a frame at about 1 MiB.
@@ -36,7 +36,7 @@ const PARTS_MAX: usize = 4096;
 
 /// Which series a server returns.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum View {
+pub enum SeriesView {
     /// What any server of remote read returns, with its external labels.
     Served,
     /// The series of a Narthex as it stores them: no external labels, no foreign buckets.
@@ -47,10 +47,10 @@ pub enum View {
 
 pub struct Reader<'a> {
     connection: &'a Connection,
-    view: View,
+    view: SeriesView,
     selectors: Vec<Vec<Matcher>>,
     parts: Vec<Part>,
-    slices: Slices,
+    slices: ReadSlices,
     unread: Unread,
 }
 
@@ -81,15 +81,15 @@ struct Retries(usize);
 
 impl<'a> Reader<'a> {
     /// Reads the series that match any of `selectors`, each once. Without selectors it reads all.
-    pub fn new(connection: &'a Connection, view: View, mut selectors: Vec<Vec<Matcher>>) -> Reader<'a> {
+    pub fn new(connection: &'a Connection, view: SeriesView, mut selectors: Vec<Vec<Matcher>>) -> Reader<'a> {
         if selectors.is_empty() {
-            let other = if view == View::Victoria { victoria::UNUSED_NAME } else { "" };
+            let other = if view == SeriesView::Victoria { victoria::UNUSED_NAME } else { "" };
             let all = Matcher::new(model::METRIC_NAME, model::MatchOp::NotEqual, other).expect("it has no pattern");
             selectors.push(vec![all]);
         }
         let slices = match view {
-            View::Served | View::Victoria => Slices::by_time(),
-            View::Stored => Slices::by_time_and_series(),
+            SeriesView::Served | SeriesView::Victoria => ReadSlices::by_time(),
+            SeriesView::Stored => ReadSlices::by_time_and_series(),
         };
         let part = |(selector, matchers)| Part { selector, matchers, done: TimestampMs::MIN };
         let parts = selectors.iter().cloned().enumerate().map(part).collect();
@@ -103,11 +103,11 @@ impl<'a> Reader<'a> {
     pub fn read<E: From<Error>>(
         &mut self,
         range: TimeRange,
-        progress: &mut Progress,
+        progress: &mut TransferProgress,
         mut each: impl FnMut(RawSeries) -> Result<(), E>,
     ) -> Result<u64, E> {
         let mut samples = 0;
-        let mut counted = |series: RawSeries, progress: &mut Progress| {
+        let mut counted = |series: RawSeries, progress: &mut TransferProgress| {
             let count = sample_count(&series.chunks);
             samples += count;
             progress.advance(0, count);
@@ -233,13 +233,13 @@ impl<'a> Reader<'a> {
 
     /// Returns whether a part could be replaced with its halves.
     fn divide(&mut self, part: usize, rest: TimeRange) -> bool {
-        if self.view == View::Stored || self.parts.len() >= PARTS_MAX {
+        if self.view == SeriesView::Stored || self.parts.len() >= PARTS_MAX {
             return false;
         }
         let Part { selector, ref matchers, done } = self.parts[part];
         let Some(halves) = halves::of(self.connection, matchers, rest) else { return false };
         self.parts.splice(part..=part, halves.map(|matchers| Part { selector, matchers, done }));
-        self.slices = Slices::by_time();
+        self.slices = ReadSlices::by_time();
         true
     }
 
@@ -252,9 +252,9 @@ impl<'a> Reader<'a> {
         each: &mut Each<'_, E>,
     ) -> Result<(), Stop<E>> {
         let path = match self.view {
-            View::Served => PATH.to_owned(),
-            View::Stored => format!("{PATH}?stored=true&shard={}&shards={}", shard.index, shard.count),
-            View::Victoria => return victoria::read(self.connection, matchers, range, unread, each),
+            SeriesView::Served => PATH.to_owned(),
+            SeriesView::Stored => format!("{PATH}?stored=true&shard={}&shards={}", shard.index, shard.count),
+            SeriesView::Victoria => return victoria::read(self.connection, matchers, range, unread, each),
         };
         let response =
             self.send(&path, &RemoteReadQuery { range, matchers: matchers.to_vec(), is_labels_only: false })?;
@@ -263,7 +263,7 @@ impl<'a> Reader<'a> {
             unread.gaps.insert(gap.to_owned());
         }
         // Narthex stores no invalid series, so one in its response indicates corruption.
-        read_response(response, Some(unread).filter(|_| self.view == View::Served), each)
+        read_response(response, Some(unread).filter(|_| self.view == SeriesView::Served), each)
     }
 
     fn send(&self, path: &str, query: &RemoteReadQuery) -> Result<Response<'a>, Error> {
@@ -275,7 +275,7 @@ impl<'a> Reader<'a> {
         if !content_type.starts_with(CHUNKS_TYPE) && !content_type.starts_with(SAMPLES_TYPE) {
             return Err(Error::NotRemoteRead { url: response.url().to_owned(), content_type: content_type.to_owned() });
         }
-        if self.view == View::Stored && response.header(remote_read::STORED_HEADER).is_empty() {
+        if self.view == SeriesView::Stored && response.header(remote_read::STORED_HEADER).is_empty() {
             return Err(Error::NotStored { url: self.connection.name() });
         }
         Ok(response)

@@ -10,13 +10,13 @@ use tempfile::TempDir;
 const PREFIX: &str = "narthex-transfer-";
 
 /// A temporary folder. It is removed when this value is dropped, or by the next run if this one is killed.
-pub struct Scratch {
+pub struct ScratchFolder {
     folder: TempDir,
     _lock: File,
 }
 
-impl Scratch {
-    pub fn new(parent: &Path) -> io::Result<Scratch> {
+impl ScratchFolder {
+    pub fn new(parent: &Path) -> io::Result<ScratchFolder> {
         for entry in fs::read_dir(parent)?.flatten() {
             let is_ours = entry.file_name().to_string_lossy().starts_with(PREFIX);
             let lock = entry.path().join("lock");
@@ -30,7 +30,7 @@ impl Scratch {
         let lock = File::create(folder.path().join("new"))?;
         lock.lock()?;
         fs::rename(folder.path().join("new"), folder.path().join("lock"))?;
-        Ok(Scratch { folder, _lock: lock })
+        Ok(ScratchFolder { folder, _lock: lock })
     }
 
     pub fn path(&self) -> &Path {
@@ -45,12 +45,12 @@ mod tests {
     #[test]
     fn only_the_folders_of_dead_runs_are_removed() {
         let parent = tempfile::tempdir().unwrap();
-        let running = Scratch::new(parent.path()).unwrap();
-        let killed = Scratch::new(parent.path()).unwrap().folder.keep();
+        let running = ScratchFolder::new(parent.path()).unwrap();
+        let killed = ScratchFolder::new(parent.path()).unwrap().folder.keep();
         let other = parent.path().join("other");
         fs::create_dir(&other).unwrap();
         fs::write(other.join("lock"), "").unwrap();
-        let _next = Scratch::new(parent.path()).unwrap();
+        let _next = ScratchFolder::new(parent.path()).unwrap();
         assert_eq!([running.path(), &killed, &other].map(Path::exists), [true, false, true]);
     }
 }

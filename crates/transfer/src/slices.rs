@@ -16,7 +16,7 @@ const SHARDS_MAX: u32 = 256;
 const SMALL_BYTES: u64 = 16 << 20;
 const LARGE_BYTES: u64 = 256 << 20;
 
-pub(crate) struct Slices {
+pub(crate) struct ReadSlices {
     /// An index of [`LENGTHS`].
     level: usize,
     /// The lowest allowed level. The server rejected longer slices.
@@ -27,13 +27,13 @@ pub(crate) struct Slices {
     shards_max: u32,
 }
 
-impl Slices {
-    pub(crate) fn by_time() -> Slices {
-        Slices { level: FIRST_LEVEL, level_min: 0, level_max: LENGTHS.len() - 1, shards: 1, shards_max: 1 }
+impl ReadSlices {
+    pub(crate) fn by_time() -> ReadSlices {
+        ReadSlices { level: FIRST_LEVEL, level_min: 0, level_max: LENGTHS.len() - 1, shards: 1, shards_max: 1 }
     }
 
-    pub(crate) fn by_time_and_series() -> Slices {
-        Slices { level_max: SHARDED_LEVEL, shards_max: SHARDS_MAX, ..Slices::by_time() }
+    pub(crate) fn by_time_and_series() -> ReadSlices {
+        ReadSlices { level_max: SHARDED_LEVEL, shards_max: SHARDS_MAX, ..ReadSlices::by_time() }
     }
 
     /// Lets slices grow again: another day may have fewer series.
@@ -78,7 +78,7 @@ mod tests {
 
     #[test]
     fn slices_grow_after_small_responses_and_shrink_after_large_ones() {
-        let mut slices = Slices::by_time();
+        let mut slices = ReadSlices::by_time();
         let mut rest = TimeRange::new(TimestampMs(0), TimestampMs::MAX);
         let hours = [0, SMALL_BYTES, 0, LARGE_BYTES + 1, LARGE_BYTES + 1, 0].map(|bytes| {
             let slice = slices.first_of(rest);

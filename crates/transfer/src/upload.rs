@@ -13,7 +13,7 @@ use serde_json::Value;
 use ulid::Ulid;
 
 use crate::connection::shown;
-use crate::{Connection, Error, Progress, Scratch};
+use crate::{Connection, Error, ScratchFolder, TransferProgress};
 
 /// Seconds before an upload begins again, after the server was busy or has restarted.
 const RETRY_PAUSES: [u64; 6] = [1, 2, 4, 8, 15, 30];
@@ -88,7 +88,7 @@ pub fn series_retentions(connection: &Connection) -> Result<Vec<(String, Option<
 }
 
 /// Whether the tenant has a block with this name, or one that was merged from it.
-pub fn is_uploaded(connection: &Connection, name: Ulid, progress: &Progress) -> Result<bool, Error> {
+pub fn is_uploaded(connection: &Connection, name: Ulid, progress: &TransferProgress) -> Result<bool, Error> {
     with_retries(progress, || match check(connection, name) {
         Err(Error::Refused { status: 404, .. }) => Ok(false),
         state => Ok(state?["result"] == "complete"),
@@ -104,7 +104,7 @@ pub fn upload(
     folder: &Path,
     meta: &BlockMeta,
     as_of: Option<TimestampMs>,
-    progress: &Progress,
+    progress: &TransferProgress,
 ) -> Result<Uploaded, Error> {
     let format_max = if meta.format().is_parquet() {
         with_retries(progress, || upload_limits(connection))?.format_max
@@ -115,7 +115,7 @@ pub fn upload(
         return send(connection, folder, meta, as_of, progress);
     }
     let temporary = std::env::temp_dir();
-    let scratch = Scratch::new(&temporary).map_err(Error::file("create a folder in", &temporary))?;
+    let scratch = ScratchFolder::new(&temporary).map_err(Error::file("create a folder in", &temporary))?;
     match compaction::write_in_format(folder, meta, scratch.path(), format_max)? {
         Some(meta) => send(connection, &scratch.path().join(meta.ulid.to_string()), &meta, as_of, progress),
         None => Ok(Uploaded::Held),
@@ -127,7 +127,7 @@ fn send(
     folder: &Path,
     meta: &BlockMeta,
     as_of: Option<TimestampMs>,
-    progress: &Progress,
+    progress: &TransferProgress,
 ) -> Result<Uploaded, Error> {
     let name = meta.ulid;
     let files = files(folder)?;
@@ -216,7 +216,7 @@ fn get(connection: &Connection, path: &str, key: &str) -> Result<Value, Error> {
 }
 
 /// Repeats `attempt` for a minute while the server is busy or cannot be reached.
-pub fn with_retries<T>(progress: &Progress, mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+pub fn with_retries<T>(progress: &TransferProgress, mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     for seconds in RETRY_PAUSES {
         match attempt() {
             Err(error) if may_pass(&error) => progress.say(&format!("{error}; trying again in {seconds} s")),

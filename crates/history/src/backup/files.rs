@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use block::{Block, BlockMeta, Directory, LocalDirectory, ThanosFile, ThanosMeta, UnmappedBlock};
-use transfer::Scratch;
+use transfer::ScratchFolder;
 
 use crate::backup::Error;
 use crate::backup::error::BackupCorruption;
@@ -43,8 +43,8 @@ impl BackupFileWriter {
     }
 }
 
-pub(crate) fn scratch_in(parent: &Path) -> Result<Scratch, Error> {
-    let created = fs::create_dir_all(parent).and_then(|()| Scratch::new(parent));
+pub(crate) fn scratch_in(parent: &Path) -> Result<ScratchFolder, Error> {
+    let created = fs::create_dir_all(parent).and_then(|()| ScratchFolder::new(parent));
     Ok(created.map_err(transfer::Error::file("create a folder in", parent))?)
 }
 

@@ -12,7 +12,7 @@ use bucket::{StoredDeletion, StoredRuleGroup, TenantContents};
 use compaction::{BlockMerge, MergeError};
 use deletions::{DeletedRange, DeletedSeries};
 use model::{DurationMs, Labels, TenantId, TimeRange, TimestampMs};
-use transfer::{Progress, UploadLimits};
+use transfer::{TransferProgress, UploadLimits};
 
 use crate::backup::manifest::{BackupManifest, Restorable, overlaps};
 use crate::backup::store::TenantBackup;
@@ -148,7 +148,7 @@ impl<'a> Run<'a> {
         for block in blocks.iter_mut().filter(|_| !unsaved.is_empty()) {
             let mut was_there = false;
             for name in bucket::sources(block.meta).iter().take(1).chain([&block.name]) {
-                was_there |= transfer::is_uploaded(&self.server.blocks, *name, &Progress::hidden())?;
+                was_there |= transfer::is_uploaded(&self.server.blocks, *name, &TransferProgress::hidden())?;
             }
             if was_there {
                 block.applied.extend(&unsaved);
@@ -183,7 +183,7 @@ impl<'a> Run<'a> {
         let Run { server, options, restored, report } = self;
         let options = options.intake;
         // The server applies the deletions that come after its listing.
-        let upload = |folder: &Path, meta: &BlockMeta, progress: &Progress| {
+        let upload = |folder: &Path, meta: &BlockMeta, progress: &TransferProgress| {
             transfer::upload(&server.blocks, folder, meta, Some(retention.now), progress)
         };
         let mut destination = IntakeDestination::new(
@@ -200,7 +200,7 @@ impl<'a> Run<'a> {
         let batches = intake::overlapping(blocks, |block| block.meta.range());
 
         let mut plan = IntakePlan::default();
-        let mut progress = Progress::new(&format!("plan for {}", report.tenant), total, "samples");
+        let mut progress = TransferProgress::new(&format!("plan for {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
             if !lacks(contents, *range) && destination.needs_plan(*range)? {
                 // The second pass names the blocks that cannot be read.
@@ -215,7 +215,7 @@ impl<'a> Run<'a> {
             return Ok(());
         }
 
-        progress = Progress::new(&format!("restore of {}", report.tenant), total, "samples");
+        progress = TransferProgress::new(&format!("restore of {}", report.tenant), total, "samples");
         for (range, blocks) in batches.iter().rev() {
             let batch =
                 IntakeBatch { range: *range, blocks: load_all(store, blocks, scratch, destination.account, report) };

@@ -6,7 +6,7 @@ use std::fmt;
 use block::BlockMeta;
 use bucket::TenantContents;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs, date};
-use transfer::{BlockBuilder, Progress, Reader, View};
+use transfer::{BlockBuilder, Reader, SeriesView, TransferProgress};
 use ulid::Ulid;
 
 use crate::backup::error::BackupCorruption;
@@ -97,7 +97,7 @@ pub fn verify(
 
 fn verify_tenant(store: &TenantBackup<'_>, manifest: &BackupManifest, report: &mut BackupReport) {
     let metas = manifest.blocks.iter().map(|block| &block.meta);
-    let mut progress = Progress::new(&format!("check of {}", report.tenant), samples(metas.clone()), "samples");
+    let mut progress = TransferProgress::new(&format!("check of {}", report.tenant), samples(metas.clone()), "samples");
     let mut intact = 0;
     for meta in metas {
         match store.fetch(meta) {
@@ -282,7 +282,7 @@ impl Run<'_> {
             }
             self.expected.insert(block, expected);
         }
-        let mut progress = Progress::new(&self.what, samples(missing.iter().copied()), "bytes");
+        let mut progress = TransferProgress::new(&self.what, samples(missing.iter().copied()), "bytes");
         let mut damaged = BTreeSet::new();
         for meta in missing {
             match self.copy_block(meta, &mut progress) {
@@ -297,7 +297,7 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn copy_block(&mut self, meta: &BlockMeta, progress: &mut Progress) -> Result<(), Error> {
+    fn copy_block(&mut self, meta: &BlockMeta, progress: &mut TransferProgress) -> Result<(), Error> {
         files::check_version(meta)?;
         let block = meta.ulid;
         let files = self.server.files(block)?;
@@ -329,8 +329,9 @@ impl Run<'_> {
     fn copy_recent(&mut self, contents: &TenantContents) -> Result<Vec<BlockMeta>, Error> {
         let end = TimestampMs(contents.time) + AHEAD_MAX + DurationMs(1);
         let range = TimeRange::new(TimestampMs(contents.complete_before.max(0)).min(end), end);
-        let mut progress = Progress::new(&self.what, (range.maxt - range.mint).0.unsigned_abs(), "recent samples");
-        let mut reader = Reader::new(&self.server.queries, View::Stored, Vec::new());
+        let mut progress =
+            TransferProgress::new(&self.what, (range.maxt - range.mint).0.unsigned_abs(), "recent samples");
+        let mut reader = Reader::new(&self.server.queries, SeriesView::Stored, Vec::new());
         let scratch = self.store.scratch()?;
         let mut metas = Vec::new();
         for day in transfer::days(range) {

@@ -8,7 +8,7 @@ use httpclient::{HeaderMap, HeaderName, HeaderValue, Method};
 use model::TenantId;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use transfer::{Connection, Progress, Response};
+use transfer::{Connection, Response, TransferProgress};
 use ulid::Ulid;
 
 use crate::backup::Error;
@@ -155,7 +155,7 @@ impl BackupServer {
     }
 
     fn get(&self, path: &str) -> Result<Response<'_>, transfer::Error> {
-        transfer::with_retries(&Progress::new("", 0, ""), || match self.blocks.get(path) {
+        transfer::with_retries(&TransferProgress::new("", 0, ""), || match self.blocks.get(path) {
             // Unlike in an upload, a 404 is not transient here.
             Err(error @ transfer::Error::Refused { status: 404, .. }) => Ok(Err(error)),
             answered => answered.map(Ok),

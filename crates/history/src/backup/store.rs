@@ -9,7 +9,7 @@ use futures::TryStreamExt;
 use model::TenantId;
 use serde::Deserialize;
 use tokio::runtime::Runtime;
-use transfer::Scratch;
+use transfer::ScratchFolder;
 use ulid::Ulid;
 
 use crate::backup::Error;
@@ -38,7 +38,7 @@ pub(crate) struct TenantBackup<'a> {
 /// A checked block of the backup on the local disk.
 pub(crate) struct FetchedBlock {
     pub(crate) folder: PathBuf,
-    _download: Option<Scratch>,
+    _download: Option<ScratchFolder>,
 }
 
 impl Backup {
@@ -169,7 +169,7 @@ impl TenantBackup<'_> {
 
     /// A folder for blocks before they are added to the backup. It is on the backup's disk if possible, so that they
     /// are only moved.
-    pub(crate) fn scratch(&self) -> Result<Scratch, Error> {
+    pub(crate) fn scratch(&self) -> Result<ScratchFolder, Error> {
         files::scratch_in(&self.bucket.folder().map_or_else(std::env::temp_dir, |folder| folder.join(SCRATCH)))
     }
 

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use model::{DurationMs, TimeRange, TimestampMs, date};
 use serde::{Deserialize, Serialize};
-use transfer::{BlockBuilder, Connection, Progress, Reader, View};
+use transfer::{BlockBuilder, Connection, Reader, SeriesView, TransferProgress};
 use ulid::Ulid;
 
 use crate::export::Error;
@@ -103,9 +103,9 @@ impl Export {
         if !self.labels.is_empty() && self.format != ExportFormat::Csv {
             return Err(Error::LabelsWithoutCsv);
         }
-        let mut reader = Reader::new(connection, View::Stored, promql::parse_selectors(&self.matches)?);
+        let mut reader = Reader::new(connection, SeriesView::Stored, promql::parse_selectors(&self.matches)?);
         let mut folder = ExportFolder::open(&self.folder, self.request(connection), self.format.extension())?;
-        let mut progress = Progress::new("export", length(self.range), "samples");
+        let mut progress = TransferProgress::new("export", length(self.range), "samples");
         for wanted in transfer::days(self.range) {
             let date = date::format(wanted.mint)[.."2026-01-31".len()].to_owned();
             let before = folder.day(&date).cloned();
@@ -165,7 +165,7 @@ impl Export {
         path: &Path,
         reader: &mut Reader<'_>,
         range: TimeRange,
-        progress: &mut Progress,
+        progress: &mut TransferProgress,
     ) -> Result<ExportCounts, Error> {
         let failed = |e| Error::from(transfer::Error::file("write", path)(e));
         let mut file: Box<dyn FloatFile> = match self.format {
@@ -199,7 +199,7 @@ fn write_block(
     name: Ulid,
     reader: &mut Reader<'_>,
     range: TimeRange,
-    progress: &mut Progress,
+    progress: &mut TransferProgress,
 ) -> Result<ExportCounts, Error> {
     let mut block = BlockBuilder::new(folder, name)?;
     let samples = reader.read(range, progress, |series| block.add(series))?;

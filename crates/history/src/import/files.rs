@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use block::Block;
 use model::{DurationMs, Labels, TimeRange, TimestampMs};
 use storage::chunks::{Sample, encode};
-use transfer::{DAY, Progress, RawSeries};
+use transfer::{DAY, RawSeries, TransferProgress};
 
 use crate::import::naming::Unmatched;
 use crate::import::run::{ImportOrigin, Loaded, OriginSamples, length};
@@ -57,7 +57,7 @@ pub(crate) fn of(from: &Path, mut warn: impl FnMut(&str)) -> Vec<PathBuf> {
 pub(crate) fn open<'a>(paths: &[PathBuf], scratch: &'a Path, now: TimestampMs) -> Result<ImportOrigin<'a>, Error> {
     let mut sorter = BlockSorter::new(scratch, now)?;
     let size = |path: &PathBuf| path.metadata().map_or(0, |file| file.len());
-    let mut progress = Progress::new("read", paths.iter().map(size).sum(), "lines");
+    let mut progress = TransferProgress::new("read", paths.iter().map(size).sum(), "lines");
     for path in paths {
         if path.extension().is_some_and(|end| end == "parquet") {
             parquet::read(path, &mut sorter, &mut progress)?;
@@ -104,7 +104,7 @@ impl BlockSorter {
 }
 
 impl OriginSamples for Sorted<'_> {
-    fn load(&mut self, day: TimeRange, progress: &mut Progress) -> Result<Loaded, Error> {
+    fn load(&mut self, day: TimeRange, progress: &mut TransferProgress) -> Result<Loaded, Error> {
         let mut builder = IntakeBlockBuilder::new(self.scratch)?;
         let outside = [TimeRange::new(TimestampMs::MIN, day.mint), TimeRange::new(day.maxt, TimestampMs::MAX)];
         for series in self.block.postings(&[])? {

@@ -8,7 +8,7 @@ use block::{Block, LocalBlock};
 use model::{Labels, LabelsBuilder, TimeRange};
 use prometheus_import::BlocksForUpload;
 use storage::chain;
-use transfer::Progress;
+use transfer::TransferProgress;
 
 use crate::import::Error;
 use crate::import::naming::Unmatched;
@@ -61,7 +61,7 @@ pub(crate) fn open(
 }
 
 fn find(from: &Path, scratch: &Path) -> Result<BlocksForUpload, Error> {
-    let mut progress = Progress::new("read the write-ahead log", 100, "bytes");
+    let mut progress = TransferProgress::new("read the write-ahead log", 100, "bytes");
     let mut shown_percent = 0;
     let mut shown_bytes = 0;
     Ok(BlocksForUpload::find(from, scratch, &mut |step| {
@@ -84,7 +84,7 @@ fn origin(external: Labels, parts: Vec<IntakeBlock>, retention: DestinationReten
 }
 
 impl OriginSamples for Blocks {
-    fn load(&mut self, range: TimeRange, progress: &mut Progress) -> Result<Loaded, Error> {
+    fn load(&mut self, range: TimeRange, progress: &mut TransferProgress) -> Result<Loaded, Error> {
         let mut loaded = Loaded { batch: IntakeBatch { range, blocks: Vec::new() }, skipped: Vec::new() };
         for part in &self.batches[&range] {
             match Indexed::open(part.clone()) {

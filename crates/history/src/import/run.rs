@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use block::BlockMeta;
 use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
-use transfer::{Connection, DAY, Progress, Reader, Scratch, View};
+use transfer::{Connection, DAY, Reader, ScratchFolder, SeriesView, TransferProgress};
 
 use crate::import::naming::{Naming, Unmatched, Votes};
 use crate::import::server::SourceServer;
@@ -65,7 +65,7 @@ pub(crate) struct ImportOrigin<'a> {
 
 pub(crate) trait OriginSamples {
     /// Reads one of [`Origin::ranges`], perhaps not for the first time. `progress` advances by its milliseconds.
-    fn load(&mut self, range: TimeRange, progress: &mut Progress) -> Result<Loaded, Error>;
+    fn load(&mut self, range: TimeRange, progress: &mut TransferProgress) -> Result<Loaded, Error>;
 
     /// The number of samples in a range that is not loaded, if the source is on the disk.
     fn count(&self, range: TimeRange) -> u64;
@@ -98,7 +98,7 @@ impl HistoryImport<'_> {
         })?;
         let retention = DestinationRetention { limits, now: self.now };
         probe(self.queries, self.now).map_err(Error::NoComparison)?;
-        let scratch = Scratch::new(self.temporary).map_err(transfer::Error::file("write to", self.temporary))?;
+        let scratch = ScratchFolder::new(self.temporary).map_err(transfer::Error::file("write to", self.temporary))?;
         let scratch = scratch.path();
         let origins = match source {
             ImportSource::Server(source) => vec![SourceServer::open(source, scratch)?],
@@ -107,7 +107,7 @@ impl HistoryImport<'_> {
                 paths => vec![files::open(paths, scratch, self.now)?],
             },
         };
-        let upload = |folder: &Path, meta: &BlockMeta, progress: &Progress| {
+        let upload = |folder: &Path, meta: &BlockMeta, progress: &TransferProgress| {
             transfer::upload(self.uploads, folder, meta, None, progress)
         };
         let known_name = if self.again { KnownName::Lost } else { KnownName::Deleted };
@@ -213,7 +213,7 @@ impl Run<'_> {
         let mut votes = Votes::new(origin, self.import.labels);
         let has_choice = !origin.external.is_empty() || !origin.write_rules.is_empty();
         for range in origin.ranges.iter().rev().filter(|_| has_choice) {
-            let batch = origin.samples.load(*range, &mut Progress::hidden())?.batch;
+            let batch = origin.samples.load(*range, &mut TransferProgress::hidden())?.batch;
             let Some(newest) = span(batch.blocks.iter().map(|block| block.part.meta.range())) else { continue };
             let start = origin.ranges[0].mint;
             let now = self.import.now;
@@ -227,7 +227,7 @@ impl Run<'_> {
                 })?;
             }
             if votes.is_empty() {
-                let reader = Reader::new(self.import.queries, View::Stored, votes.probes());
+                let reader = Reader::new(self.import.queries, SeriesView::Stored, votes.probes());
                 reader.find_series(TimeRange::new(TimestampMs(0), now), &mut |labels| votes.count(labels))?;
             }
             break;
@@ -289,6 +289,6 @@ pub(crate) fn length(range: TimeRange) -> u64 {
     (range.maxt - range.mint).0.unsigned_abs()
 }
 
-fn progress_of(what: &str, ranges: &[TimeRange]) -> Progress {
-    Progress::new(what, ranges.iter().copied().map(length).sum(), "samples")
+fn progress_of(what: &str, ranges: &[TimeRange]) -> TransferProgress {
+    TransferProgress::new(what, ranges.iter().copied().map(length).sum(), "samples")
 }

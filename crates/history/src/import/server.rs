@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use model::{Labels, TimeRange, TimestampMs};
-use transfer::{Connection, Progress, RawSeries, Reader, View};
+use transfer::{Connection, RawSeries, Reader, SeriesView, TransferProgress};
 
 use crate::import::naming::Unmatched;
 use crate::import::run::{ImportOrigin, Loaded, OriginSamples, say};
@@ -36,14 +36,14 @@ impl<'a> SourceServer<'a> {
         let selectors = promql::parse_selectors(&source.selectors)?;
         let view = view_of(source)?;
         let external = match view {
-            View::Served if !source.keeps_external_labels => {
+            SeriesView::Served if !source.keeps_external_labels => {
                 external_labels::of(connection).map_err(|e| Error::NoExternalLabels(Box::new(e)))?
             }
             // A tenant may lack permission to request the configuration.
-            View::Stored => external_labels::of(connection).unwrap_or_default(),
-            View::Served | View::Victoria => Labels::empty(),
+            SeriesView::Stored => external_labels::of(connection).unwrap_or_default(),
+            SeriesView::Served | SeriesView::Victoria => Labels::empty(),
         };
-        let removed = if view == View::Served { external.clone() } else { Labels::empty() };
+        let removed = if view == SeriesView::Served { external.clone() } else { Labels::empty() };
         let also_stored = external_labels::also_stored(connection, &removed);
         let may_collide = !also_stored.is_empty();
         for name in also_stored {
@@ -66,7 +66,7 @@ impl<'a> SourceServer<'a> {
 }
 
 impl OriginSamples for SourceServer<'_> {
-    fn load(&mut self, day: TimeRange, progress: &mut Progress) -> Result<Loaded, Error> {
+    fn load(&mut self, day: TimeRange, progress: &mut TransferProgress) -> Result<Loaded, Error> {
         let SourceServer { reader, removed, may_collide, scratch } = self;
         let mut builder = IntakeBlockBuilder::new(scratch)?;
         let mut collisions = external_labels::LabelCollisions::default();
@@ -95,15 +95,15 @@ impl OriginSamples for SourceServer<'_> {
     }
 }
 
-fn view_of(source: &ServerSource) -> Result<View, Error> {
+fn view_of(source: &ServerSource) -> Result<SeriesView, Error> {
     let connection = &source.connection;
     let (selector, range) = nothing(source.end);
     if transfer::is_victoria(connection, &selector, range)? {
-        return Ok(View::Victoria);
+        return Ok(SeriesView::Victoria);
     }
     match probe(connection, source.end) {
-        Ok(()) if !source.keeps_external_labels => Ok(View::Stored),
-        Ok(()) | Err(transfer::Error::NotStored { .. }) => Ok(View::Served),
+        Ok(()) if !source.keeps_external_labels => Ok(SeriesView::Stored),
+        Ok(()) | Err(transfer::Error::NotStored { .. }) => Ok(SeriesView::Served),
         Err(transfer::Error::Refused { status: 404 | 405, .. } | transfer::Error::NotRemoteRead { .. })
             if transfer::api_data(connection, "/api/v1/stores").is_ok() =>
         {

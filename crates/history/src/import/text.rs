@@ -9,7 +9,7 @@ use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use flate2::bufread::MultiGzDecoder;
 use model::{Labels, SampleValue};
 use storage::chunks::Sample;
-use transfer::Progress;
+use transfer::TransferProgress;
 
 use crate::import::files::BlockSorter;
 use crate::import::{Error, TextDefect};
@@ -28,7 +28,7 @@ struct Piece {
 }
 
 /// `-` is standard input. `progress` advances by bytes, and counts lines.
-pub(crate) fn read(path: &Path, into: &mut BlockSorter, progress: &mut Progress) -> Result<(), Error> {
+pub(crate) fn read(path: &Path, into: &mut BlockSorter, progress: &mut TransferProgress) -> Result<(), Error> {
     read_in_pieces(path, PIECE_BYTES, into, progress)
 }
 
@@ -36,7 +36,7 @@ fn read_in_pieces(
     path: &Path,
     piece_bytes: usize,
     into: &mut BlockSorter,
-    progress: &mut Progress,
+    progress: &mut TransferProgress,
 ) -> Result<(), Error> {
     let mut file = open(path).map_err(transfer::Error::file("read", path))?;
     let at_line = |line, fault| Error::Text { path: path.to_owned(), line, fault };
@@ -132,7 +132,7 @@ mod tests {
             let path = folder.path().join("in");
             std::fs::write(&path, &text).unwrap();
             let mut sorter = BlockSorter::new(folder.path(), TimestampMs(1_800_000_000_000)).unwrap();
-            match (read_in_pieces(&path, piece_bytes, &mut sorter, &mut Progress::hidden()), expected) {
+            match (read_in_pieces(&path, piece_bytes, &mut sorter, &mut TransferProgress::hidden()), expected) {
                 (Ok(()), Ok(expected)) => {
                     let stats = sorter.builder.finish().unwrap().unwrap().meta.stats;
                     assert_eq!((stats.num_series, stats.num_samples, sorter.days.len()), expected);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use block::BlockMeta;
 use model::{DurationMs, Labels, TimeRange, TimestampMs};
-use transfer::{Progress, Uploaded};
+use transfer::{TransferProgress, Uploaded};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -24,7 +24,7 @@ const MARGIN: DurationMs = DurationMs::mins(30);
 const UNCONFIRMED_MAX: usize = 800;
 
 /// Sends the files of a folder as a block.
-pub(crate) type UploadFn<'a> = dyn Fn(&Path, &BlockMeta, &Progress) -> Result<Uploaded, transfer::Error> + 'a;
+pub(crate) type UploadFn<'a> = dyn Fn(&Path, &BlockMeta, &TransferProgress) -> Result<Uploaded, transfer::Error> + 'a;
 
 /// What to assume if the server lacks samples of a block, but rejects its name as already known.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -108,7 +108,7 @@ impl<'a> IntakeDestination<'a> {
     }
 
     /// Uploads what the server lacks of a batch. A block that the server rejects does not stop the others.
-    pub(crate) fn add(&mut self, batch: IntakeBatch, progress: &Progress) -> Result<(), Error> {
+    pub(crate) fn add(&mut self, batch: IntakeBatch, progress: &TransferProgress) -> Result<(), Error> {
         let stored = self.download(&batch, with_margin(batch.range))?;
         self.add_beside(batch, stored, progress)
     }
@@ -118,7 +118,7 @@ impl<'a> IntakeDestination<'a> {
         &mut self,
         batch: IntakeBatch,
         stored: IntakeBatch,
-        progress: &Progress,
+        progress: &TransferProgress,
     ) -> Result<(), Error> {
         // The server may have got samples since the first pass.
         let mut plan = IntakePlan::default();
@@ -150,7 +150,7 @@ impl<'a> IntakeDestination<'a> {
     }
 
     pub(crate) fn confirm_all(&mut self) -> Result<(), Error> {
-        let mut progress = Progress::new("compare", self.unconfirmed.len() as u64, "blocks");
+        let mut progress = TransferProgress::new("compare", self.unconfirmed.len() as u64, "blocks");
         if !self.unconfirmed.is_empty() {
             let seconds = self.options.compare_timeout.as_secs();
             progress.say(&format!("waiting for the server to return the samples, for at most {seconds} s"));
@@ -166,7 +166,7 @@ impl<'a> IntakeDestination<'a> {
         self.unconfirmed.front().map(|sent| sent.range.mint)
     }
 
-    pub(crate) fn fail(&mut self, what: &str, progress: &Progress) {
+    pub(crate) fn fail(&mut self, what: &str, progress: &TransferProgress) {
         self.account.failures += 1;
         progress.say(&format!("FAILED: {what}"));
     }
@@ -216,7 +216,7 @@ impl<'a> IntakeDestination<'a> {
         Ok(builder.finish()?.map(|rest| IntakeBlock { meta: meta.with_files_of(&rest.meta), ..rest }))
     }
 
-    fn upload(&mut self, part: &IntakeBlock, progress: &Progress) -> Result<Uploaded, Error> {
+    fn upload(&mut self, part: &IntakeBlock, progress: &TransferProgress) -> Result<Uploaded, Error> {
         let bytes = self.bytes_stored + block_bytes(&part.folder);
         if self.retention.is_exceeded_by(bytes) && !self.options.accepts_retention {
             return Err(Error::Retention);
@@ -246,7 +246,7 @@ impl<'a> IntakeDestination<'a> {
         }
     }
 
-    fn confirm_oldest(&mut self, progress: &Progress) -> Result<(), Error> {
+    fn confirm_oldest(&mut self, progress: &TransferProgress) -> Result<(), Error> {
         let Some(Sent { range, parts, at }) = self.unconfirmed.pop_front() else { return Ok(()) };
         let blocks = parts.iter().map(|(part, _)| Indexed::open(part.clone())).collect::<Result<_, _>>()?;
         let batch = IntakeBatch { range, blocks };
@@ -291,7 +291,7 @@ impl<'a> IntakeDestination<'a> {
         Ok(short)
     }
 
-    fn settle(&mut self, block: &Indexed, uploaded: Uploaded, short: &Shortfall, progress: &Progress) {
+    fn settle(&mut self, block: &Indexed, uploaded: Uploaded, short: &Shortfall, progress: &TransferProgress) {
         let Shortfall { samples, expired, other_value, example } = short;
         self.account.confirmed += block.samples - samples - other_value;
         let (counted, why) = match uploaded {

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use model::{DurationMs, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, is_legacy_metric_name};
-use transfer::{Connection, Progress, RawSeries, Reader, View};
+use transfer::{Connection, RawSeries, Reader, SeriesView, TransferProgress};
 
 use super::Error;
 
@@ -33,7 +33,7 @@ impl<'a> RemoteSampleReader<'a> {
     pub(crate) fn new(connection: &'a Connection) -> RemoteSampleReader<'a> {
         RemoteSampleReader {
             connection,
-            reader: Reader::new(connection, View::Stored, Vec::new()),
+            reader: Reader::new(connection, SeriesView::Stored, Vec::new()),
             pattern: String::new(),
         }
     }
@@ -41,7 +41,7 @@ impl<'a> RemoteSampleReader<'a> {
 
 impl StoredSampleReader for RemoteSampleReader<'_> {
     fn may_have_samples(&mut self, range: TimeRange) -> Result<bool, Error> {
-        Ok(Reader::new(self.connection, View::Stored, Vec::new()).may_have_samples(range)?)
+        Ok(Reader::new(self.connection, SeriesView::Stored, Vec::new()).may_have_samples(range)?)
     }
 
     fn read(&mut self, names: &BTreeSet<&str>, range: TimeRange, each: &mut EachSeries<'_>) -> Result<(), Error> {
@@ -49,10 +49,11 @@ impl StoredSampleReader for RemoteSampleReader<'_> {
         let pattern = if is_short { Vec::from_iter(names.iter().copied()).join("|") } else { String::new() };
         if self.pattern != pattern {
             let matcher = Matcher::new(METRIC_NAME, MatchOp::Regex, &pattern).ok().filter(|_| is_short);
-            self.reader = Reader::new(self.connection, View::Stored, Vec::from_iter(matcher.map(|one| vec![one])));
+            self.reader =
+                Reader::new(self.connection, SeriesView::Stored, Vec::from_iter(matcher.map(|one| vec![one])));
             self.pattern = pattern;
         }
-        self.reader.read(range, &mut Progress::hidden(), each)?;
+        self.reader.read(range, &mut TransferProgress::hidden(), each)?;
         Ok(())
     }
 }
@@ -65,5 +66,7 @@ pub(crate) fn nothing(now: TimestampMs) -> (Vec<Matcher>, TimeRange) {
 /// Tests whether a server returns its stored series by remote read.
 pub(crate) fn probe(connection: &Connection, now: TimestampMs) -> Result<(), transfer::Error> {
     let (selector, range) = nothing(now);
-    Reader::new(connection, View::Stored, vec![selector]).read(range, &mut Progress::hidden(), |_| Ok(())).map(drop)
+    Reader::new(connection, SeriesView::Stored, vec![selector])
+        .read(range, &mut TransferProgress::hidden(), |_| Ok(()))
+        .map(drop)
 }

@@ -9,7 +9,7 @@ use block::BlockMeta;
 use harness::Random;
 use model::{DurationMs, Labels, Matcher, SampleValue, TimeRange, TimestampMs};
 use storage::chunks::{decode, encode};
-use transfer::{Progress, RawSeries, UploadLimits, Uploaded};
+use transfer::{RawSeries, TransferProgress, UploadLimits, Uploaded};
 use ulid::Ulid;
 
 use super::*;
@@ -76,7 +76,7 @@ impl Server {
             IntakeBatch { range, blocks: source.iter().filter_map(block).collect() }
         });
         let mut account = IntakeAccount::default();
-        let upload = |folder: &Path, meta: &BlockMeta, _: &Progress| Ok(self.upload(folder, meta));
+        let upload = |folder: &Path, meta: &BlockMeta, _: &TransferProgress| Ok(self.upload(folder, meta));
         let retention = DestinationRetention { limits: self.limits, now: TimestampMs(1 << 40) };
         let mut to = IntakeDestination::new(
             Box::new(self),
@@ -96,7 +96,7 @@ impl Server {
         }
         plan.check(&options)?;
         for batch in batches {
-            to.add(batch, &Progress::hidden())?;
+            to.add(batch, &TransferProgress::hidden())?;
         }
         to.confirm_all()?;
         drop(to);

@@ -8,7 +8,7 @@ use rules::RuleDefinition;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use storage::ChunkEncoding;
-use transfer::{BlockBuilder, Connection, Progress, RawSeries, Reader, View};
+use transfer::{BlockBuilder, Connection, RawSeries, Reader, SeriesView, TransferProgress};
 
 use super::differences::{Differences, common_offsets};
 use super::{Error, Probe};
@@ -75,7 +75,7 @@ pub(super) fn stored_samples(
     range: TimeRange,
 ) -> Result<HashMap<Labels, Samples>, Error> {
     let mut stored = HashMap::<Labels, Samples>::new();
-    Reader::new(server, View::Stored, vec![selector]).read(range, &mut Progress::hidden(), |series| {
+    Reader::new(server, SeriesView::Stored, vec![selector]).read(range, &mut TransferProgress::hidden(), |series| {
         let of_series = stored.entry(series.labels).or_default();
         for chunk in &series.chunks {
             of_series.extend(storage::chunks::decode(chunk).map_err(unreadable)?);
@@ -111,7 +111,7 @@ impl<'a> RuleEvaluation<'a> {
         &mut self,
         block: &mut BlockBuilder,
         range: TimeRange,
-        progress: &mut Progress,
+        progress: &mut TransferProgress,
     ) -> Result<Option<Probe>, Error> {
         let step = self.interval_ms;
         let margin = step.max(LOOKBACK_MS);
@@ -160,7 +160,7 @@ impl<'a> RuleEvaluation<'a> {
         stored: &HashMap<Labels, Samples>,
         first: i64,
         until: i64,
-        progress: &Progress,
+        progress: &TransferProgress,
     ) -> Result<(), Error> {
         let steps = (until - first) / self.interval_ms + 1;
         let Some(answer) = self.query(first, first + (steps - 1) * self.interval_ms, progress)? else {
@@ -174,7 +174,7 @@ impl<'a> RuleEvaluation<'a> {
     }
 
     /// `None` if the query is too large, and has several steps.
-    fn query(&self, first: i64, last: i64, progress: &Progress) -> Result<Option<Vec<u8>>, Error> {
+    fn query(&self, first: i64, last: i64, progress: &TransferProgress) -> Result<Option<Vec<u8>>, Error> {
         let fields = vec![
             ("query", self.rule.query.to_string()),
             ("start", shown(seconds(first))),

@@ -3,7 +3,7 @@
 use model::{Labels, TimeRange, TimestampMs};
 use storage::Shard;
 
-use super::{Reader, Retries, Stop, Unread, View, is_limit, victoria, within};
+use super::{Reader, Retries, SeriesView, Stop, Unread, is_limit, victoria, within};
 use crate::api::{hints, range_query};
 use crate::{DAY, Error, RawSeries};
 
@@ -26,7 +26,9 @@ impl Reader<'_> {
     pub fn first_day(&self, end: TimestampMs) -> Result<Option<TimestampMs>, Error> {
         let start_of = |day: i64| end.min(TimestampMs(day * DAY.0));
         let mut probe = |from, until| match self.probe(TimeRange::new(start_of(from), start_of(until))) {
-            Ok(Found::Limit) if self.view == View::Victoria && until <= VICTORIA_UNINDEXED_DAYS => Ok(Found::Nothing),
+            Ok(Found::Limit) if self.view == SeriesView::Victoria && until <= VICTORIA_UNINDEXED_DAYS => {
+                Ok(Found::Nothing)
+            }
             found => found,
         };
         Ok(walk_back((end.0 + DAY.0 - 1) / DAY.0, &mut probe)?.map(start_of))
@@ -60,7 +62,7 @@ impl Reader<'_> {
     /// and Prometheus leaves out samples that it got out of order. VictoriaMetrics lists labels of other times.
     fn probe(&self, range: TimeRange) -> Result<Found, Error> {
         let labels = format!("/api/v1/labels?{}", range_query(range));
-        if self.view != View::Victoria && !hints(self.connection, &labels).is_empty() {
+        if self.view != SeriesView::Victoria && !hints(self.connection, &labels).is_empty() {
             return Ok(Found::Samples);
         }
         let mut stop_at_first =
@@ -70,8 +72,8 @@ impl Reader<'_> {
             loop {
                 let mut unread = Unread::default();
                 let read = match self.view {
-                    View::Victoria => victoria::stop_at_first(self.connection, matchers, range),
-                    View::Served | View::Stored => {
+                    SeriesView::Victoria => victoria::stop_at_first(self.connection, matchers, range),
+                    SeriesView::Served | SeriesView::Stored => {
                         self.request(matchers, range, Shard { index: 0, count: 1 }, &mut unread, &mut stop_at_first)
                     }
                 };

@@ -10,10 +10,10 @@ use crate::DAY;
 const HOUR_MS: i64 = 3_600_000;
 
 /// The status, the content type and the body.
-type Answer = (u16, &'static str, Vec<u8>);
+type MockResponse = (u16, &'static str, Vec<u8>);
 
 /// Reads a day from a server that responds to each range with `answer`. Returns the times of the samples.
-fn read(answer: impl Fn(TimeRange) -> Answer + Send + Sync + 'static) -> Result<Vec<i64>, Error> {
+fn read(answer: impl Fn(TimeRange) -> MockResponse + Send + Sync + 'static) -> Result<Vec<i64>, Error> {
     let answer = std::sync::Arc::new(answer);
     let router = axum::Router::new().route(
         "/prefix/api/v1/read",
@@ -30,10 +30,14 @@ fn read(answer: impl Fn(TimeRange) -> Answer + Send + Sync + 'static) -> Result<
     let connection = connect(&url);
     let mut times = Vec::new();
     let day = TimeRange::new(TimestampMs(0), TimestampMs(DAY.0));
-    let count = Reader::new(&connection, View::Served, Vec::new()).read(day, &mut Progress::hidden(), |series| {
-        times.extend(series.chunks.iter().flat_map(|chunk| storage::chunks::decode(chunk).unwrap()).map(|s| s.0));
-        Ok::<(), Error>(())
-    })?;
+    let count = Reader::new(&connection, SeriesView::Served, Vec::new()).read(
+        day,
+        &mut TransferProgress::hidden(),
+        |series| {
+            times.extend(series.chunks.iter().flat_map(|chunk| storage::chunks::decode(chunk).unwrap()).map(|s| s.0));
+            Ok::<(), Error>(())
+        },
+    )?;
     assert_eq!(count, times.len() as u64);
     Ok(times)
 }
@@ -56,7 +60,7 @@ fn frames() -> Vec<u8> {
     out
 }
 
-fn check_whole(answer: impl Fn(TimeRange) -> Answer + Send + Sync + 'static) {
+fn check_whole(answer: impl Fn(TimeRange) -> MockResponse + Send + Sync + 'static) {
     assert_eq!(read(answer).unwrap(), Vec::from_iter((0..24).map(|hour| hour * HOUR_MS)));
 }
 
@@ -145,8 +149,8 @@ fn a_new_reader_retries_a_lost_connection_if_the_server_has_answered_before() {
     });
     let range = TimeRange::new(TimestampMs(0), TimestampMs(1));
     for expected in [false, true, true] {
-        let mut reader = Reader::new(&connection, View::Served, Vec::new());
-        let result = reader.read(range, &mut Progress::hidden(), |_| Ok::<(), Error>(()));
+        let mut reader = Reader::new(&connection, SeriesView::Served, Vec::new());
+        let result = reader.read(range, &mut TransferProgress::hidden(), |_| Ok::<(), Error>(()));
         assert_eq!(result.is_ok(), expected, "{result:?}");
     }
 }
