@@ -103,7 +103,7 @@ pub struct Evaluator {
     queued_for: Duration,
     pushdown: Pushdown,
     trace: Option<Trace>,
-    rule_usage: Option<usage::Table>,
+    rule_usage: Option<usage::UsageTable>,
     sites: Option<Arc<Sites>>,
     summaries: Option<Arc<SummaryCache>>,
     /// A query that decodes fewer samples gets no summaries. With 0, all get them.
@@ -308,11 +308,11 @@ impl Evaluator {
 
     /// Records the selectors of rules in `table`. The API records the selectors of HTTP requests itself, because the
     /// result cache serves some of them.
-    pub fn with_rule_usage(self, table: usage::Table) -> Evaluator {
+    pub fn with_rule_usage(self, table: usage::UsageTable) -> Evaluator {
         Evaluator { rule_usage: Some(table), ..self }
     }
 
-    pub fn rule_usage(&self) -> Option<&usage::Table> {
+    pub fn rule_usage(&self) -> Option<&usage::UsageTable> {
         self.rule_usage.as_ref()
     }
 

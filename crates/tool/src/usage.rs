@@ -5,7 +5,7 @@ use std::fmt::{self, Write};
 use model::TimestampMs;
 use serde::Deserialize;
 use transfer::Connection;
-use usage::{MetricReport, Report, SelectorReport, State};
+use usage::{MetricReport, SelectorReport, UsageReport, UsageState};
 
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
@@ -30,7 +30,7 @@ pub enum UsageError {
 
 #[derive(Deserialize)]
 struct Envelope {
-    data: Report,
+    data: UsageReport,
     #[serde(default)]
     warnings: Vec<String>,
 }
@@ -64,7 +64,7 @@ impl UsageRequest<'_> {
     }
 }
 
-fn write_report(out: &mut String, report: &Report, has_details: bool) -> fmt::Result {
+fn write_report(out: &mut String, report: &UsageReport, has_details: bool) -> fmt::Result {
     writeln!(
         out,
         "{} of {} metrics, with {} of {} series, were not queried since {}, {}.\n",
@@ -99,12 +99,12 @@ fn finding(metric: &MetricReport) -> String {
     let unused = metric.labels.iter().filter(|label| label.is_summed && !label.is_used);
     let unused = Vec::from_iter(unused.map(|label| printable(&label.name))).join(", ");
     match metric.state {
-        State::Used if metric.is_perhaps_used => " (perhaps used)".to_owned(),
-        State::Used if unused.is_empty() => String::new(),
-        State::Used => format!(" (unused labels: {unused})"),
-        State::Unused => " (unused)".to_owned(),
-        State::SentOn => " (sent on by remote_write)".to_owned(),
-        State::Unknown => " (use unknown)".to_owned(),
+        UsageState::Used if metric.is_perhaps_used => " (perhaps used)".to_owned(),
+        UsageState::Used if unused.is_empty() => String::new(),
+        UsageState::Used => format!(" (unused labels: {unused})"),
+        UsageState::Unused => " (unused)".to_owned(),
+        UsageState::SentOn => " (sent on by remote_write)".to_owned(),
+        UsageState::Unknown => " (use unknown)".to_owned(),
     }
 }
 

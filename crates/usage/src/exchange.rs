@@ -3,23 +3,23 @@
 use model::TenantId;
 use serde::{Deserialize, Serialize};
 
-use crate::selector::{KEY_BYTES_MAX, Key};
-use crate::table::{self, Entries, Entry, Table, Times};
+use crate::selector::{KEY_BYTES_MAX, SelectorUse};
+use crate::table::{self, RecordingTimes, UsageEntries, UsageEntry, UsageTable};
 
 /// The entries of a message take about this much memory. As JSON they take at most six times as much.
 const PAGE_BYTES: usize = 512 << 10;
 
 #[derive(Debug, thiserror::Error)]
 #[error("read a table of usage")]
-pub struct Unreadable(#[from] serde_json::Error);
+pub struct UnreadableExchange(#[from] serde_json::Error);
 
 /// Entries of a table, in the order of their changes.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct Page {
-    pub(crate) times: Times,
+pub(crate) struct ExchangePage {
+    pub(crate) times: RecordingTimes,
     /// For each tenant with dropped entries, the latest use among those entries.
     dropped: Vec<(String, i64)>,
-    entries: Vec<(String, Key, Entry)>,
+    entries: Vec<(String, SelectorUse, UsageEntry)>,
     /// The next page begins after this.
     end: Cursor,
     is_last: bool,
@@ -34,31 +34,31 @@ struct Cursor {
 
 #[derive(Serialize, Deserialize)]
 struct Request {
-    page: Page,
+    page: ExchangePage,
     /// The version up to which the sender has merged the receiver's table.
     received: Cursor,
 }
 
 /// How far a table is merged with that of another node.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Peer {
+pub struct PeerCursor {
     received: Cursor,
     sent: u64,
     /// The end of the page in the last request, and whether it was the last.
     sending: (u64, bool),
 }
 
-impl Peer {
+impl PeerCursor {
     /// The next request, for [`Table::answer`] of the other node.
-    pub fn request(&mut self, table: &Table) -> Vec<u8> {
+    pub fn request(&mut self, table: &UsageTable) -> Vec<u8> {
         let page = table.0.lock().page(self.sent, PAGE_BYTES);
         self.sending = (page.end.version, page.is_last);
         encode(&Request { page, received: self.received })
     }
 
     /// Merges the response to the last request. Returns whether both nodes have all that the other had.
-    pub fn on_response(&mut self, table: &Table, response: &[u8]) -> Result<bool, Unreadable> {
-        let page: Page = serde_json::from_slice(response)?;
+    pub fn on_response(&mut self, table: &UsageTable, response: &[u8]) -> Result<bool, UnreadableExchange> {
+        let page: ExchangePage = serde_json::from_slice(response)?;
         let (sent, is_sent) = self.sending;
         let is_known = page.end.table == self.received.table;
         let is_received = page.is_last;
@@ -70,9 +70,9 @@ impl Peer {
     }
 }
 
-impl Table {
+impl UsageTable {
     /// Merges a request of [`Peer::request`], and returns the response.
-    pub fn answer(&self, request: &[u8]) -> Result<Vec<u8>, Unreadable> {
+    pub fn answer(&self, request: &[u8]) -> Result<Vec<u8>, UnreadableExchange> {
         let Request { mut page, received } = serde_json::from_slice(request)?;
         let mut entries = self.0.lock();
         let is_known = received.table == entries.id;
@@ -85,9 +85,9 @@ impl Table {
     }
 }
 
-impl Entries {
+impl UsageEntries {
     /// The entries that have changed after a version.
-    pub(crate) fn page(&self, after: u64, bytes_max: usize) -> Page {
+    pub(crate) fn page(&self, after: u64, bytes_max: usize) -> ExchangePage {
         let mut changed = Vec::new();
         let mut dropped = Vec::new();
         for (tenant, of_tenant) in &self.tenants {
@@ -99,7 +99,7 @@ impl Entries {
         }
         changed.sort_unstable_by_key(|(_, _, entry)| entry.version);
         let end = Cursor { table: self.id, version: after };
-        let mut page = Page { times: self.times, dropped, entries: Vec::new(), end, is_last: true };
+        let mut page = ExchangePage { times: self.times, dropped, entries: Vec::new(), end, is_last: true };
         let mut bytes = 0;
         for (tenant, key, entry) in changed {
             if bytes >= bytes_max {
@@ -113,7 +113,7 @@ impl Entries {
         page
     }
 
-    pub(crate) fn merge_page(&mut self, page: Page) {
+    pub(crate) fn merge_page(&mut self, page: ExchangePage) {
         for (tenant, key, entry) in page.entries {
             if let Some(tenant) = TenantId::new(&tenant).filter(|_| key.bytes() <= KEY_BYTES_MAX) {
                 self.merge(&tenant, key, entry);

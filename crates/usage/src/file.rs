@@ -5,22 +5,22 @@ use std::path::Path;
 
 use disk::Disk;
 
-use crate::Table;
+use crate::UsageTable;
 use crate::exchange::encode;
 
 const FILE: &str = "usage.json";
 
 #[derive(Debug, thiserror::Error)]
-pub enum FileError {
+pub enum UsageFileError {
     #[error("{FILE}: {0}")]
     Io(#[from] io::Error),
     #[error("{FILE} is damaged: {0}")]
     Damaged(#[from] serde_json::Error),
 }
 
-impl Table {
+impl UsageTable {
     /// Merges the file in `folder`, if there is one. After an error the table is as it was.
-    pub fn load(&self, disk: &dyn Disk, folder: &Path) -> Result<(), FileError> {
+    pub fn load(&self, disk: &dyn Disk, folder: &Path) -> Result<(), UsageFileError> {
         let file = match disk.open(&folder.join(FILE)) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
             opened => opened?,
@@ -32,7 +32,7 @@ impl Table {
     }
 
     /// Replaces the file in `folder` atomically.
-    pub fn save(&self, disk: &dyn Disk, folder: &Path) -> Result<(), FileError> {
+    pub fn save(&self, disk: &dyn Disk, folder: &Path) -> Result<(), UsageFileError> {
         let page = self.0.lock().page(0, usize::MAX);
         Ok(disk.replace(&folder.join(FILE), &encode(&page))?)
     }

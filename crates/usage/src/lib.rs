@@ -15,11 +15,11 @@ mod selector;
 mod table;
 mod unnamed;
 
-pub use exchange::{Peer, Unreadable};
-pub use file::FileError;
-pub use lines::{Lines, LinesKind};
+pub use exchange::{PeerCursor, UnreadableExchange};
+pub use file::UsageFileError;
+pub use lines::{ConfigLines, LinesKind};
 pub use reach::ReadTimes;
-pub use report::{LabelReport, MetricReport, Question, Report, SelectorReport, State, Stored, Uses};
-pub use selector::Source;
-pub use table::{Reason, Table};
+pub use report::{LabelReport, MetricReport, SelectorReport, StoredMetric, UsageQuery, UsageReport, UsageState, Uses};
+pub use selector::UsageSource;
+pub use table::{SinceReason, UsageTable};
 pub use unnamed::UnnamedGroup;

@@ -24,7 +24,7 @@ pub enum LinesKind {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Lines {
+pub struct ConfigLines {
     pub kind: LinesKind,
     /// Explains what the lines do, and where they go.
     pub help: String,
@@ -37,7 +37,7 @@ pub(crate) fn retention_days(reach_ms: i64) -> Option<i64> {
 }
 
 /// For a metric that nothing reads. `tenant` is the name in the tenants file; `None` while tenants are off.
-pub(crate) fn for_unused(metric: &str, tenant: Option<&str>) -> Vec<Lines> {
+pub(crate) fn for_unused(metric: &str, tenant: Option<&str>) -> Vec<ConfigLines> {
     let rule = format!("{{source_labels: [__name__], regex: {}, action: drop}}", yaml(&pattern(metric)));
     let help = "Or store it no longer. For pushed samples, add this to the tenants file; for scraped ones, add its last \
                 line to metric_relabel_configs of the job; for recorded ones, remove the rule.";
@@ -60,7 +60,7 @@ pub(crate) fn for_sum(
     is_counter: bool,
     days: Option<i64>,
     tenant: Option<&str>,
-) -> Vec<Lines> {
+) -> Vec<ConfigLines> {
     // A rule file rejects a name with braces.
     let record = format!("sum:{}{}", metric.replace(['{', '}'], "_"), if is_counter { ":rate5m" } else { "" });
     // A sum of counters would jump whenever one of them is reset or ends.
@@ -68,7 +68,7 @@ pub(crate) fn for_sum(
     let without = Vec::from_iter(labels.iter().map(|name| label(name))).join(", ");
     let expr = yaml(&format!("sum without ({without}) ({parts})"));
     let name = yaml(&record);
-    let mut rule = Lines {
+    let mut rule = ConfigLines {
         kind: LinesKind::Rule,
         help: format!("Record the sum: add this to a rule file, and query {} instead of {parts}.", selector(&record)),
         yaml: format!("groups:\n  - name: {name}\n    rules:\n      - record: {name}\n        expr: {expr}\n"),
@@ -85,16 +85,16 @@ pub(crate) fn for_sum(
     vec![rule, retention(metric, days, tenant, &help)]
 }
 
-fn retention(metric: &str, days: i64, tenant: Option<&str>, help: &str) -> Lines {
+fn retention(metric: &str, days: i64, tenant: Option<&str>, help: &str) -> ConfigLines {
     let entry = format!("{{match: {}, retention: {days}d}}", yaml(&braced(metric)));
     setting(LinesKind::Retention, help, tenant, "retention_by_series", &entry)
 }
 
-fn setting(kind: LinesKind, help: &str, tenant: Option<&str>, key: &str, item: &str) -> Lines {
+fn setting(kind: LinesKind, help: &str, tenant: Option<&str>, key: &str, item: &str) -> ConfigLines {
     let Some(tenant) = tenant else {
-        return Lines { kind, help: help.to_owned(), yaml: format!("defaults:\n  {key}:\n    - {item}\n") };
+        return ConfigLines { kind, help: help.to_owned(), yaml: format!("defaults:\n  {key}:\n    - {item}\n") };
     };
-    Lines {
+    ConfigLines {
         kind,
         // Otherwise the tenant could lose a long retention.
         help: format!("{help} A tenant's list replaces that of defaults, so repeat those entries before this one."),
@@ -154,7 +154,7 @@ mod tests {
 
     use super::*;
 
-    fn text(lines: Vec<Lines>) -> String {
+    fn text(lines: Vec<ConfigLines>) -> String {
         lines.into_iter().map(|lines| lines.yaml).collect()
     }
 

@@ -7,9 +7,9 @@ use std::hash::{BuildHasher, RandomState};
 use model::{Labels, METRIC_NAME, MatchOp, Matcher, TenantId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::lines::{self, Lines};
-use crate::selector::{Key, Names, Source};
-use crate::table::{self, Entry, Reason, Table};
+use crate::lines::{self, ConfigLines};
+use crate::selector::{MetricNames, SelectorUse, UsageSource};
+use crate::table::{self, SinceReason, UsageEntry, UsageTable};
 use crate::unnamed::{UNNAMED_MAX, UnnamedGroup};
 
 /// Maximum number of selectors that a report lists for each metric, and of selectors without a metric name.
@@ -18,10 +18,10 @@ const SELECTORS_MAX: usize = 20;
 /// The response of `/api/v1/status/usage`. Times are in milliseconds.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub struct Report {
+pub struct UsageReport {
     /// "Unused" means not used since this time.
     pub since: i64,
-    pub reason: Reason,
+    pub reason: SinceReason,
     /// The reason in words, to follow the date.
     pub reason_text: String,
     pub metric_count: usize,
@@ -37,7 +37,7 @@ pub struct Report {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum State {
+pub enum UsageState {
     Used,
     Unused,
     /// No use is known, but `remote_write` sends the metric to another system.
@@ -50,7 +50,7 @@ pub enum State {
 #[serde(rename_all = "camelCase")]
 pub struct MetricReport {
     pub name: String,
-    pub state: State,
+    pub state: UsageState,
     /// The metric is [`State::Used`] only by selectors without a name, lookups or templates. This is not a separate
     /// state, because released clients reject a state that they do not know.
     #[serde(default)]
@@ -66,7 +66,7 @@ pub struct MetricReport {
     pub labels: Vec<LabelReport>,
     /// The selectors that would lose a label come first, then the most recently used.
     pub selectors: Vec<SelectorReport>,
-    pub lines: Vec<Lines>,
+    pub lines: Vec<ConfigLines>,
     /// The indexes of the metric's entries in [`Uses`].
     #[serde(skip)]
     entries: Vec<usize>,
@@ -88,7 +88,7 @@ pub struct SelectorReport {
     /// This selector stands for all that differ only in label values. Empty for a request that has read several
     /// tenants.
     pub selector: String,
-    pub source: Source,
+    pub source: UsageSource,
     pub last_used: i64,
     /// A lower bound of the number of uses.
     pub count: u64,
@@ -100,7 +100,7 @@ pub struct SelectorReport {
 
 /// The parameters of a report.
 #[derive(Clone, Debug, Default)]
-pub struct Question {
+pub struct UsageQuery {
     /// Uses before this time do not count.
     pub since: Option<TimestampMs>,
     /// How many metrics are listed. `None` for all.
@@ -115,7 +115,7 @@ pub struct Question {
 
 /// What the storage has of a metric.
 #[derive(Clone, Debug, Default)]
-pub struct Stored {
+pub struct StoredMetric {
     pub bytes: u64,
     /// All series if [`Uses::needs_series`], else none.
     pub series: Vec<Labels>,
@@ -123,9 +123,9 @@ pub struct Stored {
 
 /// A copy of one tenant's entries, the latest first.
 pub struct Uses {
-    entries: Vec<(Key, Entry)>,
-    question: Question,
-    since: (i64, Reason),
+    entries: Vec<(SelectorUse, UsageEntry)>,
+    question: UsageQuery,
+    since: (i64, SinceReason),
     /// Whether `since` is in the past.
     is_known: bool,
     /// The indexes of the counted entries without a name.
@@ -134,20 +134,21 @@ pub struct Uses {
     pub unnamed_groups: Vec<UnnamedGroup>,
 }
 
-impl Table {
-    pub fn uses(&self, tenant: &TenantId, question: Question, now: TimestampMs) -> Uses {
+impl UsageTable {
+    pub fn uses(&self, tenant: &TenantId, question: UsageQuery, now: TimestampMs) -> Uses {
         let table = self.0.lock();
         let own = table.tenants.get(tenant).into_iter().flat_map(|of_tenant| &of_tenant.entries);
-        let mut entries: Vec<(Key, Entry)> = own.map(|(key, entry)| (key.clone(), entry.clone())).collect();
+        let mut entries: Vec<(SelectorUse, UsageEntry)> =
+            own.map(|(key, entry)| (key.clone(), entry.clone())).collect();
         let complete = table.complete_since(tenant);
         drop(table);
-        entries.retain(|(key, _)| key.source != Source::Export);
+        entries.retain(|(key, _)| key.source != UsageSource::Export);
         entries.sort_unstable_by(|(_, a), (_, b)| (b.last, &a.example).cmp(&(a.last, &b.example)));
-        let (since, reason) = question.since.map_or(complete, |asked| complete.max((asked.0, Reason::Asked)));
+        let (since, reason) = question.since.map_or(complete, |asked| complete.max((asked.0, SinceReason::Asked)));
         let mut unnamed = Vec::new();
         let mut selectors = Vec::new();
         for (index, (key, entry)) in entries.iter().enumerate() {
-            let Names::Any(text) = &key.names else { continue };
+            let MetricNames::Any(text) = &key.names else { continue };
             if question.counts(entry) {
                 unnamed.push(index);
                 if selectors.len() < UNNAMED_MAX {
@@ -160,13 +161,13 @@ impl Table {
     }
 }
 
-impl Question {
-    fn counts(&self, entry: &Entry) -> bool {
+impl UsageQuery {
+    fn counts(&self, entry: &UsageEntry) -> bool {
         self.since.is_none_or(|since| entry.last >= since.0)
     }
 
     /// `None` if a use counts whose reach is unknown.
-    fn reach_ms(&self, entry: &Entry) -> Option<i64> {
+    fn reach_ms(&self, entry: &UsageEntry) -> Option<i64> {
         let is_unknown = entry.last_without_reach().is_some_and(|last| self.since.is_none_or(|since| last >= since.0));
         entry.reach_ms.filter(|_| !is_unknown)
     }
@@ -185,7 +186,7 @@ impl Uses {
         mut metrics: Vec<(String, u64)>,
         is_sent_on: &dyn Fn(&str) -> bool,
         is_late: &dyn Fn() -> bool,
-    ) -> Option<Report> {
+    ) -> Option<UsageReport> {
         metrics.sort_unstable_by(|a, b| (b.1, &a.0).cmp(&(a.1, &b.0)));
         let is_wanted = |name: &str| self.question.metric.as_ref().is_none_or(|wanted| wanted == name);
         let wanted = (0..metrics.len()).filter(|at| is_wanted(&metrics[*at].0));
@@ -199,15 +200,15 @@ impl Uses {
                 return None;
             }
             let matched: Vec<usize> = match &key.names {
-                Names::Exact(name) => Vec::from_iter(by_name.get(&**name).copied()),
-                Names::Pattern(pattern) => {
+                MetricNames::Exact(name) => Vec::from_iter(by_name.get(&**name).copied()),
+                MetricNames::Pattern(pattern) => {
                     // A pattern that this version cannot read may match anything.
                     let matcher = Matcher::stored(METRIC_NAME, MatchOp::Regex, pattern).ok();
                     (0..metrics.len())
                         .filter(|at| matcher.as_ref().is_none_or(|m| m.matches(&metrics[*at].0)))
                         .collect()
                 }
-                Names::Any(_) => continue,
+                MetricNames::Any(_) => continue,
             };
             for at in matched {
                 is_used[at] |= self.question.counts(entry) && key.source.is_certain();
@@ -227,18 +228,18 @@ impl Uses {
             }
         }
         let state = |at: usize| match (is_used[at], self.is_known) {
-            (true, _) => State::Used,
-            (false, _) if is_sent_on(&metrics[at].0) => State::SentOn,
-            (false, _) if is_perhaps_used[at] => State::Used,
-            (false, true) => State::Unused,
-            (false, false) => State::Unknown,
+            (true, _) => UsageState::Used,
+            (false, _) if is_sent_on(&metrics[at].0) => UsageState::SentOn,
+            (false, _) if is_perhaps_used[at] => UsageState::Used,
+            (false, true) => UsageState::Unused,
+            (false, false) => UsageState::Unknown,
         };
         let unused: Vec<u64> =
-            (0..metrics.len()).filter(|at| state(*at) == State::Unused).map(|at| metrics[at].1).collect();
+            (0..metrics.len()).filter(|at| state(*at) == UsageState::Unused).map(|at| metrics[at].1).collect();
         let report_of = |(at, entries): (usize, Vec<usize>)| MetricReport {
             name: metrics[at].0.clone(),
             state: state(at),
-            is_perhaps_used: state(at) == State::Used && !is_used[at],
+            is_perhaps_used: state(at) == UsageState::Used && !is_used[at],
             is_sent_on: is_sent_on(&metrics[at].0),
             last_used: entries.first().map(|index| self.entries[*index].1.last),
             series: metrics[at].1,
@@ -251,7 +252,7 @@ impl Uses {
             entries,
         };
         let (since, reason) = self.since;
-        Some(Report {
+        Some(UsageReport {
             since,
             reason,
             reason_text: reason_text(reason).to_owned(),
@@ -268,12 +269,12 @@ impl Uses {
     /// Whether some label of the metric may be worth a sum.
     pub fn needs_series(&self, metric: &MetricReport) -> bool {
         let is_only_summed = !self.has_too_many_unnamed() && self.counted(metric).all(|(key, _)| !key.labels.is_all());
-        let is_used = metric.state == State::Used && !metric.is_perhaps_used;
+        let is_used = metric.state == UsageState::Used && !metric.is_perhaps_used;
         !self.question.labels.is_empty() || self.is_known && is_used && is_only_summed
     }
 
     /// Adds what could be saved, and how.
-    pub fn advise(&self, metric: &mut MetricReport, stored: &Stored) {
+    pub fn advise(&self, metric: &mut MetricReport, stored: &StoredMetric) {
         let tenant = self.question.tenant_name.as_deref();
         let labels = self.labels(metric, &stored.series);
         let summed: Vec<&str> = labels.iter().filter(|label| label.is_summed).map(|label| &*label.name).collect();
@@ -286,7 +287,7 @@ impl Uses {
                 metric.saved_series = metric.series.saturating_sub(sums as u64);
             }
             metric.lines = lines::for_sum(&metric.name, &summed, is_counter, days, tenant);
-        } else if metric.state == State::Unused {
+        } else if metric.state == UsageState::Unused {
             metric.saved_series = metric.series;
             metric.lines = lines::for_unused(&metric.name, tenant);
         }
@@ -309,7 +310,7 @@ impl Uses {
         self.unnamed.len() > UNNAMED_MAX
     }
 
-    fn counted(&self, metric: &MetricReport) -> impl Iterator<Item = &(Key, Entry)> {
+    fn counted(&self, metric: &MetricReport) -> impl Iterator<Item = &(SelectorUse, UsageEntry)> {
         let entries = metric.entries.iter().map(|index| &self.entries[*index]);
         entries.filter(|(_, entry)| self.question.counts(entry))
     }
@@ -341,9 +342,9 @@ impl Uses {
     }
 
     fn selectors(&self, indexes: &[usize], summed: &[&str]) -> Vec<SelectorReport> {
-        let mut entries: Vec<&(Key, Entry)> = indexes.iter().map(|index| &self.entries[*index]).collect();
+        let mut entries: Vec<&(SelectorUse, UsageEntry)> = indexes.iter().map(|index| &self.entries[*index]).collect();
         entries.sort_by_key(|(key, _)| !summed.iter().any(|name| key.labels.contains(name)));
-        let report_of = |(key, entry): &(Key, Entry)| SelectorReport {
+        let report_of = |(key, entry): &(SelectorUse, UsageEntry)| SelectorReport {
             selector: entry.example.clone(),
             source: key.source,
             last_used: entry.last,
@@ -355,7 +356,7 @@ impl Uses {
     }
 }
 
-impl Report {
+impl UsageReport {
     /// Puts the metrics first that could save the most.
     pub fn sort(&mut self) {
         self.metrics.sort_by_key(|metric| Reverse((metric.saved_series, metric.saved_bytes)));
@@ -370,12 +371,12 @@ fn count_without(series: &[Labels], names: &[&str]) -> usize {
     series.iter().map(|labels| hasher.hash_one(labels.without(&names).as_packed())).collect::<HashSet<_>>().len()
 }
 
-fn reason_text(reason: Reason) -> &'static str {
+fn reason_text(reason: SinceReason) -> &'static str {
     match reason {
-        Reason::Asked => "as asked",
-        Reason::RecordingBegan => "when recording began",
-        Reason::EarlierVersion => "when a node of an earlier version, which records nothing, last ran",
-        Reason::TableFull => "because the table of usage was full, and earlier uses were dropped",
+        SinceReason::Asked => "as asked",
+        SinceReason::RecordingBegan => "when recording began",
+        SinceReason::EarlierVersion => "when a node of an earlier version, which records nothing, last ran",
+        SinceReason::TableFull => "because the table of usage was full, and earlier uses were dropped",
     }
 }
 

@@ -14,7 +14,7 @@ pub(crate) const KEY_BYTES_MAX: usize = 16 << 10;
 /// What has read a selector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Source {
+pub enum UsageSource {
     Query,
     Rule,
     RemoteRead,
@@ -31,41 +31,41 @@ pub enum Source {
     Other,
 }
 
-impl Source {
+impl UsageSource {
     /// Whether this source is known to read samples.
     pub(crate) fn is_certain(self) -> bool {
-        !matches!(self, Source::Lookup | Source::Template | Source::Other)
+        !matches!(self, UsageSource::Lookup | UsageSource::Template | UsageSource::Other)
     }
 
     pub fn as_str(self) -> &'static str {
         match self {
-            Source::Query => "query",
-            Source::Rule => "rule",
-            Source::RemoteRead => "remote read",
-            Source::StoreApi => "StoreAPI",
-            Source::Federation => "federation",
-            Source::Export => "export",
-            Source::Lookup => "lookup",
-            Source::Template => "template",
-            Source::Other => "other",
+            UsageSource::Query => "query",
+            UsageSource::Rule => "rule",
+            UsageSource::RemoteRead => "remote read",
+            UsageSource::StoreApi => "StoreAPI",
+            UsageSource::Federation => "federation",
+            UsageSource::Export => "export",
+            UsageSource::Lookup => "lookup",
+            UsageSource::Template => "template",
+            UsageSource::Other => "other",
         }
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) struct Key {
-    pub(crate) names: Names,
-    pub(crate) labels: LabelSet,
+pub(crate) struct SelectorUse {
+    pub(crate) names: MetricNames,
+    pub(crate) labels: UsedLabels,
     /// Whether the query takes the series for counters.
     pub(crate) is_rate: bool,
-    pub(crate) source: Source,
+    pub(crate) source: UsageSource,
     /// Whether the request has read several tenants. Its text is shown to none of them.
     pub(crate) is_shared: bool,
 }
 
 /// The metrics that a selector can match.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum Names {
+pub(crate) enum MetricNames {
     Exact(String),
     Pattern(String),
     /// No condition on the name. The text is that of the whole selector.
@@ -74,36 +74,37 @@ pub(crate) enum Names {
 
 /// The labels that a result depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub(crate) enum LabelSet {
+pub(crate) enum UsedLabels {
     Only(Vec<String>),
     AllBut(Vec<String>),
 }
 
-impl LabelSet {
+impl UsedLabels {
     pub(crate) fn contains(&self, label: &str) -> bool {
         match self {
-            LabelSet::Only(names) => names.iter().any(|name| name == label),
-            LabelSet::AllBut(names) => names.iter().all(|name| name != label),
+            UsedLabels::Only(names) => names.iter().any(|name| name == label),
+            UsedLabels::AllBut(names) => names.iter().all(|name| name != label),
         }
     }
 
     pub(crate) fn is_all(&self) -> bool {
-        matches!(self, LabelSet::AllBut(names) if names.is_empty())
+        matches!(self, UsedLabels::AllBut(names) if names.is_empty())
     }
 }
 
 /// What the expression around a selector does with its series.
 #[derive(Clone, Copy)]
-pub(crate) struct Context<'a> {
+pub(crate) struct SelectorContext<'a> {
     /// The labels of `by`, or of `without`.
     grouping: &'a [String],
     is_without: bool,
     is_rate: bool,
 }
 
-impl Context<'_> {
+impl SelectorContext<'_> {
     /// Each series matters.
-    pub(crate) const ALL: Context<'static> = Context { grouping: &[], is_without: true, is_rate: false };
+    pub(crate) const ALL: SelectorContext<'static> =
+        SelectorContext { grouping: &[], is_without: true, is_rate: false };
 }
 
 /// Calls `found` for each selector of `expr`.
@@ -112,9 +113,9 @@ impl Context<'_> {
 /// operations that commute with it: `count(x)` and `sum(x > 1)` look at all labels of `x`.
 pub(crate) fn walk<'a>(
     expr: &'a Expr,
-    context: Context<'a>,
+    context: SelectorContext<'a>,
     times: ReadTimes,
-    found: &mut dyn FnMut(&[Matcher], Context<'_>, ReadTimes),
+    found: &mut dyn FnMut(&[Matcher], SelectorContext<'_>, ReadTimes),
 ) {
     match &expr.kind {
         ExprKind::Vector(selector) => {
@@ -129,49 +130,65 @@ pub(crate) fn walk<'a>(
         ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => walk(inner, context, times, found),
         ExprKind::Aggregate(aggregate) => {
             let grouping = &aggregate.grouping;
-            let sum = Context { grouping: &grouping.labels, is_without: grouping.without, is_rate: false };
-            walk(&aggregate.expr, if aggregate.op == AggregateOp::Sum { sum } else { Context::ALL }, times, found);
+            let sum = SelectorContext { grouping: &grouping.labels, is_without: grouping.without, is_rate: false };
+            walk(
+                &aggregate.expr,
+                if aggregate.op == AggregateOp::Sum { sum } else { SelectorContext::ALL },
+                times,
+                found,
+            );
             if let Some(param) = &aggregate.param {
-                walk(param, Context::ALL, times, found);
+                walk(param, SelectorContext::ALL, times, found);
             }
         }
         ExprKind::Binary(binary) => {
             let is_scaled = binary.matching.is_none() && matches!(binary.op, BinaryOp::Mul | BinaryOp::Div);
-            walk(&binary.lhs, if is_scaled { context } else { Context::ALL }, times, found);
+            walk(&binary.lhs, if is_scaled { context } else { SelectorContext::ALL }, times, found);
             walk(
                 &binary.rhs,
-                if is_scaled && binary.op == BinaryOp::Mul { context } else { Context::ALL },
+                if is_scaled && binary.op == BinaryOp::Mul { context } else { SelectorContext::ALL },
                 times,
                 found,
             );
         }
         ExprKind::Call(call) => {
             let inner = match call.function {
-                "rate" | "irate" | "increase" => Context { is_rate: true, ..context },
+                "rate" | "irate" | "increase" => SelectorContext { is_rate: true, ..context },
                 "delta" | "idelta" | "deriv" | "avg_over_time" | "last_over_time" | "sum_over_time" => context,
                 "histogram_count" | "histogram_sum" => context,
-                _ => Context::ALL,
+                _ => SelectorContext::ALL,
             };
             for argument in &call.args {
                 walk(argument, inner, times, found);
             }
             if call.function == "info" {
-                found(&[Matcher::equal(METRIC_NAME, "target_info")], Context::ALL, times);
+                found(&[Matcher::equal(METRIC_NAME, "target_info")], SelectorContext::ALL, times);
             }
         }
         ExprKind::Number(_) | ExprKind::String(_) => {}
     }
 }
 
-impl Key {
-    pub(crate) fn new(matchers: &[Matcher], context: Context<'_>, source: Source, is_shared: bool) -> Key {
-        Key { names: names(matchers), labels: labels(matchers, context), is_rate: context.is_rate, source, is_shared }
+impl SelectorUse {
+    pub(crate) fn new(
+        matchers: &[Matcher],
+        context: SelectorContext<'_>,
+        source: UsageSource,
+        is_shared: bool,
+    ) -> SelectorUse {
+        SelectorUse {
+            names: names(matchers),
+            labels: labels(matchers, context),
+            is_rate: context.is_rate,
+            source,
+            is_shared,
+        }
     }
 
     /// The size of the key's strings.
     pub(crate) fn bytes(&self) -> usize {
-        let (Names::Exact(name) | Names::Pattern(name) | Names::Any(name)) = &self.names;
-        let (LabelSet::Only(labels) | LabelSet::AllBut(labels)) = &self.labels;
+        let (MetricNames::Exact(name) | MetricNames::Pattern(name) | MetricNames::Any(name)) = &self.names;
+        let (UsedLabels::Only(labels) | UsedLabels::AllBut(labels)) = &self.labels;
         name.len() + list_bytes(labels)
     }
 }
@@ -180,26 +197,26 @@ fn list_bytes(names: &[String]) -> usize {
     names.iter().map(|name| size_of::<String>() + name.len()).sum()
 }
 
-fn names(matchers: &[Matcher]) -> Names {
+fn names(matchers: &[Matcher]) -> MetricNames {
     let on_name = |op| {
         let is_usable = |m: &&Matcher| m.op() == op && m.name() == METRIC_NAME && m.value().len() <= KEY_BYTES_MAX / 2;
         matchers.iter().find(is_usable)
     };
     if let Some(exact) = on_name(MatchOp::Equal) {
-        return Names::Exact(exact.value().to_owned());
+        return MetricNames::Exact(exact.value().to_owned());
     }
     // A pattern such as `.+` accepts a name that nobody uses, and is no condition.
     match on_name(MatchOp::Regex).filter(|pattern| !pattern.matches("\u{1}")) {
-        Some(pattern) => Names::Pattern(pattern.value().to_owned()),
-        None => Names::Any(text(matchers)),
+        Some(pattern) => MetricNames::Pattern(pattern.value().to_owned()),
+        None => MetricNames::Any(text(matchers)),
     }
 }
 
-fn labels(matchers: &[Matcher], context: Context<'_>) -> LabelSet {
+fn labels(matchers: &[Matcher], context: SelectorContext<'_>) -> UsedLabels {
     let matched = || matchers.iter().map(Matcher::name).filter(|name| *name != METRIC_NAME);
     let grouping = context.grouping.iter().map(String::as_str);
     if list_bytes(context.grouping) > KEY_BYTES_MAX / 2 {
-        return LabelSet::AllBut(Vec::new());
+        return UsedLabels::AllBut(Vec::new());
     }
     let mut names: Vec<String> = if context.is_without {
         grouping.filter(|name| matched().all(|matched| matched != *name)).map(str::to_owned).collect()
@@ -209,11 +226,11 @@ fn labels(matchers: &[Matcher], context: Context<'_>) -> LabelSet {
     names.sort_unstable();
     names.dedup();
     if list_bytes(&names) > KEY_BYTES_MAX / 2 {
-        LabelSet::AllBut(Vec::new())
+        UsedLabels::AllBut(Vec::new())
     } else if context.is_without {
-        LabelSet::AllBut(names)
+        UsedLabels::AllBut(names)
     } else {
-        LabelSet::Only(names)
+        UsedLabels::Only(names)
     }
 }
 
@@ -250,16 +267,16 @@ mod tests {
         let expr = promql::parse_expr(query, &ParseOptions::STABLE).unwrap();
         let mut found = Vec::new();
         let times = ReadTimes::from_start(model::TimestampMs(0), model::TimestampMs(0));
-        walk(&expr, Context::ALL, times, &mut |matchers, context, _| {
-            let key = Key::new(matchers, context, Source::Query, false);
+        walk(&expr, SelectorContext::ALL, times, &mut |matchers, context, _| {
+            let key = SelectorUse::new(matchers, context, UsageSource::Query, false);
             let labels = match key.labels {
-                LabelSet::Only(names) => format!("+{}", names.join(",")),
-                LabelSet::AllBut(names) => format!("-{}", names.join(",")),
+                UsedLabels::Only(names) => format!("+{}", names.join(",")),
+                UsedLabels::AllBut(names) => format!("-{}", names.join(",")),
             };
             found.push(match key.names {
-                Names::Exact(name) => format!("{name} {labels}"),
-                Names::Pattern(pattern) => format!("~{pattern} {labels}"),
-                Names::Any(text) => format!("any {text} {labels}"),
+                MetricNames::Exact(name) => format!("{name} {labels}"),
+                MetricNames::Pattern(pattern) => format!("~{pattern} {labels}"),
+                MetricNames::Any(text) => format!("any {text} {labels}"),
             });
         });
         assert_eq!(found.join("; "), expected, "{query}");
@@ -295,6 +312,6 @@ mod tests {
         let labels = Vec::from_iter((0..1000).map(|n| format!("l{n}"))).join(",");
         check(&format!("sum by ({labels}) (x)"), "x -");
         let long = [Matcher::equal(METRIC_NAME, &"x".repeat(KEY_BYTES_MAX))];
-        assert!(Key::new(&long, Context::ALL, Source::Query, false).bytes() <= KEY_BYTES_MAX);
+        assert!(SelectorUse::new(&long, SelectorContext::ALL, UsageSource::Query, false).bytes() <= KEY_BYTES_MAX);
     }
 }

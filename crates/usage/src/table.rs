@@ -13,7 +13,7 @@ use promql::ast::Expr;
 use serde::{Deserialize, Serialize};
 
 use crate::ReadTimes;
-use crate::selector::{self, Context, Key, Names, Source};
+use crate::selector::{self, MetricNames, SelectorContext, SelectorUse, UsageSource};
 
 /// After a longer time without [`Table::tick`], recording begins anew: an earlier version may have run meanwhile.
 pub(crate) const GAP_MAX: DurationMs = DurationMs::mins(15);
@@ -23,7 +23,7 @@ const OVERHEAD_BYTES: usize = 320;
 /// Why the record of uses is complete only since some time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
-pub enum Reason {
+pub enum SinceReason {
     /// The request has named the time.
     Asked,
     RecordingBegan,
@@ -34,22 +34,22 @@ pub enum Reason {
 
 /// The uses of all tenants. Clones share them.
 #[derive(Clone)]
-pub struct Table(pub(crate) Arc<Mutex<Entries>>);
+pub struct UsageTable(pub(crate) Arc<Mutex<UsageEntries>>);
 
 /// While its lock is held, only the lock of the memory ledger is taken.
-pub(crate) struct Entries {
+pub(crate) struct UsageEntries {
     /// Distinguishes this table from the table of another process start.
     pub(crate) id: u64,
     /// Counts changes.
     pub(crate) version: u64,
-    pub(crate) times: Times,
-    pub(crate) tenants: HashMap<TenantId, OfTenant>,
+    pub(crate) times: RecordingTimes,
+    pub(crate) tenants: HashMap<TenantId, TenantUses>,
     budget: Budget,
 }
 
 /// The times that limit how complete a table is, in milliseconds.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub(crate) struct Times {
+pub(crate) struct RecordingTimes {
     pub(crate) began: i64,
     /// The last tick.
     pub(crate) recorded_until: i64,
@@ -59,15 +59,15 @@ pub(crate) struct Times {
     pub(crate) dropped_until: i64,
 }
 
-pub(crate) struct OfTenant {
-    pub(crate) entries: HashMap<Key, Entry>,
+pub(crate) struct TenantUses {
+    pub(crate) entries: HashMap<SelectorUse, UsageEntry>,
     /// The latest use among the dropped entries.
     pub(crate) dropped_until: i64,
     memory: Reservation,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) struct Entry {
+pub(crate) struct UsageEntry {
     pub(crate) last: i64,
     /// A lower bound: of uses that nodes count between two exchanges, only those of one node remain.
     pub(crate) count: u64,
@@ -83,36 +83,37 @@ pub(crate) struct Entry {
     pub(crate) version: u64,
 }
 
-impl Default for Table {
+impl Default for UsageTable {
     /// A table without a memory limit. Recording begins with the first tick.
-    fn default() -> Table {
-        Table::new(Budget::default(), TimestampMs(0))
+    fn default() -> UsageTable {
+        UsageTable::new(Budget::default(), TimestampMs(0))
     }
 }
 
-impl Table {
-    pub fn new(budget: Budget, now: TimestampMs) -> Table {
-        let times = Times { began: now.0, recorded_until: now.0, earlier_version_until: 0, dropped_until: 0 };
+impl UsageTable {
+    pub fn new(budget: Budget, now: TimestampMs) -> UsageTable {
+        let times = RecordingTimes { began: now.0, recorded_until: now.0, earlier_version_until: 0, dropped_until: 0 };
         let id = RandomState::new().hash_one(now) | 1;
-        Table(Arc::new(Mutex::new(Entries { id, version: 0, times, tenants: HashMap::new(), budget })))
+        UsageTable(Arc::new(Mutex::new(UsageEntries { id, version: 0, times, tenants: HashMap::new(), budget })))
     }
 
     /// Records the selectors of a query that reads `tenants`.
-    pub fn record_query(&self, tenants: &[TenantId], expr: &Expr, source: Source, times: ReadTimes) {
-        selector::walk(expr, Context::ALL, times, &mut |matchers, context, times| {
+    pub fn record_query(&self, tenants: &[TenantId], expr: &Expr, source: UsageSource, times: ReadTimes) {
+        selector::walk(expr, SelectorContext::ALL, times, &mut |matchers, context, times| {
             self.record(tenants, matchers, context, source, times)
         });
     }
 
     pub fn record_rule(&self, tenant: &TenantId, expr: &Expr, times: ReadTimes) {
-        self.record_query(slice::from_ref(tenant), expr, Source::Rule, times);
+        self.record_query(slice::from_ref(tenant), expr, UsageSource::Rule, times);
     }
 
     /// Records a text from which a template may build a query, with any labels and range.
     pub fn record_template(&self, tenant: &TenantId, text: &str, now: TimestampMs) {
         let times = ReadTimes::from_start(TimestampMs::MIN, now);
-        let record =
-            |matchers: &[Matcher]| self.record_selector(slice::from_ref(tenant), matchers, Source::Template, times);
+        let record = |matchers: &[Matcher]| {
+            self.record_selector(slice::from_ref(tenant), matchers, UsageSource::Template, times)
+        };
         if let Ok(expr) = promql::parse_expr(text, &ParseOptions::ALL) {
             for selector in expr.selectors() {
                 record(&selector.matchers);
@@ -126,8 +127,8 @@ impl Table {
     }
 
     /// Records a selector whose series leave the server with all labels.
-    pub fn record_selector(&self, tenants: &[TenantId], matchers: &[Matcher], source: Source, times: ReadTimes) {
-        self.record(tenants, matchers, Context::ALL, source, times);
+    pub fn record_selector(&self, tenants: &[TenantId], matchers: &[Matcher], source: UsageSource, times: ReadTimes) {
+        self.record(tenants, matchers, SelectorContext::ALL, source, times);
     }
 
     /// Notes that this node is recording. It must be called every few minutes at least.
@@ -149,13 +150,13 @@ impl Table {
         &self,
         tenants: &[TenantId],
         matchers: &[Matcher],
-        context: Context<'_>,
-        source: Source,
+        context: SelectorContext<'_>,
+        source: UsageSource,
         times: ReadTimes,
     ) {
-        let key = Key::new(matchers, context, source, tenants.len() > 1);
+        let key = SelectorUse::new(matchers, context, source, tenants.len() > 1);
         // An editor that lists the metrics of a job depends on none of them.
-        if source == Source::Lookup && matches!(key.names, Names::Any(_)) {
+        if source == UsageSource::Lookup && matches!(key.names, MetricNames::Any(_)) {
             return;
         }
         let now = times.now;
@@ -166,21 +167,21 @@ impl Table {
                 self.0.lock().merge(
                     tenant,
                     key.clone(),
-                    Entry { last: now.0, count: 1, reach_ms, earlier_version_last: None, example, version: 0 },
+                    UsageEntry { last: now.0, count: 1, reach_ms, earlier_version_last: None, example, version: 0 },
                 );
             }
         }
     }
 }
 
-impl Entry {
+impl UsageEntry {
     /// The time of the last use whose reach is unknown.
     pub(crate) fn last_without_reach(&self) -> Option<i64> {
         if self.reach_ms.is_some() { self.earlier_version_last } else { Some(self.last) }
     }
 
     /// Whether `other` adds nothing to this entry.
-    fn covers(&self, other: &Entry) -> bool {
+    fn covers(&self, other: &UsageEntry) -> bool {
         self.last >= other.last
             && self.count >= other.count
             && self.reach_ms >= other.reach_ms
@@ -188,17 +189,17 @@ impl Entry {
     }
 }
 
-impl Entries {
+impl UsageEntries {
     /// Since when all uses by the tenant are known.
-    pub(crate) fn complete_since(&self, tenant: &TenantId) -> (i64, Reason) {
+    pub(crate) fn complete_since(&self, tenant: &TenantId) -> (i64, SinceReason) {
         let dropped_until = self.tenants.get(tenant).map_or(0, |of_tenant| of_tenant.dropped_until);
-        (self.times.began, Reason::RecordingBegan)
-            .max((self.times.earlier_version_until, Reason::EarlierVersion))
-            .max((self.times.dropped_until.max(dropped_until), Reason::TableFull))
+        (self.times.began, SinceReason::RecordingBegan)
+            .max((self.times.earlier_version_until, SinceReason::EarlierVersion))
+            .max((self.times.dropped_until.max(dropped_until), SinceReason::TableFull))
     }
 
     /// Counts a use. Returns false if the key is new.
-    fn touch(&mut self, tenant: &TenantId, key: &Key, now: i64, reach_ms: Option<i64>) -> bool {
+    fn touch(&mut self, tenant: &TenantId, key: &SelectorUse, now: i64, reach_ms: Option<i64>) -> bool {
         let Some(entry) = self.tenants.get_mut(tenant).and_then(|of_tenant| of_tenant.entries.get_mut(key)) else {
             return false;
         };
@@ -211,7 +212,7 @@ impl Entries {
         true
     }
 
-    pub(crate) fn merge(&mut self, tenant: &TenantId, key: Key, entry: Entry) {
+    pub(crate) fn merge(&mut self, tenant: &TenantId, key: SelectorUse, entry: UsageEntry) {
         self.version += 1;
         let version = self.version;
         let Some(of_tenant) = self.of_tenant(tenant, entry.last) else { return };
@@ -224,7 +225,7 @@ impl Entries {
                 known.reach_ms = known.reach_ms.max(entry.reach_ms);
                 known.version = version;
             }
-            None => of_tenant.insert(key, Entry { version, ..entry }),
+            None => of_tenant.insert(key, UsageEntry { version, ..entry }),
         }
     }
 
@@ -235,21 +236,21 @@ impl Entries {
     }
 
     /// Returns the tenant's entries. If there is no memory for a new tenant, notes that a use at `at` is lost.
-    fn of_tenant(&mut self, tenant: &TenantId, at: i64) -> Option<&mut OfTenant> {
+    fn of_tenant(&mut self, tenant: &TenantId, at: i64) -> Option<&mut TenantUses> {
         if !self.tenants.contains_key(tenant) {
             let mut memory = self.budget.of_tenant(tenant).reservation();
             if memory.resize_urgently(OVERHEAD_BYTES).is_err() {
                 self.times.dropped_until = self.times.dropped_until.max(at);
                 return None;
             }
-            self.tenants.insert(tenant.clone(), OfTenant { entries: HashMap::new(), dropped_until: 0, memory });
+            self.tenants.insert(tenant.clone(), TenantUses { entries: HashMap::new(), dropped_until: 0, memory });
         }
         self.tenants.get_mut(tenant)
     }
 }
 
-impl OfTenant {
-    fn insert(&mut self, key: Key, entry: Entry) {
+impl TenantUses {
+    fn insert(&mut self, key: SelectorUse, entry: UsageEntry) {
         // Otherwise peers would send the dropped entries back.
         while entry.last > self.dropped_until {
             if self.memory.resize_urgently(self.memory.bytes() + bytes(&key, &entry)).is_ok() {
@@ -273,7 +274,7 @@ impl OfTenant {
     }
 }
 
-pub(crate) fn bytes(key: &Key, entry: &Entry) -> usize {
+pub(crate) fn bytes(key: &SelectorUse, entry: &UsageEntry) -> usize {
     OVERHEAD_BYTES + key.bytes() + entry.example.len()
 }
 

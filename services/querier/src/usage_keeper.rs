@@ -16,7 +16,7 @@ use process::clock;
 use role_api::{RpcError, RpcFuture, UsageNode, UsageNodes};
 use tokio::sync::watch;
 use tracing::{debug, warn};
-use usage::{Peer, Table};
+use usage::{PeerCursor, UsageTable};
 
 use crate::rulers::CONCURRENT_REQUESTS_MAX;
 
@@ -30,12 +30,12 @@ const INTERVALS_PER_SAVE: u64 = 12;
 /// The table of a process. The default has no limit, no file and no other nodes.
 #[derive(Default)]
 pub struct UsageKeeper {
-    table: Table,
+    table: UsageTable,
     folder: Option<PathBuf>,
     /// Held while the file is written.
     saving: Mutex<()>,
     cluster: Mutex<Option<Membership>>,
-    peers: Mutex<BTreeMap<NodeId, Peer>>,
+    peers: Mutex<BTreeMap<NodeId, PeerCursor>>,
 }
 
 #[derive(Clone)]
@@ -48,14 +48,14 @@ struct Membership {
 impl UsageKeeper {
     /// Reads the table from `folder`, if the process has a data directory.
     pub fn open(folder: Option<&Path>, memory: &Memory) -> Arc<UsageKeeper> {
-        let table = Table::new(memory.budget(MemoryPurpose::Usage), clock::now());
+        let table = UsageTable::new(memory.budget(MemoryPurpose::Usage), clock::now());
         if let Some(Err(error)) = folder.map(|folder| table.load(&RealDisk, folder)) {
             warn!(%error, "the usage of metrics is recorded anew");
         }
         Arc::new(UsageKeeper { table, folder: folder.map(Path::to_owned), ..UsageKeeper::default() })
     }
 
-    pub fn table(&self) -> &Table {
+    pub fn table(&self) -> &UsageTable {
         &self.table
     }
 

@@ -10,7 +10,7 @@ fn series(metric: &str) -> Vec<Labels> {
     ["/a", "/b"].into_iter().flat_map(|path| ["1", "2", "3"].map(|user| of(path, user).unwrap())).collect()
 }
 
-fn report_of(table: &Table, question: Question, series: impl Fn(&str) -> Vec<Labels>) -> Report {
+fn report_of(table: &UsageTable, question: UsageQuery, series: impl Fn(&str) -> Vec<Labels>) -> UsageReport {
     let mut uses = table.uses(&tenant("a"), question, TimestampMs(100));
     for group in &mut uses.unnamed_groups {
         let Some(sets) = group.matcher_sets() else { continue };
@@ -22,21 +22,21 @@ fn report_of(table: &Table, question: Question, series: impl Fn(&str) -> Vec<Lab
     let mut report = uses.resolve(counts.to_vec(), &|name| name == "node_load", &|| false).unwrap();
     for metric in &mut report.metrics {
         let series = if uses.needs_series(metric) { series(&metric.name) } else { Vec::new() };
-        uses.advise(metric, &Stored { bytes: 600, series });
+        uses.advise(metric, &StoredMetric { bytes: 600, series });
     }
     report.sort();
     report
 }
 
-fn report(table: &Table) -> Report {
-    report_of(table, Question::default(), series)
+fn report(table: &UsageTable) -> UsageReport {
+    report_of(table, UsageQuery::default(), series)
 }
 
-fn summary(report: &Report) -> Vec<(&str, State, u64)> {
+fn summary(report: &UsageReport) -> Vec<(&str, UsageState, u64)> {
     report.metrics.iter().map(|metric| (&*metric.name, metric.state, metric.saved_series)).collect()
 }
 
-fn metric<'a>(report: &'a Report, name: &str) -> &'a MetricReport {
+fn metric<'a>(report: &'a UsageReport, name: &str) -> &'a MetricReport {
     report.metrics.iter().find(|metric| metric.name == name).unwrap()
 }
 
@@ -45,8 +45,11 @@ fn metrics_are_sorted_by_what_they_could_save() {
     let table = began_at(1);
     query(&table, "a", "sum by (path) (rate(hits_total[5m]))", 10);
     let report = report(&table);
-    let expected =
-        [("node_temperature", State::Unused, 6), ("hits_total", State::Used, 4), ("node_load", State::SentOn, 0)];
+    let expected = [
+        ("node_temperature", UsageState::Unused, 6),
+        ("hits_total", UsageState::Used, 4),
+        ("node_load", UsageState::SentOn, 0),
+    ];
     assert_eq!(summary(&report), expected);
     assert_eq!((report.since, report.unused_metric_count, report.unused_series_count), (1, 1, 6));
     let kinds = |at: usize| Vec::from_iter(report.metrics[at].lines.iter().map(|lines| lines.kind));
@@ -74,8 +77,11 @@ fn a_pattern_counts_for_its_metrics_and_a_selector_without_a_name_perhaps() {
     let table = began_at(1);
     query(&table, "a", "{__name__=~'node_t.*'} or {job='j'}", 10);
     let report = report(&table);
-    let expected =
-        [("hits_total", State::Used, 0), ("node_load", State::SentOn, 0), ("node_temperature", State::Used, 0)];
+    let expected = [
+        ("hits_total", UsageState::Used, 0),
+        ("node_load", UsageState::SentOn, 0),
+        ("node_temperature", UsageState::Used, 0),
+    ];
     assert_eq!(summary(&report), expected);
     assert_eq!(Vec::from_iter(report.metrics.iter().map(|metric| metric.is_perhaps_used)), [true, false, false]);
     assert_eq!((report.unnamed_count, &*report.unnamed[0].selector), (1, r#"{job="j"}"#));
@@ -87,8 +93,8 @@ fn a_tenant_sees_no_text_of_another() {
     query(&table, "b", "hits_total{secret='1'} or {secret='2'}", 10);
     query(&table, "a|b", "sum by (secret) ({__name__=~'node_temperature|secret'}) or {secret='3'}", 10);
     let report = report(&table);
-    assert_eq!(metric(&report, "hits_total").state, State::Unused);
-    assert_eq!(metric(&report, "node_temperature").state, State::Used);
+    assert_eq!(metric(&report, "hits_total").state, UsageState::Unused);
+    assert_eq!(metric(&report, "node_temperature").state, UsageState::Used);
     assert!(!serde_json::to_string(&report).unwrap().contains("secret"));
 }
 
@@ -98,9 +104,12 @@ fn nothing_is_unused_while_an_earlier_version_runs() {
     query(&table, "a", "sum(hits_total)", 10);
     table.on_earlier_version(TimestampMs(110));
     let report = report(&table);
-    let expected =
-        [("hits_total", State::Used, 0), ("node_load", State::SentOn, 0), ("node_temperature", State::Unknown, 0)];
-    assert_eq!((summary(&report), report.since, report.reason), (expected.to_vec(), 100, Reason::EarlierVersion));
+    let expected = [
+        ("hits_total", UsageState::Used, 0),
+        ("node_load", UsageState::SentOn, 0),
+        ("node_temperature", UsageState::Unknown, 0),
+    ];
+    assert_eq!((summary(&report), report.since, report.reason), (expected.to_vec(), 100, SinceReason::EarlierVersion));
 }
 
 #[test]
@@ -109,9 +118,9 @@ fn selectors_that_would_lose_a_label_are_listed_first() {
     query(&table, "a", "sum(hits_total{user='1'})", 10);
     query(&table, "a", "sum by (path) (hits_total)", 60);
     assert_eq!(metric(&report(&table), "hits_total").saved_series, 0);
-    let since = Question { since: Some(TimestampMs(50)), ..Question::default() };
+    let since = UsageQuery { since: Some(TimestampMs(50)), ..UsageQuery::default() };
     let label =
-        Question { metric: Some("hits_total".to_owned()), labels: vec!["user".to_owned()], ..Question::default() };
+        UsageQuery { metric: Some("hits_total".to_owned()), labels: vec!["user".to_owned()], ..UsageQuery::default() };
     for (question, date) in [(since, 50), (label, 1)] {
         let report = report_of(&table, question, series);
         let hits = metric(&report, "hits_total");
@@ -129,7 +138,7 @@ fn a_sum_keeps_buckets_and_is_not_offered_for_quantiles_or_without_a_gain() {
         let renamed = |labels: &Labels| {
             Labels::from_pairs(labels.iter().map(|l| (if l.name == "path" { label } else { l.name }, l.value))).unwrap()
         };
-        let report = report_of(&table, Question::default(), |name| series(name).iter().map(renamed).collect());
+        let report = report_of(&table, UsageQuery::default(), |name| series(name).iter().map(renamed).collect());
         metric(&report, "node_temperature").lines.first().map(|lines| lines.yaml.clone())
     };
     assert!(rule_with("le").unwrap().contains("'sum without (user) (node_temperature)'"));
@@ -137,7 +146,7 @@ fn a_sum_keeps_buckets_and_is_not_offered_for_quantiles_or_without_a_gain() {
 
     query(&table, "a", "sum by (path) (hits_total)", 10);
     let one_user_for_each_path = |name: &str| series(name).into_iter().step_by(4).collect();
-    assert!(metric(&report_of(&table, Question::default(), one_user_for_each_path), "hits_total").lines.is_empty());
+    assert!(metric(&report_of(&table, UsageQuery::default(), one_user_for_each_path), "hits_total").lines.is_empty());
 }
 
 #[test]
@@ -155,7 +164,7 @@ fn the_advised_retention_covers_the_longest_read_also_on_another_node() {
         let [table, other] = [began_at(1), began_at(1)];
         query(&other, "a", text, 10);
         query(&table, "a", "sum(rate(hits_total[1m])) + sum(hits_total)", 20);
-        table.answer(&crate::Peer::default().request(&other)).unwrap();
+        table.answer(&crate::PeerCursor::default().request(&other)).unwrap();
         let report = report(&table);
         let lines = metric(&report, "hits_total").lines.get(1);
         let advised = lines.map(|lines| lines.yaml.rsplit(' ').next().unwrap().trim_end_matches(['}', '\n']));
@@ -167,7 +176,7 @@ fn the_advised_retention_covers_the_longest_read_also_on_another_node() {
 fn a_use_that_an_earlier_version_has_recorded_gets_no_retention() {
     let [table, other] = [began_at(1), began_at(1)];
     query(&other, "a", "sum(hits_total)", 10);
-    let request = String::from_utf8(crate::Peer::default().request(&other)).unwrap();
+    let request = String::from_utf8(crate::PeerCursor::default().request(&other)).unwrap();
     table.answer(request.replace(r#""reach_ms":0,"#, "").as_bytes()).unwrap();
     let report = report(&table);
     let hits = metric(&report, "hits_total");
@@ -175,10 +184,11 @@ fn a_use_that_an_earlier_version_has_recorded_gets_no_retention() {
 
     // A later use with the same key says nothing about the earlier one.
     query(&table, "a", "sum(hits_total)", 20);
-    other.answer(&crate::Peer::default().request(&table)).unwrap();
+    other.answer(&crate::PeerCursor::default().request(&table)).unwrap();
     for (since, lines) in [(None, 1), (Some(10), 1), (Some(11), 2)] {
         for table in [&table, &other] {
-            let report = report_of(table, Question { since: since.map(TimestampMs), ..Question::default() }, series);
+            let report =
+                report_of(table, UsageQuery { since: since.map(TimestampMs), ..UsageQuery::default() }, series);
             assert_eq!(metric(&report, "hits_total").lines.len(), lines, "{since:?}");
         }
     }
@@ -189,7 +199,7 @@ fn a_metric_in_a_text_of_a_template_is_perhaps_used() {
     for text in ["hits_total", "sum(hits_total{path=%q})", "rate(hits_total{path='", "{__name__=~'hits.*'}"] {
         let table = began_at(1);
         table.record_template(&tenant("a"), text, TimestampMs(10));
-        let expected = [("node_temperature", State::Unused, 6), ("hits_total", State::Used, 0)];
+        let expected = [("node_temperature", UsageState::Unused, 6), ("hits_total", UsageState::Used, 0)];
         assert_eq!(summary(&report(&table))[..2], expected, "{text}");
         assert!(metric(&report(&table), "hits_total").is_perhaps_used, "{text}");
     }

@@ -4,29 +4,29 @@ use disk::{Disk, SimDisk};
 use limits::MemoryPurpose;
 
 use super::*;
-use crate::{FileError, Peer};
+use crate::{PeerCursor, UsageFileError};
 
 pub(crate) fn tenant(name: &str) -> TenantId {
     TenantId::new(name).unwrap()
 }
 
-pub(crate) fn began_at(ms: i64) -> Table {
-    Table::new(Budget::default(), TimestampMs(ms))
+pub(crate) fn began_at(ms: i64) -> UsageTable {
+    UsageTable::new(Budget::default(), TimestampMs(ms))
 }
 
 /// `tenants` as in `a|b`.
-pub(crate) fn query(table: &Table, tenants: &str, text: &str, at: i64) {
+pub(crate) fn query(table: &UsageTable, tenants: &str, text: &str, at: i64) {
     let tenants: Vec<TenantId> = tenants.split('|').map(tenant).collect();
     let expr = promql::parse_expr(text, &ParseOptions::STABLE).unwrap();
-    table.record_query(&tenants, &expr, Source::Query, ReadTimes::from_start(TimestampMs(at), TimestampMs(at)));
+    table.record_query(&tenants, &expr, UsageSource::Query, ReadTimes::from_start(TimestampMs(at), TimestampMs(at)));
 }
 
 /// Tenant, metric and last use of all entries.
-fn entries(table: &Table) -> Vec<String> {
+fn entries(table: &UsageTable) -> Vec<String> {
     let mut all = Vec::new();
     for (tenant, of_tenant) in &table.0.lock().tenants {
         for (key, entry) in &of_tenant.entries {
-            let (Names::Exact(name) | Names::Pattern(name) | Names::Any(name)) = &key.names;
+            let (MetricNames::Exact(name) | MetricNames::Pattern(name) | MetricNames::Any(name)) = &key.names;
             all.push(format!("{tenant} {name} {}", entry.last));
         }
     }
@@ -34,16 +34,16 @@ fn entries(table: &Table) -> Vec<String> {
     all
 }
 
-fn since(table: &Table, name: &str) -> (i64, Reason) {
+fn since(table: &UsageTable, name: &str) -> (i64, SinceReason) {
     table.0.lock().complete_since(&tenant(name))
 }
 
-fn round(peer: &mut Peer, own: &Table, other: &Table) -> bool {
+fn round(peer: &mut PeerCursor, own: &UsageTable, other: &UsageTable) -> bool {
     let response = other.answer(&peer.request(own)).unwrap();
     peer.on_response(own, &response).unwrap()
 }
 
-fn exchange(peer: &mut Peer, own: &Table, other: &Table) {
+fn exchange(peer: &mut PeerCursor, own: &UsageTable, other: &UsageTable) {
     assert!((0..100).any(|_| round(peer, own, other)));
 }
 
@@ -63,7 +63,7 @@ fn nodes_agree_on_the_latest_use_whatever_the_order_and_the_losses() {
         let mut random = harness::Random::new(seed);
         let mut random = |below: usize| random.index(below);
         let tables = [began_at(3), began_at(1), began_at(2)];
-        let mut peers = [Peer::default(); 3];
+        let mut peers = [PeerCursor::default(); 3];
         let mut model = HashMap::new();
         for _ in 0..200 {
             let node = random(3);
@@ -98,7 +98,7 @@ fn a_restarted_node_gets_all_entries_before_it_takes_the_earlier_date() {
     for n in 0..4000 {
         query(&own, "a", &format!("m{n}"), 10);
     }
-    let mut peer = Peer::default();
+    let mut peer = PeerCursor::default();
     exchange(&mut peer, &own, &began_at(20));
     assert!(peer.request(&own).len() < 1000, "unchanged entries are not sent again");
 
@@ -113,31 +113,31 @@ fn a_restarted_node_gets_all_entries_before_it_takes_the_earlier_date() {
 fn a_node_of_an_earlier_version_moves_the_date_on_all_nodes() {
     let (own, other) = (began_at(1), began_at(2));
     own.on_earlier_version(TimestampMs(50));
-    exchange(&mut Peer::default(), &own, &other);
-    assert_eq!(since(&other, "a"), (50, Reason::EarlierVersion));
+    exchange(&mut PeerCursor::default(), &own, &other);
+    assert_eq!(since(&other, "a"), (50, SinceReason::EarlierVersion));
 }
 
 #[test]
 fn a_full_table_drops_the_oldest_uses_and_moves_the_date_of_that_tenant() {
     let budget = Budget::new(MemoryPurpose::Usage, 10_000);
-    let table = Table::new(budget.clone(), TimestampMs(1));
+    let table = UsageTable::new(budget.clone(), TimestampMs(1));
     query(&table, "b", "kept", 2);
     for n in 100..200 {
         query(&table, "a", &format!("m{n}"), n);
     }
     let (dropped_until, reason) = since(&table, "a");
-    assert!(reason == Reason::TableFull && dropped_until < 190 && budget.used_bytes() <= 10_000);
+    assert!(reason == SinceReason::TableFull && dropped_until < 190 && budget.used_bytes() <= 10_000);
     let later = (dropped_until + 1..200).map(|n| format!("a m{n} {n}"));
     assert_eq!(entries(&table), Vec::from_iter(later.chain(["b kept 2".to_owned()])));
-    assert_eq!(since(&table, "b"), (1, Reason::RecordingBegan));
+    assert_eq!(since(&table, "b"), (1, SinceReason::RecordingBegan));
 
     let other = began_at(1);
-    exchange(&mut Peer::default(), &other, &table);
-    assert_eq!(since(&other, "a"), (dropped_until, Reason::TableFull));
+    exchange(&mut PeerCursor::default(), &other, &table);
+    assert_eq!(since(&other, "a"), (dropped_until, SinceReason::TableFull));
 
-    let without_room = Table::new(Budget::new(MemoryPurpose::Usage, 1), TimestampMs(1));
+    let without_room = UsageTable::new(Budget::new(MemoryPurpose::Usage, 1), TimestampMs(1));
     query(&without_room, "a", "x", 7);
-    assert_eq!(since(&without_room, "a"), (7, Reason::TableFull));
+    assert_eq!(since(&without_room, "a"), (7, SinceReason::TableFull));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn the_file_keeps_the_uses_and_after_a_short_pause_the_date() {
 
     disk.open(&folder.join("usage.json")).unwrap().set_len(40).unwrap();
     let restarted = began_at(20);
-    assert!(matches!(restarted.load(&disk, folder), Err(FileError::Damaged(_))));
+    assert!(matches!(restarted.load(&disk, folder), Err(UsageFileError::Damaged(_))));
     assert_eq!(since(&restarted, "a").0, 20);
 }
 
@@ -166,9 +166,9 @@ fn the_file_keeps_the_uses_and_after_a_short_pause_the_date() {
 fn the_format_of_the_first_version_is_read() {
     let file = include_bytes!("../../../../fuzz/corpus/usage_exchange/file");
     let table = began_at(1_000_000);
-    Peer::default().on_response(&table, file).unwrap();
+    PeerCursor::default().on_response(&table, file).unwrap();
     assert_eq!(entries(&table), [r#"a {a="b"} 7"#, "anonymous x 9", "anonymous x|y 8"]);
-    assert_eq!(since(&table, "a"), (5, Reason::RecordingBegan));
+    assert_eq!(since(&table, "a"), (5, SinceReason::RecordingBegan));
     crate::fuzzing::fuzz_exchange(file);
 }
 
@@ -186,7 +186,7 @@ fn time_of_recording() {
             table.record_query(
                 &tenants,
                 &expr,
-                Source::Query,
+                UsageSource::Query,
                 ReadTimes::from_start(TimestampMs(0), TimestampMs(at.into())),
             );
         }

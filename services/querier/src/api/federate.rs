@@ -123,7 +123,7 @@ async fn selectors(api: &Api, form: &Form) -> Result<Vec<Vec<Matcher>>, ApiError
     let now = clock::now();
     let times = usage::ReadTimes::from_start(now - api.options.lookback, now);
     for set in &mut sets {
-        api.options.usage.table().record_selector(form.caller.tenants(), set, usage::Source::Federation, times);
+        api.options.usage.table().record_selector(form.caller.tenants(), set, usage::UsageSource::Federation, times);
         // Series without a name are not federated. Also, storage requires at least one matcher that rejects the empty
         // value.
         set.push(Matcher::new(METRIC_NAME, MatchOp::NotEqual, "").expect("no pattern"));

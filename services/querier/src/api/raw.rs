@@ -12,7 +12,7 @@ use promql_engine::{QueryError, Reservation};
 use read_protocol::RawSeries;
 use storage::{Chunk, Missing, SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tenant_access::Caller;
-use usage::{ReadTimes, Source};
+use usage::{ReadTimes, UsageSource};
 
 use super::error::{ApiError, ErrorType};
 use super::{Api, across, global};
@@ -35,7 +35,7 @@ pub(crate) struct RawReader<'a> {
     api: &'a Api,
     caller: &'a Caller,
     /// `None` if the read does not count as a use of the series.
-    source: Option<Source>,
+    source: Option<UsageSource>,
     pub(crate) view: RawView,
     pub(crate) memory: Reservation,
     pub(crate) missing: Missing,
@@ -43,7 +43,7 @@ pub(crate) struct RawReader<'a> {
 }
 
 impl<'a> RawReader<'a> {
-    pub(crate) fn new(api: &'a Api, caller: &'a Caller, source: Option<Source>) -> RawReader<'a> {
+    pub(crate) fn new(api: &'a Api, caller: &'a Caller, source: Option<UsageSource>) -> RawReader<'a> {
         RawReader {
             api,
             caller,
@@ -66,7 +66,7 @@ impl<'a> RawReader<'a> {
             return Ok(Vec::new());
         }
         if let Some(source) = self.source {
-            let source = if samples == WantedSamples::None { Source::Lookup } else { source };
+            let source = if samples == WantedSamples::None { UsageSource::Lookup } else { source };
             let times = ReadTimes::from_start(range.mint, process::clock::now());
             let table = self.api.options.usage.table();
             table.record_selector(self.caller.tenants(), &matchers, source, times);

@@ -153,7 +153,7 @@ async fn answer_queries(
     };
     let limits = api.options.remote_read;
     let source = match view {
-        RawView::Served | RawView::ServedRaw => Some(usage::Source::RemoteRead),
+        RawView::Served | RawView::ServedRaw => Some(usage::UsageSource::RemoteRead),
         // Exports, backups, imports and restores are no uses.
         RawView::Stored(_) => None,
     };

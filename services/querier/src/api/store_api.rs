@@ -199,7 +199,7 @@ impl StoreApi {
         compression: GrpcCompression,
     ) -> Result<(Messages, Vec<String>), ApiError> {
         let api = &*self.api;
-        let mut reader = RawReader::new(&self.api, caller, Some(usage::Source::StoreApi));
+        let mut reader = RawReader::new(&self.api, caller, Some(usage::UsageSource::StoreApi));
         if request.names_aggregates {
             reader.view = RawView::ServedRaw;
         }
@@ -263,7 +263,7 @@ impl StoreApi {
             return Ok(LabelQueryResult::default());
         };
         let times = usage::ReadTimes::from_start(request.range.mint, process::clock::now());
-        self.api.options.usage.table().record_selector(caller.tenants(), &matchers, usage::Source::Lookup, times);
+        self.api.options.usage.table().record_selector(caller.tenants(), &matchers, usage::UsageSource::Lookup, times);
         let matcher_sets = if matchers.is_empty() { Vec::new() } else { vec![with_name(matchers)] };
         let query = LabelQuery { tenant: caller.account().clone(), range: request.range, matcher_sets, limit: None };
         let store = global::store(&self.api, caller, ViewScope::Served);

@@ -11,7 +11,7 @@ use promql::ast::Expr;
 use promql_engine::{QueryParams, Reservation};
 use role_api::HeadCardinality;
 use storage::{LabelQuery, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
-use usage::{MetricReport, Question, ReadTimes, Source, Stored, Uses};
+use usage::{MetricReport, ReadTimes, StoredMetric, UsageQuery, UsageSource, Uses};
 
 use super::answer::{Answer, ApiResult};
 use super::error::{ApiError, ErrorType};
@@ -35,13 +35,13 @@ pub(crate) async fn record(api: &Api, form: &Form, expr: Expr, params: &QueryPar
     let table = api.options.usage.table();
     let times = ReadTimes { now: clock::now(), start: params.start, lookback: params.lookback };
     if form.get("query").len() <= SHORT_QUERY_BYTES_MAX {
-        table.record_query(form.caller.tenants(), &expr, Source::Query, times);
+        table.record_query(form.caller.tenants(), &expr, UsageSource::Query, times);
         return Ok(expr);
     }
     let table = table.clone();
     let caller = form.caller.clone();
     let record = move || {
-        table.record_query(caller.tenants(), &expr, Source::Query, times);
+        table.record_query(caller.tenants(), &expr, UsageSource::Query, times);
         expr
     };
     api.parse(&form.caller, record).await
@@ -54,7 +54,7 @@ pub(crate) fn record_lookup(api: &Api, form: &Form, sets: &[Vec<Matcher>], range
     }
     let times = ReadTimes::from_start(range.mint, clock::now());
     for matchers in sets {
-        api.options.usage.table().record_selector(form.caller.tenants(), matchers, Source::Lookup, times);
+        api.options.usage.table().record_selector(form.caller.tenants(), matchers, UsageSource::Lookup, times);
     }
 }
 
@@ -66,7 +66,7 @@ pub(crate) async fn usage(api: &Api, form: &Form) -> ApiResult {
     tokio::time::timeout_at(deadline.into(), answer(api, form, question, deadline)).await.map_err(|_| late())?
 }
 
-fn question(api: &Api, form: &Form, tenant: &TenantId) -> Result<Question, ApiError> {
+fn question(api: &Api, form: &Form, tenant: &TenantId) -> Result<UsageQuery, ApiError> {
     let limit = params::limit(form)?.unwrap_or(LIMIT_DEFAULT);
     if limit > LIMIT_MAX {
         return Err(ApiError::parameter("limit", format!("it must not exceed {LIMIT_MAX}")));
@@ -78,7 +78,7 @@ fn question(api: &Api, form: &Form, tenant: &TenantId) -> Result<Question, ApiEr
         return Err(ApiError::parameter("label", "it needs the parameter \"metric\""));
     }
     let file = api.evaluator.tenants().current();
-    Ok(Question {
+    Ok(UsageQuery {
         since: params::optional_time(form, "since")?.map(|time| TimestampMs(time.millis())),
         limit: Some(limit),
         metric,
@@ -87,7 +87,7 @@ fn question(api: &Api, form: &Form, tenant: &TenantId) -> Result<Question, ApiEr
     })
 }
 
-async fn answer(api: &Api, form: &Form, question: Question, deadline: Instant) -> ApiResult {
+async fn answer(api: &Api, form: &Form, question: UsageQuery, deadline: Instant) -> ApiResult {
     let tenant = form.caller.tenant()?;
     let permit = api.counting.acquire(tenant, 1).await;
     let counting = api.sources.status.cardinality(tenant);
@@ -116,7 +116,7 @@ async fn answer(api: &Api, form: &Form, question: Question, deadline: Instant) -
             Ok(stored) => stored,
             Err(error) => {
                 warnings.push(format!("the series of {} were not read: {}", limits::quote(&metric.name), error.text));
-                Stored::default()
+                StoredMetric::default()
             }
         };
         let uses = uses.clone();
@@ -188,7 +188,7 @@ struct MetricReader<'a> {
 }
 
 impl MetricReader<'_> {
-    async fn read(&mut self, metric: &MetricReport, needs_series: bool) -> Result<Stored, ApiError> {
+    async fn read(&mut self, metric: &MetricReport, needs_series: bool) -> Result<StoredMetric, ApiError> {
         let count = u32::try_from((metric.series / SAMPLED_SERIES).next_power_of_two()).unwrap_or(1 << 31);
         let mut sampled = 0;
         let mut bytes = 0;
@@ -199,7 +199,7 @@ impl MetricReader<'_> {
         };
         self.select(metric, Shard { index: 0, count }, WantedSamples::All, add_bytes).await?;
         let mut stored =
-            Stored { bytes: bytes.saturating_mul(metric.series) / u64::max(sampled, 1), series: Vec::new() };
+            StoredMetric { bytes: bytes.saturating_mul(metric.series) / u64::max(sampled, 1), series: Vec::new() };
         if needs_series {
             let memory = self.memory;
             let keep = |series: Series| {

@@ -1,5 +1,5 @@
 use model::{Matcher, TenantId};
-use usage::{Question, Reason, Source, State};
+use usage::{SinceReason, UsageQuery, UsageSource, UsageState};
 
 use super::*;
 
@@ -27,8 +27,8 @@ fn querier(ruler: Arc<dyn UsageNode>) -> Arc<UsageKeeper> {
 }
 
 /// The state of the metric `x`, and the reason of the date.
-fn state(keeper: &UsageKeeper) -> (State, Reason) {
-    let uses = keeper.table().uses(&TenantId::anonymous(), Question::default(), clock::now());
+fn state(keeper: &UsageKeeper) -> (UsageState, SinceReason) {
+    let uses = keeper.table().uses(&TenantId::anonymous(), UsageQuery::default(), clock::now());
     let report = uses.resolve(vec![("x".to_owned(), 1)], &|_| false, &|| false).unwrap();
     (report.metrics[0].state, report.reason)
 }
@@ -43,7 +43,7 @@ async fn the_uses_of_a_querier_outlive_it_and_the_ruler() {
     first.table().record_selector(
         &[TenantId::anonymous()],
         &matchers,
-        Source::Federation,
+        UsageSource::Federation,
         usage::ReadTimes::from_start(clock::now(), clock::now()),
     );
     first.hand_over().await;
@@ -51,14 +51,14 @@ async fn the_uses_of_a_querier_outlive_it_and_the_ruler() {
 
     let second = querier(open());
     assert_eq!(second.refresh().await, [""; 0]);
-    assert_eq!(state(&second), (State::Used, Reason::RecordingBegan));
+    assert_eq!(state(&second), (UsageState::Used, SinceReason::RecordingBegan));
 }
 
 #[tokio::test]
 async fn an_earlier_version_hides_what_is_unused_and_a_failure_is_a_warning() {
     let beside_earlier = querier(Arc::new(Fixed(Ok(None))));
     assert_eq!(beside_earlier.refresh().await, [""; 0]);
-    assert_eq!(state(&beside_earlier), (State::Unknown, Reason::EarlierVersion));
+    assert_eq!(state(&beside_earlier), (UsageState::Unknown, SinceReason::EarlierVersion));
 
     let cut_off = querier(Arc::new(Fixed(Err(RpcError("refused".to_owned())))));
     assert_eq!(cut_off.refresh().await, ["node ruler did not respond, its latest uses may be missing: refused"]);
