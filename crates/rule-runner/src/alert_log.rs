@@ -14,7 +14,7 @@ use process::task;
 use rules::{AlertChange, AlertStates, RuleKey, TimeNs};
 use tokio::sync::{mpsc, oneshot};
 use tracing::{error, warn};
-use wal::{Event, Log, PAYLOAD_BYTES_MAX, Position};
+use wal::{Event, PAYLOAD_BYTES_MAX, Position, Writer};
 
 /// Changes of alerts.
 const CHANGES: u8 = 1;
@@ -75,7 +75,7 @@ impl AlertLog {
     pub fn open(disk: Arc<dyn Disk>, folder: &Path) -> Result<(AlertLog, SavedStates), AlertLogError> {
         let mut replay = Replay::default();
         let limits = wal::Limits { segment_bytes: SEGMENT_BYTES };
-        let log = Log::open(disk, folder, limits, 1, |event| replay.take(event))?;
+        let log = Writer::open(disk, folder, limits, 1, |event| replay.take(event))?;
         let saved = replay.saved;
         let (commands, inbox) = mpsc::channel(QUEUE_MAX);
         let mut keeper = Keeper { log, states: saved.states.clone(), state_bytes: 0 };
@@ -178,7 +178,7 @@ fn apply(states: &mut AlertStates, bytes: &[u8]) -> bool {
 
 /// The thread that owns the alert WAL.
 struct Keeper {
-    log: Log,
+    log: Writer,
     states: AlertStates,
     /// Length of the last complete state.
     state_bytes: u64,

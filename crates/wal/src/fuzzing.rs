@@ -6,7 +6,7 @@ use std::sync::Arc;
 use disk::{Disk, SimDisk};
 
 use crate::{
-    Event, Limits, Log, MAGIC, POSITION_MAX, RECORD_HEADER_BYTES, checksum, is_of_another_version, segment_path,
+    Event, Limits, MAGIC, POSITION_MAX, RECORD_HEADER_BYTES, Writer, checksum, is_of_another_version, segment_path,
 };
 
 /// Fuzzes segments. Each starts with the magic, and bytes before the first one are a segment as well. They are read
@@ -68,10 +68,10 @@ fn path(folder: &Path, i: usize, segment: &[u8]) -> PathBuf {
     segment_path(folder, first)
 }
 
-fn open(disk: &SimDisk, folder: &Path, when: &str) -> (Log, Vec<(u64, Vec<u8>)>) {
+fn open(disk: &SimDisk, folder: &Path, when: &str) -> (Writer, Vec<(u64, Vec<u8>)>) {
     let mut records = Vec::new();
     let mut next = 0;
-    let log = Log::open(Arc::new(disk.clone()), folder, Limits::default(), 1, |event| match event {
+    let log = Writer::open(Arc::new(disk.clone()), folder, Limits::default(), 1, |event| match event {
         Event::Record { position, payload } => {
             assert!(position >= next, "{when}: positions must increase");
             next = position + 1;

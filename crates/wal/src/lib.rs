@@ -19,7 +19,7 @@ mod write;
 pub use lookup::{Lookup, Records};
 pub use read::{Event, Reader, bytes_from};
 pub use window::READER_BYTES;
-pub use write::Log;
+pub use write::Writer;
 
 use std::path::{Path, PathBuf};
 

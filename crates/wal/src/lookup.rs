@@ -213,10 +213,10 @@ mod tests {
     use disk::SimDisk;
 
     use super::*;
-    use crate::{Limits, Log};
+    use crate::{Limits, Writer};
 
-    fn log(disk: &SimDisk, segment_bytes: u64) -> Log {
-        Log::open(Arc::new(disk.clone()), Path::new("/log"), Limits { segment_bytes }, 1, drop).unwrap()
+    fn log(disk: &SimDisk, segment_bytes: u64) -> Writer {
+        Writer::open(Arc::new(disk.clone()), Path::new("/log"), Limits { segment_bytes }, 1, drop).unwrap()
     }
 
     fn text(position: Position) -> String {

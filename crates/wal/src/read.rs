@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use disk::Disk;
 
-use crate::window::Window;
+use crate::window::SegmentWindow;
 use crate::{
     Error, MAGIC, PAYLOAD_BYTES_MAX, POSITION_MAX, Position, RECORD_HEADER_BYTES, checksum, is_of_another_version,
     segment_first,
@@ -39,7 +39,7 @@ pub enum Event {
 pub struct Reader {
     disk: Arc<dyn Disk>,
     segments: VecDeque<PathBuf>,
-    segment: Option<Window>,
+    segment: Option<SegmentWindow>,
     /// Offset in `segment`.
     at: usize,
     /// The next position to return.
@@ -155,7 +155,7 @@ impl Reader {
     }
 
     fn load(&mut self, path: &Path) -> Result<(), Error> {
-        let segment = self.segment.insert(Window::open(&*self.disk, path)?);
+        let segment = self.segment.insert(SegmentWindow::open(&*self.disk, path)?);
         let start = segment.get(0, MAGIC.len())?.unwrap_or_default();
         if is_of_another_version(start) {
             return Err(Error::Version { path: path.to_owned() });
@@ -167,7 +167,7 @@ impl Reader {
     }
 
     fn segment_len(&self) -> usize {
-        self.segment.as_ref().map_or(0, Window::file_len)
+        self.segment.as_ref().map_or(0, SegmentWindow::file_len)
     }
 
     /// The header and payload at offset `at`, if the header has a possible length and the segment holds that much.

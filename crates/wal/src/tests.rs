@@ -5,13 +5,13 @@ use std::sync::Arc;
 use disk::{Disk, SimDisk};
 use proptest::prelude::*;
 
-use crate::{Error, Event, Limits, Log};
+use crate::{Error, Event, Limits, Writer};
 
 const FOLDER: &str = "/log";
 
-fn open(disk: &SimDisk, from: u64) -> (Log, Vec<String>) {
+fn open(disk: &SimDisk, from: u64) -> (Writer, Vec<String>) {
     let mut seen = Vec::new();
-    let log = Log::open(Arc::new(disk.clone()), Path::new(FOLDER), Limits { segment_bytes: 256 }, from, |e| {
+    let log = Writer::open(Arc::new(disk.clone()), Path::new(FOLDER), Limits { segment_bytes: 256 }, from, |e| {
         seen.push(match e {
             Event::Record { position, payload } => format!("{position}:{}", String::from_utf8_lossy(&payload)),
             Event::Damage { first, last, .. } => format!("lost {first}-{last}"),
@@ -22,7 +22,7 @@ fn open(disk: &SimDisk, from: u64) -> (Log, Vec<String>) {
     (log, seen)
 }
 
-fn append(log: &mut Log, texts: &[&str]) {
+fn append(log: &mut Writer, texts: &[&str]) {
     for t in texts {
         log.append(t.as_bytes(), b"");
     }
@@ -51,7 +51,7 @@ fn a_record_does_not_keep_its_segment_in_memory() {
     let mut own = Vec::new();
     append(&mut open(&disk, 1).0, &["a", "b"]);
     let check = |event| own.push(matches!(event, Event::Record { payload, .. } if payload.is_unique()));
-    Log::open(Arc::new(disk), Path::new(FOLDER), Limits { segment_bytes: 256 }, 1, check).unwrap();
+    Writer::open(Arc::new(disk), Path::new(FOLDER), Limits { segment_bytes: 256 }, 1, check).unwrap();
     assert_eq!(own, [true, true]);
 }
 
@@ -60,7 +60,7 @@ fn a_record_does_not_keep_its_segment_in_memory() {
 fn a_large_segment_is_read_in_parts() {
     let disk = SimDisk::new();
     let folder = Path::new(FOLDER);
-    let mut log = Log::open(Arc::new(disk.clone()), folder, Limits::default(), 1, drop).unwrap();
+    let mut log = Writer::open(Arc::new(disk.clone()), folder, Limits::default(), 1, drop).unwrap();
     for byte in 1..=20 {
         log.append(&vec![byte; 1_000_000], b"");
         log.write().unwrap();
@@ -85,7 +85,7 @@ fn a_large_segment_is_read_in_parts() {
 fn a_new_folder_of_the_log_survives_power_loss() {
     let disk = SimDisk::new();
     let folder = Path::new("/data/log");
-    let open = |disk: SimDisk| Log::open(Arc::new(disk), folder, Limits { segment_bytes: 256 }, 1, drop).unwrap();
+    let open = |disk: SimDisk| Writer::open(Arc::new(disk), folder, Limits { segment_bytes: 256 }, 1, drop).unwrap();
     let mut log = open(disk.clone());
     append(&mut log, &["a"]);
     log.sync().unwrap();
@@ -116,7 +116,7 @@ fn logs_of_another_version_fail_and_stay_unchanged() {
     let f = disk.open(&Path::new(FOLDER).join(format!("{:020}", 1))).unwrap();
     let len = f.len().unwrap();
     f.write_at(b"NTXLOG02", 0).unwrap();
-    let opened = Log::open(Arc::new(disk.clone()), Path::new(FOLDER), Limits::default(), 1, drop);
+    let opened = Writer::open(Arc::new(disk.clone()), Path::new(FOLDER), Limits::default(), 1, drop);
     assert!(matches!(opened, Err(Error::Version { .. })));
     assert_eq!((f.len().unwrap(), disk.list(Path::new(FOLDER)).unwrap().len()), (len, 1));
     f.write_at(b"NTXLOG01", 0).unwrap();

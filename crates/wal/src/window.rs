@@ -11,7 +11,7 @@ use crate::{Error, PAYLOAD_BYTES_MAX, RECORD_HEADER_BYTES};
 pub const READER_BYTES: usize = 4 << 20;
 const _: () = assert!(3 * (RECORD_HEADER_BYTES + PAYLOAD_BYTES_MAX) < READER_BYTES);
 
-pub(crate) struct Window {
+pub(crate) struct SegmentWindow {
     path: PathBuf,
     file: Arc<dyn File>,
     file_len: usize,
@@ -20,11 +20,11 @@ pub(crate) struct Window {
     buffer: Vec<u8>,
 }
 
-impl Window {
-    pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<Window, Error> {
+impl SegmentWindow {
+    pub(crate) fn open(disk: &dyn Disk, path: &Path) -> Result<SegmentWindow, Error> {
         let file = disk.open(path).map_err(Error::io("open", path))?;
         let file_len = usize::try_from(file.len().map_err(Error::io("measure", path))?).unwrap_or(usize::MAX);
-        Ok(Window { path: path.to_owned(), file, file_len, start: 0, buffer: Vec::new() })
+        Ok(SegmentWindow { path: path.to_owned(), file, file_len, start: 0, buffer: Vec::new() })
     }
 
     pub(crate) fn file_len(&self) -> usize {

@@ -18,7 +18,7 @@ use crate::{
 /// A full segment is synced and closed at the next write, and stays until [`Log::truncate_before`] deletes it. A failed
 /// write discards only the buffered records. A failed sync poisons the writer, which then accepts nothing until the WAL
 /// is opened again.
-pub struct Log {
+pub struct Writer {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
     limits: Limits,
@@ -39,7 +39,7 @@ pub struct Log {
     poisoned: bool,
 }
 
-impl Log {
+impl Writer {
     /// Opens the WAL in `folder` to append after its last valid record. Calls `replay` with everything from position
     /// `from` on, in order. Removes a torn tail.
     pub fn open(
@@ -48,7 +48,7 @@ impl Log {
         limits: Limits,
         from: Position,
         mut replay: impl FnMut(Event),
-    ) -> Result<Log, Error> {
+    ) -> Result<Writer, Error> {
         disk.create_dir_durably(folder).map_err(Error::io("create", folder))?;
         let mut reader = Reader::open(disk.clone(), folder, from)?;
         while let Some(event) = reader.next_event()? {
@@ -72,14 +72,14 @@ impl Log {
                 // Invalid bytes may look like the start of a record that extends into later ones, so the next record
                 // starts a new segment.
                 let written = if reader.tail_is_damaged() { limits.segment_bytes.max(*end) } else { *end };
-                Log::new(disk, folder, limits, segments, file, written, last)
+                Writer::new(disk, folder, limits, segments, file, written, last)
             }
             _ => {
                 let (file, written) = create_segment(&*disk, folder, last + 1)?;
                 let mut segments = segments;
                 segments.retain(|s| *s != last + 1);
                 segments.push(last + 1);
-                Log::new(disk, folder, limits, segments, file, written, last)
+                Writer::new(disk, folder, limits, segments, file, written, last)
             }
         };
         log.durable = last;
@@ -95,8 +95,8 @@ impl Log {
         file: Arc<dyn File>,
         written: u64,
         last: Position,
-    ) -> Log {
-        Log {
+    ) -> Writer {
+        Writer {
             disk,
             folder: folder.to_owned(),
             limits,

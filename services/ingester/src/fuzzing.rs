@@ -42,7 +42,7 @@ pub fn fuzz_ended_series(bytes: &[u8]) {
 pub fn fuzz_replay(bytes: &[u8]) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
     let config = Config { disk: disk.clone(), partition_count: 4, ..Config::new(Path::new("/data").to_owned()) };
-    let log = wal::Log::open(disk, &config.folder.join("log"), wal::Limits::default(), 1, drop);
+    let log = wal::Writer::open(disk, &config.folder.join("log"), wal::Limits::default(), 1, drop);
     let mut log = log.expect("the disk works");
     let mut rest = bytes;
     let mut records = 0;

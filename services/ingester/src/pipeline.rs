@@ -18,7 +18,7 @@ use replication::{Position, Record, ReplicaWalState};
 use storage::chain;
 use tokio::sync::{oneshot, watch};
 use tracing::{error, warn};
-use wal::Log;
+use wal::Writer;
 
 use crate::bodies::Bodies;
 use crate::changes::Changes;
@@ -185,7 +185,7 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     pub(crate) fn start(
-        log: Log,
+        log: Writer,
         encoder: RecordEncoder,
         shared: Arc<Shared>,
         sync: Sync,
@@ -264,7 +264,7 @@ impl Commit {
 }
 
 struct LogThread {
-    log: Log,
+    log: Writer,
     encoder: RecordEncoder,
     shared: Arc<Shared>,
     sync: Sync,
@@ -291,7 +291,7 @@ enum Work {
 
 impl LogThread {
     fn new(
-        log: Log,
+        log: Writer,
         encoder: RecordEncoder,
         shared: Arc<Shared>,
         sync: Sync,

@@ -16,7 +16,7 @@ use limits::MemoryPurpose;
 use model::TimestampMs;
 use replication::replica::{Base, Limits, Replica, ReplicaEffects, ReplicaRecovery as CoreRecovery};
 use replication::{ProtocolRules, Record, ReplicaWalState};
-use wal::{Event, Log};
+use wal::{Event, Writer};
 
 use crate::config::Config;
 use crate::group::Core;
@@ -95,7 +95,7 @@ pub(crate) struct OpenedStorage {
     pub(crate) core: Core,
     /// The first records to append to the WAL.
     pub(crate) effects: ReplicaEffects<Arc<Batch>>,
-    pub(crate) log: Log,
+    pub(crate) log: Writer,
     /// All freed ranges end before this time.
     pub(crate) freed_before: TimestampMs,
     pub(crate) recovery: Recovery,
@@ -133,7 +133,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     let tables = TableFiles::new(config.disk.clone(), &folder.join("log"));
     let snapshot_end = head.newest_held().max(from.position);
     let mut freed_before = TimestampMs::MIN;
-    let mut log = std::thread::scope(|scope| -> Result<Log, OpenError> {
+    let mut log = std::thread::scope(|scope| -> Result<Writer, OpenError> {
         let mut workers = Vec::new();
         let mut senders: Vec<SyncSender<ReplayTask>> = Vec::new();
         for worker in 0..worker_count {
@@ -157,7 +157,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
             recovery: &mut recovery,
             failure: &mut failure,
         };
-        let log = Log::open(config.disk.clone(), &folder.join("log"), config.log, read_from, |e| replayer.take(e));
+        let log = Writer::open(config.disk.clone(), &folder.join("log"), config.log, read_from, |e| replayer.take(e));
         drop(replayer);
         for worker in workers {
             recovery.applied.add(worker.join().expect("replaying does not panic")?);
@@ -181,7 +181,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
         recovery.lost.push((log.last() + 1, seen));
         core.lost(seen);
         drop(log);
-        log = Log::open(config.disk.clone(), &folder.join("log"), config.log, seen + 1, drop)?;
+        log = Writer::open(config.disk.clone(), &folder.join("log"), config.log, seen + 1, drop)?;
     }
     recovery.last = log.last();
     if !alone && log.first() > recovery.snapshot + 1 {

@@ -331,7 +331,7 @@ async fn records_of_another_version_stop_the_start_and_malformed_ones_are_lost()
         let disk = SimDisk::new();
         Ingester::open(config(&disk)).unwrap().stop();
         let folder = Path::new("/data/log");
-        let mut log = wal::Log::open(Arc::new(disk.clone()), folder, wal::Limits::default(), 1, drop).unwrap();
+        let mut log = wal::Writer::open(Arc::new(disk.clone()), folder, wal::Limits::default(), 1, drop).unwrap();
         let position = log.append(payload, &[]);
         log.write().and_then(|()| log.sync()).unwrap();
         match Ingester::open(config(&disk)) {

@@ -869,7 +869,7 @@ fn segments() -> anyhow::Result<()> {
     let log = |records: &[&[u8]]| -> anyhow::Result<Vec<u8>> {
         let disk = SimDisk::new();
         let limits = wal::Limits::default();
-        let mut log = wal::Log::open(Arc::new(disk.clone()), Path::new("/log"), limits, 1, drop)?;
+        let mut log = wal::Writer::open(Arc::new(disk.clone()), Path::new("/log"), limits, 1, drop)?;
         for payload in records {
             log.append(payload, b"");
         }
