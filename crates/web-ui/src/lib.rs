@@ -46,15 +46,15 @@ pub const TITLE: &str = "Narthex";
 
 /// The settings of the web UI.
 #[derive(Clone, Debug)]
-pub struct Page {
+pub struct PageSettings {
     pub title: String,
     /// Other sites that may show the web UI in a frame.
     pub frame_ancestors: Vec<FrameAncestor>,
 }
 
-impl Default for Page {
-    fn default() -> Page {
-        Page { title: TITLE.to_owned(), frame_ancestors: Vec::new() }
+impl Default for PageSettings {
+    fn default() -> PageSettings {
+        PageSettings { title: TITLE.to_owned(), frame_ancestors: Vec::new() }
     }
 }
 
@@ -82,7 +82,7 @@ struct Index {
 }
 
 /// Serves the web UI at its addresses, and `others` at all other addresses.
-pub fn in_front_of(others: Router, page: &Page) -> Router {
+pub fn in_front_of(others: Router, page: &PageSettings) -> Router {
     let ancestors = String::from_iter(page.frame_ancestors.iter().map(|ancestor| format!(" {}", ancestor.0)));
     let policy = HeaderValue::try_from(format!("{CONTENT_SECURITY_POLICY}{ancestors}")).expect("ancestors are ASCII");
     let page = Index { html: with_title(&page.title), policy };

@@ -4,29 +4,30 @@ use http_body_util::BodyExt;
 
 use super::*;
 
-struct Answer {
+struct PageResponse {
     status: u16,
     headers: HeaderMap,
     body: Vec<u8>,
 }
 
-impl Answer {
+impl PageResponse {
     fn header(&self, name: HeaderName) -> &str {
         self.headers.get(name).map_or("", |value| value.to_str().unwrap())
     }
 }
 
-async fn send(method: Method, path: &str, headers: &[(HeaderName, &str)]) -> Answer {
+async fn send(method: Method, path: &str, headers: &[(HeaderName, &str)]) -> PageResponse {
     let mut request = Request::builder().method(method).uri(path);
     for (name, value) in headers {
         request = request.header(name, *value);
     }
     let others =
         Router::new().route("/cluster", get(|| async { "json" })).route("/metrics", get(|| async { "metrics" }));
-    let response = in_front_of(others, &Page::default()).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
+    let response =
+        in_front_of(others, &PageSettings::default()).oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
     let (parts, body) = response.into_parts();
     let body = body.collect().await.unwrap().to_bytes().to_vec();
-    Answer { status: parts.status.as_u16(), headers: parts.headers, body }
+    PageResponse { status: parts.status.as_u16(), headers: parts.headers, body }
 }
 
 #[tokio::test]
@@ -83,10 +84,11 @@ async fn everything_that_the_page_loads_is_there_and_compressed_for_those_who_ta
 #[tokio::test]
 async fn the_page_has_the_title_that_the_user_chose() {
     let request = Request::builder().uri("/targets").body(Body::empty()).unwrap();
-    let response = in_front_of(Router::new(), &Page { title: "R&D <test>".to_owned(), ..Page::default() })
-        .oneshot(request)
-        .await
-        .unwrap();
+    let response =
+        in_front_of(Router::new(), &PageSettings { title: "R&D <test>".to_owned(), ..PageSettings::default() })
+            .oneshot(request)
+            .await
+            .unwrap();
     let body = response.into_body().collect().await.unwrap().to_bytes().to_vec();
     let page = String::from_utf8(body).unwrap();
     assert!(page.contains("<title>R&amp;D &lt;test></title>"), "{page}");
@@ -95,7 +97,7 @@ async fn the_page_has_the_title_that_the_user_chose() {
 #[tokio::test]
 async fn named_sites_may_frame_the_page() {
     let frame_ancestors = ["https://a.example:3000", "*.b.example"].map(|site| site.parse().unwrap()).to_vec();
-    let router = in_front_of(Router::new(), &Page { frame_ancestors, ..Page::default() });
+    let router = in_front_of(Router::new(), &PageSettings { frame_ancestors, ..PageSettings::default() });
     let response = router.oneshot(Request::new(Body::empty())).await.unwrap();
     let policy = response.headers()[header::CONTENT_SECURITY_POLICY].to_str().unwrap();
     assert!(policy.ends_with("; frame-ancestors 'self' https://a.example:3000 *.b.example"), "{policy}");

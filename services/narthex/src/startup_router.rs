@@ -18,12 +18,12 @@ pub(crate) struct StartupRouter {
     /// Empty until the role has started.
     routes: Arc<OnceLock<Router>>,
     replay: ReplayProgress,
-    page: Arc<web_ui::Page>,
+    page: Arc<web_ui::PageSettings>,
     offload: server::Offload,
 }
 
 impl StartupRouter {
-    pub(crate) fn new(replay: ReplayProgress, page: web_ui::Page) -> StartupRouter {
+    pub(crate) fn new(replay: ReplayProgress, page: web_ui::PageSettings) -> StartupRouter {
         StartupRouter { routes: Arc::default(), replay, page: Arc::new(page), offload: server::Offload::default() }
     }
 
@@ -83,7 +83,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_page_health_and_the_replay_are_answered_before_the_routes_are_set() {
-        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::Page::default());
+        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::PageSettings::default());
         let router = startup.router();
         assert_eq!(status(&router, "/-/ready").await, 503);
         assert_eq!(status(&router, "/-/healthy").await, 200);
@@ -97,7 +97,7 @@ mod tests {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
     async fn a_probe_is_answered_while_a_handler_computes() {
-        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::Page::default());
+        let startup = StartupRouter::new(ReplayProgress::default(), web_ui::PageSettings::default());
         let router = startup.router();
         let for_probe = router.clone();
         let busy = move || async move {

@@ -62,8 +62,8 @@ impl GivenFlags {
 }
 
 impl WebFlags {
-    pub(crate) fn page(&self) -> web_ui::Page {
-        web_ui::Page { title: self.page_title.clone(), frame_ancestors: self.frame_ancestors.clone() }
+    pub(crate) fn page(&self) -> web_ui::PageSettings {
+        web_ui::PageSettings { title: self.page_title.clone(), frame_ancestors: self.frame_ancestors.clone() }
     }
 
     /// The URL for links to this server. By default it has the host's name, as in Prometheus.
