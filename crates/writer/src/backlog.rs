@@ -21,7 +21,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 const CONFIRM_INTERVAL: DurationMs = DurationMs::secs(30);
 
 type OutageStart = Result<Option<TimestampMs>, RpcError>;
-type Answers = Vec<(GroupId, OutageStart)>;
+type GroupOutageStarts = Vec<(GroupId, OutageStart)>;
 
 /// The start of the outage that most members of a group report. A member that was the only one down reports an outage
 /// too, but is outvoted. Members that do not respond do not count against an outage.
@@ -47,12 +47,12 @@ pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<Ti
 }
 
 /// What a writer knows about the last outage.
-pub(crate) struct Backlog {
+pub(crate) struct WriterBacklog {
     map: watch::Receiver<Arc<ClusterMap>>,
     members: Arc<dyn Members>,
     /// The last responses and their time. The lock is held while the ingesters are queried, and is taken before
     /// `known`.
-    answer: tokio::sync::Mutex<Option<(Instant, Answers)>>,
+    answer: tokio::sync::Mutex<Option<(Instant, GroupOutageStarts)>>,
     known: Mutex<Option<KnownOutage>>,
 }
 
@@ -65,9 +65,9 @@ struct KnownOutage {
     confirm_at: TimestampMs,
 }
 
-impl Backlog {
-    pub(crate) fn new(map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>) -> Backlog {
-        Backlog { map, members, answer: tokio::sync::Mutex::default(), known: Mutex::default() }
+impl WriterBacklog {
+    pub(crate) fn new(map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>) -> WriterBacklog {
+        WriterBacklog { map, members, answer: tokio::sync::Mutex::default(), known: Mutex::default() }
     }
 
     /// The start of the outage that counts for a request that has arrived at `now`.
@@ -102,7 +102,7 @@ impl Backlog {
         Ok(starts.into_iter().flatten().min())
     }
 
-    async fn ask_all(&self, now: TimestampMs) -> Answers {
+    async fn ask_all(&self, now: TimestampMs) -> GroupOutageStarts {
         let began = Instant::now();
         let mut answer = self.answer.lock().await;
         if let Some((_, answers)) = answer.as_ref().filter(|(at, _)| at.elapsed() < ASK_INTERVAL) {
@@ -115,7 +115,7 @@ impl Backlog {
             .filter(|group| !is_skipped(&map, group))
             .map(|group| outage_of(group, &*self.members).map(move |start| (group.id(), start)))
             .collect();
-        let answers: Answers = calls.collect().await;
+        let answers: GroupOutageStarts = calls.collect().await;
         let start = answers.iter().filter_map(|(_, start)| *start.as_ref().ok()?).min();
         // The backlog of a tenant with a home must not wait for the other groups.
         if answers.iter().all(|(_, start)| start.is_ok()) || start.is_some() && map.homes().iter().len() > 0 {

@@ -17,7 +17,9 @@ use role_api::ReadScope;
 use storage::{AppendError, RejectReason, Rejection};
 
 use crate::encode::EncodedBatch;
-use crate::outgoing::{CallResult, CallerCalls, Coalesce, Event, EventQueue, LimitedSeries, Outgoing, Submission};
+use crate::outgoing::{
+    CallerCalls, Coalesce, DeliveryEvent, EventQueue, LimitedSeries, Outgoing, PushCallResult, Submission,
+};
 use crate::routing::Routing;
 use crate::split::split;
 
@@ -91,13 +93,13 @@ struct Part {
 }
 
 /// A request in flight.
-pub(crate) struct Delivery<'a> {
+pub(crate) struct WriteDelivery<'a> {
     outgoing: &'a Arc<Outgoing>,
     routing: &'a Routing,
     request: WriteRequestId,
     events: Arc<EventQueue>,
     /// Calls that this request polls itself.
-    calls: FuturesUnordered<BoxFuture<'static, CallResult>>,
+    calls: FuturesUnordered<BoxFuture<'static, PushCallResult>>,
     parts: Vec<Part>,
     closed: Option<ClosedRangeSamples>,
     limited: (LimitedSeries, u64),
@@ -113,7 +115,7 @@ pub(crate) struct Delivery<'a> {
     is_invalid: bool,
 }
 
-impl<'a> Delivery<'a> {
+impl<'a> WriteDelivery<'a> {
     /// Submits encoded batches.
     pub(crate) fn begin(
         outgoing: &'a Arc<Outgoing>,
@@ -121,7 +123,7 @@ impl<'a> Delivery<'a> {
         encoded: Vec<EncodedBatch>,
         coalesce: Coalesce,
         now: TimestampMs,
-    ) -> Result<Delivery<'a>, AppendError> {
+    ) -> Result<WriteDelivery<'a>, AppendError> {
         let mut parts = Vec::with_capacity(encoded.len());
         let mut batches = Vec::with_capacity(encoded.len());
         for EncodedBatch { header, bytes, sample_count, histogram_count, defined } in encoded {
@@ -135,7 +137,7 @@ impl<'a> Delivery<'a> {
             SubmitError::Full { max, .. } => AppendError::Backpressure { limit_bytes: max },
             SubmitError::UnknownGroup(_) => AppendError::Unavailable(e.to_string()),
         })?;
-        let delivery = Delivery {
+        let delivery = WriteDelivery {
             outgoing,
             routing,
             request,
@@ -167,12 +169,12 @@ impl<'a> Delivery<'a> {
         loop {
             for event in self.events.take() {
                 match event {
-                    Event::Define { to, group, batch, ids } => self.define(to, group, batch, ids, define),
-                    Event::Split { group, batch, sealed_before, limited } => {
+                    DeliveryEvent::Define { to, group, batch, ids } => self.define(to, group, batch, ids, define),
+                    DeliveryEvent::Split { group, batch, sealed_before, limited } => {
                         self.split(group, &batch, sealed_before, limited).map_err(NotDelivered::Failed)?;
                     }
-                    Event::SendAlone => return Err(NotDelivered::SendAlone),
-                    Event::Done(outcome) => {
+                    DeliveryEvent::SendAlone => return Err(NotDelivered::SendAlone),
+                    DeliveryEvent::Done(outcome) => {
                         self.on_part_ended(outcome);
                         if self.open_parts == 0 {
                             return self.result();
@@ -311,7 +313,7 @@ impl<'a> Delivery<'a> {
     }
 }
 
-impl Drop for Delivery<'_> {
+impl Drop for WriteDelivery<'_> {
     fn drop(&mut self) {
         if self.open_parts > 0 {
             self.outgoing.abandon(self.request);

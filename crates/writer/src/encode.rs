@@ -39,7 +39,7 @@ struct Open {
 
 /// Buffers of a sink, reused from request to request to save allocations.
 #[derive(Default)]
-pub(crate) struct Buffers {
+pub(crate) struct SinkBuffers {
     /// The unfinished batch of each group, indexed by its slot in the routing.
     open: Vec<Open>,
     /// The input of the series hash: the tenant, then packed labels.
@@ -48,7 +48,7 @@ pub(crate) struct Buffers {
     pub(crate) seen: SeenSeries,
 }
 
-impl Buffers {
+impl SinkBuffers {
     /// Resizes for these groups and partitions, and removes what a malformed source left behind.
     fn clear(&mut self, routing: &Routing) {
         self.open.resize_with(routing.groups().len(), Open::default);
@@ -64,7 +64,7 @@ impl Buffers {
 }
 
 /// What a pass over the source encodes.
-pub(crate) enum Pass {
+pub(crate) enum EncodePass {
     /// Samples, without definitions: assumes that replicas know all series, and records their ids.
     AssumeKnown,
     /// Samples, with definitions of these series after a check of their labels.
@@ -81,7 +81,7 @@ pub(crate) struct SampleSink<'a> {
     tenant: &'a TenantId,
     routing: &'a Routing,
     admission: AcceptedRange,
-    pass: Pass,
+    pass: EncodePass,
     /// The writer's epoch when the pass began.
     epoch: u64,
     /// Whether remembered series need no lookup.
@@ -192,7 +192,7 @@ impl Appender for SampleSink<'_> {
         labels: impl FnOnce() -> Option<Labels>,
         sample_count: u64,
     ) -> Option<SeriesId> {
-        if self.remembered_are_known && matches!(self.pass, Pass::AssumeKnown) {
+        if self.remembered_are_known && matches!(self.pass, EncodePass::AssumeKnown) {
             return Some(id);
         }
         self.known_series(id, labels, sample_count)
@@ -281,13 +281,13 @@ impl<'a> SampleSink<'a> {
         tenant: &'a TenantId,
         routing: &'a Routing,
         admission: AcceptedRange,
-        pass: Pass,
+        pass: EncodePass,
         epoch: u64,
         next_header: &'a mut dyn FnMut(GroupId) -> BatchHeader,
-        mut buffers: Buffers,
+        mut buffers: SinkBuffers,
     ) -> SampleSink<'a> {
         buffers.clear(routing);
-        let Buffers { open, mut scratch, seen } = buffers;
+        let SinkBuffers { open, mut scratch, seen } = buffers;
         SeriesId::put_tenant(tenant, &mut scratch);
         SampleSink {
             tenant,
@@ -321,20 +321,20 @@ impl<'a> SampleSink<'a> {
     #[inline]
     fn is_assumed_known(&mut self, id: SeriesId) -> bool {
         match &self.pass {
-            Pass::AssumeKnown => {
+            EncodePass::AssumeKnown => {
                 self.seen.push(id);
                 true
             }
-            Pass::DefineUnknown(unknown) => !unknown.contains(id),
-            Pass::DefinitionsOnly(..) => false,
+            EncodePass::DefineUnknown(unknown) => !unknown.contains(id),
+            EncodePass::DefinitionsOnly(..) => false,
         }
     }
 
     /// Whether this pass defines an unknown series.
     fn is_wanted(&self, id: SeriesId) -> bool {
         match &self.pass {
-            Pass::AssumeKnown | Pass::DefineUnknown(_) => true,
-            Pass::DefinitionsOnly(wanted, _) => wanted.contains(&id),
+            EncodePass::AssumeKnown | EncodePass::DefineUnknown(_) => true,
+            EncodePass::DefinitionsOnly(wanted, _) => wanted.contains(&id),
         }
     }
 
@@ -346,14 +346,14 @@ impl<'a> SampleSink<'a> {
             self.reject(RejectReason::InvalidLabels, sample_count, why);
             return None;
         }
-        if let Pass::DefinitionsOnly(wanted, _) = &mut self.pass
+        if let EncodePass::DefinitionsOnly(wanted, _) = &mut self.pass
             && !wanted.remove(&id)
         {
             return None;
         }
         (self.defined_now, self.defined_in) = (Some(id), None);
         // Other passes define the series with its first accepted sample, so that rejected samples create no series.
-        if let Pass::DefinitionsOnly(_, slot) = self.pass {
+        if let EncodePass::DefinitionsOnly(_, slot) = self.pass {
             self.make_room_in(slot, id);
         }
         self.wants_samples().then_some(id)
@@ -378,7 +378,7 @@ impl<'a> SampleSink<'a> {
     }
 
     fn wants_samples(&self) -> bool {
-        !matches!(self.pass, Pass::DefinitionsOnly(..))
+        !matches!(self.pass, EncodePass::DefinitionsOnly(..))
     }
 
     #[cold]
@@ -432,14 +432,14 @@ impl<'a> SampleSink<'a> {
         self.finished.push(EncodedBatch { header, bytes, sample_count, histogram_count, defined });
     }
 
-    pub(crate) fn finish(mut self) -> (EncodedRequest, Buffers) {
+    pub(crate) fn finish(mut self) -> (EncodedRequest, SinkBuffers) {
         (0..self.open.len()).for_each(|slot| self.close(slot));
         let encoded = EncodedRequest {
             batches: self.finished,
             rejections: self.rejections.into_values().collect(),
             exemplar_count: self.exemplar_count,
-            undefined: if let Pass::DefinitionsOnly(wanted, _) = &self.pass { wanted.len() } else { 0 },
+            undefined: if let EncodePass::DefinitionsOnly(wanted, _) = &self.pass { wanted.len() } else { 0 },
         };
-        (encoded, Buffers { open: self.open, scratch: self.scratch, seen: self.seen })
+        (encoded, SinkBuffers { open: self.open, scratch: self.scratch, seen: self.seen })
     }
 }

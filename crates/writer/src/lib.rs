@@ -30,7 +30,7 @@ pub use backlog::outage_of;
 pub use batch::histogram_bytes_max;
 pub use encode::AcceptedRange;
 pub use outgoing::{HOLD_TIME_MAX, Shortage, Stats};
-pub use refusals::Refusal;
+pub use refusals::PushRejection;
 pub use write::{CoalesceLimits, Limits, Urgency, Writer};
 
 #[cfg(test)]

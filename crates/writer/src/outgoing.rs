@@ -33,13 +33,13 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::refusals::{Refusal, Refusals};
+use crate::refusals::{PushRejection, PushRejectionCounts};
 use crate::routing::{NoRouting, Routing};
 use crate::write::Limits;
-pub(crate) use calls::{CallResult, PushCall};
+pub(crate) use calls::{PushCall, PushCallResult};
 pub(crate) use coalescing::Coalesce;
 use coalescing::{Coalescer, PendingPart};
-pub(crate) use events::{Event, EventQueue};
+pub(crate) use events::{DeliveryEvent, EventQueue};
 use holding::HeldBatches;
 pub use holding::{HOLD_TIME_MAX, Shortage};
 use limited::LimitReplies;
@@ -79,7 +79,7 @@ struct Request {
     /// How many of its parts have not ended.
     open_parts: usize,
     /// Keys under which the request counts as concurrent although it was not coalesced.
-    not_coalesced: Vec<coalescing::Key>,
+    not_coalesced: Vec<coalescing::CoalescingKey>,
 }
 
 /// A request that was submitted.
@@ -127,7 +127,7 @@ pub struct Stats {
     /// Batches that were sent to a replica again.
     pub resends: u64,
     /// Rejected pushes by reason.
-    pub refusals: Vec<(Refusal, u64)>,
+    pub refusals: Vec<(PushRejection, u64)>,
     /// Unacknowledged bytes by replica.
     pub outstanding_bytes: Vec<(ReplicaId, usize)>,
 }
@@ -150,7 +150,7 @@ pub(crate) struct Outgoing {
     /// Memory budget for definitions in flight.
     pub(crate) definitions: Budget,
     resends: AtomicU64,
-    refusals: Refusals,
+    refusals: PushRejectionCounts,
 }
 
 impl Outgoing {
@@ -180,7 +180,7 @@ impl Outgoing {
             new_owners: Notify::new(),
             inner: Mutex::new(inner),
             resends: AtomicU64::new(0),
-            refusals: Refusals::default(),
+            refusals: PushRejectionCounts::default(),
         }
     }
 
@@ -266,7 +266,7 @@ impl Outgoing {
         let mut not_coalesced = Vec::new();
         for (group, batch) in parts {
             let can_coalesce = coalesce != Coalesce::No && inner.can_coalesce(group, &batch);
-            let key = coalescing::Key::new(group, &batch, received_at);
+            let key = coalescing::CoalescingKey::new(group, &batch, received_at);
             if can_coalesce && (is_held || inner.coalescing.expects_others(&key)) {
                 pending.push((key, batch));
             } else {
@@ -349,9 +349,9 @@ impl Outgoing {
     }
 
     /// Handles the result of a call.
-    pub(crate) fn on_result(self: &Arc<Outgoing>, result: CallResult) {
-        let CallResult { key, from, number, reply } = result;
-        if let Some(refusal) = Refusal::of(&reply) {
+    pub(crate) fn on_result(self: &Arc<Outgoing>, result: PushCallResult) {
+        let PushCallResult { key, from, number, reply } = result;
+        if let Some(refusal) = PushRejection::of(&reply) {
             self.refusals.count(refusal);
         }
         if let (Ok(PushReply::Need(ids)), Ok(routing)) = (&reply, self.routing()) {
@@ -447,11 +447,11 @@ impl Outgoing {
                     limited = inner.limit_replies.remove(&(group, seq)).and_then(|replies| replies.decided);
                 }
                 Effect::Define { request, to, group, batch, ids } => {
-                    inner.notify(request, Event::Define { to, group, batch, ids });
+                    inner.notify(request, DeliveryEvent::Define { to, group, batch, ids });
                 }
                 Effect::Split { request, group, batch, sealed_before } => {
                     let limited = limited.take().unwrap_or_default();
-                    inner.notify(request, Event::Split { group, batch, sealed_before, limited });
+                    inner.notify(request, DeliveryEvent::Split { group, batch, sealed_before, limited });
                 }
                 Effect::Done(request, outcome) => inner.on_outcome(request, outcome),
             }
@@ -509,14 +509,14 @@ impl Inner {
         BatchHeader { group: group.0, generation, writer: key.writer, seq: key.seq }
     }
 
-    fn notify(&self, request: WriteRequestId, event: Event) {
+    fn notify(&self, request: WriteRequestId, event: DeliveryEvent) {
         if let Some(request) = self.requests.get(&request) {
             request.events.push(event);
         }
     }
 
     /// Ends a part of a request with this event.
-    fn end(&mut self, request: WriteRequestId, event: Event) {
+    fn end(&mut self, request: WriteRequestId, event: DeliveryEvent) {
         self.notify(request, event);
         let Some(open) = self.requests.get_mut(&request) else { return };
         open.open_parts -= 1;

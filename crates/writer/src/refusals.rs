@@ -7,7 +7,7 @@ use role_api::RpcError;
 
 /// Why a replica did not accept a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum PushRejection {
     /// No reply.
     Unanswered,
     /// The replica knows a later generation of its group.
@@ -33,70 +33,70 @@ pub enum Refusal {
     SubstituteFull,
 }
 
-impl Refusal {
-    pub const ALL: [Refusal; 12] = [
-        Refusal::Unanswered,
-        Refusal::Stale,
-        Refusal::NoMember,
-        Refusal::Unfilled,
-        Refusal::Unavailable,
-        Refusal::Moved,
-        Refusal::Sealed,
-        Refusal::Need,
-        Refusal::Full,
-        Refusal::Refused,
-        Refusal::Limited,
-        Refusal::SubstituteFull,
+impl PushRejection {
+    pub const ALL: [PushRejection; 12] = [
+        PushRejection::Unanswered,
+        PushRejection::Stale,
+        PushRejection::NoMember,
+        PushRejection::Unfilled,
+        PushRejection::Unavailable,
+        PushRejection::Moved,
+        PushRejection::Sealed,
+        PushRejection::Need,
+        PushRejection::Full,
+        PushRejection::Refused,
+        PushRejection::Limited,
+        PushRejection::SubstituteFull,
     ];
 
     /// The label value in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
-            Refusal::Unanswered => "unanswered",
-            Refusal::Stale => "stale",
-            Refusal::NoMember => "no_member",
-            Refusal::Unfilled => "unfilled",
-            Refusal::Unavailable => "unavailable",
-            Refusal::Moved => "moved",
-            Refusal::Sealed => "sealed",
-            Refusal::Need => "need",
-            Refusal::Full => "full",
-            Refusal::Refused => "refused",
-            Refusal::Limited => "limited",
-            Refusal::SubstituteFull => "substitute_full",
+            PushRejection::Unanswered => "unanswered",
+            PushRejection::Stale => "stale",
+            PushRejection::NoMember => "no_member",
+            PushRejection::Unfilled => "unfilled",
+            PushRejection::Unavailable => "unavailable",
+            PushRejection::Moved => "moved",
+            PushRejection::Sealed => "sealed",
+            PushRejection::Need => "need",
+            PushRejection::Full => "full",
+            PushRejection::Refused => "refused",
+            PushRejection::Limited => "limited",
+            PushRejection::SubstituteFull => "substitute_full",
         }
     }
 
     /// `None` if the batch was accepted.
-    pub(crate) fn of(reply: &Result<PushReply, RpcError>) -> Option<Refusal> {
+    pub(crate) fn of(reply: &Result<PushReply, RpcError>) -> Option<PushRejection> {
         match reply {
-            Err(_) => Some(Refusal::Unanswered),
+            Err(_) => Some(PushRejection::Unanswered),
             Ok(PushReply::Ok(_)) => None,
-            Ok(PushReply::Stale(_)) => Some(Refusal::Stale),
-            Ok(PushReply::NotNow(NotNow::NoMember)) => Some(Refusal::NoMember),
-            Ok(PushReply::NotNow(NotNow::Unfilled)) => Some(Refusal::Unfilled),
-            Ok(PushReply::NotNow(NotNow::Unavailable)) => Some(Refusal::Unavailable),
-            Ok(PushReply::NotNow(NotNow::Moved)) => Some(Refusal::Moved),
-            Ok(PushReply::NotNow(NotNow::SubstituteFull)) => Some(Refusal::SubstituteFull),
-            Ok(PushReply::Sealed(_)) => Some(Refusal::Sealed),
-            Ok(PushReply::Need(_)) => Some(Refusal::Need),
-            Ok(PushReply::Full { .. }) => Some(Refusal::Full),
-            Ok(PushReply::Refused(_)) => Some(Refusal::Refused),
-            Ok(PushReply::Limited { .. }) => Some(Refusal::Limited),
+            Ok(PushReply::Stale(_)) => Some(PushRejection::Stale),
+            Ok(PushReply::NotNow(NotNow::NoMember)) => Some(PushRejection::NoMember),
+            Ok(PushReply::NotNow(NotNow::Unfilled)) => Some(PushRejection::Unfilled),
+            Ok(PushReply::NotNow(NotNow::Unavailable)) => Some(PushRejection::Unavailable),
+            Ok(PushReply::NotNow(NotNow::Moved)) => Some(PushRejection::Moved),
+            Ok(PushReply::NotNow(NotNow::SubstituteFull)) => Some(PushRejection::SubstituteFull),
+            Ok(PushReply::Sealed(_)) => Some(PushRejection::Sealed),
+            Ok(PushReply::Need(_)) => Some(PushRejection::Need),
+            Ok(PushReply::Full { .. }) => Some(PushRejection::Full),
+            Ok(PushReply::Refused(_)) => Some(PushRejection::Refused),
+            Ok(PushReply::Limited { .. }) => Some(PushRejection::Limited),
         }
     }
 }
 
 /// A counter for each reason.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals([AtomicU64; Refusal::ALL.len()]);
+pub(crate) struct PushRejectionCounts([AtomicU64; PushRejection::ALL.len()]);
 
-impl Refusals {
-    pub(crate) fn count(&self, refusal: Refusal) {
+impl PushRejectionCounts {
+    pub(crate) fn count(&self, refusal: PushRejection) {
         self.0[refusal as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn read(&self) -> Vec<(Refusal, u64)> {
-        Refusal::ALL.into_iter().map(|r| (r, self.0[r as usize].load(Ordering::Relaxed))).collect()
+    pub(crate) fn read(&self) -> Vec<(PushRejection, u64)> {
+        PushRejection::ALL.into_iter().map(|r| (r, self.0[r as usize].load(Ordering::Relaxed))).collect()
     }
 }

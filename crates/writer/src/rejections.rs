@@ -22,16 +22,16 @@ pub(crate) struct RejectionReports {
     pub(crate) health: ProblemRegistry,
     reported: Mutex<BTreeMap<RejectReason, TimestampMs>>,
     /// Each tenant's gap of rejected samples. Bounded by the number of reports within [`LISTED_FOR`].
-    gaps: Mutex<BTreeMap<TenantId, RefusedGap>>,
+    gaps: Mutex<BTreeMap<TenantId, RejectedGap>>,
 }
 
-struct RefusedGap {
+struct RejectedGap {
     start: TimestampMs,
     reported_at: TimestampMs,
 }
 
 /// The request that has rejected samples.
-pub(crate) struct Origin<'a, S: ?Sized> {
+pub(crate) struct RejectedRequest<'a, S: ?Sized> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) source: &'a S,
     pub(crate) sender: Option<&'a (dyn Display + Sync)>,
@@ -41,7 +41,7 @@ impl RejectionReports {
     pub(crate) fn report<S: SampleSource + ?Sized>(
         &self,
         rejections: &[Rejection],
-        origin: &Origin<'_, S>,
+        origin: &RejectedRequest<'_, S>,
         now: TimestampMs,
     ) {
         for Rejection { reason, example, .. } in rejections {
@@ -73,7 +73,7 @@ impl RejectionReports {
         gaps.retain(|_, gap| now < gap.reported_at + LISTED_FOR);
         let known = gaps.get(tenant).map(|gap| gap.start).filter(|start| *start <= oldest);
         let start = known.unwrap_or((oldest - IMPORT_MARGIN).max(TimestampMs(0)));
-        gaps.insert(tenant.clone(), RefusedGap { start, reported_at: now });
+        gaps.insert(tenant.clone(), RejectedGap { start, reported_at: now });
         let tenant_flag = if tenant.is_anonymous() { String::new() } else { format!(" --tenant={tenant}") };
         let start = model::date::format(TimestampMs(start.0 / 1000 * 1000));
         let command =
@@ -98,7 +98,7 @@ impl RejectionReports {
     }
 }
 
-impl<S: SampleSource + ?Sized> Origin<'_, S> {
+impl<S: SampleSource + ?Sized> RejectedRequest<'_, S> {
     /// The time and the series of the sample that is furthest out.
     fn outlier(&self, reason: RejectReason) -> Option<(i64, Labels)> {
         let mut finder =

@@ -7,7 +7,7 @@ use model::{SeriesId, TimestampMs};
 
 /// The result of a split.
 #[derive(Debug)]
-pub(crate) struct Rest {
+pub(crate) struct SplitRemainder {
     /// The remaining batch under its new header, and the series that it defines; `None` if nothing remains.
     pub(crate) batch: Option<(Vec<u8>, Vec<SeriesId>)>,
     /// Samples that were removed.
@@ -23,7 +23,7 @@ pub(crate) fn split(
     sealed_before: TimestampMs,
     limited: &HashSet<SeriesId>,
     next_header: impl FnOnce() -> BatchHeader,
-) -> Rest {
+) -> SplitRemainder {
     let mut splitter = Splitter {
         builder: BatchBuilder::new(),
         sealed_before: sealed_before.0,
@@ -33,7 +33,7 @@ pub(crate) fn split(
     splitter.take_samples(batch, limited);
     let defined = splitter.take_definitions(batch);
     if splitter.builder.is_empty() {
-        return Rest {
+        return SplitRemainder {
             batch: None,
             sample_count: splitter.removed.samples,
             histogram_count: splitter.removed.histograms,
@@ -41,7 +41,7 @@ pub(crate) fn split(
     }
     let mut bytes = Vec::with_capacity(splitter.builder.byte_len_max());
     splitter.builder.finish(next_header(), batch.tenant(), &mut bytes);
-    Rest {
+    SplitRemainder {
         batch: Some((bytes, defined)),
         sample_count: splitter.removed.samples,
         histogram_count: splitter.removed.histograms,

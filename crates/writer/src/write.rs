@@ -19,13 +19,13 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::MissedTickBehavior;
 
-use crate::backlog::Backlog;
-use crate::delivery::{Delivery, NotDelivered, parse};
-use crate::encode::{AcceptedRange, Buffers, EncodedBatch, EncodedRequest, Pass, SampleSink};
+use crate::backlog::WriterBacklog;
+use crate::delivery::{NotDelivered, WriteDelivery, parse};
+use crate::encode::{AcceptedRange, EncodePass, EncodedBatch, EncodedRequest, SampleSink, SinkBuffers};
 use crate::known::KNOWN_SERIES_BYTES;
 use crate::known::WhenFull;
 use crate::outgoing::{Coalesce, LimitedSeries, Outgoing, Shortage, Stats};
-use crate::rejections::{Origin, RejectionReports};
+use crate::rejections::{RejectedRequest, RejectionReports};
 use crate::routing::Routing;
 use crate::shedding::Shedding;
 
@@ -138,10 +138,10 @@ pub struct Writer {
     /// The out-of-order window. A reload of the configuration can change it.
     window_ms: AtomicI64,
     settled: Option<Clock>,
-    backlog: Backlog,
+    backlog: WriterBacklog,
     shedding: Shedding,
     rejections: RejectionReports,
-    buffers: Mutex<Vec<Buffers>>,
+    buffers: Mutex<Vec<SinkBuffers>>,
     clock: AbortHandle,
 }
 
@@ -157,7 +157,7 @@ impl Writer {
     /// the calls to replicas.
     pub fn new(id: u64, map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>, limits: Limits) -> Writer {
         limits.validate();
-        let backlog = Backlog::new(map.clone(), members.clone());
+        let backlog = WriterBacklog::new(map.clone(), members.clone());
         let shedding = Shedding::new(map.clone());
         let outgoing = Arc::new(Outgoing::new(id, members, limits.clone(), Handle::current()));
         let mut map = map;
@@ -260,7 +260,7 @@ impl Writer {
             refusal = self.shedding.refusal(tenant), if sender.is_some() => return Err(refusal),
             outcome = self.write_admitted(urgency, tenant, source, self.admission(now)) => outcome?,
         };
-        self.rejections.report(&outcome.rejections, &Origin { tenant, source, sender }, now);
+        self.rejections.report(&outcome.rejections, &RejectedRequest { tenant, source, sender }, now);
         Ok(outcome)
     }
 
@@ -303,7 +303,7 @@ impl Writer {
                     Urgency::CanWait | Urgency::Urgent => coalesce,
                 };
                 let now = admission.newest - self.limits.ahead;
-                let delivery = Delivery::begin(&self.outgoing, &routing, step, of_step, now)?;
+                let delivery = WriteDelivery::begin(&self.outgoing, &routing, step, of_step, now)?;
                 drop(encoding.take());
                 match delivery.run(&define).await {
                     Ok(delivered) => {
@@ -366,13 +366,13 @@ impl Writer {
         when_full: WhenFull,
     ) -> Result<EncodedRequest, AppendError> {
         let buffers = self.buffers.lock().pop().unwrap_or_default();
-        let (encoded, buffers) = self.walk(routing, tenant, source, admission, Pass::AssumeKnown, buffers)?;
+        let (encoded, buffers) = self.walk(routing, tenant, source, admission, EncodePass::AssumeKnown, buffers)?;
         let unknown = routing.known.unknown(&buffers.seen, when_full);
         let (encoded, buffers) = if unknown.is_empty() {
             (encoded, buffers)
         } else {
             drop(encoded);
-            self.walk(routing, tenant, source, admission, Pass::DefineUnknown(unknown), buffers)?
+            self.walk(routing, tenant, source, admission, EncodePass::DefineUnknown(unknown), buffers)?
         };
         self.return_buffers(buffers);
         Ok(encoded)
@@ -389,7 +389,7 @@ impl Writer {
     ) -> Option<Vec<Batch>> {
         let slot = routing.groups().iter().position(|owner| *owner == group)?;
         let buffers = self.buffers.lock().pop().unwrap_or_default();
-        let pass = Pass::DefinitionsOnly(ids.iter().copied().collect(), slot);
+        let pass = EncodePass::DefinitionsOnly(ids.iter().copied().collect(), slot);
         let everything = AcceptedRange { oldest: TimestampMs::MIN, newest: TimestampMs::MAX };
         let (encoded, buffers) = self.walk(routing, tenant, source, everything, pass, buffers).ok()?;
         self.return_buffers(buffers);
@@ -397,7 +397,7 @@ impl Writer {
         if encoded.undefined == 0 { batches.collect() } else { None }
     }
 
-    fn return_buffers(&self, buffers: Buffers) {
+    fn return_buffers(&self, buffers: SinkBuffers) {
         let mut spare = self.buffers.lock();
         if spare.len() < BUFFERS_MAX {
             spare.push(buffers);
@@ -410,9 +410,9 @@ impl Writer {
         tenant: &TenantId,
         source: &(impl SampleSource + ?Sized),
         admission: AcceptedRange,
-        pass: Pass,
-        buffers: Buffers,
-    ) -> Result<(EncodedRequest, Buffers), AppendError> {
+        pass: EncodePass,
+        buffers: SinkBuffers,
+    ) -> Result<(EncodedRequest, SinkBuffers), AppendError> {
         let mut next_header = |group| self.outgoing.next_header(group);
         let epoch = routing.known.epoch();
         let mut sink = SampleSink::new(tenant, routing, admission, pass, epoch, &mut next_header, buffers);

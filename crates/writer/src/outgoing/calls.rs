@@ -32,7 +32,7 @@ pub(crate) struct PushCall {
 }
 
 /// The result of a [`PushCall`].
-pub(crate) struct CallResult {
+pub(crate) struct PushCallResult {
     pub(super) key: Key,
     pub(super) from: ReplicaId,
     pub(super) number: u64,
@@ -40,7 +40,7 @@ pub(crate) struct CallResult {
 }
 
 impl PushCall {
-    pub(crate) async fn run(self, members: Arc<dyn Members>) -> CallResult {
+    pub(crate) async fn run(self, members: Arc<dyn Members>) -> PushCallResult {
         let key = self.key;
         let from = self.to.clone();
         let number = self.number;
@@ -48,7 +48,7 @@ impl PushCall {
             Some(member) => self.push(&*member).await,
             None => Err(RpcError("its address is unknown".to_owned())),
         };
-        CallResult { key, from, number, reply }
+        PushCallResult { key, from, number, reply }
     }
 
     async fn push(self, member: &dyn Member) -> Result<PushReply, RpcError> {

@@ -21,7 +21,7 @@ use replication::range::is_old;
 use replication::writer::{Effect, FailureReason, QuorumWriteOutcome, WriteRequestId};
 use tokio::task::AbortHandle;
 
-use super::{Event, Inner, Outgoing};
+use super::{DeliveryEvent, Inner, Outgoing};
 use crate::delivery::parse;
 use crate::write::CoalesceLimits;
 
@@ -40,14 +40,14 @@ pub(crate) enum Coalesce {
 /// The batch of one request that waits to be sent with others.
 pub(super) struct PendingPart {
     pub(super) request: WriteRequestId,
-    pub(super) key: Key,
+    pub(super) key: CoalescingKey,
     pub(super) batch: Batch,
     /// The span of its request, if that is traced.
     traced: Option<tracing::Span>,
 }
 
 impl PendingPart {
-    pub(super) fn new(request: WriteRequestId, key: Key, batch: Batch) -> PendingPart {
+    pub(super) fn new(request: WriteRequestId, key: CoalescingKey, batch: Batch) -> PendingPart {
         PendingPart { request, key, batch, traced: Some(tracing::Span::current()).filter(request_id::trace::is_traced) }
     }
 }
@@ -98,24 +98,24 @@ struct Pending {
 
 /// Batches with the same key can be combined.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Key {
+pub(super) struct CoalescingKey {
     pub(super) group: GroupId,
     tenant: TenantId,
     /// An ingester that is short of memory delays old batches. Combined with a current sample, they would bypass that.
     is_old: bool,
 }
 
-impl Key {
-    pub(super) fn new(group: GroupId, batch: &Batch, received_at: TimestampMs) -> Key {
+impl CoalescingKey {
+    pub(super) fn new(group: GroupId, batch: &Batch, received_at: TimestampMs) -> CoalescingKey {
         let is_old = batch.time_bounds().is_some_and(|(_, maxt)| is_old(TimestampMs(maxt), received_at));
-        Key { group, tenant: batch.tenant().clone(), is_old }
+        CoalescingKey { group, tenant: batch.tenant().clone(), is_old }
     }
 }
 
 /// A batch in flight that was made of the parts of these requests.
 struct CombinedRequest {
     /// The key under which the requests count as concurrent.
-    key: Option<Key>,
+    key: Option<CoalescingKey>,
     requests: Vec<WriteRequestId>,
     /// Whether it holds more than one part.
     is_combined: bool,
@@ -133,10 +133,10 @@ struct Concurrency {
 /// Pending and combined batches of a writer.
 pub(super) struct Coalescer {
     limits: CoalesceLimits,
-    concurrency: BTreeMap<Key, Concurrency>,
+    concurrency: BTreeMap<CoalescingKey, Concurrency>,
     /// Number of requests that are being encoded.
     encoding: BTreeMap<TenantId, usize>,
-    pending: BTreeMap<Key, Pending>,
+    pending: BTreeMap<CoalescingKey, Pending>,
     next_number: u64,
     combined: HashMap<WriteRequestId, CombinedRequest>,
     /// Groups reject samples before this time. A part with such samples would force a combined batch to be sent again
@@ -181,12 +181,12 @@ impl Coalescer {
     }
 
     /// Whether a new batch with this key should wait for others.
-    pub(super) fn expects_others(&self, key: &Key) -> bool {
+    pub(super) fn expects_others(&self, key: &CoalescingKey) -> bool {
         self.concurrency.get(key).is_some_and(|seen| seen.current > 0 || seen.expected > 1)
     }
 
     /// Counts a new request. Returns how many parts a combined batch is expected to get.
-    pub(super) fn request_started(&mut self, key: &Key, now: TimestampMs) -> usize {
+    pub(super) fn request_started(&mut self, key: &CoalescingKey, now: TimestampMs) -> usize {
         let new = Concurrency { current: 0, expected: 0, last_request: now };
         let seen = self.concurrency.entry(key.clone()).or_insert(new);
         seen.current += 1;
@@ -195,7 +195,7 @@ impl Coalescer {
         seen.expected
     }
 
-    pub(super) fn requests_ended(&mut self, key: &Key, count: usize) {
+    pub(super) fn requests_ended(&mut self, key: &CoalescingKey, count: usize) {
         if let Some(seen) = self.concurrency.get_mut(key) {
             debug_assert!(count <= seen.current, "{count} of {} requests ended", seen.current);
             seen.current = seen.current.saturating_sub(count);
@@ -251,7 +251,7 @@ impl Coalescer {
     }
 
     /// Takes a pending batch that did not get the expected number of parts, and lowers that number.
-    fn take_incomplete(&mut self, key: &Key) -> Option<PendingBatch> {
+    fn take_incomplete(&mut self, key: &CoalescingKey) -> Option<PendingBatch> {
         if let Some(seen) = self.concurrency.get_mut(key) {
             seen.expected = seen.current;
         }
@@ -265,8 +265,10 @@ impl Coalescer {
             return Vec::new();
         }
         self.encoding.remove(tenant);
-        let late = |(key, pending): (&Key, &Pending)| (pending.is_late && key.tenant == *tenant).then(|| key.clone());
-        let late: Vec<Key> = self.pending.iter().filter_map(late).collect();
+        let late = |(key, pending): (&CoalescingKey, &Pending)| {
+            (pending.is_late && key.tenant == *tenant).then(|| key.clone())
+        };
+        let late: Vec<CoalescingKey> = self.pending.iter().filter_map(late).collect();
         late.iter().filter_map(|key| self.take_incomplete(key)).collect()
     }
 
@@ -335,12 +337,12 @@ impl Inner {
     /// Handles an outcome from the protocol's writer: notifies the request, or all requests in a combined one.
     pub(super) fn on_outcome(&mut self, id: WriteRequestId, outcome: QuorumWriteOutcome) {
         let Some(combined) = self.coalescing.take_combined(id) else {
-            return self.end(id, Event::Done(outcome));
+            return self.end(id, DeliveryEvent::Done(outcome));
         };
         for request in combined.requests {
             // Any one of the parts can be the invalid one.
             let is_unclear = combined.is_combined && outcome == QuorumWriteOutcome::Invalid;
-            self.end(request, if is_unclear { Event::SendAlone } else { Event::Done(outcome) });
+            self.end(request, if is_unclear { DeliveryEvent::SendAlone } else { DeliveryEvent::Done(outcome) });
         }
     }
 
@@ -349,7 +351,7 @@ impl Inner {
         let Some(requests) = self.coalescing.take_combined(id).map(|combined| combined.requests) else {
             return Vec::new();
         };
-        requests.into_iter().for_each(|request| self.end(request, Event::SendAlone));
+        requests.into_iter().for_each(|request| self.end(request, DeliveryEvent::SendAlone));
         self.core.abandon(id)
     }
 
@@ -363,12 +365,12 @@ impl Inner {
 }
 
 /// A guard that counts a request as being encoded until it is dropped.
-pub(crate) struct Encoding<'a> {
+pub(crate) struct EncodingGuard<'a> {
     outgoing: &'a Arc<Outgoing>,
     tenant: TenantId,
 }
 
-impl Drop for Encoding<'_> {
+impl Drop for EncodingGuard<'_> {
     fn drop(&mut self) {
         let mut inner = self.outgoing.inner.lock();
         let late = inner.coalescing.encoding_done(&self.tenant);
@@ -378,9 +380,9 @@ impl Drop for Encoding<'_> {
 
 impl Outgoing {
     /// Counts a request that is being encoded, so that pending batches wait for it.
-    pub(crate) fn encoding_started(self: &Arc<Outgoing>, tenant: &TenantId) -> Encoding<'_> {
+    pub(crate) fn encoding_started(self: &Arc<Outgoing>, tenant: &TenantId) -> EncodingGuard<'_> {
         *self.inner.lock().coalescing.encoding.entry(tenant.clone()).or_default() += 1;
-        Encoding { outgoing: self, tenant: tenant.clone() }
+        EncodingGuard { outgoing: self, tenant: tenant.clone() }
     }
 
     /// Adds a part to a pending batch, and sends the batches that are complete. The caller has reserved the part's

@@ -10,10 +10,10 @@ use role_api::RpcError;
 use tokio::sync::Notify;
 
 use super::LimitedSeries;
-use crate::refusals::Refusal;
+use crate::refusals::PushRejection;
 
 /// What the task of a request has to act on.
-pub(crate) enum Event {
+pub(crate) enum DeliveryEvent {
     /// A replica requests these definitions.
     Define { to: ReplicaId, group: GroupId, batch: Batch, ids: Vec<SeriesId> },
     /// The group takes no samples before this time, or not these new series: the batch has to be split.
@@ -26,7 +26,7 @@ pub(crate) enum Event {
 
 /// The acknowledgements of replicas, and their latest failures for error messages.
 #[derive(Debug, Default)]
-pub(crate) struct Replies {
+pub(crate) struct PushReplies {
     pub(crate) acknowledged: Vec<(GroupId, ReplicaId)>,
     pub(crate) unavailable: Option<String>,
     pub(crate) limit_bytes: Option<usize>,
@@ -36,33 +36,33 @@ pub(crate) struct Replies {
 /// The events of one request. There is at most one per batch and replica, and one at the end of each batch.
 #[derive(Default)]
 pub(crate) struct EventQueue {
-    events: Mutex<(Vec<Event>, Replies)>,
+    events: Mutex<(Vec<DeliveryEvent>, PushReplies)>,
     pub(crate) wake: Notify,
 }
 
 impl EventQueue {
-    pub(super) fn push(&self, event: Event) {
+    pub(super) fn push(&self, event: DeliveryEvent) {
         self.events.lock().0.push(event);
         self.wake.notify_one();
     }
 
-    pub(crate) fn take(&self) -> Vec<Event> {
+    pub(crate) fn take(&self) -> Vec<DeliveryEvent> {
         std::mem::take(&mut self.events.lock().0)
     }
 
-    pub(crate) fn take_replies(&self) -> Replies {
+    pub(crate) fn take_replies(&self) -> PushReplies {
         std::mem::take(&mut self.events.lock().1)
     }
 
     pub(super) fn note_reply(&self, group: GroupId, from: &ReplicaId, reply: &Result<PushReply, RpcError>) {
-        let Replies { acknowledged, unavailable, limit_bytes, rejected } = &mut self.events.lock().1;
+        let PushReplies { acknowledged, unavailable, limit_bytes, rejected } = &mut self.events.lock().1;
         match reply {
             Err(error) => *unavailable = Some(format!("{from}: {error}")),
             Ok(PushReply::NotNow(NotNow::SubstituteFull)) => {
                 *unavailable = Some(format!("{from} has no memory for more series of the group that has failed over"));
             }
             Ok(PushReply::NotNow(_)) => {
-                let reason = Refusal::of(reply).map_or("", Refusal::as_str);
+                let reason = PushRejection::of(reply).map_or("", PushRejection::as_str);
                 *unavailable = Some(format!("{from} accepts no samples now: {reason}"));
             }
             Ok(PushReply::Full { limit_bytes: limit }) => *limit_bytes = Some(*limit),

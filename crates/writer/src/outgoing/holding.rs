@@ -14,7 +14,7 @@ use process::task;
 use replication::writer::{Effect, WriteRequestId};
 use tracing::Instrument as _;
 
-use super::coalescing::{Key, PendingBatch, PendingPart};
+use super::coalescing::{CoalescingKey, PendingBatch, PendingPart};
 use super::{Inner, Outgoing};
 
 /// A group's held batches are sent once they have this many samples. Storing them then costs the group more than the
@@ -98,7 +98,7 @@ impl Outgoing {
 
     /// Submits the held batches of a group.
     pub(super) fn release(&self, inner: &mut Inner, group: GroupId) -> Vec<Effect<Batch>> {
-        let mut by_key = BTreeMap::<Key, PendingBatch>::new();
+        let mut by_key = BTreeMap::<CoalescingKey, PendingBatch>::new();
         let mut complete = Vec::new();
         for part in inner.held.by_group.remove(&group).unwrap_or_default() {
             let batch = by_key.entry(part.key.clone()).or_insert_with(|| PendingBatch::held(group));

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::support::{Fixture, Mode, NOW, Nodes, Samples, id, samples_of};
 use crate::testing::ControlPlaneModel;
-use crate::{Limits, Refusal, Writer};
+use crate::{Limits, PushRejection, Writer};
 
 /// Runs all other tasks until they wait for something, without advancing the clock.
 async fn settle() {
@@ -23,7 +23,7 @@ async fn settle() {
     }
 }
 
-fn count(writer: &Writer, refusal: Refusal) -> u64 {
+fn count(writer: &Writer, refusal: PushRejection) -> u64 {
     writer.stats().refusals.into_iter().find(|(r, _)| *r == refusal).map_or(0, |(_, count)| count)
 }
 
@@ -106,7 +106,7 @@ async fn acknowledgements_of_two_generations_do_not_add_up() {
     let both = BTreeSet::from([GenerationNumber(1), GenerationNumber(2)]);
     assert_eq!(fixture.nodes.node(0).lock().unwrap().acks.values().next(), Some(&both));
     assert!(!written.is_finished());
-    assert_eq!(count(&fixture.writer, Refusal::Unfilled), 1);
+    assert_eq!(count(&fixture.writer, PushRejection::Unfilled), 1);
     fixture.nodes.set(1, Mode::Well);
     assert_eq!(written.await.unwrap().unwrap().stored_samples, 1);
     assert_eq!(
@@ -125,7 +125,7 @@ async fn a_writer_with_an_old_map_learns_the_generation_from_members() {
     let begun = Instant::now();
     fixture.write(&one(1, 0)).await.unwrap();
     settle().await;
-    assert_eq!(count(&fixture.writer, Refusal::Stale), 1);
+    assert_eq!(count(&fixture.writer, PushRejection::Stale), 1);
     assert_eq!(begun.elapsed(), Duration::ZERO);
     // Once the new member is filled, it counts.
     fixture.plane.fill_last(GroupId(0));
@@ -171,10 +171,10 @@ async fn definitions_are_sent_to_members_that_ask_and_the_batch_stays_the_same()
     }
     fixture.nodes.check_equal_bytes();
     // The writer knows again that the members have the definitions.
-    let needs = count(&fixture.writer, Refusal::Need);
+    let needs = count(&fixture.writer, PushRejection::Need);
     fixture.write(&all(4)).await.unwrap();
     settle().await;
-    assert_eq!(count(&fixture.writer, Refusal::Need), needs);
+    assert_eq!(count(&fixture.writer, PushRejection::Need), needs);
     assert_eq!(fixture.writer.stats().in_flight_bytes, 0);
 }
 
@@ -259,7 +259,7 @@ async fn rejections_by_two_members_are_returned_at_once() {
     fixture.write(&one(1, 4)).await.unwrap();
     settle().await;
     assert_eq!((begun.elapsed(), fixture.writer.stats().open_requests), (Duration::ZERO, 0));
-    assert_eq!((fixture.writer.stats().in_flight_bytes, count(&fixture.writer, Refusal::Refused)), (0, 3));
+    assert_eq!((fixture.writer.stats().in_flight_bytes, count(&fixture.writer, PushRejection::Refused)), (0, 3));
 }
 
 #[tokio::test(start_paused = true)]
