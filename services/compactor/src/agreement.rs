@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
-use crate::Policy;
+use crate::CompactorPolicy;
 
 /// Minimum time between two reads of the records. A node writes its record within about that time of joining.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
@@ -71,11 +71,11 @@ impl RetentionAgreement {
     }
 
     /// Returns `policy` with the retention that is in force now.
-    pub fn apply_to(&self, policy: Policy) -> Policy {
+    pub fn apply_to(&self, policy: CompactorPolicy) -> CompactorPolicy {
         let (map, records) = self.current();
         let NodeRetention { time_ms, bytes } = in_force(&map, &records);
         let recorded_retention = longest(&records).time_ms.map(DurationMs);
-        Policy { retention: time_ms.map(DurationMs), recorded_retention, retention_bytes: bytes, ..policy }
+        CompactorPolicy { retention: time_ms.map(DurationMs), recorded_retention, retention_bytes: bytes, ..policy }
     }
 
     /// Logs the retention of this node, and reads those of the others. Call it when the node has joined, before the
@@ -325,7 +325,8 @@ mod tests {
     #[tokio::test]
     async fn a_node_without_a_record_suspends_the_retention_and_leaves_the_recorded_one() {
         let agreement = Fixture::new(ClusterId::of_equal_nodes(7)).started("a", 30).await;
-        let of_flags = Policy::of_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
+        let of_flags =
+            CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
         let policy = agreement.apply_to(of_flags);
         assert_eq!((policy.retention, policy.recorded_retention), (None, Some(DurationMs::hours(24 * 30))));
     }

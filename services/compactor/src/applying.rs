@@ -12,7 +12,7 @@ use model::{DurationMs, TenantId, TimeRange, TimestampMs};
 use storage::chain;
 use tracing::warn;
 
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::sparing::applies;
 use crate::{Compactor, Error};
 
@@ -32,7 +32,7 @@ pub(crate) struct Erasure {
 impl Compactor {
     /// Counts the blocks of each deletion, and announces the end of the deletions that have none. Returns the
     /// unfinished deletions first.
-    pub(crate) async fn follow_deletions(&mut self, view: &View) -> Vec<Erasure> {
+    pub(crate) async fn follow_deletions(&mut self, view: &BucketView) -> Vec<Erasure> {
         let deletions = self.config.deletions.current();
         let mut blocks: BTreeMap<u64, usize> = deletions.iter().map(|deleted| (deleted.id, 0)).collect();
         self.is_affected.retain(|(_, id), _| blocks.contains_key(id));
@@ -64,7 +64,7 @@ impl Compactor {
     /// Rewrites the next block of each tenant that has deleted samples, and starts no further rewrite after `until`.
     /// Returns false if there is no such block. In that case, deletions that no block has needed for the removal delay
     /// are removed from the cluster map.
-    pub(crate) async fn apply_next_deletions(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
+    pub(crate) async fn apply_next_deletions(&mut self, view: &BucketView, until: TimestampMs) -> Result<bool, Error> {
         let deletions = self.config.deletions.current();
         if deletions.is_empty() {
             return Ok(false);
@@ -101,7 +101,7 @@ impl Compactor {
 
     /// Whether this compactor may rewrite a block. Blocks of other owners stay, and so do the deletions that hide their
     /// samples.
-    pub(crate) fn can_rewrite(&self, view: &View, meta: &BlockMeta) -> bool {
+    pub(crate) fn can_rewrite(&self, view: &BucketView, meta: &BlockMeta) -> bool {
         let is_excluded =
             view.listed.get(&meta.ulid).is_none_or(|listed| listed.has_deletion_mark || listed.has_no_compact_mark);
         let is_gone = view.superseded.contains_key(&meta.ulid) || view.deleted.contains(&meta.ulid);
@@ -111,7 +111,12 @@ impl Compactor {
 
     /// The deletions of which a block still has samples. Those of a block that was just deleted stay in force for
     /// another round, because others may still read it.
-    async fn affected(&mut self, view: &View, meta: &Arc<BlockMeta>, deletions: &[DeletedRange]) -> Vec<DeletedRange> {
+    async fn affected(
+        &mut self,
+        view: &BucketView,
+        meta: &Arc<BlockMeta>,
+        deletions: &[DeletedRange],
+    ) -> Vec<DeletedRange> {
         let applied = applied_deletions(meta);
         let is_open = |deleted: &&DeletedRange| {
             !applied.contains(&deleted.id)
@@ -147,7 +152,7 @@ impl Compactor {
     }
 
     /// Removes deletions from the cluster map. `deletions` are those that no block of `view` needs.
-    async fn forget_deletions(&self, view: &View, mut deletions: Vec<&DeletedRange>) -> Result<(), Error> {
+    async fn forget_deletions(&self, view: &BucketView, mut deletions: Vec<&DeletedRange>) -> Result<(), Error> {
         if deletions.is_empty() {
             return Ok(());
         }

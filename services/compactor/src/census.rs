@@ -11,14 +11,14 @@ use storage::chain;
 use tracing::warn;
 use ulid::Ulid;
 
-use crate::schedule::{Schedule, age};
+use crate::schedule::{RetentionSchedule, age};
 
 /// The retention of a tenant's series now, and after the one-day grace period.
 #[derive(Debug)]
-pub(crate) struct Change {
-    pub(crate) in_force: Schedule,
+pub(crate) struct RetentionChange {
+    pub(crate) in_force: RetentionSchedule,
     /// The schedule after the grace period. It has exactly one list.
-    pub(crate) wanted: Schedule,
+    pub(crate) wanted: RetentionSchedule,
 }
 
 /// A block that can expire.
@@ -39,7 +39,7 @@ pub(crate) struct Census {
 
 /// The data that a change removes and that would stay without it.
 #[derive(Debug, Default)]
-pub(crate) struct Loss {
+pub(crate) struct RetentionLoss {
     /// The largest number of removed series in one block. A series is usually in many blocks.
     pub(crate) series: u64,
     /// Removed bytes, estimated from the share of the series in each block.
@@ -73,7 +73,7 @@ impl Census {
     }
 
     /// Counts the series of a block. Needs about 40 bytes for each series.
-    fn take(block: &Block, change: &Change) -> Result<Census, ReadError> {
+    fn take(block: &Block, change: &RetentionChange) -> Result<Census, ReadError> {
         let mut series = block.postings(&[])?;
         series.sort_unstable();
         let in_force = change.in_force.decisions(block, &series)?;
@@ -101,7 +101,7 @@ impl Censuses {
         &mut self,
         bucket: &Bucket,
         meta: &Arc<BlockMeta>,
-        change: &Arc<Change>,
+        change: &Arc<RetentionChange>,
     ) -> Option<Arc<Census>> {
         let ids = [change.in_force.id, change.wanted.id];
         if let Some((_, census)) = self.known.get(&meta.ulid).filter(|(known, _)| *known == ids) {
@@ -129,10 +129,10 @@ impl Censuses {
         &mut self,
         bucket: &Bucket,
         blocks: &[SizedBlock],
-        change: &Arc<Change>,
+        change: &Arc<RetentionChange>,
         at: TimestampMs,
-    ) -> Loss {
-        let mut loss = Loss::default();
+    ) -> RetentionLoss {
+        let mut loss = RetentionLoss::default();
         for SizedBlock { meta, bytes } in blocks {
             let age = age(meta, at);
             if change.wanted.expired_id(age).is_none() || change.wanted.id == change.in_force.id {
@@ -159,7 +159,7 @@ impl Censuses {
         &mut self,
         bucket: &Bucket,
         blocks: &[SizedBlock],
-        change: &Arc<Change>,
+        change: &Arc<RetentionChange>,
         entries: usize,
     ) -> Option<BTreeSet<usize>> {
         let mut unused: BTreeSet<usize> = (0..entries).collect();
@@ -174,10 +174,10 @@ impl Censuses {
     }
 }
 
-impl Loss {
+impl RetentionLoss {
     /// Describes the loss in a sentence for users.
     pub(crate) fn text(&self) -> String {
-        let Loss { series, blocks, uncounted_blocks, .. } = self;
+        let RetentionLoss { series, blocks, uncounted_blocks, .. } = self;
         // Choose a unit that gives at most four digits.
         let unit = 1 << (self.bytes.max(1).ilog2().saturating_sub(3) / 10 * 10);
         let size = config::ByteSize(i64::try_from(self.bytes / unit * unit).unwrap_or(i64::MAX));

@@ -14,10 +14,10 @@ use tracing::{info, warn};
 use ulid::Ulid;
 
 use crate::converting::Conversions;
-use crate::gate::Gate;
+use crate::gate::RemovalGate;
 use crate::series_expiry::{SeriesAges, SeriesState};
 use crate::tenancy::TenancyState;
-use crate::{Config, Policy};
+use crate::{CompactorPolicy, Config};
 
 /// A round begins no further merge after this time, because its list of blocks gets old.
 const MERGING_TIME: DurationMs = DurationMs::mins(5);
@@ -97,13 +97,13 @@ pub struct Compactor {
     pub(crate) conversions: Conversions,
     pub(crate) tenancy: TenancyState,
     pub(crate) series: SeriesState,
-    pub(crate) gate: Gate,
+    pub(crate) gate: RemovalGate,
 }
 
 /// The bucket at the beginning of a round.
-pub(crate) struct View {
+pub(crate) struct BucketView {
     pub(crate) now: TimestampMs,
-    pub(crate) policy: Policy,
+    pub(crate) policy: CompactorPolicy,
     pub(crate) tenants: Arc<TenantsFile>,
     pub(crate) listed: BTreeMap<Ulid, BlockObjects>,
     pub(crate) metas: BTreeMap<Ulid, Arc<BlockMeta>>,
@@ -135,7 +135,7 @@ impl Compactor {
             conversions: Conversions::default(),
             tenancy: TenancyState::default(),
             series: SeriesState::default(),
-            gate: Gate::default(),
+            gate: RemovalGate::default(),
         }
     }
 
@@ -216,7 +216,7 @@ impl Compactor {
         Ok(has_merged)
     }
 
-    async fn look(&mut self) -> Result<View, Error> {
+    async fn look(&mut self) -> Result<BucketView, Error> {
         // Refresh first and list second, so that each known block is also listed.
         self.config.blocks.refresh().await?;
         let listed = self.bucket().inventory().await?;
@@ -242,8 +242,17 @@ impl Compactor {
         let deleted = BTreeSet::new();
         let tenants = self.config.tenants.current();
         let ends_wait = self.config.progress.removals.is_end_requested();
-        let mut view =
-            View { now, policy, tenants, listed, metas, superseded, deleted, series: SeriesAges::default(), ends_wait };
+        let mut view = BucketView {
+            now,
+            policy,
+            tenants,
+            listed,
+            metas,
+            superseded,
+            deleted,
+            series: SeriesAges::default(),
+            ends_wait,
+        };
         self.find_owners(&mut view).await;
         Ok(view)
     }

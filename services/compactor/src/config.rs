@@ -11,7 +11,7 @@ use model::{Clock, DurationMs};
 use tenants::Tenants;
 use tokio::sync::Notify;
 
-use crate::{Metrics, Progress};
+use crate::{CompactorProgress, Metrics};
 
 /// Removes deletions from the cluster map, by their ids, unless an ingester may still hold their samples.
 pub type ForgetDeletions = Arc<dyn Fn(Vec<u64>) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
@@ -27,7 +27,7 @@ pub enum ExpiryScope {
 
 /// What the compactor merges and deletes. The policy may change from round to round.
 #[derive(Clone, Copy, Debug)]
-pub struct Policy {
+pub struct CompactorPolicy {
     /// Whether blocks are merged. Another compactor may look after the bucket.
     pub merges: bool,
     /// The format that blocks get; `None`: they keep theirs. Parquet is written in the newest version that is allowed.
@@ -87,7 +87,7 @@ pub struct Config {
     /// The tenants, with the retention of each.
     pub tenants: Tenants,
     /// Returns the policy. It is called in each round.
-    pub policy: Arc<dyn Fn() -> Policy + Send + Sync>,
+    pub policy: Arc<dyn Fn() -> CompactorPolicy + Send + Sync>,
     /// Whether a task is this compactor's, by a hash. Several compactors share the work by it.
     pub is_own_task: Arc<dyn Fn(u64) -> bool + Send + Sync>,
     /// Samples that merged blocks must not have.
@@ -99,5 +99,5 @@ pub struct Config {
     /// Notifying it starts the next round at once.
     pub wake: Arc<Notify>,
     pub metrics: Metrics,
-    pub progress: Progress,
+    pub progress: CompactorProgress,
 }

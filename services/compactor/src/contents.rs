@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use ulid::Ulid;
 
 use crate::sparing::applies;
-use crate::{ControlPlane, ControlPlaneError};
+use crate::{CompactorControlPlane, ControlPlaneError};
 
 /// Maximum number of bucket listings for one request.
 const LISTINGS_MAX: usize = 5;
@@ -22,7 +22,7 @@ const LISTINGS_MAX: usize = 5;
 pub struct BackupSource {
     pub blocks: Arc<Blocks>,
     pub map: watch::Receiver<Arc<ClusterMap>>,
-    pub control_plane: Box<dyn ControlPlane>,
+    pub control_plane: Box<dyn CompactorControlPlane>,
     /// The time before which all samples are in the bucket, if it is known.
     pub complete_before: Box<dyn Fn() -> Option<TimestampMs> + Send + Sync>,
     pub wall_clock: Clock,

@@ -16,7 +16,7 @@ use storage::chain;
 use tracing::error;
 use ulid::Ulid;
 
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::gate::RewritePermit;
 use crate::merging::SETTLED_AFTER;
 use crate::progress::FormatReport;
@@ -41,7 +41,7 @@ pub(crate) struct Conversions {
 
 impl Compactor {
     /// Computes the space that conversions may use in this round, and updates the status.
-    pub(crate) fn follow_formats(&mut self, view: &View, does_chores: bool) {
+    pub(crate) fn follow_formats(&mut self, view: &BucketView, does_chores: bool) {
         self.conversions.measured.retain(|ulid, _| view.listed.contains_key(ulid));
         self.conversions.failed.retain(|ulid, _| view.listed.contains_key(ulid));
         let is_read =
@@ -77,7 +77,7 @@ impl Compactor {
     }
 
     /// Converts blocks, the newest first, and begins no further one after `until`. Returns false if there is none.
-    pub(crate) async fn convert_next(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
+    pub(crate) async fn convert_next(&mut self, view: &BucketView, until: TimestampMs) -> Result<bool, Error> {
         let mut has_converted = false;
         for meta in self.due_conversions(view) {
             let job = CompactionJob { window: meta.range(), blocks: vec![meta] };
@@ -94,7 +94,7 @@ impl Compactor {
 
     /// Whether the inputs of a block wait for the check of its copy in the bucket. A block that is merged from it would
     /// replace them without that check.
-    pub(crate) fn awaits_check(&self, view: &View, meta: &BlockMeta) -> bool {
+    pub(crate) fn awaits_check(&self, view: &BucketView, meta: &BlockMeta) -> bool {
         let waits = |(input, by): (&Ulid, &Ulid)| {
             *by == meta.ulid
                 && !self.is_marked(view, *input)
@@ -107,7 +107,7 @@ impl Compactor {
     /// Merges blocks into one in the scratch folder, in the format that is due. Returns `None` if it has no samples.
     pub(crate) async fn write_in_format(
         &mut self,
-        view: &View,
+        view: &BucketView,
         inputs: Vec<Arc<BlockMeta>>,
         permit: &RewritePermit,
     ) -> Result<Option<BlockMeta>, Error> {
@@ -136,7 +136,7 @@ impl Compactor {
 
     /// The blocks to convert, the newest first. A Parquet block of the earlier version stays as it is until it is
     /// merged.
-    fn due_conversions(&self, view: &View) -> Vec<Arc<BlockMeta>> {
+    fn due_conversions(&self, view: &BucketView) -> Vec<Arc<BlockMeta>> {
         let Some(format) = view.policy.usable_format().filter(|_| view.policy.merges) else { return Vec::new() };
         let settled = match format {
             // Younger blocks are about to be merged, or ingesters still refer to them.
@@ -157,14 +157,14 @@ impl Compactor {
     }
 
     /// The bytes that the bucket gains if these blocks become one in Prometheus' format.
-    fn growth(&self, view: &View, inputs: &[Arc<BlockMeta>]) -> u64 {
+    fn growth(&self, view: &BucketView, inputs: &[Arc<BlockMeta>]) -> u64 {
         let estimate = inputs.iter().map(|meta| view.growth(meta)).fold(0, u64::saturating_add);
         let measured = inputs.iter().filter_map(|meta| self.conversions.measured.get(&meta.ulid)).copied();
         measured.fold(estimate, u64::max)
     }
 
     /// Counts the real size of the block in the scratch folder, and removes the block if it does not fit.
-    fn take_room(&mut self, view: &View, inputs: &[Arc<BlockMeta>]) -> Result<(), Error> {
+    fn take_room(&mut self, view: &BucketView, inputs: &[Arc<BlockMeta>]) -> Result<(), Error> {
         let path = &self.config.scratch;
         let bytes = folder_bytes(path).map_err(|source| Error::Scratch { path: path.clone(), source })?;
         let growth_bytes = inputs.iter().fold(bytes, |left, input| left.saturating_sub(view.bytes(input)));
@@ -179,12 +179,12 @@ impl Compactor {
         Err(Error::NoRoom { growth_bytes })
     }
 
-    pub(crate) fn is_marked(&self, view: &View, ulid: Ulid) -> bool {
+    pub(crate) fn is_marked(&self, view: &BucketView, ulid: Ulid) -> bool {
         view.has_mark(ulid) || self.marks.contains_key(&ulid)
     }
 }
 
-impl View {
+impl BucketView {
     fn bytes(&self, meta: &BlockMeta) -> u64 {
         self.listed.get(&meta.ulid).map_or(0, |listed| listed.bytes)
     }

@@ -23,12 +23,12 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 use ulid::Ulid;
 
-use self::note::{Announced, Note, Round, Step};
-use self::report::Line;
+use self::note::{Announced, GateNote, GateRound, GateStep};
+use self::report::RemovalLine;
 pub(crate) use self::report::Removals;
-use crate::census::Change;
-use crate::compactor::View;
-use crate::removals::{self, Reason, StoredBlock};
+use crate::census::RetentionChange;
+use crate::compactor::BucketView;
+use crate::removals::{self, RemovalReason, StoredBlock};
 use crate::retention::Ages;
 use crate::schedule::age;
 use crate::{Compactor, Error, ExpiryScope};
@@ -54,7 +54,7 @@ pub(crate) struct RewritePermit {
 
 #[derive(Clone)]
 pub(crate) struct ExpiredSeries {
-    change: Arc<Change>,
+    change: Arc<RetentionChange>,
     /// The longest retention whose series may be removed from all of the blocks.
     age: DurationMs,
     /// See [`crate::schedule::Schedule::expired_id`].
@@ -62,15 +62,15 @@ pub(crate) struct ExpiredSeries {
 }
 
 /// The state that the compactor with the chores keeps between rounds.
-pub(crate) struct Gate {
+pub(crate) struct RemovalGate {
     /// The monotonic clock.
     pub(crate) uptime: Box<dyn Fn() -> Duration + Send + Sync>,
     pub(crate) disk_space: room::DiskSpace,
     /// `None` unless this process did the chores in the last round.
     last_round: Option<Clocks>,
-    note: Note,
+    note: GateNote,
     /// The note as it is in the bucket. It differs from `note` while writing fails, and by `unsaved_ms`.
-    stored: Note,
+    stored: GateNote,
     /// The waiting time that only `note` has.
     unsaved_ms: i64,
     /// The waiting time that this process has written.
@@ -92,15 +92,15 @@ struct Clocks {
     wall: TimestampMs,
 }
 
-impl Default for Gate {
-    fn default() -> Gate {
+impl Default for RemovalGate {
+    fn default() -> RemovalGate {
         let started = Instant::now();
-        Gate {
+        RemovalGate {
             uptime: Box::new(move || started.elapsed()),
             disk_space: std::sync::Arc::new(crate::merging::space),
             last_round: None,
-            note: Note::default(),
-            stored: Note::default(),
+            note: GateNote::default(),
+            stored: GateNote::default(),
             unsaved_ms: 0,
             saved_ms: 0,
             is_write_failing: false,
@@ -133,10 +133,10 @@ impl ExpiredSeries {
 
 impl Compactor {
     /// Announces removals, and marks and deletes the blocks whose wait is over.
-    pub(crate) async fn pass_gate(&mut self, view: &View, ages: &Ages) -> Result<(), Error> {
+    pub(crate) async fn pass_gate(&mut self, view: &BucketView, ages: &Ages) -> Result<(), Error> {
         let blocks = self.stored_blocks(view).await;
         let mut removals = removals::propose(&blocks, view, ages);
-        let due = removals.iter().filter(|removal| removal.reason != Reason::Series && removal.is_due());
+        let due = removals.iter().filter(|removal| removal.reason != RemovalReason::Series && removal.is_due());
         let due: BTreeSet<Ulid> = due.map(|removal| removal.meta.ulid).collect();
         removals.retain(|removal| !self.is_marked(view, removal.meta.ulid));
 
@@ -146,7 +146,7 @@ impl Compactor {
             self.gate.note.end_wait(step, view.policy.listing_age_max.0);
             self.config.progress.removals.clear_request();
         }
-        let round = Round {
+        let round = GateRound {
             step,
             removals,
             newest: removals::newest_end(blocks.iter().map(|block| &block.meta), view.now),
@@ -184,7 +184,7 @@ impl Compactor {
     }
 
     /// What a merge of these blocks of one tenant may leave out. Deleted samples do not wait.
-    pub(crate) fn rewrite_permit(&self, view: &View, metas: &[Arc<BlockMeta>]) -> RewritePermit {
+    pub(crate) fn rewrite_permit(&self, view: &BucketView, metas: &[Arc<BlockMeta>]) -> RewritePermit {
         let other_deletions = match view.policy.expiring {
             // The blocks of an earlier cluster are rewritten without an adoption, and its deletions miss the new block.
             ExpiryScope::All => self.config.blocks.other_deletions(),
@@ -198,7 +198,7 @@ impl Compactor {
     }
 
     /// Whether a rewrite of this block would leave out expired series.
-    pub(crate) async fn has_expired_series(&mut self, view: &View, meta: &Arc<BlockMeta>) -> bool {
+    pub(crate) async fn has_expired_series(&mut self, view: &BucketView, meta: &Arc<BlockMeta>) -> bool {
         let Some(expired) = self.expired_series(view, std::slice::from_ref(meta)) else { return false };
         if bucket::expired_series(meta) == Some(expired.id) {
             return false;
@@ -208,19 +208,21 @@ impl Compactor {
     }
 
     /// Records the expired series that a merge of `blocks` has left out.
-    pub(crate) fn note_rewrite(&mut self, view: &View, blocks: &[Ulid], permit: &RewritePermit) {
+    pub(crate) fn note_rewrite(&mut self, view: &BucketView, blocks: &[Ulid], permit: &RewritePermit) {
         let Some(expired) = &permit.expired else { return };
         let is_done = |Announced { removal, .. }: &mut Announced| {
-            removal.reason == Reason::Series && removal.in_force <= expired.age.0 && blocks.contains(&removal.meta.ulid)
+            removal.reason == RemovalReason::Series
+                && removal.in_force <= expired.age.0
+                && blocks.contains(&removal.meta.ulid)
         };
         for done in self.gate.announced.extract_if(.., is_done) {
-            self.gate.note.add_removed(Line::new(&done.removal, view, view.now));
+            self.gate.note.add_removed(RemovalLine::new(&done.removal, view, view.now));
         }
     }
 
     /// Announces the end of the `unneeded` deletions, of which no block has samples. The wait of all other deletions
     /// starts again.
-    pub(crate) async fn announce_forgetting(&mut self, view: &View, unneeded: &[u64]) {
+    pub(crate) async fn announce_forgetting(&mut self, view: &BucketView, unneeded: &[u64]) {
         let before = std::mem::take(&mut self.gate.note.deletions);
         if view.policy.forgetting_delay() > DurationMs::ZERO {
             self.gate.note.deletions = unneeded.iter().map(|id| (*id, before.get(id).copied().unwrap_or(0))).collect();
@@ -228,7 +230,7 @@ impl Compactor {
         self.write_note(view).await;
     }
 
-    pub(crate) fn may_forget(&self, view: &View, deletion: u64) -> bool {
+    pub(crate) fn may_forget(&self, view: &BucketView, deletion: u64) -> bool {
         self.gate.note.deletions.get(&deletion).copied().unwrap_or(0) >= view.policy.forgetting_delay().0
     }
 
@@ -238,7 +240,7 @@ impl Compactor {
     }
 
     /// The expired series that a merge of these blocks may leave out. `None` if there can be none.
-    fn expired_series(&self, view: &View, metas: &[Arc<BlockMeta>]) -> Option<ExpiredSeries> {
+    fn expired_series(&self, view: &BucketView, metas: &[Arc<BlockMeta>]) -> Option<ExpiredSeries> {
         let change = view.series.changes.get(tenant_of(metas.first()?))?.clone();
         // `None` sorts first.
         let age = *metas.iter().map(|meta| self.gate.series_ages.get(&meta.ulid)).min()??;
@@ -248,11 +250,11 @@ impl Compactor {
 
     /// Reads the note from the bucket. The time since the last round counts only if no other compactor has written the
     /// note meanwhile, so no time counts twice.
-    async fn read_note(&mut self, view: &View) -> Result<Step, Error> {
-        let stored: Note = match self.bucket().removals(&self.config.cluster).await {
+    async fn read_note(&mut self, view: &BucketView) -> Result<GateStep, Error> {
+        let stored: GateNote = match self.bucket().removals(&self.config.cluster).await {
             Err(e @ bucket::Error::Json { .. }) => {
                 warn!(error = chain(&e), "the delay of all removals starts again");
-                Note::default()
+                GateNote::default()
             }
             read => read?.unwrap_or_default(),
         };
@@ -270,7 +272,7 @@ impl Compactor {
         gate.unsaved_ms = gate.unsaved_ms.saturating_add(elapsed_ms);
         // A suspend moves both clocks at once. A jump of the wall clock reaches the settled one only later.
         let passed = last_round.map(|last| (now.settled - last.settled).min(now.wall - last.wall));
-        Ok(Step {
+        Ok(GateStep {
             now: now.wall,
             slept: passed.map(|passed| DurationMs(passed.0.saturating_sub(elapsed_ms))),
             elapsed_ms,
@@ -281,10 +283,10 @@ impl Compactor {
 
     /// Writes the note to the bucket. After a failure the note stays in memory: a full disk must not stop the removals
     /// that free space.
-    async fn write_note(&mut self, view: &View) {
+    async fn write_note(&mut self, view: &BucketView) {
         // A bucket with only other owners' blocks, or a wrong bucket, gets no note.
         let is_unused = !view.metas.values().any(|meta| self.expires(view, meta));
-        if self.gate.note == self.gate.stored || is_unused && self.gate.stored == Note::default() {
+        if self.gate.note == self.gate.stored || is_unused && self.gate.stored == GateNote::default() {
             return;
         }
         // The interval doubles, so that the wait also adds up in a process that restarts often.
@@ -310,7 +312,7 @@ fn is_unmerged(meta: &BlockMeta) -> bool {
     bucket::sources(meta) == [meta.ulid]
 }
 
-fn age_limits(blocks: &[StoredBlock], view: &View, ages: &Ages) -> BTreeMap<String, i64> {
+fn age_limits(blocks: &[StoredBlock], view: &BucketView, ages: &Ages) -> BTreeMap<String, i64> {
     let mut tenants: BTreeSet<&str> = blocks.iter().map(|block| tenant_of(&block.meta)).collect();
     tenants.extend(view.tenants.tenants.keys().map(TenantId::as_str).chain([TenantId::ANONYMOUS]));
     tenants.into_iter().map(|tenant| (tenant.to_owned(), removals::age_limit(view, ages, tenant))).collect()
@@ -318,11 +320,11 @@ fn age_limits(blocks: &[StoredBlock], view: &View, ages: &Ages) -> BTreeMap<Stri
 
 /// The age of each block for the expiry of series. A block counts as younger than each retention whose removal still
 /// waits.
-fn series_ages(blocks: &[StoredBlock], announced: &[Announced], view: &View) -> BTreeMap<Ulid, DurationMs> {
+fn series_ages(blocks: &[StoredBlock], announced: &[Announced], view: &BucketView) -> BTreeMap<Ulid, DurationMs> {
     let counted = blocks.iter().filter(|block| block.series.is_some());
     let mut ages: BTreeMap<_, _> =
         counted.map(|block| (block.meta.ulid, age(&block.meta, view.series.newest))).collect();
-    for waiting in announced.iter().filter(|one| one.left_ms > 0 && one.removal.reason != Reason::Size) {
+    for waiting in announced.iter().filter(|one| one.left_ms > 0 && one.removal.reason != RemovalReason::Size) {
         if let Some(age) = ages.get_mut(&waiting.removal.meta.ulid) {
             *age = DurationMs(age.0.min(waiting.removal.limit - 1));
         }

@@ -15,8 +15,8 @@ use config::tenants::SeriesRetention;
 use model::TenantId;
 use tenants::TenantsFile;
 
-use crate::Policy;
-use crate::retention::{Ages, SHORTENING_DELAY, Times};
+use crate::CompactorPolicy;
+use crate::retention::{Ages, RetentionTimes, SHORTENING_DELAY};
 
 /// Maximum number of earlier lists per tenant. Beyond it, all series are kept forever until the last of these lists
 /// ends.
@@ -27,10 +27,10 @@ const EARLIER_MAX: usize = 16;
 pub(crate) fn follow(
     before: &SeriesRetentions,
     file: &TenantsFile,
-    policy: &Policy,
+    policy: &CompactorPolicy,
     ages: &Ages,
     with_blocks: &BTreeSet<&str>,
-    times: Times,
+    times: RetentionTimes,
 ) -> SeriesRetentions {
     let mut names: BTreeSet<&str> = before.tenants.keys().map(String::as_str).collect();
     names.insert(TenantId::ANONYMOUS);
@@ -84,7 +84,7 @@ pub(crate) fn for_all(retention_ms: u64) -> Vec<RetentionEntry> {
     vec![RetentionEntry { selector: String::new(), retention_ms }]
 }
 
-fn next(before: RetentionLists, wanted: Vec<RetentionEntry>, times: Times) -> RetentionLists {
+fn next(before: RetentionLists, wanted: Vec<RetentionEntry>, times: RetentionTimes) -> RetentionLists {
     let RetentionLists { current, mut earlier } = before;
     let if_replaced_now = (times.latest + times.grace).0;
     earlier.push(EarlierList { entries: current, until: if_replaced_now });
@@ -108,9 +108,9 @@ mod tests {
 
     use super::*;
 
-    fn at(hour: i64) -> Times {
+    fn at(hour: i64) -> RetentionTimes {
         let now = TimestampMs(0) + DurationMs::hours(hour);
-        Times { settled: now, latest: now, grace: SHORTENING_DELAY }
+        RetentionTimes { settled: now, latest: now, grace: SHORTENING_DELAY }
     }
 
     /// The retention of each earlier list, and the hour at which it ends.

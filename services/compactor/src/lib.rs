@@ -42,15 +42,15 @@ mod tenancy;
 pub use agreement::{OwnRetention, RetentionAgreement};
 pub use block::Format;
 pub use compactor::{Compactor, Error};
-pub use config::{Config, ExpiryScope, ForgetDeletions, Policy};
+pub use config::{CompactorPolicy, Config, ExpiryScope, ForgetDeletions};
 pub use contents::BackupSource;
 pub use copies::remove_deleted;
 pub use merging::space;
 pub use metrics::{BackupMetrics, Metrics};
 pub use policy::{BlockLocation, RetentionTooShort};
-pub use progress::{CurrentMerge, DamagedBlock, FormatReport, Progress, ProgressReport};
+pub use progress::{CompactorProgress, CorruptBlock, CurrentMerge, FormatReport, ProgressReport};
 pub use sharing::{chores_owner, task_owner, wait_for_cluster, wake_on_changes};
-pub use state::{ControlPlane, ControlPlaneError, StateKeeper};
+pub use state::{CompactorControlPlane, ControlPlaneError, StateKeeper};
 
 #[cfg(test)]
 mod tests;

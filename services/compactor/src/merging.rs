@@ -14,7 +14,7 @@ use tracing::{info, warn};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::gate::RewritePermit;
 use crate::sparing::AppliedDeletions;
 use crate::{Compactor, Error};
@@ -43,7 +43,7 @@ impl Drop for StopOnDrop {
 impl Compactor {
     /// Runs the next job of this compactor for each tenant, so that one listing of the bucket serves all tenants. Begins
     /// no further job after `until`. Returns false if there is none.
-    pub(crate) async fn merge_next(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
+    pub(crate) async fn merge_next(&mut self, view: &BucketView, until: TimestampMs) -> Result<bool, Error> {
         self.postponed.retain(|_, until| view.now < *until);
         let candidates: Vec<MergeCandidate> =
             view.metas.values().filter_map(|meta| self.candidate(view, meta)).collect();
@@ -77,7 +77,7 @@ impl Compactor {
     }
 
     /// Runs a job unless it failed lately. Returns false if there was nothing to do.
-    pub(crate) async fn run_job(&mut self, view: &View, job: CompactionJob) -> Result<bool, Error> {
+    pub(crate) async fn run_job(&mut self, view: &BucketView, job: CompactionJob) -> Result<bool, Error> {
         let first = job.blocks[0].ulid;
         if self.postponed.contains_key(&first) || job.blocks.iter().any(|meta| self.awaits_check(view, meta)) {
             return Ok(false);
@@ -98,7 +98,7 @@ impl Compactor {
     }
 
     /// Returns the block as a merge candidate, if it may be merged.
-    pub(crate) fn candidate(&self, view: &View, meta: &Arc<BlockMeta>) -> Option<MergeCandidate> {
+    pub(crate) fn candidate(&self, view: &BucketView, meta: &Arc<BlockMeta>) -> Option<MergeCandidate> {
         let ulid = meta.ulid;
         let listed = view.listed.get(&ulid)?;
         let is_excluded = listed.has_deletion_mark || listed.has_no_compact_mark || self.marks.contains_key(&ulid);
@@ -113,7 +113,7 @@ impl Compactor {
         is_merged.then(|| MergeCandidate { meta: meta.clone(), bytes, partitions: partitions(), length_max })
     }
 
-    async fn merge(&mut self, view: &View, job: CompactionJob) -> Result<(), Error> {
+    async fn merge(&mut self, view: &BucketView, job: CompactionJob) -> Result<(), Error> {
         let bytes = job.blocks.iter().map(|meta| view.prometheus_bytes(meta)).fold(0, u64::saturating_add);
         self.prepare_scratch(bytes)?;
         let blocks: Vec<Ulid> = job.blocks.iter().map(|meta| meta.ulid).collect();

@@ -7,7 +7,7 @@ use bucket::{Clusters, ImportOwner};
 use health::{Advice, Problem, ProblemName};
 use tracing::warn;
 
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::{Compactor, ExpiryScope};
 
 impl Compactor {
@@ -21,7 +21,7 @@ impl Compactor {
     }
 
     /// Whether a block may be deleted.
-    pub(crate) fn expires(&self, view: &View, meta: &BlockMeta) -> bool {
+    pub(crate) fn expires(&self, view: &BucketView, meta: &BlockMeta) -> bool {
         view.policy.expiring == ExpiryScope::All || self.is_own(meta)
     }
 
@@ -34,7 +34,7 @@ impl Compactor {
     }
 
     /// Finds the clusters that use the bucket, if a block's owner depends on that. After an error such blocks are kept.
-    pub(crate) async fn find_owners(&mut self, view: &mut View) {
+    pub(crate) async fn find_owners(&mut self, view: &mut BucketView) {
         let own = ImportOwner::Cluster(self.config.cluster.clone());
         let metas: Vec<Arc<BlockMeta>> = view.metas.values().cloned().collect();
         let owners: Vec<ImportOwner> =

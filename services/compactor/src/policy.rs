@@ -9,7 +9,7 @@ use cluster::{ClusterMap, Feature};
 use config::{ByteSize, StorageConfig};
 use model::DurationMs;
 
-use crate::{ExpiryScope, Policy};
+use crate::{CompactorPolicy, ExpiryScope};
 
 /// Ingesters refer to the blocks of a closed range for a day, so younger blocks of a cluster must not expire.
 const CLUSTER_RETENTION_MIN: DurationMs = DurationMs::hours(48);
@@ -54,21 +54,21 @@ impl BlockLocation {
     }
 }
 
-impl Policy {
+impl CompactorPolicy {
     /// The policy with what the features of the cluster allow.
     #[must_use]
-    pub fn with_features(self, map: &ClusterMap) -> Policy {
+    pub fn with_features(self, map: &ClusterMap) -> CompactorPolicy {
         let expires_series = map.features().contains(Feature::RetentionBySeries);
-        Policy { expires_series, format_max: bucket::format_max(map.features()), ..self }
+        CompactorPolicy { expires_series, format_max: bucket::format_max(map.features()), ..self }
     }
 
     /// The policy while the WAL in the data directory `storage` has no space. Removing blocks helps only if `bucket` is
     /// a folder on the same file system.
     #[must_use]
-    pub fn with_log_out_of_space(self, storage: &Path, bucket: Option<&Path>) -> Policy {
+    pub fn with_log_out_of_space(self, storage: &Path, bucket: Option<&Path>) -> CompactorPolicy {
         let device = |folder: &Path| Some(std::fs::metadata(folder).ok()?.dev());
         let devices = device(&storage.join("log")).zip(bucket.and_then(device));
-        Policy { is_log_out_of_space: devices.is_some_and(|(log, bucket)| log == bucket), ..self }
+        CompactorPolicy { is_log_out_of_space: devices.is_some_and(|(log, bucket)| log == bucket), ..self }
     }
 
     /// [`Policy::format`], unless it waits for its feature.
@@ -99,9 +99,9 @@ impl Policy {
         size: ByteSize,
         delete_delay: DurationMs,
         small_window: ByteSize,
-    ) -> Result<Policy, RetentionTooShort> {
-        Policy::check_cluster_retention(Some(time))?;
-        Ok(Policy {
+    ) -> Result<CompactorPolicy, RetentionTooShort> {
+        CompactorPolicy::check_cluster_retention(Some(time))?;
+        Ok(CompactorPolicy {
             merges: true,
             format: None,
             format_max: Format::Prometheus,
@@ -124,12 +124,12 @@ impl Policy {
     }
 
     /// The policy for a single process with the data directory `storage`. It reads the sizes of that directory.
-    pub fn of_single_process(config: &StorageConfig, location: BlockLocation, storage: &Path) -> Policy {
+    pub fn of_single_process(config: &StorageConfig, location: BlockLocation, storage: &Path) -> CompactorPolicy {
         let is_shared = location != BlockLocation::Disk;
         let retention_bytes = config.retention_bytes(if is_shared { None } else { disk_bytes(storage) });
         // An object store is another disk.
         let counts_disk = !is_shared && retention_bytes.is_some();
-        Policy {
+        CompactorPolicy {
             merges: location.merges(),
             format: None,
             format_max: Format::Prometheus,
@@ -178,14 +178,14 @@ mod tests {
     fn a_log_without_space_counts_only_on_the_file_system_of_the_bucket() {
         let storage = tempfile::tempdir().unwrap();
         std::fs::create_dir(storage.path().join("log")).unwrap();
-        let policy = Policy::of_cluster(DurationMs::ZERO, ByteSize(0), DELETE_DELAY, ByteSize(0)).unwrap();
+        let policy = CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DELETE_DELAY, ByteSize(0)).unwrap();
         let counts = |bucket| policy.with_log_out_of_space(storage.path(), bucket).is_log_out_of_space;
         assert_eq!([Some(storage.path()), Some(Path::new("/dev")), None].map(counts), [true, false, false]);
     }
 
     #[test]
     fn a_cluster_that_refuses_a_retention_of_minutes_says_what_m_means() {
-        let refusal = |time| Policy::check_cluster_retention(Some(time)).unwrap_err().to_string();
+        let refusal = |time| CompactorPolicy::check_cluster_retention(Some(time)).unwrap_err().to_string();
         assert!(refusal(DurationMs::mins(6)).ends_with("m means minutes, not months"));
         assert!(refusal(DurationMs::hours(6)).ends_with("keep all blocks"));
     }

@@ -20,11 +20,11 @@ use tokio::sync::Semaphore;
 use tracing::warn;
 
 use crate::backup_api::as_json;
-use crate::census::{Censuses, Change, SizedBlock};
-use crate::compactor::View;
+use crate::census::{Censuses, RetentionChange, SizedBlock};
+use crate::compactor::BucketView;
 use crate::retention::Ages;
-use crate::schedule::Schedule;
-use crate::{Compactor, Policy, Progress};
+use crate::schedule::RetentionSchedule;
+use crate::{Compactor, CompactorPolicy, CompactorProgress};
 
 /// Maximum size of a request body: enough for the longest list, with escapes.
 const BODY_BYTES_MAX: usize = 256 << 10;
@@ -37,7 +37,7 @@ const COUNTING_TIME: Duration = Duration::from_secs(300);
 pub(crate) struct Holdings {
     pub(crate) bucket: Bucket,
     cluster: String,
-    policy: Policy,
+    policy: CompactorPolicy,
     now: TimestampMs,
     /// By tenant, the newest first.
     blocks: BTreeMap<String, Vec<SizedBlock>>,
@@ -55,7 +55,7 @@ struct Proposal {
 }
 
 struct Api {
-    progress: Progress,
+    progress: CompactorProgress,
     /// Allows one request at a time, because each opens a block.
     place: Semaphore,
 }
@@ -78,7 +78,7 @@ enum PreviewError {
 
 impl Compactor {
     /// Hands the blocks of this round to the route.
-    pub(crate) fn publish_holdings(&self, view: &View) -> Arc<Holdings> {
+    pub(crate) fn publish_holdings(&self, view: &BucketView) -> Arc<Holdings> {
         let mut blocks = BTreeMap::<String, Vec<SizedBlock>>::new();
         for (ulid, meta) in &view.metas {
             let is_gone = view.superseded.contains_key(ulid) || view.deleted.contains(ulid) || view.has_mark(*ulid);
@@ -114,9 +114,9 @@ impl Holdings {
         let wanted = RetentionLists { current, earlier: Vec::new() };
         let ages = bucket.retentions(cluster).await?.map_or(Ages::OfCluster, Ages::ByTenant);
         let stored = bucket.series_retentions(cluster).await?.and_then(|mut all| all.tenants.remove(&tenant));
-        let change = Arc::new(Change {
-            in_force: Schedule::new(&stored.unwrap_or_default(), ages.retention(&tenant, policy), policy),
-            wanted: Schedule::new(&wanted, policy.retention_of(retention_ms), policy),
+        let change = Arc::new(RetentionChange {
+            in_force: RetentionSchedule::new(&stored.unwrap_or_default(), ages.retention(&tenant, policy), policy),
+            wanted: RetentionSchedule::new(&wanted, policy.retention_of(retention_ms), policy),
         });
         let blocks = self.blocks_of(&tenant);
         let mut censuses = Censuses::default();
@@ -141,7 +141,7 @@ impl std::fmt::Debug for Holdings {
     }
 }
 
-impl Progress {
+impl CompactorProgress {
     /// The preview for `narthex tool check tenants`. Only operators may use it.
     pub fn routes(&self) -> Router {
         let api = Arc::new(Api { progress: self.clone(), place: Semaphore::new(1) });

@@ -28,7 +28,7 @@ pub struct CurrentMerge {
 
 /// A block that is not merged because it cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DamagedBlock {
+pub struct CorruptBlock {
     pub ulid: Ulid,
     pub problem: String,
 }
@@ -53,14 +53,14 @@ pub struct ProgressReport {
     pub pending_merges: usize,
     pub formats: FormatReport,
     /// The first corrupt blocks, up to a limit.
-    pub damaged: Vec<DamagedBlock>,
+    pub damaged: Vec<CorruptBlock>,
     /// When the last round ended without an error.
     pub last_round: Option<TimestampMs>,
 }
 
 /// The current activity and problems of a compactor. Clones share the state.
 #[derive(Clone, Debug, Default)]
-pub struct Progress {
+pub struct CompactorProgress {
     report: Arc<Mutex<ProgressReport>>,
     /// Conversions that have stopped or failed.
     format_problems: Arc<Mutex<Vec<Problem>>>,
@@ -74,7 +74,7 @@ pub struct Progress {
     pub(crate) removals: Arc<Removals>,
 }
 
-impl Progress {
+impl CompactorProgress {
     pub fn report(&self) -> ProgressReport {
         self.report.lock().clone()
     }
@@ -108,7 +108,7 @@ impl Progress {
 
     pub(crate) fn set_damaged<'a>(&self, blocks: impl Iterator<Item = (&'a Ulid, &'a String)>) {
         let named = blocks.take(DAMAGED_MAX);
-        let damaged = named.map(|(ulid, problem)| DamagedBlock {
+        let damaged = named.map(|(ulid, problem)| CorruptBlock {
             ulid: *ulid,
             problem: problem.chars().take(PROBLEM_CHARS_MAX).collect(),
         });

@@ -11,7 +11,7 @@ use config::ByteSize;
 use model::{DurationMs, TenantId, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::retention::Ages;
 use crate::schedule::age;
 
@@ -22,7 +22,7 @@ pub(crate) const OVERDUE_AFTER: DurationMs = DurationMs::hours(24);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Reason {
+pub(crate) enum RemovalReason {
     /// The block is older than the retention.
     Age,
     /// Some series of the block are older than their retention.
@@ -42,10 +42,10 @@ pub(crate) struct StoredBlock {
 
 /// A proposed removal. `limit`, `in_force` and `reached` are milliseconds of age, or bytes.
 #[derive(Clone, Debug)]
-pub(crate) struct Removal {
+pub(crate) struct BlockRemoval {
     pub(crate) meta: Arc<BlockMeta>,
     pub(crate) bytes: u64,
-    pub(crate) reason: Reason,
+    pub(crate) reason: RemovalReason,
     /// The name of the setting.
     key: &'static str,
     /// The value of the setting.
@@ -58,7 +58,7 @@ pub(crate) struct Removal {
     pub(crate) is_overdue: bool,
 }
 
-impl Removal {
+impl BlockRemoval {
     pub(crate) fn is_due(&self) -> bool {
         self.reached >= self.limit.max(self.in_force)
     }
@@ -66,14 +66,14 @@ impl Removal {
     /// The setting and its value, as shown to users.
     pub(crate) fn setting(&self) -> String {
         match self.reason {
-            Reason::Age | Reason::Series => format!("{} of {}", self.key, DurationMs(self.limit)),
-            Reason::Size => format!("{} of {}", self.key, ByteSize(self.limit)),
+            RemovalReason::Age | RemovalReason::Series => format!("{} of {}", self.key, DurationMs(self.limit)),
+            RemovalReason::Size => format!("{} of {}", self.key, ByteSize(self.limit)),
         }
     }
 }
 
 /// The removals that are due, and those by age that will be within the delay. The oldest block comes first.
-pub(crate) fn propose(blocks: &[StoredBlock], view: &View, ages: &Ages) -> Vec<Removal> {
+pub(crate) fn propose(blocks: &[StoredBlock], view: &BucketView, ages: &Ages) -> Vec<BlockRemoval> {
     let newest = newest_end(blocks.iter().map(|block| &block.meta), view.now);
     let mut blocks: Vec<&StoredBlock> = blocks.iter().collect();
     blocks.sort_by_key(|block| (Reverse(block.meta.max_time), block.meta.ulid));
@@ -87,7 +87,7 @@ pub(crate) fn propose(blocks: &[StoredBlock], view: &View, ages: &Ages) -> Vec<R
         let meta = &block.meta;
         let age = age(meta, newest);
         let by_age = by_age(block, age, view, ages);
-        let is_expired = by_age.iter().any(|removal| removal.reason == Reason::Age && removal.is_due());
+        let is_expired = by_age.iter().any(|removal| removal.reason == RemovalReason::Age && removal.is_due());
         removals.extend(by_age);
         if limit == NO_LIMIT || view.superseded.contains_key(&meta.ulid) {
             continue;
@@ -103,10 +103,10 @@ pub(crate) fn propose(blocks: &[StoredBlock], view: &View, ages: &Ages) -> Vec<R
         // A block that waits for its removal by age pushes out none that the retention keeps.
         let used = if is_expired { all_bytes } else { unexpired_bytes };
         if used > limit && meta.max_time <= (view.now - view.policy.kept_at_least).0 {
-            removals.push(Removal {
+            removals.push(BlockRemoval {
                 meta: meta.clone(),
                 bytes: block.bytes,
-                reason: Reason::Size,
+                reason: RemovalReason::Size,
                 key: "storage.tsdb.retention.size",
                 limit,
                 in_force: limit,
@@ -125,13 +125,13 @@ pub(crate) fn newest_end<'a>(metas: impl Iterator<Item = &'a Arc<BlockMeta>>, no
     TimestampMs(metas.map(|meta| meta.max_time).max().unwrap_or(i64::MIN)).min(now)
 }
 
-pub(crate) fn size_limit(view: &View) -> i64 {
+pub(crate) fn size_limit(view: &BucketView) -> i64 {
     view.policy.retention_bytes.map_or(NO_LIMIT, signed)
 }
 
 /// The age at which whole blocks of a tenant are removed once the grace period is over. A missing tenants file, an
 /// unlisted tenant, and the tenants or lists of an earlier cluster make it [`NO_LIMIT`].
-pub(crate) fn age_limit(view: &View, ages: &Ages, tenant: &str) -> i64 {
+pub(crate) fn age_limit(view: &BucketView, ages: &Ages, tenant: &str) -> i64 {
     let wanted = match view.series.changes.get(tenant) {
         Some(change) => change.wanted.longest(),
         None => ages.wanted(tenant, &view.policy),
@@ -141,10 +141,10 @@ pub(crate) fn age_limit(view: &View, ages: &Ages, tenant: &str) -> i64 {
 
 /// The removals of a block by age. They use the wanted retention, not the one in force, so the grace period and the
 /// removal delay run concurrently.
-fn by_age(block: &StoredBlock, age: DurationMs, view: &View, ages: &Ages) -> Vec<Removal> {
+fn by_age(block: &StoredBlock, age: DurationMs, view: &BucketView, ages: &Ages) -> Vec<BlockRemoval> {
     let tenant = tenant_of(&block.meta);
     let whole = age_limit(view, ages, tenant);
-    let removal = |reason, limit, in_force| Removal {
+    let removal = |reason, limit, in_force| BlockRemoval {
         meta: block.meta.clone(),
         bytes: block.bytes,
         reason,
@@ -158,17 +158,17 @@ fn by_age(block: &StoredBlock, age: DurationMs, view: &View, ages: &Ages) -> Vec
     let mut removals = Vec::new();
     if is_near(whole) {
         let in_force = view.longest_retention(ages, tenant).map_or(NO_LIMIT, |retention| retention.0);
-        removals.push(removal(Reason::Age, whole, in_force));
+        removals.push(removal(RemovalReason::Age, whole, in_force));
     }
     for (wanted, in_force) in block.series.iter().flatten() {
         if wanted.0 < whole && is_near(wanted.0) {
-            removals.push(removal(Reason::Series, wanted.0, in_force.0));
+            removals.push(removal(RemovalReason::Series, wanted.0, in_force.0));
         }
     }
     removals
 }
 
-fn key_of(view: &View, tenant: &str, retention_ms: i64) -> &'static str {
+fn key_of(view: &BucketView, tenant: &str, retention_ms: i64) -> &'static str {
     if view.policy.retention_of_tenant(&view.tenants, tenant) != Some(DurationMs(retention_ms)) {
         "retention_by_series"
     } else if TenantId::new(tenant).is_some_and(|tenant| view.tenants.limits(&tenant).retention.is_some()) {

@@ -7,7 +7,7 @@ use bucket::{PendingRetention, Retentions, TenantRetention};
 use model::{DurationMs, TenantId, TimestampMs};
 use tenants::TenantsFile;
 
-use crate::Policy;
+use crate::CompactorPolicy;
 
 /// The least time until a shorter retention takes effect.
 pub(crate) const SHORTENING_DELAY: DurationMs = DurationMs::hours(24);
@@ -27,7 +27,7 @@ pub(crate) enum Ages {
 
 /// The times of a round.
 #[derive(Clone, Copy)]
-pub(crate) struct Times {
+pub(crate) struct RetentionTimes {
     /// A shorter retention takes effect by this clock.
     pub(crate) settled: TimestampMs,
     /// The grace period of a shorter retention starts by this clock. After a long downtime, the settled clock is behind
@@ -39,7 +39,7 @@ pub(crate) struct Times {
 
 impl Ages {
     /// How long the blocks of a tenant are kept; `None` is for ever.
-    pub(crate) fn retention(&self, tenant: &str, policy: &Policy) -> Option<DurationMs> {
+    pub(crate) fn retention(&self, tenant: &str, policy: &CompactorPolicy) -> Option<DurationMs> {
         match self {
             Ages::OfCluster => policy.retention,
             Ages::ByTenant(retentions) => policy.retention_of(retentions.tenants.get(tenant)?.in_force_ms),
@@ -48,7 +48,7 @@ impl Ages {
     }
 
     /// Like [`Ages::retention`], once a pending retention has taken effect.
-    pub(crate) fn wanted(&self, tenant: &str, policy: &Policy) -> Option<DurationMs> {
+    pub(crate) fn wanted(&self, tenant: &str, policy: &CompactorPolicy) -> Option<DurationMs> {
         match self.pending(tenant) {
             Some(pending) => policy.retention_of(pending.retention_ms),
             None => self.retention(tenant, policy),
@@ -61,7 +61,7 @@ impl Ages {
     }
 }
 
-impl Policy {
+impl CompactorPolicy {
     /// Time until a shorter retention in the tenants file takes effect.
     pub(crate) fn grace(&self) -> DurationMs {
         SHORTENING_DELAY.max(self.removal_delay)
@@ -90,7 +90,12 @@ pub(crate) fn stored_value(retention: Option<DurationMs>) -> Option<u64> {
 
 /// Computes the retentions that follow `before` if `file` is in force. `before` is `None` when multi-tenancy is
 /// switched on.
-pub(crate) fn follow(before: Option<&Retentions>, file: &TenantsFile, policy: &Policy, times: Times) -> Retentions {
+pub(crate) fn follow(
+    before: Option<&Retentions>,
+    file: &TenantsFile,
+    policy: &CompactorPolicy,
+    times: RetentionTimes,
+) -> Retentions {
     let tenants = file.tenants.keys().map(|tenant| {
         let stored = before.and_then(|before| before.tenants.get(tenant.as_str())).copied();
         let had_that_of_cluster = before.is_none() && tenant.is_anonymous();
@@ -109,7 +114,12 @@ pub(crate) fn end_grace(retentions: &mut Retentions) {
     }
 }
 
-fn next(before: TenantRetention, wanted_ms: Option<u64>, policy: &Policy, times: Times) -> TenantRetention {
+fn next(
+    before: TenantRetention,
+    wanted_ms: Option<u64>,
+    policy: &CompactorPolicy,
+    times: RetentionTimes,
+) -> TenantRetention {
     let length = |retention_ms| policy.retention_of(retention_ms).unwrap_or(DurationMs(i64::MAX));
     let announced = before.pending.filter(|pending| pending.retention_ms == wanted_ms).map(|pending| pending.from);
     let if_announced_now = times.latest + times.grace;

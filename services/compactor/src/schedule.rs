@@ -9,7 +9,7 @@ use model::{DurationMs, Labels, Matcher, TenantId, TimestampMs};
 use tenants::TenantsFile;
 use xxhash_rust::xxh3::{Xxh3, xxh3_64_with_seed};
 
-use crate::Policy;
+use crate::CompactorPolicy;
 
 /// A retention that no age reaches.
 const FOR_EVER: DurationMs = DurationMs(i64::MAX);
@@ -20,7 +20,7 @@ const MERGED_AFTER_EXPIRY: DurationMs = DurationMs::hours(12);
 
 /// The retention of each series of a tenant. A series is kept as long as any of the lists requires.
 #[derive(Clone, Debug)]
-pub(crate) struct Schedule {
+pub(crate) struct RetentionSchedule {
     /// At least one list. The first rule that matches applies, and the last rule of each list matches all series.
     lists: Vec<Vec<Rule>>,
     /// Equal for schedules with equal lists.
@@ -35,20 +35,24 @@ struct Rule {
 
 /// The result of a schedule for one series of a block.
 #[derive(Clone, Copy)]
-pub(crate) struct Decision {
+pub(crate) struct RetentionDecision {
     pub(crate) retention: DurationMs,
     /// The index of the entry that has decided, in the first list.
     pub(crate) entry: usize,
 }
 
-impl Schedule {
+impl RetentionSchedule {
     /// Series that match no entry of a list have the retention `of_tenant`.
-    pub(crate) fn new(lists: &RetentionLists, of_tenant: Option<DurationMs>, policy: &Policy) -> Schedule {
+    pub(crate) fn new(
+        lists: &RetentionLists,
+        of_tenant: Option<DurationMs>,
+        policy: &CompactorPolicy,
+    ) -> RetentionSchedule {
         let entries = std::iter::once(&lists.current).chain(lists.earlier.iter().map(|list| &list.entries));
         let lists: Vec<Vec<Rule>> = entries.map(|entries| rules(entries, of_tenant, policy)).collect();
         let mut hasher = Xxh3::new();
         lists.hash(&mut hasher);
-        Schedule { lists, id: hasher.finish() }
+        RetentionSchedule { lists, id: hasher.finish() }
     }
 
     /// The age at which a whole block is deleted; `None` is never.
@@ -73,8 +77,8 @@ impl Schedule {
     }
 
     /// Like [`Schedule::retention`], for each of `series`, which are sorted. It reads only postings.
-    pub(crate) fn decisions(&self, block: &Block, series: &[SeriesRef]) -> Result<Vec<Decision>, ReadError> {
-        let mut decisions = vec![Decision { retention: DurationMs::ZERO, entry: 0 }; series.len()];
+    pub(crate) fn decisions(&self, block: &Block, series: &[SeriesRef]) -> Result<Vec<RetentionDecision>, ReadError> {
+        let mut decisions = vec![RetentionDecision { retention: DurationMs::ZERO, entry: 0 }; series.len()];
         for (number, list) in self.lists.iter().enumerate() {
             let mut is_decided = vec![false; series.len()];
             for (entry, rule) in list.iter().enumerate() {
@@ -99,7 +103,7 @@ pub(crate) fn age(meta: &BlockMeta, newest: TimestampMs) -> DurationMs {
     DurationMs(newest.0.saturating_sub(meta.max_time).min(FOR_EVER.0 - 1))
 }
 
-fn rules(entries: &[RetentionEntry], of_tenant: Option<DurationMs>, policy: &Policy) -> Vec<Rule> {
+fn rules(entries: &[RetentionEntry], of_tenant: Option<DurationMs>, policy: &CompactorPolicy) -> Vec<Rule> {
     let for_all = |retention| Rule { matchers: Vec::new(), retention };
     let mut rules = Vec::new();
     for RetentionEntry { selector, retention_ms } in entries {
@@ -116,7 +120,7 @@ fn rules(entries: &[RetentionEntry], of_tenant: Option<DurationMs>, policy: &Pol
     rules
 }
 
-impl Policy {
+impl CompactorPolicy {
     /// The age from which series of a tenant are removed once `file` is in force; `None` is never.
     pub fn shortest_retention(&self, file: &TenantsFile, tenant: &str) -> Option<DurationMs> {
         self.retentions(file, tenant).min().filter(|retention| *retention != FOR_EVER)

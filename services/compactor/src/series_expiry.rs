@@ -13,12 +13,12 @@ use tenants::TenantsFile;
 use tracing::{info, warn};
 use ulid::Ulid;
 
-use crate::census::{Censuses, Change};
-use crate::compactor::View;
+use crate::census::{Censuses, RetentionChange};
+use crate::compactor::BucketView;
 use crate::removals::{StoredBlock, newest_end};
 use crate::retention::Ages;
-use crate::schedule::{Schedule, age};
-use crate::{Compactor, Error, ExpiryScope, Policy, grace};
+use crate::schedule::{RetentionSchedule, age};
+use crate::{Compactor, CompactorPolicy, Error, ExpiryScope, grace};
 
 /// Time for which a step of a round opens blocks to count their series. The next round continues.
 pub(crate) const COUNTING_TIME: Duration = Duration::from_secs(60);
@@ -38,14 +38,14 @@ pub(crate) struct SeriesState {
 pub(crate) struct SeriesAges {
     pub(crate) lists: SeriesRetentions,
     /// The change of retention for each tenant of `lists`.
-    pub(crate) changes: BTreeMap<String, Arc<Change>>,
+    pub(crate) changes: BTreeMap<String, Arc<RetentionChange>>,
     /// The time from which ages count back.
     pub(crate) newest: TimestampMs,
     /// The cluster uses lists, and this process has no tenants file.
     pub(crate) lacks_file: bool,
 }
 
-impl View {
+impl BucketView {
     /// When the earlier lists and the earlier retention of a tenant stop applying.
     pub(crate) fn grace_ends(&self, ages: &Ages, tenant: &str) -> Vec<i64> {
         let lists = self.series.lists.tenants.get(tenant).into_iter().flat_map(|lists| &lists.earlier);
@@ -63,7 +63,7 @@ impl View {
 
 impl Compactor {
     /// Determines the lists in force, and puts them into `view`. Returns `ages`, unless nothing may expire.
-    pub(crate) async fn follow_series(&mut self, view: &mut View, ages: Ages) -> Result<Ages, Error> {
+    pub(crate) async fn follow_series(&mut self, view: &mut BucketView, ages: Ages) -> Result<Ages, Error> {
         let is_wanted = view.policy.expires_series || view.tenants.has_retention_by_series();
         if self.series.is_unused && !is_wanted && self.predecessors(view).is_empty() {
             return Ok(ages);
@@ -89,7 +89,8 @@ impl Compactor {
         let times = self.times(view);
         let lists = grace::follow(&holding, file, &view.policy, &ages, &with_blocks, times);
         // A new node suspends the retention for a moment. As a stored list, that would keep all series for a day.
-        let unsuspended = Policy { retention: view.policy.retention.or(view.policy.recorded_retention), ..view.policy };
+        let unsuspended =
+            CompactorPolicy { retention: view.policy.retention.or(view.policy.recorded_retention), ..view.policy };
         let stored = grace::follow(&holding, file, &unsuspended, &ages, &with_blocks, times);
         self.write_lists(&before, &stored).await;
         self.clear_inherited_lists(&predecessors).await;
@@ -98,10 +99,10 @@ impl Compactor {
             return Ok(Ages::Unknown);
         }
         for (tenant, of_tenant) in &lists.tenants {
-            let in_force = Schedule::new(of_tenant, ages.retention(tenant, &view.policy), &view.policy);
+            let in_force = RetentionSchedule::new(of_tenant, ages.retention(tenant, &view.policy), &view.policy);
             let current = RetentionLists { current: of_tenant.current.clone(), earlier: Vec::new() };
-            let wanted = Schedule::new(&current, view.policy.retention_of_tenant(file, tenant), &view.policy);
-            view.series.changes.insert(tenant.clone(), Arc::new(Change { in_force, wanted }));
+            let wanted = RetentionSchedule::new(&current, view.policy.retention_of_tenant(file, tenant), &view.policy);
+            view.series.changes.insert(tenant.clone(), Arc::new(RetentionChange { in_force, wanted }));
         }
         view.series.newest = newest_end(view.metas.values().filter(|meta| self.expires(view, meta)), view.now);
         view.series.lists = lists;
@@ -133,7 +134,7 @@ impl Compactor {
     }
 
     /// The other clusters whose blocks this one deletes.
-    pub(crate) fn predecessors(&self, view: &View) -> BTreeSet<String> {
+    pub(crate) fn predecessors(&self, view: &BucketView) -> BTreeSet<String> {
         let own = self.config.cluster.as_str();
         // `clusters` is empty after an error, so the writers of the blocks are checked, too.
         let writers = view.metas.values().filter_map(|meta| bucket::written_by(meta));
@@ -145,7 +146,7 @@ impl Compactor {
 
     /// Inherits the lists of earlier clusters. A tenant that had a list there counts as having kept all series forever,
     /// so the one-day grace period applies. Returns the clusters that had lists.
-    async fn inherit_lists(&mut self, view: &View, own: &mut SeriesRetentions) -> Result<Vec<String>, Error> {
+    async fn inherit_lists(&mut self, view: &BucketView, own: &mut SeriesRetentions) -> Result<Vec<String>, Error> {
         let mut with_lists = Vec::new();
         for cluster in self.predecessors(view) {
             let inherited = self.read_lists_of(&cluster, &view.tenants).await?;
@@ -189,13 +190,13 @@ impl Compactor {
     }
 
     /// Whether single series are removed from a block.
-    pub(crate) fn loses_series(&self, view: &View, meta: &BlockMeta) -> bool {
+    pub(crate) fn loses_series(&self, view: &BucketView, meta: &BlockMeta) -> bool {
         let is_raw = !bucket::foreign_labels(meta) && !bucket::is_downsampled(meta);
         view.policy.expires_series && view.policy.merges && is_raw && self.is_own(meta) && self.can_rewrite(view, meta)
     }
 
     /// The blocks that can expire, with the retentions of their series.
-    pub(crate) async fn stored_blocks(&mut self, view: &View) -> Vec<StoredBlock> {
+    pub(crate) async fn stored_blocks(&mut self, view: &BucketView) -> Vec<StoredBlock> {
         self.series.censuses.allow(COUNTING_TIME);
         let mut blocks = Vec::new();
         for meta in view.metas.values() {
@@ -218,13 +219,13 @@ impl Compactor {
     }
 
     /// Whether the tenants file was reloaded during this round. A longer retention in it must apply at once.
-    pub(crate) fn has_new_file(&self, view: &View) -> bool {
+    pub(crate) fn has_new_file(&self, view: &BucketView) -> bool {
         !Arc::ptr_eq(&view.tenants, &self.config.tenants.current())
     }
 
     /// Rewrites blocks that have expired series, and starts no further rewrite after `until`. Returns false if there is
     /// no such block.
-    pub(crate) async fn remove_expired_series(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
+    pub(crate) async fn remove_expired_series(&mut self, view: &BucketView, until: TimestampMs) -> Result<bool, Error> {
         // If such a block were emptied and deleted, its sources would be read again.
         let has_sources_left: BTreeSet<&Ulid> = (view.superseded.iter())
             .filter(|(source, _)| !view.deleted.contains(source))

@@ -6,7 +6,7 @@ use health::{Advice, Problem, ProblemName};
 use model::{TenantId, TimestampMs, date};
 
 use crate::Compactor;
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::preview::Holdings;
 use crate::retention::Ages;
 use crate::series_expiry::COUNTING_TIME;
@@ -16,7 +16,7 @@ const KEY: &str = "retention_by_series";
 
 impl Compactor {
     /// Reports the problems of `retention_by_series`. Only the compactor that deletes blocks calls it.
-    pub(crate) async fn announce_series(&mut self, view: &View, ages: &Ages, holdings: &Holdings) {
+    pub(crate) async fn announce_series(&mut self, view: &BucketView, ages: &Ages, holdings: &Holdings) {
         let mut problems = Vec::from_iter(suspension(view));
         // Without the feature, only the list of an earlier cluster can be ending.
         if view.policy.expires_series || !view.tenants.has_retention_by_series() {
@@ -28,7 +28,7 @@ impl Compactor {
         self.config.progress.set_series_problems(problems);
     }
 
-    async fn shortened(&mut self, view: &View, ages: &Ages, holdings: &Holdings) -> Vec<Problem> {
+    async fn shortened(&mut self, view: &BucketView, ages: &Ages, holdings: &Holdings) -> Vec<Problem> {
         let mut problems = Vec::new();
         for tenant in view.series.lists.tenants.keys() {
             let ends = view.grace_ends(ages, tenant);
@@ -53,7 +53,7 @@ impl Compactor {
     }
 
     /// Reports the entries that apply to no series. An entry of `defaults` is in use if any tenant uses it.
-    async fn unused(&mut self, view: &View, holdings: &Holdings) -> Vec<Problem> {
+    async fn unused(&mut self, view: &BucketView, holdings: &Holdings) -> Vec<Problem> {
         let mut is_unused = BTreeMap::new();
         for (id, tenant) in &view.tenants.tenants {
             let blocks = holdings.blocks_of(id.as_str());
@@ -84,7 +84,7 @@ impl Compactor {
     }
 
     /// In the folder of `narthex all`, the blocks of an earlier data directory expire, but are not rewritten.
-    fn not_adopted(&self, view: &View, holdings: &Holdings) -> Vec<Problem> {
+    fn not_adopted(&self, view: &BucketView, holdings: &Holdings) -> Vec<Problem> {
         let has_list = |id: &&TenantId| view.tenants.retention_by_series(id).is_some_and(|list| !list.is_empty());
         let blocks = view.tenants.tenants.keys().filter(has_list).flat_map(|id| holdings.blocks_of(id.as_str()));
         let of_others = blocks.filter(|block| !self.is_own(&block.meta));
@@ -103,7 +103,7 @@ impl Compactor {
     }
 }
 
-fn suspension(view: &View) -> Option<Problem> {
+fn suspension(view: &BucketView) -> Option<Problem> {
     let (description, advice) = if view.series.lacks_file {
         (
             "No block expires by age: the cluster uses retention_by_series, and this process has no --tenants.file.",

@@ -11,7 +11,7 @@ use model::{DurationMs, TimestampMs};
 use tracing::{info, warn};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::merging::StopOnDrop;
 use crate::{Compactor, Error};
 
@@ -23,7 +23,7 @@ const BLOCK_BYTES_PER_SKELETON_BYTE: u64 = 3;
 impl Compactor {
     /// Adds missing skeletons, to the newest blocks first. Starts no further block after `until`. Returns whether some
     /// are left for that reason.
-    pub(crate) async fn add_skeletons(&mut self, view: &View, until: TimestampMs) -> Result<bool, Error> {
+    pub(crate) async fn add_skeletons(&mut self, view: &BucketView, until: TimestampMs) -> Result<bool, Error> {
         self.postponed_skeletons.retain(|_, until| view.now < *until);
         let mut due: Vec<_> = view.metas.values().filter(|meta| self.lacks_skeletons(view, meta)).collect();
         due.sort_by_key(|meta| Reverse(meta.max_time));
@@ -43,7 +43,7 @@ impl Compactor {
         Ok(false)
     }
 
-    fn lacks_skeletons(&self, view: &View, meta: &Arc<BlockMeta>) -> bool {
+    fn lacks_skeletons(&self, view: &BucketView, meta: &Arc<BlockMeta>) -> bool {
         meta.may_have_skeletons()
             && view.listed.get(&meta.ulid).is_some_and(|listed| listed.skeleton_bytes == 0)
             && !self.postponed_skeletons.contains_key(&meta.ulid)

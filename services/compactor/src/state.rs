@@ -26,7 +26,7 @@ const PUT_BACK_LISTED: DurationMs = DurationMs::hours(24);
 pub type ControlPlaneError = Box<dyn std::error::Error + Send + Sync>;
 
 /// What a [`StateKeeper`] needs from the control plane.
-pub trait ControlPlane: Send + Sync + 'static {
+pub trait CompactorControlPlane: Send + Sync + 'static {
     /// All stored rule groups; `None` if the control plane never had one. Fails unless they and the cluster map of this
     /// process are current.
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>>;
@@ -40,7 +40,7 @@ pub struct StateKeeper {
     pub(crate) blocks: Arc<Blocks>,
     pub(crate) cluster: String,
     pub(crate) map: watch::Receiver<Arc<ClusterMap>>,
-    pub(crate) control_plane: Box<dyn ControlPlane>,
+    pub(crate) control_plane: Box<dyn CompactorControlPlane>,
     /// The wall clock, which other clusters compare with theirs.
     pub(crate) clock: Clock,
     /// Lost clusters whose lost hours are in the cluster map.
@@ -85,7 +85,7 @@ impl StateKeeper {
         blocks: Arc<Blocks>,
         cluster: String,
         map: watch::Receiver<Arc<ClusterMap>>,
-        control_plane: Box<dyn ControlPlane>,
+        control_plane: Box<dyn CompactorControlPlane>,
         clock: Clock,
     ) -> StateKeeper {
         let status = Arc::new(Mutex::new(StateStatus {

@@ -4,16 +4,16 @@ use block::Format;
 use cluster::{Feature, Features};
 use proto::v1;
 
-use crate::{FormatReport, Policy, Progress, ProgressReport};
+use crate::{CompactorPolicy, CompactorProgress, FormatReport, ProgressReport};
 
-impl Policy {
+impl CompactorPolicy {
     /// The retention that heartbeats report, for the status of queriers.
     pub fn reported_retention(&self) -> v1::Retention {
         v1::Retention { time_ms: self.retention.map(|time| time.0), bytes: self.retention_bytes }
     }
 }
 
-impl Progress {
+impl CompactorProgress {
     /// Reports blocks that are not merged because they are corrupt, and retentions that get shorter or are not applied.
     pub fn report_to(&self, health: &health::ProblemRegistry) {
         let progress = self.clone();

@@ -9,8 +9,8 @@ use storage::chain;
 use tenants::TenancyPause;
 use tracing::{info, warn};
 
-use crate::compactor::View;
-use crate::retention::{Ages, SHORTENING_DELAY, Times, end_grace, follow};
+use crate::compactor::BucketView;
+use crate::retention::{Ages, RetentionTimes, SHORTENING_DELAY, end_grace, follow};
 use crate::{Compactor, Error};
 
 /// Pending retentions are cancelled if multi-tenancy stays off for this long. After startup it is off for a moment.
@@ -55,7 +55,7 @@ struct ShorterRetention {
 
 impl Compactor {
     /// Determines the retention in force. Only the compactor that deletes blocks calls it.
-    pub(crate) async fn follow_tenants(&mut self, view: &View) -> Result<Ages, Error> {
+    pub(crate) async fn follow_tenants(&mut self, view: &BucketView) -> Result<Ages, Error> {
         let is_off = !view.tenants.enabled && self.bucket().tenancy() == BucketTenancy::Off;
         let is_unused = is_off && self.tenancy.is_stored == Some(false) && self.predecessors(view).is_empty();
         let stored = if is_unused { None } else { self.read_retentions(view).await? };
@@ -84,8 +84,12 @@ impl Compactor {
         Ok(Ages::ByTenant(retentions))
     }
 
-    pub(crate) fn times(&self, view: &View) -> Times {
-        Times { settled: view.now, latest: view.now.max((self.config.wall_clock)()), grace: view.policy.grace() }
+    pub(crate) fn times(&self, view: &BucketView) -> RetentionTimes {
+        RetentionTimes {
+            settled: view.now,
+            latest: view.now.max((self.config.wall_clock)()),
+            grace: view.policy.grace(),
+        }
     }
 
     /// Clears the state of tenants, because multi-tenancy is off, or another compactor deletes blocks and announces
@@ -97,7 +101,7 @@ impl Compactor {
 
     /// Reads the stored retentions. The tenants of an earlier cluster count as having kept their blocks forever, so the
     /// one-day grace period applies.
-    async fn read_retentions(&self, view: &View) -> Result<Option<Retentions>, Error> {
+    async fn read_retentions(&self, view: &BucketView) -> Result<Option<Retentions>, Error> {
         if self.tenancy.unwritten.is_some() {
             return Ok(self.tenancy.unwritten.clone());
         }
@@ -133,7 +137,7 @@ impl Compactor {
         (self.tenancy.is_stored, self.tenancy.unwritten) = (Some(true), written.err().map(|_| retentions.clone()));
     }
 
-    async fn suspend(&mut self, view: &View, stored: Option<Retentions>) {
+    async fn suspend(&mut self, view: &BucketView, stored: Option<Retentions>) {
         if self.tenancy.unknown_since.is_none() {
             info!("no block expires by age until --tenants.file is in force with `enabled: true`");
         }
@@ -153,7 +157,12 @@ impl Compactor {
         self.config.progress.set_retention_problems(vec![problem]);
     }
 
-    fn log_pending(&mut self, view: &View, retentions: &Retentions, shortenings: &BTreeMap<&str, ShorterRetention>) {
+    fn log_pending(
+        &mut self,
+        view: &BucketView,
+        retentions: &Retentions,
+        shortenings: &BTreeMap<&str, ShorterRetention>,
+    ) {
         let pending = shortenings.iter().map(|(tenant, shortening)| ((*tenant).to_owned(), shortening.pending));
         let before = std::mem::replace(&mut self.tenancy.announced, pending.collect());
         for (tenant, of) in &retentions.tenants {
@@ -174,7 +183,7 @@ impl Compactor {
         }
     }
 
-    fn block_ends<'a>(&self, view: &'a View) -> BlockEnds<'a> {
+    fn block_ends<'a>(&self, view: &'a BucketView) -> BlockEnds<'a> {
         let mut ends = BlockEnds::new();
         let is_used = |ulid| !view.superseded.contains_key(ulid);
         for (_, meta) in view.metas.iter().filter(|(ulid, meta)| is_used(*ulid) && self.expires(view, meta)) {
@@ -187,7 +196,7 @@ impl Compactor {
 /// The pending retentions that delete blocks, or concern blocks from before the change. Each new tenant has a pending
 /// retention, which is no news.
 fn shortenings<'a>(
-    view: &View,
+    view: &BucketView,
     retentions: &'a Retentions,
     ends: &BlockEnds<'_>,
 ) -> BTreeMap<&'a str, ShorterRetention> {
@@ -207,7 +216,7 @@ fn shortenings<'a>(
 }
 
 fn problems(
-    view: &View,
+    view: &BucketView,
     retentions: &Retentions,
     ends: &BlockEnds<'_>,
     shortenings: &BTreeMap<&str, ShorterRetention>,
@@ -235,7 +244,7 @@ fn problems(
 }
 
 /// The name of a tenant in the tenants file.
-pub(crate) fn shown_name<'a>(view: &'a View, tenant: &'a str) -> &'a str {
+pub(crate) fn shown_name<'a>(view: &'a BucketView, tenant: &'a str) -> &'a str {
     view.tenants.default_tenant.as_ref().filter(|_| tenant == TenantId::ANONYMOUS).map_or(tenant, TenantId::as_str)
 }
 

@@ -33,7 +33,7 @@ use tokio::sync::{Notify, watch};
 use ulid::Ulid;
 
 use self::store::Store;
-use crate::{Compactor, Config, CurrentMerge, ExpiryScope, Metrics, Policy, Progress};
+use crate::{Compactor, CompactorPolicy, CompactorProgress, Config, CurrentMerge, ExpiryScope, Metrics};
 
 const HOUR: i64 = 3_600_000;
 const CLUSTER: &str = "00000000000000000000000000000007";
@@ -42,8 +42,8 @@ const DELAY: DurationMs = DurationMs::hours(2);
 /// Timestamps and values by the label `n`.
 type Samples = BTreeMap<String, BTreeMap<i64, f64>>;
 
-fn policy() -> Policy {
-    Policy {
+fn policy() -> CompactorPolicy {
+    CompactorPolicy {
         merges: true,
         format: None,
         format_max: block::Format::Parquet,
@@ -161,7 +161,7 @@ impl Place {
         ulid
     }
 
-    fn compactor(&self, bucket: Bucket, name: &str, policy: Policy) -> (Compactor, Metrics) {
+    fn compactor(&self, bucket: Bucket, name: &str, policy: CompactorPolicy) -> (Compactor, Metrics) {
         let now = self.now.clone();
         let metrics = Metrics::default();
         let forgotten = self.forgotten.clone();
@@ -184,12 +184,12 @@ impl Place {
             interval: std::time::Duration::from_secs(60),
             wake: Arc::new(Notify::new()),
             metrics: metrics.clone(),
-            progress: Progress::default(),
+            progress: CompactorProgress::default(),
         };
         (Compactor::new(config), metrics)
     }
 
-    async fn compact(&self, policy: Policy) -> Metrics {
+    async fn compact(&self, policy: CompactorPolicy) -> Metrics {
         let (mut compactor, metrics) = self.compactor(self.bucket(), "a", policy);
         self.finish(&mut compactor).await;
         metrics
@@ -396,7 +396,7 @@ async fn blocks_expire_by_the_newest_and_not_by_a_clock_that_is_ahead() {
     let old = place.put(cut(0, 0)).await;
     let newest = [place.put(cut(20, 0)).await, place.put(cut(30, 0)).await];
     place.now.store(9000 * HOUR, Ordering::SeqCst);
-    let with = |hours| Policy { merges: false, retention: Some(DurationMs::hours(hours)), ..policy() };
+    let with = |hours| CompactorPolicy { merges: false, retention: Some(DurationMs::hours(hours)), ..policy() };
     let metrics = place.compact(with(31)).await;
     assert_eq!((place.names().await.len(), metrics.expired_by_time.get()), (3, 0));
     let metrics = place.compact(with(30)).await;
@@ -414,9 +414,9 @@ async fn only_blocks_of_the_cluster_expire_in_a_shared_bucket() {
     let foreign = place.put(Cut { cluster: "another", ..cut(0, 0) }).await;
     let newest = place.put(cut(90, 0)).await;
     let retention = Some(DurationMs::hours(24));
-    place.compact(Policy { merges: false, retention, ..policy() }).await;
+    place.compact(CompactorPolicy { merges: false, retention, ..policy() }).await;
     assert_eq!(place.names().await, [foreign, newest], "{old} is gone");
-    place.compact(Policy { merges: false, retention, expiring: ExpiryScope::All, ..policy() }).await;
+    place.compact(CompactorPolicy { merges: false, retention, expiring: ExpiryScope::All, ..policy() }).await;
     assert_eq!(place.names().await, [newest]);
 }
 
@@ -428,13 +428,13 @@ async fn the_oldest_blocks_go_when_all_are_too_large() {
         ulids.push(place.put(cut(hour, 0)).await);
     }
     let bytes = place.bucket().inventory().await.unwrap()[&ulids[0]].bytes;
-    let with = |retention_bytes| Policy { merges: false, retention_bytes: Some(retention_bytes), ..policy() };
+    let with = |retention_bytes| CompactorPolicy { merges: false, retention_bytes: Some(retention_bytes), ..policy() };
     place.compact(with(5 * bytes)).await;
     assert_eq!(place.names().await, ulids);
-    let kept = Policy { kept_at_least: DurationMs::hours(1000), ..with(1) };
+    let kept = CompactorPolicy { kept_at_least: DurationMs::hours(1000), ..with(1) };
     place.compact(kept).await;
     assert_eq!(place.names().await, ulids, "they are too young");
-    let metrics = place.compact(Policy { other_bytes: bytes, ..with(3 * bytes + bytes / 2) }).await;
+    let metrics = place.compact(CompactorPolicy { other_bytes: bytes, ..with(3 * bytes + bytes / 2) }).await;
     assert_eq!((place.names().await, metrics.expired_by_size.get()), (ulids[2..].to_vec(), 2));
 }
 
@@ -446,8 +446,11 @@ async fn a_merged_block_expires_with_those_in_it() {
     assert_eq!(place.names().await.len(), 9, "the others are marked, and there");
     let newest = place.put(cut(40, 0)).await;
     let retention = Some(DurationMs::hours(30));
-    let (mut compactor, _) =
-        place.compactor(place.bucket(), "a", Policy { retention, expired_delay: DurationMs::ZERO, ..policy() });
+    let (mut compactor, _) = place.compactor(
+        place.bucket(),
+        "a",
+        CompactorPolicy { retention, expired_delay: DurationMs::ZERO, ..policy() },
+    );
     compactor.run_round().await.unwrap();
     assert_eq!(place.names().await, [newest]);
 }
@@ -538,7 +541,7 @@ async fn deleted_samples_are_gone_from_all_blocks_and_the_deletion_is_forgotten(
 async fn a_compactor_that_keeps_deletions_applies_them_and_forgets_none() {
     let mut place = Place::with_blocks().await;
     place.map.send_replace(map_with(r#"{n="of group 1"}"#, 0, 8));
-    place.compact(Policy { keeps_deletions: true, ..policy() }).await;
+    place.compact(CompactorPolicy { keeps_deletions: true, ..policy() }).await;
     place.written.remove("of group 1");
     assert_eq!((read(&place.blocks().await).await.0, place.forgotten.lock().len()), (place.written.clone(), 0));
     place.compact(policy()).await;
@@ -549,7 +552,7 @@ async fn a_compactor_that_keeps_deletions_applies_them_and_forgets_none() {
 async fn blocks_that_were_just_deleted_do_not_count_as_damaged() {
     let place = Place::with_blocks().await;
     place.map.send_replace(map_with(r#"{n="of group 1"}"#, 0, 7));
-    let at_once = Policy { merged_delay: DurationMs::ZERO, ..policy() };
+    let at_once = CompactorPolicy { merged_delay: DurationMs::ZERO, ..policy() };
     let (mut compactor, metrics) = place.compactor(place.bucket(), "a", at_once);
     while compactor.run_round().await.unwrap() {}
     assert_ne!(metrics.deleted_blocks.get(), 0);
@@ -585,7 +588,7 @@ async fn merged_blocks_keep_the_partitions_of_their_groups_until_the_window_is_s
         place.put_with(&place.bucket(), hour, group, serde_json::json!({ "narthex": own })).await;
     }
     for (small_window_bytes, expected) in [(0, vec![vec![0, 1], vec![2]]), (1 << 30, vec![vec![0, 1, 2]])] {
-        place.compact(Policy { small_window_bytes, ..policy() }).await;
+        place.compact(CompactorPolicy { small_window_bytes, ..policy() }).await;
         let blocks = place.blocks().await;
         let ids = |list: bucket::BlockPartitions| list.ids().iter().map(|id| id.0).collect();
         let mut lists: Vec<Vec<u32>> =
@@ -602,7 +605,7 @@ async fn stores_get_a_change_notice_when_blocks_expire_and_none_for_a_merge() {
         place.put(Cut { hour, group: 0, cluster: CLUSTER }).await;
     }
     for (retention, expected) in [(None, false), (Some(DurationMs::hours(100)), true)] {
-        place.compact(Policy { retention, ..policy() }).await;
+        place.compact(CompactorPolicy { retention, ..policy() }).await;
         assert_eq!(place.keys().await.contains(&"closed/changed.json".to_owned()), expected);
     }
 }

@@ -16,11 +16,11 @@ use storage::chain;
 use tracing::{error, info, warn};
 use ulid::Ulid;
 
-use super::report::Line;
+use super::report::RemovalLine;
 use super::{Permit, RewritePermit};
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::merging::StopOnDrop;
-use crate::removals::{Reason, Removal};
+use crate::removals::{BlockRemoval, RemovalReason};
 use crate::retention::Ages;
 use crate::{Compactor, Error};
 
@@ -55,8 +55,8 @@ enum Condition {
 }
 
 impl Permit {
-    pub(super) fn of_expiry(removal: &Removal) -> Permit {
-        let reason = if removal.reason == Reason::Size { TOO_LARGE } else { TOO_OLD };
+    pub(super) fn of_expiry(removal: &BlockRemoval) -> Permit {
+        let reason = if removal.reason == RemovalReason::Size { TOO_LARGE } else { TOO_OLD };
         Permit { block: removal.meta.ulid, reason: reason.to_owned() }
     }
 }
@@ -101,7 +101,7 @@ impl Compactor {
     }
 
     /// Marks the blocks whose samples are in a merged block of this cluster.
-    pub(super) async fn mark_merged(&mut self, view: &View) {
+    pub(super) async fn mark_merged(&mut self, view: &BucketView) {
         for (ulid, by) in &view.superseded {
             let [Some(meta), Some(merged)] = [ulid, by].map(|ulid| view.metas.get(ulid)) else { continue };
             let is_marked = self.marks.contains_key(ulid) || view.has_mark(*ulid);
@@ -114,7 +114,7 @@ impl Compactor {
 
     /// Whether a merged block can be opened and has all of its series and bytes. If it has a digest, all samples are
     /// read from the bucket and compared with it.
-    async fn is_complete(&mut self, meta: &Arc<BlockMeta>, view: &View) -> bool {
+    async fn is_complete(&mut self, meta: &Arc<BlockMeta>, view: &BucketView) -> bool {
         let ulid = meta.ulid;
         if self.checked.contains(&ulid) || self.skipped.contains_key(&ulid) {
             return self.checked.contains(&ulid);
@@ -122,7 +122,7 @@ impl Compactor {
         self.examine(meta, view, check_digest).await == Condition::Sound
     }
 
-    async fn examine(&mut self, meta: &Arc<BlockMeta>, view: &View, check: Check) -> Condition {
+    async fn examine(&mut self, meta: &Arc<BlockMeta>, view: &BucketView, check: Check) -> Condition {
         let ulid = meta.ulid;
         let files = meta.thanos.iter().flat_map(|thanos| &thanos.files);
         let expected_bytes: u64 = files.map(|file| file.size_bytes).sum();
@@ -191,7 +191,7 @@ impl Compactor {
     }
 
     /// Marks the blocks of which a merge has left no sample.
-    pub(crate) async fn mark_emptied(&mut self, view: &View, blocks: &[Ulid], permit: &RewritePermit) {
+    pub(crate) async fn mark_emptied(&mut self, view: &BucketView, blocks: &[Ulid], permit: &RewritePermit) {
         for block in blocks {
             self.mark(&Permit { block: *block, reason: "all samples were deleted".to_owned() }, view.now).await;
         }
@@ -199,10 +199,10 @@ impl Compactor {
     }
 
     /// Marks the blocks that are due, and whose wait is over.
-    pub(super) async fn expire(&mut self, view: &View, ages: &Ages) {
+    pub(super) async fn expire(&mut self, view: &BucketView, ages: &Ages) {
         let permitted =
-            self.gate.announced.iter().filter(|one| one.removal.reason != Reason::Series && one.is_permitted());
-        let mut expired: Vec<Removal> = permitted.map(|one| one.removal.clone()).collect();
+            self.gate.announced.iter().filter(|one| one.removal.reason != RemovalReason::Series && one.is_permitted());
+        let mut expired: Vec<BlockRemoval> = permitted.map(|one| one.removal.clone()).collect();
         expired.dedup_by_key(|removal| removal.meta.ulid);
         expired.retain(|removal| !self.is_marked(view, removal.meta.ulid));
         let metas: Vec<_> = expired.iter().map(|removal| &removal.meta).collect();
@@ -224,11 +224,12 @@ impl Compactor {
         }
     }
 
-    pub(super) fn note_removed(&mut self, view: &View, removal: &Removal) {
+    pub(super) fn note_removed(&mut self, view: &BucketView, removal: &BlockRemoval) {
         let metrics = &self.config.metrics;
-        let counter = if removal.reason == Reason::Size { &metrics.expired_by_size } else { &metrics.expired_by_time };
+        let counter =
+            if removal.reason == RemovalReason::Size { &metrics.expired_by_size } else { &metrics.expired_by_time };
         counter.inc();
-        self.gate.note.add_removed(Line::new(removal, view, view.now));
+        self.gate.note.add_removed(RemovalLine::new(removal, view, view.now));
     }
 
     /// Records in the bucket that the data has expired up to these blocks. An ingester that was down looks for the
@@ -259,7 +260,7 @@ impl Compactor {
     }
 
     /// Logs each old block of another owner once.
-    pub(super) fn name_kept(&mut self, view: &View) {
+    pub(super) fn name_kept(&mut self, view: &BucketView) {
         let Some(retention) = view.policy.retention else { return };
         let newest = view.metas.values().map(|meta| meta.max_time).max().unwrap_or(i64::MIN);
         let kept_since = newest.min(view.now.0).saturating_sub(retention.0);
@@ -279,7 +280,7 @@ impl Compactor {
 
     /// Deletes the blocks that were marked long enough ago, if the reason of the mark still holds. `due` are the blocks
     /// that the retention does not keep.
-    pub(super) async fn delete_marked(&mut self, view: &View, ages: &Ages, due: &BTreeSet<Ulid>) {
+    pub(super) async fn delete_marked(&mut self, view: &BucketView, ages: &Ages, due: &BTreeSet<Ulid>) {
         let mut marks = BTreeMap::new();
         for ulid in view.listed.keys() {
             if self.is_marked(view, *ulid)
@@ -361,7 +362,7 @@ impl Compactor {
     /// this round. If it is corrupt, `source` loses its mark.
     async fn is_replaced(
         &mut self,
-        view: &View,
+        view: &BucketView,
         source: Ulid,
         successor: &Arc<BlockMeta>,
         read: &mut BTreeMap<Ulid, Condition>,
@@ -433,7 +434,7 @@ fn noted_tenant<'a>(meta: &'a BlockMeta, ages: &Ages) -> &'a str {
     }
 }
 
-impl View {
+impl BucketView {
     pub(crate) fn has_mark(&self, ulid: Ulid) -> bool {
         self.listed.get(&ulid).is_some_and(|listed| listed.has_deletion_mark)
     }

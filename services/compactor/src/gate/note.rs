@@ -11,9 +11,9 @@ use model::{DurationMs, TimestampMs};
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
-use super::report::Line;
-use super::stops::Stops;
-use crate::removals::{Reason, Removal};
+use super::report::RemovalLine;
+use super::stops::Downtimes;
+use crate::removals::{BlockRemoval, RemovalReason};
 
 /// Maximum number of earlier, higher values of a setting that still apply. Beyond it, the last of them applies for
 /// longer.
@@ -23,7 +23,7 @@ const REMOVED_MAX: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Note {
+pub(super) struct GateNote {
     announced: Vec<Announcement>,
     /// The retention by age of each tenant, in milliseconds.
     retentions: BTreeMap<String, Setting>,
@@ -31,14 +31,14 @@ pub(super) struct Note {
     size: Option<Setting>,
     /// The blocks that a new cluster has cut under its first settings. `None` once those have held for the delay.
     first_blocks: Option<BTreeSet<String>>,
-    stops: Stops,
+    stops: Downtimes,
     /// For how long no block has needed a deletion, by its id.
     pub(super) deletions: BTreeMap<u64, i64>,
     /// While the disk is short of space: the free bytes before the first early removal, plus all bytes deleted since,
     /// less their decay.
     pub(super) expected_free_bytes: Option<u64>,
     /// Past removals, the latest last.
-    pub(super) removed: Vec<Line>,
+    pub(super) removed: Vec<RemovalLine>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,7 +73,7 @@ struct EarlierValue {
 
 /// The time from the last round to this one.
 #[derive(Clone, Copy)]
-pub(super) struct Step {
+pub(super) struct GateStep {
     pub(super) now: TimestampMs,
     /// See [`Stops::follow`].
     pub(super) slept: Option<DurationMs>,
@@ -83,10 +83,10 @@ pub(super) struct Step {
 }
 
 /// The findings of a round.
-pub(super) struct Round {
-    pub(super) step: Step,
+pub(super) struct GateRound {
+    pub(super) step: GateStep,
     /// The proposed removals of blocks without a mark, the oldest first.
-    pub(super) removals: Vec<Removal>,
+    pub(super) removals: Vec<BlockRemoval>,
     /// The end of the newest block.
     pub(super) newest: TimestampMs,
     /// The retention by tenant; `None` right after startup, while tenants are not known.
@@ -101,7 +101,7 @@ pub(super) struct Round {
 }
 
 pub(super) struct Announced {
-    pub(super) removal: Removal,
+    pub(super) removal: BlockRemoval,
     /// The remaining wait of the removal.
     pub(super) left_ms: i64,
     /// Whether an earlier value of the setting would keep the samples.
@@ -116,19 +116,19 @@ impl Announced {
     }
 }
 
-impl Step {
+impl GateStep {
     fn after(self, waited_ms: i64) -> i64 {
         waited_ms.saturating_add(self.elapsed_ms).min(self.delay_ms).max(0)
     }
 }
 
-impl Note {
+impl GateNote {
     /// Drops the removals that are no longer proposed, and returns how long the others still wait.
-    pub(super) fn follow(&mut self, round: Round) -> Vec<Announced> {
+    pub(super) fn follow(&mut self, round: GateRound) -> Vec<Announced> {
         let step = round.step;
         self.follow_settings(&round);
         for waited_ms in self.deletions.values_mut() {
-            *waited_ms = Step { delay_ms: step.forgetting_delay_ms, ..step }.after(*waited_ms);
+            *waited_ms = GateStep { delay_ms: step.forgetting_delay_ms, ..step }.after(*waited_ms);
         }
         let before: BTreeMap<_, _> =
             self.announced.iter().map(|one| ((one.block.clone(), one.series_ms), step.after(one.waited_ms))).collect();
@@ -146,8 +146,8 @@ impl Note {
             let tenant = tenant_of(&removal.meta);
             let (mut left_ms, is_lowered) = self.judge_setting(&removal, step);
             let mut is_after_stop = false;
-            if removal.reason != Reason::Size {
-                let series_ms = (removal.reason == Reason::Series).then_some(removal.limit);
+            if removal.reason != RemovalReason::Size {
+                let series_ms = (removal.reason == RemovalReason::Series).then_some(removal.limit);
                 let waited = |block: Ulid| before.get(&(block.to_string(), series_ms)).copied();
                 let of_parents = removal.meta.compaction.parents.iter().map(|parent| waited(parent.ulid).unwrap_or(0));
                 let waited_ms = waited(removal.meta.ulid).or(of_parents.min()).unwrap_or(0);
@@ -179,7 +179,7 @@ impl Note {
 
     /// Ends the wait of everything in the note. Removals that a later round adds wait as usual. Deletions still wait
     /// for the listings of stores.
-    pub(super) fn end_wait(&mut self, step: Step, listing_age_ms_max: i64) {
+    pub(super) fn end_wait(&mut self, step: GateStep, listing_age_ms_max: i64) {
         for announcement in &mut self.announced {
             announcement.waited_ms = step.delay_ms;
         }
@@ -198,13 +198,13 @@ impl Note {
         self.announced.push(Announcement { block: block.to_string(), series_ms: None, waited_ms, came_overdue: false });
     }
 
-    pub(super) fn add_removed(&mut self, line: Line) {
+    pub(super) fn add_removed(&mut self, line: RemovalLine) {
         self.removed.push(line);
         self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX));
     }
 
     /// The note with all waiting times at zero.
-    pub(super) fn without_times(&self) -> Note {
+    pub(super) fn without_times(&self) -> GateNote {
         let mut note = self.clone();
         for announcement in &mut note.announced {
             announcement.waited_ms = 0;
@@ -221,12 +221,12 @@ impl Note {
         note
     }
 
-    fn follow_settings(&mut self, round: &Round) {
+    fn follow_settings(&mut self, round: &GateRound) {
         if round.step.delay_ms == 0 {
             self.size = None;
             self.retentions.clear();
             self.first_blocks = None;
-            self.stops = Stops::default();
+            self.stops = Downtimes::default();
             return;
         }
         self.stops.follow(round.step.now, round.step.slept);
@@ -248,15 +248,16 @@ impl Note {
     }
 
     /// The time until the setting of a removal has held for the delay, and whether it was lowered.
-    fn judge_setting(&self, removal: &Removal, step: Step) -> (i64, bool) {
+    fn judge_setting(&self, removal: &BlockRemoval, step: GateStep) -> (i64, bool) {
         let setting = match removal.reason {
-            Reason::Age | Reason::Series => self.retentions.get(tenant_of(&removal.meta)),
-            Reason::Size => self.size.as_ref(),
+            RemovalReason::Age | RemovalReason::Series => self.retentions.get(tenant_of(&removal.meta)),
+            RemovalReason::Size => self.size.as_ref(),
         };
         let Some(setting) = setting else { return (step.delay_ms, false) };
         let keeps = |value: i64| value > removal.reached.max(removal.limit);
         // The earlier retentions of series are in `in_force`.
-        let earlier = setting.earlier.iter().filter(|earlier| removal.reason != Reason::Series && keeps(earlier.value));
+        let earlier =
+            setting.earlier.iter().filter(|earlier| removal.reason != RemovalReason::Series && keeps(earlier.value));
         let since_lowered = earlier.map(|earlier| earlier.waited_ms).min();
         let known_ms = if self.is_first(removal) { step.delay_ms } else { setting.known_ms };
         let held_ms = since_lowered.unwrap_or(step.delay_ms).min(known_ms);
@@ -264,14 +265,14 @@ impl Note {
     }
 
     /// Whether all samples of the block were cut under the first settings.
-    fn is_first(&self, removal: &Removal) -> bool {
+    fn is_first(&self, removal: &BlockRemoval) -> bool {
         let Some(blocks) = &self.first_blocks else { return false };
         bucket::sources(&removal.meta).iter().all(|source| blocks.contains(&source.to_string()))
     }
 }
 
 impl Setting {
-    fn next(before: Option<Setting>, value: i64, step: Step) -> Setting {
+    fn next(before: Option<Setting>, value: i64, step: GateStep) -> Setting {
         let Some(Setting { value: last, known_ms, mut earlier }) = before else {
             return Setting { value, ..Setting::default() };
         };

@@ -20,11 +20,11 @@ use tracing::warn;
 use super::note::Announced;
 use crate::applying::Erasure;
 use crate::backup_api::as_json;
-use crate::compactor::View;
-use crate::removals::{Reason, Removal};
+use crate::compactor::BucketView;
+use crate::removals::{BlockRemoval, RemovalReason};
 use crate::retention::Ages;
 use crate::tenancy::shown_name;
-use crate::{Compactor, Progress};
+use crate::{Compactor, CompactorProgress};
 
 /// Maximum number of announced removals, and of deletions, in a response. The problems count all of them.
 const LISTED_MAX: usize = 1000;
@@ -33,10 +33,10 @@ const SELECTOR_CHARS_MAX: usize = 256;
 
 /// One removal, as shown to users. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Line {
+pub(super) struct RemovalLine {
     block: String,
     tenant: String,
-    reason: Reason,
+    reason: RemovalReason,
     setting: String,
     mint: i64,
     maxt: i64,
@@ -61,9 +61,9 @@ struct Report {
     problems: Vec<Problem>,
 }
 
-impl Line {
-    pub(super) fn new(removal: &Removal, view: &View, at: TimestampMs) -> Line {
-        Line {
+impl RemovalLine {
+    pub(super) fn new(removal: &BlockRemoval, view: &BucketView, at: TimestampMs) -> RemovalLine {
+        RemovalLine {
             block: removal.meta.ulid.to_string(),
             tenant: shown_name(view, tenant_of(&removal.meta)).to_owned(),
             reason: removal.reason,
@@ -77,12 +77,12 @@ impl Line {
 }
 
 impl Compactor {
-    pub(crate) fn report_removals(&self, view: &View, ages: &Ages, erasures: &[Erasure]) {
+    pub(crate) fn report_removals(&self, view: &BucketView, ages: &Ages, erasures: &[Erasure]) {
         let now = view.now.max((self.config.wall_clock)());
         let delay = view.policy.removal_delay;
         let mut lines = Vec::new();
-        let mut unexpected = BTreeMap::<String, Vec<Line>>::new();
-        let mut after_stop = BTreeMap::<String, Vec<Line>>::new();
+        let mut unexpected = BTreeMap::<String, Vec<RemovalLine>>::new();
+        let mut after_stop = BTreeMap::<String, Vec<RemovalLine>>::new();
         for Announced { removal, left_ms, is_lowered, is_after_stop } in &self.gate.announced {
             if view.superseded.contains_key(&removal.meta.ulid) {
                 continue;
@@ -91,7 +91,7 @@ impl Compactor {
             if removal.in_force > removal.limit.max(removal.reached) {
                 at = view.grace_ends(ages, tenant_of(&removal.meta)).into_iter().map(TimestampMs).fold(at, Ord::max);
             }
-            let line = Line::new(removal, view, at);
+            let line = RemovalLine::new(removal, view, at);
             if *left_ms > 0 && (*is_lowered || removal.is_overdue) {
                 let by_tenant = if *is_after_stop && !*is_lowered { &mut after_stop } else { &mut unexpected };
                 by_tenant.entry(line.tenant.clone()).or_default().push(line.clone());
@@ -123,7 +123,7 @@ impl Compactor {
     }
 }
 
-fn waiting(tenant: &str, lines: &[Line]) -> Problem {
+fn waiting(tenant: &str, lines: &[RemovalLine]) -> Problem {
     let time = |ms: Option<i64>| date::format(TimestampMs(ms.unwrap_or_default()));
     let from = time(lines.iter().map(|line| line.mint).min());
     let to = time(lines.iter().map(|line| line.maxt).max());
@@ -139,7 +139,7 @@ fn waiting(tenant: &str, lines: &[Line]) -> Problem {
     Problem::warning(ProblemName::RemovalWaiting, tenant, description, advice)
 }
 
-fn not_erased(view: &View, erasures: &[Erasure]) -> Option<Problem> {
+fn not_erased(view: &BucketView, erasures: &[Erasure]) -> Option<Problem> {
     let count = erasures.iter().filter(|erasure| erasure.blocks > 0).count();
     let description = format!(
         "The samples and labels of {count} deletions are hidden, but stay in the bucket: this process rewrites no blocks."
@@ -148,7 +148,7 @@ fn not_erased(view: &View, erasures: &[Erasure]) -> Option<Problem> {
     (count > 0 && !view.policy.merges).then(|| Problem::info(ProblemName::DeletionNotErased, "", description, advice))
 }
 
-fn deletion_json(view: &View, erasure: &Erasure) -> serde_json::Value {
+fn deletion_json(view: &BucketView, erasure: &Erasure) -> serde_json::Value {
     let state = match erasure {
         Erasure { blocks: 1.., .. } => "hidden",
         Erasure { is_recent: true, .. } => "recent",
@@ -199,7 +199,7 @@ impl Removals {
     }
 }
 
-impl Progress {
+impl CompactorProgress {
     /// The routes of `narthex tool removals`. Only operators may use them.
     pub fn removal_routes(&self, has_admin_api: bool) -> Router {
         let listed = Arc::clone(&self.removals);

@@ -8,11 +8,11 @@ use std::sync::Arc;
 use tracing::warn;
 
 use super::Permit;
-use super::note::Step;
+use super::note::GateStep;
 use crate::Compactor;
-use crate::compactor::View;
+use crate::compactor::BucketView;
 use crate::merging::reserve_bytes;
-use crate::removals::{Reason, Removal};
+use crate::removals::{BlockRemoval, RemovalReason};
 use crate::retention::Ages;
 
 /// The free bytes and the size of the file system that has a folder.
@@ -24,7 +24,7 @@ impl Compactor {
     /// Deleted bytes count as free. A file system may show them late, or never, as when a snapshot holds the files. So
     /// one shortage costs one reserve of blocks, and one more in each removal delay, and one more in each round in
     /// which the WAL has no space.
-    pub(super) async fn make_room(&mut self, view: &View, ages: &Ages, step: Step) {
+    pub(super) async fn make_room(&mut self, view: &BucketView, ages: &Ages, step: GateStep) {
         let Ok((mut free_bytes, disk_bytes)) = self.bucket_space().await else { return };
         let needed_bytes = reserve_bytes(disk_bytes);
         let still_counts = free_bytes < needed_bytes && !view.policy.is_log_out_of_space;
@@ -32,8 +32,8 @@ impl Compactor {
         let expected = expected.map(|bytes| bytes.saturating_sub(decay_bytes(needed_bytes, step)));
         self.gate.note.expected_free_bytes = expected.filter(|bytes| *bytes > free_bytes);
         let waiting = self.gate.announced.iter().map(|announced| &announced.removal);
-        let mut due: Vec<Removal> =
-            waiting.filter(|one| one.reason != Reason::Series && one.is_due()).cloned().collect();
+        let mut due: Vec<BlockRemoval> =
+            waiting.filter(|one| one.reason != RemovalReason::Series && one.is_due()).cloned().collect();
         due.dedup_by_key(|removal| removal.meta.ulid);
         for removal in due {
             let expected_bytes = self.gate.note.expected_free_bytes.unwrap_or(free_bytes);
@@ -71,7 +71,7 @@ impl Compactor {
 
 /// How many deleted bytes stop counting as free in this step. New writes use up deleted bytes, even while the file
 /// system shows neither. So one reserve of deleted bytes counts for one delay.
-fn decay_bytes(reserve_bytes: u64, step: Step) -> u64 {
+fn decay_bytes(reserve_bytes: u64, step: GateStep) -> u64 {
     let elapsed_ms = step.elapsed_ms.min(step.delay_ms).unsigned_abs();
     reserve_bytes.saturating_mul(elapsed_ms).checked_div(step.delay_ms.unsigned_abs()).unwrap_or(u64::MAX)
 }

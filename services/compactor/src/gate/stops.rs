@@ -4,7 +4,7 @@
 use model::{DurationMs, TimestampMs};
 use serde::{Deserialize, Serialize};
 
-use crate::removals::{OVERDUE_AFTER, Reason, Removal};
+use crate::removals::{BlockRemoval, OVERDUE_AFTER, RemovalReason};
 
 /// The time of the last round is rounded down to this, so that it does not change the note in each round.
 const PRECISION: DurationMs = DurationMs::hours(1);
@@ -18,7 +18,7 @@ const STOPS_MAX: usize = 32;
 /// The recent downtimes of the compactor. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Stops {
+pub(super) struct Downtimes {
     last_round: Option<i64>,
     /// The end of the newest block in the last round that checked all blocks.
     pub(super) newest: Option<i64>,
@@ -26,7 +26,7 @@ pub(super) struct Stops {
     stops: Vec<(i64, i64)>,
 }
 
-impl Stops {
+impl Downtimes {
     /// Records a round, and any downtime before it. `slept` is the time for which the host was suspended since the last
     /// round; `None` if this process did not run that round.
     pub(super) fn follow(&mut self, now: TimestampMs, slept: Option<DurationMs>) {
@@ -45,13 +45,13 @@ impl Stops {
 
     /// Whether the block would have been overdue in the last round. If that round did not announce it, the block has
     /// appeared since.
-    pub(super) fn was_overdue(&self, removal: &Removal) -> bool {
+    pub(super) fn was_overdue(&self, removal: &BlockRemoval) -> bool {
         self.newest.is_some_and(|newest| newest.saturating_sub(due_at(removal)) > OVERDUE_AFTER.0)
     }
 
     /// Whether a removal is overdue only because of downtimes, and of the `waited_ms` since its announcement.
-    pub(super) fn explain(&self, removal: &Removal, waited_ms: i64) -> bool {
-        if removal.reason == Reason::Size {
+    pub(super) fn explain(&self, removal: &BlockRemoval, waited_ms: i64) -> bool {
+        if removal.reason == RemovalReason::Size {
             return false;
         }
         let due = due_at(removal);
@@ -63,6 +63,6 @@ impl Stops {
 }
 
 /// The end of the newest block with which a removal by age is due.
-fn due_at(removal: &Removal) -> i64 {
+fn due_at(removal: &BlockRemoval) -> i64 {
     removal.meta.max_time.saturating_add(removal.limit)
 }

@@ -15,12 +15,12 @@ const LONG: &str = r#"{match: '{n="both"}', retention: 20d}"#;
 const TYPO: &str = "{match: typo, retention: 20d}";
 
 /// The cluster keeps ten days.
-pub(super) fn ten_days() -> Policy {
-    Policy { retention: Some(DurationMs(10 * DAY)), expires_series: true, ..policy() }
+pub(super) fn ten_days() -> CompactorPolicy {
+    CompactorPolicy { retention: Some(DurationMs(10 * DAY)), expires_series: true, ..policy() }
 }
 
-fn keep_all() -> Policy {
-    Policy { retention: None, ..ten_days() }
+fn keep_all() -> CompactorPolicy {
+    CompactorPolicy { retention: None, ..ten_days() }
 }
 
 fn file(entries: &[&str]) -> TenantsFile {
@@ -58,10 +58,10 @@ impl Place {
     }
 
     /// After some hours, a new compactor with this file does what is due.
-    async fn follow(&self, hours: i64, file: TenantsFile, policy: Policy) -> (Vec<Problem>, Metrics) {
+    async fn follow(&self, hours: i64, file: TenantsFile, policy: CompactorPolicy) -> (Vec<Problem>, Metrics) {
         self.now.fetch_add(hours * HOUR, Ordering::SeqCst);
         self.tenants.set(Arc::new(file));
-        let at_once = Policy { merged_delay: DurationMs::ZERO, expired_delay: DurationMs::ZERO, ..policy };
+        let at_once = CompactorPolicy { merged_delay: DurationMs::ZERO, expired_delay: DurationMs::ZERO, ..policy };
         let (mut compactor, metrics) = self.compactor(self.bucket(), "a", at_once);
         while compactor.run_round().await.unwrap() {}
         (compactor.config.progress.retention_problems(), metrics)
@@ -126,9 +126,9 @@ async fn a_lower_retention_of_the_process_waits_for_a_day_if_there_is_a_list() {
         for expires_series in [true, false] {
             let place = Place::with_month().await;
             for hours in [0, 25] {
-                place.follow(hours, before.clone(), Policy { expires_series, ..keep_all() }).await;
+                place.follow(hours, before.clone(), CompactorPolicy { expires_series, ..keep_all() }).await;
             }
-            place.follow(0, file(&[TYPO]), Policy { expires_series, ..ten_days() }).await;
+            place.follow(0, file(&[TYPO]), CompactorPolicy { expires_series, ..ten_days() }).await;
             let (problems, _) = place.follow(23, file(&[TYPO]), ten_days()).await;
             assert_eq!(place.ages().await, ALL, "{before:?}");
             assert_eq!(names(&problems)[0], "NarthexSeriesRetentionShortened");
@@ -144,7 +144,7 @@ async fn a_lower_retention_of_the_process_waits_for_a_day_if_there_is_a_list() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_that_joins_suspends_the_retention_without_starting_a_day_of_grace() {
     let place = Place::with_month_and_list().await;
-    place.follow(0, file(&[TYPO]), Policy { recorded_retention: ten_days().retention, ..keep_all() }).await;
+    place.follow(0, file(&[TYPO]), CompactorPolicy { recorded_retention: ten_days().retention, ..keep_all() }).await;
     assert_eq!(place.ages().await, ALL);
     place.follow(0, file(&[TYPO]), ten_days()).await;
     assert_eq!(place.ages().await, [vec![0, 4], vec![0, 4]]);
@@ -155,7 +155,7 @@ async fn a_lower_retention_of_the_process_acts_at_once_without_a_list_and_a_remo
     for file in [TenantsFile::default(), file(&[])] {
         let place = Place::with_month().await;
         for policy in [keep_all(), ten_days()] {
-            place.follow(0, file.clone(), Policy { expires_series: false, ..policy }).await;
+            place.follow(0, file.clone(), CompactorPolicy { expires_series: false, ..policy }).await;
         }
         assert_eq!(place.ages().await, [[0, 4], [0, 4]]);
     }
@@ -166,7 +166,7 @@ async fn all_series_have_the_longest_retention_until_a_day_after_the_feature_is_
     let place = Place::with_month().await;
     for hours in [0, 100] {
         let (problems, _) =
-            place.follow(hours, file(&[SHORT, LONG]), Policy { expires_series: false, ..ten_days() }).await;
+            place.follow(hours, file(&[SHORT, LONG]), CompactorPolicy { expires_series: false, ..ten_days() }).await;
         assert_eq!(names(&problems), ["NarthexRetentionSuspended"]);
     }
     for (hours, of_group) in [(0, vec![0, 4, 12]), (23, vec![0, 4, 12]), (1, vec![0])] {
@@ -194,7 +194,7 @@ async fn a_new_cluster_without_the_file_deletes_nothing_by_age_if_an_earlier_one
         let place = Place::with_month_of("lost").await;
         let lists = r#"{"tenants": {"anonymous": {"current": [{"match": "m", "retention_ms": 0}]}}}"#;
         place.objects.put(&Key::from("closed/lost/retention-by-series.json"), lists.into()).await.unwrap();
-        let policy = Policy { expiring, expires_series: false, expired_delay: DurationMs::ZERO, ..ten_days() };
+        let policy = CompactorPolicy { expiring, expires_series: false, expired_delay: DurationMs::ZERO, ..ten_days() };
         let (mut running, _) = place.compactor(place.bucket(), "a", policy);
         running.run_round().await.unwrap();
         if expiring == ExpiryScope::OwnCluster {
@@ -215,7 +215,7 @@ async fn a_new_cluster_without_the_file_deletes_nothing_by_age_if_an_earlier_one
 #[tokio::test(flavor = "multi_thread")]
 async fn a_problem_asks_to_adopt_the_blocks_of_an_earlier_data_directory() {
     let place = Place::with_month_of("lost").await;
-    let policy = Policy { expiring: ExpiryScope::All, ..keep_all() };
+    let policy = CompactorPolicy { expiring: ExpiryScope::All, ..keep_all() };
     assert_eq!(place.follow(0, file(&[]), policy).await.0, []);
     place.follow(0, file(&[SHORT]), policy).await;
     let (problems, _) = place.follow(24, file(&[SHORT]), policy).await;
@@ -233,7 +233,9 @@ async fn a_block_of_an_earlier_data_directory_stays_if_its_merged_block_is_missi
     let names = place.names().await;
     let details = format!("narthex lost: merged into {}", Ulid::nil());
     place.bucket().mark_for_deletion(names[0], details, 0).await.unwrap();
-    place.follow(0, file(&[]), Policy { expiring: ExpiryScope::All, expires_series: false, ..keep_all() }).await;
+    place
+        .follow(0, file(&[]), CompactorPolicy { expiring: ExpiryScope::All, expires_series: false, ..keep_all() })
+        .await;
     assert_eq!(place.names().await, names);
 }
 
@@ -272,7 +274,7 @@ async fn blocks_of_other_systems_and_tenants_are_not_changed_and_an_emptied_bloc
     place.tenant = "other".to_owned();
     let of_other = place.put(cut(0, 0)).await;
     for hours in [0, 24] {
-        let policy = Policy { expiring: ExpiryScope::All, ..keep_all() };
+        let policy = CompactorPolicy { expiring: ExpiryScope::All, ..keep_all() };
         place.follow(hours, file(&["{match: m, retention: 3d}"]), policy).await;
     }
     assert_eq!(place.names().await, [own[0], foreign, of_other]);
@@ -283,7 +285,7 @@ async fn blocks_of_other_systems_and_tenants_are_not_changed_and_an_emptied_bloc
 async fn the_size_limit_deletes_whole_blocks_whatever_the_entries_say() {
     let place = Place::with_month().await;
     let largest = place.bucket().inventory().await.unwrap().values().map(|listed| listed.bytes).max().unwrap();
-    let policy = Policy { retention_bytes: Some(2 * largest), ..ten_days() };
+    let policy = CompactorPolicy { retention_bytes: Some(2 * largest), ..ten_days() };
     place.follow(0, file(&["{match: m, retention: 0s}"]), policy).await;
     assert_eq!(place.ages().await, [[0, 4], [0, 4]]);
 }
@@ -318,7 +320,8 @@ async fn an_entry_that_decides_for_no_series_is_a_problem() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_preview_counts_what_a_list_would_remove_and_changes_nothing() {
     let place = Place::with_month().await;
-    let (mut compactor, _) = place.compactor(place.bucket(), "a", Policy { expires_series: false, ..keep_all() });
+    let (mut compactor, _) =
+        place.compactor(place.bucket(), "a", CompactorPolicy { expires_series: false, ..keep_all() });
     let routes = compactor.config.progress.routes();
     let ask = async |selector: &str| {
         let entries =
@@ -344,7 +347,7 @@ async fn the_preview_counts_what_a_list_would_remove_and_changes_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn series_expire_from_parquet_blocks_as_from_others() {
     let place = Place::with_month_and_list().await;
-    place.follow(0, file(&[SHORT, LONG]), Policy { format: Some(block::Format::Parquet), ..ten_days() }).await;
+    place.follow(0, file(&[SHORT, LONG]), CompactorPolicy { format: Some(block::Format::Parquet), ..ten_days() }).await;
     assert_eq!(place.ages().await, [vec![0, 4, 12], vec![0, 4]]);
     place.follow(24, file(&[SHORT, LONG]), ten_days()).await;
     assert_eq!(place.ages().await, [vec![0, 4, 12], vec![0]]);

@@ -5,8 +5,8 @@ use bucket::{ImportOwner, imported_for};
 
 use super::*;
 
-fn to(format: Format) -> Policy {
-    Policy { format: Some(format), ..policy() }
+fn to(format: Format) -> CompactorPolicy {
+    CompactorPolicy { format: Some(format), ..policy() }
 }
 
 impl Place {
@@ -37,7 +37,7 @@ impl Place {
     }
 
     /// Runs a compactor until it is done, or killed at a step. Returns whether it was killed.
-    async fn run_until(&self, step: u64, policy: Policy) -> bool {
+    async fn run_until(&self, step: u64, policy: CompactorPolicy) -> bool {
         let store = Store::new(self.objects.clone());
         store.stop_at(step);
         let (mut compactor, _) = self.compactor(Bucket::of_store(Arc::new(store.clone())), "a", policy);
@@ -113,10 +113,10 @@ async fn a_deletion_a_late_import_and_the_way_back_may_come_at_any_step() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written() {
-    type Damage = fn(&mut Vec<u8>);
-    let flip: Damage = |bytes| bytes[12] ^= 1;
-    let shorten: Damage = |bytes| bytes.truncate(bytes.len() - 1);
-    let other_digest: Damage = |bytes| {
+    type Corruption = fn(&mut Vec<u8>);
+    let flip: Corruption = |bytes| bytes[12] ^= 1;
+    let shorten: Corruption = |bytes| bytes.truncate(bytes.len() - 1);
+    let other_digest: Corruption = |bytes| {
         let mut meta: serde_json::Value = serde_json::from_slice(bytes).unwrap();
         meta["digest"] = "1".repeat(32).into();
         *bytes = meta.to_string().into();
@@ -210,7 +210,7 @@ async fn with_compact_formats_new_blocks_are_compact_and_earlier_parquet_blocks_
     for hour in [402, 800] {
         place.put(cut(hour, 0)).await;
     }
-    let compact = |format| Policy { format_max: CompactParquet, ..to(format) };
+    let compact = |format| CompactorPolicy { format_max: CompactParquet, ..to(format) };
     place.compact(compact(Parquet)).await;
     assert_eq!(place.formats().await, [Parquet, CompactParquet, CompactParquet]);
     place.check_each_sample_is_read_once("compact").await;
@@ -250,7 +250,7 @@ async fn the_way_back_stops_before_the_size_of_the_retention_deletes_history() {
         .edit_meta(|meta| meta["thanos"]["extensions"]["narthex"]["prometheus_bytes_per_1000"] = 1_000_000.into())
         .await;
     place.put(cut(2, 0)).await;
-    let limited = |bytes| Policy { retention_bytes: Some(bytes), ..to(Prometheus) };
+    let limited = |bytes| CompactorPolicy { retention_bytes: Some(bytes), ..to(Prometheus) };
     let (mut compactor, metrics) = place.compactor(place.bucket(), "a", limited(60_000));
     place.finish(&mut compactor).await;
     assert_eq!((place.formats().await, metrics.merges.get()), (vec![Parquet], 1), "a merge keeps the format too");
@@ -274,7 +274,7 @@ async fn a_block_that_grows_more_than_estimated_does_not_reach_the_bucket() {
     place.compact(policy()).await;
     place.compact(to(Parquet)).await;
     place.edit_meta(|meta| meta["thanos"]["extensions"]["narthex"]["prometheus_bytes_per_1000"] = 0.into()).await;
-    let limited = Policy { retention_bytes: Some(place.bytes().await + 1), ..to(Prometheus) };
+    let limited = CompactorPolicy { retention_bytes: Some(place.bytes().await + 1), ..to(Prometheus) };
     let (mut compactor, metrics) = place.compactor(place.bucket(), "a", limited);
     place.finish(&mut compactor).await;
     assert_eq!((place.formats().await, metrics.failed_merges.get()), (vec![Parquet], 1));

@@ -95,7 +95,7 @@ async fn imports_expire_if_they_are_for_this_cluster_or_were_adopted() {
     let of_release = serde_json::json!({ "narthex": { "cluster": null, "imported": true } });
     let older = place.put_with(&place.bucket(), 0, 0, of_release).await;
     let newest = place.put(cut(90, 0)).await;
-    let expiring = Policy { merges: false, retention: Some(DurationMs::hours(48)), ..policy() };
+    let expiring = CompactorPolicy { merges: false, retention: Some(DurationMs::hours(48)), ..policy() };
     let (mut compactor, _) = place.compactor(place.bucket(), "a", expiring);
     place.finish(&mut compactor).await;
     assert_eq!(place.names().await, [of_another, older, newest]);
@@ -157,7 +157,7 @@ async fn blocks_for_any_cluster_expire_only_if_the_bucket_has_own_manifests_and_
             "state" => place.bucket().set_state(&state).await.unwrap(),
             _ => {}
         }
-        let expiring = Policy { merges: false, retention: Some(DurationMs::hours(48)), ..policy() };
+        let expiring = CompactorPolicy { merges: false, retention: Some(DurationMs::hours(48)), ..policy() };
         let (mut compactor, _) = place.compactor(place.bucket(), "a", expiring);
         place.finish(&mut compactor).await;
         assert_eq!(place.names().await.contains(&imported), is_kept, "{case}");

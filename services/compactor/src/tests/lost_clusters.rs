@@ -7,7 +7,7 @@ use futures::future::BoxFuture;
 use super::imports::map_with_requests;
 use super::*;
 use crate::ControlPlaneError;
-use crate::{ControlPlane, StateKeeper};
+use crate::{CompactorControlPlane, StateKeeper};
 
 const LOST: &str = "lost";
 
@@ -20,7 +20,7 @@ pub(super) struct Rulers {
     commands: Arc<Mutex<Vec<ClusterCommand>>>,
 }
 
-impl ControlPlane for Rulers {
+impl CompactorControlPlane for Rulers {
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
         Box::pin(async {
             let groups = self.groups.lock().clone().ok_or("no ruler answers")?;
@@ -214,7 +214,7 @@ async fn a_lost_cluster_is_named_and_nothing_of_it_changes_until_it_is_adopted()
     keeper.run_round().await;
     assert_eq!(place.problems(&keeper), [], "it may still run");
 
-    let expiring = Policy { retention: Some(DurationMs::hours(48)), ..policy() };
+    let expiring = CompactorPolicy { retention: Some(DurationMs::hours(48)), ..policy() };
     place.compact(expiring).await;
     keeper.run_round().await;
     let command = format!("narthex tool adopt --from-cluster={LOST} --cluster={CLUSTER} ");
@@ -259,7 +259,7 @@ async fn a_rewrite_in_the_default_bucket_brings_back_nothing_that_an_earlier_clu
     place.put_lost_state().await;
     place.now.fetch_add(HOUR, Ordering::SeqCst);
     place.map.send_replace(map_with(r#"{n="both"}"#, 0, 7));
-    let of_all = Policy { expiring: ExpiryScope::All, ..policy() };
+    let of_all = CompactorPolicy { expiring: ExpiryScope::All, ..policy() };
     let (mut compactor, _) = place.compactor(place.bucket().read_by(CLUSTER), "a", of_all);
     place.finish(&mut compactor).await;
     let left = read(&place.blocks().await).await.0;

@@ -114,7 +114,8 @@ impl History {
 async fn run(seed: u64, shape: Shape, mistake: Mistake, removal_delay: DurationMs) -> Result<(), Violation> {
     let mut server = Server::new(shape, &[39, 37, 30, 20]).await;
     server.place.put(cut(75 * 24, 1)).await;
-    let right = Policy { retention: days(RETENTION_DAYS), removal_delay, expires_series: true, ..server.policy };
+    let right =
+        CompactorPolicy { retention: days(RETENTION_DAYS), removal_delay, expires_series: true, ..server.policy };
     server.policy = right;
     server.set_file("enabled: false");
     let mut history = History { server, random: Random::new(seed), ahead: 0 };

@@ -51,7 +51,7 @@ async fn oldest(server: &Server) -> i64 {
 
 async fn start(retention_days: i64, removal_delay: DurationMs) -> Server {
     let mut server = Server::new(Shape::OneProcess, &[]).await;
-    server.policy = Policy { retention: days(retention_days), removal_delay, merges: false, ..server.policy };
+    server.policy = CompactorPolicy { retention: days(retention_days), removal_delay, merges: false, ..server.policy };
     server.restart().await;
     server
 }

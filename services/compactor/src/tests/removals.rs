@@ -25,7 +25,7 @@ pub(super) enum Shape {
 /// A compactor with the default delay. Changes of `policy` and `bucket` take effect at a restart.
 pub(super) struct Server {
     pub(super) place: Place,
-    pub(super) policy: Policy,
+    pub(super) policy: CompactorPolicy,
     pub(super) bucket: Bucket,
     compactor: Compactor,
     uptime_hours: Arc<AtomicI64>,
@@ -51,10 +51,10 @@ impl Server {
             max_exemplars: None,
         };
         let policy = match shape {
-            Shape::OneProcess => Policy::of_single_process(&config, BlockLocation::Disk, place.folder.path()),
-            Shape::Cluster => Policy::of_cluster(DurationMs::ZERO, ByteSize(0), DELAY, ByteSize(0)).unwrap(),
+            Shape::OneProcess => CompactorPolicy::of_single_process(&config, BlockLocation::Disk, place.folder.path()),
+            Shape::Cluster => CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DELAY, ByteSize(0)).unwrap(),
         };
-        let policy = Policy { retention: None, ..policy };
+        let policy = CompactorPolicy { retention: None, ..policy };
         let compactor = place.compactor(place.bucket(), "a", policy).0;
         Server { bucket: place.bucket(), place, policy, compactor, uptime_hours: Arc::default() }
     }
@@ -120,14 +120,14 @@ impl Server {
     /// One process whose retention of a day has held for longer than the delay.
     async fn with_settled_retention() -> Server {
         let mut server = Server::new(Shape::OneProcess, &[]).await;
-        server.policy = Policy { retention: days(1), merges: false, ..server.policy };
+        server.policy = CompactorPolicy { retention: days(1), merges: false, ..server.policy };
         server.restart().await;
         assert_eq!(server.severities_during(28).await, []);
         server
     }
 
     /// One process that has run a round before its first block.
-    async fn with_first_settings(change: impl FnOnce(&mut Policy)) -> Server {
+    async fn with_first_settings(change: impl FnOnce(&mut CompactorPolicy)) -> Server {
         let mut server = Server::new(Shape::OneProcess, &[]).await;
         server.place.objects = Arc::default();
         server.bucket = server.place.bucket();
@@ -230,7 +230,7 @@ async fn a_correction_and_a_damaged_note_start_the_delay_again() {
 async fn after_the_first_day_blocks_expire_on_time_and_without_a_problem() {
     for hours in [6, 24, 30] {
         let mut server = Server::new(Shape::OneProcess, &[]).await;
-        server.policy = Policy { retention: Some(DurationMs::hours(hours)), merges: false, ..server.policy };
+        server.policy = CompactorPolicy { retention: Some(DurationMs::hours(hours)), merges: false, ..server.policy };
         server.restart().await;
         for range in 1..20 {
             server.advance(2);
@@ -312,7 +312,7 @@ async fn an_import_waits_and_a_merged_block_has_the_shortest_wait_of_its_sources
 async fn a_size_that_has_held_acts_at_once_also_while_a_lower_one_waits() {
     let mut server = Server::new(Shape::OneProcess, &[60, 30, 10]).await;
     let bytes = server.bucket.inventory().await.unwrap().values().map(|listed| listed.bytes).max().unwrap() + 50;
-    server.policy = Policy { retention_bytes: Some(3 * bytes), merges: false, ..server.policy };
+    server.policy = CompactorPolicy { retention_bytes: Some(3 * bytes), merges: false, ..server.policy };
     server.restart().await;
     assert_eq!((server.blocks_after(23).await, server.problems()), (4, vec![]));
     assert_eq!(server.blocks_after(1).await, 3);
@@ -326,7 +326,7 @@ async fn a_size_that_has_held_acts_at_once_also_while_a_lower_one_waits() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_first_retention_holds_at_once_for_blocks_cut_under_it_and_a_lowered_one_waits() {
     let mut server = Server::with_first_settings(|policy| {
-        *policy = Policy { retention: Some(DurationMs::hours(6)), merges: false, ..*policy };
+        *policy = CompactorPolicy { retention: Some(DurationMs::hours(6)), merges: false, ..*policy };
     })
     .await;
     let imported = serde_json::json!({ "narthex": { "cluster": CLUSTER, "imported": true } });
@@ -387,7 +387,7 @@ async fn a_change_of_the_file_waits_one_day_or_until_the_operator_ends_the_wait(
 async fn ending_the_wait_spares_what_was_not_announced() {
     let mut server = Server::with_waiting_blocks().await;
     server.end_wait(true).await;
-    let lower = Policy { retention: days(2), retention_bytes: Some(1), ..server.policy };
+    let lower = CompactorPolicy { retention: days(2), retention_bytes: Some(1), ..server.policy };
     server.compactor.config.policy = Arc::new(move || lower);
     assert_eq!([server.blocks_after(0).await, server.blocks_after(1).await], [2, 2]);
 }
@@ -407,7 +407,7 @@ async fn the_moment_after_a_start_in_which_tenants_are_unknown_does_not_start_th
 async fn a_mark_goes_when_the_retention_is_raised() {
     let mut server = Server::new(Shape::Cluster, &[60]).await;
     for (retention, marks) in [(days(3), 1), (None, 0)] {
-        server.policy = Policy { retention, removal_delay: DurationMs::ZERO, ..server.policy };
+        server.policy = CompactorPolicy { retention, removal_delay: DurationMs::ZERO, ..server.policy };
         server.restart().await;
         assert_eq!(server.place.keys().await.iter().filter(|key| key.ends_with("mark.json")).count(), marks);
     }
@@ -459,7 +459,7 @@ async fn server_on_a_small_disk() -> (Server, u64) {
         server.place.put_into(&server.bucket, cut(day * 24, 0)).await;
     }
     let block_bytes = server.bucket.inventory().await.unwrap().values().map(|listed| listed.bytes).max().unwrap();
-    server.policy = Policy { retention: days(15), merges: false, ..server.policy };
+    server.policy = CompactorPolicy { retention: days(15), merges: false, ..server.policy };
     (server, 30 * block_bytes)
 }
 
@@ -572,7 +572,7 @@ async fn without_a_delay_a_cluster_keeps_a_deletion_until_stores_have_listed_the
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marked_block_waits_again_after_a_raised_retention_but_not_after_a_grace() {
     let mut server = Server::new(Shape::Cluster, &[39]).await;
-    server.policy = Policy { retention: days(40), expires_series: true, ..server.policy };
+    server.policy = CompactorPolicy { retention: days(40), expires_series: true, ..server.policy };
     server.set_file("enabled: false");
     server.restart().await;
     let marks = async |server: &mut Server, hours| {

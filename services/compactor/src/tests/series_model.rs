@@ -91,7 +91,7 @@ impl World {
         compactor.config.is_own_task = Arc::new(move |hash| (hash ^ turn.load(Ordering::SeqCst)) % 2 == number);
         let has_feature = self.has_feature.clone();
         compactor.config.policy =
-            Arc::new(move || Policy { expires_series: has_feature.load(Ordering::SeqCst), ..ten_days() });
+            Arc::new(move || CompactorPolicy { expires_series: has_feature.load(Ordering::SeqCst), ..ten_days() });
         compactor
     }
 

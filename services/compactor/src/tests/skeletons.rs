@@ -36,7 +36,7 @@ async fn a_merged_block_has_skeletons_and_one_without_gets_the_same() {
     assert_eq!(encodings(&place).await, [ChunkEncoding::Skeleton]);
     let of_merge = place.objects.get(&key).await.unwrap().bytes().await.unwrap();
     place.objects.delete(&key).await.unwrap();
-    place.compact(Policy { merges: false, ..policy() }).await;
+    place.compact(CompactorPolicy { merges: false, ..policy() }).await;
     assert_eq!(encodings(&place).await, [ChunkEncoding::Xor]);
 
     place.compact(policy()).await;

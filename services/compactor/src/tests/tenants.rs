@@ -9,8 +9,8 @@ use super::*;
 const DAY: i64 = 24 * HOUR;
 
 /// The cluster keeps five days.
-fn five_days() -> Policy {
-    Policy { merges: false, retention: Some(DurationMs(5 * DAY)), expired_delay: DurationMs::ZERO, ..policy() }
+fn five_days() -> CompactorPolicy {
+    CompactorPolicy { merges: false, retention: Some(DurationMs(5 * DAY)), expired_delay: DurationMs::ZERO, ..policy() }
 }
 
 /// Tenants with their retention in days.
@@ -46,7 +46,7 @@ impl Place {
         &self,
         hours: i64,
         file: TenantsFile,
-        policy: Policy,
+        policy: CompactorPolicy,
         map: BucketTenancy,
     ) -> Vec<health::Problem> {
         self.now.fetch_add(hours * HOUR, Ordering::SeqCst);
@@ -137,7 +137,7 @@ async fn a_compactor_that_does_not_know_the_tenants_expires_nothing_by_age() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_data_directory_gives_the_tenants_of_an_earlier_one_a_day_with_the_file() {
-    let policy = Policy { expiring: ExpiryScope::All, ..five_days() };
+    let policy = CompactorPolicy { expiring: ExpiryScope::All, ..five_days() };
     for hours_without_file in [None, Some(100)] {
         let mut place = Place::new();
         for tenant in ["anonymous", "a"] {
@@ -195,7 +195,7 @@ async fn a_damaged_note_of_retentions_starts_the_day_again() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_of_a_cluster_keeps_the_blocks_that_ingesters_still_name() {
     let place = Place::with_history(&["a"]).await;
-    let policy = Policy { kept_at_least: DurationMs(4 * DAY), ..five_days() };
+    let policy = CompactorPolicy { kept_at_least: DurationMs(4 * DAY), ..five_days() };
     for hours in [0, 24] {
         place.round_with(hours, file(&[("a", Some(1))]), policy, BucketTenancy::On).await;
     }
@@ -210,7 +210,12 @@ async fn the_size_limit_takes_the_oldest_blocks_of_any_tenant_after_those_that_h
     place.round(0, listed()).await;
     let largest = place.bucket().inventory().await.unwrap().values().map(|listed| listed.bytes).max().unwrap();
     place
-        .round_with(24, listed(), Policy { retention_bytes: Some(7 * largest), ..five_days() }, BucketTenancy::On)
+        .round_with(
+            24,
+            listed(),
+            CompactorPolicy { retention_bytes: Some(7 * largest), ..five_days() },
+            BucketTenancy::On,
+        )
         .await;
     assert_eq!(place.kept(names).await, [1, 3, 3]);
 }
@@ -226,7 +231,7 @@ async fn the_longest_block_follows_the_retention_of_its_tenant() {
     }
     place.now.store(10 * DAY, Ordering::SeqCst);
     place.tenants.set(Arc::new(file(&[("short", Some(3)), ("plain", None), ("long", Some(60))])));
-    place.compact(Policy { retention: Some(DurationMs(15 * DAY)), ..policy() }).await;
+    place.compact(CompactorPolicy { retention: Some(DurationMs(15 * DAY)), ..policy() }).await;
     assert_eq!(place.kept(["short", "plain", "long"]).await, [3, 2, 1]);
 }
 

@@ -7,7 +7,7 @@ use active_config::ReloadCause;
 use anyhow::Context;
 use bucket::{Binding, Blocks, Bucket, Move};
 use cluster::{ClusterId, Feature, Features, Incarnation};
-use compactor::{BlockLocation, Format, Progress};
+use compactor::{BlockLocation, CompactorProgress, Format};
 use config::Config;
 use control_plane::single;
 use data_dir::SettledTime;
@@ -62,7 +62,7 @@ pub(crate) struct LocalStorage {
     pub(crate) is_agent: bool,
     /// Starts a round of the compactor.
     pub(crate) compact: Arc<Notify>,
-    pub(crate) compaction: Progress,
+    pub(crate) compaction: CompactorProgress,
     /// Notified when the deletions of the bucket's state are in force.
     pub(crate) state_written: Arc<Notify>,
     pub(super) record_loss: RecordLoss,
@@ -173,7 +173,7 @@ impl LocalStorage {
             location: flags.block_location(),
             is_agent: flags.is_agent(),
             compact,
-            compaction: Progress::default(),
+            compaction: CompactorProgress::default(),
             state_written: Arc::default(),
             record_loss,
             uploads,

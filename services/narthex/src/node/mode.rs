@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bucket::StateVersions;
 use cluster::{ClusterCommand, ClusterMap, Feature, Features, NewRuleGroup};
-use compactor::{ControlPlane, ControlPlaneError};
+use compactor::{CompactorControlPlane, ControlPlaneError};
 use control_plane::single;
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -46,7 +46,7 @@ impl Mode {
     }
 }
 
-impl ControlPlane for Mode {
+impl CompactorControlPlane for Mode {
     fn rule_groups(&self) -> BoxFuture<'_, Result<Option<Vec<NewRuleGroup>>, ControlPlaneError>> {
         async move {
             match self {

@@ -7,8 +7,9 @@ use bucket::Blocks;
 use clap::{Arg, Args};
 use cluster::{ClusterCommand, ClusterId, ClusterMap, Role};
 use compactor::{
-    BackupSource, BlockLocation, Compactor, Config, ControlPlane, ForgetDeletions, Metrics, OwnRetention, Policy,
-    Progress, RetentionAgreement, StateKeeper, task_owner, wait_for_cluster, wake_on_changes,
+    BackupSource, BlockLocation, Compactor, CompactorControlPlane, CompactorPolicy, CompactorProgress, Config,
+    ForgetDeletions, Metrics, OwnRetention, RetentionAgreement, StateKeeper, task_owner, wait_for_cluster,
+    wake_on_changes,
 };
 use config::ByteSize;
 use deletions::Deletions;
@@ -76,17 +77,22 @@ fn kept_for_ever(flag: Arg) -> Arg {
 }
 
 impl CompactorFlags {
-    fn cluster_policy(&self, time: DurationMs) -> anyhow::Result<Policy> {
-        Ok(Policy::of_cluster(time, self.retention.size, self.merges.delete_delay, self.merges.small_window)?)
+    fn cluster_policy(&self, time: DurationMs) -> anyhow::Result<CompactorPolicy> {
+        Ok(CompactorPolicy::of_cluster(time, self.retention.size, self.merges.delete_delay, self.merges.small_window)?)
     }
 
-    fn apply_to(&self, policy: Policy) -> Policy {
+    fn apply_to(&self, policy: CompactorPolicy) -> CompactorPolicy {
         let removal_delay = self.retention.removal_delay;
-        Policy { removal_delay, keeps_deletions: self.merges.keep_deletions, format: self.formats.format, ..policy }
+        CompactorPolicy {
+            removal_delay,
+            keeps_deletions: self.merges.keep_deletions,
+            format: self.formats.format,
+            ..policy
+        }
     }
 }
 
-type PolicySource = Arc<dyn Fn() -> Policy + Send + Sync>;
+type PolicySource = Arc<dyn Fn() -> CompactorPolicy + Send + Sync>;
 
 /// What the compactor of a single process and that of a cluster get in different ways.
 struct Inputs {
@@ -100,7 +106,7 @@ struct Inputs {
     complete_before: Box<dyn Fn() -> Option<TimestampMs> + Send + Sync>,
     /// Starts a round.
     wake: Arc<Notify>,
-    progress: Progress,
+    progress: CompactorProgress,
 }
 
 pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<()> {
@@ -115,7 +121,8 @@ fn own_retention(node: &mut Node, flags: &RetentionFlags) -> Box<dyn Fn() -> Own
         return Box::new(move || OwnRetention { time: flags.time(), size: flags.size, is_default: false });
     }
     node.reload(|reloaders| {
-        reloaders.with_check("retention", |config| Ok(Policy::check_cluster_retention(config.storage.retention())?))
+        reloaders
+            .with_check("retention", |config| Ok(CompactorPolicy::check_cluster_retention(config.storage.retention())?))
     });
     let active_config = node.config();
     Box::new(move || {
@@ -225,7 +232,7 @@ fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
     Inputs {
         blocks: local.blocks.clone(),
         policy: Arc::new(move || {
-            let policy = Policy::of_single_process(&config.config().storage, location, &folder);
+            let policy = CompactorPolicy::of_single_process(&config.config().storage, location, &folder);
             if ingester.upgrade().is_some_and(|ingester| ingester.is_log_out_of_space()) {
                 // A network share is another file system, and may hang.
                 let bucket = blocks.bucket();
@@ -287,7 +294,7 @@ fn cluster_inputs(node: &mut Node, flags: &CompactorFlags, member: &Member) -> a
             (before > 0).then_some(TimestampMs(before))
         }),
         wake,
-        progress: Progress::default(),
+        progress: CompactorProgress::default(),
     })
 }
 
@@ -356,7 +363,7 @@ mod tests {
     use super::*;
     use crate::command_line::{Command, CommandLine, accepted};
 
-    fn policy(flag: &str) -> anyhow::Result<Policy> {
+    fn policy(flag: &str) -> anyhow::Result<CompactorPolicy> {
         let base = ["narthex", "compactor", "--cluster.control-plane=a:1", "--cluster.node-id=c", "--cluster.zone=z"];
         let line = base.into_iter().chain(["--objstore.config-file=b.yml", flag]);
         let Command::Compactor(flags) = CommandLine::try_parse_from(line)?.command else { panic!("a compactor") };

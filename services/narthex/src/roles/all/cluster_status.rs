@@ -6,7 +6,7 @@ use axum::Router;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
-use compactor::Progress;
+use compactor::CompactorProgress;
 use ingester::{BucketStatus, Ingester};
 use membership::add_compactors;
 use model::TimestampMs;
@@ -14,7 +14,11 @@ use proto::v1::CompactorReport;
 use serde_json::{Value, json};
 
 /// `bucket` is `None` if blocks stay in the data directory, and `progress` if another compactor merges them.
-pub(crate) fn routes(bucket: Option<BucketStatus>, ingester: &Arc<Ingester>, progress: Option<Progress>) -> Router {
+pub(crate) fn routes(
+    bucket: Option<BucketStatus>,
+    ingester: &Arc<Ingester>,
+    progress: Option<CompactorProgress>,
+) -> Router {
     let ingester = Arc::downgrade(ingester);
     let status = move || async move {
         let closed = ingester.upgrade().and_then(|ingester| ingester.closed_ranges());
@@ -24,13 +28,14 @@ pub(crate) fn routes(bucket: Option<BucketStatus>, ingester: &Arc<Ingester>, pro
     Router::new().route("/cluster", get(status.clone())).route("/api/v1/status/cluster", get(status))
 }
 
-fn answer(bucket: Option<&Value>, progress: Option<&Progress>) -> Response {
+fn answer(bucket: Option<&Value>, progress: Option<&CompactorProgress>) -> Response {
     let mut data = json!({
         "mode": "single",
         "self": { "name": "", "roles": [], "queries": true },
         "bucket": bucket,
     });
-    let compactor = |progress: &Progress| CompactorReport { node: String::new(), status: Some(progress.status()) };
+    let compactor =
+        |progress: &CompactorProgress| CompactorReport { node: String::new(), status: Some(progress.status()) };
     add_compactors(&mut data, &progress.map(compactor).into_iter().collect::<Vec<_>>());
     let answer = json!({ "status": "success", "data": data });
     ([(header::CONTENT_TYPE, "application/json")], answer.to_string()).into_response()

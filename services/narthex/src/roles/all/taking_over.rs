@@ -28,7 +28,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
     let process = &environment::process(setup.memory.clone());
     let source = setup.config.as_ref().expect("a node with all roles has a configuration");
     let config = ConfigFlags::load_source(source.source.clone(), source.supported, process)?.config();
-    let checked = compactor::Policy::check_cluster_retention(config.storage.retention());
+    let checked = compactor::CompactorPolicy::check_cluster_retention(config.storage.retention());
     checked.context("the takeover has not begun, and the single process can still use its directory")?;
     if !flags.objstore_compact {
         warn!(

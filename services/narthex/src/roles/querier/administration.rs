@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use cluster::ClusterCommand;
-use compactor::ControlPlane;
+use compactor::CompactorControlPlane;
 use deletions::{DeletionRequest, Deletions};
 use futures::FutureExt;
 use futures::future::BoxFuture;
