@@ -9,14 +9,14 @@ use tenant_access::Caller;
 
 /// A response extension with the reason for a rejection.
 #[derive(Clone)]
-struct Refused {
+struct RejectionMark {
     reason: &'static str,
     message: String,
 }
 
 /// Marks a response for [`record_refusals`].
 pub(crate) fn refused(mut response: Response, reason: &'static str, message: String) -> Response {
-    response.extensions_mut().insert(Refused { reason, message });
+    response.extensions_mut().insert(RejectionMark { reason, message });
     response
 }
 
@@ -25,13 +25,13 @@ pub(crate) async fn record_refusals(State(writes): State<WriteTable>, request: R
     let client = RequestClient::of(request.headers(), request.extensions());
     let mut pending = PendingRequest { writes, caller, client, outcome: Outcome::Cancelled };
     let response = next.run(request).await;
-    pending.outcome = response.extensions().get::<Refused>().cloned().map_or(Outcome::Served, Outcome::Refused);
+    pending.outcome = response.extensions().get::<RejectionMark>().cloned().map_or(Outcome::Served, Outcome::Refused);
     response
 }
 
 enum Outcome {
     Cancelled,
-    Refused(Refused),
+    Refused(RejectionMark),
     Served,
 }
 

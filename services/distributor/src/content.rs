@@ -8,7 +8,7 @@ const V1: &str = "prometheus.WriteRequest";
 const V2: &str = "io.prometheus.write.v2.Request";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Message {
+pub(crate) enum WriteMessage {
     /// Remote write 1.0.
     V1,
     /// Remote write 2.0.
@@ -16,7 +16,7 @@ pub(crate) enum Message {
 }
 
 /// Returns the type of the message, or the error text for status 415. Prometheus accepts 2.0 only with a flag.
-pub(crate) fn check(headers: &HeaderMap) -> Result<Message, String> {
+pub(crate) fn check(headers: &HeaderMap) -> Result<WriteMessage, String> {
     let text = |name| headers.get(name).and_then(|v| v.to_str().ok()).unwrap_or("");
     let message = message(text(CONTENT_TYPE))?;
     match text(CONTENT_ENCODING) {
@@ -34,9 +34,9 @@ pub(crate) fn is_negotiation(headers: &HeaderMap) -> bool {
 
 /// The protobuf message that a content type names; 1.0 if it names none. As in Prometheus, `application/json` is
 /// accepted here and fails at decompression.
-fn message(content_type: &str) -> Result<Message, String> {
+fn message(content_type: &str) -> Result<WriteMessage, String> {
     if content_type.is_empty() || content_type == "application/json" {
-        return Ok(Message::V1);
+        return Ok(WriteMessage::V1);
     }
     let mut parts = content_type.split(';');
     let media = parts.next().unwrap_or("").trim();
@@ -54,13 +54,13 @@ fn message(content_type: &str) -> Result<Message, String> {
         };
         if name == "proto" {
             return match value.trim() {
-                V1 => Ok(Message::V1),
-                V2 => Ok(Message::V2),
+                V1 => Ok(WriteMessage::V1),
+                V2 => Ok(WriteMessage::V2),
                 other => Err(format!(
                     "got {content_type} content type; unknown type for remote write protobuf message {other}, supported: {V1}, {V2}"
                 )),
             };
         }
     }
-    Ok(Message::V1)
+    Ok(WriteMessage::V1)
 }

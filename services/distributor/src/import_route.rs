@@ -17,12 +17,12 @@ use storage::{AppendError, AppendOutcome};
 use writer::Urgency;
 
 use crate::Distributor;
-use crate::content::Message;
-use crate::otlp_route::encoding::Compression;
+use crate::content::WriteMessage;
+use crate::otlp_route::encoding::BodyCompression;
 use crate::tenancy::TenantState;
 use crate::worker::Worker;
-use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
-use page::{Checked, Page};
+use crate::write::{StoreOutcome, USUAL_EXPANSION, WriteRejection, rejections_text, text};
+use page::{Checked, ImportedPage};
 
 const ROUTE: &str = "/api/v1/import/prometheus";
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
@@ -57,7 +57,7 @@ async fn import(State(distributor): State<Arc<Distributor>>, request: Request) -
             Err(refusal) => distributor.refuse(&tenant.id, &refusal),
             Ok((outcome, warnings)) => {
                 distributor.count(&tenant.id, &outcome);
-                let rejections = rejections_text(Message::V2, &outcome);
+                let rejections = rejections_text(WriteMessage::V2, &outcome);
                 let mut response =
                     rejections.map_or_else(|| success.into_response(), |why| text(StatusCode::BAD_REQUEST, &why));
                 for warning in warnings.into_iter().flat_map(HeaderValue::try_from) {
@@ -76,16 +76,16 @@ async fn receive(
     distributor: Arc<Distributor>,
     tenant: Arc<TenantState>,
     request: Request,
-) -> Result<(AppendOutcome, Vec<String>), Refusal> {
+) -> Result<(AppendOutcome, Vec<String>), WriteRejection> {
     let headers = request.headers();
     let parameters = Parameters::of(request.uri()).map_err(AppendError::Malformed)?;
-    let announced = Compression::of(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
+    let announced = BodyCompression::of(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
     let content_type = short_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
     let client = RequestClient::of(headers, request.extensions());
     let mut share = distributor.budget.reservation(&tenant.id);
     let body = distributor.upload(request, &mut share).await?;
     distributor.states.check_rate(&tenant)?;
-    let compression = if body.starts_with(&GZIP_MAGIC) { Compression::Gzip } else { announced };
+    let compression = if body.starts_with(&GZIP_MAGIC) { BodyCompression::Gzip } else { announced };
     let len = compression.expected_len(&body);
     distributor.reserve(&mut share, body.capacity() + USUAL_EXPANSION * len).await?;
     let work = move |distributor: &Distributor, tenant: &TenantState, worker: &Worker| {
@@ -96,17 +96,17 @@ async fn receive(
         let now = clock::now();
         let bytes_max = distributor.limits.request_memory_bytes_max;
         let mut admit =
-            |bytes| if bytes > bytes_max { Err(Refusal::TooLarge { bytes, bytes_max }) } else { reserve(bytes) };
+            |bytes| if bytes > bytes_max { Err(WriteRejection::TooLarge { bytes, bytes_max }) } else { reserve(bytes) };
         let announced = exposition::format_for(&content_type, None).ok().map(|choice| choice.format);
-        let decoding_bytes = Page::decoding_bytes(&body, announced);
+        let decoding_bytes = ImportedPage::decoding_bytes(&body, announced);
         admit(decoding_bytes)?;
-        let page = Page::new(body, announced, parameters.labels, parameters.timestamp.unwrap_or(now));
+        let page = ImportedPage::new(body, announced, parameters.labels, parameters.timestamp.unwrap_or(now));
         let page = page.map_err(AppendError::Malformed)?;
         let parsing_bytes = decoding_bytes + page.parsing_bytes();
         admit(parsing_bytes)?;
         let Checked { write_bytes, warning } = page.check(distributor.accepted(now)).map_err(AppendError::Malformed)?;
         admit(parsing_bytes + write_bytes)?;
-        let Stored { outcome, dropped_samples } =
+        let StoreOutcome { outcome, dropped_samples } =
             worker.block_on(distributor.store(tenant, &client, Urgency::Urgent, &page, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
         Ok((outcome, parameters.warning.into_iter().chain(warning).collect()))

@@ -19,7 +19,7 @@ mod write;
 pub use otlp::Deltas;
 pub use otlp_route::{OtlpOptions, otlp_over_grpc, with_otlp_answers};
 pub use pairs::PairsLeader;
-pub use tenancy::Tenancy;
+pub use tenancy::DistributorTenancy;
 pub use write::{Distributor, Limits, Options};
 
 #[cfg(test)]

@@ -27,13 +27,13 @@ use server::{ConnectionPin, RequestClient};
 use storage::{AppendError, AppendOutcome};
 
 use crate::Distributor;
-use crate::content::Message;
+use crate::content::WriteMessage;
 use crate::tenancy::TenantState;
-use crate::urgency::Sender;
+use crate::urgency::WriteSender;
 use crate::worker::Worker;
-use crate::write::{Refusal, Stored, USUAL_EXPANSION, rejections_text, text};
+use crate::write::{StoreOutcome, USUAL_EXPANSION, WriteRejection, rejections_text, text};
 pub use answers::{otlp_over_grpc, with_otlp_answers};
-use encoding::{Encoding, Format};
+use encoding::{OtlpEncoding, OtlpFormat};
 
 const ROUTE: &str = "/api/v1/otlp/v1/metrics";
 /// A request reserves this much more than it needs, so that it seldom has to grow its reservation.
@@ -70,10 +70,10 @@ pub(crate) struct OtlpReceiver {
 
 /// A decompressed request.
 struct Upload<'a> {
-    sender: &'a Sender,
+    sender: &'a WriteSender,
     connection: &'a ConnectionPin,
     body: &'a [u8],
-    format: Format,
+    format: OtlpFormat,
 }
 
 impl OtlpReceiver {
@@ -137,7 +137,7 @@ impl OtlpReceiver {
             distributor.tenancy.writes.record_refused(&tenant.id, &client, "untranslatable", error);
         }
         let mut lines = report.errors;
-        let status = match rejections_text(Message::V2, &outcome) {
+        let status = match rejections_text(WriteMessage::V2, &outcome) {
             Some(rejections) => {
                 lines.push(rejections);
                 StatusCode::BAD_REQUEST
@@ -188,10 +188,10 @@ impl OtlpReceiver {
         distributor: Arc<Distributor>,
         tenant: Arc<TenantState>,
         request: Request,
-    ) -> Result<(AppendOutcome, TranslationReport), Refusal> {
-        let sender = Sender::of(&request);
+    ) -> Result<(AppendOutcome, TranslationReport), WriteRejection> {
+        let sender = WriteSender::of(&request);
         let connection = request.extensions().get::<ConnectionPin>().cloned().unwrap_or_default();
-        let encoding = Encoding::of(&request).map_err(AppendError::Malformed)?;
+        let encoding = OtlpEncoding::of(&request).map_err(AppendError::Malformed)?;
         let mut share = distributor.budget.reservation(&tenant.id);
         let mut body = distributor.upload(request, &mut share).await?;
         distributor.states.check_rate(&tenant)?;
@@ -215,8 +215,8 @@ impl OtlpReceiver {
         tenant: &TenantState,
         worker: &Worker,
         upload: &Upload<'_>,
-        reserve: &mut dyn FnMut(usize) -> Result<(), Refusal>,
-    ) -> Result<(AppendOutcome, TranslationReport), Refusal> {
+        reserve: &mut dyn FnMut(usize) -> Result<(), WriteRejection>,
+    ) -> Result<(AppendOutcome, TranslationReport), WriteRejection> {
         let Upload { sender, connection, body, format } = *upload;
         let now = clock::now();
         let config = self.config.lock().clone();
@@ -230,15 +230,15 @@ impl OtlpReceiver {
         let mut refusal = None;
         let mut grow = |bytes: usize| {
             let granted = bytes.saturating_add(STEP_BYTES).min(bytes_max);
-            let too_large = Refusal::TooLarge { bytes, bytes_max };
+            let too_large = WriteRejection::TooLarge { bytes, bytes_max };
             refusal = if bytes > bytes_max { Some(too_large) } else { reserve(body.len() + granted).err() };
             refusal.is_none().then_some(granted)
         };
         let mut room = TranslationMemory::new(&mut grow);
         let mut converted = None;
         let message = match format {
-            Format::Json => otlp::from_json(body, &mut room).map(|bytes| converted.insert(bytes).as_slice()),
-            Format::Protobuf => Ok(body),
+            OtlpFormat::Json => otlp::from_json(body, &mut room).map(|bytes| converted.insert(bytes).as_slice()),
+            OtlpFormat::Protobuf => Ok(body),
         };
         let translated = message.and_then(|message| {
             let mut samples = otlp::translate(message, settings, &mut room)?;
@@ -264,7 +264,7 @@ impl OtlpReceiver {
             let hash = known.hash(family);
             !known.has(hash) && new_families.insert(hash)
         });
-        let Stored { mut outcome, dropped_samples } =
+        let StoreOutcome { mut outcome, dropped_samples } =
             worker.block_on(distributor.store(tenant, &sender.client, sender.urgency(lag), &samples, now))?;
         distributor.states.count_dropped(&tenant.id, dropped_samples);
         distributor.states.record_lag(tenant, lag, &outcome);

@@ -16,8 +16,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::Distributor;
-use crate::content::Message;
-use crate::write::{Refusal, Stored};
+use crate::content::WriteMessage;
+use crate::write::{StoreOutcome, WriteRejection};
 pub use background::PairsLeader;
 use metrics::PairMetrics;
 
@@ -25,7 +25,7 @@ use metrics::PairMetrics;
 /// while there is no leader.
 const NEW_PAIR_WAIT: DurationMs = DurationMs::secs(2);
 
-pub(crate) struct Pairs {
+pub(crate) struct PairDeduplicator {
     /// Held for look-ups only, never while a request is decoded.
     tracker: Mutex<Tracker<HeldRequest>>,
     /// Changes when the tracker has another map.
@@ -40,7 +40,7 @@ pub(crate) struct Pairs {
 
 #[derive(Clone)]
 struct HeldRequest {
-    message: Message,
+    message: WriteMessage,
     /// The compressed body.
     body: Arc<[u8]>,
 }
@@ -48,7 +48,7 @@ struct HeldRequest {
 /// The parts of a request that HA deduplication needs.
 pub(crate) struct PairRequest<'a> {
     tenant: &'a TenantId,
-    message: Message,
+    message: WriteMessage,
     /// The tenant's settings and the compressed body. `None` if the tenant has no pairs.
     settings: Option<(&'a PairLabels, Vec<u8>)>,
     plan: Option<DedupPlan>,
@@ -86,9 +86,9 @@ impl ReceiveOutcome {
     }
 }
 
-impl Pairs {
-    pub(crate) fn new(process: &Process) -> Pairs {
-        Pairs {
+impl PairDeduplicator {
+    pub(crate) fn new(process: &Process) -> PairDeduplicator {
+        PairDeduplicator {
             tracker: Mutex::new(Tracker::new(process.memory.budget(limits::MemoryPurpose::HeldWrites))),
             followed: watch::Sender::new(()),
             has_new_pair: Notify::new(),
@@ -100,7 +100,12 @@ impl Pairs {
 }
 
 impl<'a> PairRequest<'a> {
-    pub(crate) fn new(file: &'a TenantsFile, tenant: &'a TenantId, message: Message, body: Vec<u8>) -> PairRequest<'a> {
+    pub(crate) fn new(
+        file: &'a TenantsFile,
+        tenant: &'a TenantId,
+        message: WriteMessage,
+        body: Vec<u8>,
+    ) -> PairRequest<'a> {
         let labels = file.tenants.get(tenant).and_then(|tenant| tenant.ha_pairs.as_ref());
         let settings = labels.map(|labels| (labels, body));
         PairRequest { tenant, message, settings, plan: None }
@@ -112,7 +117,7 @@ impl<'a> PairRequest<'a> {
         distributor: &Distributor,
         source: &impl SampleSource,
         now: TimestampMs,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), WriteRejection> {
         let Some((labels, body)) = self.settings.take() else { return Ok(()) };
         let pairs = &distributor.pairs;
         let settings = PairSettings {
@@ -156,8 +161,8 @@ impl<'a> PairRequest<'a> {
         FilteredRequest { source, plan: self.plan.as_ref() }
     }
 
-    pub(crate) fn finish(self, distributor: &Distributor, stored: Stored) -> ReceiveOutcome {
-        let Stored { outcome, dropped_samples } = stored;
+    pub(crate) fn finish(self, distributor: &Distributor, stored: StoreOutcome) -> ReceiveOutcome {
+        let StoreOutcome { outcome, dropped_samples } = stored;
         let counts = self.plan.and_then(|plan| plan.counts_if_dropping());
         let accepted = counts.map(|counts| {
             let rejected = outcome.rejections.iter().map(|rejection| rejection.sample_count).sum();

@@ -15,14 +15,14 @@ use remote_write::v2::KnownFamilies;
 use storage::AppendOutcome;
 use tenants::{BacklogPermit, Tenants};
 
-use crate::write::Refusal;
+use crate::write::WriteRejection;
 
 /// A request whose first sample is so old is part of a backlog.
 const BACKLOG_AGE: DurationMs = DurationMs::mins(5);
 
 /// What the distributor needs to know about tenants. The default has them off.
 #[derive(Clone)]
-pub struct Tenancy {
+pub struct DistributorTenancy {
     pub tenants: Tenants,
     /// The number of nodes that share each tenant's rate, this one included.
     pub receivers: Arc<dyn Fn() -> usize + Send + Sync>,
@@ -30,16 +30,16 @@ pub struct Tenancy {
     pub writes: WriteTable,
 }
 
-impl Tenancy {
+impl DistributorTenancy {
     /// For a process that receives all writes.
-    pub fn alone(tenants: Tenants) -> Tenancy {
-        Tenancy { tenants, receivers: Arc::new(|| 1), writes: WriteTable::default() }
+    pub fn alone(tenants: Tenants) -> DistributorTenancy {
+        DistributorTenancy { tenants, receivers: Arc::new(|| 1), writes: WriteTable::default() }
     }
 }
 
-impl Default for Tenancy {
-    fn default() -> Tenancy {
-        Tenancy::alone(Tenants::default())
+impl Default for DistributorTenancy {
+    fn default() -> DistributorTenancy {
+        DistributorTenancy::alone(Tenants::default())
     }
 }
 
@@ -61,7 +61,7 @@ struct TenantReason {
 }
 
 pub(crate) struct TenantStates {
-    tenancy: Tenancy,
+    tenancy: DistributorTenancy,
     by_id: RwLock<HashMap<TenantId, Arc<TenantState>>>,
     received: Family<Tenant, Counter>,
     rejected: Family<TenantReason, Counter>,
@@ -72,7 +72,7 @@ pub(crate) struct TenantStates {
 }
 
 impl TenantStates {
-    pub(crate) fn new(tenancy: Tenancy, process: &Process) -> TenantStates {
+    pub(crate) fn new(tenancy: DistributorTenancy, process: &Process) -> TenantStates {
         let received = Family::default();
         let rejected = Family::default();
         let refused = Family::default();
@@ -106,7 +106,7 @@ impl TenantStates {
     }
 
     /// Fails while the tenant is above its rate limit.
-    pub(crate) fn check_rate(&self, tenant: &TenantState) -> Result<(), Refusal> {
+    pub(crate) fn check_rate(&self, tenant: &TenantState) -> Result<(), WriteRejection> {
         let Some((max, share)) = self.rate(tenant) else { return Ok(()) };
         let checked = self.tenancy.tenants.rates().check(&tenant.id, share);
         checked.map_err(|wait| self.rate_refusal(tenant, max, share, wait))
@@ -119,17 +119,17 @@ impl TenantStates {
         tenant: &'a TenantState,
         lag: Option<DurationMs>,
         count_samples: impl FnOnce() -> u64,
-    ) -> Result<Option<BacklogPermit<'a>>, Refusal> {
+    ) -> Result<Option<BacklogPermit<'a>>, WriteRejection> {
         let rate = lag.filter(|lag| *lag >= BACKLOG_AGE).and_then(|_| self.rate(tenant));
         let Some((max, share)) = rate else { return Ok(None) };
         let admitted = self.tenancy.tenants.rates().admit_backlog(&tenant.id, count_samples(), share);
         admitted.map(Some).map_err(|wait| self.rate_refusal(tenant, max, share, wait))
     }
 
-    fn rate_refusal(&self, tenant: &TenantState, max: u64, share: f64, wait: Duration) -> Refusal {
+    fn rate_refusal(&self, tenant: &TenantState, max: u64, share: f64, wait: Duration) -> WriteRejection {
         let tenants = &self.tenancy.tenants;
         let share = tenants.rates().admitted(&tenant.id, share);
-        Refusal::Rate { tenant: tenants.current().name(&tenant.id).to_owned(), max, share, wait }
+        WriteRejection::Rate { tenant: tenants.current().name(&tenant.id).to_owned(), max, share, wait }
     }
 
     /// Records the age of a request's first sample, unless nothing was stored.

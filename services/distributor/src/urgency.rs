@@ -20,15 +20,15 @@ const LAG_MAX: DurationMs = DurationMs::mins(3);
 const NEW_CONNECTION_LAG_MAX: DurationMs = DurationMs::mins(1);
 
 /// The client of a request, and its pause since the last response.
-pub(crate) struct Sender {
+pub(crate) struct WriteSender {
     pub(crate) client: RequestClient,
     pause: IdleTime,
 }
 
-impl Sender {
-    pub(crate) fn of(request: &Request) -> Sender {
+impl WriteSender {
+    pub(crate) fn of(request: &Request) -> WriteSender {
         let pause = request.extensions().get().copied().unwrap_or(IdleTime::SameConnection(Duration::ZERO));
-        Sender { client: RequestClient::of(request.headers(), request.extensions()), pause }
+        WriteSender { client: RequestClient::of(request.headers(), request.extensions()), pause }
     }
 
     /// `lag` is the age of the request's first sample.
@@ -70,7 +70,7 @@ mod tests {
         ] {
             let mut request = Request::default();
             request.extensions_mut().insert(pause);
-            assert_eq!(Sender::of(&request).urgency(Some(DurationMs::secs(lag_s))), expected);
+            assert_eq!(WriteSender::of(&request).urgency(Some(DurationMs::secs(lag_s))), expected);
         }
     }
 }

@@ -25,13 +25,13 @@ use tokio::time::{sleep, timeout};
 use writer::{Urgency, Writer};
 
 use crate::connections::{record_refusals, refused};
-use crate::content::{self, Message};
+use crate::content::{self, WriteMessage};
 use crate::import_route;
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
-use crate::pairs::{PairRequest, Pairs, ReceiveOutcome};
+use crate::pairs::{PairDeduplicator, PairRequest, ReceiveOutcome};
 use crate::relabelling::{RelabelledRequest, Relabelling};
-use crate::tenancy::{Tenancy, TenantState, TenantStates};
-use crate::urgency::{Sender, acquire};
+use crate::tenancy::{DistributorTenancy, TenantState, TenantStates};
+use crate::urgency::{WriteSender, acquire};
 use crate::worker::{Worker, Workers};
 
 /// Headers of a response to 2.0, with the numbers of stored samples, histograms and exemplars.
@@ -116,7 +116,7 @@ struct CountedAs(StatusCode);
 
 /// Why a request is not written.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Refusal {
+pub(crate) enum WriteRejection {
     #[error("request body is longer than {bytes_max} bytes")]
     TooLong { bytes_max: usize },
     #[error("the request takes {bytes} bytes when it is decoded, more than {bytes_max}; send fewer series at once")]
@@ -141,18 +141,18 @@ pub(crate) enum Refusal {
     Panicked,
 }
 
-impl Refusal {
+impl WriteRejection {
     /// The name in metrics and in the table of connections.
     fn reason(&self) -> &'static str {
         match self {
-            Refusal::TooLong { .. } | Refusal::TooLarge { .. } => "too_large",
-            Refusal::Late | Refusal::CutOff => "incomplete",
-            Refusal::Memory | Refusal::Slow => "memory",
-            Refusal::Busy => "requests",
-            Refusal::Rate { .. } => receivers::THROTTLED,
-            Refusal::Pair(_) => "ha_pair_waiting",
-            Refusal::Append(AppendError::Malformed(_)) => "malformed",
-            Refusal::Append(_) | Refusal::Panicked => "unavailable",
+            WriteRejection::TooLong { .. } | WriteRejection::TooLarge { .. } => "too_large",
+            WriteRejection::Late | WriteRejection::CutOff => "incomplete",
+            WriteRejection::Memory | WriteRejection::Slow => "memory",
+            WriteRejection::Busy => "requests",
+            WriteRejection::Rate { .. } => receivers::THROTTLED,
+            WriteRejection::Pair(_) => "ha_pair_waiting",
+            WriteRejection::Append(AppendError::Malformed(_)) => "malformed",
+            WriteRejection::Append(_) | WriteRejection::Panicked => "unavailable",
         }
     }
 }
@@ -162,7 +162,7 @@ fn share_text(max: u64, share: f64) -> String {
 }
 
 /// The result of [`Distributor::store`].
-pub(crate) struct Stored {
+pub(crate) struct StoreOutcome {
     pub(crate) outcome: AppendOutcome,
     /// The samples that relabelling has dropped. `None` if it has dropped no series.
     pub(crate) dropped_samples: Option<u64>,
@@ -175,9 +175,9 @@ pub struct Distributor {
     pub(crate) options: Options,
     workers: Workers,
     pub(crate) budget: FairBudget,
-    pub(crate) tenancy: Tenancy,
+    pub(crate) tenancy: DistributorTenancy,
     pub(crate) states: TenantStates,
-    pub(crate) pairs: Pairs,
+    pub(crate) pairs: PairDeduplicator,
     pub(crate) relabelling: Relabelling,
     newest_samples: NewestSamples,
     otlp: Option<Arc<OtlpReceiver>>,
@@ -191,14 +191,14 @@ pub struct Distributor {
 impl Distributor {
     /// A distributor with the default options.
     pub fn new(writer: Arc<Writer>, limits: Limits, process: &Process) -> Arc<Distributor> {
-        Distributor::with_options(writer, limits, Options::default(), Tenancy::default(), process)
+        Distributor::with_options(writer, limits, Options::default(), DistributorTenancy::default(), process)
     }
 
     pub fn with_options(
         writer: Arc<Writer>,
         limits: Limits,
         options: Options,
-        tenancy: Tenancy,
+        tenancy: DistributorTenancy,
         process: &Process,
     ) -> Arc<Distributor> {
         let requests = Family::default();
@@ -225,7 +225,7 @@ impl Distributor {
             relabelling: Relabelling::new(tenancy.tenants.clone(), process),
             tenancy,
             options,
-            pairs: Pairs::new(process),
+            pairs: PairDeduplicator::new(process),
             newest_samples: NewestSamples::default(),
             otlp: options.otlp.map(|options| Arc::new(OtlpReceiver::new(options, process))),
             requests,
@@ -260,11 +260,11 @@ impl Distributor {
     async fn receive(
         self: Arc<Distributor>,
         tenant: Arc<TenantState>,
-        message: Message,
+        message: WriteMessage,
         request: Request,
-    ) -> Result<ReceiveOutcome, Refusal> {
+    ) -> Result<ReceiveOutcome, WriteRejection> {
         let mut share = self.budget.reservation(&tenant.id);
-        let sender = Sender::of(&request);
+        let sender = WriteSender::of(&request);
         let body = self.upload(request, &mut share).await?;
         self.states.check_rate(&tenant)?;
         let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
@@ -276,21 +276,25 @@ impl Distributor {
     }
 
     /// Raises a request's share of the memory to `bytes`.
-    pub(crate) async fn reserve(&self, share: &mut FairReservation, bytes: usize) -> Result<(), Refusal> {
+    pub(crate) async fn reserve(&self, share: &mut FairReservation, bytes: usize) -> Result<(), WriteRejection> {
         acquire(&self.writer, self.budget.grow_to(share, bytes, self.limits.wait_max))
             .await
-            .map_err(|_| Refusal::Memory)
+            .map_err(|_| WriteRejection::Memory)
     }
 
     /// Reads the body of a request, unless it is slow while others need its memory.
-    pub(crate) async fn upload(&self, request: Request, share: &mut FairReservation) -> Result<Vec<u8>, Refusal> {
+    pub(crate) async fn upload(
+        &self,
+        request: Request,
+        share: &mut FairReservation,
+    ) -> Result<Vec<u8>, WriteRejection> {
         tokio::select! {
             // Cancel-safe because the request is rejected.
             body = self.read_body(request, share) => body,
             () = async {
                 sleep(SLOW_UPLOAD).await;
                 self.budget.shortage().await;
-            } => Err(Refusal::Slow),
+            } => Err(WriteRejection::Slow),
         }
     }
 
@@ -300,11 +304,11 @@ impl Distributor {
         self: Arc<Distributor>,
         tenant: Arc<TenantState>,
         bytes: usize,
-        work: impl FnOnce(&Distributor, &TenantState, &Worker) -> Result<T, Refusal> + Send + 'static,
-    ) -> Result<T, Refusal> {
+        work: impl FnOnce(&Distributor, &TenantState, &Worker) -> Result<T, WriteRejection> + Send + 'static,
+    ) -> Result<T, WriteRejection> {
         let waited =
             timeout(self.limits.wait_max, acquire(&self.writer, self.workers.acquire(&tenant.id, bytes))).await;
-        let worker = waited.map_err(|_| Refusal::Busy)?;
+        let worker = waited.map_err(|_| WriteRejection::Busy)?;
         // Requests that were stored during the wait may have used the rate up.
         self.states.check_rate(&tenant)?;
         // Decoding and hashing 5,000 series takes milliseconds, too long for the threads that serve sockets.
@@ -315,24 +319,24 @@ impl Distributor {
         });
         done.await.unwrap_or_else(|e| {
             tracing::error!(error = %e, "a write request panicked");
-            Err(Refusal::Panicked)
+            Err(WriteRejection::Panicked)
         })
     }
 
     /// Only bytes that have arrived count for the budget, so an upload that stalls holds little of it.
-    async fn read_body(&self, request: Request, share: &mut FairReservation) -> Result<Vec<u8>, Refusal> {
+    async fn read_body(&self, request: Request, share: &mut FairReservation) -> Result<Vec<u8>, WriteRejection> {
         let bytes_max = self.limits.body_bytes_max;
         let (parts, body) = request.into_parts();
         let announced = parts.headers.get(header::CONTENT_LENGTH).and_then(|v| v.to_str().ok()?.parse::<u64>().ok());
         if announced.is_some_and(|n| n > bytes_max as u64) {
-            return Err(Refusal::TooLong { bytes_max });
+            return Err(WriteRejection::TooLong { bytes_max });
         }
         let refusal = |why| match why {
-            BodyError::TooLong => Refusal::TooLong { bytes_max },
-            BodyError::Late => Refusal::Late,
-            BodyError::CutOff => Refusal::CutOff,
-            BodyError::Slow => Refusal::Slow,
-            BodyError::Memory(_) => Refusal::Memory,
+            BodyError::TooLong => WriteRejection::TooLong { bytes_max },
+            BodyError::Late => WriteRejection::Late,
+            BodyError::CutOff => WriteRejection::CutOff,
+            BodyError::Slow => WriteRejection::Slow,
+            BodyError::Memory(_) => WriteRejection::Memory,
         };
         let mut reader = BodyReader::new(&parts.extensions, body, bytes_max);
         let mut body = Vec::new();
@@ -349,18 +353,18 @@ impl Distributor {
         &self,
         worker: &Worker,
         tenant: &TenantState,
-        sender: &Sender,
-        message: Message,
+        sender: &WriteSender,
+        message: WriteMessage,
         body: Vec<u8>,
         share: &mut FairReservation,
-    ) -> Result<ReceiveOutcome, Refusal> {
+    ) -> Result<ReceiveOutcome, WriteRejection> {
         let decompressed = remote_write::decompress(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;
         let file = self.tenancy.tenants.current();
         let mut pairs = PairRequest::new(&file, &tenant.id, message, body);
         let mut reserve = async |bytes: usize| {
             let bytes_max = self.limits.request_memory_bytes_max;
             if bytes > bytes_max {
-                return Err(Refusal::TooLarge { bytes, bytes_max });
+                return Err(WriteRejection::TooLarge { bytes, bytes_max });
             }
             worker.release_cpu_if_pending(self.reserve(share, decompressed.len() + bytes)).await
         };
@@ -369,7 +373,7 @@ impl Distributor {
         let sample_count =
             |counts: Result<DecodedCounts, String>| counts.map_or(0, |counts| counts.samples + counts.histograms);
         let received = match message {
-            Message::V1 => {
+            WriteMessage::V1 => {
                 let request = WriteRequest::new(&decompressed);
                 reserve(request.memory_bytes()).await?;
                 let lag = request.first_timestamp().map(|first| now - first);
@@ -384,7 +388,7 @@ impl Distributor {
                 }
                 received
             }
-            Message::V2 => {
+            WriteMessage::V2 => {
                 let zeros = self.start_zeros(&tenant.id, now);
                 let mut request = v2::Request::new(&decompressed).map_err(AppendError::Malformed)?;
                 if self.options.type_and_unit_labels {
@@ -420,12 +424,12 @@ impl Distributor {
         urgency: Urgency,
         samples: &(impl SampleSource + Sync),
         now: TimestampMs,
-    ) -> Result<Stored, Refusal> {
+    ) -> Result<StoreOutcome, WriteRejection> {
         self.relabelling.forget_ended(now);
         let stored = match self.relabelling.rules_of(&tenant.id)? {
             None => {
                 let outcome = self.writer.write_from(Some(client), urgency, &tenant.id, samples, now).await?;
-                Stored { outcome, dropped_samples: None }
+                StoreOutcome { outcome, dropped_samples: None }
             }
             Some(rules) => {
                 let request = RelabelledRequest::new(samples, &rules);
@@ -433,7 +437,7 @@ impl Distributor {
                 let effects = request.into_effects();
                 self.relabelling.report_if_all_dropped(&rules, now);
                 effects.mixed.iter().for_each(|sent| self.relabelling.report_mixed(&rules, sent, now));
-                Stored { outcome, dropped_samples: effects.dropped_samples }
+                StoreOutcome { outcome, dropped_samples: effects.dropped_samples }
             }
         };
         self.states.charge(tenant, stored.outcome.stored_samples);
@@ -455,12 +459,15 @@ impl Distributor {
         self.options.start_zeros.then(|| StartZeros::new(&self.newest_samples, tenant, self.accepted(now)))
     }
 
-    pub(crate) fn refuse(&self, tenant: &TenantId, refusal: &Refusal) -> Response {
+    pub(crate) fn refuse(&self, tenant: &TenantId, refusal: &WriteRejection) -> Response {
         let why = refusal.to_string();
-        if matches!(refusal, Refusal::Rate { .. } | Refusal::Memory | Refusal::Slow | Refusal::Busy) {
+        if matches!(
+            refusal,
+            WriteRejection::Rate { .. } | WriteRejection::Memory | WriteRejection::Slow | WriteRejection::Busy
+        ) {
             self.states.count_refused(tenant, refusal.reason());
         }
-        if matches!(refusal, Refusal::Memory | Refusal::Busy | Refusal::Slow) {
+        if matches!(refusal, WriteRejection::Memory | WriteRejection::Busy | WriteRejection::Slow) {
             let advice = "Senders retry. If this persists, add distributors, or configure senders with fewer shards \
                  or smaller requests.";
             let problem =
@@ -468,22 +475,28 @@ impl Distributor {
             self.process.health.report(problem, clock::now(), DurationMs::mins(1));
         }
         let response = match refusal {
-            Refusal::TooLong { .. } | Refusal::TooLarge { .. } => text(StatusCode::PAYLOAD_TOO_LARGE, &why),
+            WriteRejection::TooLong { .. } | WriteRejection::TooLarge { .. } => {
+                text(StatusCode::PAYLOAD_TOO_LARGE, &why)
+            }
             // Prometheus retries after a 5xx and drops the samples after any other error.
-            Refusal::Late | Refusal::CutOff | Refusal::Slow | Refusal::Memory | Refusal::Busy => unavailable(&why),
-            Refusal::Rate { wait, .. } => {
+            WriteRejection::Late
+            | WriteRejection::CutOff
+            | WriteRejection::Slow
+            | WriteRejection::Memory
+            | WriteRejection::Busy => unavailable(&why),
+            WriteRejection::Rate { wait, .. } => {
                 let seconds = (*wait).min(RETRY_AFTER_MAX).as_millis().div_ceil(1000).max(1) as u64;
                 let mut response = unavailable(&why);
                 response.headers_mut().insert(header::RETRY_AFTER, seconds.into());
                 response.extensions_mut().insert(CountedAs(StatusCode::TOO_MANY_REQUESTS));
                 response
             }
-            Refusal::Pair(_) => unavailable(&why),
-            Refusal::Append(e) => match e.class() {
+            WriteRejection::Pair(_) => unavailable(&why),
+            WriteRejection::Append(e) => match e.class() {
                 ErrorClass::Caller => text(StatusCode::BAD_REQUEST, &why),
                 ErrorClass::Overload | ErrorClass::Unavailable | ErrorClass::Corrupt => unavailable(&why),
             },
-            Refusal::Panicked => text(StatusCode::INTERNAL_SERVER_ERROR, &why),
+            WriteRejection::Panicked => text(StatusCode::INTERNAL_SERVER_ERROR, &why),
         };
         refused(response, refusal.reason(), why)
     }
@@ -537,7 +550,7 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
     };
     // Under 1.0, the counts save a sending Narthex its second request.
     let is_partial = response.status() == StatusCode::BAD_REQUEST && written.iter().any(|count| *count > 0);
-    if message == Message::V2 || is_partial {
+    if message == WriteMessage::V2 || is_partial {
         let names = WRITTEN.map(HeaderName::from_static);
         response.headers_mut().extend(names.into_iter().zip(written.map(HeaderValue::from)));
     }
@@ -546,7 +559,7 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
 
 /// The response to a write. Permanently rejected samples give a 400, so that the sender does not retry; the others are
 /// stored. As in Prometheus, samples with invalid labels are only counted in 1.0, but reported in 2.0.
-fn answer(message: Message, received: &ReceiveOutcome) -> Response {
+fn answer(message: WriteMessage, received: &ReceiveOutcome) -> Response {
     match rejections_text(message, &received.outcome) {
         None if received.is_standby => StatusCode::ACCEPTED.into_response(),
         None => StatusCode::NO_CONTENT.into_response(),
@@ -555,13 +568,13 @@ fn answer(message: Message, received: &ReceiveOutcome) -> Response {
 }
 
 /// The message for the sender about rejected samples, if there are any.
-pub(crate) fn rejections_text(message: Message, outcome: &AppendOutcome) -> Option<String> {
+pub(crate) fn rejections_text(message: WriteMessage, outcome: &AppendOutcome) -> Option<String> {
     fn text_of(r: &Rejection) -> &str {
         prometheus_text(r).unwrap_or_default()
     }
     let is_reported = |r: &&Rejection| match (message, r.reason) {
-        (Message::V1, RejectReason::InvalidLabels) => false,
-        (Message::V2, RejectReason::InvalidLabels) => true,
+        (WriteMessage::V1, RejectReason::InvalidLabels) => false,
+        (WriteMessage::V2, RejectReason::InvalidLabels) => true,
         _ => r.sample_count > 0 && prometheus_text(r).is_some(),
     };
     let reported: Vec<&Rejection> = outcome.rejections.iter().filter(is_reported).collect();

@@ -20,7 +20,7 @@ const HASH_BYTES: usize = 32;
 /// Memory per byte of protobuf. The worst case is a bucket or a label of two bytes, in a list that is growing.
 const PROTOBUF_EXPANSION: usize = 64;
 
-pub(super) struct Page {
+pub(super) struct ImportedPage {
     text: String,
     format: ExpositionFormat,
     /// The histograms and exemplars that a protobuf body has beside its lines, by the number of the sample.
@@ -38,16 +38,16 @@ pub(super) struct Checked {
     pub(super) warning: Option<String>,
 }
 
-impl Page {
+impl ImportedPage {
     /// Takes a text as editors and shells write it. Without a known content type, `# EOF` marks OpenMetrics.
     pub(super) fn new(
         body: Vec<u8>,
         announced: Option<ExpositionFormat>,
         labels: Vec<(String, String)>,
         at: TimestampMs,
-    ) -> Result<Page, String> {
+    ) -> Result<ImportedPage, String> {
         if announced == Some(ExpositionFormat::Protobuf) {
-            return Page::from_protobuf(&body, labels, at);
+            return ImportedPage::from_protobuf(&body, labels, at);
         }
         let sent = config::text_of(body).map_err(|e| e.to_string())?;
         if sent.trim_start().starts_with('#') && !sent.contains('\n') && sent.trim() != "# EOF" {
@@ -76,10 +76,10 @@ impl Page {
             ExpositionFormat::Text
         });
         text.push('\n');
-        Ok(Page { text, format, histograms: Vec::new(), exemplars: Vec::new(), labels, at })
+        Ok(ImportedPage { text, format, histograms: Vec::new(), exemplars: Vec::new(), labels, at })
     }
 
-    fn from_protobuf(body: &[u8], labels: Vec<(String, String)>, at: TimestampMs) -> Result<Page, String> {
+    fn from_protobuf(body: &[u8], labels: Vec<(String, String)>, at: TimestampMs) -> Result<ImportedPage, String> {
         let choice = HistogramChoice { native: true, classic_too: true, to_custom_buckets: false };
         let lines = exposition::protobuf::lines_within(body, choice, lines_bytes_max(body));
         match lines.error {
@@ -92,7 +92,7 @@ impl Page {
             None => {}
         }
         let text = String::from_utf8(lines.text).map_err(|e| e.to_string())?;
-        Ok(Page {
+        Ok(ImportedPage {
             text,
             format: ExpositionFormat::Protobuf,
             histograms: lines.histograms,
@@ -173,7 +173,7 @@ impl Page {
     }
 }
 
-impl SampleSource for Page {
+impl SampleSource for ImportedPage {
     fn walk(&self, appender: &mut impl Appender) -> Result<(), String> {
         let mut parser = Parser::new(self.format, self.text.as_bytes());
         let mut scratch = LabelsScratch::new();

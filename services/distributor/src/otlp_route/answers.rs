@@ -19,7 +19,7 @@ use read_protocol::grpc::{self, GrpcCode};
 use serde_json::json;
 
 use super::ROUTE;
-use super::encoding::{COMPRESSIONS, Encoding, Format, JSON, PROTOBUF};
+use super::encoding::{COMPRESSIONS, JSON, OtlpEncoding, OtlpFormat, PROTOBUF};
 
 const EXPORT: &str = "/opentelemetry.proto.collector.metrics.v1.MetricsService/Export";
 /// The content type of gRPC. With the suffix `+proto`, the listener closes the connections of clients that stop
@@ -41,22 +41,22 @@ pub fn otlp_over_grpc(router: Router) -> Router {
 
 async fn answer_request(request: Request, next: Next) -> Response {
     let is_otlp = !request.method().is_safe() && SIGNALS.iter().any(|end| request.uri().path().ends_with(end));
-    let Some(Ok(format)) = is_otlp.then(|| Format::of(request.headers())) else { return next.run(request).await };
+    let Some(Ok(format)) = is_otlp.then(|| OtlpFormat::of(request.headers())) else { return next.run(request).await };
     let (mut parts, body) = next.run(request).await.into_parts();
     let message = match Status::of(&parts, body).await {
         // A success without a partial success has no fields.
         None => match format {
-            Format::Json => b"{}".to_vec(),
-            Format::Protobuf => Vec::new(),
+            OtlpFormat::Json => b"{}".to_vec(),
+            OtlpFormat::Protobuf => Vec::new(),
         },
         Some(status) => match format {
-            Format::Json => json!({"code": status.code as u16, "message": status.message}).to_string().into_bytes(),
-            Format::Protobuf => status.encode(),
+            OtlpFormat::Json => json!({"code": status.code as u16, "message": status.message}).to_string().into_bytes(),
+            OtlpFormat::Protobuf => status.encode(),
         },
     };
     let content_type = match format {
-        Format::Json => JSON,
-        Format::Protobuf => PROTOBUF,
+        OtlpFormat::Json => JSON,
+        OtlpFormat::Protobuf => PROTOBUF,
     };
     parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
     parts.headers.remove(header::CONTENT_LENGTH);
@@ -73,7 +73,7 @@ async fn answer_call(mut request: Request, next: Next) -> Response {
     if request.uri().path() != EXPORT {
         return unimplemented("Narthex stores only metrics. Send traces and logs to another endpoint".to_owned());
     }
-    match Encoding::of_call(request.headers()) {
+    match OtlpEncoding::of_call(request.headers()) {
         Ok(encoding) => request.extensions_mut().insert(encoding),
         Err(why) => return unimplemented(why),
     };

@@ -12,7 +12,7 @@ use storage::AppendError;
 use zstd::zstd_safe::{self, zstd_sys::ZSTD_ErrorCode};
 
 use super::STEP_BYTES;
-use crate::write::Refusal;
+use crate::write::WriteRejection;
 
 pub(super) const JSON: &str = "application/json";
 pub(super) const PROTOBUF: &str = "application/x-protobuf";
@@ -25,24 +25,24 @@ const ZSTD_DECODER_BYTES: usize = 192 << 10;
 const ZSTD_NO_ROOM: usize = (ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall as usize).wrapping_neg();
 
 /// Raises the request's share of the budget.
-type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<(), Refusal>;
+type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<(), WriteRejection>;
 
 /// The format and compression of a request. A gRPC call has them as an extension, other requests in their headers.
 #[derive(Clone, Copy)]
-pub(super) struct Encoding {
-    pub(super) format: Format,
-    compression: Compression,
+pub(super) struct OtlpEncoding {
+    pub(super) format: OtlpFormat,
+    compression: BodyCompression,
     is_grpc: bool,
 }
 
 #[derive(Clone, Copy)]
-pub(super) enum Format {
+pub(super) enum OtlpFormat {
     Json,
     Protobuf,
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Compression {
+pub(crate) enum BodyCompression {
     Identity,
     Gzip,
     /// The format of zlib, in HTTP as in gRPC.
@@ -50,23 +50,23 @@ pub(crate) enum Compression {
     Zstd,
 }
 
-impl Encoding {
-    pub(super) fn of(request: &Request) -> Result<Encoding, String> {
+impl OtlpEncoding {
+    pub(super) fn of(request: &Request) -> Result<OtlpEncoding, String> {
         if let Some(of_call) = request.extensions().get() {
             return Ok(*of_call);
         }
-        let format = Format::of(request.headers())?;
-        let compression = Compression::of(request.headers(), header::CONTENT_ENCODING.as_str())?;
-        Ok(Encoding { format, compression, is_grpc: false })
+        let format = OtlpFormat::of(request.headers())?;
+        let compression = BodyCompression::of(request.headers(), header::CONTENT_ENCODING.as_str())?;
+        Ok(OtlpEncoding { format, compression, is_grpc: false })
     }
 
-    pub(super) fn of_call(headers: &HeaderMap) -> Result<Encoding, String> {
-        let compression = Compression::of(headers, "grpc-encoding")?;
-        Ok(Encoding { format: Format::Protobuf, compression, is_grpc: true })
+    pub(super) fn of_call(headers: &HeaderMap) -> Result<OtlpEncoding, String> {
+        let compression = BodyCompression::of(headers, "grpc-encoding")?;
+        Ok(OtlpEncoding { format: OtlpFormat::Protobuf, compression, is_grpc: true })
     }
 
     /// Leaves only the message of a call of gRPC in its body. Returns the compression of the body.
-    pub(super) fn remove_frame(self, body: &mut Vec<u8>) -> Result<Compression, String> {
+    pub(super) fn remove_frame(self, body: &mut Vec<u8>) -> Result<BodyCompression, String> {
         if !self.is_grpc {
             return Ok(self.compression);
         }
@@ -77,30 +77,30 @@ impl Encoding {
         }
         let header_bytes = body.len() - message.len();
         body.drain(..header_bytes);
-        Ok(if is_compressed { self.compression } else { Compression::Identity })
+        Ok(if is_compressed { self.compression } else { BodyCompression::Identity })
     }
 }
 
-impl Format {
+impl OtlpFormat {
     /// Parameters such as `charset` are ignored: JSON is always UTF-8.
-    pub(super) fn of(headers: &HeaderMap) -> Result<Format, String> {
+    pub(super) fn of(headers: &HeaderMap) -> Result<OtlpFormat, String> {
         let content_type = short_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
         match content_type.split(';').next().unwrap_or("").trim().to_ascii_lowercase().as_str() {
-            JSON => Ok(Format::Json),
-            PROTOBUF => Ok(Format::Protobuf),
+            JSON => Ok(OtlpFormat::Json),
+            PROTOBUF => Ok(OtlpFormat::Protobuf),
             _ => Err(format!("unsupported content type: {content_type}, supported: [{JSON}, {PROTOBUF}]")),
         }
     }
 }
 
-impl Compression {
-    pub(crate) fn of(headers: &HeaderMap, header: &str) -> Result<Compression, String> {
+impl BodyCompression {
+    pub(crate) fn of(headers: &HeaderMap, header: &str) -> Result<BodyCompression, String> {
         let name = short_header(headers, header).unwrap_or_default();
         match name.to_ascii_lowercase().as_str() {
-            "" | "identity" => Ok(Compression::Identity),
-            "gzip" => Ok(Compression::Gzip),
-            "deflate" => Ok(Compression::Deflate),
-            "zstd" => Ok(Compression::Zstd),
+            "" | "identity" => Ok(BodyCompression::Identity),
+            "gzip" => Ok(BodyCompression::Gzip),
+            "deflate" => Ok(BodyCompression::Deflate),
+            "zstd" => Ok(BodyCompression::Zstd),
             _ => Err(format!("unsupported compression: {name}. Supported: {COMPRESSIONS}")),
         }
     }
@@ -109,32 +109,39 @@ impl Compression {
     pub(crate) fn expected_len(self, body: &[u8]) -> usize {
         const DEFLATE_RATIO_MAX: usize = 1032;
         let len = match self {
-            Compression::Identity => return body.len(),
-            Compression::Gzip => {
+            BodyCompression::Identity => return body.len(),
+            BodyCompression::Gzip => {
                 let announced = body.last_chunk().map_or(0, |len| u32::from_le_bytes(*len)) as usize;
                 announced.min(body.len().saturating_mul(DEFLATE_RATIO_MAX))
             }
-            Compression::Deflate | Compression::Zstd => body.len().saturating_mul(USUAL_RATIO),
+            BodyCompression::Deflate | BodyCompression::Zstd => body.len().saturating_mul(USUAL_RATIO),
         };
         len.min(DECODED_BYTES_MAX)
     }
 
     /// Decompresses a body, and reserves the memory for that first.
-    pub(crate) fn undo(self, body: Vec<u8>, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+    pub(crate) fn undo(self, body: Vec<u8>, reserve: Reserve<'_>) -> Result<Vec<u8>, WriteRejection> {
         let len = self.expected_len(&body);
         let body_bytes = body.capacity();
         let reserve = &mut |bytes| reserve(body_bytes + bytes);
         match self {
-            Compression::Identity => Ok(body),
-            Compression::Gzip if !body.starts_with(&[0x1f, 0x8b]) => Err(malformed("gzip: invalid header".to_owned())),
-            Compression::Gzip => inflate("gzip", MultiGzDecoder::new(body.as_slice()), len, reserve),
-            Compression::Deflate => inflate("deflate", ZlibDecoder::new(body.as_slice()), len, reserve),
-            Compression::Zstd => unzstd(&body, len, reserve),
+            BodyCompression::Identity => Ok(body),
+            BodyCompression::Gzip if !body.starts_with(&[0x1f, 0x8b]) => {
+                Err(malformed("gzip: invalid header".to_owned()))
+            }
+            BodyCompression::Gzip => inflate("gzip", MultiGzDecoder::new(body.as_slice()), len, reserve),
+            BodyCompression::Deflate => inflate("deflate", ZlibDecoder::new(body.as_slice()), len, reserve),
+            BodyCompression::Zstd => unzstd(&body, len, reserve),
         }
     }
 }
 
-fn inflate(name: &str, mut decoder: impl Read, expected_len: usize, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+fn inflate(
+    name: &str,
+    mut decoder: impl Read,
+    expected_len: usize,
+    reserve: Reserve<'_>,
+) -> Result<Vec<u8>, WriteRejection> {
     let mut out = Vec::new();
     let mut capacity = expected_len + 1;
     loop {
@@ -153,7 +160,7 @@ fn inflate(name: &str, mut decoder: impl Read, expected_len: usize, reserve: Res
 
 /// Decodes in one pass, with the result as the window: a streaming decoder would allocate whatever window a frame
 /// announces. It begins again if the result is too long, which at most triples the work.
-fn unzstd(body: &[u8], expected_len: usize, reserve: Reserve<'_>) -> Result<Vec<u8>, Refusal> {
+fn unzstd(body: &[u8], expected_len: usize, reserve: Reserve<'_>) -> Result<Vec<u8>, WriteRejection> {
     let mut capacity = expected_len;
     loop {
         reserve(capacity + ZSTD_DECODER_BYTES)?;
@@ -167,11 +174,11 @@ fn unzstd(body: &[u8], expected_len: usize, reserve: Reserve<'_>) -> Result<Vec<
     }
 }
 
-fn too_long() -> Refusal {
+fn too_long() -> WriteRejection {
     malformed(format!("the decompressed body is longer than {DECODED_BYTES_MAX} bytes"))
 }
 
-fn malformed(why: String) -> Refusal {
+fn malformed(why: String) -> WriteRejection {
     AppendError::Malformed(why).into()
 }
 
@@ -184,7 +191,7 @@ mod tests {
         // The magic number, no flags, a window of 1 GiB, and a last block with one raw byte.
         let frame = vec![0x28, 0xb5, 0x2f, 0xfd, 0, 20 << 3, 9, 0, 0, b'a'];
         let mut reserved = 0;
-        let undone = Compression::Zstd.undo(frame, &mut |bytes| {
+        let undone = BodyCompression::Zstd.undo(frame, &mut |bytes| {
             reserved = bytes;
             Ok(())
         });

@@ -113,7 +113,8 @@ impl Server {
         let tenants =
             if flags.contains("tenants") { crate::tests::tenants::two_tenants(None) } else { Default::default() };
         process.memory.share_among(tenants.clone());
-        let distributor = Distributor::with_options(writer, limits, options, crate::Tenancy::alone(tenants), &process);
+        let distributor =
+            Distributor::with_options(writer, limits, options, crate::DistributorTenancy::alone(tenants), &process);
         distributor.apply(&config::parse(config, "", &config::Defaults::default(), &|_| None).unwrap());
         Server { distributor, stored, process }
     }

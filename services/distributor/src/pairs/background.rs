@@ -19,10 +19,10 @@ use writer::Urgency;
 
 use super::{HeldRequest, status};
 use crate::Distributor;
-use crate::content::Message;
+use crate::content::WriteMessage;
 use crate::tenancy::TenantState;
 use crate::worker::Worker;
-use crate::write::{Refusal, USUAL_EXPANSION};
+use crate::write::{USUAL_EXPANSION, WriteRejection};
 
 /// How often the leader gets reports, and held requests are reviewed.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -192,7 +192,7 @@ impl Distributor {
         }
     }
 
-    async fn write_due(self: &Arc<Distributor>, due: &Due<HeldRequest>) -> Result<(), Refusal> {
+    async fn write_due(self: &Arc<Distributor>, due: &Due<HeldRequest>) -> Result<(), WriteRejection> {
         let HeldRequest { message, body } = due.request.clone();
         let plan = due.plan.clone();
         let malformed = |error: remote_write::SnappyError| AppendError::Malformed(error.to_string());
@@ -208,14 +208,14 @@ impl Distributor {
                 worker.block_on(worker.release_cpu_if_pending(this.reserve(&mut share, bytes.len() + more)))
             };
             let outcome = match message {
-                Message::V1 => {
+                WriteMessage::V1 => {
                     let source = &WriteRequest::new(&bytes);
                     reserve(source.memory_bytes())?;
                     worker
                         .block_on(this.store(tenant, &client, Urgency::Urgent, &FilteredRequest { source, plan }, now))?
                         .outcome
                 }
-                Message::V2 => {
+                WriteMessage::V2 => {
                     let zeros = this.start_zeros(&tenant.id, now);
                     let mut request = v2::Request::new(&bytes).map_err(AppendError::Malformed)?;
                     if this.options.type_and_unit_labels {

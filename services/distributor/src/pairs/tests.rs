@@ -16,7 +16,7 @@ use tower::ServiceExt;
 use writer::testing::{ACCEPTED, replying};
 
 use super::*;
-use crate::{Limits, Options, Tenancy};
+use crate::{DistributorTenancy, Limits, Options};
 
 /// A distributor with pairs and a rate of one sample per second, its status route, and the future that stops it.
 fn distributor(has_leader: bool) -> (Arc<Distributor>, Router, BoxFuture<'static, ()>) {
@@ -32,7 +32,7 @@ fn reporting_to(has_leader: bool, newest: Arc<AtomicI64>) -> (Arc<Distributor>, 
     tenant.limits.max_samples_per_second = Some(1);
     let file = TenantsFile { enabled: true, tenants: [(TenantId::anonymous(), tenant)].into(), ..Default::default() };
     let writer = replying(|_| ACCEPTED, writer::Limits::default());
-    let tenancy = Tenancy::alone(Tenants::new(file));
+    let tenancy = DistributorTenancy::alone(Tenants::new(file));
     let distributor = Distributor::with_options(
         Arc::new(writer),
         Limits::default(),

@@ -31,7 +31,7 @@ pub(super) struct KnownResults {
 
 /// Where a walk over a request is.
 #[derive(Default)]
-pub(super) struct Cursor {
+pub(super) struct KnownSeriesCursor {
     next_place: usize,
     last_rank: u32,
     ranks_left: u32,
@@ -79,7 +79,7 @@ impl KnownResults {
     }
 
     #[inline]
-    pub(super) fn get(&self, sent: SeriesId, cursor: &mut Cursor) -> Option<&KnownResult> {
+    pub(super) fn get(&self, sent: SeriesId, cursor: &mut KnownSeriesCursor) -> Option<&KnownResult> {
         let place = match self.results.get(cursor.next_place) {
             Some(expected) if expected.key == key(sent) => cursor.next_place,
             _ => self.place(key(sent))?,
@@ -106,7 +106,7 @@ impl KnownResults {
         if self.memory.resize(self.bytes() + new.len() * SERIES_BYTES + changed * CHANGED_BYTES).is_err() {
             return;
         }
-        let mut cursor = Cursor::default();
+        let mut cursor = KnownSeriesCursor::default();
         for mut result in new {
             // A request may have a series several times, and another request may have been faster.
             if self.place(result.key).is_none() {
@@ -136,7 +136,7 @@ impl KnownResults {
         self.memory.force(self.bytes());
     }
 
-    fn next_rank(&self, cursor: &mut Cursor) -> u32 {
+    fn next_rank(&self, cursor: &mut KnownSeriesCursor) -> u32 {
         if cursor.ranks_left == 0 {
             cursor.last_rank = self.last_rank.fetch_add(RANKS_AT_ONCE, Relaxed);
             cursor.ranks_left = RANKS_AT_ONCE;
@@ -195,14 +195,14 @@ mod tests {
         let mut known = KnownResults::new(Reservation::default());
         known.extend(Vec::from_iter((1..=4).map(|n| KnownResult::new(SeriesId(n), None))));
         let places = |known: &KnownResults| {
-            let mut cursor = Cursor::default();
+            let mut cursor = KnownSeriesCursor::default();
             [4, 1, 3].map(|n| known.get(SeriesId(n), &mut cursor).map(|_| cursor.next_place - 1))
         };
         known.forget_unused();
         assert_eq!(places(&known), [3, 0, 2].map(Some));
         known.forget_unused();
         assert_eq!(places(&known), [0, 1, 2].map(Some));
-        assert!(known.get(SeriesId(2), &mut Cursor::default()).is_none());
-        assert!(known.get(SeriesId(1 << 64 | 1), &mut Cursor::default()).is_none());
+        assert!(known.get(SeriesId(2), &mut KnownSeriesCursor::default()).is_none());
+        assert!(known.get(SeriesId(1 << 64 | 1), &mut KnownSeriesCursor::default()).is_none());
     }
 }

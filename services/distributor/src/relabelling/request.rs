@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use storage::{Appender, RejectReason, SampleSource};
 
 use super::TenantRules;
-use super::known::{Cursor, KnownResult, KnownResults};
+use super::known::{KnownResult, KnownResults, KnownSeriesCursor};
 
 /// Maximum number of metrics with mixed series that one request reports.
 const MIXED_MAX: usize = 10;
@@ -14,11 +14,11 @@ pub(crate) struct RelabelledRequest<'a, S> {
     source: &'a S,
     rules: &'a TenantRules,
     /// The effects of the last walk. Locked only to replace them.
-    effects: Mutex<Effects>,
+    effects: Mutex<RelabelEffects>,
 }
 
 #[derive(Default)]
-pub(crate) struct Effects {
+pub(crate) struct RelabelEffects {
     /// The samples of dropped series. `None` if no series is dropped.
     pub(crate) dropped_samples: Option<u64>,
     /// For each metric, one series as it was sent whose values are mixed with those of others.
@@ -30,7 +30,7 @@ impl<'a, S> RelabelledRequest<'a, S> {
         RelabelledRequest { source, rules, effects: Mutex::default() }
     }
 
-    pub(crate) fn into_effects(self) -> Effects {
+    pub(crate) fn into_effects(self) -> RelabelEffects {
         self.effects.into_inner()
     }
 }
@@ -44,11 +44,11 @@ impl<S: SampleSource> SampleSource for RelabelledRequest<'_, S> {
             appender,
             rules: self.rules,
             known: &known,
-            cursor: Cursor::default(),
+            cursor: KnownSeriesCursor::default(),
             tenant_bytes: hashed.len(),
             hashed,
             new: Vec::new(),
-            effects: Effects::default(),
+            effects: RelabelEffects::default(),
         };
         self.source.walk(&mut relabeller)?;
         let Relabeller { new, effects, .. } = relabeller;
@@ -65,12 +65,12 @@ struct Relabeller<'a, A> {
     appender: &'a mut A,
     rules: &'a TenantRules,
     known: &'a KnownResults,
-    cursor: Cursor,
+    cursor: KnownSeriesCursor,
     /// The input of the series hash: the tenant, then the packed labels of the current series.
     hashed: Vec<u8>,
     tenant_bytes: usize,
     new: Vec<KnownResult>,
-    effects: Effects,
+    effects: RelabelEffects,
 }
 
 impl<A: Appender> Relabeller<'_, A> {
@@ -166,7 +166,7 @@ impl<A: Appender> Appender for Relabeller<'_, A> {
     }
 }
 
-impl Effects {
+impl RelabelEffects {
     fn drop_series(&mut self, count: u64) -> Option<SeriesId> {
         *self.dropped_samples.get_or_insert(0) += count;
         None

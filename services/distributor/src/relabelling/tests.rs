@@ -12,9 +12,9 @@ use tower::ServiceExt;
 use writer::testing::{ACCEPTED, replying};
 
 use super::*;
-use crate::content::Message;
+use crate::content::WriteMessage;
 use crate::tests::tenants::with_rules;
-use crate::{Distributor, Limits, Options, Tenancy};
+use crate::{Distributor, DistributorTenancy, Limits, Options};
 
 const DROP_DEV: &str = "{source_labels: [env], regex: dev, action: drop}";
 const WITHOUT_POD: &str = "{action: labeldrop, regex: pod}";
@@ -50,19 +50,19 @@ impl Server {
         let writer = Arc::new(replying(take, writer::Limits::default()));
         let process =
             Process::new(Memory::new(MemoryPlan::default().with_part(MemoryPurpose::RelabelledSeries, bytes_max)));
-        let tenancy = Tenancy::default();
+        let tenancy = DistributorTenancy::default();
         tenancy.tenants.set(with_rules(rules));
         let distributor = Distributor::with_options(writer, Limits::default(), Options::default(), tenancy, &process);
         Server { distributor, process, stored }
     }
 
     /// Returns the status, the written counts and the text of the response.
-    async fn send(&self, tenant: &str, message: Message, items: &[SentItem]) -> String {
+    async fn send(&self, tenant: &str, message: WriteMessage, items: &[SentItem]) -> String {
         let gauge =
             |name: &str| (name == "m").then(|| Metadata { metric_type: MetricType::Gauge, ..Metadata::default() });
         let (proto, body) = match message {
-            Message::V1 => ("prometheus.WriteRequest", remote_write::encode_v1(items)),
-            Message::V2 => ("io.prometheus.write.v2.Request", remote_write::encode_v2(items, gauge)),
+            WriteMessage::V1 => ("prometheus.WriteRequest", remote_write::encode_v1(items)),
+            WriteMessage::V2 => ("io.prometheus.write.v2.Request", remote_write::encode_v2(items, gauge)),
         };
         let request = Request::post("/api/v1/write")
             .header(header::CONTENT_TYPE, format!("application/x-protobuf;proto={proto}"))
@@ -78,7 +78,7 @@ impl Server {
     /// Sends a float of each series, and returns what is stored.
     async fn floats(&self, tenant: &str, series: &[&str]) -> Vec<String> {
         let items = Vec::from_iter(series.iter().map(|series| float(series)));
-        assert_eq!(self.send(tenant, Message::V1, &items).await, "204");
+        assert_eq!(self.send(tenant, WriteMessage::V1, &items).await, "204");
         self.take_stored()
     }
 
@@ -119,7 +119,9 @@ async fn all_items_of_a_series_follow_it_and_dropped_ones_count_as_written() {
     let kept = ["exemplar{__name__=m,env=prod}", "histogram{__name__=h,env=prod}", "{__name__=m,env=prod}"];
     // Results are the same whether they are new, cached, or do not fit into the cache.
     for bytes_max in [1 << 20, 0] {
-        for (message, both, only_dropped) in [(Message::V1, "204", "204"), (Message::V2, "204 2 2 2", "204 1 1 1")] {
+        for (message, both, only_dropped) in
+            [(WriteMessage::V1, "204", "204"), (WriteMessage::V2, "204 2 2 2", "204 1 1 1")]
+        {
             let server = Server::new(&format!("{DROP_DEV}, {WITHOUT_POD}"), bytes_max);
             let items = [one_of_each("env=dev"), one_of_each("env=prod pod=a")].concat();
             for round in 0..2 {
@@ -127,7 +129,7 @@ async fn all_items_of_a_series_follow_it_and_dropped_ones_count_as_written() {
                 let (families, stored): (Vec<_>, Vec<_>) =
                     server.take_stored().into_iter().partition(|l| l == "familym");
                 assert_eq!(stored, kept);
-                assert_eq!(families.len(), usize::from(message == Message::V2 && round == 0));
+                assert_eq!(families.len(), usize::from(message == WriteMessage::V2 && round == 0));
             }
             assert_eq!(server.send("anonymous", message, &items[..3]).await, only_dropped);
             assert_eq!((server.take_stored(), server.problems()), (vec![], vec![]));
@@ -140,7 +142,7 @@ async fn all_items_of_a_series_follow_it_and_dropped_ones_count_as_written() {
 async fn a_series_that_loses_its_name_is_rejected_and_one_without_labels_is_dropped() {
     let server = Server::new("{action: labeldrop, regex: __name__}", 1 << 20);
     for _ in 0..2 {
-        let answer = server.send("anonymous", Message::V2, &[float("a"), float("b job=j")]).await;
+        let answer = server.send("anonymous", WriteMessage::V2, &[float("a"), float("b job=j")]).await;
         assert!(answer.starts_with(r#"400 1 0 0 metric_relabel_configs leave {__name__="b", job="j"} or"#), "{answer}");
     }
     server.distributor.tenancy.tenants.set(with_rules("{action: labelmap, regex: 'job(.*)'}"));

@@ -5,7 +5,7 @@ use model::TenantId;
 use tenant_access::Caller;
 
 use super::*;
-use crate::{Options, Tenancy};
+use crate::{DistributorTenancy, Options};
 
 /// The tenants `a` with this rate, and `b` without a limit.
 pub(crate) fn two_tenants(max_samples_per_second: Option<u64>) -> Tenants {
@@ -23,7 +23,10 @@ pub(crate) fn with_rules(rules: &str) -> Arc<TenantsFile> {
 }
 
 /// A distributor whose replica records the tenant of each batch, and replies after a permit of `may`.
-fn recording(tenancy: Tenancy, may: usize) -> (Arc<Distributor>, Arc<parking_lot::Mutex<Vec<String>>>, Arc<Semaphore>) {
+fn recording(
+    tenancy: DistributorTenancy,
+    may: usize,
+) -> (Arc<Distributor>, Arc<parking_lot::Mutex<Vec<String>>>, Arc<Semaphore>) {
     let seen = Arc::<parking_lot::Mutex<Vec<String>>>::default();
     let may = Arc::new(Semaphore::new(may));
     let record = seen.clone();
@@ -50,7 +53,7 @@ async fn post_as(distributor: Arc<Distributor>, tenants: &[&str], samples: i64) 
 async fn a_tenant_above_its_share_of_the_rate_is_refused_until_the_limit_is_raised() {
     let tenants = two_tenants(Some(1));
     let (distributor, seen, _) =
-        recording(Tenancy { receivers: Arc::new(|| 10), ..Tenancy::alone(tenants.clone()) }, 1);
+        recording(DistributorTenancy { receivers: Arc::new(|| 10), ..DistributorTenancy::alone(tenants.clone()) }, 1);
     for _ in 0..2 {
         assert_eq!(post_as(distributor.clone(), &["a"], 5).await.0, 204);
     }
@@ -71,7 +74,8 @@ async fn a_backlog_leaves_half_of_the_bucket_to_current_samples() {
     let v2: fn(i64) -> Vec<u8> = |offset| request_2(&["", "__name__", "m"], &[(&[1, 2], &[offset])]);
     for (message, body) in [("prometheus.WriteRequest", v1), ("io.prometheus.write.v2.Request", v2)] {
         // The bucket holds 7.5 samples.
-        let tenancy = Tenancy { receivers: Arc::new(|| 8), ..Tenancy::alone(two_tenants(Some(1))) };
+        let tenancy =
+            DistributorTenancy { receivers: Arc::new(|| 8), ..DistributorTenancy::alone(two_tenants(Some(1))) };
         let (distributor, _, _) = recording(tenancy.clone(), 1);
         let mut statuses = Vec::new();
         for (agent, offset) in [("late", -600_000); 8].into_iter().chain([("current", 0)]) {
@@ -95,7 +99,7 @@ async fn a_backlog_leaves_half_of_the_bucket_to_current_samples() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_tenant_that_floods_leaves_a_permit_to_others() {
-    let (distributor, seen, may) = recording(Tenancy::alone(two_tenants(None)), 0);
+    let (distributor, seen, may) = recording(DistributorTenancy::alone(two_tenants(None)), 0);
     let arrived = async |count| {
         while seen.lock().len() < count {
             tokio::time::sleep(Duration::from_millis(1)).await;

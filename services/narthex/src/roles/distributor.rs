@@ -6,7 +6,7 @@ use active_config::SupportedParts;
 use clap::Args;
 use cluster::{NodeState, Role};
 use control_plane::LocalElection;
-use distributor::{Distributor, PairsLeader, Tenancy};
+use distributor::{Distributor, DistributorTenancy, PairsLeader};
 use futures::FutureExt;
 use model::DurationMs;
 use process::task;
@@ -52,7 +52,10 @@ pub(super) async fn add(
     lookback: DurationMs,
     site_labels: &str,
 ) -> anyhow::Result<()> {
-    let alone = Tenancy { writes: node.access.writes().clone(), ..Tenancy::alone(node.access.tenants().clone()) };
+    let alone = DistributorTenancy {
+        writes: node.access.writes().clone(),
+        ..DistributorTenancy::alone(node.access.tenants().clone())
+    };
     let (options, tenancy) = match &node.mode {
         Mode::Single(_) => (flags.options(features, lookback)?, alone),
         Mode::Cluster(_) => (flags.of_node(features, lookback)?, share_rates(node, alone)),
@@ -79,7 +82,7 @@ pub(super) async fn add(
 }
 
 /// Senders write to distributors or to queriers, so the nodes of one role share the rate of a tenant.
-fn share_rates(node: &mut Node, alone: Tenancy) -> Tenancy {
+fn share_rates(node: &mut Node, alone: DistributorTenancy) -> DistributorTenancy {
     let role = if node.has(Role::Querier) { Role::Querier } else { Role::Distributor };
     let service = ReceiverService::server(node.member().own.cluster.clone(), alone.writes.clone());
     node.parts.services.add_service(service);
@@ -87,7 +90,7 @@ fn share_rates(node: &mut Node, alone: Tenancy) -> Tenancy {
     let map = node.map.clone();
     let receives = move |node: &cluster::Node| node.state == NodeState::Up && node.roles.contains(role);
     let receivers = move || map.borrow().nodes().filter(|(_, node)| receives(node)).count();
-    Tenancy { receivers: Arc::new(receivers), ..alone }
+    DistributorTenancy { receivers: Arc::new(receivers), ..alone }
 }
 
 /// The leader chooses the owners of HA pairs.
