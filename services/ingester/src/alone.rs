@@ -15,7 +15,7 @@ use replication::{GroupEntry, Position, ProtocolRules};
 use role_api::RoundLimits;
 use tokio::time::timeout;
 
-use crate::pipeline::Shared;
+use crate::pipeline::PipelineShared;
 use crate::pull::Pulls;
 
 /// Timeout for a peer to vouch, and for the batches that it lists to arrive here. After the timeout, the replica tries
@@ -31,7 +31,12 @@ const ROUND_LIMITS: RoundLimits = RoundLimits { wait_max: Duration::from_millis(
 pub(crate) type Vouchers = (Position, Vec<(ReplicaId, ReadReply)>);
 
 /// Lets members vouch for this replica. Reads that arrive together share the calls.
-pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: GroupEntry, range: TimeRange) -> Vouchers {
+pub(crate) async fn vouched(
+    shared: Arc<PipelineShared>,
+    pulls: Arc<Pulls>,
+    entry: GroupEntry,
+    range: TimeRange,
+) -> Vouchers {
     let for_round = pulls.clone();
     let send = move |entry, ranges: Vec<TimeRange>| {
         let span = ranges.iter().fold(range, |a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt)));
@@ -45,7 +50,7 @@ pub(crate) async fn vouched(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: Group
 }
 
 /// Requests vouchers from members until they form a quorum with this replica.
-async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: GroupEntry, range: TimeRange) -> Vouchers {
+async fn ask(shared: Arc<PipelineShared>, pulls: Arc<Pulls>, entry: GroupEntry, range: TimeRange) -> Vouchers {
     let mut alone = {
         let group = shared.lock();
         QuorumRead::new(&group.core, &entry, pulls.peers_to_vouch(&group.core), ProtocolRules::ALL)
@@ -88,7 +93,7 @@ async fn ask(shared: Arc<Shared>, pulls: Arc<Pulls>, entry: GroupEntry, range: T
 
 /// Waits until all batches that the voucher lists are appended to this replica's WAL. Missing ones are usually on their
 /// way from the writer.
-async fn held(shared: &Shared, alone: &mut QuorumRead, peer: &ReplicaId, voucher: &Voucher) {
+async fn held(shared: &PipelineShared, alone: &mut QuorumRead, peer: &ReplicaId, voucher: &Voucher) {
     let appended = shared.lock().appended.clone();
     loop {
         let mut next_append = std::pin::pin!(appended.notified());

@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tracing::warn;
 
 use crate::Ingester;
-use crate::outages::Outages;
+use crate::outages::WriteOutages;
 
 const FILE: &str = "outages";
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -24,7 +24,7 @@ impl Ingester {
     pub(crate) fn watch_outages(self: &Arc<Ingester>, storage: &Path, stopped_at: TimestampMs, process: &Process) {
         let file = storage.join(FILE);
         let mut saved = std::fs::read_to_string(&file).unwrap_or_default();
-        *self.outages.lock() = Outages::at_start(&saved, stopped_at, (process.clock)());
+        *self.outages.lock() = WriteOutages::at_start(&saved, stopped_at, (process.clock)());
         let weak = Arc::downgrade(self);
         process.health.add_source(move || weak.upgrade()?.backlog_problem());
         let weak = Arc::downgrade(self);

@@ -27,7 +27,7 @@ const DEFINITIONS_BYTES_MAX: usize = 4 << 20;
 const DEFINITION_BYTES: usize = 256;
 
 /// Finds batches by their position in the WAL.
-pub(crate) struct Bodies {
+pub(crate) struct BatchLookup {
     /// The newest batches, oldest first.
     newest: Mutex<Newest>,
     newest_bytes_max: usize,
@@ -44,13 +44,13 @@ struct Newest {
     memory: Reservation,
 }
 
-impl Bodies {
+impl BatchLookup {
     /// `writer` must be random, so that two processes never give different batches the same name.
-    pub(crate) fn new(log: Lookup, tables: TableFiles, memory: &Memory, writer: u64) -> Bodies {
+    pub(crate) fn new(log: Lookup, tables: TableFiles, memory: &Memory, writer: u64) -> BatchLookup {
         let newest_bytes_max = memory.plan().bytes_max(MemoryPurpose::NewestBatches);
         let memory = memory.budget(MemoryPurpose::NewestBatches).reservation();
         let newest = Mutex::new(Newest { batches: VecDeque::new(), memory });
-        Bodies { newest, newest_bytes_max, log: Mutex::new(log), tables, writer, seq: AtomicU64::new(0) }
+        BatchLookup { newest, newest_bytes_max, log: Mutex::new(log), tables, writer, seq: AtomicU64::new(0) }
     }
 
     /// Caches batches that were just written to the WAL, because peers will soon fetch them. Evicts the oldest if the

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use replication::Position;
 use storage::{HeadChanges, WalMark};
 
-use crate::pipeline::Shared;
+use crate::pipeline::PipelineShared;
 
 /// Maximum number of entries per tenant. Beyond this, old ones are merged, which only makes changes look older.
 const ENTRIES_MAX: usize = 1024;
@@ -17,7 +17,7 @@ const ENTRIES_MAX: usize = 1024;
 const RESOLUTION_MS: i64 = 1000;
 
 /// The batches that were applied since the start of the process.
-pub(crate) struct Changes {
+pub(crate) struct AppliedChanges {
     run: u64,
     /// The lock is held for one batch or one query, with no other lock.
     by_tenant: Mutex<BTreeMap<TenantId, Oldest>>,
@@ -28,9 +28,9 @@ pub(crate) struct Changes {
 #[derive(Default)]
 struct Oldest(Vec<(Position, i64)>);
 
-impl Changes {
-    pub(crate) fn new() -> Changes {
-        Changes { run: rand::random(), by_tenant: Mutex::default() }
+impl AppliedChanges {
+    pub(crate) fn new() -> AppliedChanges {
+        AppliedChanges { run: rand::random(), by_tenant: Mutex::default() }
     }
 
     /// Records an applied batch. Must be called after the batch is visible, and before it is acknowledged.
@@ -64,8 +64,13 @@ impl Oldest {
 
 /// Reports how a tenant's data in the head of `replica` has changed since a mark. Of the marks in `since`, only the one
 /// from this process run counts.
-pub(crate) fn head_changes(shared: &Shared, replica: Incarnation, tenant: &TenantId, since: &[WalMark]) -> HeadChanges {
-    let Changes { run, by_tenant } = &shared.changes;
+pub(crate) fn head_changes(
+    shared: &PipelineShared,
+    replica: Incarnation,
+    tenant: &TenantId,
+    since: &[WalMark],
+) -> HeadChanges {
+    let AppliedChanges { run, by_tenant } = &shared.changes;
     let since = since.iter().find(|mark| mark.run == *run);
     let (position, appended_from) = by_tenant.lock().get(tenant).map_or((0, None), |oldest| {
         (oldest.0.last().map_or(0, |(position, _)| *position), since.and_then(|mark| oldest.after(mark.position)))

@@ -33,10 +33,10 @@ use tracing::{debug, info, warn};
 use ulid::Ulid;
 
 use self::early::RangesToFree;
-use self::uploads::{Purpose, UploadedRange};
+use self::uploads::{CutPurpose, UploadedRange};
 use crate::cut::CutError;
 use crate::group::Core;
-use crate::ingester::{LogFailed, log_failed};
+use crate::ingester::{WalFailed, log_failed};
 use crate::recent::ClosedBlocks;
 use crate::{ClosedInHead, Ingester};
 
@@ -58,7 +58,7 @@ type Step = closer::CloserStep<Arc<batch::Batch>>;
 #[derive(Debug, thiserror::Error)]
 pub enum CloseError {
     #[error("log a change")]
-    Log(#[from] LogFailed),
+    Log(#[from] WalFailed),
     #[error("use bucket")]
     Bucket(#[from] bucket::Error),
     #[error("use scratch folder {path}")]
@@ -104,7 +104,7 @@ pub enum CloseError {
 pub type RecordLoss = Arc<dyn Fn(TimeRange) -> RpcFuture<()> + Send + Sync>;
 
 /// Closes the ranges of an ingester.
-pub struct Closer {
+pub struct RangeCloser {
     ingester: Arc<Ingester>,
     members: Arc<dyn Members>,
     blocks: Arc<Blocks>,
@@ -157,7 +157,7 @@ impl CloseState {
     }
 }
 
-impl Closer {
+impl RangeCloser {
     /// `scratch` is a folder for unfinished blocks that nothing else uses.
     pub fn new(
         ingester: Arc<Ingester>,
@@ -166,9 +166,9 @@ impl Closer {
         scratch: PathBuf,
         cluster: ClusterId,
         record_loss: RecordLoss,
-    ) -> Closer {
+    ) -> RangeCloser {
         let state = Mutex::new(CloseState::new(cluster, &ingester));
-        Closer {
+        RangeCloser {
             ingester,
             members,
             blocks,
@@ -185,13 +185,13 @@ impl Closer {
 
     /// Closes ranges without blocks, which deletes their samples. For an agent.
     #[must_use]
-    pub fn discarding(self) -> Closer {
-        Closer { discards: true, ..self }
+    pub fn discarding(self) -> RangeCloser {
+        RangeCloser { discards: true, ..self }
     }
 
     #[must_use]
-    pub fn with_health(self, health: &health::ProblemRegistry) -> Closer {
-        Closer { health: health.clone(), ..self }
+    pub fn with_health(self, health: &health::ProblemRegistry) -> RangeCloser {
+        RangeCloser { health: health.clone(), ..self }
     }
 
     /// The closed ranges that are still in the head.
@@ -329,7 +329,7 @@ impl Closer {
                     closing.core.failed();
                     return Ok((Vec::new(), attempt));
                 }
-                let UploadedRange { blocks, holes } = self.cut(closing, start, Purpose::Manifest).await?;
+                let UploadedRange { blocks, holes } = self.cut(closing, start, CutPurpose::Manifest).await?;
                 let names = blocks.keys().copied().collect();
                 closing.cut = blocks;
                 let now = self.now();
@@ -373,7 +373,7 @@ impl Closer {
         &self,
         closing: &mut CloseState,
         start: TimestampMs,
-        purpose: Purpose,
+        purpose: CutPurpose,
     ) -> Result<UploadedRange, CloseError> {
         // A cover is durable before the batches that it covers are applied, and the cut reads the head. So wait until
         // everything is applied.

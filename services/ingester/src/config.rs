@@ -29,7 +29,7 @@ pub enum Sync {
 }
 
 /// Returns how old samples may be. A reload of the configuration can change it.
-pub type Window = Arc<dyn Fn() -> DurationMs + Send + std::marker::Sync>;
+pub type OutOfOrderWindow = Arc<dyn Fn() -> DurationMs + Send + std::marker::Sync>;
 /// Returns whether the feature `compact-formats` is enabled. Once it is, it stays so.
 pub type IsCompact = Arc<dyn Fn() -> bool + Send + std::marker::Sync>;
 
@@ -45,7 +45,7 @@ pub struct Config {
     pub entry: GroupEntry,
     /// The clock by which this replica decides whether a range may be sealed.
     pub clock: Clock,
-    pub window: Window,
+    pub window: OutOfOrderWindow,
     pub sync: Sync,
     pub is_compact: IsCompact,
     /// Number of partitions of the cluster.

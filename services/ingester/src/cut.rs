@@ -43,7 +43,7 @@ impl CutError {
     }
 }
 
-pub(crate) struct Cut<'a> {
+pub(crate) struct BlockCut<'a> {
     pub(crate) head: &'a Arc<Head>,
     pub(crate) tenant: &'a TenantId,
     pub(crate) range: TimeRange,
@@ -77,14 +77,14 @@ impl Ingester {
         for tenant in self.head().tenants() {
             let partition_count = self.partition_count;
             let extensions = serde_json::json!({});
-            Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
+            BlockCut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
                 .write(folder, Ulid::generate())?;
         }
         Ok(())
     }
 }
 
-impl Cut<'_> {
+impl BlockCut<'_> {
     /// Writes the block `ulid` into `folder`. Memory holds the distinct labels, the references of all series, and the chunks of a
     /// few hundred.
     pub(crate) fn write(&self, folder: &Path, ulid: Ulid) -> Result<CutOutcome, CutError> {

@@ -54,7 +54,7 @@ pub fn fuzz_replay(bytes: &[u8]) {
     }
     log.write().and_then(|()| log.sync()).expect("the disk works");
     drop(log);
-    let shares = crate::series_limits::Shares::new(config.tenants.clone(), config.partition_count);
+    let shares = crate::series_limits::SeriesShares::new(config.tenants.clone(), config.partition_count);
     let open = || match recover::open(&config, replication::replica::Limits::default(), &shares) {
         Ok(opened) => Some(opened),
         // Records of other versions and groups, and corrupt WALs in groups of several members.

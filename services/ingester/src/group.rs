@@ -20,14 +20,14 @@ use crate::series_limits::PendingSeries;
 pub(crate) type Core = Replica<Arc<Batch>>;
 
 /// A record on its way to the WAL and the head.
-pub(crate) struct LogEntry {
+pub(crate) struct WalEntry {
     pub(crate) position: Position,
     pub(crate) record: Record<Arc<Batch>>,
     /// Positions of the batch's series in the head. Empty unless a writer pushed the batch.
     pub(crate) refs: Refs,
 }
 
-impl LogEntry {
+impl WalEntry {
     /// Approximate size in a commit.
     pub(crate) fn bytes(&self) -> usize {
         match &self.record {
@@ -52,7 +52,7 @@ pub(crate) struct InFlight {
 }
 
 /// A caller that waits for a reply. If it no longer waits, the reply is dropped.
-pub(crate) enum Waiter {
+pub(crate) enum ReplyWaiter {
     Push { reply: oneshot::Sender<PushReply>, in_flight: InFlight },
     Seal(oneshot::Sender<SealReply>),
     Read(oneshot::Sender<ReadReply>),
@@ -61,19 +61,19 @@ pub(crate) enum Waiter {
     Snapshot(oneshot::Sender<Result<SnapshotHead, GroupEntry>>),
 }
 
-impl Waiter {
+impl ReplyWaiter {
     pub(crate) fn reply(self, reply: ReplicaReply) {
         match (self, reply) {
-            (Waiter::Push { reply: sender, in_flight }, ReplicaReply::Push(reply)) => {
+            (ReplyWaiter::Push { reply: sender, in_flight }, ReplicaReply::Push(reply)) => {
                 // Released first, so that the writer's next batch finds the memory free.
                 drop(in_flight);
                 drop(sender.send(reply));
             }
-            (Waiter::Seal(sender), ReplicaReply::Seal(reply)) => drop(sender.send(reply)),
-            (Waiter::Read(sender), ReplicaReply::Read(reply)) => drop(sender.send(reply)),
-            (Waiter::Vouch(sender), ReplicaReply::Vouch(reply)) => drop(sender.send(reply)),
-            (Waiter::List(sender), ReplicaReply::List(reply)) => drop(sender.send(reply)),
-            (Waiter::Snapshot(sender), ReplicaReply::Snapshot(reply)) => drop(sender.send(reply)),
+            (ReplyWaiter::Seal(sender), ReplicaReply::Seal(reply)) => drop(sender.send(reply)),
+            (ReplyWaiter::Read(sender), ReplicaReply::Read(reply)) => drop(sender.send(reply)),
+            (ReplyWaiter::Vouch(sender), ReplicaReply::Vouch(reply)) => drop(sender.send(reply)),
+            (ReplyWaiter::List(sender), ReplicaReply::List(reply)) => drop(sender.send(reply)),
+            (ReplyWaiter::Snapshot(sender), ReplicaReply::Snapshot(reply)) => drop(sender.send(reply)),
             (_, other) => debug_assert!(false, "{other:?} answers another kind of request"),
         }
     }
@@ -81,7 +81,7 @@ impl Waiter {
     /// Fails the caller because the WAL or the head does not work. Writers get the reply `Unavailable`; for all other
     /// callers the channel closes.
     pub(crate) fn fail(self) {
-        if let Waiter::Push { .. } = self {
+        if let ReplyWaiter::Push { .. } = self {
             self.reply(ReplicaReply::Push(PushReply::NotNow(NotNow::Unavailable)));
         }
     }
@@ -90,7 +90,7 @@ impl Waiter {
 /// What to send once a commit is durable and applied.
 #[derive(Default)]
 pub(crate) struct Completions {
-    pub(crate) replies: Vec<(Waiter, ReplicaReply)>,
+    pub(crate) replies: Vec<(ReplyWaiter, ReplicaReply)>,
     /// Callers of [`Group::settled`].
     pub(crate) settled: Vec<oneshot::Sender<Position>>,
     pub(crate) synced: Position,
@@ -113,15 +113,15 @@ impl Completions {
 
 /// The replica's core with its queues. Its lock is held for a few hash look-ups at a time, never over I/O or a lock of
 /// the head. It is not a task, because a push must know at once whether it is accepted.
-pub(crate) struct Group {
+pub(crate) struct ReplicaCore {
     pub(crate) core: Core,
     /// Records that the core has appended and the WAL thread has not taken yet.
-    pub(crate) to_log: VecDeque<LogEntry>,
+    pub(crate) to_log: VecDeque<WalEntry>,
     /// The puller shares the lock, because its decisions depend on the core's state.
     pub(crate) puller: Puller,
     /// The filler shares the lock, because its decisions depend on the core's state too.
     pub(crate) filler: Filler,
-    waiters: HashMap<RequestToken, Waiter>,
+    waiters: HashMap<RequestToken, ReplyWaiter>,
     /// Callers of [`Group::settled`], with the position that each waits for.
     settle_waiters: VecDeque<(Position, oneshot::Sender<Position>)>,
     next_token: u64,
@@ -135,9 +135,9 @@ pub(crate) struct Group {
     pub(crate) appended: Arc<Notify>,
 }
 
-impl Group {
-    pub(crate) fn new(core: Core, effects: ReplicaEffects<Arc<Batch>>, waiting_max: usize) -> Group {
-        let mut group = Group {
+impl ReplicaCore {
+    pub(crate) fn new(core: Core, effects: ReplicaEffects<Arc<Batch>>, waiting_max: usize) -> ReplicaCore {
+        let mut group = ReplicaCore {
             core,
             to_log: VecDeque::new(),
             puller: Puller::default(),
@@ -159,10 +159,10 @@ impl Group {
     /// `None` and keeps the waiter until the sync. If too many callers wait, the waiter fails.
     pub(crate) fn submit(
         &mut self,
-        waiter: Waiter,
+        waiter: ReplyWaiter,
         refs: Refs,
         request: impl FnOnce(&mut Core, RequestToken) -> ReplicaEffects<Arc<Batch>>,
-    ) -> Option<(Waiter, ReplicaReply)> {
+    ) -> Option<(ReplyWaiter, ReplicaReply)> {
         if self.stopping || self.waiters.len() >= self.waiting_max || self.core.sizes().1 >= self.waiting_max {
             waiter.fail();
             return None;
@@ -210,7 +210,7 @@ impl Group {
         let mut refs = Some(refs);
         for (position, record) in append {
             let refs = if matches!(record, Record::Batch(_)) { refs.take() } else { None };
-            self.to_log.push_back(LogEntry { position, record, refs: refs.unwrap_or_default() });
+            self.to_log.push_back(WalEntry { position, record, refs: refs.unwrap_or_default() });
         }
     }
 
@@ -231,7 +231,7 @@ impl Group {
 
     /// Fails the callers of [`Group::settled`], and returns all other waiters, which the caller must fail. Appended
     /// records stay queued, so a request that is sent again finds its batch.
-    pub(crate) fn take_waiters(&mut self) -> Vec<Waiter> {
+    pub(crate) fn take_waiters(&mut self) -> Vec<ReplyWaiter> {
         self.settle_waiters.clear();
         std::mem::take(&mut self.waiters).into_values().collect()
     }

@@ -21,23 +21,23 @@ use storage::chain;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 
-use crate::bodies::Bodies;
-use crate::config::{Config, IsCompact, Window};
+use crate::bodies::BatchLookup;
+use crate::config::{Config, IsCompact, OutOfOrderWindow};
 use crate::copy::CopyStatus;
 use crate::ended_series::EndedSeries;
-use crate::group::{Core, Group, InFlight, Waiter};
+use crate::group::{Core, InFlight, ReplicaCore, ReplyWaiter};
 use crate::id_tables::{TableFiles, TableWriter};
 use crate::log_reader::Origins;
 use crate::old_ranges::OldRanges;
-use crate::outages::Outages;
-use crate::owners::Owners;
-use crate::pipeline::{Failures, Pipeline, Shared};
+use crate::outages::WriteOutages;
+use crate::owners::PartitionOwners;
+use crate::pipeline::{Pipeline, PipelineFailures, PipelineShared};
 use crate::pull::{PeerStatus, Pulls};
 use crate::record_encoder::RecordEncoder;
 use crate::records::{self, RecordError};
-use crate::recover::{self, Damage, Recovery};
+use crate::recover::{self, DirectoryCorruption, RecoveryReport};
 use crate::running_reads::RunningReads;
-use crate::series_limits::{SeriesLimiter, Shares};
+use crate::series_limits::{SeriesLimiter, SeriesShares};
 use crate::waiting::WaitTimer;
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
@@ -83,7 +83,7 @@ pub enum OpenError {
     /// A member of a larger group has lost data that it acknowledged. The caller must move the data away, so that the
     /// node comes back with an empty directory as a new incarnation.
     #[error("the data directory is damaged, and the node cannot continue as the same replica")]
-    Damaged(#[from] Damage),
+    Damaged(#[from] DirectoryCorruption),
     /// `wanted` is the group in the cluster map.
     #[error("the data directory belongs to group {found}, not {wanted}")]
     OtherGroup { found: GroupId, wanted: GroupId },
@@ -92,7 +92,7 @@ pub enum OpenError {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Status {
+pub struct LocalIngesterStatus {
     /// Position of the last applied batch.
     pub applied: u64,
     /// Why the ingester acknowledges nothing; `None` while all is well.
@@ -123,7 +123,7 @@ pub struct Status {
 /// acknowledged. [`Ingester::stop`] syncs and applies the accepted batches and ends the threads. The samples and the
 /// replica's state survive a restart in the snapshots, chunk files and WAL.
 pub struct Ingester {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<PipelineShared>,
     /// Locked for writing only to stop the threads.
     pipeline: RwLock<Pipeline>,
     pub(crate) replica: ReplicaId,
@@ -131,9 +131,9 @@ pub struct Ingester {
     pub(crate) partition_count: u32,
     pub(crate) clock: Clock,
     /// The configured window, widened by `outages`.
-    pub(crate) window: Window,
+    pub(crate) window: OutOfOrderWindow,
     /// Only the clock is read while the lock is held.
-    pub(crate) outages: Arc<Mutex<Outages>>,
+    pub(crate) outages: Arc<Mutex<WriteOutages>>,
     pub(crate) old_ranges: OldRanges,
     pub(crate) reads: RunningReads,
     pub(crate) pulls: Arc<Pulls>,
@@ -143,7 +143,7 @@ pub struct Ingester {
     pub(crate) ended: Mutex<EndedSeries>,
     /// Runs while a range is cut and uploaded.
     pub(crate) uploading: WaitTimer,
-    recovery: Recovery,
+    recovery: RecoveryReport,
     snapshot_after_bytes: usize,
     chunk_file_bytes: u64,
     is_compact: IsCompact,
@@ -155,7 +155,7 @@ pub struct Ingester {
     pub(crate) freed_before: Mutex<TimestampMs>,
     /// The owners of partitions by the newest cluster map. Locked for reading while a batch is accepted, so that none
     /// is accepted by an older map once [`Ingester::follow_owners`] has returned.
-    pub(crate) owners: RwLock<Option<Owners>>,
+    pub(crate) owners: RwLock<Option<PartitionOwners>>,
     pub(crate) admission: SeriesLimiter,
     closed: Mutex<Option<ClosedRanges>>,
     pub(crate) health: std::sync::OnceLock<health::ProblemRegistry>,
@@ -198,7 +198,7 @@ impl Ingester {
             pending_bytes_max: config.memory.plan().bytes_max(MemoryPurpose::Batches),
             ..replication::replica::Limits::default()
         };
-        let shares = Shares::new(config.tenants.clone(), config.partition_count);
+        let shares = SeriesShares::new(config.tenants.clone(), config.partition_count);
         let opened = recover::open(&config, limits, &shares)?;
         let log_bytes = opened.log.bytes();
         let last = opened.log.last();
@@ -206,11 +206,11 @@ impl Ingester {
         let lookup = wal::Lookup::new(config.disk.clone(), &config.folder.join("log"));
         let tables = TableFiles::new(config.disk.clone(), &config.folder.join("log"));
         tables.keep_for(opened.log.first(), last)?;
-        let shared = Arc::new(Shared {
-            bodies: Bodies::new(lookup, tables.clone(), &config.memory, rand::random()),
+        let shared = Arc::new(PipelineShared {
+            bodies: BatchLookup::new(lookup, tables.clone(), &config.memory, rand::random()),
             head: Arc::new(opened.head),
-            group: Mutex::new(Group::new(opened.core, opened.effects, limits.waiting_max)),
-            changes: crate::changes::Changes::new(),
+            group: Mutex::new(ReplicaCore::new(opened.core, opened.effects, limits.waiting_max)),
+            changes: crate::changes::AppliedChanges::new(),
             wake: Condvar::new(),
             in_flight: config.memory.budget(MemoryPurpose::Batches),
             logged_bytes: AtomicUsize::new(opened.recovery.replayed_bytes),
@@ -220,7 +220,7 @@ impl Ingester {
             readable: watch::Sender::new(last),
             held: Mutex::default(),
             holes: Mutex::default(),
-            failures: Mutex::new(Failures::default()),
+            failures: Mutex::new(PipelineFailures::default()),
             logging: WaitTimer::default(),
             applying: WaitTimer::default(),
             lost_end: watch::Sender::default(),
@@ -235,8 +235,8 @@ impl Ingester {
         let encoder = RecordEncoder::new(config.is_compact.clone(), TableWriter::new(tables, &config.memory));
         let pipeline = Pipeline::start(opened.log, encoder, shared.clone(), config.sync)?;
         let old_ranges = OldRanges::new(config.window.clone(), &config.memory);
-        let outages = Arc::<Mutex<Outages>>::default();
-        let window: Window = {
+        let outages = Arc::<Mutex<WriteOutages>>::default();
+        let window: OutOfOrderWindow = {
             let outages = outages.clone();
             let clock = config.clock.clone();
             Arc::new(move || {
@@ -309,7 +309,7 @@ impl Ingester {
     pub fn follow_owners(&self, map: Arc<ClusterMap>) {
         self.admission.shares.follow(self.group, &map, self.head());
         let mut owners = self.owners.write();
-        *owners = Some(Owners::new(self.group, map, owners.as_ref(), self.now()));
+        *owners = Some(PartitionOwners::new(self.group, map, owners.as_ref(), self.now()));
     }
 
     /// From now on, keeps at most three quarters of the WAL's limit for peers, so that a peer that stays down does not
@@ -349,14 +349,14 @@ impl Ingester {
     }
 
     /// What was found when the data directory was opened.
-    pub fn recovery(&self) -> &Recovery {
+    pub fn recovery(&self) -> &RecoveryReport {
         &self.recovery
     }
 
     /// Returns a channel that reports the corruption as soon as a peer shows that the WAL has lost its end. The caller
     /// must then give up the data directory, as after [`OpenError::Damaged`]. Until it does, the ingester rejects all
     /// batches and serves no reads.
-    pub fn lost_end(&self) -> watch::Receiver<Option<Damage>> {
+    pub fn lost_end(&self) -> watch::Receiver<Option<DirectoryCorruption>> {
         self.shared.lost_end.subscribe()
     }
 
@@ -409,8 +409,8 @@ impl Ingester {
         TimeRange::new(range_of(range.mint - (self.window)()), range.maxt)
     }
 
-    pub fn status(&self) -> Status {
-        Status {
+    pub fn status(&self) -> LocalIngesterStatus {
+        LocalIngesterStatus {
             applied: self.shared.head.applied(),
             log_failure: self.shared.failure(),
             in_flight_bytes: self.shared.in_flight.used_bytes(),
@@ -509,7 +509,7 @@ impl Ingester {
     pub(crate) async fn change(
         &self,
         change: impl FnOnce(&mut Core) -> ReplicaEffects<Arc<Batch>>,
-    ) -> Result<Position, LogFailed> {
+    ) -> Result<Position, WalFailed> {
         let settled = {
             let mut group = self.shared.lock();
             let effects = change(&mut group.core);
@@ -523,7 +523,7 @@ impl Ingester {
     /// See [`Shared::submit`].
     pub(crate) fn submit<T>(
         &self,
-        waiter: impl FnOnce(oneshot::Sender<T>) -> Waiter,
+        waiter: impl FnOnce(oneshot::Sender<T>) -> ReplyWaiter,
         request: impl FnOnce(&mut Core, RequestToken) -> ReplicaEffects<Arc<Batch>>,
     ) -> oneshot::Receiver<T> {
         self.shared.submit(waiter, request)
@@ -537,8 +537,8 @@ impl Ingester {
         start: TimestampMs,
         window: DurationMs,
         now: TimestampMs,
-    ) -> impl Future<Output = Result<SealReply, LogFailed>> + use<> {
-        let reply = self.submit(Waiter::Seal, |core, token| {
+    ) -> impl Future<Output = Result<SealReply, WalFailed>> + use<> {
+        let reply = self.submit(ReplyWaiter::Seal, |core, token| {
             let entry = entry.unwrap_or_else(|| core.appended_state().entry.clone());
             core.seal(token, &entry, start, window, now)
         });
@@ -658,7 +658,7 @@ impl Ingester {
         }
         let batch = Arc::new(batch);
         let (reply, pending) = oneshot::channel();
-        let waiter = Waiter::Push { reply, in_flight };
+        let waiter = ReplyWaiter::Push { reply, in_flight };
         let mut group = self.shared.lock();
         let replied = group.submit(waiter, refs, |core, token| core.push(token, entry, batch, unknown));
         let is_duplicate = matches!(replied, Some((_, ReplicaReply::Push(PushReply::Ok(_)))));
@@ -719,9 +719,9 @@ impl Ingester {
 /// Why the WAL accepts nothing at the moment.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
-pub struct LogFailed(pub String);
+pub struct WalFailed(pub String);
 
 /// Explains why a request got no reply.
-pub(crate) fn log_failed(shared: &Shared) -> LogFailed {
-    LogFailed(shared.failure().unwrap_or_else(|| "the ingester is stopping or overloaded".to_owned()))
+pub(crate) fn log_failed(shared: &PipelineShared) -> WalFailed {
+    WalFailed(shared.failure().unwrap_or_else(|| "the ingester is stopping or overloaded".to_owned()))
 }

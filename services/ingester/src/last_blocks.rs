@@ -17,11 +17,11 @@ use tokio::task::{JoinError, spawn_blocking};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::cut::Cut;
+use crate::cut::BlockCut;
 use crate::{CutError, Ingester, OpenError, ReplayProgress, StartOptions, Sync, open_sender, start};
 
 /// The WAL and the head of a single process. They are changed, so they should be copies.
-pub struct EndedLog<'a> {
+pub struct EndedWal<'a> {
     pub storage: PathBuf,
     /// The map of that process.
     pub map: Arc<ClusterMap>,
@@ -57,7 +57,7 @@ pub enum LastBlocksError {
     Task(#[from] JoinError),
 }
 
-impl EndedLog<'_> {
+impl EndedWal<'_> {
     /// Writes the blocks into the folder `into`. The same WAL gives blocks of the same names.
     pub async fn write_last_blocks(self, into: PathBuf) -> Result<LastBlocks, LastBlocksError> {
         let (Some(cluster), [group]) = (self.map.cluster(), self.map.groups()) else {
@@ -108,8 +108,15 @@ impl Ingester {
                 // As in a further block: queries read it without a manifest, and every deletion applies to it.
                 let extensions = serde_json::json!({ "narthex": { "cluster": cluster.to_string() } });
                 let partition_count = self.partition_count;
-                Cut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
-                    .write(into, Ulid::from_parts(start.0.cast_unsigned(), name))?;
+                BlockCut {
+                    head: self.head(),
+                    tenant: &tenant,
+                    range,
+                    skip_damaged: false,
+                    partition_count,
+                    extensions,
+                }
+                .write(into, Ulid::from_parts(start.0.cast_unsigned(), name))?;
             }
         }
         Ok(())

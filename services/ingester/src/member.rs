@@ -20,7 +20,7 @@ use storage::{PartitionSet, SelectRequest};
 use crate::Ingester;
 use crate::alone::vouched;
 use crate::changes::head_changes;
-use crate::group::Waiter;
+use crate::group::ReplyWaiter;
 use crate::ingester::log_failed;
 use crate::queryable;
 
@@ -31,7 +31,7 @@ impl Ingester {
         if let Err(failed) = self.check_complete() {
             return futures::future::ready(Err(failed)).boxed();
         }
-        let reply = self.submit(Waiter::Read, |core, token| core.read(token, entry, range.mint, range.maxt, 0));
+        let reply = self.submit(ReplyWaiter::Read, |core, token| core.read(token, entry, range.mint, range.maxt, 0));
         self.response(reply)
     }
 
@@ -81,7 +81,7 @@ impl Member for Ingester {
             return futures::future::ready(Err(failed)).boxed();
         }
         let mut last = 0;
-        let reply = self.submit(Waiter::List, |core, token| {
+        let reply = self.submit(ReplyWaiter::List, |core, token| {
             last = core.durable().data_position;
             core.list(token, &puller, &entry, after)
         });
@@ -112,7 +112,7 @@ impl Member for Ingester {
         if let Err(failed) = self.check_complete() {
             return futures::future::ready(Err(failed)).boxed();
         }
-        let reply = self.submit(Waiter::Snapshot, |core, token| core.snapshot_for(token, &entry));
+        let reply = self.submit(ReplyWaiter::Snapshot, |core, token| core.snapshot_for(token, &entry));
         let shared = self.shared.clone();
         let head = self.head().clone();
         async move {
@@ -157,7 +157,7 @@ impl Member for Ingester {
             checked?;
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
             let reply =
-                shared.submit(Waiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
+                shared.submit(ReplyWaiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
             let reply = reply.await.map_err(|_| RpcError(log_failed(&shared).0))?;
             let series = match reply {
                 ReadReply::Held { .. } => guard.attach(queryable::select(shared.head.clone(), request)),
@@ -172,7 +172,8 @@ impl Member for Ingester {
         if let Err(failed) = self.check_end(after) {
             return futures::future::ready(Err(failed)).boxed();
         }
-        let reply = self.submit(Waiter::Vouch, |core, token| core.vouch(token, &entry, range.mint, range.maxt, after));
+        let reply =
+            self.submit(ReplyWaiter::Vouch, |core, token| core.vouch(token, &entry, range.mint, range.maxt, after));
         self.response(reply)
     }
 
@@ -186,7 +187,7 @@ impl Member for Ingester {
             checked?;
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
             let reply =
-                shared.submit(Waiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
+                shared.submit(ReplyWaiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
             let reply = reply.await.map_err(|_| RpcError(log_failed(&shared).0))?;
             Ok(Some(ChangesReply { reply, vouched, head: head_changes(&shared, replica, &tenant, &since) }))
         }

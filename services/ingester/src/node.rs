@@ -89,7 +89,7 @@ pub enum NodeError {
 /// The node stops its process when its group no longer needs it, or when a peer shows that its WAL has lost its end. In
 /// both cases [`Node::stop`] moves the files away, so that the next start is a new incarnation. After any other stop,
 /// the node returns as the same member.
-pub struct Node {
+pub struct IngesterNode {
     context: Arc<Context>,
     /// Taken by [`Node::stop`].
     task: parking_lot::Mutex<Option<JoinHandle<()>>>,
@@ -107,10 +107,10 @@ struct Context {
     is_replaced: AtomicBool,
 }
 
-impl Node {
+impl IngesterNode {
     /// Starts the node. A member that restarts has replayed its WAL when this returns. A spare waits for a group in the
     /// background.
-    pub async fn start(config: NodeConfig) -> Result<Node, NodeError> {
+    pub async fn start(config: NodeConfig) -> Result<IngesterNode, NodeError> {
         let bucket_status = BucketStatus::default();
         let bucket = match (config.open_bucket)() {
             // An ingester accepts samples without a bucket.
@@ -148,7 +148,7 @@ impl Node {
                 stop.send_replace(true);
             }
         });
-        Ok(Node { context, task: Some(task).into() })
+        Ok(IngesterNode { context, task: Some(task).into() })
     }
 
     /// The handler for calls from other nodes.

@@ -17,7 +17,7 @@ use replication::range::{RANGE, SHORTENED_WINDOW_MIN, SLACK, due_at, end_of, is_
 use tokio::sync::Notify;
 
 use crate::Ingester;
-use crate::config::Window;
+use crate::config::OutOfOrderWindow;
 
 /// The share of the memory limit for the chunk references of old ranges. Series may take 60 % of the limit, and queries
 /// are shed above 80 %.
@@ -35,7 +35,7 @@ const _: () = assert!(OVERDUE.0 + SLACK.0 < RANGE.0 && RANGE.0 < SHORTENED_FOR.0
 
 pub(crate) struct OldRanges {
     /// The out-of-order window. Not widened by outages, whose backlog has its own limit.
-    configured_window: Window,
+    configured_window: OutOfOrderWindow,
     bytes_max: Option<u64>,
     /// No other lock is taken while this is held.
     last_overflow: Mutex<Option<Overflow>>,
@@ -52,7 +52,7 @@ struct Overflow {
 }
 
 impl OldRanges {
-    pub(crate) fn new(configured_window: Window, memory: &limits::Memory) -> OldRanges {
+    pub(crate) fn new(configured_window: OutOfOrderWindow, memory: &limits::Memory) -> OldRanges {
         let bytes_max = memory.plan().limit_bytes().map(|bytes| bytes as u64 / 100 * MEMORY_PERCENT);
         let delays_samples = AtomicBool::new(false);
         OldRanges {

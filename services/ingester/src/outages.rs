@@ -16,9 +16,9 @@ const BACKLOG_TIME: DurationMs = DurationMs::hours(2);
 const OUTAGES_MAX: usize = 16;
 
 #[derive(Debug, Default)]
-pub(crate) struct Outages {
+pub(crate) struct WriteOutages {
     /// Oldest first.
-    all: Vec<Outage>,
+    all: Vec<WriteOutage>,
     /// The last time that writes worked. `None` stands for the next observation.
     worked_at: Option<TimestampMs>,
     is_down: bool,
@@ -29,24 +29,24 @@ pub(crate) struct Outages {
 }
 
 #[derive(Debug)]
-struct Outage {
+struct WriteOutage {
     start: TimestampMs,
     /// The rest of [`BACKLOG_TIME`].
     left: DurationMs,
 }
 
-impl Outages {
+impl WriteOutages {
     /// The outages of a process that has last run at `stopped_at`. `saved` is from [`Outages::to_text`].
-    pub(crate) fn at_start(saved: &str, stopped_at: TimestampMs, now: TimestampMs) -> Outages {
+    pub(crate) fn at_start(saved: &str, stopped_at: TimestampMs, now: TimestampMs) -> WriteOutages {
         let parse = |line: &str| {
             let (start, left) = line.split_once(' ')?;
-            Some(Outage {
+            Some(WriteOutage {
                 start: TimestampMs(start.parse().ok()?),
                 left: DurationMs(left.parse().ok()?).min(BACKLOG_TIME),
             })
         };
         let all = saved.lines().filter_map(parse).take(OUTAGES_MAX).collect();
-        let mut outages = Outages { all, worked_at: Some(stopped_at), ..Outages::default() };
+        let mut outages = WriteOutages { all, worked_at: Some(stopped_at), ..WriteOutages::default() };
         outages.record_down(now);
         outages
     }
@@ -65,7 +65,7 @@ impl Outages {
         let is_full = self.all.len() == OUTAGES_MAX;
         match self.all.last_mut() {
             Some(last) if is_full || last.start >= start => last.left = BACKLOG_TIME,
-            _ => self.all.push(Outage { start, left: BACKLOG_TIME }),
+            _ => self.all.push(WriteOutage { start, left: BACKLOG_TIME }),
         }
     }
 
@@ -132,14 +132,14 @@ mod tests {
 
     /// Events are a letter and a minute: writes are `u`p or `d`own, or the process `s`tarts again.
     fn check(events: &str, start: Option<i64>) {
-        let mut outages = Outages::default();
+        let mut outages = WriteOutages::default();
         let mut now = at(0);
         for event in events.split(' ') {
             let before = std::mem::replace(&mut now, at(event[1..].parse().unwrap()));
             match &event[..1] {
                 "u" => outages.record_up(now),
                 "d" => outages.record_down(now),
-                _ => outages = Outages::at_start(&outages.to_text(), before, now),
+                _ => outages = WriteOutages::at_start(&outages.to_text(), before, now),
             }
         }
         assert_eq!(outages.start(now), start.map(at), "{events}");
@@ -159,7 +159,7 @@ mod tests {
     #[test]
     fn ranges_that_other_members_have_closed_do_not_stay_open() {
         let now = at(1200);
-        let mut outages = Outages::at_start("", at(0), now);
+        let mut outages = WriteOutages::at_start("", at(0), now);
         outages.record_closed_by_others(at(120));
         let window = outages.widen(DurationMs::hours(1), now);
         let is_due = |minute| replication::range::due_at(at(minute), window, 0) <= now;

@@ -12,7 +12,7 @@ use replication::range::{SLACK, end_of, range_of};
 use replication::replica::{NotNow, PushReply};
 
 /// The owners of all partitions.
-pub(crate) struct Owners {
+pub(crate) struct PartitionOwners {
     group: GroupId,
     pub(crate) map: Arc<ClusterMap>,
     /// When this process saw the last home leave the group. The largest timestamp while the group is in any home.
@@ -30,13 +30,18 @@ enum Verdict {
     Over(TimestampMs),
 }
 
-impl Owners {
-    pub(crate) fn new(group: GroupId, map: Arc<ClusterMap>, before: Option<&Owners>, now: TimestampMs) -> Owners {
+impl PartitionOwners {
+    pub(crate) fn new(
+        group: GroupId,
+        map: Arc<ClusterMap>,
+        before: Option<&PartitionOwners>,
+        now: TimestampMs,
+    ) -> PartitionOwners {
         let homes_until = match map.homes().involve(group) {
             true => TimestampMs::MAX,
             false => before.map_or(TimestampMs::MIN, |before| before.homes_until.min(now)),
         };
-        Owners { group, map, homes_until }
+        PartitionOwners { group, map, homes_until }
     }
 
     /// Whether all writers understand the reply that rejects new series.

@@ -20,12 +20,12 @@ use tokio::sync::{oneshot, watch};
 use tracing::{error, warn};
 use wal::Writer;
 
-use crate::bodies::Bodies;
-use crate::changes::Changes;
+use crate::bodies::BatchLookup;
+use crate::changes::AppliedChanges;
 use crate::config::Sync;
-use crate::group::{Completions, Core, Group, LogEntry, Waiter};
-use crate::record_encoder::{Payload, RecordEncoder};
-use crate::recover::Damage;
+use crate::group::{Completions, Core, ReplicaCore, ReplyWaiter, WalEntry};
+use crate::record_encoder::{RecordEncoder, RecordPayload};
+use crate::recover::DirectoryCorruption;
 use crate::waiting::WaitTimer;
 
 /// Maximum size of a commit. It bounds how long the first record waits for its sync.
@@ -45,7 +45,7 @@ const LOG_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Why the ingester acknowledges nothing; empty while all is well.
 #[derive(Default)]
-pub(crate) struct Failures {
+pub(crate) struct PipelineFailures {
     pub(crate) log: Option<String>,
     /// Whether free space would end the failure of the WAL.
     pub(crate) is_log_out_of_space: bool,
@@ -53,12 +53,12 @@ pub(crate) struct Failures {
 }
 
 /// State that both threads share with the ingester.
-pub(crate) struct Shared {
+pub(crate) struct PipelineShared {
     pub(crate) head: Arc<Head>,
-    pub(crate) group: Mutex<Group>,
+    pub(crate) group: Mutex<ReplicaCore>,
     /// Batches that peers fetch.
-    pub(crate) bodies: Bodies,
-    pub(crate) changes: Changes,
+    pub(crate) bodies: BatchLookup,
+    pub(crate) changes: AppliedChanges,
     /// Wakes the WAL thread.
     pub(crate) wake: Condvar,
     pub(crate) in_flight: limits::Budget,
@@ -76,11 +76,11 @@ pub(crate) struct Shared {
     pub(crate) held: Mutex<BTreeMap<String, Position>>,
     /// Time ranges in which acknowledged samples were lost for good.
     pub(crate) holes: Mutex<Vec<TimeRange>>,
-    pub(crate) failures: Mutex<Failures>,
+    pub(crate) failures: Mutex<PipelineFailures>,
     pub(crate) logging: WaitTimer,
     pub(crate) applying: WaitTimer,
     /// Set when a peer turns out to hold more of this replica's WAL than exists here.
-    pub(crate) lost_end: watch::Sender<Option<Damage>>,
+    pub(crate) lost_end: watch::Sender<Option<DirectoryCorruption>>,
     /// Whether the ingester rejects all batches: the WAL accepts no records until a restart, or the head cannot apply
     /// records from the WAL.
     pub(crate) refuses: AtomicBool,
@@ -97,8 +97,8 @@ pub(crate) struct Shared {
     pub(crate) kept_for_peers_bytes: AtomicU64,
 }
 
-impl Shared {
-    pub(crate) fn lock(&self) -> MutexGuard<'_, Group> {
+impl PipelineShared {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, ReplicaCore> {
         self.group.lock()
     }
 
@@ -106,7 +106,7 @@ impl Shared {
     /// wait, or the request is for another group.
     pub(crate) fn submit<T>(
         &self,
-        waiter: impl FnOnce(oneshot::Sender<T>) -> Waiter,
+        waiter: impl FnOnce(oneshot::Sender<T>) -> ReplyWaiter,
         request: impl FnOnce(&mut Core, RequestToken) -> ReplicaEffects<Arc<Batch>>,
     ) -> oneshot::Receiver<T> {
         let (sender, receiver) = oneshot::channel();
@@ -155,7 +155,7 @@ impl Shared {
 
     pub(crate) fn failure(&self) -> Option<String> {
         let failures = self.failures.lock();
-        let lost_end = self.lost_end.borrow().as_ref().map(Damage::to_string);
+        let lost_end = self.lost_end.borrow().as_ref().map(DirectoryCorruption::to_string);
         let wait = self.log_wait();
         let hangs =
             || (wait >= LOG_WAIT_MAX).then(|| format!("a write has waited for the disk for {}s", wait.as_secs()));
@@ -164,14 +164,14 @@ impl Shared {
 
     /// Fails if the WAL has lost its end, which shows when a peer holds it up to a later position. From then on the
     /// ingester rejects all batches and serves no reads.
-    pub(crate) fn check_end(&self, held_by_a_peer: Position) -> Result<(), Damage> {
+    pub(crate) fn check_end(&self, held_by_a_peer: Position) -> Result<(), DirectoryCorruption> {
         let lost = {
             let group = self.lock();
             group.core.has_forgotten(held_by_a_peer).then(|| group.core.durable().data_position)
         };
         if let Some(last) = lost {
             self.refuses.store(true, Ordering::Release);
-            self.lost_end.send_replace(Some(Damage::LostEnd { last, held: held_by_a_peer }));
+            self.lost_end.send_replace(Some(DirectoryCorruption::LostEnd { last, held: held_by_a_peer }));
         }
         self.lost_end.borrow().clone().map_or(Ok(()), Err)
     }
@@ -179,7 +179,7 @@ impl Shared {
 
 /// The running threads. Dropping this stops them after they have finished all queued records.
 pub(crate) struct Pipeline {
-    shared: Arc<Shared>,
+    shared: Arc<PipelineShared>,
     threads: Vec<JoinHandle<()>>,
 }
 
@@ -187,14 +187,14 @@ impl Pipeline {
     pub(crate) fn start(
         log: Writer,
         encoder: RecordEncoder,
-        shared: Arc<Shared>,
+        shared: Arc<PipelineShared>,
         sync: Sync,
     ) -> std::io::Result<Pipeline> {
         let (commits, to_apply) = sync_channel(APPLY_QUEUE_MAX);
         let for_log = shared.clone();
         let for_apply = shared.clone();
         let threads = vec![
-            task::spawn_thread("log", move || LogThread::new(log, encoder, for_log, sync, commits).run())?,
+            task::spawn_thread("log", move || WalThread::new(log, encoder, for_log, sync, commits).run())?,
             task::spawn_thread("apply", move || apply(&for_apply, &to_apply))?,
         ];
         Ok(Pipeline { shared, threads })
@@ -220,7 +220,7 @@ impl Drop for Pipeline {
 
 /// Records that were written to the WAL together. They are applied in order, and then the callers get their replies.
 struct Commit {
-    entries: VecDeque<LogEntry>,
+    entries: VecDeque<WalEntry>,
     completions: Completions,
     /// The state by which samples of dropped ranges are discarded; `None` if the commit has none.
     discards: Option<Arc<ReplicaWalState>>,
@@ -228,7 +228,7 @@ struct Commit {
 
 impl Commit {
     /// Applies the remaining records and sends the replies. After an error it can be called again.
-    fn apply(&mut self, shared: &Shared) -> Result<(), head::Error> {
+    fn apply(&mut self, shared: &PipelineShared) -> Result<(), head::Error> {
         while let Some(entry) = self.entries.front() {
             if let Record::Batch(batch) | Record::Part(batch) = &entry.record {
                 let applied = match &self.discards {
@@ -258,25 +258,25 @@ impl Commit {
 
     /// Whether the WAL thread should apply this commit itself.
     fn is_small(&self) -> bool {
-        let small = |e: &LogEntry| matches!(&e.record, Record::Batch(b) if b.sample_count() <= INLINE_SAMPLES_MAX);
+        let small = |e: &WalEntry| matches!(&e.record, Record::Batch(b) if b.sample_count() <= INLINE_SAMPLES_MAX);
         self.entries.len() == 1 && self.entries.iter().all(small)
     }
 }
 
-struct LogThread {
+struct WalThread {
     log: Writer,
     encoder: RecordEncoder,
-    shared: Arc<Shared>,
+    shared: Arc<PipelineShared>,
     sync: Sync,
     last_sync: Instant,
     last_failure: Option<Instant>,
     commits: SyncSender<Commit>,
     /// Records taken from the group that are not written and synced yet. They are retried until that succeeds.
-    commit: VecDeque<LogEntry>,
+    commit: VecDeque<WalEntry>,
     commit_bytes: usize,
     /// The encoded payloads of the first records of `commit`. A retry writes the same bytes over what a failed write
     /// has left in the file.
-    payloads: Vec<Payload>,
+    payloads: Vec<RecordPayload>,
     /// Whether the WAL was truncated beyond the cover of a peer, which has not caught up since.
     has_cut_off_peer: bool,
 }
@@ -289,17 +289,17 @@ enum Work {
     Stop,
 }
 
-impl LogThread {
+impl WalThread {
     fn new(
         log: Writer,
         encoder: RecordEncoder,
-        shared: Arc<Shared>,
+        shared: Arc<PipelineShared>,
         sync: Sync,
         commits: SyncSender<Commit>,
-    ) -> LogThread {
+    ) -> WalThread {
         let commit = VecDeque::new();
         let commit_bytes = 0;
-        LogThread {
+        WalThread {
             log,
             encoder,
             shared,
@@ -334,7 +334,7 @@ impl LogThread {
         }
         self.sync_log();
         let left = self.shared.lock().take_waiters();
-        left.into_iter().for_each(Waiter::fail);
+        left.into_iter().for_each(ReplyWaiter::fail);
     }
 
     /// Waits for records, and takes all that arrived during the last sync, so that one sync covers them (group commit).
@@ -483,7 +483,7 @@ impl LogThread {
             group.is_failing = true;
             group.take_waiters()
         };
-        waiting.into_iter().for_each(Waiter::fail);
+        waiting.into_iter().for_each(ReplyWaiter::fail);
     }
 
     /// Deletes the part of the WAL that all kept snapshots contain, and that all peers have covered or that is too much
@@ -537,7 +537,7 @@ fn is_out_of_space(e: &wal::Error) -> bool {
 
 /// Handles a commit that is in the WAL but that the head cannot apply. Fails its callers, and rejects all batches until
 /// it is applied.
-fn fail_commit(shared: &Shared, commit: &mut Commit, e: &head::Error) {
+fn fail_commit(shared: &PipelineShared, commit: &mut Commit, e: &head::Error) {
     let why = chain(e);
     shared.refuses.store(true, Ordering::Release);
     let mut failures = shared.failures.lock();
@@ -551,7 +551,7 @@ fn fail_commit(shared: &Shared, commit: &mut Commit, e: &head::Error) {
 
 /// The apply thread: applies commits in order and sends the replies. Retries a failed commit until it succeeds, because
 /// later records depend on it.
-fn apply(shared: &Shared, commits: &Receiver<Commit>) {
+fn apply(shared: &PipelineShared, commits: &Receiver<Commit>) {
     let mut queue: VecDeque<Commit> = VecDeque::new();
     while let Some(mut commit) = queue.pop_front().or_else(|| commits.recv().ok()) {
         let _waiting = shared.applying.start();

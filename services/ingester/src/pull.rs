@@ -440,7 +440,8 @@ impl Ingester {
             step =
                 self.fetch_missing(&member, peer, id, request, limits).await.inspect_err(|_| self.failed(peer, id))?;
         }
-        let is_unsynced = |group: &crate::group::Group| group.core.synced_position() < group.core.appended_position();
+        let is_unsynced =
+            |group: &crate::group::ReplicaCore| group.core.synced_position() < group.core.appended_position();
         if is_unsynced(&self.shared.lock()) {
             self.settled().await?;
         }

@@ -48,14 +48,14 @@ impl ClosedInHead {
 
 /// The recent samples of an ingester, for queries that also read `blocks`. Must be queried before the blocks. Otherwise
 /// a block could be opened in between, and its range would be missing from both responses.
-pub struct Recent {
+pub struct RecentQueryable {
     pub ingester: Arc<Ingester>,
     pub blocks: Arc<Blocks>,
     /// From [`crate::Closer::closed`] of the ingester's closer.
     pub closed: Arc<ClosedInHead>,
 }
 
-impl Queryable for Recent {
+impl Queryable for RecentQueryable {
     fn select(&self, request: SelectRequest) -> Selection {
         let since = self.closed.until(&request.tenant, &self.blocks);
         self.ingester.select_since(request, since)

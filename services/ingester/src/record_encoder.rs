@@ -5,7 +5,7 @@ use head::Head;
 use replication::Record;
 
 use crate::config::IsCompact;
-use crate::group::LogEntry;
+use crate::group::WalEntry;
 use crate::id_tables::{TableFiles, TableWriter};
 use crate::records;
 
@@ -14,7 +14,7 @@ use crate::records;
 const SHRINK_FACTOR_MAX: u64 = 8;
 
 /// The payload of a record, in two parts so that a batch is not copied.
-pub(crate) struct Payload {
+pub(crate) struct RecordPayload {
     pub(crate) front: Vec<u8>,
     pub(crate) rest: Bytes,
     /// The length of the whole record in the plain form, which is a measure for the work of replaying it.
@@ -44,7 +44,7 @@ impl RecordEncoder {
     }
 
     /// Encodes the next record. All that it needs of a table is durable when this returns.
-    pub(crate) fn encode(&mut self, entry: &LogEntry, head: &Head) -> Payload {
+    pub(crate) fn encode(&mut self, entry: &WalEntry, head: &Head) -> RecordPayload {
         let (mut front, rest) = records::encode(&entry.record);
         let mut rest = rest.cloned().unwrap_or_default();
         let plain_bytes = wal::RECORD_HEADER_BYTES + front.len() + rest.len();
@@ -57,6 +57,6 @@ impl RecordEncoder {
         }
         self.plain_bytes += plain_bytes as u64;
         self.stored_bytes += (wal::RECORD_HEADER_BYTES + front.len() + rest.len()) as u64;
-        Payload { front, rest, plain_bytes }
+        RecordPayload { front, rest, plain_bytes }
     }
 }

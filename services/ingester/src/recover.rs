@@ -24,7 +24,7 @@ use crate::id_tables::{TableFiles, TableReader};
 use crate::ingester::OpenError;
 use crate::log_mark;
 use crate::records::{self, RecordError};
-use crate::series_limits::Shares;
+use crate::series_limits::SeriesShares;
 
 /// Maximum number of threads that apply batches, one per core. Each partition belongs to one of them.
 const WORKERS_MAX: usize = 8;
@@ -35,7 +35,7 @@ const QUEUED_BYTES_MAX: usize = 2 * batch::BATCH_BYTES_MAX;
 
 /// What was found when the data directory was opened.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovery {
+pub struct RecoveryReport {
     /// Number of records read from the WAL.
     pub records: u64,
     /// Decoded size of the batches after the snapshot.
@@ -67,7 +67,7 @@ pub struct Recovery {
 /// Corruption in the data directory of a member of a larger group. The member may have lost data that it acknowledged,
 /// so it must not continue as the same incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Damage {
+pub enum DirectoryCorruption {
     /// Corrupt records, given by position.
     #[error("log records {first} to {last} are damaged")]
     Lost { first: u64, last: u64 },
@@ -98,10 +98,10 @@ pub(crate) struct OpenedStorage {
     pub(crate) log: Writer,
     /// All freed ranges end before this time.
     pub(crate) freed_before: TimestampMs,
-    pub(crate) recovery: Recovery,
+    pub(crate) recovery: RecoveryReport,
 }
 
-pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<OpenedStorage, OpenError> {
+pub(crate) fn open(config: &Config, limits: Limits, shares: &SeriesShares) -> Result<OpenedStorage, OpenError> {
     let head_limits = head::Limits {
         partition_count: config.partition_count,
         exemplars_max: config.exemplars_max,
@@ -111,7 +111,8 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     let (head, from) = Head::open(config.disk.clone(), folder, head_limits)?;
     shares.limit(&head);
     head.limit_memory(config.memory.budget(MemoryPurpose::Metadata));
-    let mut recovery = Recovery { snapshot: from.position, damaged_snapshots: from.damaged, ..Recovery::default() };
+    let mut recovery =
+        RecoveryReport { snapshot: from.position, damaged_snapshots: from.damaged, ..RecoveryReport::default() };
     let base = match &from.extra[..] {
         [] => None,
         extra => Some(Base { position: from.position, state: records::decode_state(extra)? }),
@@ -173,7 +174,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     let seen = seen.max(recovery.log_was_emptied.into());
     recovery.lost_beginning = recovery.log_was_emptied && head.time_bounds().is_none();
     if !alone && log.last() < seen {
-        return Err(Damage::Short { last: log.last(), seen }.into());
+        return Err(DirectoryCorruption::Short { last: log.last(), seen }.into());
     }
     if log.last() < seen {
         // The host failed before the WAL was synced, or the WAL was deleted. New records must not reuse these
@@ -185,7 +186,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     }
     recovery.last = log.last();
     if !alone && log.first() > recovery.snapshot + 1 {
-        return Err(Damage::MissingStart { first: log.first() }.into());
+        return Err(DirectoryCorruption::MissingStart { first: log.first() }.into());
     }
     if log.first() > recovery.snapshot + 1 {
         // No readable snapshot contains the records before the start of the WAL.
@@ -195,7 +196,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
     head.replayed(log.last());
     let (core, effects) = match core.finish(log.first() - 1) {
         None if log.last() == 0 => Replica::new(config.replica.clone(), &config.entry, limits, ProtocolRules::ALL),
-        None if !alone => return Err(Damage::MissingStart { first: log.first() }.into()),
+        None if !alone => return Err(DirectoryCorruption::MissingStart { first: log.first() }.into()),
         // No record of the WAL is readable. New ones are numbered after its end.
         None => {
             let state = ReplicaWalState::new(&config.replica, &config.entry);
@@ -218,7 +219,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &Shares) -> Result<O
 }
 
 /// Drops the samples of freed ranges that the replay has restored. Raises `freed_before` to the end of those ranges.
-fn drop_freed(state: &ReplicaWalState, head: &Head, freed_before: &mut TimestampMs, recovery: &mut Recovery) {
+fn drop_freed(state: &ReplicaWalState, head: &Head, freed_before: &mut TimestampMs, recovery: &mut RecoveryReport) {
     let held = head.range_starts(TimestampMs::MIN, replication::range::RANGE).len();
     recovery.ranges_max = recovery.ranges_max.max(held);
     if let Some(before) = collectable(state, head) {
@@ -267,7 +268,7 @@ struct Replayer<'a> {
     has_ranges_to_free: bool,
     freed_before: &'a mut TimestampMs,
     core: &'a mut CoreRecovery<Arc<Batch>>,
-    recovery: &'a mut Recovery,
+    recovery: &'a mut RecoveryReport,
     /// The first reason why the directory cannot be opened.
     failure: &'a mut Option<OpenError>,
 }
@@ -277,7 +278,9 @@ impl Replayer<'_> {
     fn skip_unreadable(&mut self, position: u64, payload: &[u8], source: RecordError) -> Result<(), OpenError> {
         let table = records::table_of(payload).filter(|_| source.has_unknown_ids());
         if !self.alone {
-            let damage = table.map_or(Damage::Record { position, source }, |table| Damage::Table { position, table });
+            let damage = table.map_or(DirectoryCorruption::Record { position, source }, |table| {
+                DirectoryCorruption::Table { position, table }
+            });
             return Err(damage.into());
         }
         // A crash never removes both files. An operator has moved the WAL without them, and can put them back.
@@ -316,7 +319,7 @@ impl Replayer<'_> {
                 }
             }
             Event::Damage { first, last, .. } if !self.alone => {
-                *self.failure = Some(Damage::Lost { first, last }.into());
+                *self.failure = Some(DirectoryCorruption::Lost { first, last }.into());
             }
             Event::Damage { last, .. } if last <= self.snapshot => {}
             Event::Damage { first, last, .. } => {
@@ -331,7 +334,7 @@ impl Replayer<'_> {
     fn record(&mut self, position: u64, record: records::Record) {
         if self.core.state().is_none() && !matches!(record, Record::Adopted(_)) {
             if !self.alone {
-                *self.failure = Some(Damage::MissingStart { first: position }.into());
+                *self.failure = Some(DirectoryCorruption::MissingStart { first: position }.into());
                 return;
             }
             // The beginning is lost, and with it the group's entry. The configured entry replaces it, because a group

@@ -29,7 +29,7 @@ pub async fn open_sender(
     let sender_metrics = SenderMetrics::default();
     process.metrics.register(|r| sender_metrics.register(r));
     let dependencies = Dependencies {
-        log: Arc::new(LocalLog(ingester.clone())),
+        log: Arc::new(LocalWal(ingester.clone())),
         transport,
         clock: process.clock.clone(),
         disk: Arc::new(RealDisk),
@@ -43,9 +43,9 @@ pub async fn open_sender(
 }
 
 /// The WAL of an ingester, as the sender reads it.
-pub struct LocalLog(pub Arc<Ingester>);
+pub struct LocalWal(pub Arc<Ingester>);
 
-impl SampleWal for LocalLog {
+impl SampleWal for LocalWal {
     fn end(&self) -> watch::Receiver<u64> {
         self.0.applied_position()
     }

@@ -26,9 +26,9 @@ use replication::replica::{NotNow, PushReply};
 use role_api::{LimitStatus, TenantStatus};
 
 use crate::Ingester;
-use crate::owners::Owners;
-use culprits::{Culprits, Limit, Refusal};
-pub(crate) use shares::Shares;
+use crate::owners::PartitionOwners;
+use culprits::{Culprits, RejectingLimit, SeriesRejection};
+pub(crate) use shares::SeriesShares;
 pub(crate) use watch::warn_while_replaying;
 
 const METRIC_FACTOR: usize = 4;
@@ -47,7 +47,7 @@ pub(crate) struct SeriesLimiter {
     memory: Memory,
     /// Series limit of the whole cluster. Each ingester group enforces its share.
     series_max: Option<u64>,
-    pub(crate) shares: Shares,
+    pub(crate) shares: SeriesShares,
     /// Series that are admitted and not applied yet. Locked while a batch with new series is decided.
     pending: Arc<Mutex<Pending>>,
     culprits: Mutex<Culprits>,
@@ -68,7 +68,7 @@ pub(crate) struct SeriesLimiter {
 }
 
 impl SeriesLimiter {
-    pub(crate) fn new(memory: Memory, series_max: Option<u64>, shares: Shares) -> SeriesLimiter {
+    pub(crate) fn new(memory: Memory, series_max: Option<u64>, shares: SeriesShares) -> SeriesLimiter {
         SeriesLimiter {
             memory,
             series_max,
@@ -124,7 +124,7 @@ impl Drop for PendingSeries {
 
 /// One budget, in series or in bytes.
 struct Budget {
-    limit: Limit,
+    limit: RejectingLimit,
     max: u64,
     /// The used amount, including pending series.
     used: u64,
@@ -145,13 +145,13 @@ struct SeriesCounts {
 
 impl Budget {
     /// A budget that rejects nothing below `max`.
-    fn of_series(limit: Limit, max: u64, used: u64, used_by_tenant: Option<u64>) -> Budget {
+    fn of_series(limit: RejectingLimit, max: u64, used: u64, used_by_tenant: Option<u64>) -> Budget {
         let max = max.saturating_add(max.div_ceil(METRIC_FACTOR as u64));
         Budget { limit, max, used, used_by_tenant, unit: |size| size.series }
     }
 
     fn is_full_for_rerouted(&self, added: Size) -> bool {
-        matches!(self.limit, Limit::Bytes(_) | Limit::MeasuredBytes(_))
+        matches!(self.limit, RejectingLimit::Bytes(_) | RejectingLimit::MeasuredBytes(_))
             && self.used + added.bytes > self.max / 100 * REROUTED_PERCENT
     }
 
@@ -172,7 +172,11 @@ impl Budget {
 
 impl Ingester {
     /// Reserves capacity for the new series of a batch, or returns the reply that rejects the batch.
-    pub(crate) fn admit(&self, batch: &Batch, owners: Option<&Owners>) -> Result<Option<PendingSeries>, PushReply> {
+    pub(crate) fn admit(
+        &self,
+        batch: &Batch,
+        owners: Option<&PartitionOwners>,
+    ) -> Result<Option<PendingSeries>, PushReply> {
         let admission = &self.admission;
         let head = &self.shared.head;
         if admission.is_exhausted.load(Ordering::Relaxed) {
@@ -253,16 +257,20 @@ impl Ingester {
         let mut budgets = Vec::new();
         if let Some(max) = shares.tenants.limits(tenant).max_series {
             let share = shares.of_tenant(head, tenant, max, own_pending.series)?;
-            budgets.push(Budget::of_series(Limit::TenantSeries(max), share.max, share.used, None));
+            budgets.push(Budget::of_series(RejectingLimit::TenantSeries(max), share.max, share.used, None));
         }
         if let Some(max) = self.admission.series_max {
             let share = shares.of_cluster(head, tenant, max, &pending.by_tenant)?;
             let used_by_tenant = is_shared.then_some(share.used_by_tenant);
-            budgets.push(Budget::of_series(Limit::Series(max), share.max, share.used, used_by_tenant));
+            budgets.push(Budget::of_series(RejectingLimit::Series(max), share.max, share.used, used_by_tenant));
         }
         let measured_max = self.admission.measured_bytes_max.load(Ordering::Relaxed);
         let of_bytes = self.admission.bytes_max().map(|bytes_max| Budget {
-            limit: if measured_max < bytes_max { Limit::MeasuredBytes(measured_max) } else { Limit::Bytes(bytes_max) },
+            limit: if measured_max < bytes_max {
+                RejectingLimit::MeasuredBytes(measured_max)
+            } else {
+                RejectingLimit::Bytes(bytes_max)
+            },
             max: bytes_max.min(measured_max),
             used: head.size().bytes + pending.all.bytes,
             used_by_tenant: is_shared.then_some(own_size.bytes),
@@ -284,14 +292,14 @@ impl Ingester {
         }
     }
 
-    fn refuse(&self, tenant: &TenantId, limit: Limit, refused: &[(SeriesId, Labels)]) -> PushReply {
+    fn refuse(&self, tenant: &TenantId, limit: RejectingLimit, refused: &[(SeriesId, Labels)]) -> PushReply {
         // A member that is being filled lacks old series, so it must not count as one that agrees.
         if self.is_filling() {
             return PushReply::NotNow(NotNow::Unfilled);
         }
         self.admission.refused_series.fetch_add(refused.len() as u64, Ordering::Relaxed);
         let file = self.admission.shares.tenants.current();
-        let refusal = Refusal { tenant, name: file.enabled.then(|| file.name(tenant)), limit, series: refused };
+        let refusal = SeriesRejection { tenant, name: file.enabled.then(|| file.name(tenant)), limit, series: refused };
         let why = self.admission.culprits.lock().record(&self.shared.head, &refusal, self.now());
         PushReply::Limited { ids: refused.iter().map(|(id, _)| *id).collect(), why }
     }
@@ -331,7 +339,7 @@ fn refused(
     budgets: &[Budget],
     pending: Size,
     new: Vec<NewSeries<'_>>,
-) -> Option<(Limit, Vec<(SeriesId, Labels)>)> {
+) -> Option<(RejectingLimit, Vec<(SeriesId, Labels)>)> {
     let mut sizes = HashMap::new();
     let mut added = Size::default();
     let mut limit = None;

@@ -14,7 +14,7 @@ use storage::chain;
 use tokio::sync::{Notify, watch};
 use tracing::{error, info, warn};
 
-use crate::{CloseError, Closer};
+use crate::{CloseError, RangeCloser};
 pub use metrics::UpkeepMetrics;
 
 /// The error of the last access to the bucket; `None` if it succeeded. Clones share it.
@@ -50,7 +50,7 @@ impl BucketStatus {
 
 /// Closes ranges and lists blocks in rounds.
 pub struct Upkeep {
-    pub closer: Closer,
+    pub closer: RangeCloser,
     /// A change starts a round at once: a smaller window closes ranges.
     pub config: watch::Receiver<Arc<Config>>,
     pub blocks: Arc<Blocks>,

@@ -10,12 +10,12 @@ use parking_lot::Mutex;
 pub(crate) struct WaitTimer(Mutex<Option<Instant>>);
 
 /// A guard for work in progress. Dropping it stops the timer.
-pub(crate) struct Waiting<'a>(&'a WaitTimer);
+pub(crate) struct WaitGuard<'a>(&'a WaitTimer);
 
 impl WaitTimer {
-    pub(crate) fn start(&self) -> Waiting<'_> {
+    pub(crate) fn start(&self) -> WaitGuard<'_> {
         *self.0.lock() = Some(Instant::now());
-        Waiting(self)
+        WaitGuard(self)
     }
 
     /// How long the current work has been in progress. Zero without work.
@@ -31,7 +31,7 @@ impl WaitTimer {
     }
 }
 
-impl Drop for Waiting<'_> {
+impl Drop for WaitGuard<'_> {
     fn drop(&mut self) {
         *self.0.0.lock() = None;
     }

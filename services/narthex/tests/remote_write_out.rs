@@ -23,7 +23,7 @@ use decode::{Family, Sample};
 use disk::{Disk, SimDisk};
 use futures::StreamExt;
 use harness::conformance::{self, sorted};
-use ingester::{Ingester, LocalLog};
+use ingester::{Ingester, LocalWal};
 use model::{Labels, TenantId, TimestampMs};
 use process::{Process, clock};
 use promql::parse_metric;
@@ -175,7 +175,7 @@ async fn requests(case: &Value) -> Vec<Seen> {
     let sender = RemoteWriteSender::open(
         Options::default(),
         Dependencies {
-            log: Arc::new(LocalLog(ingester.clone())),
+            log: Arc::new(LocalWal(ingester.clone())),
             transport: Arc::new(HttpDestinationTransport {
                 user_agent: "Narthex/1".to_owned(),
                 ..HttpDestinationTransport::default()

@@ -16,14 +16,14 @@ use tracing::warn;
 use ulid::Ulid;
 
 use super::further::PROBLEM_LASTS;
-use super::uploads::Purpose;
-use super::{CloseError, CloseState, Closer, cluster_text, from_stored};
+use super::uploads::CutPurpose;
+use super::{CloseError, CloseState, RangeCloser, cluster_text, from_stored};
 
 /// The longest time that a copy is assumed to take. If the ranges after the bucket's newest manifest were closed over a
 /// longer time, the bucket is an old one and stays rejected.
 const COPY_TIME_MAX: DurationMs = DurationMs::hours(24);
 
-impl Closer {
+impl RangeCloser {
     /// Completes the closed ranges that the bucket of a copied directory lacks. After a failure, each run tries again.
     pub async fn complete_copy(&self) {
         self.check_copy(&mut *self.state.lock().await).await;
@@ -103,7 +103,7 @@ impl Closer {
         let mut has_hole = lacks_blocks && (dropped.freed || self.reopened().contains(&start.0));
         if is_cut {
             warn!(start = start.0, "the bucket lacks a closed range, as in a copy of a directory; it is cut again");
-            let uploaded = self.cut_all(span_of(start), true, Purpose::Manifest).await?;
+            let uploaded = self.cut_all(span_of(start), true, CutPurpose::Manifest).await?;
             has_hole |= !uploaded.holes.is_empty();
             blocks.extend(uploaded.blocks.into_values());
         }

@@ -4,7 +4,7 @@ use model::TimestampMs;
 use replication::replica::ReplicaEffects;
 use tracing::info;
 
-use super::{CloseError, CloseState, Closer};
+use super::{CloseError, CloseState, RangeCloser};
 use crate::running_reads::ReadEpoch;
 
 /// Dropped ranges, and the reads that may have begun before the drop. Later reads use the blocks.
@@ -13,7 +13,7 @@ pub(super) struct RangesToFree {
     reads: ReadEpoch,
 }
 
-impl Closer {
+impl RangeCloser {
     pub(crate) async fn until_range_is_due_early(&self) {
         self.ingester.old_ranges.became_due.notified().await;
     }

@@ -12,12 +12,12 @@ use replication::range::{end_of, span_of};
 use tracing::warn;
 use ulid::Ulid;
 
-use super::uploads::Purpose;
-use super::{CloseError, CloseState, Closer, cluster_text, marked_blocks};
+use super::uploads::CutPurpose;
+use super::{CloseError, CloseState, RangeCloser, cluster_text, marked_blocks};
 
 pub(super) const PROBLEM_LASTS: DurationMs = DurationMs::hours(24);
 
-impl Closer {
+impl RangeCloser {
     /// Uploads the samples of the range as further blocks, unless the manifest is known to cover them.
     pub(super) async fn upload_uncovered(
         &self,
@@ -34,7 +34,7 @@ impl Closer {
         RealDisk.replace(&self.uncovered_note(start), b"").map_err(failed)?;
         // The range is closed already, so the seal ignores the clock.
         self.ingester.seal_at(None, start, DurationMs::ZERO, end_of(end_of(start))).await?;
-        let uploaded = self.cut(closing, start, Purpose::Further).await?;
+        let uploaded = self.cut(closing, start, CutPurpose::Further).await?;
         self.record_holes(&Manifest { holes: uploaded.holes, ..manifest.clone() }).await?;
         if !uploaded.blocks.is_empty() {
             self.health.report(self.closed_twice(start), process::clock::now(), PROBLEM_LASTS);

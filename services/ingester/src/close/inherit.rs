@@ -4,13 +4,13 @@ use model::TimestampMs;
 use replication::closer::manifest_key;
 use replication::range::{NAMED_AFTER_DROP, RANGE, end_of};
 
-use super::{CloseError, Closer, cluster_text};
+use super::{CloseError, RangeCloser, cluster_text};
 
 /// Responses list this many of the newest ranges by name, like those of a member that has closed them: stores may not
 /// list their blocks yet.
 const NAMED_RANGES: usize = (NAMED_AFTER_DROP.0 / RANGE.0) as usize;
 
-impl Closer {
+impl RangeCloser {
     /// Drops all ranges that have a manifest, so that queries read their blocks and writes to them are rejected.
     /// Returns the end of the newest range, or the least timestamp. Ranges are closed oldest first, so all earlier
     /// samples are in blocks.

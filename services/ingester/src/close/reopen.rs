@@ -16,7 +16,7 @@ use replication::range::{end_of, range_of};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::{CloseError, CloseState, Closer};
+use super::{CloseError, CloseState, RangeCloser};
 use crate::Ingester;
 
 /// How much of the past is reopened too, for the backlog of senders. Without this limit, a long window would reopen
@@ -25,12 +25,12 @@ const REOPENED_PAST_MAX: DurationMs = DurationMs::hours(3);
 /// The file in the scratch folder that lists the reopened ranges.
 const REOPENED_FILE: &str = "reopened.json";
 
-impl Closer {
+impl RangeCloser {
     /// Enables reopening, for a single process. Reopening uses the wall clock, because the settled clock stays behind
     /// after a jump.
     #[must_use]
-    pub fn reopening(self, wall_clock: Clock) -> Closer {
-        Closer { wall_clock: Some(wall_clock), ..self }
+    pub fn reopening(self, wall_clock: Clock) -> RangeCloser {
+        RangeCloser { wall_clock: Some(wall_clock), ..self }
     }
 
     /// Reopens the current range if it is closed. Each run of the closer does that too. Reopening needs no bucket.

@@ -14,8 +14,8 @@ use tokio::sync::Semaphore;
 use tracing::{error, warn};
 use ulid::Ulid;
 
-use super::{BLOCKS_AT_ONCE, CloseError, Closer, clean_folder, cluster_text, empty_folder, marked_blocks};
-use crate::cut::Cut;
+use super::{BLOCKS_AT_ONCE, CloseError, RangeCloser, clean_folder, cluster_text, empty_folder, marked_blocks};
+use crate::cut::BlockCut;
 
 /// Maximum number of blocks that are written at the same time. Each takes a core from ingestion, and memory for the
 /// labels of its tenant.
@@ -31,7 +31,7 @@ pub(super) struct UploadedRange {
 
 /// Why a range is cut.
 #[derive(Clone, Copy)]
-pub(super) enum Purpose {
+pub(super) enum CutPurpose {
     /// The blocks are for the range's manifest.
     Manifest,
     /// The blocks are in addition to those of an existing manifest.
@@ -40,21 +40,21 @@ pub(super) enum Purpose {
 
 /// One attempt to cut a range.
 struct Attempt<'a> {
-    closer: &'a Closer,
+    closer: &'a RangeCloser,
     range: TimeRange,
     skip_damaged: bool,
-    purpose: Purpose,
+    purpose: CutPurpose,
     folder: &'a Path,
     cuts: Semaphore,
 }
 
-impl Closer {
+impl RangeCloser {
     /// Cuts and uploads a block for each tenant that has samples.
     pub(super) async fn cut_all(
         &self,
         range: TimeRange,
         skip_damaged: bool,
-        purpose: Purpose,
+        purpose: CutPurpose,
     ) -> Result<UploadedRange, CloseError> {
         if self.discards {
             return Ok(UploadedRange::default());
@@ -128,15 +128,15 @@ impl Attempt<'_> {
         let scratch = self.folder.to_owned();
         let partition_count = closer.ingester.partition_count;
         let (extensions, deleted) = match self.purpose {
-            Purpose::Manifest => (closer.extensions(range.mint), DeletedSeries::default()),
+            CutPurpose::Manifest => (closer.extensions(range.mint), DeletedSeries::default()),
             // Without a group and a range, queriers read the block although no manifest lists it.
-            Purpose::Further => {
+            CutPurpose::Further => {
                 let extensions = serde_json::json!({ "narthex": { "cluster": cluster_text(closer.cluster) } });
                 (extensions, closer.past_deletions(&tenant).await?)
             }
         };
         let cut = tokio::task::spawn_blocking(move || {
-            Cut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }
+            BlockCut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }
                 .write_without(&deleted, &scratch, ulid)
         });
         let written = cut.await?.map_err(|source| CloseError::Cut { tenant: tenant.clone(), source })?;

@@ -14,7 +14,7 @@ use tracing::{error, warn};
 
 use super::{Context, NodeError, REPORT_INTERVAL, RESTART_HINT};
 use crate::sending_group::SendingGroup;
-use crate::{Closer, Ingester, PullLimits, RecordLoss, ReportFilled, Upkeep, UpkeepMetrics, snapshot_after_loss};
+use crate::{Ingester, PullLimits, RangeCloser, RecordLoss, ReportFilled, Upkeep, UpkeepMetrics, snapshot_after_loss};
 
 /// The background tasks of a member.
 pub(super) struct MemberTasks {
@@ -108,7 +108,7 @@ impl MemberTasks {
         let scratch = node.storage.join("cut");
         let closer = || {
             let members = node.members.clone();
-            Closer::new(ingester.clone(), members, blocks.clone(), scratch.clone(), cluster, record_loss.clone())
+            RangeCloser::new(ingester.clone(), members, blocks.clone(), scratch.clone(), cluster, record_loss.clone())
         };
         let inheriting = inherit_after_loss(closer(), &ingester, &context);
         let closer = closer().with_health(&node.process.health);
@@ -157,7 +157,7 @@ impl MemberTasks {
 
 /// Takes over the closed ranges from the bucket while this is a new member that no peer can fill. That does not fill it:
 /// only an operator lets the group continue. Never returns.
-async fn inherit_after_loss(closer: Closer, ingester: &Ingester, context: &Context) {
+async fn inherit_after_loss(closer: RangeCloser, ingester: &Ingester, context: &Context) {
     let inherited = &context.slot.inherited;
     loop {
         let map = context.config.map.borrow().clone();

@@ -23,7 +23,7 @@ const NAME_CHARS_MAX: usize = 200;
 
 /// The limit that rejects a series.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Limit {
+pub(super) enum RejectingLimit {
     /// `max_series` of the tenant.
     TenantSeries(u64),
     Series(u64),
@@ -32,39 +32,39 @@ pub(super) enum Limit {
     MeasuredBytes(u64),
 }
 
-impl Limit {
+impl RejectingLimit {
     /// The label value in metrics.
     fn as_str(self) -> &'static str {
         match self {
-            Limit::TenantSeries(_) => "max_series",
-            Limit::Series(_) => "storage_max_series",
-            Limit::Bytes(_) | Limit::MeasuredBytes(_) => "memory",
+            RejectingLimit::TenantSeries(_) => "max_series",
+            RejectingLimit::Series(_) => "storage_max_series",
+            RejectingLimit::Bytes(_) | RejectingLimit::MeasuredBytes(_) => "memory",
         }
     }
 }
 
 /// The rejected series of a batch.
-pub(super) struct Refusal<'a> {
+pub(super) struct SeriesRejection<'a> {
     pub(super) tenant: &'a TenantId,
     /// The tenant's name in messages. `None` while multi-tenancy is off.
     pub(super) name: Option<&'a str>,
-    pub(super) limit: Limit,
+    pub(super) limit: RejectingLimit,
     pub(super) series: &'a [(SeriesId, Labels)],
 }
 
 struct Culprit {
     status: RejectedMetric,
-    limit: Limit,
+    limit: RejectingLimit,
     examined: TimestampMs,
 }
 
 /// The metrics with rejected series. Each tenant has its own list, so that it sees only its own metrics, and no other
 /// tenant displaces them.
 #[derive(Default)]
-pub(super) struct Culprits(BTreeMap<TenantId, OfTenant>);
+pub(super) struct Culprits(BTreeMap<TenantId, TenantCulprits>);
 
 #[derive(Default)]
-struct OfTenant {
+struct TenantCulprits {
     by_metric: HashMap<UsageKey, Culprit>,
     /// When a metric with only a few rejections was last logged.
     logged: Option<TimestampMs>,
@@ -74,7 +74,7 @@ struct OfTenant {
 
 impl Culprits {
     /// Counts the rejected series of a batch for the metric that has most of them. Returns the message for the sender.
-    pub(super) fn record(&mut self, head: &Head, refusal: &Refusal<'_>, now: TimestampMs) -> String {
+    pub(super) fn record(&mut self, head: &Head, refusal: &SeriesRejection<'_>, now: TimestampMs) -> String {
         self.0.entry(refusal.tenant.clone()).or_default().record(head, refusal, now)
     }
 
@@ -97,15 +97,15 @@ impl Culprits {
 
     /// The most rejected metrics, except those that only the limit of their own tenant rejects.
     pub(super) fn most_refused_for_lack_of_room(&self, head: &Head, now: TimestampMs) -> Vec<RejectedMetric> {
-        listed(head, self.0.iter(), now, |limit| !matches!(limit, Limit::TenantSeries(_)))
+        listed(head, self.0.iter(), now, |limit| !matches!(limit, RejectingLimit::TenantSeries(_)))
     }
 }
 
 fn listed<'a>(
     head: &Head,
-    tenants: impl Iterator<Item = (&'a TenantId, &'a OfTenant)>,
+    tenants: impl Iterator<Item = (&'a TenantId, &'a TenantCulprits)>,
     now: TimestampMs,
-    is_wanted: impl Fn(Limit) -> bool,
+    is_wanted: impl Fn(RejectingLimit) -> bool,
 ) -> Vec<RejectedMetric> {
     let all = tenants.flat_map(|(id, of)| of.by_metric.iter().map(move |(key, culprit)| (id, key, culprit)));
     let mut recent: Vec<_> = all
@@ -117,9 +117,9 @@ fn listed<'a>(
     most.map(|(id, key, status)| RejectedMetric { series: head.size_of(id, *key).series, ..status.clone() }).collect()
 }
 
-impl OfTenant {
-    fn record(&mut self, head: &Head, refusal: &Refusal<'_>, now: TimestampMs) -> String {
-        let Refusal { tenant, name, limit, series: refused } = *refusal;
+impl TenantCulprits {
+    fn record(&mut self, head: &Head, refusal: &SeriesRejection<'_>, now: TimestampMs) -> String {
+        let SeriesRejection { tenant, name, limit, series: refused } = *refusal;
         *self.counts.entry(limit.as_str()).or_default() += refused.len() as u64;
         let mut by_metric: HashMap<UsageKey, Vec<&Labels>> = HashMap::new();
         refused.iter().for_each(|(_, labels)| by_metric.entry(UsageKey::of_metric(labels)).or_default().push(labels));
@@ -171,14 +171,14 @@ fn examine(head: &Head, tenant: &TenantId, first: &Labels, like: &[&Labels]) -> 
 fn message(
     RejectedMetric { job, metric, label, series, .. }: &RejectedMetric,
     tenant: Option<&str>,
-    limit: Limit,
+    limit: RejectingLimit,
 ) -> String {
     let tenant = tenant.map(|name| format!(" of tenant {name:?}")).unwrap_or_default();
     let limit = match limit {
-        Limit::TenantSeries(max) => format!("its max_series of {max}"),
-        Limit::Series(max) => format!("--storage.max-series={max}"),
-        Limit::Bytes(max) => format!("the {} MiB that series may take of --memory.limit", max >> 20),
-        Limit::MeasuredBytes(max) => {
+        RejectingLimit::TenantSeries(max) => format!("its max_series of {max}"),
+        RejectingLimit::Series(max) => format!("--storage.max-series={max}"),
+        RejectingLimit::Bytes(max) => format!("the {} MiB that series may take of --memory.limit", max >> 20),
+        RejectingLimit::MeasuredBytes(max) => {
             format!("{} MiB of series, because the process keeps using over 80 % of --memory.limit", max >> 20)
         }
     };

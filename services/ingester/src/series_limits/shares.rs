@@ -95,19 +95,19 @@ pub(crate) struct SeriesShare {
 
 /// Computes this group's shares of the limits. Clones share the placement.
 #[derive(Clone)]
-pub(crate) struct Shares {
+pub(crate) struct SeriesShares {
     pub(crate) tenants: Tenants,
     partition_count: u32,
     /// All partitions, until there is a cluster map. Locked only to replace or clone it.
     placement: Arc<Mutex<Arc<Placement>>>,
 }
 
-impl Shares {
-    pub(crate) fn new(tenants: Tenants, partition_count: u32) -> Shares {
+impl SeriesShares {
+    pub(crate) fn new(tenants: Tenants, partition_count: u32) -> SeriesShares {
         let all =
             || OwnedPartitions { usual: (0..partition_count).map(PartitionId).collect(), by_home: BTreeMap::new() };
         let placement = Placement { owned: Arc::new(all()), writable: all(), leftovers: BTreeMap::new() };
-        Shares { tenants, partition_count, placement: Arc::new(Mutex::new(Arc::new(placement))) }
+        SeriesShares { tenants, partition_count, placement: Arc::new(Mutex::new(Arc::new(placement))) }
     }
 
     pub(crate) fn follow(&self, group: GroupId, map: &ClusterMap, head: &Head) {

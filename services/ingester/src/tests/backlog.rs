@@ -6,14 +6,14 @@ use role_api::Member;
 
 use super::test_group::{Fault, MembersFrom, TestGroup, until};
 use super::*;
-use crate::outages::Outages;
+use crate::outages::WriteOutages;
 
 const START: TimestampMs = TimestampMs(NOW.0 - DurationMs::hours(5).0);
 
 fn after_stop_of(stopped: &[usize]) -> TestGroup {
     let group = TestGroup::new();
     for n in stopped {
-        *group.node(*n).outages.lock() = Outages::at_start("", START, NOW);
+        *group.node(*n).outages.lock() = WriteOutages::at_start("", START, NOW);
     }
     group
 }

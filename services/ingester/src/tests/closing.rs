@@ -33,7 +33,7 @@ use role_api::RpcError;
 use storage::{LabelQuery, Queryable as _, SelectRequest, SeriesBatch, Shard, WantedLabels, WantedSamples};
 
 use super::test_group::*;
-use crate::{CloseError, Closer, PullLimits, Recent, RecordLoss};
+use crate::{CloseError, PullLimits, RangeCloser, RecentQueryable, RecordLoss};
 
 const NEVER: u64 = u64::MAX;
 
@@ -178,7 +178,7 @@ struct Closers {
     group: TestGroup,
     objects: Arc<InMemory>,
     stores: Vec<Arc<FaultyStore>>,
-    closers: Vec<Arc<Closer>>,
+    closers: Vec<Arc<RangeCloser>>,
     scratch: tempfile::TempDir,
     /// Number of samples written, by start of the range.
     written: BTreeMap<TimestampMs, u64>,
@@ -225,7 +225,7 @@ impl Closers {
         closers
     }
 
-    fn closer(&self, n: usize) -> (Arc<FaultyStore>, Arc<Closer>) {
+    fn closer(&self, n: usize) -> (Arc<FaultyStore>, Arc<RangeCloser>) {
         let store = FaultyStore::new(self.objects.clone());
         let bucket = Bucket::of_store(store.clone());
         let blocks = Arc::new(Blocks::new(bucket));
@@ -236,7 +236,7 @@ impl Closers {
             let recorded = losses.lock().as_mut().map(|losses| losses.push(range));
             Box::pin(async move { recorded.ok_or_else(|| RpcError("no ruler".to_owned())) })
         });
-        let closer = Closer::new(self.group.node(n), members, blocks, scratch, ClusterId(7), record);
+        let closer = RangeCloser::new(self.group.node(n), members, blocks, scratch, ClusterId(7), record);
         (store, Arc::new(closer))
     }
 
@@ -390,7 +390,7 @@ async fn a_reader_that_holds_the_log_gets_the_labels_of_series_that_have_left_th
     use remote_write_sender::SampleWal;
 
     let closers = Closers::with_closed_ranges().await;
-    let log = crate::sample_log::LocalLog(closers.group.node(0));
+    let log = crate::sample_log::LocalWal(closers.group.node(0));
     log.hold("test", Some(1));
     let batches = log.read(1, usize::MAX).unwrap().batches;
     let columns = batches.iter().flat_map(|(_, batch)| batch.sections().flat_map(|section| section.columns()));
@@ -728,7 +728,7 @@ async fn a_chunk_that_no_member_can_read_is_a_hole_and_the_rest_is_in_a_block() 
 }
 
 /// The first timestamp that a query returns from the head when blocks are queried, too.
-async fn head_begins(recent: &Recent) -> Option<TimestampMs> {
+async fn head_begins(recent: &RecentQueryable) -> Option<TimestampMs> {
     let request = SelectRequest {
         tenant: TenantId::anonymous(),
         range: TimeRange::new(TimestampMs::MIN, TimestampMs::MAX),
@@ -749,7 +749,7 @@ async fn head_begins(recent: &Recent) -> Option<TimestampMs> {
 async fn ranges_that_are_in_blocks_are_not_read_from_the_head() {
     let mut closers = Closers::new().await;
     let blocks = Arc::new(Blocks::new(Bucket::of_store(closers.objects.clone())));
-    let recent = |closers: &Closers| Recent {
+    let recent = |closers: &Closers| RecentQueryable {
         ingester: closers.group.node(0),
         blocks: blocks.clone(),
         closed: closers.closers[0].closed(),
@@ -792,7 +792,7 @@ async fn a_range_without_blocks_is_read_from_the_head() {
     closers.closers[0].run().await.unwrap();
     let blocks = Arc::new(Blocks::new(Bucket::of_store(closers.objects.clone())));
     blocks.refresh().await.unwrap();
-    let recent = Recent { ingester: closers.group.node(0), blocks, closed: closers.closers[0].closed() };
+    let recent = RecentQueryable { ingester: closers.group.node(0), blocks, closed: closers.closers[0].closed() };
     assert_eq!(head_begins(&recent).await, Some(TimestampMs(NOW)));
 }
 

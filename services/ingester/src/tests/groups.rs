@@ -11,7 +11,7 @@ use replication::replica::{ListReply, NotNow, PushReply, ReadReply, SealReply};
 use role_api::{FetchRequest, LabelRequest, Member};
 
 use super::test_group::*;
-use crate::{Config, Damage, Ingester, OpenError, PullLimits, Sync};
+use crate::{Config, DirectoryCorruption, Ingester, OpenError, PullLimits, Sync};
 use cluster::{GenerationNumber, GroupId};
 use model::TimestampMs;
 
@@ -130,7 +130,7 @@ async fn a_replica_whose_log_lost_its_end_stops_serving() {
     let node = group.node(0);
     let mut lost_end = node.lost_end();
     let damage = tokio::time::timeout(Duration::from_secs(60), lost_end.wait_for(Option::is_some));
-    assert_eq!(*damage.await.unwrap().unwrap(), Some(Damage::LostEnd { last: 0, held }));
+    assert_eq!(*damage.await.unwrap().unwrap(), Some(DirectoryCorruption::LostEnd { last: 0, held }));
     let batch = group.batch(true, &[(1, NOW, 1.0)]);
     assert_eq!(group.push(&[0], &batch).await, [PushReply::NotNow(NotNow::Unavailable)]);
     assert!(node.select(group.entry.clone(), everything()).await.is_err());
@@ -313,7 +313,7 @@ async fn damaged_directories_of_larger_groups_are_rejected() {
         // The error is the same if the node is killed before it has moved the directory away.
         for _ in 0..2 {
             let error = Ingester::open(group.config(0)).err().unwrap();
-            assert!(matches!(error, OpenError::Damaged(Damage::Lost { .. })), "{error:?}");
+            assert!(matches!(error, OpenError::Damaged(DirectoryCorruption::Lost { .. })), "{error:?}");
         }
         // A group of one continues with the rest.
         let single = Config { entry: crate::config::alone(&id(0)), ..group.config(0) };

@@ -27,7 +27,7 @@ use super::Samples;
 use super::closing::FaultyStore;
 use super::test_group::{NOW, everything, id};
 use crate::pull::PullLimits;
-use crate::{Closer, Config, Ingester};
+use crate::{Config, Ingester, RangeCloser};
 
 const WINDOW: DurationMs = DurationMs::hours(1);
 /// Between two rounds of the test.
@@ -53,7 +53,7 @@ impl Members for Network {
 
 struct Node {
     ingester: Arc<Ingester>,
-    closer: Closer,
+    closer: RangeCloser,
     disk: SimDisk,
     _stop: watch::Sender<bool>,
 }
@@ -168,7 +168,7 @@ impl Growing {
         let blocks = Arc::new(Blocks::new(Bucket::of_store(self.bucket.clone())));
         let scratch = self.scratch.path().join(replica.node.as_str());
         let record = Arc::new(|range| panic!("samples {range} are lost"));
-        let closer = Closer::new(ingester.clone(), self.network.clone(), blocks, scratch, ClusterId(7), record);
+        let closer = RangeCloser::new(ingester.clone(), self.network.clone(), blocks, scratch, ClusterId(7), record);
         self.network.nodes.lock().insert(replica.clone(), ingester.clone());
         self.nodes.insert(replica, Node { ingester, closer, disk, _stop: stop });
     }

@@ -9,7 +9,7 @@ use storage::{Chunk, ChunkEncoding};
 use ulid::Ulid;
 
 use super::*;
-use crate::cut::Cut;
+use crate::cut::BlockCut;
 
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
     let mut out = vec![number << 3 | 2];
@@ -105,7 +105,8 @@ async fn histograms_survive_a_restart_and_are_the_same_in_the_block() {
     let ulid = Ulid::from_parts(1, 2);
     let tenant = TenantId::anonymous();
     let extensions = serde_json::Value::Null;
-    let cut = Cut { head: after.head(), tenant: &tenant, range, skip_damaged: false, partition_count: 16, extensions };
+    let cut =
+        BlockCut { head: after.head(), tenant: &tenant, range, skip_damaged: false, partition_count: 16, extensions };
     let meta = cut.write(folder.path(), ulid).unwrap().block.unwrap();
     assert_eq!((meta.stats.num_samples, meta.stats.num_histogram_samples), (80, 80));
     let block = Block::open(Arc::new(LocalBlock::new(folder.path().join(ulid.to_string())))).unwrap();

@@ -101,7 +101,7 @@ async fn a_group_that_has_reported_itself_empty_takes_no_backlog() {
     group.set_clock(now);
     group.node(0).follow_owners(moved(16));
     group.node(0).set_held_ranges(&BTreeSet::new(), now);
-    *group.node(0).outages.lock() = crate::outages::Outages::at_start("", TimestampMs(SINCE), now);
+    *group.node(0).outages.lock() = crate::outages::WriteOutages::at_start("", TimestampMs(SINCE), now);
     group.node(0).set_held_ranges(&BTreeSet::new(), now);
     let batch = group.batch(true, &[(1, SINCE - 1, 1.0)]);
     assert_eq!(group.push(&[0], &batch).await, [PushReply::Sealed(TimestampMs(SINCE))]);

@@ -15,8 +15,8 @@ use deletions::{Deletions, OtherCopies};
 use futures::FutureExt;
 use futures::future::OptionFuture;
 use ingester::{
-    BucketStatus, Closer, Ingester, Recent, RecordLoss, ReplayProgress, SingleMember, StartOptions, Upkeep,
-    UpkeepMetrics,
+    BucketStatus, Ingester, RangeCloser, RecentQueryable, RecordLoss, ReplayProgress, SingleMember, StartOptions,
+    Upkeep, UpkeepMetrics,
 };
 use model::{DurationMs, TimestampMs};
 use process::{Process, task};
@@ -124,13 +124,13 @@ impl LocalStorage {
         prometheus_import::point_out_data_below(storage, &process.health);
 
         let cut = storage.join("cut");
-        let closer = Closer::new(ingester.clone(), member, blocks.clone(), cut, cluster, record_loss.clone());
+        let closer = RangeCloser::new(ingester.clone(), member, blocks.clone(), cut, cluster, record_loss.clone());
         let closer = if flags.is_agent() { closer.discarding() } else { closer };
         let closer = closer.with_health(&process.health).reopening(process.clock.clone());
         closer.complete_copy().await;
         // After an error, the upkeep tries again and logs it.
         drop(closer.reopen().await);
-        let recent = Recent { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
+        let recent = RecentQueryable { ingester: ingester.clone(), blocks: blocks.clone(), closed: closer.closed() };
         let mut stores: Vec<Arc<dyn Queryable>> = vec![Arc::new(recent)];
         let all_blocks = moving.iter().map(|moving| &moving.blocks).chain([&blocks]).chain(&uploads);
         let listed: Vec<Arc<Blocks>> = all_blocks.cloned().collect();

@@ -67,7 +67,7 @@ pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Resul
     let member = node.member();
     let (reloaded, config) = watch::channel(node.config().config());
     let binding = node.binding()?;
-    let ingester = Arc::new(ingester::Node::start(node_config(node, flags, config, binding.clone())).await?);
+    let ingester = Arc::new(ingester::IngesterNode::start(node_config(node, flags, config, binding.clone())).await?);
     node.set_settled_time(ingester.time());
     node.reload(|reloaders| reloaders.with_channel("storage", reloaded));
     let refused = RejectedBatches::default();
@@ -104,7 +104,7 @@ pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Resul
 }
 
 /// The next node may be restarted only when the voter of this one takes part again, too.
-fn notes_beside_voter(ingester: &ingester::Node, voter: &VoterStatus) -> Vec<String> {
+fn notes_beside_voter(ingester: &ingester::IngesterNode, voter: &VoterStatus) -> Vec<String> {
     let mut lines = [voter.not_ready_reasons(), ingester.not_ready_reasons()].concat();
     let is_complete = lines.is_empty();
     lines.extend(ingester.notes().into_iter().filter(|note| is_complete || note != ingester::REPAIRED));

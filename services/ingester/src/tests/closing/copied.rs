@@ -9,7 +9,7 @@ use replication::range::span_of;
 use super::*;
 
 /// Starts the closer of a single process in `storage`.
-async fn start(closers: &Closers, storage: &Path, bucket: &str) -> (Closer, Arc<Blocks>) {
+async fn start(closers: &Closers, storage: &Path, bucket: &str) -> (RangeCloser, Arc<Blocks>) {
     let node = closers.group.node(0);
     let bucket = Bucket::local(&storage.join(bucket)).unwrap();
     let newest = node.newest_manifest(ClusterId(7));
@@ -21,7 +21,7 @@ async fn start(closers: &Closers, storage: &Path, bucket: &str) -> (Closer, Arc<
         let recorded = losses.lock().as_mut().map(|losses| losses.push(range));
         Box::pin(async move { recorded.ok_or_else(|| RpcError("no ruler".to_owned())) })
     });
-    let closer = Closer::new(node, members, blocks.clone(), storage.join("cut"), ClusterId(7), record);
+    let closer = RangeCloser::new(node, members, blocks.clone(), storage.join("cut"), ClusterId(7), record);
     (closer.reopening(Arc::new(|| TimestampMs::MAX)), blocks)
 }
 

@@ -5,7 +5,7 @@ use health::Severity;
 use super::*;
 
 /// A new closer, and the severities of its problems.
-fn closer_with_health(closers: &Closers, n: usize) -> (Arc<Closer>, impl Fn() -> Vec<Severity> + use<>) {
+fn closer_with_health(closers: &Closers, n: usize) -> (Arc<RangeCloser>, impl Fn() -> Vec<Severity> + use<>) {
     let health = health::ProblemRegistry::default();
     let closer = Arc::into_inner(closers.closer(n).1).unwrap().with_health(&health);
     (Arc::new(closer), move || health.own(process::clock::now()).iter().map(|listed| listed.problem.severity).collect())

@@ -87,7 +87,7 @@ async fn a_query_leaves_the_head_out_although_the_blocks_of_other_tenants_are_no
         .label_names(LabelQuery { tenant: TenantId::anonymous(), range, matcher_sets: Vec::new(), limit: None })
         .await
         .unwrap();
-    let recent = Recent { ingester: closers.group.node(0), blocks, closed: closers.closers[0].closed() };
+    let recent = RecentQueryable { ingester: closers.group.node(0), blocks, closed: closers.closers[0].closed() };
     assert_eq!(head_begins(&recent).await, None);
     let request = SelectRequest { tenant: TenantId::new("t1").unwrap(), matchers: Vec::new(), ..everything() };
     let of_other: Vec<SeriesBatch> = recent.select(request).try_collect().await.unwrap();

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use cluster::{Features, Incarnation};
-use ingester::{EndedLog, LastBlocks, ReplayProgress};
+use ingester::{EndedWal, LastBlocks, ReplayProgress};
 use takeover::{CopiedWal, Takeover, WalSummary};
 use tenant_access::Access;
 use tracing::warn;
@@ -44,7 +44,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
 
     let cut = async |CopiedWal { storage, map, blocks }| {
         let sending = flags.remote_write.options();
-        let log = EndedLog { storage, map, config, progress, sending, transport: remote_write_transport(), process };
+        let log = EndedWal { storage, map, config, progress, sending, transport: remote_write_transport(), process };
         let LastBlocks { newest_manifest, lost } = log.write_last_blocks(blocks).await?;
         Ok(WalSummary { newest_manifest, lost })
     };
