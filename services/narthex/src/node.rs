@@ -38,8 +38,8 @@ use crate::startup::RunningProcess;
 use crate::startup_router::StartupRouter;
 use crate::status::{config_routes, process_routes};
 pub(crate) use local_storage::{LocalStorage, StorageInputs};
-pub(crate) use member::{Member, Restart, run, run_until};
-pub(crate) use mode::Mode;
+pub(crate) use member::{ClusterLink, Restart, run, run_until};
+pub(crate) use mode::NodeMode;
 
 /// The roles of `narthex ruler`.
 const RULER: Roles = Roles::one(Role::Ruler);
@@ -128,9 +128,9 @@ impl Basics {
 }
 
 /// A node that listens and has a cluster map, but serves no role yet.
-pub(crate) struct Node {
+pub(crate) struct RunningNode {
     roles: Roles,
-    pub(crate) mode: Mode,
+    pub(crate) mode: NodeMode,
     pub(crate) flags: NodeFlags,
     pub(crate) values: FlagValues,
     pub(crate) incarnation: Incarnation,
@@ -147,8 +147,8 @@ pub(crate) struct Node {
     pub(crate) replay: ReplayProgress,
     pub(crate) http: StartupRouter,
     config: Option<Arc<ActiveConfig>>,
-    shared: shared::Shared,
-    pub(crate) parts: Parts,
+    shared: shared::SharedResources,
+    pub(crate) parts: RoleParts,
 }
 
 /// Makes lines for `/-/ready`.
@@ -156,11 +156,11 @@ pub(crate) type StatusLines = Box<dyn Fn() -> Vec<String> + Send + Sync>;
 /// Adds what a role reports about itself to a heartbeat.
 pub(crate) type StatusPart = Box<dyn Fn(&mut RoleStatus) + Send + Sync>;
 /// A step of starting or stopping. It begins when it is awaited.
-pub(crate) type Step = BoxFuture<'static, anyhow::Result<()>>;
+pub(crate) type LifecycleStep = BoxFuture<'static, anyhow::Result<()>>;
 
 /// What roles add to their node.
 #[derive(Default)]
-pub(crate) struct Parts {
+pub(crate) struct RoleParts {
     pub(crate) router: Router,
     reloaders: Reloaders,
     /// gRPC services, besides those for the cluster map, the voter and tasks.
@@ -172,9 +172,9 @@ pub(crate) struct Parts {
     /// The listener of OTLP over gRPC, with its router.
     pub(crate) otlp: Option<(Server, Router)>,
     /// Run when the reloaders have the configuration, before the node joins.
-    pub(crate) on_configured: Vec<Step>,
+    pub(crate) on_configured: Vec<LifecycleStep>,
     /// Run when a single process serves its routes.
-    pub(crate) on_serving: Vec<Step>,
+    pub(crate) on_serving: Vec<LifecycleStep>,
     /// One line for each reason why a role cannot do its job.
     pub(crate) not_ready_reasons: Vec<StatusLines>,
     /// Other lines for `/-/ready`, which do not change its status.
@@ -184,12 +184,12 @@ pub(crate) struct Parts {
     pub(crate) is_replaced: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     /// Run when the node has given up its roles but still serves requests: a scraper continues until others have taken
     /// over its targets.
-    pub(crate) wind_down: Vec<Step>,
+    pub(crate) wind_down: Vec<LifecycleStep>,
     /// Run in reverse order, when the node no longer serves requests.
-    pub(crate) stop: Vec<Step>,
+    pub(crate) stop: Vec<LifecycleStep>,
 }
 
-impl Parts {
+impl RoleParts {
     /// Lets the node wait for a task when it stops.
     pub(crate) fn await_at_stop(&mut self, task: JoinHandle<()>) {
         self.stop.push(Box::pin(async move { Ok(task.await?) }));
@@ -211,10 +211,10 @@ impl Parts {
     }
 }
 
-impl Node {
-    pub(crate) fn new(setup: &Setup, basics: Basics, running: &RunningProcess, mode: Mode) -> Node {
+impl RunningNode {
+    pub(crate) fn new(setup: &Setup, basics: Basics, running: &RunningProcess, mode: NodeMode) -> RunningNode {
         let Basics { process, config, access, incarnation, replay, http } = basics;
-        Node {
+        RunningNode {
             roles: setup.roles,
             map: mode.map(),
             mode,
@@ -229,8 +229,8 @@ impl Node {
             replay,
             http,
             config,
-            shared: shared::Shared::default(),
-            parts: Parts::default(),
+            shared: shared::SharedResources::default(),
+            parts: RoleParts::default(),
         }
     }
 
@@ -248,7 +248,7 @@ impl Node {
     }
 
     /// Panics in a single process, so only roles that a single process lacks may call it.
-    pub(crate) fn member(&self) -> Arc<Member> {
+    pub(crate) fn member(&self) -> Arc<ClusterLink> {
         self.mode.member().expect("the node is a member of a cluster").clone()
     }
 
@@ -270,7 +270,7 @@ impl Node {
 }
 
 /// Gives the configuration to the roles. Adds the routes about the process, unless a querier has them.
-pub(crate) async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<()> {
+pub(crate) async fn configure(node: &mut RunningNode, setup: &Setup) -> anyhow::Result<()> {
     node.watch_sites();
     let storage = setup.has_disk().then(|| node.flags.storage.path.clone());
     node.process.measure_load(setup.role_name(), storage, &node.stopped);
@@ -293,7 +293,7 @@ pub(crate) async fn configure(node: &mut Node, setup: &Setup) -> anyhow::Result<
     Ok(())
 }
 
-fn export_traces(node: &mut Node, setup: &Setup) {
+fn export_traces(node: &mut RunningNode, setup: &Setup) {
     let name = node.mode.member().map_or_else(server::host_name, |member| member.own.replica.node.to_string());
     let resource = trace_export::Resource { node: name, role: setup.role_name() };
     let exporter = trace_export::Exporter::start(resource, &node.process);
@@ -303,7 +303,7 @@ fn export_traces(node: &mut Node, setup: &Setup) {
 }
 
 /// Logs errors, so that the next steps still run.
-pub(crate) async fn run_to_stop(steps: impl IntoIterator<Item = Step>) {
+pub(crate) async fn run_to_stop(steps: impl IntoIterator<Item = LifecycleStep>) {
     for step in steps {
         if let Err(e) = step.await {
             error!(error = format!("{e:#}"), "stopping a role failed");

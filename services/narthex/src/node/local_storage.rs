@@ -27,7 +27,7 @@ use tenant_access::Access;
 use tokio::sync::{Notify, watch};
 use writer::Writer;
 
-use super::Node;
+use super::RunningNode;
 use crate::roles::all::AllFlags;
 use crate::roles::read_path::OwnStorage;
 use crate::roles::wiring::{remote_write_transport, tenancy, writer_reloader};
@@ -219,7 +219,7 @@ impl LocalStorage {
 
 impl StorageParts {
     /// Writes snapshots, closes ranges and uploads blocks until the node stops.
-    pub(crate) fn add(self, node: &mut Node, local: Arc<LocalStorage>, flags: &AllFlags) {
+    pub(crate) fn add(self, node: &mut RunningNode, local: Arc<LocalStorage>, flags: &AllFlags) {
         let StorageParts { writer, upkeep, moving, reloaded } = self;
         let sender = local.sender.clone();
         node.reload(|reloaders| {

@@ -32,7 +32,7 @@ use tracing::info;
 
 use super::disk_space::DiskSpace;
 use super::status_routes::StatusRoutes;
-use super::{Basics, Mode, Node, RULER, Setup, configure, metrics};
+use super::{Basics, NodeMode, RULER, RunningNode, Setup, configure, metrics};
 use crate::flags::VoterFlags;
 use crate::route_log::log_routes;
 use crate::startup::{CloseListeners, RunningProcess, block_on, listen_http, own_threads, stop_signal};
@@ -47,7 +47,7 @@ const REFUSAL_TIMEOUT: Duration = Duration::from_secs(35);
 const OUTAGE_MIN: Duration = Duration::from_secs(10);
 
 /// How a node reaches its cluster.
-pub(crate) struct Member {
+pub(crate) struct ClusterLink {
     /// Cluster, name and incarnation of this node.
     pub(crate) own: ServingNode,
     /// The cluster map with its age.
@@ -73,7 +73,7 @@ pub(crate) struct Member {
     pub(crate) skips_handover: watch::Sender<bool>,
 }
 
-impl Member {
+impl ClusterLink {
     /// Only for a node whose [`Setup`] has a voter.
     pub(crate) fn ruler(&self) -> &Ruler {
         self.ruler.as_ref().expect("the node is a ruler")
@@ -86,13 +86,16 @@ impl Member {
 }
 
 /// Runs a node until a signal stops it or the cluster rejects it permanently.
-pub(crate) fn run(setup: Setup, add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>) -> anyhow::Result<()> {
+pub(crate) fn run(
+    setup: Setup,
+    add_roles: impl AsyncFnOnce(&mut RunningNode) -> anyhow::Result<()>,
+) -> anyhow::Result<()> {
     block_on(run_until(setup, add_roles, stop_signal()))
 }
 
 pub(crate) async fn run_until(
     setup: Setup,
-    add_roles: impl AsyncFnOnce(&mut Node) -> anyhow::Result<()>,
+    add_roles: impl AsyncFnOnce(&mut RunningNode) -> anyhow::Result<()>,
     stop_signal: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     let (mut node, mut host) = open(&setup).await?;
@@ -154,7 +157,7 @@ struct Host {
 }
 
 /// Checks flags and configuration, then listens, starts the voter and follows the cluster map.
-async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
+async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     let Setup { roles, flags, .. } = setup;
     let cluster = &flags.cluster;
     let storage = &flags.storage.path;
@@ -230,7 +233,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
     let caller = LeaderCaller::new(membership_dialer, &cluster.control_plane, held.map());
     let connections = Connections::new(&own.cluster, dialer.clone(), held.map(), grpc::Limits::default());
     process.metrics.register(|registry| connections.traffic().register(registry));
-    let member = Member {
+    let member = ClusterLink {
         own,
         held,
         had_map,
@@ -246,7 +249,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(Node, Host)> {
         summaries: Arc::default(),
         skips_handover: watch::Sender::new(false),
     };
-    let node = Node::new(setup, basics, &running, Mode::Cluster(Arc::new(member)));
+    let node = RunningNode::new(setup, basics, &running, NodeMode::Cluster(Arc::new(member)));
     Ok((node, Host { running, grpc, follower, identity, caller, noticed }))
 }
 
@@ -317,7 +320,7 @@ fn before_roles(services: RoutesBuilder, of_roles: Arc<OnceLock<Router>>) -> Rou
 }
 
 /// Serves what the roles have added, and begins to join the cluster.
-fn join(node: &mut Node, host: &mut Host, setup: &Setup) -> Presence {
+fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
     let member = node.member();
     let mut services = std::mem::take(&mut node.parts.services);
     if let Some(tasks) = node.shared.tasks.clone() {

@@ -18,14 +18,14 @@ use scraper::ProcessSettings;
 use task_runner::{Runner, Runners, TaskSource};
 use writer::Writer;
 
-use super::{Mode, Node};
+use super::{NodeMode, RunningNode};
 use crate::flags::{ForeignFlags, KubernetesFlags, PageCacheFlags, QueryFlags};
 use crate::roles::read_path::{OwnStorage, ReadInputs, ReadPath};
 use crate::roles::wiring::{expect_scraper, scraper_environment, writer_reloader};
 use crate::status::RecentSamples;
 
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct SharedResources {
     binding: Option<Binding>,
     time: Option<SettledTime>,
     page_cache: Option<PageCache>,
@@ -37,7 +37,7 @@ pub(super) struct Shared {
     pub(super) tasks: Option<Arc<dyn TaskNode>>,
 }
 
-impl Node {
+impl RunningNode {
     /// Binds the data directory to the bucket that the leader names.
     pub(crate) fn binding(&mut self) -> Result<Binding, bucket::Error> {
         if let Some(binding) = &self.shared.binding {
@@ -126,8 +126,8 @@ impl Node {
         }
         let config = self.config();
         let (recent, own) = match &self.mode {
-            Mode::Single(local) => (RecentSamples::Local(local.clone()), local.own.clone()),
-            Mode::Cluster(member) => {
+            NodeMode::Single(local) => (RecentSamples::Local(local.clone()), local.own.clone()),
+            NodeMode::Cluster(member) => {
                 let metrics = fanout::Metrics::default();
                 self.process.metrics.register(|registry| metrics.register(registry));
                 let cluster =
@@ -198,7 +198,7 @@ impl Node {
         let is_ruler = self.has(Role::Ruler);
         let folder = (is_ruler && !self.is_agent()).then_some(self.flags.storage.path.as_path());
         let usage = UsageKeeper::open(folder, &self.process.memory);
-        if let Mode::Cluster(member) = &self.mode {
+        if let NodeMode::Cluster(member) = &self.mode {
             let role = if is_ruler { Role::Ruler } else { Role::Querier };
             usage.join(member.own.replica.node.clone(), role, member.connections.clone());
             self.parts.services.add_service(UsageService::server(member.own.clone(), usage.clone()));

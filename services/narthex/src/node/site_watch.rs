@@ -8,10 +8,10 @@ use role_api::{ScrapingNode, ScrapingNodes};
 use sites::Sites;
 use storage::Queryable;
 
-use super::{Mode, Node};
+use super::{NodeMode, RunningNode};
 use crate::flags::QueryFlags;
 
-impl Node {
+impl RunningNode {
     pub(super) fn open_sites(&self, flags: &QueryFlags, store: Arc<dyn Queryable>) -> Arc<Sites> {
         let options = sites::Options {
             site_labels: flags.site_labels.split(',').map(|name| name.trim().to_owned()).collect(),
@@ -20,7 +20,7 @@ impl Node {
             data_directory: Some(self.flags.storage.path.clone()),
         };
         let mut process = self.process.clone();
-        if let Mode::Cluster(member) = &self.mode {
+        if let NodeMode::Cluster(member) = &self.mode {
             let clock = member.clock.clone();
             process.clock = Arc::new(move || clock.now());
         }

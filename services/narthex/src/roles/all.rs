@@ -14,7 +14,7 @@ use compactor::BlockLocation;
 
 use super::compactor::CompactorFlags;
 use crate::flags::{ClusterFlags, FlagValues, NodeFlags, StorageFlags};
-use crate::node::{Node, Setup};
+use crate::node::{RunningNode, Setup};
 use crate::startup::{block_on, stop_signal};
 pub(crate) use flags::AllFlags;
 
@@ -43,7 +43,7 @@ fn setup(flags: &AllFlags, cluster: ClusterFlags, storage: StorageFlags, values:
 
 /// The node has its storage already, so `remote_write` gets a new configuration before the jobs, and all samples of the
 /// first scrape are sent.
-async fn add_roles(node: &mut Node, flags: &AllFlags) -> anyhow::Result<()> {
+async fn add_roles(node: &mut RunningNode, flags: &AllFlags) -> anyhow::Result<()> {
     super::compactor::add(node, &compactor_flags(flags)?)?;
     super::ruler::add(node, &of_role(flags)?).await?;
     super::scraper::add(node, &of_role(flags)?).await?;

@@ -28,7 +28,7 @@ use crate::flags::{
     BackupApiFlags, BucketFlags, FlagValues, FormatFlags, MemoryFlags, NodeFlags, RetentionFlags, UploadFlags,
     UploadInputs, byte_size, model_duration, required_bucket,
 };
-use crate::node::{self, LocalStorage, Member, Mode, Node, Setup};
+use crate::node::{self, ClusterLink, LocalStorage, NodeMode, RunningNode, Setup};
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("objstore_config_file", required_bucket))]
@@ -115,7 +115,7 @@ pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<
 }
 
 /// A node with all roles also reads the retention of its configuration, which wins.
-fn own_retention(node: &mut Node, flags: &RetentionFlags) -> Box<dyn Fn() -> OwnRetention + Send + Sync> {
+fn own_retention(node: &mut RunningNode, flags: &RetentionFlags) -> Box<dyn Fn() -> OwnRetention + Send + Sync> {
     let flags = flags.clone();
     if !node.has_all_roles() {
         return Box::new(move || OwnRetention { time: flags.time(), size: flags.size, is_default: false });
@@ -136,10 +136,10 @@ fn own_retention(node: &mut Node, flags: &RetentionFlags) -> Box<dyn Fn() -> Own
     })
 }
 
-pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()> {
+pub(super) fn add(node: &mut RunningNode, flags: &CompactorFlags) -> anyhow::Result<()> {
     let inputs = match node.mode.clone() {
-        Mode::Single(local) => local_inputs(node, local),
-        Mode::Cluster(member) => cluster_inputs(node, flags, &member)?,
+        NodeMode::Single(local) => local_inputs(node, local),
+        NodeMode::Cluster(member) => cluster_inputs(node, flags, &member)?,
     };
     let Inputs { blocks, policy, cluster, is_own_task, complete_before, wake, progress } = inputs;
     let policy = whole_policy(flags, policy, node.map.clone(), node.has(Role::Querier).then(|| node.config()));
@@ -164,13 +164,13 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
     let backups = flags.backup.routes(backup_source, tenants.clone(), retention.clone(), &node.process);
     let mut routes = uploads.merge(backups).merge(progress.routes());
     match node.mode.clone() {
-        Mode::Single(local) => {
+        NodeMode::Single(local) => {
             let moved_in = MovedIn::new(local.folder.clone(), blocks.clone(), local.cluster, node.map.clone());
             let importing = moved_in.run(retention, node.stopped.clone());
             let stopped = node.stopped.clone();
             node.parts.start_when_configured(move || vec![task::spawn_loop("imports", &stopped, importing)]);
         }
-        Mode::Cluster(_) => {
+        NodeMode::Cluster(_) => {
             let removals = progress.removal_routes(flags.enable_admin_api);
             routes = routes.merge(server::refuse_foreign_pages(removals, |_| false));
             let progress = progress.clone();
@@ -223,7 +223,7 @@ pub(super) fn add(node: &mut Node, flags: &CompactorFlags) -> anyhow::Result<()>
     Ok(())
 }
 
-fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
+fn local_inputs(node: &RunningNode, local: Arc<LocalStorage>) -> Inputs {
     let config = node.config();
     let location = local.location;
     let folder = local.folder.clone();
@@ -248,7 +248,7 @@ fn local_inputs(node: &Node, local: Arc<LocalStorage>) -> Inputs {
     }
 }
 
-fn cluster_inputs(node: &mut Node, flags: &CompactorFlags, member: &Member) -> anyhow::Result<Inputs> {
+fn cluster_inputs(node: &mut RunningNode, flags: &CompactorFlags, member: &ClusterLink) -> anyhow::Result<Inputs> {
     let wanted = own_retention(node, &flags.retention);
     let of_flags = flags.cluster_policy(wanted().time)?;
     let bucket = flags.bucket.open_to_write(&node.flags.storage, &node.process)?;
@@ -329,9 +329,9 @@ fn retention(policy: PolicySource, tenants: Tenants) -> RetentionOfTenant {
 }
 
 /// The leader of a cluster knows which ingesters still hold deleted samples. A single process has to check that itself.
-fn forget_deletions(mode: Mode) -> ForgetDeletions {
+fn forget_deletions(mode: NodeMode) -> ForgetDeletions {
     Arc::new(move |mut ids| {
-        if let Mode::Single(local) = &mode {
+        if let NodeMode::Single(local) = &mode {
             ids = local.other_copies().forgettable(&mode.map().borrow(), &ids);
         }
         let mode = mode.clone();
@@ -346,11 +346,11 @@ fn forget_deletions(mode: Mode) -> ForgetDeletions {
 }
 
 /// Creates the task that writes the cluster's state to the bucket. `None` for an agent.
-fn state_keeper(config: &Config, mode: Mode) -> Option<StateKeeper> {
+fn state_keeper(config: &Config, mode: NodeMode) -> Option<StateKeeper> {
     let Config { blocks, cluster, wall_clock, .. } = config;
     let keeper =
         StateKeeper::new(blocks.clone(), cluster.clone(), mode.map(), Box::new(mode.clone()), wall_clock.clone());
-    let Mode::Single(local) = mode else { return Some(keeper) };
+    let NodeMode::Single(local) = mode else { return Some(keeper) };
     let keeper = keeper.notifying(local.state_written.clone());
     let keeper = if local.location == BlockLocation::Disk { keeper.in_default_bucket() } else { keeper };
     (!local.is_agent).then_some(keeper)

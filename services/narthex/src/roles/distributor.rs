@@ -13,7 +13,7 @@ use process::task;
 use receivers::ReceiverService;
 
 use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags};
-use crate::node::{self, Mode, Node, Setup};
+use crate::node::{self, NodeMode, RunningNode, Setup};
 use crate::startup::listen_otlp;
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml: otlp and \
@@ -45,7 +45,7 @@ pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Resul
 
 /// `features` are those of `--enable-feature`, and `lookback` and `site_labels` are those of queries.
 pub(super) async fn add(
-    node: &mut Node,
+    node: &mut RunningNode,
     flags: &ReceiverFlags,
     api: Option<&crate::flags::ApiFlags>,
     features: &[String],
@@ -57,8 +57,8 @@ pub(super) async fn add(
         ..DistributorTenancy::alone(node.access.tenants().clone())
     };
     let (options, tenancy) = match &node.mode {
-        Mode::Single(_) => (flags.options(features, lookback)?, alone),
-        Mode::Cluster(_) => (flags.of_node(features, lookback)?, share_rates(node, alone)),
+        NodeMode::Single(_) => (flags.options(features, lookback)?, alone),
+        NodeMode::Cluster(_) => (flags.of_node(features, lookback)?, share_rates(node, alone)),
     };
     let cores = node.mode.member().map(|_| limits::usable_cores as fn() -> f64);
     let limits = distributor::Limits { cores, ..distributor::Limits::within(node.process.memory.plan()) };
@@ -75,14 +75,14 @@ pub(super) async fn add(
     node.route(router.merge(pairs));
     let otlp = listen_otlp(flags, &node.flags.web, &node.access, &distributor, &node.process).await?;
     node.parts.otlp = otlp.map(|(listener, routes)| match node.mode {
-        Mode::Single(_) => (listener, routes),
-        Mode::Cluster(_) => (listener.with_connection_age_max(server::CONNECTION_AGE_MAX), routes),
+        NodeMode::Single(_) => (listener, routes),
+        NodeMode::Cluster(_) => (listener.with_connection_age_max(server::CONNECTION_AGE_MAX), routes),
     });
     Ok(())
 }
 
 /// Senders write to distributors or to queriers, so the nodes of one role share the rate of a tenant.
-fn share_rates(node: &mut Node, alone: DistributorTenancy) -> DistributorTenancy {
+fn share_rates(node: &mut RunningNode, alone: DistributorTenancy) -> DistributorTenancy {
     let role = if node.has(Role::Querier) { Role::Querier } else { Role::Distributor };
     let service = ReceiverService::server(node.member().own.cluster.clone(), alone.writes.clone());
     node.parts.services.add_service(service);
@@ -94,16 +94,16 @@ fn share_rates(node: &mut Node, alone: DistributorTenancy) -> DistributorTenancy
 }
 
 /// The leader chooses the owners of HA pairs.
-fn pairs_leader(mode: &Mode) -> PairsLeader {
+fn pairs_leader(mode: &NodeMode) -> PairsLeader {
     match mode.clone() {
-        Mode::Single(local) => {
+        NodeMode::Single(local) => {
             let election = Arc::new(LocalElection::new(local.control_plane.clone()));
             Box::new(move |reports| {
                 let election = election.clone();
                 async move { election.report(reports).await }.boxed()
             })
         }
-        Mode::Cluster(member) => Box::new(move |reports| {
+        NodeMode::Cluster(member) => Box::new(move |reports| {
             let member = member.clone();
             let log = |error: &_| tracing::debug!(%error, "no ruler took the report of HA pairs");
             async move { member.reporter.report_pairs(&reports).await.inspect_err(log).unwrap_or_default() }.boxed()

@@ -18,7 +18,7 @@ use super::wiring::{remote_write_transport, watch_bucket};
 use crate::flags::{
     BucketFlags, ConfigFlags, FlagValues, MemoryFlags, NodeFlags, SeriesFlags, WalFlags, required_bucket,
 };
-use crate::node::{self, Node, Setup};
+use crate::node::{self, RunningNode, Setup};
 
 /// The minimum of `--wal.retention-bytes`: a few batches of the largest size must fit.
 const LOG_BYTES_MIN: u64 = 8 << 20;
@@ -63,7 +63,7 @@ pub(crate) fn run(flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<(
     node::run(setup, async |node| add(node, flags).await)
 }
 
-pub(super) async fn add(node: &mut Node, flags: &IngesterFlags) -> anyhow::Result<()> {
+pub(super) async fn add(node: &mut RunningNode, flags: &IngesterFlags) -> anyhow::Result<()> {
     let member = node.member();
     let (reloaded, config) = watch::channel(node.config().config());
     let binding = node.binding()?;
@@ -123,7 +123,7 @@ fn bound_bucket(binding: &Binding, node: &str) -> Option<BoundBucket> {
 }
 
 fn node_config(
-    node: &Node,
+    node: &RunningNode,
     flags: &IngesterFlags,
     config: watch::Receiver<Arc<config::Config>>,
     binding: Binding,

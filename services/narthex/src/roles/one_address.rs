@@ -4,10 +4,10 @@ use axum::Router;
 use cluster::{Replica, Role};
 use relay::{EnabledApis, Receiver, Relay, RelayDestination};
 
-use crate::node::Node;
+use crate::node::RunningNode;
 
 /// Serves the routes of a compactor to queriers, and to users unless the querier of this node does that.
-pub(super) fn serve(node: &mut Node, routes: Router) {
+pub(super) fn serve(node: &mut RunningNode, routes: Router) {
     let Some(member) = node.mode.member() else { return node.route(routes) };
     let own = member.own.replica.clone();
     let receiver = Receiver { own, routes: routes.clone(), read_timeout: node.flags.web.read_timeout };
@@ -20,7 +20,7 @@ pub(super) fn serve(node: &mut Node, routes: Router) {
 }
 
 /// For a querier of a cluster. A compactor of the same node must be added first.
-pub(super) fn pass_on(node: &mut Node, apis: EnabledApis) {
+pub(super) fn pass_on(node: &mut RunningNode, apis: EnabledApis) {
     let map = node.map.clone();
     let destination = Box::new(move || {
         let map = map.borrow().clone();

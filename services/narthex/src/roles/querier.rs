@@ -20,7 +20,7 @@ use crate::flags::{
     ApiFlags, BackupApiFlags, ConfigFlags, FlagValues, ForeignFlags, NodeFlags, PageCacheFlags, QueryFlags,
     ReceiverFlags,
 };
-use crate::node::{self, LocalStorage, Node, Setup};
+use crate::node::{self, LocalStorage, RunningNode, Setup};
 use crate::status::{QueryApiStatus, RecentSamples};
 use administration::Admin;
 use cluster_sources::ClusterSources;
@@ -69,7 +69,7 @@ pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()
 }
 
 /// Adds the querier. Call it after the other roles are added, because it serves their state.
-pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result<()> {
+pub(super) async fn add(node: &mut RunningNode, flags: &QuerierFlags) -> anyhow::Result<()> {
     let features = &flags.query.enable_feature;
     super::distributor::add(
         node,
@@ -130,7 +130,7 @@ pub(super) async fn add(node: &mut Node, flags: &QuerierFlags) -> anyhow::Result
     Ok(())
 }
 
-fn connect_locally(node: &mut Node, local: Arc<LocalStorage>, status: QueryApiStatus) -> ApiSources {
+fn connect_locally(node: &mut RunningNode, local: Arc<LocalStorage>, status: QueryApiStatus) -> ApiSources {
     let status = Arc::new(status);
     node.process.metrics.register_readiness(&status, QueryApiStatus::is_ready);
     let sources = Arc::new(LocalSources {
@@ -156,7 +156,12 @@ fn connect_locally(node: &mut Node, local: Arc<LocalStorage>, status: QueryApiSt
     }
 }
 
-fn connect_to_cluster(node: &mut Node, flags: &QuerierFlags, cluster: Cluster, status: QueryApiStatus) -> ApiSources {
+fn connect_to_cluster(
+    node: &mut RunningNode,
+    flags: &QuerierFlags,
+    cluster: Cluster,
+    status: QueryApiStatus,
+) -> ApiSources {
     let member = node.member();
     let rules_api = ClusterRulesApi::new(member.connections.clone(), &node.process.memory);
     let announcing = rules_api.clone().announce(node.flags.web.external_url(), node.stopped.clone());

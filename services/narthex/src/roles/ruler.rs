@@ -11,7 +11,7 @@ use tracing::info;
 use crate::flags::{
     ConfigFlags, FlagValues, ForeignFlags, KubernetesFlags, NodeFlags, QueryFlags, RuleFlags, VoterFlags,
 };
-use crate::node::{self, Member, Mode, Node, Setup};
+use crate::node::{self, ClusterLink, NodeMode, RunningNode, Setup};
 
 const CONFIG_HELP: &str = "Configuration in the format of prometheus.yml, the same for all rulers: rule_files and \
     alerting are read. Without it, the ruler evaluates no rules";
@@ -45,8 +45,8 @@ pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> 
     node::run(setup, async |node| add(node, flags).await)
 }
 
-pub(super) async fn add(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
-    if let Mode::Cluster(member) = node.mode.clone() {
+pub(super) async fn add(node: &mut RunningNode, flags: &RulerFlags) -> anyhow::Result<()> {
+    if let NodeMode::Cluster(member) = node.mode.clone() {
         add_voter(node, &member);
     }
     node.usage();
@@ -61,7 +61,7 @@ pub(super) async fn add(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<(
 }
 
 /// Adds the status of the voter, which the node has already started.
-fn add_voter(node: &mut Node, member: &Member) {
+fn add_voter(node: &mut RunningNode, member: &ClusterLink) {
     let voter = member.ruler().control_plane.status().clone();
     let [for_reasons, for_notes] = [(); 2].map(|()| voter.clone());
     // A node with all roles accepts writes without a majority of voters.
@@ -75,7 +75,7 @@ fn add_voter(node: &mut Node, member: &Member) {
 }
 
 /// Evaluates the rules of this node. They read and write as queriers and distributors do.
-async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
+async fn add_rules(node: &mut RunningNode, flags: &RulerFlags) -> anyhow::Result<()> {
     let active_config = node.config();
     let writer = node.writer();
     let usage = node.usage();
@@ -92,9 +92,9 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
     };
     let alerts_folder = node.flags.storage.path.join("alerts");
     let (state, stored) = match &node.mode {
-        Mode::Single(local) => (AlertStateStore::Folder(&alerts_folder), local.control_plane.stored_rules()),
-        Mode::Cluster(member) => {
-            let Member { reporter, reach, clock, summaries, .. } = &**member;
+        NodeMode::Single(local) => (AlertStateStore::Folder(&alerts_folder), local.control_plane.stored_rules()),
+        NodeMode::Cluster(member) => {
+            let ClusterLink { reporter, reach, clock, summaries, .. } = &**member;
             let state = member.ruler().alert_state(
                 node.map.clone(),
                 reporter.clone(),
@@ -122,12 +122,12 @@ async fn add_rules(node: &mut Node, flags: &RulerFlags) -> anyhow::Result<()> {
     let rules = Manager::open(options, components).context("open the state of alerts")?;
     let api = match &node.mode {
         _ if !flags.rules.enable_rules_api => ruler::rules_api_off(),
-        Mode::Single(local) => ruler::single_rules_api(local.control_plane.clone(), rules.clone(), active_config),
-        Mode::Cluster(member) => member.ruler().rules_api(member.reporter.clone(), rules.clone(), active_config),
+        NodeMode::Single(local) => ruler::single_rules_api(local.control_plane.clone(), rules.clone(), active_config),
+        NodeMode::Cluster(member) => member.ruler().rules_api(member.reporter.clone(), rules.clone(), active_config),
     };
     match node.mode.clone() {
-        Mode::Single(_) => node.route(api),
-        Mode::Cluster(member) => {
+        NodeMode::Single(_) => node.route(api),
+        NodeMode::Cluster(member) => {
             member.ruler().set_rules(rules.clone());
             let reported = rules.clone();
             node.parts

@@ -16,7 +16,7 @@ use tracing::warn;
 
 use super::wiring::scraper_limits;
 use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, KubernetesFlags, MemoryFlags, NodeFlags, scrape_features};
-use crate::node::{self, Member, Mode, Node, Setup};
+use crate::node::{self, ClusterLink, NodeMode, RunningNode, Setup};
 
 /// A scraper joins the cluster when it has discovered its targets, or after this time.
 const DISCOVERY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -49,13 +49,13 @@ pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()
     node::run(setup.with_config(&flags.config, source, SupportedParts::default()), async |node| add(node, flags).await)
 }
 
-pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result<()> {
+pub(super) async fn add(node: &mut RunningNode, flags: &ScraperFlags) -> anyhow::Result<()> {
     let settings = node.scraper_settings(&flags.kubernetes).await?;
     let limits = scraper_limits(&node.process.memory);
     let writer = node.writer();
     let scraper = match &node.mode {
-        Mode::Single(local) => Scraper::new(writer, settings, limits, &node.process, local.cluster),
-        Mode::Cluster(member) => {
+        NodeMode::Single(local) => Scraper::new(writer, settings, limits, &node.process, local.cluster),
+        NodeMode::Cluster(member) => {
             // A clock that is ahead would put samples into the future, and remote write destinations would then reject
             // current samples.
             let clock = member.clock.clone();
@@ -78,13 +78,13 @@ pub(super) async fn add(node: &mut Node, flags: &ScraperFlags) -> anyhow::Result
     node.reload(|reloaders| reloaders.with("scrape_configs", scraper.clone()));
     node.parts.scraper = Some(scraper.clone());
     match node.mode.clone() {
-        Mode::Single(_) => node.parts.wind_down.push(Box::pin(async move { scraper.stop().map(Ok).await })),
-        Mode::Cluster(member) => share_targets(node, &member, scraper),
+        NodeMode::Single(_) => node.parts.wind_down.push(Box::pin(async move { scraper.stop().map(Ok).await })),
+        NodeMode::Cluster(member) => share_targets(node, &member, scraper),
     }
     Ok(())
 }
 
-fn share_targets(node: &mut Node, member: &Member, scraper: Arc<Scraper>) {
+fn share_targets(node: &mut RunningNode, member: &ClusterLink, scraper: Arc<Scraper>) {
     node.parts.services.add_service(ScraperService::server(member.own.clone(), scraper.clone()));
     member.connections.set_own(&member.own.replica, |own| own.scraper = Some(scraper.clone()));
     let reported = scraper.clone();

@@ -11,7 +11,7 @@ use store::{BlockStore, Config, Limits, Metrics, listing_problem, not_ready_reas
 
 use super::wiring::{tenancy, watch_bucket};
 use crate::flags::{BucketFlags, FlagValues, MemoryFlags, NodeFlags, PageCacheFlags, required_bucket};
-use crate::node::{self, Node, Setup};
+use crate::node::{self, RunningNode, Setup};
 
 #[derive(Args, Debug, Clone)]
 #[command(mut_arg("objstore_config_file", required_bucket))]
@@ -31,7 +31,7 @@ pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> 
     node::run(setup, async |node| add(node, flags))
 }
 
-pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
+pub(super) fn add(node: &mut RunningNode, flags: &StoreFlags) -> anyhow::Result<()> {
     let member = node.member();
     let bucket = flags.bucket.open(&node.flags.storage)?.with_memory(&node.process.memory);
     let bucket = bucket.with_binding(&node.binding()?);
@@ -76,7 +76,7 @@ pub(super) fn add(node: &mut Node, flags: &StoreFlags) -> anyhow::Result<()> {
 }
 
 /// A task on a store also reads heads, and blocks that are placed on other stores.
-fn task_source(node: &Node, store: &BlockStore) -> task_runner::TaskSource {
+fn task_source(node: &RunningNode, store: &BlockStore) -> task_runner::TaskSource {
     let store = store.clone();
     task_runner::TaskSource::Blocks {
         node: node.member().own.replica.node.clone(),

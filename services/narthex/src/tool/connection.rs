@@ -58,7 +58,7 @@ impl SourceConnectionFlags {
     }
 }
 
-pub(super) struct Connection {
+pub(super) struct ToolConnection {
     client: Client,
     headers: Vec<Header>,
     timeout: Duration,
@@ -79,7 +79,7 @@ impl ConnectionFlags {
         headers: &[Header],
         timeout: Duration,
         console: &mut Console<'_>,
-        command: impl FnOnce(&Connection, &mut Console<'_>) -> io::Result<CommandOutcome>,
+        command: impl FnOnce(&ToolConnection, &mut Console<'_>) -> io::Result<CommandOutcome>,
     ) -> io::Result<CommandOutcome> {
         let client = match self.client() {
             Ok(client) => client,
@@ -90,7 +90,7 @@ impl ConnectionFlags {
             Err(problem) => return console.fail(format!("{problem:#}")),
         };
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        command(&Connection { client, headers, timeout, runtime }, console)
+        command(&ToolConnection { client, headers, timeout, runtime }, console)
     }
 
     /// A connection for the commands that move samples.
@@ -143,7 +143,7 @@ impl ConnectionFlags {
     }
 }
 
-impl Connection {
+impl ToolConnection {
     pub(super) fn send(&self, call: &HttpCall) -> Result<HttpReply, String> {
         let Some(form) = &call.form else { return self.exchange(Method::GET, &call.url, HeaderMap::new(), Vec::new()) };
         let headers = [(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))];

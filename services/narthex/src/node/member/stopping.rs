@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::Host;
-use crate::node::{Node, run_to_stop};
+use crate::node::{RunningNode, run_to_stop};
 use crate::startup::stop_signal;
 
 /// Timeout for notifying the control plane that a node leaves. If that fails, the node's lease expires.
@@ -17,10 +17,10 @@ const LEAVE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Gives up the roles that other nodes can take, winds down, and stops the roles and the voter. Without a `presence`, the node
 /// neither notifies nor waits for other nodes.
-pub(super) async fn stop(node: Node, host: Host, presence: Option<Presence>) -> anyhow::Result<()> {
+pub(super) async fn stop(node: RunningNode, host: Host, presence: Option<Presence>) -> anyhow::Result<()> {
     let member = node.member();
     let serving_time = node.process.timers.serving;
-    let Node { roles, parts, mut map, .. } = node;
+    let RunningNode { roles, parts, mut map, .. } = node;
     // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
     let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
     let kept = kept.filter(|_| !parts.is_replaced.as_ref().is_some_and(|is_replaced| is_replaced()));

@@ -142,7 +142,7 @@ fn setup(role: Role, flags: &NodeFlags) -> Setup {
 /// Runs a node with an idle role until `stop` arrives.
 async fn run_idle(kind: Role, flags: NodeFlags, stop: oneshot::Receiver<()>) -> anyhow::Result<()> {
     let stop_signal = async { Ok(stop.await?) };
-    run_until(setup(kind, &flags), async |_: &mut Node| Ok(()), stop_signal).await
+    run_until(setup(kind, &flags), async |_: &mut RunningNode| Ok(()), stop_signal).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -154,7 +154,7 @@ async fn a_node_joins_serves_its_pages_passes_the_map_on_and_leaves() {
     let (stop, stop_signal) = oneshot::channel::<()>();
     let steps = Arc::new(Mutex::new(Vec::new()));
     let is_blocked = Arc::new(AtomicBool::new(false));
-    let start_role = async |node: &mut Node| {
+    let start_role = async |node: &mut RunningNode| {
         assert_eq!(node.member().own.replica.node.as_str(), "n");
         assert!(
             node.map.borrow().node(&node.member().own.replica.node).is_none(),
@@ -351,7 +351,7 @@ async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_re
     let flags = cluster.flags("n");
     let http = flags.web.listen_addresses[0].clone();
     let (stop, stop_signal) = oneshot::channel::<()>();
-    let start_role = async |node: &mut Node| {
+    let start_role = async |node: &mut RunningNode| {
         let map = node.map.clone();
         node.process.health.add_source(move || {
             std::thread::sleep(Duration::from_millis(200));

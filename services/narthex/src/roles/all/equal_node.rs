@@ -6,7 +6,7 @@ use takeover::Takeover;
 
 use super::{AllFlags, of_role, taking_over};
 use crate::flags::{FlagValues, StorageFlags};
-use crate::node::{self, Node};
+use crate::node::{self, RunningNode};
 use crate::roles::{ingester, store};
 use crate::startup::{block_on, stop_signal};
 
@@ -32,12 +32,13 @@ pub(super) fn run(flags: &AllFlags, values: FlagValues) -> anyhow::Result<()> {
             prepared = taking_over::prepare(flags, &setup, locked.incarnation) => prepared?,
             signalled = &mut stop_signal => return signalled,
         };
-        let add = async |node: &mut Node| add_roles(node, flags).await.map(|()| taking_over::add(node, takeover));
+        let add =
+            async |node: &mut RunningNode| add_roles(node, flags).await.map(|()| taking_over::add(node, takeover));
         node::run_until(setup, add, stop_signal).await
     })
 }
 
-async fn add_roles(node: &mut Node, flags: &AllFlags) -> anyhow::Result<()> {
+async fn add_roles(node: &mut RunningNode, flags: &AllFlags) -> anyhow::Result<()> {
     if flags.foreign.is_given() {
         // The store alone would leave the cache off if its bucket is a folder.
         node.page_cache(&flags.page_cache, true);

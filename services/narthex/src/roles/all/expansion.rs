@@ -15,7 +15,7 @@ use anyhow::{Context, Result, anyhow, ensure};
 use e2e::expansion::{EXTREME_PARAMETERS, ForeignBucket, Input, Site, routes};
 use tempfile::TempDir;
 
-use counted::{CountedServer, Reading};
+use counted::{CountedServer, ResourceReading};
 
 /// What an idle process holds, and what the threads of one request need beside their reservations.
 const UNRESERVED_BYTES_MAX: u64 = 32 << 20;
@@ -183,7 +183,7 @@ impl Bench {
         let after = self.server.read()?;
         let evaluations = self.evaluations(case)?.saturating_sub(evaluations_before);
         let cpu = (after.cpu - before.cpu) / evaluations.max(1);
-        eprintln!("{} times {scale}: {}, {answers:?}", case.name, describe(Reading { cpu, ..after }));
+        eprintln!("{} times {scale}: {}, {answers:?}", case.name, describe(ResourceReading { cpu, ..after }));
         check_memory(after).map(|()| cpu)
     }
 
@@ -198,12 +198,12 @@ impl Bench {
     }
 }
 
-fn check_memory(reading: Reading) -> Result<()> {
+fn check_memory(reading: ResourceReading) -> Result<()> {
     let bytes_max = reading.reserved_bytes + UNRESERVED_BYTES_MAX;
     ensure!(reading.allocated_bytes <= bytes_max, "{}", describe(reading));
     Ok(())
 }
 
-fn describe(Reading { allocated_bytes, reserved_bytes, cpu }: Reading) -> String {
+fn describe(ResourceReading { allocated_bytes, reserved_bytes, cpu }: ResourceReading) -> String {
     format!("{} MiB allocated, {} MiB reserved, {} ms", allocated_bytes >> 20, reserved_bytes >> 20, cpu.as_millis())
 }

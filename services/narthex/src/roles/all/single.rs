@@ -10,7 +10,7 @@ use tracing::{info, warn};
 
 use super::{AllFlags, add_roles, cluster_status};
 use crate::flags::minutes_warning;
-use crate::node::{self, Basics, LocalStorage, Mode, Node, Setup, StorageInputs};
+use crate::node::{self, Basics, LocalStorage, NodeMode, RunningNode, Setup, StorageInputs};
 use crate::startup::{CloseListeners, RunningProcess, listen_http};
 use crate::status::{problem_routes, register_process, retention_text};
 
@@ -39,7 +39,7 @@ pub(super) async fn serve(
 }
 
 /// Reports mistakes of the user, listens so that the progress of the start can be seen, and opens the storage.
-async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningProcess)> {
+async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(RunningNode, RunningProcess)> {
     flags.receiver_options()?;
     let (basics, data) = Basics::open(setup, "all")?;
     let Basics { process, access, .. } = &basics;
@@ -72,7 +72,7 @@ async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningP
     };
     let (local, parts) = LocalStorage::open(inputs).await?;
     let local = Arc::new(local);
-    let mut node = Node::new(setup, basics, &running, Mode::Single(local.clone()));
+    let mut node = RunningNode::new(setup, basics, &running, NodeMode::Single(local.clone()));
     node.set_page_cache(cache);
     add_status(&mut node, &local, flags)?;
     if flags.is_agent() {
@@ -83,7 +83,7 @@ async fn open(flags: &AllFlags, setup: &Setup) -> anyhow::Result<(Node, RunningP
 }
 
 /// Adds the routes for status, problems and removals. A member of a cluster adds its own when it joins.
-fn add_status(node: &mut Node, local: &LocalStorage, flags: &AllFlags) -> anyhow::Result<()> {
+fn add_status(node: &mut RunningNode, local: &LocalStorage, flags: &AllFlags) -> anyhow::Result<()> {
     let bucket = (local.location != BlockLocation::Disk).then(|| local.bucket_status.clone());
     let compaction = local.location.merges().then(|| local.compaction.clone());
     node.route(cluster_status::routes(bucket, &local.ingester, compaction));

@@ -12,7 +12,7 @@ use tracing::warn;
 use super::AllFlags;
 use crate::environment;
 use crate::flags::ConfigFlags;
-use crate::node::{Node, Setup};
+use crate::node::{RunningNode, Setup};
 use crate::roles::wiring::remote_write_transport;
 use crate::startup::{CloseListeners, RunningProcess, listen_http};
 use crate::startup_router::StartupRouter;
@@ -54,7 +54,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
 }
 
 /// Adds the takeover to the node. Call it after the roles are added.
-pub(super) fn add(node: &mut Node, takeover: Takeover) {
+pub(super) fn add(node: &mut RunningNode, takeover: Takeover) {
     let takeover = Arc::new(takeover);
     let parts = takeover::TakeoverNode {
         map: node.map.clone(),

@@ -13,13 +13,13 @@ use querier::{AdminError, Administration, SnapshotHead};
 use storage::ImportedBlocks;
 use tenants::Tenants;
 
-use crate::node::{LocalStorage, Mode};
+use crate::node::{LocalStorage, NodeMode};
 use crate::status::RecentSamples;
 
 const SNAPSHOT_ATTEMPTS_MAX: usize = 10;
 
 pub(super) struct Admin {
-    pub(super) mode: Mode,
+    pub(super) mode: NodeMode,
     pub(super) recent: RecentSamples,
     pub(super) tenants: Tenants,
 }
@@ -51,7 +51,7 @@ impl Administration for Admin {
 
     /// Does nothing in a cluster, whose compactors clean tombstones continuously.
     fn clean_tombstones(&self) {
-        if let Mode::Single(local) = &self.mode {
+        if let NodeMode::Single(local) = &self.mode {
             local.compact.notify_one();
         }
     }

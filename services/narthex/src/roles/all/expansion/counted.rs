@@ -25,7 +25,7 @@ const SOCKET: &str = "NARTHEX_COUNTED_SOCKET";
 
 /// The resources that a process has used. Peaks are those since the last reading.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Reading {
+pub(super) struct ResourceReading {
     pub(super) allocated_bytes: u64,
     pub(super) reserved_bytes: u64,
     /// CPU time since the process started.
@@ -52,10 +52,10 @@ impl CountedServer {
         Ok(CountedServer { process, socket })
     }
 
-    pub(super) fn read(&self) -> Result<Reading> {
+    pub(super) fn read(&self) -> Result<ResourceReading> {
         let text = std::io::read_to_string(UnixStream::connect(&self.socket)?)?;
         let [allocated_bytes, reserved_bytes, cpu_us]: [u64; 3] = serde_json::from_str(&text)?;
-        Ok(Reading { allocated_bytes, reserved_bytes, cpu: Duration::from_micros(cpu_us) })
+        Ok(ResourceReading { allocated_bytes, reserved_bytes, cpu: Duration::from_micros(cpu_us) })
     }
 }
 
