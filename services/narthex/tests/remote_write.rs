@@ -166,7 +166,7 @@ fn written<'a>(headers: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(String
 }
 
 /// Compares the response, and also the headers of remote write 2.0.
-fn compare(mut case: Value, answer: &client::HttpAnswer, host: &str) -> Result<(), String> {
+fn compare(mut case: Value, answer: &client::HttpResponse, host: &str) -> Result<(), String> {
     let all = case["response"]["headers"].as_array().cloned().unwrap_or_default();
     let pair = |h: &Value| (h[0].as_str().unwrap().to_owned(), h[1].as_str().unwrap().to_owned());
     let pairs: Vec<(String, String)> = all.iter().map(pair).collect();

@@ -72,9 +72,9 @@ use crate::{
     Administration, ExemplarSource, Lifecycle, MetadataSource, Readiness, RuleSource, StatusSource, TargetSource,
     UsageKeeper,
 };
-use admission::Admission;
+use admission::QueryAdmission;
 pub use agent::refuse_queries;
-use answer::{Answer, ApiResult, Encoding};
+use answer::{ApiResponse, ApiResult, ContentEncoding};
 use error::{ApiError, ErrorType};
 use form::Form;
 pub(crate) use params::fuzz as fuzz_parameters;
@@ -183,9 +183,9 @@ pub struct Api {
     sources: ApiSources,
     options: ApiOptions,
     metrics: HttpMetrics,
-    admission: Admission,
+    admission: QueryAdmission,
     remote_reads: FairSemaphore,
-    queries: Arc<queries::Queries>,
+    queries: Arc<queries::QueryTracker>,
     /// Held while the label values of the heads are counted, which copies all of them.
     counting: FairSemaphore,
     /// A permit for each client of `notifications/live`.
@@ -243,7 +243,7 @@ macro_rules! sync_endpoint {
 /// An endpoint that only needs the status of the process.
 macro_rules! process_endpoint {
     ($f:path) => {
-        sync_endpoint!(|api, _form| $f(&*api.sources.status).map(Answer::Data))
+        sync_endpoint!(|api, _form| $f(&*api.sources.status).map(ApiResponse::Data))
     };
 }
 
@@ -263,7 +263,7 @@ impl Api {
         let pattern_bytes_max = sources.process.memory.plan().bytes_max(::limits::MemoryPurpose::Patterns);
         let parser_count = admission::parser_count(evaluator.pool().threads(), pattern_bytes_max);
         let admission =
-            Admission::new(&tenants, evaluator.limits().concurrency_max, parser_count, &options, &sources.process);
+            QueryAdmission::new(&tenants, evaluator.limits().concurrency_max, parser_count, &options, &sources.process);
         let metrics = HttpMetrics::register(&sources.process.metrics);
         evaluator.register(&sources.process, admission.gate.limit());
         let cache = ResultCache::new(options.cache, &sources.process.memory);
@@ -278,7 +278,7 @@ impl Api {
             metrics,
             admission,
             remote_reads,
-            queries: Arc::new(queries::Queries::new(tenants.clone(), slow_log)),
+            queries: Arc::new(queries::QueryTracker::new(tenants.clone(), slow_log)),
             counting: FairSemaphore::new(1, tenants),
             subscribers: Arc::new(Semaphore::new(live_notifications::SUBSCRIBERS_MAX)),
         }
@@ -427,7 +427,7 @@ impl Api {
         }
         let (parts, body) = request.into_parts();
         let compressed = middleware == Middleware::All;
-        let encoding = if compressed { Encoding::of_request(&parts.headers) } else { Encoding::Identity };
+        let encoding = if compressed { ContentEncoding::of_request(&parts.headers) } else { ContentEncoding::Identity };
         let result = match self.read_form(&parts, body).await {
             Ok(form) => {
                 let answer = role_api::ReadScope::run(role_api::ReadScopeKind::OfRequest, endpoint(self, &form)).await;

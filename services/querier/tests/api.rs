@@ -37,7 +37,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use client::HttpAnswer;
+use client::HttpResponse;
 use evaluator::{Evaluator, Limits};
 use model::{DurationMs, Labels, Metadata, MetricType, SampleValue, TimestampMs};
 use process::{ComputePool, Process};
@@ -143,7 +143,7 @@ async fn the_recorded_answers_hold() {
     assert_eq!(held, CASES - counts.iter().sum::<usize>());
 }
 
-async fn get(address: SocketAddr, target: &str) -> HttpAnswer {
+async fn get(address: SocketAddr, target: &str) -> HttpResponse {
     client::send(address, "GET", target, &[], b"").await
 }
 
@@ -240,7 +240,7 @@ async fn the_lifecycle_api_must_be_enabled() {
     let options = ApiOptions { lifecycle_enabled: true, ..ApiOptions::default() };
     let (address, process) = start_with(MemoryStore::default(), options).await;
     let post = |target: &'static str| client::send(address, "POST", target, &[], b"");
-    let shown = |answer: HttpAnswer| (answer.status, answer.text());
+    let shown = |answer: HttpResponse| (answer.status, answer.text());
     assert_eq!(shown(post("/-/reload").await), (200, String::new()));
     process.set_reload_error("bad yaml");
     assert_eq!(shown(post("/-/reload").await), (500, "failed to reload config: bad yaml\n".to_owned()));

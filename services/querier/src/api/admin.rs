@@ -4,7 +4,7 @@ use deletions::DeletionRequest;
 use json::put_text;
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
 use super::params;
@@ -37,13 +37,13 @@ pub(crate) async fn delete_series(api: &Api, form: &Form) -> ApiResult {
         let _reservation = reserved.transpose().map_err(ApiError::unavailable)?;
         administration.delete_series(request).await.map_err(ApiError::unavailable)?;
     }
-    Ok(Answer::Nothing)
+    Ok(ApiResponse::Nothing)
 }
 
 /// `admin/tsdb/clean_tombstones`
 pub(crate) async fn clean_tombstones(api: &Api, _form: &Form) -> ApiResult {
     enabled(api)?.clean_tombstones();
-    Ok(Answer::Nothing)
+    Ok(ApiResponse::Nothing)
 }
 
 /// `admin/tsdb/snapshot`
@@ -63,7 +63,7 @@ pub(crate) async fn snapshot(api: &Api, form: &Form) -> ApiResult {
         }
     };
     let name = administration.snapshot(head).await.map_err(ApiError::unavailable)?;
-    Ok(Answer::data(|out| {
+    Ok(ApiResponse::data(|out| {
         out.extend_from_slice(b"{\"name\":");
         put_text(out, &name);
         out.push(b'}');

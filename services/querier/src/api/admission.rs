@@ -16,7 +16,7 @@ use tenants::{FairSemaphore, Permit, Tenants};
 
 use super::error::{ApiError, ErrorType};
 use super::{Api, ApiOptions};
-use gate::{Gate, GateLimits, Shed, Ticket};
+use gate::{GateLimits, QueryGate, Shed, Ticket};
 
 /// Maximum number of one tenant's requests beyond `--query.max-concurrency`. Each holds one of the connections that all
 /// tenants share.
@@ -35,12 +35,12 @@ pub(super) fn jobs_of_request() -> JobCounter {
 }
 
 /// The queues and permits for reads. While multi-tenancy is off, only the gate applies.
-pub(crate) struct Admission {
+pub(crate) struct QueryAdmission {
     tenants: Tenants,
     /// The number of running or waiting requests of each tenant that has any. The lock is held for one look-up.
     requests: Mutex<HashMap<TenantId, usize>>,
     requests_max: usize,
-    pub(super) gate: Gate,
+    pub(super) gate: QueryGate,
     /// Maximum number of queries of all tenants that wait at the gate. They leave a quarter of the connections to other
     /// requests.
     waiting_max: usize,
@@ -52,7 +52,7 @@ pub(crate) struct Admission {
 }
 
 /// Counts a request until it is dropped.
-pub(crate) struct AdmissionGuard<'a>(&'a Admission, &'a TenantId);
+pub(crate) struct AdmissionGuard<'a>(&'a QueryAdmission, &'a TenantId);
 
 /// How many requests are parsed at once. Patterns are reserved only when they are compiled, so each parser needs memory
 /// for its largest pattern. The memory limit never lowers the count below two, so that one tenant cannot take all
@@ -61,21 +61,30 @@ pub(crate) fn parser_count(threads: usize, pattern_bytes_max: usize) -> usize {
     threads.min((pattern_bytes_max / promql::REGEXP_BYTES_MAX).max(2))
 }
 
-impl Admission {
+impl QueryAdmission {
     pub(crate) fn new(
         tenants: &Tenants,
         concurrency_max: usize,
         parser_count: usize,
         options: &ApiOptions,
         process: &Process,
-    ) -> Admission {
+    ) -> QueryAdmission {
         let [lookups, parsers, deletions] =
             [concurrency_max, parser_count, 1].map(|count| FairSemaphore::new(count, tenants.clone()));
         let requests = Mutex::default();
         let requests_max = concurrency_max.saturating_add(WAITING_MAX);
-        let gate = Gate::new(GateLimits { concurrency_max, cores: options.cores.map(Cores::new) }, process);
+        let gate = QueryGate::new(GateLimits { concurrency_max, cores: options.cores.map(Cores::new) }, process);
         let waiting_max = options.connections_max.saturating_mul(3) / 4;
-        Admission { tenants: tenants.clone(), requests, requests_max, gate, waiting_max, lookups, parsers, deletions }
+        QueryAdmission {
+            tenants: tenants.clone(),
+            requests,
+            requests_max,
+            gate,
+            waiting_max,
+            lookups,
+            parsers,
+            deletions,
+        }
     }
 
     pub(crate) fn admit<'a>(&'a self, caller: &'a Caller) -> Result<Option<AdmissionGuard<'a>>, ApiError> {

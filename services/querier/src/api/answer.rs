@@ -19,7 +19,7 @@ use super::held;
 use super::result::ResultJson;
 
 /// The response of an endpoint.
-pub(crate) enum Answer {
+pub(crate) enum ApiResponse {
     /// Data with its envelope.
     Data(Vec<u8>),
     /// Data with its envelope, which counts in the memory of queries.
@@ -30,15 +30,15 @@ pub(crate) enum Answer {
     Nothing,
 }
 
-impl Answer {
+impl ApiResponse {
     /// Data that `put` writes.
-    pub(crate) fn data(put: impl FnOnce(&mut Vec<u8>)) -> Answer {
-        Answer::with_warnings(Vec::new(), put)
+    pub(crate) fn data(put: impl FnOnce(&mut Vec<u8>)) -> ApiResponse {
+        ApiResponse::with_warnings(Vec::new(), put)
     }
 
     /// Data that `put` writes, with warnings.
-    pub(crate) fn with_warnings(warnings: Vec<String>, put: impl FnOnce(&mut Vec<u8>)) -> Answer {
-        Answer::Data(enveloped(&warnings, put))
+    pub(crate) fn with_warnings(warnings: Vec<String>, put: impl FnOnce(&mut Vec<u8>)) -> ApiResponse {
+        ApiResponse::Data(enveloped(&warnings, put))
     }
 }
 
@@ -50,7 +50,7 @@ pub(crate) fn enveloped(warnings: &[String], put: impl FnOnce(&mut Vec<u8>)) -> 
     json
 }
 
-pub(crate) type ApiResult = Result<Answer, ApiError>;
+pub(crate) type ApiResult = Result<ApiResponse, ApiError>;
 
 /// Writes the end of an envelope, after the member `data`.
 pub(crate) fn put_envelope_end(out: &mut Vec<u8>, warnings: &[String], infos: &[String]) {
@@ -74,30 +74,30 @@ fn error_json(error: &ApiError) -> Vec<u8> {
 
 /// The compression of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub(crate) enum ContentEncoding {
     Identity,
     Gzip,
     /// The zlib format, as RFC 9110 defines it.
     Deflate,
 }
 
-impl Encoding {
+impl ContentEncoding {
     /// The first of the two encodings in `Accept-Encoding`. As in Prometheus, an encoding with a weight is ignored.
-    pub(crate) fn of_request(headers: &HeaderMap) -> Encoding {
+    pub(crate) fn of_request(headers: &HeaderMap) -> ContentEncoding {
         let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or("");
         let known = accepted.split(',').find_map(|word| match word.trim() {
-            "gzip" => Some(Encoding::Gzip),
-            "deflate" => Some(Encoding::Deflate),
+            "gzip" => Some(ContentEncoding::Gzip),
+            "deflate" => Some(ContentEncoding::Deflate),
             _ => None,
         });
-        known.unwrap_or(Encoding::Identity)
+        known.unwrap_or(ContentEncoding::Identity)
     }
 
     fn header(self) -> Option<HeaderValue> {
         match self {
-            Encoding::Identity => None,
-            Encoding::Gzip => Some(HeaderValue::from_static("gzip")),
-            Encoding::Deflate => Some(HeaderValue::from_static("deflate")),
+            ContentEncoding::Identity => None,
+            ContentEncoding::Gzip => Some(HeaderValue::from_static("gzip")),
+            ContentEncoding::Deflate => Some(HeaderValue::from_static("deflate")),
         }
     }
 }
@@ -117,11 +117,11 @@ enum More {
 }
 
 impl Compressor {
-    fn new(encoding: Encoding) -> Compressor {
+    fn new(encoding: ContentEncoding) -> Compressor {
         match encoding {
-            Encoding::Identity => Compressor::Identity,
-            Encoding::Gzip => Compressor::Gzip(GzEncoder::new(Vec::new(), Compression::fast())),
-            Encoding::Deflate => Compressor::Deflate(ZlibEncoder::new(Vec::new(), Compression::fast())),
+            ContentEncoding::Identity => Compressor::Identity,
+            ContentEncoding::Gzip => Compressor::Gzip(GzEncoder::new(Vec::new(), Compression::fast())),
+            ContentEncoding::Deflate => Compressor::Deflate(ZlibEncoder::new(Vec::new(), Compression::fast())),
         }
     }
 
@@ -176,19 +176,19 @@ const PLAIN_SAMPLES_INLINE_MAX: usize = 10_000;
 const COMPRESSED_SAMPLES_INLINE_MAX: usize = 2_000;
 
 /// The JSON response, compressed as requested. The caller sets all headers but status, content type and encoding.
-pub(crate) async fn respond(result: ApiResult, encoding: Encoding, pool: &ComputePool) -> Response {
+pub(crate) async fn respond(result: ApiResult, encoding: ContentEncoding, pool: &ComputePool) -> Response {
     let (status, json, memory) = match result {
-        Ok(Answer::Nothing) => return empty(StatusCode::NO_CONTENT),
-        Ok(Answer::Result(result)) => {
+        Ok(ApiResponse::Nothing) => return empty(StatusCode::NO_CONTENT),
+        Ok(ApiResponse::Result(result)) => {
             let outgoing = ValueStream { result, compressor: Compressor::new(encoding), more: More::Follows };
             let Some(body) = stream_result(outgoing, pool.clone()).await else { return failed() };
             return json_response(StatusCode::OK, encoding, body);
         }
-        Ok(Answer::Data(json)) => (StatusCode::OK, json, None),
-        Ok(Answer::Held(json, memory)) => (StatusCode::OK, json, Some(memory)),
+        Ok(ApiResponse::Data(json)) => (StatusCode::OK, json, None),
+        Ok(ApiResponse::Held(json, memory)) => (StatusCode::OK, json, Some(memory)),
         Err(error) => (error.status(), error_json(&error), None),
     };
-    let inline = encoding == Encoding::Identity || json.len() <= INLINE_BYTES_MAX;
+    let inline = encoding == ContentEncoding::Identity || json.len() <= INLINE_BYTES_MAX;
     let packed = move || compress(json, encoding);
     let body = if inline { Some(packed()) } else { pool.run(packed).await };
     match (body, memory) {
@@ -204,7 +204,7 @@ pub(crate) fn respond_short(result: Result<Vec<u8>, ApiError>) -> Response {
         Ok(json) => (StatusCode::OK, json),
         Err(error) => (error.status(), error_json(&error)),
     };
-    json_response(status, Encoding::Identity, Body::from(json))
+    json_response(status, ContentEncoding::Identity, Body::from(json))
 }
 
 /// A body that fits into one piece has a length. Larger ones are streamed, and each piece is created when the one
@@ -237,7 +237,7 @@ async fn stream_result(mut outgoing: ValueStream, pool: ComputePool) -> Option<B
     Some(Body::from_stream(all))
 }
 
-fn json_response(status: StatusCode, encoding: Encoding, body: Body) -> Response {
+fn json_response(status: StatusCode, encoding: ContentEncoding, body: Body) -> Response {
     let mut response = Response::new(body);
     *response.status_mut() = status;
     let headers = response.headers_mut();
@@ -249,12 +249,12 @@ fn json_response(status: StatusCode, encoding: Encoding, body: Body) -> Response
 }
 
 /// Compresses a complete body.
-pub(crate) fn compress(body: Vec<u8>, encoding: Encoding) -> std::io::Result<Vec<u8>> {
+pub(crate) fn compress(body: Vec<u8>, encoding: ContentEncoding) -> std::io::Result<Vec<u8>> {
     Compressor::new(encoding).push(body, More::Ends)
 }
 
 /// A compressed body. Its `Vary` header names `Accept-Encoding`.
-pub(crate) fn compressed(content_type: String, encoding: Encoding, body: Bytes) -> Response {
+pub(crate) fn compressed(content_type: String, encoding: ContentEncoding, body: Bytes) -> Response {
     let mut response = Response::new(Body::from(body));
     let headers = response.headers_mut();
     if let Ok(content_type) = HeaderValue::try_from(content_type) {

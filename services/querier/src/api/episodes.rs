@@ -14,7 +14,7 @@ use storage::{Missing, SelectRequest, Series, Shard, WantedLabels, WantedSamples
 use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::Form;
-use super::global::View;
+use super::global::RequestView;
 use super::query::TRUNCATED;
 use super::{Api, held, params, raw};
 
@@ -77,7 +77,7 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
     let wanted = [(METRIC_NAME, "ALERTS"), (STATE, "firing"), ("alertname", &*name)];
     let matchers = wanted.into_iter().filter(|(_, value)| !value.is_empty());
     let (rule, mut warnings) = RuleFilter::of(api, form, &name).await?;
-    let view = View::of(api, form)?;
+    let view = RequestView::of(api, form)?;
     let mut batches = view.store().select(SelectRequest {
         tenant: view.tenant().clone(),
         range: finder.range,

@@ -19,10 +19,10 @@ use serde_json::json;
 use storage::{LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, SelectionSources};
 use tokio::time::Instant;
 
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
-use super::global::View;
+use super::global::RequestView;
 
 use super::{Api, params, query, reasons};
 
@@ -40,7 +40,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
         b"" => {}
         b"reasons" => {
             let data = json!({ "reasons": why_empty(api, form, &expr, at, deadline).await? });
-            return Ok(Answer::data(|out| put_tree(out, &data)));
+            return Ok(ApiResponse::data(|out| put_tree(out, &data)));
         }
         _ => return Err(ApiError::parameter("only", "expected reasons")),
     }
@@ -52,7 +52,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let mut explained = Vec::with_capacity(parts.len());
     let mut warnings = Vec::new();
     for part in parts {
-        let view = View::of(api, form)?;
+        let view = RequestView::of(api, form)?;
         let sources = SelectionSources::new();
         let store = Arc::new(CountingStore { store: view.store().clone(), sources: sources.clone() });
         let params = query::query_params(api, form, QueryParams::instant(at))?;
@@ -70,7 +70,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     data["reasons"] = if is_empty { why_empty(api, form, &expr, at, deadline).await? } else { json!([]) };
     data["parts"] = explained.into();
     let warnings = if has_range { of_whole } else { warnings };
-    Ok(Answer::with_warnings(warnings, |out| put_tree(out, &data)))
+    Ok(ApiResponse::with_warnings(warnings, |out| put_tree(out, &data)))
 }
 
 async fn why_empty(
@@ -80,7 +80,7 @@ async fn why_empty(
     at: TimestampMs,
     deadline: Instant,
 ) -> Result<serde_json::Value, ApiError> {
-    let view = View::of(api, form)?;
+    let view = RequestView::of(api, form)?;
     let inquiry = reasons::inquiry(api, form, &view, &view.evaluator(&query::evaluator(api, form)?), deadline)?;
     let text = String::from_utf8_lossy(form.get("query"));
     let names = if text.contains("alertname") { alert_names(api, form, deadline).await } else { None };

@@ -6,7 +6,7 @@ use json::{put_list, put_text};
 use promql::functions::FUNCTIONS;
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 
 type Features = BTreeMap<String, BTreeMap<String, bool>>;
 
@@ -72,7 +72,7 @@ pub(crate) fn features(api: &Api) -> ApiResult {
     if all.get("prometheus").and_then(|features| features.get("agent_mode")) == Some(&true) {
         all.retain(|area, _| !area.starts_with("promql"));
     }
-    Ok(Answer::data(|out| {
+    Ok(ApiResponse::data(|out| {
         put_list(out, b"{}", &all, |out, (area, features)| {
             put_text(out, area);
             out.push(b':');

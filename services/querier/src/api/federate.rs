@@ -25,10 +25,10 @@ use process::clock;
 use promql_engine::{QueryError, Reservation};
 use storage::{Chunk, ChunkEncoding, Missing, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 
-use super::answer::{self, Encoding};
+use super::answer::{self, ContentEncoding};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::global::View;
+use super::global::RequestView;
 use super::{Api, held, method_not_allowed};
 
 /// The label that names a target. If a series lacks it, the body has it with an empty value, so that the scraping
@@ -98,7 +98,7 @@ async fn federate(api: &Api, request: &Parts) -> Response {
         Err(error) => return error_response(error.status(), &error.text),
     };
     let accept = request.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("");
-    let encoding = Encoding::of_request(&request.headers);
+    let encoding = ContentEncoding::of_request(&request.headers);
     let response = async {
         let response = respond(api, &form, selectors(api, &form).await?, accept, encoding);
         let late = |_| ApiError::new(ErrorType::Timeout, "federation timed out");
@@ -136,12 +136,12 @@ async fn respond(
     form: &Form,
     sets: Vec<Vec<Matcher>>,
     accept: &str,
-    encoding: Encoding,
+    encoding: ContentEncoding,
 ) -> Result<Response, ApiError> {
     let now = clock::now();
     let mut newest = Vec::new();
     let memory = api.reservation(&form.caller);
-    let view = View::in_scope(api, form, ViewScope::Federation)?;
+    let view = RequestView::in_scope(api, form, ViewScope::Federation)?;
     let missing = Missing::new();
     for set in sets {
         newest.extend(select(api, &view, set, now, &memory, &missing).await?);
@@ -172,7 +172,7 @@ async fn respond(
 
 async fn select(
     api: &Api,
-    view: &View,
+    view: &RequestView,
     matchers: Vec<Matcher>,
     now: TimestampMs,
     memory: &Reservation,

@@ -17,7 +17,7 @@ use tenant_access::Caller;
 
 use super::Api;
 use super::error::ApiError;
-use super::origin::Origin;
+use super::origin::QueryOrigin;
 
 /// Maximum number of parameters in a URL or a body. Each takes many times the memory of its text. Prometheus allows
 /// half as many.
@@ -31,14 +31,14 @@ impl Api {
     /// Reads the parameters of a request, and reserves their memory.
     pub(super) async fn read_form(&self, request: &Parts, body: Body) -> Result<Form, ApiError> {
         let has_body = matches!(request.method, Method::POST | Method::PUT) && !body.is_end_stream();
-        let form = match request.headers.get(header::CONTENT_TYPE).filter(|_| has_body).and_then(Encoding::of) {
+        let form = match request.headers.get(header::CONTENT_TYPE).filter(|_| has_body).and_then(FormEncoding::of) {
             None => Form::of_request(request, None),
-            Some(Encoding::Url) => Form::of_request(request, Some(&self.read_form_body(request, body).await?[..])),
+            Some(FormEncoding::Url) => Form::of_request(request, Some(&self.read_form_body(request, body).await?[..])),
             // Prometheus ignores it there, so prom-label-proxy does not add its matcher to the parts.
-            Some(Encoding::Multipart { .. }) if request.uri.path() == "/api/v1/series" => {
+            Some(FormEncoding::Multipart { .. }) if request.uri.path() == "/api/v1/series" => {
                 Form::of_request(request, None)
             }
-            Some(Encoding::Multipart { boundary }) => {
+            Some(FormEncoding::Multipart { boundary }) => {
                 let body = self.read_form_body(request, body).await?;
                 let mut form = Form::of_request(request, None);
                 form.add_parts(body, boundary).await;
@@ -70,22 +70,22 @@ impl Api {
 
 /// The encoding of a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Encoding {
+pub(crate) enum FormEncoding {
     /// Like the query of a URL.
     Url,
     /// In parts, separated by `boundary`.
     Multipart { boundary: String },
 }
 
-impl Encoding {
+impl FormEncoding {
     /// The encoding for a `Content-Type`; `None` if it is not that of a form.
-    pub(crate) fn of(content_type: &HeaderValue) -> Option<Encoding> {
+    pub(crate) fn of(content_type: &HeaderValue) -> Option<FormEncoding> {
         let content_type = content_type.to_str().ok()?;
         let media_type = content_type.split(';').next()?.trim();
         if media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
-            return Some(Encoding::Url);
+            return Some(FormEncoding::Url);
         }
-        multer::parse_boundary(content_type).ok().map(|boundary| Encoding::Multipart { boundary })
+        multer::parse_boundary(content_type).ok().map(|boundary| FormEncoding::Multipart { boundary })
     }
 }
 
@@ -100,7 +100,7 @@ pub(crate) struct Form {
     /// The request has `Cache-Control: no-store`.
     pub(crate) no_store: bool,
     pub(crate) caller: Caller,
-    pub(crate) origin: Origin,
+    pub(crate) origin: QueryOrigin,
     /// For the parameters and what is parsed from them, until the request ends.
     pub(crate) reservations: parking_lot::Mutex<Vec<limits::Reservation>>,
 }
@@ -112,7 +112,7 @@ impl Form {
         Form {
             no_store: super::cached::says_no_store(&request.headers),
             caller: Caller::of(&request.extensions),
-            origin: Origin::of(request),
+            origin: QueryOrigin::of(request),
             ..form
         }
     }
@@ -121,7 +121,7 @@ impl Form {
     pub(crate) fn parse(path: &str, query: &str, body: Option<&[u8]>) -> Form {
         let path = path.to_owned();
         let caller = Caller::of(&Extensions::new());
-        let origin = Origin::default();
+        let origin = QueryOrigin::default();
         let mut form = Form {
             pairs: Vec::new(),
             url: 0..0,
@@ -249,7 +249,7 @@ mod tests {
     #[tokio::test]
     async fn multipart_parameters_come_last_without_files() {
         let content_type = HeaderValue::from_static("multipart/form-data; boundary=XX");
-        let Some(Encoding::Multipart { boundary }) = Encoding::of(&content_type) else { panic!("parts") };
+        let Some(FormEncoding::Multipart { boundary }) = FormEncoding::of(&content_type) else { panic!("parts") };
         let part =
             |about: &str, value: &str| format!("--XX\r\nContent-Disposition: form-data; {about}\r\n\r\n{value}\r\n");
         let body =

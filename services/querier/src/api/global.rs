@@ -9,13 +9,13 @@ use model::TenantId;
 use storage::Queryable;
 use tenant_access::Caller;
 
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::{Api, across, params};
 
 /// What one request reads: its tenants in the cluster, and the external sources.
-pub(crate) struct View {
+pub(crate) struct RequestView {
     store: Arc<dyn Queryable>,
     caller: Caller,
     global: GlobalView,
@@ -23,12 +23,12 @@ pub(crate) struct View {
     partial_response: Option<bool>,
 }
 
-impl View {
-    pub(crate) fn of(api: &Api, form: &Form) -> Result<View, ApiError> {
-        View::in_scope(api, form, scope(form)?)
+impl RequestView {
+    pub(crate) fn of(api: &Api, form: &Form) -> Result<RequestView, ApiError> {
+        RequestView::in_scope(api, form, scope(form)?)
     }
 
-    pub(crate) fn in_scope(api: &Api, form: &Form, scope: ViewScope) -> Result<View, ApiError> {
+    pub(crate) fn in_scope(api: &Api, form: &Form, scope: ViewScope) -> Result<RequestView, ApiError> {
         let global = global_view(api, &form.caller, scope);
         let store = across::store(api, &form.caller, Arc::new(global.clone()));
         let caller = form.caller.clone();
@@ -36,12 +36,12 @@ impl View {
             b"" => api.options.partial_response,
             _ => Some(is_on(form, "partial_response")?),
         };
-        Ok(View { store, caller, global, partial_response })
+        Ok(RequestView { store, caller, global, partial_response })
     }
 
     /// Reads only these tenants of the caller, and adds `__tenant_id__` even if there is one.
-    pub(crate) fn federated(self, sources: Vec<NamedTenant>) -> View {
-        View { store: Arc::new(AcrossTenants::new(Arc::new(self.global.clone()), sources)), ..self }
+    pub(crate) fn federated(self, sources: Vec<NamedTenant>) -> RequestView {
+        RequestView { store: Arc::new(AcrossTenants::new(Arc::new(self.global.clone()), sources)), ..self }
     }
 
     pub(crate) fn store(&self) -> &Arc<dyn Queryable> {
@@ -114,5 +114,5 @@ pub(crate) fn is_on(form: &Form, name: &str) -> Result<bool, ApiError> {
 pub(crate) fn stores(api: &Api) -> ApiResult {
     let status = api.options.external.endpoints.as_ref().map(|endpoints| endpoints.status());
     let (data, warnings) = status.unwrap_or_else(|| (serde_json::json!({}), Vec::new()));
-    Ok(Answer::with_warnings(warnings, |out| put_tree(out, &data)))
+    Ok(ApiResponse::with_warnings(warnings, |out| put_tree(out, &data)))
 }

@@ -6,7 +6,7 @@ use promql_engine::Reservation;
 use tenant_access::Caller;
 
 use super::Api;
-use super::answer::{Answer, ApiResult, enveloped};
+use super::answer::{ApiResponse, ApiResult, enveloped};
 
 /// What the allocator and a growing list add to each item.
 const ITEM_BYTES: usize = 48;
@@ -42,7 +42,7 @@ pub(crate) fn list<T>(
         out.push(b']');
     });
     outcome?;
-    Ok(Answer::Held(json, memory))
+    Ok(ApiResponse::Held(json, memory))
 }
 
 /// Builds a response of about `bytes`. A large one is reserved first, and written on the pool.
@@ -54,7 +54,7 @@ pub(crate) async fn estimated(
     put: impl FnOnce(&mut Vec<u8>) + Send + 'static,
 ) -> ApiResult {
     if bytes <= SMALL_BYTES_MAX {
-        return Ok(Answer::with_warnings(warnings, put));
+        return Ok(ApiResponse::with_warnings(warnings, put));
     }
     let memory = api.reservation(caller);
     memory.grow_to(bytes as u64)?;
@@ -64,19 +64,19 @@ pub(crate) async fn estimated(
             put(out);
         });
         memory.grow_to(json.len() as u64)?;
-        Ok(Answer::Held(json, memory))
+        Ok(ApiResponse::Held(json, memory))
     };
     api.compute(write).await?
 }
 
 /// Counts a response that was built without a reservation. Building it involves no await, so at most one response per
 /// thread is uncounted.
-pub(crate) fn count(api: &Api, caller: &Caller, answer: Answer) -> ApiResult {
+pub(crate) fn count(api: &Api, caller: &Caller, answer: ApiResponse) -> ApiResult {
     match answer {
-        Answer::Data(json) if json.len() > SMALL_BYTES_MAX => {
+        ApiResponse::Data(json) if json.len() > SMALL_BYTES_MAX => {
             let memory = api.reservation(caller);
             memory.keep(json.len() as u64)?;
-            Ok(Answer::Held(json, memory))
+            Ok(ApiResponse::Held(json, memory))
         }
         other => Ok(other),
     }

@@ -10,7 +10,7 @@ use role_api::{RejectedMetric, TenantStatus};
 use tenants::TenantsFile;
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::form::Form;
 
 /// Maximum number of rejected metrics that are listed for a tenant.
@@ -55,7 +55,7 @@ pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
         }
         out.push(b'}');
     };
-    Ok(Answer::with_warnings(warnings, put))
+    Ok(ApiResponse::with_warnings(warnings, put))
 }
 
 /// One status for each tenant that is `listed` or `held`.

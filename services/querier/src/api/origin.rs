@@ -5,7 +5,7 @@ use json::put_text;
 use server::{RequestClient, short_header};
 
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Origin {
+pub(crate) struct QueryOrigin {
     pub(crate) client: RequestClient,
     /// The dashboard and the panel, from Grafana's headers.
     pub(crate) dashboard: Option<String>,
@@ -16,10 +16,10 @@ pub(crate) struct Origin {
     pub(crate) has_origin_header: bool,
 }
 
-impl Origin {
-    pub(crate) fn of(request: &Parts) -> Origin {
+impl QueryOrigin {
+    pub(crate) fn of(request: &Parts) -> QueryOrigin {
         let headers = &request.headers;
-        Origin {
+        QueryOrigin {
             client: RequestClient::of(headers, &request.extensions),
             dashboard: short_header(headers, "x-dashboard-uid"),
             panel: short_header(headers, "x-panel-id"),

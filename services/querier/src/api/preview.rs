@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use super::answer::ApiResult;
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::global::View;
+use super::global::RequestView;
 use super::queries::Execution;
 use super::rules::{put_map, put_member};
 use super::{Api, held, params, query, reasons, usage};
@@ -41,7 +41,7 @@ const MISSING_MAX: usize = 100;
 struct Run<'a> {
     api: &'a Api,
     form: &'a Form,
-    view: View,
+    view: RequestView,
     evaluator: Evaluator,
     group: Arc<GroupDefinition>,
     /// The first and the last evaluation.
@@ -63,7 +63,7 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let group = Arc::new(load(api, form).await?);
     let (first, last) = evaluation_times(form, group.interval)?;
-    let mut view = View::of(api, form)?;
+    let mut view = RequestView::of(api, form)?;
     if group.is_federated() {
         view = view.federated(sources(api, form, &group)?);
     }

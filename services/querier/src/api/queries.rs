@@ -22,10 +22,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
-use super::origin::Origin;
+use super::origin::QueryOrigin;
 pub use peers::QueryListsService;
 pub(crate) use slow_log::SlowLog;
 
@@ -40,7 +40,7 @@ const RUNNING_MAX: usize = 1000;
 /// Maximum number of concurrent requests that call the other queriers. Protects memory.
 const FAN_OUTS_MAX: usize = 4;
 
-pub(crate) struct Queries {
+pub(crate) struct QueryTracker {
     tenants: Tenants,
     /// Hashes query numbers into ids. Consecutive ids would show a tenant how many queries others have, and be equal on
     /// two queriers.
@@ -72,7 +72,7 @@ pub(crate) struct Execution {
     /// From the start to the end; 0 for an instant query.
     pub(crate) range: DurationMs,
     pub(crate) step: DurationMs,
-    pub(crate) origin: Origin,
+    pub(crate) origin: QueryOrigin,
 }
 
 struct RunningQuery {
@@ -96,12 +96,12 @@ struct Totals {
 }
 
 /// Ends the entry of a query, also if its client disconnects.
-struct Entry<'a>(&'a Queries, u64);
+struct Entry<'a>(&'a QueryTracker, u64);
 
-impl Queries {
-    pub(crate) fn new(tenants: Tenants, slow_log: SlowLog) -> Queries {
+impl QueryTracker {
+    pub(crate) fn new(tenants: Tenants, slow_log: SlowLog) -> QueryTracker {
         let fan_outs = FairSemaphore::new(FAN_OUTS_MAX, tenants.clone());
-        Queries { tenants, ids: RandomState::new(), lists: Mutex::default(), slow_log, fan_outs }
+        QueryTracker { tenants, ids: RandomState::new(), lists: Mutex::default(), slow_log, fan_outs }
     }
 
     /// Lists the query while `evaluation` runs. `None` if it was cancelled.
@@ -269,7 +269,7 @@ impl Drop for Entry<'_> {
 pub(crate) async fn list(api: &Api, form: &Form) -> ApiResult {
     match &api.options.receivers.peers {
         Some(others) => peers::list(api, others, &form.caller).await,
-        None => Ok(Answer::data(|out| api.queries.put(out, &form.caller, LISTED_MAX))),
+        None => Ok(ApiResponse::data(|out| api.queries.put(out, &form.caller, LISTED_MAX))),
     }
 }
 
@@ -280,7 +280,7 @@ pub(crate) async fn cancel(api: &Api, form: &Form) -> ApiResult {
     }
     match form.path().rsplit('/').nth(1).and_then(|id| id.parse().ok()) {
         Some(id) if api.queries.cancel(&form.caller, id) || peers::cancel(api, &form.caller, id).await? => {
-            Ok(Answer::Nothing)
+            Ok(ApiResponse::Nothing)
         }
         _ => Err(ApiError::new(ErrorType::NotFound, "no such query is running")),
     }
@@ -293,7 +293,7 @@ mod tests {
 
     use super::*;
 
-    fn listed(queries: &Queries, caller: &Caller) -> Value {
+    fn listed(queries: &QueryTracker, caller: &Caller) -> Value {
         let mut out = Vec::new();
         queries.put(&mut out, caller, LISTED_MAX);
         serde_json::from_slice(&out).unwrap()
@@ -301,7 +301,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_running_query_is_listed_can_be_cancelled_and_counts_afterwards() {
-        let queries = Queries::new(Tenants::default(), SlowLog::default());
+        let queries = QueryTracker::new(Tenants::default(), SlowLog::default());
         let caller = &Caller::for_tests(&["anonymous"], true);
         let cancel = async {
             tokio::time::sleep(Duration::from_secs(3)).await;
@@ -338,13 +338,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_query_shows_its_slowest_request_and_the_page_is_not_ranked() {
-        let queries = Queries::new(Tenants::default(), SlowLog::default());
+        let queries = QueryTracker::new(Tenants::default(), SlowLog::default());
         let caller = &Caller::for_tests(&["anonymous"], true);
         let run = async |text, seconds, headers: &[(&str, &str)]| {
             let peer = axum::extract::ConnectInfo(std::net::SocketAddr::from(([10, 0, 0, 7], 1)));
             let request = axum::http::Request::get("/").extension(peer);
             let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-            let origin = Origin::of(&request.body(()).unwrap().into_parts().0);
+            let origin = QueryOrigin::of(&request.body(()).unwrap().into_parts().0);
             let execution = Execution { range: DurationMs::mins(60), step: DurationMs::secs(15), origin };
             let evaluation = tokio::time::sleep(Duration::from_secs(seconds));
             queries.run(caller, text, execution, QueryProgress::default(), evaluation).await;
@@ -361,8 +361,10 @@ mod tests {
 
     #[test]
     fn a_tenant_sees_and_cancels_only_its_own_queries() {
-        let queries =
-            Queries::new(Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() }), SlowLog::default());
+        let queries = QueryTracker::new(
+            Tenants::new(TenantsFile { enabled: true, ..TenantsFile::default() }),
+            SlowLog::default(),
+        );
         let [a, b, both] = &[&["a"][..], &["b"], &["a", "b"]].map(|names| Caller::for_tests(names, false));
         let operator = &Caller::for_tests(&["anonymous"], true);
         let mut running = [a, both].map(|caller| {

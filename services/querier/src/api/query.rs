@@ -11,10 +11,10 @@ use promql::{ParseErrors, tree_json};
 use promql_engine::{Limits, QueryError, QueryParams, QueryStats, Severity, StepStats, Value};
 use tokio::time::Instant;
 
-use super::answer::{Answer, ApiResult, put_envelope_end};
+use super::answer::{ApiResponse, ApiResult, put_envelope_end};
 use super::error::ApiError;
 use super::form::Form;
-use super::global::View;
+use super::global::RequestView;
 use super::queries::Execution;
 use super::result::{HistogramForm, ResultJson};
 use super::{Api, across, params};
@@ -136,7 +136,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let tenant = form.caller.account();
     let text = params.text.clone();
     let progress = evaluator::QueryProgress::default();
-    let view = View::of(api, form)?;
+    let view = RequestView::of(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
     let evaluation = async {
@@ -185,7 +185,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     }
     tail.push(b'}');
     put_envelope_end(&mut tail, &warnings, &infos);
-    Ok(Answer::Result(Box::new(ResultJson::new(result.value, histograms, tail).holding(memory))))
+    Ok(ApiResponse::Result(Box::new(ResultJson::new(result.value, histograms, tail).holding(memory))))
 }
 
 /// Truncates the value to `limit` series and returns whether it had more. Scalars and strings have no series.
@@ -274,7 +274,7 @@ fn put_step_counts(out: &mut Vec<u8>, name: &str, counts: &[u64], start: i64, st
 
 /// The endpoint `format_query`.
 pub(crate) async fn format(api: &Api, form: &Form) -> ApiResult {
-    let print = |expr: Expr| Answer::data(|out| put_text(out, &promql::pretty(&expr)));
+    let print = |expr: Expr| ApiResponse::data(|out| put_text(out, &promql::pretty(&expr)));
     with_query(api, form, PRINTED_TOKEN_BYTES, print).await?.map_err(|e| ApiError::parameter("query", e))
 }
 
@@ -282,7 +282,7 @@ pub(crate) async fn format(api: &Api, form: &Form) -> ApiResult {
 pub(crate) async fn parse(api: &Api, form: &Form) -> ApiResult {
     let print = |expr: Expr| {
         let tree = tree_json(&expr).map_err(ApiError::internal)?;
-        Ok(Answer::data(|out| put_tree(out, &tree)))
+        Ok(ApiResponse::data(|out| put_tree(out, &tree)))
     };
     with_query(api, form, PRINTED_TOKEN_BYTES, print).await?.map_err(|e| ApiError::parameter("query", e))?
 }
@@ -297,12 +297,12 @@ pub(crate) async fn exemplars(api: &Api, form: &Form) -> ApiResult {
     let mut matcher_sets = Vec::new();
     selectors(&expr, &mut matcher_sets);
     if matcher_sets.is_empty() {
-        return Ok(Answer::Nothing);
+        return Ok(ApiResponse::Nothing);
     }
     let Some(source) = &api.sources.exemplars else { return Err(ApiError::missing("exemplars in this role")) };
     super::usage::record_lookup(api, form, &matcher_sets, params::range(start, end));
     let found = across::exemplars(api, form, &**source, params::range(start, end), matcher_sets).await?;
-    Ok(Answer::data(|out| put_list(out, b"[]", &found, put_exemplars)))
+    Ok(ApiResponse::data(|out| put_list(out, b"[]", &found, put_exemplars)))
 }
 
 fn put_exemplars(out: &mut Vec<u8>, series: &ExemplarSeries) {

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::error::ApiError;
 use super::form::Form;
-use super::global::View;
+use super::global::RequestView;
 use super::{Api, query};
 
 /// The JSON of a reason or a fix without its texts.
@@ -19,7 +19,7 @@ const ITEM_BYTES: usize = 100;
 pub(super) fn inquiry(
     api: &Api,
     form: &Form,
-    view: &View,
+    view: &RequestView,
     evaluator: &Evaluator,
     deadline: Instant,
 ) -> Result<Inquiry, ApiError> {

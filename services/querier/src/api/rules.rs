@@ -10,7 +10,7 @@ use rules::{Alert, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus,
 use sha2::{Digest, Sha256};
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
 use super::{held, params, reasons};
@@ -236,7 +236,7 @@ pub(crate) async fn alertmanagers(api: &Api, form: &Form) -> ApiResult {
             all.extend(own);
         }
     }
-    Ok(Answer::with_warnings(warnings, |out| {
+    Ok(ApiResponse::with_warnings(warnings, |out| {
         let put_url = |out: &mut Vec<u8>, url: &String| {
             out.extend_from_slice(b"{\"url\":");
             put_text(out, url);

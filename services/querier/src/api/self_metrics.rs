@@ -8,7 +8,7 @@ use regexp::Regexp;
 use serde_json::{Value, json};
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
 
@@ -21,7 +21,7 @@ pub(crate) async fn self_metrics(api: &Api, form: &Form) -> ApiResult {
     let filter = filter.await?.map_err(|error| ApiError::bad_data(format!("invalid metric_name_pattern: {error}")))?;
     let metrics = api.sources.process.metrics.clone();
     let json = api.compute(move || families(&metrics.encode(), &filter).map(|all| all.to_string())).await??;
-    Ok(Answer::data(|out| out.extend_from_slice(json.as_bytes())))
+    Ok(ApiResponse::data(|out| out.extend_from_slice(json.as_bytes())))
 }
 
 struct Family {

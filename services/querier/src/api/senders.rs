@@ -6,7 +6,7 @@ use receivers::WriteConnection;
 use serde_json::{Value, json};
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::form::Form;
 
 pub(crate) async fn senders(api: &Api, form: &Form) -> ApiResult {
@@ -24,7 +24,7 @@ pub(crate) async fn senders(api: &Api, form: &Form) -> ApiResult {
         put_list(out, b"[]", connections.worst_first(), |out, connection| put_tree(out, &as_json(connection)));
         out.push(b'}');
     };
-    api.compute(move || Answer::with_warnings(warnings, put)).await
+    api.compute(move || ApiResponse::with_warnings(warnings, put)).await
 }
 
 fn as_json(connection: &WriteConnection) -> Value {

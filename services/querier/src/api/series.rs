@@ -11,7 +11,7 @@ use super::Api;
 use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::Form;
-use super::global::View;
+use super::global::RequestView;
 use super::held;
 use super::params;
 use super::query::TRUNCATED;
@@ -30,7 +30,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let (start, end) = params::start_and_end(form)?;
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
     let mut found = SelectedSeries { series: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
-    let view = View::of(api, form)?;
+    let view = RequestView::of(api, form)?;
     let missing = Missing::new();
     let range = params::range(start, end);
     super::usage::record_lookup(api, form, &sets, range);
@@ -92,7 +92,7 @@ enum Truncation {
 /// Adds the labels of the selected series to `found`, and what could not be read to `missing`.
 async fn select(
     api: &Api,
-    view: &View,
+    view: &RequestView,
     matchers: Vec<Matcher>,
     range: TimeRange,
     truncation: Truncation,
@@ -139,7 +139,7 @@ async fn select(
 pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let query = label_query(api, form, limit).await?;
-    let view = View::of(api, form)?;
+    let view = RequestView::of(api, form)?;
     let found = view.store().label_names(query).await?;
     view.check(&found.warnings)?;
     texts(api, form, found.values, found.warnings, limit).await
@@ -158,7 +158,7 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
     }
     let limit = params::limit(form)?;
     let query = label_query(api, form, limit).await?;
-    let view = View::of(api, form)?;
+    let view = RequestView::of(api, form)?;
     let found = view.store().label_values(&name, query).await?;
     view.check(&found.warnings)?;
     texts(api, form, found.values, found.warnings, limit).await

@@ -11,7 +11,7 @@ use process::task;
 use tenant_access::{Caller, Denial};
 
 use super::Api;
-use super::answer::{Answer, ApiResult, enveloped, respond_short};
+use super::answer::{ApiResponse, ApiResult, enveloped, respond_short};
 use super::error::ApiError;
 use super::form::Form;
 use super::params;
@@ -175,7 +175,7 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
         ("minTime", Member::Int(status.mint.map_or(i64::MAX, |t| t.0))),
         ("maxTime", Member::Int(status.maxt.map_or(i64::MIN, |t| t.0))),
     ];
-    Ok(Answer::with_warnings(warnings, |out| {
+    Ok(ApiResponse::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"headStats\":");
         put_object(out, &head);
         put_ranking(out, "seriesCountByMetricName", &status.series_by_metric, limit);
@@ -189,7 +189,7 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
 /// The endpoint `status/tsdb/blocks`.
 pub(crate) async fn blocks(api: &Api, form: &Form) -> ApiResult {
     let WithWarnings { value: blocks, warnings } = api.sources.status.blocks(form.caller.tenant()?).await;
-    Ok(Answer::with_warnings(warnings, |out| {
+    Ok(ApiResponse::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"blocks\":");
         put_list(out, b"[]", &blocks, |out, block| out.extend_from_slice(block.as_bytes()));
         out.push(b'}');
@@ -213,7 +213,7 @@ pub(crate) fn wal_replay(api: &Api) -> ApiResult {
         ("max", Member::Uint(replay.max)),
         ("current", Member::Uint(replay.current)),
     ];
-    Ok(Answer::data(|out| put_object(out, &members)))
+    Ok(ApiResponse::data(|out| put_object(out, &members)))
 }
 
 pub(crate) fn notifications(source: &dyn ProcessSource) -> Data {

@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use target_status::ScrapeDetails;
 
 use super::Api;
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::params;
@@ -43,7 +43,7 @@ fn bounded<'a>(form: &'a Form, name: &str, bytes_max: usize) -> Result<&'a [u8],
 pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
     let WithWarnings { value: mut pools, warnings } = source(api)?.scrape_pools(form.caller.tenants()).await;
     pools.sort_unstable();
-    Ok(Answer::with_warnings(warnings, |out| {
+    Ok(ApiResponse::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"scrapePools\":");
         put_texts(out, &pools);
         out.push(b'}');
@@ -74,7 +74,7 @@ pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
         snapshot.dropped = shown;
         match_count = Some(count);
     }
-    Ok(Answer::with_warnings(warnings, |out| {
+    Ok(ApiResponse::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"activeTargets\":");
         put_list(out, b"[]", &snapshot.active, |out, target| put_active(out, target, with_discovered));
         out.extend_from_slice(b",\"droppedTargets\":");
@@ -195,7 +195,7 @@ pub(crate) async fn next_scrape(api: &Api, form: &Form) -> ApiResult {
     let answer = tokio::time::timeout(timeout, source(api)?.next_scrape(form.caller.tenants(), request)).await;
     match answer.map_err(late)? {
         WithWarnings { value: Some(scrape), .. } => {
-            api.compute(move || Answer::data(|out| put_tree(out, &json!(scrape)))).await
+            api.compute(move || ApiResponse::data(|out| put_tree(out, &json!(scrape)))).await
         }
         WithWarnings { warnings, .. } if warnings.is_empty() => {
             Err(ApiError::bad_data("no active target has this scrapePool and these labels"))
@@ -289,7 +289,7 @@ pub(crate) async fn target_metadata(api: &Api, form: &Form) -> ApiResult {
         found.truncate(up_to_target_end(&found, limit));
     }
     let put = |out: &mut Vec<u8>, m: &TargetMetadata| put_target_metadata(out, m, named.is_none());
-    Ok(Answer::with_warnings(warnings, |out| put_list(out, b"[]", &found, put)))
+    Ok(ApiResponse::with_warnings(warnings, |out| put_list(out, b"[]", &found, put)))
 }
 
 /// As in Prometheus, the limit applies to whole targets: the metadata of the last one is complete.
@@ -335,7 +335,7 @@ pub(crate) async fn metadata(api: &Api, form: &Form) -> ApiResult {
     let bound = |n: Option<i64>| n.and_then(|n| usize::try_from(n).ok());
     let families_max = bound(limit).unwrap_or(usize::MAX);
     let per_family_max = bound(per_family).filter(|n| *n > 0).unwrap_or(usize::MAX);
-    Ok(Answer::data(|out| {
+    Ok(ApiResponse::data(|out| {
         put_list(out, b"{}", found.iter().take(families_max), |out, (family, all)| {
             put_text(out, family);
             out.push(b':');
@@ -359,7 +359,7 @@ pub(crate) async fn relabel_steps(api: &Api, form: &Form) -> ApiResult {
     let rules = rules.ok_or_else(|| no_rules(&pool, &warnings))?;
     let mut builder = LabelsBuilder::from_labels(&labels);
     let mut keeps = true;
-    Ok(Answer::with_warnings(warnings, |out| {
+    Ok(ApiResponse::with_warnings(warnings, |out| {
         out.extend_from_slice(b"{\"steps\":");
         put_list(out, b"[]", &rules, |out, rule| {
             keeps = keeps && relabel::process(std::slice::from_ref(rule), &mut builder) == Verdict::Keep;

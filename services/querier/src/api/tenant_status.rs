@@ -7,14 +7,14 @@ use std::collections::BTreeMap;
 use model::DurationMs;
 use tenant_access::Caller;
 
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::{Api, status};
 use crate::{PublicSettings, RuntimeInfo};
 
 pub(crate) fn config(api: &Api, caller: &Caller) -> ApiResult {
     let source = &*api.sources.status;
     if caller.is_operator() {
-        return status::config(source).map(Answer::Data);
+        return status::config(source).map(ApiResponse::Data);
     }
     let PublicSettings { scrape_interval, scrape_timeout, evaluation_interval, .. } = source.public_settings();
     let mut yaml = format!(
@@ -29,21 +29,21 @@ pub(crate) fn config(api: &Api, caller: &Caller) -> ApiResult {
     for label in external.iter() {
         yaml.push_str(&format!("    {}: {}\n", quoted(label.name), quoted(label.value)));
     }
-    Ok(Answer::Data(status::config_data(&yaml)))
+    Ok(ApiResponse::Data(status::config_data(&yaml)))
 }
 
 pub(crate) fn flags(api: &Api, caller: &Caller) -> ApiResult {
     if caller.is_operator() {
-        return status::flags(&*api.sources.status).map(Answer::Data);
+        return status::flags(&*api.sources.status).map(ApiResponse::Data);
     }
     let retention = retention(api, caller).unwrap_or(DurationMs::ZERO);
     let flags = BTreeMap::from([("storage.tsdb.retention.time".to_owned(), retention.to_string())]);
-    Ok(Answer::Data(status::flags_data(&flags)))
+    Ok(ApiResponse::Data(status::flags_data(&flags)))
 }
 
 pub(crate) fn runtime_info(api: &Api, caller: &Caller) -> ApiResult {
     if caller.is_operator() {
-        return status::runtime_info(&*api.sources.status).map(Answer::Data);
+        return status::runtime_info(&*api.sources.status).map(ApiResponse::Data);
     }
     let full = api.sources.status.runtime_info();
     let reduced = RuntimeInfo {
@@ -55,7 +55,7 @@ pub(crate) fn runtime_info(api: &Api, caller: &Caller) -> ApiResult {
         storage_retention: retention(api, caller).map(|retention| retention.to_string()).unwrap_or_default(),
         ..RuntimeInfo::default()
     };
-    Ok(Answer::Data(status::runtime_info_data(&reduced)))
+    Ok(ApiResponse::Data(status::runtime_info_data(&reduced)))
 }
 
 /// The shortest retention of the caller's tenants. `None` is no limit.

@@ -13,7 +13,7 @@ use role_api::HeadCardinality;
 use storage::{LabelQuery, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 use usage::{MetricReport, ReadTimes, StoredMetric, UsageQuery, UsageSource, Uses};
 
-use super::answer::{Answer, ApiResult};
+use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::{Api, held, params};
@@ -131,7 +131,7 @@ async fn answer(api: &Api, form: &Form, question: UsageQuery, deadline: Instant)
     warnings.sort_unstable();
     warnings.dedup();
     let json = serde_json::to_vec(&report).map_err(ApiError::internal)?;
-    Ok(Answer::with_warnings(warnings, |out| out.extend_from_slice(&json)))
+    Ok(ApiResponse::with_warnings(warnings, |out| out.extend_from_slice(&json)))
 }
 
 /// Looks up the metrics that selectors without a name match. Without a complete result, the selectors count for all

@@ -12,7 +12,7 @@ use read_protocol::remote_read::{self, RemoteReadRequest, ResponseType};
 use read_protocol::{DecodeError, RawSeries};
 use serde_json::{Value, json};
 
-use crate::client::{self, HttpAnswer};
+use crate::client::{self, HttpResponse};
 use crate::sources::FakeProcess;
 use crate::store::MemoryStore;
 use crate::{global_view, start_process, start_with};
@@ -69,7 +69,7 @@ fn joined(mut parts: Vec<Found>) -> Vec<Found> {
     parts
 }
 
-fn received(answer: &HttpAnswer) -> Vec<Found> {
+fn received(answer: &HttpResponse) -> Vec<Found> {
     let mut found = Vec::new();
     let each = |query, series: RawSeries| {
         found.push((query, series.labels.clone(), points(&series)));
@@ -82,7 +82,7 @@ fn received(answer: &HttpAnswer) -> Vec<Found> {
     found
 }
 
-fn check_samples(case: &Value, answer: &HttpAnswer) {
+fn check_samples(case: &Value, answer: &HttpResponse) {
     let mut expected = Vec::new();
     for (query, result) in (0..).zip(list(&case["results"])) {
         expected.extend(list(result).map(|series| (query, labels(series), recorded_points(series))));
@@ -98,7 +98,7 @@ fn check_samples(case: &Value, answer: &HttpAnswer) {
     assert_eq!(found, expected, "{}", case["id"]);
 }
 
-fn check_chunks(case: &Value, answer: &HttpAnswer) {
+fn check_chunks(case: &Value, answer: &HttpResponse) {
     let mut expected = Vec::new();
     let mut counts = 0;
     for frame in list(&case["frames"]) {
@@ -183,10 +183,10 @@ async fn stored_series_have_no_external_labels_and_come_in_shards() {
     }
 }
 
-type Asked = Arc<Mutex<Vec<(Uri, HeaderMap, Bytes)>>>;
+type Requested = Arc<Mutex<Vec<(Uri, HeaderMap, Bytes)>>>;
 
 /// A server that sends the response of the test case to any request.
-async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
+async fn start_remote(case: &Value) -> (SocketAddr, Requested) {
     let mut store = MemoryStore::default();
     let mut body = Vec::new();
     load(&mut store, list(&case["remote_series"]));
@@ -203,7 +203,7 @@ async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
         Some(text) => (status, [("content-type", "text/plain; charset=utf-8")], text.as_bytes().to_vec()),
         None => (status, [("content-type", remote_read::SAMPLES_TYPE)], remote_read::compress(&body).unwrap()),
     };
-    let asked = Asked::default();
+    let asked = Requested::default();
     let noted = asked.clone();
     let router = Router::new().fallback(move |uri: Uri, headers: HeaderMap, body: Bytes| async move {
         noted.lock().unwrap().push((uri, headers, body));
@@ -213,7 +213,7 @@ async fn start_remote(case: &Value) -> (SocketAddr, Asked) {
 }
 
 /// Of the hints, only the times and the function `series` are sent. Matchers have no order.
-fn check_requests(case: &Value, asked: &Asked) {
+fn check_requests(case: &Value, asked: &Requested) {
     let of_record = |request: &Value| {
         let query = &request["request"]["queries"][0];
         let hints = &request["request"]["queries"][0]["hints"];

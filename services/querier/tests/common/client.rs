@@ -11,13 +11,13 @@ use tokio::net::TcpStream;
 
 /// A response. Header names are in lower case, and the body is complete and decompressed.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct HttpAnswer {
+pub(crate) struct HttpResponse {
     pub(crate) status: u16,
     pub(crate) headers: Vec<(String, String)>,
     pub(crate) body: Vec<u8>,
 }
 
-impl HttpAnswer {
+impl HttpResponse {
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         self.headers.iter().find(|(n, _)| n == name).map(|(_, v)| v.as_str())
     }
@@ -28,7 +28,7 @@ impl HttpAnswer {
 }
 
 /// Sends the request of a recorded case.
-pub(crate) async fn send_case(address: SocketAddr, case: &Value) -> HttpAnswer {
+pub(crate) async fn send_case(address: SocketAddr, case: &Value) -> HttpResponse {
     let mut target = case["path"].as_str().unwrap().to_owned();
     let query = match case["raw_query"].as_str() {
         Some(raw) => raw.to_owned(),
@@ -66,7 +66,7 @@ pub(crate) async fn send(
     target: &str,
     headers: &[(&str, &str)],
     body: &[u8],
-) -> HttpAnswer {
+) -> HttpResponse {
     let mut request = format!("{method} {target} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n");
     for (name, value) in headers {
         request.push_str(&format!("{name}: {value}\r\n"));
@@ -82,14 +82,14 @@ pub(crate) async fn send(
     parse(&received, method == "HEAD")
 }
 
-fn parse(received: &[u8], is_head: bool) -> HttpAnswer {
+fn parse(received: &[u8], is_head: bool) -> HttpResponse {
     let end = received.windows(4).position(|w| w == b"\r\n\r\n").expect("a complete head");
     let head = String::from_utf8_lossy(&received[..end]).into_owned();
     let mut lines = head.split("\r\n");
     let status = lines.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
     let headers = lines.map(|l| l.split_once(':').unwrap());
     let headers = headers.map(|(n, v)| (n.to_ascii_lowercase(), v.trim().to_owned())).collect();
-    let mut answer = HttpAnswer { status, headers, body: received[end + 4..].to_vec() };
+    let mut answer = HttpResponse { status, headers, body: received[end + 4..].to_vec() };
     if answer.header("transfer-encoding") == Some("chunked") {
         answer.body = unchunk(&answer.body);
     } else if let (Some(length), false) = (answer.header("content-length"), is_head) {

@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use super::client::HttpAnswer;
+use super::client::HttpResponse;
 
 /// Headers that are compared. If the record does not have one of them, the response must not have it either.
 const HEADERS: [&str; 11] = [
@@ -23,7 +23,7 @@ const HEADERS: [&str; 11] = [
 const LAST_DIGITS: f64 = 1e-13;
 
 /// Returns an error if the responses differ. `host` and `now_ms` replace `{host}` and `{now}`.
-pub(crate) fn compare(case: &Value, answer: &HttpAnswer, host: &str, now_ms: i64) -> Result<(), String> {
+pub(crate) fn compare(case: &Value, answer: &HttpResponse, host: &str, now_ms: i64) -> Result<(), String> {
     let recorded = placeholders(&case["response"], host, now_ms);
     let how = |what: &str| case["compare"][what].as_str().unwrap_or("exact");
     let bodies =
@@ -45,7 +45,7 @@ pub(crate) fn compare(case: &Value, answer: &HttpAnswer, host: &str, now_ms: i64
     result.map_err(|e| format!("{e}{}", bodies()))
 }
 
-fn shortened(answer: &HttpAnswer) -> String {
+fn shortened(answer: &HttpResponse) -> String {
     answer.text().chars().take(2000).collect()
 }
 
@@ -55,7 +55,7 @@ fn placeholders(recorded: &Value, host: &str, now_ms: i64) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-fn compare_headers(listed: &Value, answer: &HttpAnswer) -> Result<(), String> {
+fn compare_headers(listed: &Value, answer: &HttpResponse) -> Result<(), String> {
     let listed = listed.as_array().unwrap().iter();
     let mut expected: Vec<(String, String)> =
         listed.map(|h| (h[0].as_str().unwrap().to_lowercase(), h[1].as_str().unwrap().to_owned())).collect();
@@ -66,14 +66,14 @@ fn compare_headers(listed: &Value, answer: &HttpAnswer) -> Result<(), String> {
     if expected == got { Ok(()) } else { Err(format!("headers\n  expected {expected:?}\n  got      {got:?}")) }
 }
 
-fn one_of(alternatives: &Value, answer: &HttpAnswer) -> Result<(), String> {
+fn one_of(alternatives: &Value, answer: &HttpResponse) -> Result<(), String> {
     let body: Value = serde_json::from_slice(&answer.body).map_err(|e| e.to_string())?;
     let fits =
         |a: &Value| a["status"] == answer.status && a["errorType"] == body["errorType"] && a["error"] == body["error"];
     alternatives.as_array().unwrap().iter().any(fits).then_some(()).ok_or_else(|| "none of the alternatives".to_owned())
 }
 
-fn compare_body(case: &Value, recorded: &Value, answer: &HttpAnswer, shape: bool) -> Result<(), String> {
+fn compare_body(case: &Value, recorded: &Value, answer: &HttpResponse, shape: bool) -> Result<(), String> {
     let Some(expected) = recorded.get("json") else {
         let expected = recorded["text"].as_str().unwrap();
         if shape {

@@ -33,7 +33,7 @@ pub(crate) struct GateLimits {
     pub(crate) cores: Option<Cores>,
 }
 
-pub(crate) struct Gate {
+pub(crate) struct QueryGate {
     limits: Arc<GateLimits>,
     /// Taken after the lock of `Admission`.
     state: Mutex<State>,
@@ -47,7 +47,7 @@ pub(crate) struct Shed;
 
 /// A started query.
 pub(crate) struct Ticket<'a> {
-    gate: &'a Gate,
+    gate: &'a QueryGate,
     tenant: &'a TenantId,
     number: u64,
 }
@@ -82,10 +82,10 @@ impl GateLimits {
     }
 }
 
-impl Gate {
-    pub(crate) fn new(limits: GateLimits, process: &Process) -> Gate {
+impl QueryGate {
+    pub(crate) fn new(limits: GateLimits, process: &Process) -> QueryGate {
         let metrics = GateMetrics::register(&process.metrics);
-        Gate { limits: Arc::new(limits), state: Mutex::default(), metrics, health: process.health.clone() }
+        QueryGate { limits: Arc::new(limits), state: Mutex::default(), metrics, health: process.health.clone() }
     }
 
     /// Returns a function for the limit in effect.

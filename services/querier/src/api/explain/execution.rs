@@ -10,7 +10,7 @@ use ulid::Ulid;
 
 use crate::api::error::ApiError;
 use crate::api::form::Form;
-use crate::api::global::View;
+use crate::api::global::RequestView;
 use crate::api::{Api, cached, query};
 
 /// Runs the query. Returns an object with the member `execution`, and the warnings of the query.
@@ -24,7 +24,7 @@ pub(super) async fn execution(
     let params = query::query_params(api, form, times)?;
     let trace = Trace::default();
     let steps = params.end.0.saturating_sub(params.start.0).checked_div(params.step.0).unwrap_or(0) + 1;
-    let view = View::of(api, form)?;
+    let view = RequestView::of(api, form)?;
     let evaluator = view.evaluator(&query::evaluator(api, form)?).tracing(trace.clone());
     let timeout = deadline.saturating_duration_since(Instant::now());
     let query = evaluator::result_cache::CacheQuery { tenant: view.tenant(), expr, params, timeout };

@@ -12,9 +12,9 @@ use tenant_access::Caller;
 use tonic::{Request, Response, Status};
 
 use super::merged::MergedLists;
-use super::{LISTED_MAX, Queries};
+use super::{LISTED_MAX, QueryTracker};
 use crate::api::Api;
-use crate::api::answer::{Answer, ApiResult};
+use crate::api::answer::{ApiResponse, ApiResult};
 use crate::api::error::ApiError;
 
 /// Length of the rankings that queriers exchange. It is more than are listed, because a query may rank lower on one
@@ -23,7 +23,7 @@ const RANKED_MAX: usize = 3 * LISTED_MAX;
 
 pub struct QueryListsService {
     cluster: String,
-    queries: Arc<Queries>,
+    queries: Arc<QueryTracker>,
 }
 
 impl QueryListsService {
@@ -76,7 +76,7 @@ pub(super) async fn list(api: &Api, peers: &ReceiverPeers, caller: &Caller) -> A
         }
     }
     warnings.sort();
-    Ok(Answer::with_warnings(warnings, |out| json::put_tree(out, &lists.into_json())))
+    Ok(ApiResponse::with_warnings(warnings, |out| json::put_tree(out, &lists.into_json())))
 }
 
 /// Whether the query was running on another querier.

@@ -12,21 +12,21 @@ use super::*;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn gate(concurrency_max: usize) -> Gate {
-    Gate::new(GateLimits { concurrency_max, cores: None }, &Process::default())
+fn gate(concurrency_max: usize) -> QueryGate {
+    QueryGate::new(GateLimits { concurrency_max, cores: None }, &Process::default())
 }
 
 fn tenant(name: &str) -> TenantId {
     TenantId::new(name).unwrap()
 }
 
-fn problems(gate: &Gate) -> Vec<String> {
+fn problems(gate: &QueryGate) -> Vec<String> {
     gate.health.own(process::clock::now()).into_iter().map(|listed| listed.problem.name.to_string()).collect()
 }
 
 /// Sends queries to ingesters that can serve ten a second, and share their time among all started queries. Clients give
 /// up after 30 s. Returns when each successful query has ended.
-async fn offer(gate: &Arc<Gate>, count: u32, interval: Duration) -> Vec<Duration> {
+async fn offer(gate: &Arc<QueryGate>, count: u32, interval: Duration) -> Vec<Duration> {
     let began = Instant::now();
     let ingesters = Arc::new(Semaphore::new(1));
     let mut clients = Vec::new();
@@ -119,7 +119,7 @@ fn the_limit_is_scaled_below_one_core() {
 
 #[tokio::test(start_paused = true)]
 async fn a_small_node_starts_only_its_scaled_number_of_queries() {
-    let gate = Gate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 0.5)) }, &Process::default());
+    let gate = QueryGate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 0.5)) }, &Process::default());
     let tenant = tenant("a");
     let started = Vec::from_iter(std::iter::from_fn(|| gate.enter(&tenant, 1000).now_or_never()));
     assert_eq!((started.len(), gate.limit()()), (10, 10));
