@@ -20,7 +20,7 @@ use rule_runner::Manager;
 use tokio::time::Instant;
 use tower::ServiceExt;
 
-use crate::rules_api::Owner;
+use crate::rules_api::OwnerTenant;
 
 /// Links lead to another querier after so long without an announcement. Queriers announce themselves every few seconds.
 const QUERIER_SILENCE_MAX: Duration = Duration::from_secs(10);
@@ -82,7 +82,7 @@ impl EvaluatingNode for ForQueriers {
 
 async fn answer(api: Router, tenant: TenantId, request: RulesApiRequest) -> Result<RulesApiResponse, RpcError> {
     let RulesApiRequest { method, path, origin, body } = request;
-    let mut request = Request::builder().method(method.as_str()).uri(path).extension(Owner(tenant));
+    let mut request = Request::builder().method(method.as_str()).uri(path).extension(OwnerTenant(tenant));
     if let Some(origin) = origin {
         request = request.header(header::ORIGIN, origin);
     }

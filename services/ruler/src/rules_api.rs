@@ -25,17 +25,17 @@ type Store = Arc<RuleStore>;
 
 /// The tenant whose groups a request is about: that of its caller, or the one that a querier has passed on.
 #[derive(Clone)]
-pub(crate) struct Owner(pub(crate) TenantId);
+pub(crate) struct OwnerTenant(pub(crate) TenantId);
 
-impl<S: Sync> FromRequestParts<S> for Owner {
+impl<S: Sync> FromRequestParts<S> for OwnerTenant {
     type Rejection = Response;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Owner, Response> {
-        if let Some(passed_on) = parts.extensions.remove::<Owner>() {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<OwnerTenant, Response> {
+        if let Some(passed_on) = parts.extensions.remove::<OwnerTenant>() {
             return Ok(passed_on);
         }
         let tenant = Caller::of(&parts.extensions).tenant().cloned();
-        tenant.map(Owner).map_err(|denied| text(denied.status(), &denied.to_string()))
+        tenant.map(OwnerTenant).map_err(|denied| text(denied.status(), &denied.to_string()))
     }
 }
 
@@ -64,17 +64,21 @@ async fn name_flag() -> Response {
     text(StatusCode::NOT_FOUND, "the rules API is off: start this process with --web.enable-rules-api")
 }
 
-async fn list(State(store): State<Store>, Owner(tenant): Owner) -> Response {
+async fn list(State(store): State<Store>, OwnerTenant(tenant): OwnerTenant) -> Response {
     store.list(tenant, None).await.map_or_else(failed, yaml)
 }
 
-async fn list_namespace(State(store): State<Store>, Owner(tenant): Owner, Path(namespace): Path<String>) -> Response {
+async fn list_namespace(
+    State(store): State<Store>,
+    OwnerTenant(tenant): OwnerTenant,
+    Path(namespace): Path<String>,
+) -> Response {
     store.list(tenant, Some(namespace)).await.map_or_else(failed, yaml)
 }
 
 async fn show(
     State(store): State<Store>,
-    Owner(tenant): Owner,
+    OwnerTenant(tenant): OwnerTenant,
     Path((namespace, group)): Path<(String, String)>,
 ) -> Response {
     store.group(&tenant, &namespace, &group).map_or_else(no_such_group, yaml)
@@ -82,7 +86,7 @@ async fn show(
 
 async fn set(
     State(store): State<Store>,
-    Owner(tenant): Owner,
+    OwnerTenant(tenant): OwnerTenant,
     Path(namespace): Path<String>,
     request: Request,
 ) -> Response {
@@ -107,7 +111,7 @@ async fn set(
 
 async fn delete_namespace(
     State(store): State<Store>,
-    Owner(tenant): Owner,
+    OwnerTenant(tenant): OwnerTenant,
     Path(namespace): Path<String>,
     headers: HeaderMap,
 ) -> Response {
@@ -122,7 +126,7 @@ async fn delete_namespace(
 
 async fn delete_group(
     State(store): State<Store>,
-    Owner(tenant): Owner,
+    OwnerTenant(tenant): OwnerTenant,
     Path((namespace, group)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Response {
