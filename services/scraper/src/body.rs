@@ -16,7 +16,7 @@ use model::{
 use target_status::SampleRejectionReason;
 use writer::AcceptedRange;
 
-use crate::families::Families;
+use crate::families::MetricFamilies;
 use crate::histograms::{FitError, HistogramRules};
 use crate::mixed::MixedSeries;
 use crate::new_counters::{GoodBody, NewCounters};
@@ -77,7 +77,7 @@ pub(crate) const REMEMBERED: u32 = u32::MAX;
 
 /// A sample to write.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Row {
+pub(crate) struct ScrapedRow {
     pub(crate) id: SeriesId,
     pub(crate) at: i64,
     pub(crate) value: f64,
@@ -92,7 +92,7 @@ pub(crate) struct Row {
 
 /// A sample of a good body that is not stored.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Refusal {
+pub(crate) struct SampleRejection {
     /// As in [`Row`].
     pub(crate) line: u32,
     pub(crate) reason: SampleRejectionReason,
@@ -102,7 +102,7 @@ pub(crate) struct Refusal {
 #[derive(Clone, Debug)]
 pub(crate) struct HistogramRow {
     /// The value of the row is not used.
-    pub(crate) row: Row,
+    pub(crate) row: ScrapedRow,
     pub(crate) value: SampleValue,
 }
 
@@ -119,25 +119,25 @@ pub(crate) struct Marker {
 /// Everything that a body contains.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Rows {
-    pub(crate) samples: Vec<Row>,
+    pub(crate) samples: Vec<ScrapedRow>,
     pub(crate) histograms: Vec<HistogramRow>,
     pub(crate) fresh: Vec<Labels>,
     pub(crate) exemplars: Vec<(SeriesId, i64, Exemplar)>,
     pub(crate) markers: Vec<Marker>,
     pub(crate) metadata: Vec<(String, Metadata)>,
-    pub(crate) refusals: Vec<Refusal>,
+    pub(crate) refusals: Vec<SampleRejection>,
 }
 
 impl Rows {
     /// The rows of floats and histograms.
-    pub(crate) fn all(&self) -> impl Iterator<Item = &Row> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &ScrapedRow> {
         self.samples.iter().chain(self.histograms.iter().map(|histogram| &histogram.row))
     }
 }
 
 /// Counts for the report series and for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Counts {
+pub(crate) struct ScrapeCounts {
     pub(crate) scraped: u64,
     pub(crate) post_relabel: u64,
     pub(crate) series_added: u64,
@@ -145,7 +145,7 @@ pub(crate) struct Counts {
 
 /// Why a body is rejected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReadError {
+pub(crate) enum BodyReadError {
     #[error(transparent)]
     Parse(#[from] ParseError),
     #[error(transparent)]
@@ -167,9 +167,9 @@ pub(crate) enum ReadError {
 }
 
 /// What is remembered of the bodies of one target.
-pub(crate) struct Memory {
+pub(crate) struct TargetBodyState {
     pub(crate) cache: ScrapeCache<KnownLine>,
-    pub(crate) families: Families,
+    pub(crate) families: MetricFamilies,
     pub(crate) mixed: MixedSeries,
     pub(crate) newest: NewestSamples,
     pub(crate) new_counters: NewCounters,
@@ -187,13 +187,13 @@ pub(crate) struct Memory {
     last_good: TimestampMs,
 }
 
-impl Memory {
-    pub(crate) fn new(rules: &SampleRules) -> Memory {
+impl TargetBodyState {
+    pub(crate) fn new(rules: &SampleRules) -> TargetBodyState {
         let config = &rules.job.config;
         let all = config.track_timestamps_staleness || !config.honor_timestamps;
-        Memory {
+        TargetBodyState {
             cache: ScrapeCache::new(if all { Staleness::All } else { Staleness::WithoutTimestamp }),
-            families: Families::default(),
+            families: MetricFamilies::default(),
             mixed: MixedSeries::default(),
             newest: NewestSamples::default(),
             new_counters: NewCounters::default(),
@@ -240,7 +240,7 @@ impl Memory {
 
 /// Everything that `read` needs besides the body.
 #[derive(Clone, Copy)]
-pub(crate) struct Context<'a> {
+pub(crate) struct BodyContext<'a> {
     pub(crate) rules: &'a SampleRules,
     pub(crate) tenant: &'a TenantId,
     pub(crate) admission: AcceptedRange,
@@ -290,7 +290,7 @@ impl LineExtras {
 }
 
 /// Converts the body to text lines, which can be remembered.
-fn as_lines(body: Vec<u8>, format: ExpositionFormat, context: &Context<'_>) -> Lines {
+fn as_lines(body: Vec<u8>, format: ExpositionFormat, context: &BodyContext<'_>) -> Lines {
     let choice = context.histograms.choice;
     let lines = match format {
         _ if !choice.changes(format) => Lines::of_text(body),
@@ -313,12 +313,12 @@ fn as_lines(body: Vec<u8>, format: ExpositionFormat, context: &Context<'_>) -> L
 /// Reads a body, which must not be empty. After an error the rows only contain staleness markers, and the counts
 /// include everything up to the error. Also returns the body as it was read, that is, as lines.
 pub(crate) fn read(
-    memory: &mut Memory,
-    context: Context<'_>,
+    memory: &mut TargetBodyState,
+    context: BodyContext<'_>,
     body: Vec<u8>,
     format: ExpositionFormat,
-    counts: &mut Counts,
-) -> (Vec<u8>, Rows, Result<(), ReadError>) {
+    counts: &mut ScrapeCounts,
+) -> (Vec<u8>, Rows, Result<(), BodyReadError>) {
     let features = context.rules.job.config.features;
     let mut lines = as_lines(body, format, &context);
     let starts = features.new_counter_zeros.then(|| lines.starts.clone());
@@ -370,10 +370,10 @@ pub(crate) fn read(
 }
 
 struct Reader<'a> {
-    context: Context<'a>,
-    memory: &'a mut Memory,
+    context: BodyContext<'a>,
+    memory: &'a mut TargetBodyState,
     rows: Rows,
-    counts: &'a mut Counts,
+    counts: &'a mut ScrapeCounts,
     extras: LineExtras,
     /// The new value of [`Memory::undated`].
     undated: HashMap<SeriesId, Exemplar>,
@@ -386,7 +386,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    fn read(&mut self, body: &[u8], format: ExpositionFormat) -> Result<(), ReadError> {
+    fn read(&mut self, body: &[u8], format: ExpositionFormat) -> Result<(), BodyReadError> {
         let mut parser = Parser::new(format, body);
         loop {
             let pushed = match self.memory.cache.next(&mut parser)? {
@@ -421,8 +421,8 @@ impl Reader<'_> {
         }
         match self.extras.error.take() {
             Some(error) => Err(error.into()),
-            None if self.is_over_limit() => Err(ReadError::SampleLimit),
-            None if self.is_over_buckets => Err(ReadError::BucketLimit),
+            None if self.is_over_limit() => Err(BodyReadError::SampleLimit),
+            None if self.is_over_buckets => Err(BodyReadError::BucketLimit),
             None => Ok(()),
         }
     }
@@ -435,7 +435,7 @@ impl Reader<'_> {
 
     #[cold]
     fn refuse(&mut self, reason: SampleRejectionReason) {
-        self.rows.refusals.push(Refusal { line: self.line(), reason });
+        self.rows.refusals.push(SampleRejection { line: self.line(), reason });
     }
 
     fn is_over_limit(&self) -> bool {
@@ -455,7 +455,7 @@ impl Reader<'_> {
         slot: Slot,
         sample: Sample,
         repeated: bool,
-    ) -> Result<Option<(SeriesId, Option<i64>)>, ReadError> {
+    ) -> Result<Option<(SeriesId, Option<i64>)>, BodyReadError> {
         self.counts.scraped += 1;
         let histogram = self.extras.next_line();
         let KnownLine::Series { id, .. } = *self.memory.cache.get(slot) else { return Ok(None) };
@@ -479,7 +479,14 @@ impl Reader<'_> {
     #[inline]
     fn push(&mut self, id: SeriesId, timestamp: Option<i64>, value: f64, fresh: u32) -> bool {
         let Some(at) = self.admit(timestamp) else { return false };
-        self.rows.samples.push(Row { id, at, value, fresh, has_timestamp: timestamp.is_some(), line: self.line() });
+        self.rows.samples.push(ScrapedRow {
+            id,
+            at,
+            value,
+            fresh,
+            has_timestamp: timestamp.is_some(),
+            line: self.line(),
+        });
         true
     }
 
@@ -491,7 +498,7 @@ impl Reader<'_> {
         timestamp: Option<i64>,
         mut value: SampleValue,
         fresh: u32,
-    ) -> Result<bool, ReadError> {
+    ) -> Result<bool, BodyReadError> {
         match self.context.histograms.fit(&mut value) {
             Ok(()) => {}
             // Read the body to its end, to count its samples.
@@ -502,7 +509,7 @@ impl Reader<'_> {
             Err(FitError::Invalid(e)) => return Err(e.into()),
         }
         let Some(at) = self.admit(timestamp) else { return Ok(false) };
-        let row = Row { id, at, value: 0.0, fresh, has_timestamp: timestamp.is_some(), line: self.line() };
+        let row = ScrapedRow { id, at, value: 0.0, fresh, has_timestamp: timestamp.is_some(), line: self.line() };
         self.rows.histograms.push(HistogramRow { row, value });
         Ok(true)
     }
@@ -535,7 +542,7 @@ impl Reader<'_> {
         &mut self,
         series: &Series<'_>,
         line_type: LineType,
-    ) -> Result<Option<(SeriesId, Option<i64>)>, ReadError> {
+    ) -> Result<Option<(SeriesId, Option<i64>)>, BodyReadError> {
         self.counts.scraped += 1;
         let histogram = self.extras.next_line();
         series.labels(&mut self.memory.labels)?;
@@ -572,9 +579,9 @@ impl Reader<'_> {
             return;
         };
         let Rows { samples, histograms, .. } = &mut self.rows;
-        let zero_before = |row: &Row| {
+        let zero_before = |row: &ScrapedRow| {
             let is_due = start.0 < row.at && (row.fresh != REMEMBERED || start > self.memory.last_good);
-            is_due.then_some(Row { at: start.0, value: 0.0, ..*row })
+            is_due.then_some(ScrapedRow { at: start.0, value: 0.0, ..*row })
         };
         if let Some(last) = histograms.last().filter(|last| last.row.id == id) {
             if let Some(row) = zero_before(&last.row) {

@@ -19,10 +19,10 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tracing::{info, warn};
 
-use self::samples::{Samples, SeriesTable};
+use self::samples::{BufferedSamples, SeriesTable};
 use crate::coalesce;
 use crate::metrics::ScraperMetrics;
-use crate::scrape_loop::Shared;
+use crate::scrape_loop::ScraperShared;
 use crate::source::Scrape;
 
 /// The pause after a failed write.
@@ -74,7 +74,7 @@ enum Growth {
 type ScrapeKey = (TimestampMs, u64);
 
 struct BufferedScrape {
-    samples: Samples,
+    samples: BufferedSamples,
     yields_to_peers: bool,
     _guard: UnwrittenScrape,
 }
@@ -241,7 +241,7 @@ impl TenantBuffer {
 }
 
 /// Buffers scrapes whose write has failed with `error`.
-pub(crate) async fn add(shared: &Arc<Shared>, scrapes: Vec<Arc<Scrape>>, error: String) {
+pub(crate) async fn add(shared: &Arc<ScraperShared>, scrapes: Vec<Arc<Scrape>>, error: String) {
     let shared = shared.clone();
     let insert = move || {
         let growth = shared.buffer.growth();
@@ -257,7 +257,7 @@ pub(crate) async fn add(shared: &Arc<Shared>, scrapes: Vec<Arc<Scrape>>, error: 
 }
 
 /// Returns when the tenant has no buffered scrapes.
-async fn drain(shared: Arc<Shared>, tenant: TenantId) {
+async fn drain(shared: Arc<ScraperShared>, tenant: TenantId) {
     let buffer = &shared.buffer;
     let mut is_draining = false;
     let mut written_count = 0;

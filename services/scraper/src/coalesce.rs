@@ -17,7 +17,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use crate::buffer;
-use crate::scrape_loop::Shared;
+use crate::scrape_loop::ScraperShared;
 use crate::source::Scrape;
 
 /// The longest time that a scrape waits for others.
@@ -50,7 +50,7 @@ pub(crate) struct PendingWrites {
 #[derive(Default)]
 struct PendingWrite {
     scrapes: Vec<Arc<Scrape>>,
-    waiters: Vec<oneshot::Sender<Option<WriteOutcome>>>,
+    waiters: Vec<oneshot::Sender<Option<ScrapeWriteOutcome>>>,
     bytes: usize,
     deadline: Option<Instant>,
     /// Number of earlier writes of this interval. A timer compares it to find out whether its write was already
@@ -59,7 +59,7 @@ struct PendingWrite {
 }
 
 impl PendingWrite {
-    fn add(&mut self, scrape: Arc<Scrape>, deadline: Instant) -> oneshot::Receiver<Option<WriteOutcome>> {
+    fn add(&mut self, scrape: Arc<Scrape>, deadline: Instant) -> oneshot::Receiver<Option<ScrapeWriteOutcome>> {
         let (sender, outcome) = oneshot::channel();
         self.bytes += scrape.bytes();
         self.scrapes.push(scrape);
@@ -73,13 +73,13 @@ impl PendingWrite {
         std::mem::replace(self, PendingWrite { number, ..PendingWrite::default() })
     }
 
-    async fn write(self, shared: &Arc<Shared>) {
+    async fn write(self, shared: &Arc<ScraperShared>) {
         let Some(deadline) = self.deadline else { return };
         let outcome = write(shared, &self.scrapes, deadline).await;
         for (waiter, scrape) in self.waiters.into_iter().zip(&self.scrapes) {
-            let of_scrape = |written: &WriteOutcome| {
+            let of_scrape = |written: &ScrapeWriteOutcome| {
                 let refused = written.refused.clone().filter(|refused| scrape.has_any(&refused.0));
-                WriteOutcome { refused, ..written.clone() }
+                ScrapeWriteOutcome { refused, ..written.clone() }
             };
             // The loop may have ended.
             waiter.send(outcome.as_ref().map(of_scrape)).ok();
@@ -89,7 +89,7 @@ impl PendingWrite {
 
 /// A successful write.
 #[derive(Clone, Debug)]
-pub(crate) struct WriteOutcome {
+pub(crate) struct ScrapeWriteOutcome {
     /// The writer's epoch before the write.
     pub(crate) epoch: u64,
     /// New series that the ingesters have no capacity for, and why.
@@ -101,11 +101,11 @@ pub(crate) struct WriteOutcome {
 /// Adds a scrape to the pending ones of its interval and waits until they are written. Returns the result of [`write`].
 /// Retries end at the latest deadline of these scrapes, but the caller waits only until its own.
 pub(crate) async fn write_coalesced(
-    shared: &Arc<Shared>,
+    shared: &Arc<ScraperShared>,
     scrape: Arc<Scrape>,
     interval: DurationMs,
     deadline: Instant,
-) -> Option<WriteOutcome> {
+) -> Option<ScrapeWriteOutcome> {
     let key = (interval, scrape.tenant.clone());
     let bytes_max = write_bytes_max(shared);
     let (outcome, full, timer) = {
@@ -145,13 +145,13 @@ pub(crate) async fn write_coalesced(
 }
 
 /// The size from which scrapes are divided into several writes.
-pub(crate) fn write_bytes_max(shared: &Shared) -> usize {
+pub(crate) fn write_bytes_max(shared: &ScraperShared) -> usize {
     (BYTES_MAX * shared.writer.group_count()).min(ALL_BYTES_MAX)
 }
 
 /// Writes scrapes, with retries until `deadline`. If no attempt is acknowledged, the scrapes are buffered, unless the
 /// ingesters have rejected them.
-async fn write(shared: &Arc<Shared>, scrapes: &[Arc<Scrape>], deadline: Instant) -> Option<WriteOutcome> {
+async fn write(shared: &Arc<ScraperShared>, scrapes: &[Arc<Scrape>], deadline: Instant) -> Option<ScrapeWriteOutcome> {
     let first = scrapes.first()?;
     debug_assert!(scrapes.iter().all(|scrape| scrape.tenant == first.tenant));
     let source = CoalescedScrapes(scrapes);
@@ -170,7 +170,7 @@ async fn write(shared: &Arc<Shared>, scrapes: &[Arc<Scrape>], deadline: Instant)
                     rejections.extract_if(.., |rejection| rejection.reason == RejectReason::SeriesLimit).last();
                 let refused =
                     limited.map(|limited| Arc::new((outcome.limited_series.into_iter().collect(), limited.example)));
-                return Some(WriteOutcome { epoch, refused, rejections });
+                return Some(ScrapeWriteOutcome { epoch, refused, rejections });
             }
             Ok(Err(e)) => last_error = Some(e),
             Err(_) => {
@@ -202,7 +202,7 @@ async fn write(shared: &Arc<Shared>, scrapes: &[Arc<Scrape>], deadline: Instant)
 }
 
 /// Counts an acknowledged write, and logs rejected samples. `first` names the first scrape in it.
-pub(crate) fn count_written(shared: &Shared, outcome: &AppendOutcome, first: &dyn Display) {
+pub(crate) fn count_written(shared: &ScraperShared, outcome: &AppendOutcome, first: &dyn Display) {
     shared.metrics.writes.inc();
     shared.metrics.samples.inc_by(outcome.stored_samples);
     // The ingesters count and log series limits.

@@ -10,7 +10,7 @@ use proto::v1::JobTargets;
 
 /// Never held across an await; only the lock of a pool may be held while it is taken.
 #[derive(Default)]
-pub(crate) struct Coverage(Mutex<BTreeMap<String, JobCoverage>>);
+pub(crate) struct ScrapeCoverage(Mutex<BTreeMap<String, JobCoverage>>);
 
 pub(crate) struct JobCoverage {
     pub(crate) targets: JobTargets,
@@ -20,7 +20,7 @@ pub(crate) struct JobCoverage {
     pub(crate) digest: Option<u64>,
 }
 
-impl Coverage {
+impl ScrapeCoverage {
     pub(crate) fn set(&self, job: JobCoverage) {
         self.0.lock().insert(job.targets.job.clone(), job);
     }

@@ -15,9 +15,9 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
-use crate::body::{Row, Rows};
+use crate::body::{Rows, ScrapedRow};
 use crate::coalesce;
-use crate::scrape_loop::{ScrapeLoop, Shared};
+use crate::scrape_loop::{ScrapeLoop, ScraperShared};
 use crate::source::Scrape;
 
 /// A target that is due waits for others for a fifth of its interval, and at most this long.
@@ -83,7 +83,7 @@ pub(crate) async fn run(ended: Arc<ScrapeLoop>, last: Option<TimestampMs>) {
     }
 }
 
-fn end_together(shared: &Shared, mut due: Vec<Ending>) {
+fn end_together(shared: &ScraperShared, mut due: Vec<Ending>) {
     // A target may have come back or changed, and now belong to another scraper.
     due.retain(|Ending { scrape_loop, .. }| {
         !shared.remote_targets.has(&scrape_loop.tenant, &scrape_loop.target.labels)
@@ -116,7 +116,7 @@ fn markers(ended: &ScrapeLoop, at: TimestampMs, mut rows: Rows, left: &HashSet<S
     for (id, labels) in ended.report.all().iter().filter(|(id, _)| left.contains(id)) {
         let fresh = u32::try_from(rows.fresh.len()).expect("a target has few report series");
         rows.fresh.push(labels.clone());
-        rows.samples.push(Row { id: *id, at: at.0, value: stale_nan(), fresh, has_timestamp: false, line: 0 });
+        rows.samples.push(ScrapedRow { id: *id, at: at.0, value: stale_nan(), fresh, has_timestamp: false, line: 0 });
     }
     Scrape {
         tenant: ended.tenant.clone(),

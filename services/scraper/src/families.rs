@@ -12,7 +12,7 @@ use crate::body::KnownLine;
 
 /// The metadata of one target.
 #[derive(Default)]
-pub(crate) struct Families {
+pub(crate) struct MetricFamilies {
     format: Option<ExpositionFormat>,
     count: usize,
     is_written: bool,
@@ -21,7 +21,7 @@ pub(crate) struct Families {
     hasher: RandomState,
 }
 
-impl Families {
+impl MetricFamilies {
     /// Whether any metadata was written.
     pub(crate) fn is_written(&self) -> bool {
         self.is_written

@@ -8,7 +8,7 @@ use target_status::SampleRejectionReason;
 use writer::AcceptedRange;
 
 use crate::EnvironmentProxy;
-use crate::body::{self, Context, Counts, HistogramRow, Memory};
+use crate::body::{self, BodyContext, HistogramRow, ScrapeCounts, TargetBodyState};
 use crate::histograms::HistogramRules;
 use crate::order::{NewestSamples, OlderSamples};
 use crate::sample_rules::SampleRules;
@@ -40,10 +40,10 @@ pub fn fuzz_bodies(bytes: &[u8]) {
     let format = if first % 2 == 1 { ExpositionFormat::OpenMetrics } else { ExpositionFormat::Text };
     let choice = HistogramChoice { to_custom_buckets: first & 4 > 0, classic_too: first & 8 > 0, native: true };
     let has_types = bytes.windows(4).any(|w| w == b"TYPE");
-    let mut memory = Memory::new(&rules);
+    let mut memory = TargetBodyState::new(&rules);
     for body in bytes.get(1..).unwrap_or_default().split(|b| *b == 0xff).take(8) {
         let mut with_memory = read(&mut memory, &rules, body, format, choice);
-        let mut first = read(&mut Memory::new(&rules), &rules, body, format, choice);
+        let mut first = read(&mut TargetBodyState::new(&rules), &rules, body, format, choice);
         if has_types {
             with_memory.0.iter_mut().chain(&mut first.0).for_each(|sample| sample.0 = SeriesId(0));
         }
@@ -59,7 +59,7 @@ pub fn fuzz_messages(bytes: &[u8]) {
     let Some((first, body)) = bytes.split_first() else { return };
     let choice =
         HistogramChoice { to_custom_buckets: first & 1 > 0, classic_too: first & 2 > 0, native: first & 4 > 0 };
-    let mut memory = Memory::new(&rules);
+    let mut memory = TargetBodyState::new(&rules);
     let first = read(&mut memory, &rules, body, ExpositionFormat::Protobuf, choice);
     let second = read(&mut memory, &rules, body, ExpositionFormat::Protobuf, choice);
     assert_eq!(first, second);
@@ -103,13 +103,13 @@ pub fn fuzz_targets(bytes: &[u8]) {
 type BodyResult = (Vec<(SeriesId, i64, String)>, [u64; 3], Option<String>);
 
 fn read(
-    memory: &mut Memory,
+    memory: &mut TargetBodyState,
     rules: &SampleRules,
     body: &[u8],
     format: ExpositionFormat,
     choice: HistogramChoice,
 ) -> BodyResult {
-    let context = Context {
+    let context = BodyContext {
         rules,
         tenant: &TenantId::anonymous(),
         admission: AcceptedRange { oldest: TimestampMs(-1_000_000), newest: TimestampMs(1_000_000) },
@@ -119,7 +119,7 @@ fn read(
     };
     // The order check depends on earlier bodies on purpose.
     memory.newest = NewestSamples::default();
-    let mut counts = Counts::default();
+    let mut counts = ScrapeCounts::default();
     let (_, rows, outcome) = body::read(memory, context, body.to_vec(), format, &mut counts);
     let floats = rows.samples.iter().map(|row| (row.id, row.at, row.value.to_bits().to_string()));
     let histograms = rows.histograms.iter().map(|HistogramRow { row, value }| (row.id, row.at, format!("{value:?}")));

@@ -5,7 +5,7 @@ use std::sync::{Arc, Weak};
 
 use parking_lot::Mutex;
 
-use crate::scrape_loop::{ScrapeLoop, Stop};
+use crate::scrape_loop::{LoopStop, ScrapeLoop};
 
 /// Loops by number. Never held across an await, and no other lock is held with it.
 #[derive(Default)]
@@ -52,7 +52,7 @@ impl Loops {
                 values.as_ref().zip(rules.fixed_value(name)).is_some_and(|(values, value)| !values.contains(value))
             });
             !differs
-                && *other.stop.borrow() != Stop::Now
+                && *other.stop.borrow() != LoopStop::Now
                 && (other.number > number_min || rules.job.config.honor_labels || labels.contains(&rules.target_labels))
         });
         alive

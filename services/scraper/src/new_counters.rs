@@ -8,7 +8,7 @@ use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use foldhash::fast::RandomState;
 use model::{METRIC_NAME, MetricType, TimestampMs};
 
-use crate::body::{Context, HistogramRow, Row, Rows, START_MARGIN};
+use crate::body::{BodyContext, HistogramRow, Rows, START_MARGIN, ScrapedRow};
 
 /// Vanished series that are remembered with their values, beyond one for each current series.
 const VANISHED_EXTRA: usize = 10_000;
@@ -43,12 +43,12 @@ pub(crate) struct GoodBody<'a> {
     pub(crate) format: ExpositionFormat,
     /// The start times that the body gives, by the number of their sample line from 0, in order.
     pub(crate) starts: &'a [(u64, TimestampMs)],
-    pub(crate) context: Context<'a>,
+    pub(crate) context: BodyContext<'a>,
 }
 
 /// A row that the previous body did not have.
 struct Candidate {
-    row: Row,
+    row: ScrapedRow,
     /// An earlier body had the series with a larger value, so it has started again.
     has_returned: bool,
 }
@@ -84,7 +84,7 @@ impl NewCounters {
     }
 
     pub(crate) fn add_zeros(&mut self, rows: &mut Rows, body: &GoodBody<'_>) {
-        let Context { at: now, admission, .. } = body.context;
+        let BodyContext { at: now, admission, .. } = body.context;
         // Another format can have other series for the same metrics.
         let previous = self.previous.replace((now, body.format)).filter(|(_, format)| *format == body.format);
         let previous = previous.map(|(at, _)| at).filter(|at| (admission.oldest + START_MARGIN..now).contains(at));
@@ -105,7 +105,9 @@ impl NewCounters {
         candidates.sort_unstable_by_key(|candidate| candidate.row.line);
         let mut lines = body.counting_lines(&candidates, rows, self);
         body.remove_older_series(&mut lines, previous);
-        let zero = |row: &Row| lines.contains_key(&row.line).then_some(Row { at: previous.0, value: 0.0, ..*row });
+        let zero = |row: &ScrapedRow| {
+            lines.contains_key(&row.line).then_some(ScrapedRow { at: previous.0, value: 0.0, ..*row })
+        };
         let floats = Vec::from_iter(rows.samples.iter().filter_map(zero));
         rows.samples.splice(..0, floats);
         let histograms = Vec::from_iter(rows.histograms.iter().filter_map(|HistogramRow { row, value }| {
@@ -165,7 +167,7 @@ fn place_of(key: u64) -> (usize, u64) {
 }
 
 impl GoodBody<'_> {
-    fn may_get_zero(&self, row: &Row, rows: &Rows, previous: TimestampMs) -> bool {
+    fn may_get_zero(&self, row: &ScrapedRow, rows: &Rows, previous: TimestampMs) -> bool {
         // The first row of a series has another time if its start time has given the zero.
         let is_of_this_scrape = !row.has_timestamp && row.at == self.context.at.0;
         let start = self.starts.binary_search_by_key(&u64::from(row.line), |(line, _)| line + 1);

@@ -13,8 +13,8 @@ use role_api::RpcError;
 use target_status::{DroppingRule, NextScrape, NextScrapeRequest, SampleFate, SampleRejectionReason, ScrapedLine};
 use tokio::sync::oneshot;
 
-use crate::body::ReadError;
-use crate::coalesce::WriteOutcome;
+use crate::body::BodyReadError;
+use crate::coalesce::ScrapeWriteOutcome;
 use crate::refusals;
 use crate::scrape_error::line_of;
 use crate::scrape_loop::ScrapeLoop;
@@ -37,7 +37,7 @@ pub(crate) struct FinishedScrape {
     pub(crate) at: TimestampMs,
     pub(crate) error: Option<String>,
     /// `None` if the write failed.
-    pub(crate) written: Option<WriteOutcome>,
+    pub(crate) written: Option<ScrapeWriteOutcome>,
 }
 
 /// The loop of the requested target. Of several, the one with the fewest further labels.
@@ -156,7 +156,7 @@ impl Fates {
         }
     }
 
-    fn of_line(&self, line: u32, labels: &Result<Option<Labels>, ReadError>) -> SampleFate {
+    fn of_line(&self, line: u32, labels: &Result<Option<Labels>, BodyReadError>) -> SampleFate {
         match labels {
             Err(_) => SampleFate::Invalid,
             Ok(None) => SampleFate::Dropped,
@@ -168,7 +168,7 @@ impl Fates {
     }
 }
 
-fn relabel(scrape: &Scrape, series: &Series<'_>, exposed: &mut LabelsScratch) -> Result<Option<Labels>, ReadError> {
+fn relabel(scrape: &Scrape, series: &Series<'_>, exposed: &mut LabelsScratch) -> Result<Option<Labels>, BodyReadError> {
     series.labels(exposed)?;
     scrape.rules.apply(exposed)
 }

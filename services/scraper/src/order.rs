@@ -9,7 +9,7 @@ use foldhash::fast::RandomState;
 use model::{SampleValue, SeriesId};
 use target_status::SampleRejectionReason;
 
-use crate::body::{Refusal, Row, Rows};
+use crate::body::{Rows, SampleRejection, ScrapedRow};
 
 /// What happens to a sample that is older than the newest of its series.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -59,7 +59,13 @@ impl NewestSamples {
         self.by_series.get(&id).is_none_or(|newest| newest.at < at)
     }
 
-    fn admit(&mut self, row: &Row, value: &SampleValue, older: OlderSamples, refusals: &mut Vec<Refusal>) -> bool {
+    fn admit(
+        &mut self,
+        row: &ScrapedRow,
+        value: &SampleValue,
+        older: OlderSamples,
+        refusals: &mut Vec<SampleRejection>,
+    ) -> bool {
         let newest = match self.by_series.entry(row.id) {
             Entry::Occupied(entry) => entry.into_mut(),
             Entry::Vacant(entry) => {
@@ -76,12 +82,12 @@ impl NewestSamples {
             // A repeat may bring a new exemplar, and the last write may have failed.
             Ordering::Equal if value.means(&newest.value) => true,
             Ordering::Equal => {
-                refusals.push(Refusal { line: row.line, reason: SampleRejectionReason::Duplicate });
+                refusals.push(SampleRejection { line: row.line, reason: SampleRejectionReason::Duplicate });
                 false
             }
             Ordering::Less if older == OlderSamples::Keep => true,
             Ordering::Less => {
-                refusals.push(Refusal { line: row.line, reason: SampleRejectionReason::OutOfOrder });
+                refusals.push(SampleRejection { line: row.line, reason: SampleRejectionReason::OutOfOrder });
                 false
             }
         };
@@ -99,13 +105,13 @@ mod tests {
 
     #[test]
     fn the_repeat_of_a_histogram_whose_sum_is_nan_is_no_revision() {
-        let row = Row { id: SeriesId(1), at: 1, value: 0.0, fresh: 0, has_timestamp: true, line: 1 };
+        let row = ScrapedRow { id: SeriesId(1), at: 1, value: 0.0, fresh: 0, has_timestamp: true, line: 1 };
         let mut newest = NewestSamples::default();
         let mut refusals = Vec::new();
         for (count, is_written) in [(1, true), (1, true), (2, false)] {
             let value = SampleValue::Histogram(Box::new(Histogram { count, sum: f64::NAN, ..Histogram::default() }));
             assert_eq!(newest.admit(&row, &value, OlderSamples::Drop, &mut refusals), is_written);
         }
-        assert!(matches!(refusals[..], [Refusal { line: 1, reason: SampleRejectionReason::Duplicate }]));
+        assert!(matches!(refusals[..], [SampleRejection { line: 1, reason: SampleRejectionReason::Duplicate }]));
     }
 }

@@ -19,7 +19,7 @@ use tokio::task::JoinHandle;
 use tracing::{error, info};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::body::Memory;
+use crate::body::TargetBodyState;
 use crate::coverage::JobCoverage;
 use crate::end_of_run;
 use crate::metrics::{DiscoveryLabels, GaugePart, JobLabel};
@@ -27,19 +27,19 @@ use crate::relabelled::Relabelled;
 use crate::remote_targets::series_hash;
 use crate::report::ReportSeries;
 use crate::sample_rules::SampleRules;
-use crate::schedule::Schedule;
+use crate::schedule::ScrapeSchedule;
 use crate::scrape_error::ForcedError;
-use crate::scrape_loop::{ScrapeLoop, Shared, Stop};
+use crate::scrape_loop::{LoopStop, ScrapeLoop, ScraperShared};
 use crate::settings::JobSettings;
-use crate::share::{Duty, Share};
+use crate::share::{Duty, TargetShare};
 use crate::snapshot::PoolSnapshot;
-use crate::target::{self, Host, Target};
+use crate::target::{self, Target, TargetHost};
 
 /// The cluster map shows a failed scraper within this time, even if the leader has failed with it.
 const FAILOVER_MAX: DurationMs = DurationMs::secs(30);
 
-pub(crate) struct Pool {
-    shared: Arc<Shared>,
+pub(crate) struct ScrapePool {
+    shared: Arc<ScraperShared>,
     settings: Arc<JobSettings>,
     /// The tenant of all loops. `None` while the job must not run.
     tenant: Option<TenantId>,
@@ -60,7 +60,7 @@ pub(crate) struct Pool {
     /// Removed targets of other scrapers, each with the time by which its scraper has ended it or is known to be gone.
     removed_remote: Vec<(Target, TimestampMs)>,
     /// Targets that cannot be scraped. Each scraper reports all of them.
-    refused: RefusedTargets,
+    refused: RejectedTargets,
     /// The job owns the discovery, so that it ends with the job.
     pub(crate) discovery: Weak<Discovery>,
     has_other_scrapers: bool,
@@ -71,7 +71,7 @@ pub(crate) struct Pool {
 }
 
 #[derive(Default)]
-struct RefusedTargets {
+struct RejectedTargets {
     count: u64,
     examples: Vec<RejectedTarget>,
     /// Hashes of the targets' errors, each of which is logged once.
@@ -114,9 +114,9 @@ enum ExistingLoops {
     Restart,
 }
 
-impl Pool {
-    pub(crate) fn new(shared: Arc<Shared>, settings: Arc<JobSettings>) -> Pool {
-        Pool {
+impl ScrapePool {
+    pub(crate) fn new(shared: Arc<ScraperShared>, settings: Arc<JobSettings>) -> ScrapePool {
+        ScrapePool {
             covered_count: GaugePart::new(shared.metrics.covered_targets.clone()),
             shared,
             settings,
@@ -128,7 +128,7 @@ impl Pool {
             remote: HashMap::new(),
             unreported_count: 0,
             removed_remote: Vec::new(),
-            refused: RefusedTargets::default(),
+            refused: RejectedTargets::default(),
             discovery: Weak::new(),
             has_other_scrapers: false,
             has_pinned_targets: false,
@@ -294,13 +294,13 @@ impl Pool {
         }
         self.end_inherited(&tenant, &share, now);
         // The next scraper of a target that was handed over may not have scraped it yet, and then knows few of its series.
-        held.into_values().chain(handed_over.into_values()).for_each(Pool::end);
+        held.into_values().chain(handed_over.into_values()).for_each(ScrapePool::end);
         self.after_change();
     }
 
     /// Ends `up` and the other report series of removed targets that would now belong to this scraper. Their scraper may
     /// have stopped before it wrote their staleness markers.
-    fn end_inherited(&mut self, tenant: &TenantId, share: &Share, now: TimestampMs) {
+    fn end_inherited(&mut self, tenant: &TenantId, share: &TargetShare, now: TimestampMs) {
         for (target, until) in std::mem::take(&mut self.removed_remote) {
             if now > until || self.loops.contains_key(&target.hash) || self.remote.contains_key(&target.hash) {
                 continue;
@@ -317,9 +317,10 @@ impl Pool {
     }
 
     /// Records what becomes of the job's loopback targets.
-    fn note_loopback(&mut self, share: &Share, targets: &[Target]) {
-        self.mixes_machines = share.mixes_machines() && targets.iter().any(|target| target.host == Host::Loopback);
-        let is_pinned = targets.iter().any(|target| matches!(target.host, Host::Pinned(_)));
+    fn note_loopback(&mut self, share: &TargetShare, targets: &[Target]) {
+        self.mixes_machines =
+            share.mixes_machines() && targets.iter().any(|target| target.host == TargetHost::Loopback);
+        let is_pinned = targets.iter().any(|target| matches!(target.host, TargetHost::Pinned(_)));
         if !std::mem::replace(&mut self.has_pinned_targets, is_pinned) && is_pinned {
             info!(
                 scrape_pool = self.settings.config.job_name,
@@ -347,8 +348,9 @@ impl Pool {
         let scrape_loop = &running.scrape_loop;
         let last = self.shared.overlap.last_tick_max((self.shared.clock)(), scrape_loop.schedule.interval());
         // `up 0` for a node that was down must not appear beside that node's own scrapes.
-        let stands_in = matches!(scrape_loop.target.host, Host::Pinned(_)) && scrape_loop.forced_error.lock().is_some();
-        scrape_loop.stop.send_replace(if stands_in { Stop::Now } else { Stop::After(last) });
+        let stands_in =
+            matches!(scrape_loop.target.host, TargetHost::Pinned(_)) && scrape_loop.forced_error.lock().is_some();
+        scrape_loop.stop.send_replace(if stands_in { LoopStop::Now } else { LoopStop::After(last) });
         self.shared.metrics.handed_over_targets.inc();
         running
     }
@@ -374,7 +376,7 @@ impl Pool {
     }
 
     fn end_loops(&mut self) {
-        self.loops.drain().chain(self.handed_over.drain()).for_each(|(_, running)| Pool::end(running));
+        self.loops.drain().chain(self.handed_over.drain()).for_each(|(_, running)| ScrapePool::end(running));
         self.remote.clear();
         self.removed_remote.clear();
     }
@@ -384,7 +386,7 @@ impl Pool {
     pub(crate) fn stop(&mut self) -> Vec<JoinHandle<Option<TimestampMs>>> {
         self.epoch.0 += 1;
         let stopped = self.loops.drain().chain(self.handed_over.drain()).map(|(_, running)| {
-            running.scrape_loop.stop.send_replace(Stop::Now);
+            running.scrape_loop.stop.send_replace(LoopStop::Now);
             running.task
         });
         stopped.collect()
@@ -412,7 +414,7 @@ impl Pool {
         &mut self,
         tenant: &TenantId,
         target: Target,
-        schedule: Schedule,
+        schedule: ScrapeSchedule,
         predecessor: Option<Predecessor>,
         mode: LoopMode,
     ) {
@@ -434,14 +436,14 @@ impl Pool {
         &self,
         tenant: &TenantId,
         target: Target,
-        schedule: Schedule,
+        schedule: ScrapeSchedule,
         predecessor: Option<&Predecessor>,
         mode: LoopMode,
     ) -> Arc<ScrapeLoop> {
         let rules = SampleRules { job: self.settings.clone(), target_labels: target.labels.clone() };
         let memory = match predecessor {
             Some(Predecessor { running, continues_series: true, .. }) => running.scrape_loop.memory.clone(),
-            _ => Arc::new(Mutex::new(Memory::new(&rules))),
+            _ => Arc::new(Mutex::new(TargetBodyState::new(&rules))),
         };
         let status = predecessor.map(|p| p.running.scrape_loop.status.lock().clone());
         let label = JobLabel { scrape_job: self.settings.config.job_name.clone() };
@@ -459,7 +461,7 @@ impl Pool {
             last_write: Mutex::new(None),
             metadata_entries: GaugePart::new(self.shared.metrics.metadata_entries.get_or_create(&label).clone()),
             number: self.shared.loops.next_number(),
-            stop: watch::channel(Stop::No).0,
+            stop: watch::channel(LoopStop::No).0,
             target,
         })
     }
@@ -467,7 +469,7 @@ impl Pool {
     /// Ends a loop because its target is gone. The current scrape is finished, and the series are ended later.
     fn end(running: RunningTarget) {
         let RunningTarget { scrape_loop, task, shared_until, .. } = running;
-        scrape_loop.stop.send_replace(Stop::Now);
+        scrape_loop.stop.send_replace(LoopStop::Now);
         let shared = scrape_loop.shared.clone();
         shared.spawn_write(async move {
             let last = task.await.ok().flatten();
@@ -576,7 +578,7 @@ impl RunningTarget {
 }
 
 /// The tick after which the loop of a covered target starts.
-fn catch_up(covered: &CoveredTarget, schedule: Schedule, now: TimestampMs) -> TimestampMs {
+fn catch_up(covered: &CoveredTarget, schedule: ScrapeSchedule, now: TimestampMs) -> TimestampMs {
     let last_tick = schedule.at_or_before(now);
     match covered.catch_up(last_tick, schedule.interval(), now) {
         CatchUp::ScrapeLastTick => last_tick - schedule.interval(),
@@ -592,7 +594,7 @@ async fn run_after(
     scrape_loop: Arc<ScrapeLoop>,
 ) -> Option<TimestampMs> {
     if let Some(Predecessor { running, continues_series, was_handed_over }) = predecessor {
-        running.scrape_loop.stop.send_replace(Stop::Now);
+        running.scrape_loop.stop.send_replace(LoopStop::Now);
         let last = running.task.await.ok().flatten();
         if continues_series {
             before = last.filter(|_| !was_handed_over).or(before);

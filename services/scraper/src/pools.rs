@@ -12,21 +12,21 @@ use target_status::{NextScrape, NextScrapeRequest, TargetFilter, TargetMetadata,
 
 use crate::Scraper;
 use crate::next_scrape;
-use crate::pool::Pool;
+use crate::pool::ScrapePool;
 use crate::scrape_loop::ScrapeLoop;
 use crate::snapshot::PoolSnapshot;
 
 /// Pools by job. The lock is never held across an await.
 #[derive(Clone, Default)]
-pub(crate) struct Pools(Arc<Mutex<BTreeMap<String, Arc<Mutex<Pool>>>>>);
+pub(crate) struct Pools(Arc<Mutex<BTreeMap<String, Arc<Mutex<ScrapePool>>>>>);
 
 impl Pools {
-    pub(crate) fn set(&self, pools: BTreeMap<String, Arc<Mutex<Pool>>>) {
+    pub(crate) fn set(&self, pools: BTreeMap<String, Arc<Mutex<ScrapePool>>>) {
         *self.0.lock() = pools;
     }
 
     /// What `read` returns for each pool of `tenants`. A pool stays locked meanwhile, so that it keeps its tenant.
-    pub(crate) fn read<T>(&self, tenants: &[TenantId], read: impl Fn(&Pool) -> T) -> Vec<T> {
+    pub(crate) fn read<T>(&self, tenants: &[TenantId], read: impl Fn(&ScrapePool) -> T) -> Vec<T> {
         let all: Vec<_> = self.0.lock().values().cloned().collect();
         all.iter().map(|pool| pool.lock()).filter(|pool| pool.is_of(tenants)).map(|pool| read(&pool)).collect()
     }
@@ -69,7 +69,7 @@ impl Pools {
     pub(crate) fn targets(&self, tenants: &[TenantId], wanted: &TargetFilter) -> TargetsSnapshot {
         let mut all = TargetsSnapshot::default();
         let lists_dropped =
-            |pool: &Pool| wanted.takes_pool(&pool.settings().config.job_name) && pool.dropped_count() > 0;
+            |pool: &ScrapePool| wanted.takes_pool(&pool.settings().config.job_name) && pool.dropped_count() > 0;
         let pool_count = self.read(tenants, lists_dropped).into_iter().filter(|lists| *lists).count();
         for pool in self.read(tenants, |pool| pool.snapshot(wanted, pool_count)) {
             all.active.extend(pool.active);

@@ -5,22 +5,25 @@ use std::collections::BTreeMap;
 use exposition::{Entry, LabelsScratch, Parser};
 use target_status::{RejectedSamples, SampleRejectionReason};
 
-use crate::body::Refusal;
-use crate::coalesce::WriteOutcome;
+use crate::body::SampleRejection;
+use crate::coalesce::ScrapeWriteOutcome;
 use crate::source::Scrape;
 
 /// The samples that the scraper has rejected, followed by those that the ingesters have rejected.
-pub(crate) fn all<'a>(scrape: &'a Scrape, written: Option<&'a WriteOutcome>) -> impl Iterator<Item = Refusal> + 'a {
+pub(crate) fn all<'a>(
+    scrape: &'a Scrape,
+    written: Option<&'a ScrapeWriteOutcome>,
+) -> impl Iterator<Item = SampleRejection> + 'a {
     let limited = written.and_then(|written| written.refused.as_ref());
     let rows = limited.into_iter().flat_map(|limited| scrape.rows.all().filter(|row| limited.0.contains(&row.id)));
-    let of_ingesters = rows.map(|row| Refusal { line: row.line, reason: SampleRejectionReason::SeriesLimit });
+    let of_ingesters = rows.map(|row| SampleRejection { line: row.line, reason: SampleRejectionReason::SeriesLimit });
     scrape.rows.refusals.iter().copied().chain(of_ingesters)
 }
 
 /// Counts the rejections by reason. Parses the body again, up to the last example.
-pub(crate) fn summary(scrape: &Scrape, written: Option<&WriteOutcome>) -> Vec<RejectedSamples> {
+pub(crate) fn summary(scrape: &Scrape, written: Option<&ScrapeWriteOutcome>) -> Vec<RejectedSamples> {
     let mut by_reason: BTreeMap<SampleRejectionReason, (u32, u64)> = BTreeMap::new();
-    for Refusal { line, reason } in all(scrape, written) {
+    for SampleRejection { line, reason } in all(scrape, written) {
         by_reason.entry(reason).or_insert((line, 0)).1 += 1;
     }
     let summarize = |(reason, (line, count))| RejectedSamples {

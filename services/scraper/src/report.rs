@@ -36,17 +36,17 @@ impl ReportSeries {
 
 /// The measurements of one scrape.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Report {
+pub(crate) struct ScrapeReport {
     pub(crate) is_up: bool,
     pub(crate) duration_seconds: f64,
-    pub(crate) counts: crate::body::Counts,
+    pub(crate) counts: crate::body::ScrapeCounts,
     pub(crate) timeout_seconds: f64,
     pub(crate) sample_limit: u64,
     /// Uncompressed size; -1 if it exceeded the limit, 0 if the scrape failed for another reason.
     pub(crate) body_bytes: i64,
 }
 
-impl Report {
+impl ScrapeReport {
     /// The values of all series, including the extra ones at the end.
     #[expect(clippy::cast_precision_loss, reason = "counts far below 2^53")]
     pub(crate) fn values(&self) -> Vec<f64> {

@@ -13,7 +13,7 @@ const SMALL_BYTES_MAX: usize = 128 << 10;
 const GROWTH_FACTOR: usize = 8;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum NoRoom {
+pub(crate) enum BodyMemoryError {
     #[error(
         "the process has too little of --memory.limit left for a body of {} KiB or more: give it more memory, or scrape \
          fewer series",
@@ -24,7 +24,7 @@ pub(crate) enum NoRoom {
     Busy,
 }
 
-pub(crate) struct Room {
+pub(crate) struct BodyMemoryLimiter {
     memory: Memory,
     /// For bodies that are read, or whose new series are written.
     turns: FairBudget,
@@ -32,10 +32,10 @@ pub(crate) struct Room {
     covered_queue: tokio::sync::Mutex<()>,
 }
 
-impl Room {
-    pub(crate) fn new(memory: &Memory) -> Room {
+impl BodyMemoryLimiter {
+    pub(crate) fn new(memory: &Memory) -> BodyMemoryLimiter {
         // The operator writes the jobs, so tenants have no shares.
-        Room {
+        BodyMemoryLimiter {
             memory: memory.clone(),
             turns: FairBudget::new(memory.budget(MemoryPurpose::Scrapes), Sharing::default()),
             covered_queue: tokio::sync::Mutex::default(),
@@ -43,13 +43,13 @@ impl Room {
     }
 
     /// Checks a body, or its beginning, of a target for which `admitted_bytes` were admitted before.
-    pub(crate) fn check(&self, body_bytes: usize, admitted_bytes: usize) -> Result<(), NoRoom> {
+    pub(crate) fn check(&self, body_bytes: usize, admitted_bytes: usize) -> Result<(), BodyMemoryError> {
         let fits = body_bytes <= SMALL_BYTES_MAX
             || match body_bytes.saturating_sub(admitted_bytes) {
                 0..=SMALL_BYTES_MAX => self.memory.has_room(Mark::Full, 0),
                 growth => self.memory.has_room(Mark::High, growth * GROWTH_FACTOR),
             };
-        if fits { Ok(()) } else { Err(NoRoom::Memory { body_bytes }) }
+        if fits { Ok(()) } else { Err(BodyMemoryError::Memory { body_bytes }) }
     }
 
     /// Like [`Room::admit`], for a covered target. Even a small body must leave the remaining memory to own targets.
@@ -58,10 +58,10 @@ impl Room {
         body_bytes: usize,
         admitted_bytes: &mut usize,
         deadline: Instant,
-    ) -> Result<Option<FairReservation>, NoRoom> {
+    ) -> Result<Option<FairReservation>, BodyMemoryError> {
         let _place = if body_bytes > SMALL_BYTES_MAX { Some(self.covered_queue.lock().await) } else { None };
         if !self.memory.has_room(Mark::High, body_bytes) {
-            return Err(NoRoom::Memory { body_bytes });
+            return Err(BodyMemoryError::Memory { body_bytes });
         }
         self.admit(body_bytes, admitted_bytes, deadline).await
     }
@@ -73,12 +73,12 @@ impl Room {
         body_bytes: usize,
         admitted_bytes: &mut usize,
         deadline: Instant,
-    ) -> Result<Option<FairReservation>, NoRoom> {
+    ) -> Result<Option<FairReservation>, BodyMemoryError> {
         let mut turn = None;
         if body_bytes > SMALL_BYTES_MAX {
             let turn = turn.insert(self.turns.reservation(&TenantId::anonymous()));
             let wait_max = deadline.saturating_duration_since(Instant::now());
-            self.turns.grow_to(turn, body_bytes, wait_max).await.map_err(|_| NoRoom::Busy)?;
+            self.turns.grow_to(turn, body_bytes, wait_max).await.map_err(|_| BodyMemoryError::Busy)?;
             self.check(body_bytes, *admitted_bytes)?;
         }
         if !(*admitted_bytes..=*admitted_bytes + SMALL_BYTES_MAX).contains(&body_bytes) {
@@ -115,8 +115,8 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     /// Of a process with 100 MiB, and so 3.125 MiB for bodies.
-    fn room(measure: fn() -> usize) -> Room {
-        Room::new(&Memory::measured_by(MemoryPlan::new(Some(100 << 20), MemoryRole::All), measure))
+    fn room(measure: fn() -> usize) -> BodyMemoryLimiter {
+        BodyMemoryLimiter::new(&Memory::measured_by(MemoryPlan::new(Some(100 << 20), MemoryRole::All), measure))
     }
 
     #[tokio::test]
@@ -149,7 +149,7 @@ mod tests {
     #[test]
     fn growth_is_refused_first_then_known_bodies_and_small_ones_never() {
         assert!(room(|| 71 << 20).check(MIB, 0).is_ok());
-        assert_eq!(room(|| 73 << 20).check(MIB, 0), Err(NoRoom::Memory { body_bytes: MIB }));
+        assert_eq!(room(|| 73 << 20).check(MIB, 0), Err(BodyMemoryError::Memory { body_bytes: MIB }));
         assert!(room(|| 89 << 20).check(MIB + SMALL_BYTES_MAX, MIB).is_ok());
         assert!(room(|| 91 << 20).check(MIB, MIB).is_err());
         assert!(room(|| 99 << 20).check(SMALL_BYTES_MAX, 0).is_ok());
@@ -161,10 +161,10 @@ mod tests {
         let soon = || Instant::now() + Duration::from_secs(1);
         let mut admitted_bytes = 2 * MIB;
         let turn = room.admit(2 * MIB + SMALL_BYTES_MAX, &mut admitted_bytes, soon()).await.unwrap();
-        assert_eq!(room.admit(2 * MIB, &mut { 2 * MIB }, soon()).await.err(), Some(NoRoom::Busy));
+        assert_eq!(room.admit(2 * MIB, &mut { 2 * MIB }, soon()).await.err(), Some(BodyMemoryError::Busy));
         assert!(room.admit(SMALL_BYTES_MAX, &mut 0, soon()).await.is_ok());
         drop(turn);
         let grown = room.admit(2 * MIB + SMALL_BYTES_MAX + 1, &mut admitted_bytes, soon()).await;
-        assert!(matches!(grown, Err(NoRoom::Memory { .. })));
+        assert!(matches!(grown, Err(BodyMemoryError::Memory { .. })));
     }
 }

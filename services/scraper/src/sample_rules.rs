@@ -8,7 +8,7 @@ use exposition::{LabelsError, LabelsScratch};
 use model::{Labels, LabelsBuilder, METRIC_NAME};
 use relabel::Verdict;
 
-use crate::body::ReadError;
+use crate::body::BodyReadError;
 use crate::settings::JobSettings;
 
 const EXPORTED_PREFIX: &str = "exported_";
@@ -49,7 +49,7 @@ impl SeriesError {
 
 impl SampleRules {
     /// Returns the labels to store, or `None` if relabelling drops the series.
-    pub(crate) fn apply(&self, exposed: &LabelsScratch) -> Result<Option<Labels>, ReadError> {
+    pub(crate) fn apply(&self, exposed: &LabelsScratch) -> Result<Option<Labels>, BodyReadError> {
         let Some(labels) = self.relabelled(exposed)? else { return Ok(None) };
         let Some(name) = labels.metric_name() else { return Err(SeriesError::NoName.into()) };
         let scheme = self.job.config.name_validation;

@@ -10,7 +10,7 @@ use model::{DurationMs, TimestampMs};
 const TOLERANCE_MS_MAX: i64 = 2;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Schedule {
+pub(crate) struct ScrapeSchedule {
     interval_ms: i64,
     phase_ms: i64,
     tolerance_ms: i64,
@@ -18,13 +18,13 @@ pub(crate) struct Schedule {
     is_shared: bool,
 }
 
-impl Schedule {
+impl ScrapeSchedule {
     /// `interval` must be positive.
-    pub(crate) fn new(interval: DurationMs, target_hash: u64) -> Schedule {
+    pub(crate) fn new(interval: DurationMs, target_hash: u64) -> ScrapeSchedule {
         let interval_ms = interval.0.max(1);
         let phase = target_hash % u64::try_from(interval_ms).expect("at least 1");
         let tolerance_ms = TOLERANCE_MS_MAX.min(interval_ms / 100);
-        Schedule {
+        ScrapeSchedule {
             interval_ms,
             phase_ms: i64::try_from(phase).expect("less than the interval"),
             tolerance_ms,
@@ -36,8 +36,8 @@ impl Schedule {
     /// if it starts within half an interval of it. Otherwise two scrapers, one of them late, would write two samples
     /// for one tick. The disadvantage is that a late scrape looks as if it had been in time.
     #[must_use]
-    pub(crate) fn for_several_scrapers(self) -> Schedule {
-        Schedule { tolerance_ms: self.interval_ms / 2, is_shared: true, ..self }
+    pub(crate) fn for_several_scrapers(self) -> ScrapeSchedule {
+        ScrapeSchedule { tolerance_ms: self.interval_ms / 2, is_shared: true, ..self }
     }
 
     /// The tick for which a scrape counts that was planned for `tick` and starts at `started`. If a scraper was
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn ticks_have_fixed_absolute_times() {
-        let s = Schedule::new(DurationMs(1000), 12_345_250);
+        let s = ScrapeSchedule::new(DurationMs(1000), 12_345_250);
         for (last, now, expected) in [
             (None, 0, 250),
             (None, 250, 250),
@@ -112,10 +112,10 @@ mod tests {
 
     #[test]
     fn a_scrape_near_its_tick_has_the_time_of_the_tick() {
-        let s = Schedule::new(DurationMs(15_000), 0);
+        let s = ScrapeSchedule::new(DurationMs(15_000), 0);
         let at = |started| s.timestamp(TimestampMs(30_000), TimestampMs(started)).0;
         assert_eq!((at(30_002), at(29_998), at(30_003)), (30_000, 30_000, 30_003));
-        let short = Schedule::new(DurationMs(100), 0);
+        let short = ScrapeSchedule::new(DurationMs(100), 0);
         assert_eq!(short.timestamp(TimestampMs(100), TimestampMs(102)).0, 102);
         assert_eq!(short.timestamp(TimestampMs(100), TimestampMs(101)).0, 100);
         let many = s.for_several_scrapers();
@@ -126,7 +126,7 @@ mod tests {
 
     #[test]
     fn after_a_suspension_a_shared_target_is_scraped_for_the_nearest_tick() {
-        let alone = Schedule::new(DurationMs(4_000), 1_250);
+        let alone = ScrapeSchedule::new(DurationMs(4_000), 1_250);
         let many = alone.for_several_scrapers();
         for (started, tick, written) in [
             (9_249, 9_250, 9_250),
@@ -146,7 +146,7 @@ mod tests {
             assert_eq!(alone.actual_tick(TimestampMs(9_250), started).0, 9_250, "no other scraper");
         }
         // An odd interval has no exact middle.
-        let odd = Schedule::new(DurationMs(5), 0).for_several_scrapers();
+        let odd = ScrapeSchedule::new(DurationMs(5), 0).for_several_scrapers();
         for started in 10..100 {
             let met = odd.actual_tick(TimestampMs(10), TimestampMs(started));
             assert_eq!(odd.timestamp(met, TimestampMs(started)), met, "{started}");
@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn phases_spread_over_the_interval() {
         let phases: std::collections::BTreeSet<i64> = (0..1000u64)
-            .map(|n| Schedule::new(DurationMs(10_000), n.wrapping_mul(0x9e37_79b9_7f4a_7c15)).phase_ms)
+            .map(|n| ScrapeSchedule::new(DurationMs(10_000), n.wrapping_mul(0x9e37_79b9_7f4a_7c15)).phase_ms)
             .collect();
         assert!(phases.len() > 900);
         assert!(phases.iter().all(|p| (0..10_000).contains(p)));

@@ -6,8 +6,8 @@ use exposition::{LinesError, ParseErrorKind};
 use httpclient::{BodyError, FetchCause, FetchError};
 use target_status::{ScrapeDetails, ScrapeErrorKind};
 
-use crate::body::ReadError;
-use crate::room::NoRoom;
+use crate::body::BodyReadError;
+use crate::room::BodyMemoryError;
 
 /// How much of a response the status of a target repeats.
 const QUOTE_BYTES_MAX: usize = 256;
@@ -32,9 +32,9 @@ pub(crate) enum ScrapeError {
     #[error("server returned HTTP status {text}")]
     Status { code: u16, text: String, body_start: Vec<u8> },
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] BodyReadError),
     #[error(transparent)]
-    NoRoom(#[from] NoRoom),
+    NoRoom(#[from] BodyMemoryError),
     #[error("reading the body panicked")]
     Panicked,
 }
@@ -44,7 +44,7 @@ impl ScrapeError {
     pub(crate) fn details(&self, body: &[u8], health: &health::ProblemRegistry) -> ScrapeDetails {
         let kind = self.kind(body);
         let line = match self {
-            ScrapeError::Read(ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error)))
+            ScrapeError::Read(BodyReadError::Parse(error) | BodyReadError::Lines(LinesError::Parse(error)))
                 if kind == ScrapeErrorKind::InvalidLine =>
             {
                 Some(error.line)
@@ -55,7 +55,7 @@ impl ScrapeError {
             (ScrapeError::Status { body_start, .. }, ..) => body_start.as_slice(),
             (_, ScrapeErrorKind::WebPage | ScrapeErrorKind::ContentType, _) => body,
             // A body whose histograms were converted ends before the line.
-            (ScrapeError::Read(ReadError::Parse(_)), _, Some(line)) => line_of(body, line),
+            (ScrapeError::Read(BodyReadError::Parse(_)), _, Some(line)) => line_of(body, line),
             _ => &[],
         };
         let quoted = quoted.trim_ascii();
@@ -102,23 +102,23 @@ fn kind_of_fetch(error: &FetchError) -> ScrapeErrorKind {
     }
 }
 
-fn kind_of_read(error: &ReadError, body: &[u8]) -> ScrapeErrorKind {
+fn kind_of_read(error: &BodyReadError, body: &[u8]) -> ScrapeErrorKind {
     match error {
-        ReadError::Parse(_) | ReadError::ContentType(_) if body.trim_ascii_start().starts_with(b"<") => {
+        BodyReadError::Parse(_) | BodyReadError::ContentType(_) if body.trim_ascii_start().starts_with(b"<") => {
             ScrapeErrorKind::WebPage
         }
-        ReadError::Parse(error) | ReadError::Lines(LinesError::Parse(error))
+        BodyReadError::Parse(error) | BodyReadError::Lines(LinesError::Parse(error))
             if *error.kind == ParseErrorKind::NoEof =>
         {
             ScrapeErrorKind::InvalidBody
         }
-        ReadError::Parse(_) | ReadError::Lines(LinesError::Parse(_)) => ScrapeErrorKind::InvalidLine,
-        ReadError::ContentType(_) => ScrapeErrorKind::ContentType,
-        ReadError::Lines(_) | ReadError::Histogram(_) => ScrapeErrorKind::InvalidBody,
-        ReadError::Series(error) if error.is_limit() => ScrapeErrorKind::Limit,
-        ReadError::Series(_) | ReadError::Labels(_) => ScrapeErrorKind::InvalidSeries,
-        ReadError::SampleLimit | ReadError::BucketLimit => ScrapeErrorKind::Limit,
-        ReadError::CacheFull(_) => ScrapeErrorKind::Other,
+        BodyReadError::Parse(_) | BodyReadError::Lines(LinesError::Parse(_)) => ScrapeErrorKind::InvalidLine,
+        BodyReadError::ContentType(_) => ScrapeErrorKind::ContentType,
+        BodyReadError::Lines(_) | BodyReadError::Histogram(_) => ScrapeErrorKind::InvalidBody,
+        BodyReadError::Series(error) if error.is_limit() => ScrapeErrorKind::Limit,
+        BodyReadError::Series(_) | BodyReadError::Labels(_) => ScrapeErrorKind::InvalidSeries,
+        BodyReadError::SampleLimit | BodyReadError::BucketLimit => ScrapeErrorKind::Limit,
+        BodyReadError::CacheFull(_) => ScrapeErrorKind::Other,
     }
 }
 

@@ -15,10 +15,10 @@ use tokio::time::{Instant, timeout_at};
 use tracing::{debug, info, warn};
 use writer::Writer;
 
-use crate::body::{self, Context, Counts, Memory, ReadError, Rows};
+use crate::body::{self, BodyContext, BodyReadError, Rows, ScrapeCounts, TargetBodyState};
 use crate::buffer::ScrapeBuffer;
-use crate::coalesce::{self, PendingWrites, WriteOutcome};
-use crate::coverage::Coverage;
+use crate::coalesce::{self, PendingWrites, ScrapeWriteOutcome};
+use crate::coverage::ScrapeCoverage;
 use crate::end_of_run::Endings;
 use crate::histograms::HistogramRules;
 use crate::loops::Loops;
@@ -28,14 +28,14 @@ use crate::order::OlderSamples;
 use crate::owners::JobOwners;
 use crate::refusals;
 use crate::remote_targets::RemoteTargets;
-use crate::report::{Report, ReportSeries};
-use crate::room::{Room, hold_turn};
+use crate::report::{ReportSeries, ScrapeReport};
+use crate::room::{BodyMemoryLimiter, hold_turn};
 use crate::sample_rules::SampleRules;
-use crate::schedule::Schedule;
+use crate::schedule::ScrapeSchedule;
 use crate::scrape_error::{ForcedError, ScrapeError};
-use crate::share::{Overlap, Share};
+use crate::share::{Overlap, TargetShare};
 use crate::source::Scrape;
-use crate::target::{Host, Target};
+use crate::target::{Target, TargetHost};
 use crate::threads::Threads;
 
 /// Larger bodies are read on a separate thread. This size is about 2,000 lines. Reading them takes a tenth of a
@@ -64,7 +64,7 @@ const COVERED_STORE_TIME_MAX: Duration = Duration::from_secs(5);
 const MIXED_LISTED_MIN: DurationMs = DurationMs::mins(1);
 
 /// State that all loops of a scraper share.
-pub(crate) struct Shared {
+pub(crate) struct ScraperShared {
     pub(crate) writer: Arc<Writer>,
     pub(crate) clock: Clock,
     pub(crate) owners: JobOwners,
@@ -77,7 +77,7 @@ pub(crate) struct Shared {
     pub(crate) dropped_bytes_max: usize,
     pub(crate) threads: Threads,
     /// Never held across an await; only the lock of a pool may be held while it is taken.
-    pub(crate) share: Mutex<Share>,
+    pub(crate) share: Mutex<TargetShare>,
     pub(crate) overlap: Overlap,
     /// `None` outside of a cluster.
     pub(crate) covering: Option<Covering>,
@@ -88,10 +88,10 @@ pub(crate) struct Shared {
     /// Follows the configuration. No other lock is taken while it is held.
     pub(crate) older_samples: Mutex<OlderSamples>,
     pub(crate) remote_targets: RemoteTargets,
-    pub(crate) coverage: Coverage,
+    pub(crate) coverage: ScrapeCoverage,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) buffer: ScrapeBuffer,
-    pub(crate) room: Room,
+    pub(crate) room: BodyMemoryLimiter,
     /// A permit for each request that waits for a scrape.
     pub(crate) waiter_permits: Arc<Semaphore>,
     pub(crate) health: health::ProblemRegistry,
@@ -99,7 +99,7 @@ pub(crate) struct Shared {
     pub(crate) shutdown: watch::Receiver<bool>,
 }
 
-impl Shared {
+impl ScraperShared {
     /// Lets peers know which jobs they may cover.
     pub(crate) fn publish_jobs(&self) {
         if let Some(covering) = &self.covering {
@@ -126,7 +126,7 @@ impl Shared {
 
 /// Whether and when a loop ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stop {
+pub(crate) enum LoopStop {
     /// The loop continues.
     No,
     /// The loop ends after the current scrape.
@@ -135,19 +135,19 @@ pub(crate) enum Stop {
     After(TimestampMs),
 }
 
-impl Stop {
+impl LoopStop {
     fn ends_before(self, tick: TimestampMs) -> bool {
         match self {
-            Stop::No => false,
-            Stop::Now => true,
-            Stop::After(last) => tick > last,
+            LoopStop::No => false,
+            LoopStop::Now => true,
+            LoopStop::After(last) => tick > last,
         }
     }
 }
 
 /// The result of the last scrape.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Status {
+pub(crate) struct ScrapeStatus {
     pub(crate) health: TargetHealth,
     pub(crate) last_error: String,
     pub(crate) last_scrape: Option<TimestampMs>,
@@ -157,17 +157,17 @@ pub(crate) struct Status {
 
 /// A target with one configuration.
 pub(crate) struct ScrapeLoop {
-    pub(crate) shared: Arc<Shared>,
+    pub(crate) shared: Arc<ScraperShared>,
     pub(crate) tenant: TenantId,
     pub(crate) target: Target,
     pub(crate) rules: SampleRules,
     pub(crate) report: Arc<ReportSeries>,
-    pub(crate) schedule: Schedule,
+    pub(crate) schedule: ScrapeSchedule,
     /// The cache of earlier bodies. A new loop with the same rules takes it over. Locked while a body is read, and by
     /// requests for metadata. Never held across an await.
-    pub(crate) memory: Arc<Mutex<Memory>>,
+    pub(crate) memory: Arc<Mutex<TargetBodyState>>,
     /// Never held across an await.
-    pub(crate) status: Mutex<Status>,
+    pub(crate) status: Mutex<ScrapeStatus>,
     /// If set, every scrape fails with this error. Never held across an await.
     pub(crate) forced_error: Mutex<Option<ForcedError>>,
     /// Set while the target belongs to a silent peer. Never held across an await.
@@ -175,12 +175,12 @@ pub(crate) struct ScrapeLoop {
     /// The requests that wait for the next scrape. Never held across an await.
     pub(crate) waiters: Mutex<Vec<oneshot::Sender<FinishedScrape>>>,
     /// The last write, if it succeeded.
-    pub(crate) last_write: Mutex<Option<WriteOutcome>>,
+    pub(crate) last_write: Mutex<Option<ScrapeWriteOutcome>>,
     /// Metric families whose metadata is known.
     pub(crate) metadata_entries: GaugePart,
     /// Increases with each new loop.
     pub(crate) number: u64,
-    pub(crate) stop: watch::Sender<Stop>,
+    pub(crate) stop: watch::Sender<LoopStop>,
 }
 
 /// Sleeps until a millisecond before `tick`. The timer may be up to a millisecond late, which is within the tolerance.
@@ -209,7 +209,7 @@ async fn body_start(mut response: httpclient::Response) -> Option<Vec<u8>> {
     body.finish().ok()
 }
 
-async fn summarize_refusals(scrape: &Arc<Scrape>, written: &Option<WriteOutcome>) -> Vec<RejectedSamples> {
+async fn summarize_refusals(scrape: &Arc<Scrape>, written: &Option<ScrapeWriteOutcome>) -> Vec<RejectedSamples> {
     if scrape.body.len() <= INLINE_BODY_BYTES_MAX || refusals::all(scrape, written.as_ref()).next().is_none() {
         return refusals::summary(scrape, written.as_ref());
     }
@@ -264,7 +264,7 @@ impl ScrapeLoop {
             let at = self.schedule.timestamp(tick, started);
             self.scrape(at, &mut expected_bytes).await;
             last = Some(tick);
-            if *stop.borrow() == Stop::Now {
+            if *stop.borrow() == LoopStop::Now {
                 return last;
             }
         }
@@ -289,8 +289,8 @@ impl ScrapeLoop {
     /// Whether peers have scraped this tick while the process was paused.
     async fn was_scraped_by_peers(&self, tick: TimestampMs) -> bool {
         match (&self.shared.covering, &self.target.host) {
-            (Some(covering), Host::Fixed | Host::Loopback) => covering.was_scraped_by_peers(tick).await,
-            (None, _) | (_, Host::Pinned(_)) => false,
+            (Some(covering), TargetHost::Fixed | TargetHost::Loopback) => covering.was_scraped_by_peers(tick).await,
+            (None, _) | (_, TargetHost::Pinned(_)) => false,
         }
     }
 
@@ -353,7 +353,7 @@ impl ScrapeLoop {
         if self.last_write.lock().is_none() {
             self.memory.lock().new_counters.interrupt();
         }
-        let mut counts = Counts::default();
+        let mut counts = ScrapeCounts::default();
         let (body, rows, format, error) = match fetched {
             Err(e) => (Vec::new(), self.memory.lock().end_all(at), None, Some(e)),
             Ok(response) if response.bytes.is_empty() => (Vec::new(), self.memory.lock().end_all(at), None, None),
@@ -363,7 +363,7 @@ impl ScrapeLoop {
         let duration_seconds = (started.elapsed() - queue_time).as_secs_f64();
         self.count(&error, &rows);
         self.set_status(at, duration_seconds, &error, &body);
-        let report = Report {
+        let report = ScrapeReport {
             is_up: error.is_none(),
             duration_seconds,
             counts,
@@ -380,7 +380,7 @@ impl ScrapeLoop {
             report: (self.report.clone(), at.0, report.values()),
             known_labels: OnceLock::new(),
             written_at: last_epoch.filter(|_| !has_skipped_series),
-            yields_to_peers: error.is_some() && !matches!(self.target.host, Host::Pinned(_)),
+            yields_to_peers: error.is_some() && !matches!(self.target.host, TargetHost::Pinned(_)),
         });
         // Only definitions take much memory while they are written.
         let turn = turn.filter(|_| scrape.may_define_many());
@@ -484,12 +484,12 @@ impl ScrapeLoop {
         self: &Arc<Self>,
         response: ScrapeResponse,
         at: TimestampMs,
-        counts: &mut Counts,
+        counts: &mut ScrapeCounts,
     ) -> (Vec<u8>, Rows, Option<exposition::ExpositionFormat>, Option<ScrapeError>) {
         let choice = match exposition::format_for(&response.content_type, self.rules.job.fallback) {
             Ok(choice) => choice,
             Err(e) => {
-                return (response.bytes, self.memory.lock().end_all(at), None, Some(ReadError::from(e).into()));
+                return (response.bytes, self.memory.lock().end_all(at), None, Some(BodyReadError::from(e).into()));
             }
         };
         if let Some(problem) = &choice.problem {
@@ -501,10 +501,11 @@ impl ScrapeLoop {
         let work = {
             let this = self.clone();
             move || {
-                let mut counts = Counts::default();
+                let mut counts = ScrapeCounts::default();
                 let histograms = HistogramRules::new(&this.rules.job.config, this.target.histograms);
                 let older = *this.shared.older_samples.lock();
-                let context = Context { rules: &this.rules, tenant: &this.tenant, admission, at, histograms, older };
+                let context =
+                    BodyContext { rules: &this.rules, tenant: &this.tenant, admission, at, histograms, older };
                 let mut memory = this.memory.lock();
                 let (bytes, rows, outcome) = body::read(&mut memory, context, response.bytes, format, &mut counts);
                 this.metadata_entries.set(memory.families.count());
@@ -523,7 +524,7 @@ impl ScrapeLoop {
             }
             Err(_) => {
                 // The panic may have left the memory in an inconsistent state.
-                *self.memory.lock() = Memory::new(&self.rules);
+                *self.memory.lock() = TargetBodyState::new(&self.rules);
                 (Vec::new(), Rows::default(), None, Some(ScrapeError::Panicked))
             }
         }
@@ -547,9 +548,9 @@ impl ScrapeLoop {
             Some(ScrapeError::Body(BodyError::TooLong { .. }) | ScrapeError::NoRoom(_)) => {
                 metrics.over_body_size.inc();
             }
-            Some(ScrapeError::Read(ReadError::SampleLimit)) => drop(metrics.over_sample_limit.inc()),
-            Some(ScrapeError::Read(ReadError::BucketLimit)) => drop(metrics.over_bucket_limit.inc()),
-            Some(ScrapeError::Read(ReadError::Series(e))) if e.is_limit() => drop(metrics.over_label_limits.inc()),
+            Some(ScrapeError::Read(BodyReadError::SampleLimit)) => drop(metrics.over_sample_limit.inc()),
+            Some(ScrapeError::Read(BodyReadError::BucketLimit)) => drop(metrics.over_bucket_limit.inc()),
+            Some(ScrapeError::Read(BodyReadError::Series(e))) if e.is_limit() => drop(metrics.over_label_limits.inc()),
             _ => {}
         }
     }
@@ -610,7 +611,7 @@ impl ScrapeLoop {
             // The previous rejections stay until this scrape's samples are written.
             details.refused_samples = std::mem::take(&mut status.details.refused_samples);
             let health = if error.is_none() { TargetHealth::Up } else { TargetHealth::Down };
-            let now = Status { health, last_error, last_scrape: Some(at), last_seconds: seconds, details };
+            let now = ScrapeStatus { health, last_error, last_scrape: Some(at), last_seconds: seconds, details };
             std::mem::replace(&mut *status, now).details.last_error_kind
         };
         let scrape_pool = &self.rules.job.config.job_name;

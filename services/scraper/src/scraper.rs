@@ -21,20 +21,20 @@ use writer::Writer;
 
 use crate::buffer::ScrapeBuffer;
 use crate::coalesce::PendingWrites;
-use crate::coverage::Coverage;
+use crate::coverage::ScrapeCoverage;
 use crate::end_of_run::Endings;
 use crate::loops::Loops;
 use crate::metrics::ScraperMetrics;
 use crate::next_scrape::WAITERS_MAX;
 use crate::order::OlderSamples;
 use crate::owners::JobOwners;
-use crate::pool::{Epoch, Pool};
+use crate::pool::{Epoch, ScrapePool};
 use crate::pools::Pools;
 use crate::remote_targets::RemoteTargets;
-use crate::room::Room;
-use crate::scrape_loop::Shared;
+use crate::room::BodyMemoryLimiter;
+use crate::scrape_loop::ScraperShared;
 use crate::settings::{JobError, JobSettings};
-use crate::share::{Overlap, Share, ShareInputs, offset_seed};
+use crate::share::{Overlap, ShareInputs, TargetShare, offset_seed};
 use crate::snapshot::PoolSnapshot;
 use crate::threads::Threads;
 
@@ -92,7 +92,7 @@ pub struct ProcessSettings {
 /// [`Scraper::stop`] waits a limited time for running and buffered scrapes. It writes no staleness markers, because a
 /// restarted process continues the series. Caches and buffered scrapes do not survive a restart.
 pub struct Scraper {
-    shared: Arc<Shared>,
+    shared: Arc<ScraperShared>,
     process_settings: ProcessSettings,
     limits: Limits,
     /// Held while a configuration is applied, also across awaits.
@@ -108,7 +108,7 @@ pub struct Scraper {
 struct Job {
     /// A copy of the pool's settings, because the pool may be locked for long.
     settings: Arc<JobSettings>,
-    pool: Arc<Mutex<Pool>>,
+    pool: Arc<Mutex<ScrapePool>>,
     discovery: Arc<Discovery>,
     follow: JoinHandle<()>,
 }
@@ -141,7 +141,7 @@ impl Scraper {
         cluster: ClusterId,
     ) -> std::io::Result<Scraper> {
         let offset_seed = offset_seed(cluster);
-        Scraper::build(writer, process_settings, limits, process, Share::Everything { offset_seed }, None)
+        Scraper::build(writer, process_settings, limits, process, TargetShare::Everything { offset_seed }, None)
     }
 
     /// Creates a scraper without jobs, which scrapes the targets that the cluster map assigns to it. Must be called
@@ -154,7 +154,7 @@ impl Scraper {
         process: &Process,
         mut sharing: ShareInputs,
     ) -> std::io::Result<Scraper> {
-        let first = Share::of(&sharing.me, &sharing.map.borrow_and_update());
+        let first = TargetShare::of(&sharing.me, &sharing.map.borrow_and_update());
         let scraper = Scraper::build(writer, process_settings, limits, process, first, Some(&sharing))?;
         let shared = scraper.shared.clone();
         let jobs = scraper.jobs.clone();
@@ -169,7 +169,7 @@ impl Scraper {
         mut process_settings: ProcessSettings,
         limits: Limits,
         process: &Process,
-        share: Share,
+        share: TargetShare,
         sharing: Option<&ShareInputs>,
     ) -> std::io::Result<Scraper> {
         let (shutdown, watched) = watch::channel(false);
@@ -181,12 +181,12 @@ impl Scraper {
         let failure_log = process::LineLog::new("scrape_failure_log_file");
         failure_log.report_to(&process.health);
         let health = &process.health;
-        let room = Room::new(&process.memory);
+        let room = BodyMemoryLimiter::new(&process.memory);
         let metrics = ScraperMetrics::new(&process.metrics);
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
         let unwritten = sharing.map(|sharing| sharing.covering.unwritten().clone()).unwrap_or_default();
         let buffer = ScrapeBuffer::new(&process.memory, &metrics, unwritten);
-        let shared = Shared {
+        let shared = ScraperShared {
             writer,
             clock: process.clock.clone(),
             owners: JobOwners::new(process_settings.tenants.clone(), sharing.map(|sharing| sharing.map.clone())),
@@ -203,7 +203,7 @@ impl Scraper {
             covered_reads: Semaphore::new(limits.threads.max(1)),
             older_samples: Mutex::default(),
             remote_targets: RemoteTargets::default(),
-            coverage: Coverage::default(),
+            coverage: ScrapeCoverage::default(),
             pending_writes: PendingWrites::default(),
             buffer,
             room,
@@ -217,7 +217,7 @@ impl Scraper {
         let jobs = Arc::default();
         let pools = Pools::default();
         let weak = Arc::downgrade(&shared);
-        let problems = |shared: Arc<Shared>| {
+        let problems = |shared: Arc<ScraperShared>| {
             let of_peers = shared.covering.as_ref().map(Covering::problems).unwrap_or_default();
             [shared.owners.missing(), shared.coverage.problems(), of_peers, Vec::from_iter(shared.buffer.problem())]
                 .concat()
@@ -406,7 +406,7 @@ type Jobs = OwnedMutexGuard<BTreeMap<String, Job>>;
 
 /// Updates the shares of all pools when the set of live or of silent scrapers changes.
 async fn follow_map(
-    shared: Arc<Shared>,
+    shared: Arc<ScraperShared>,
     jobs: Arc<tokio::sync::Mutex<BTreeMap<String, Job>>>,
     sharing: ShareInputs,
     mut left: watch::Receiver<bool>,
@@ -460,7 +460,7 @@ async fn follow_map(
 
 /// Moves jobs to their tenants when the settings of tenants change.
 async fn follow_tenants(
-    shared: Arc<Shared>,
+    shared: Arc<ScraperShared>,
     jobs: Arc<tokio::sync::Mutex<BTreeMap<String, Job>>>,
     mut tenants: watch::Receiver<Arc<TenantsFile>>,
 ) {
@@ -472,7 +472,13 @@ async fn follow_tenants(
     }
 }
 
-async fn apply(shared: Arc<Shared>, pools: Pools, mut jobs: Jobs, gone: Vec<String>, changes: Vec<(String, Change)>) {
+async fn apply(
+    shared: Arc<ScraperShared>,
+    pools: Pools,
+    mut jobs: Jobs,
+    gone: Vec<String>,
+    changes: Vec<(String, Change)>,
+) {
     for name in gone {
         let Some(job) = jobs.remove(&name) else { continue };
         job.follow.abort();
@@ -493,14 +499,14 @@ async fn apply(shared: Arc<Shared>, pools: Pools, mut jobs: Jobs, gone: Vec<Stri
     shared.metrics.pools.set(i64::try_from(jobs.len()).unwrap_or(i64::MAX));
 }
 
-async fn replace(shared: &Arc<Shared>, before: Option<Job>, change: Change) -> Job {
+async fn replace(shared: &Arc<ScraperShared>, before: Option<Job>, change: Change) -> Job {
     let Change { settings, discovery } = change;
     let (pool, old_discovery) = match before {
         Some(job) => {
             job.follow.abort();
             (job.pool, Some(job.discovery))
         }
-        None => (Arc::new(Mutex::new(Pool::new(shared.clone(), settings.clone()))), None),
+        None => (Arc::new(Mutex::new(ScrapePool::new(shared.clone(), settings.clone()))), None),
     };
     let discovery = match (discovery, old_discovery) {
         (Some(new), _) => Arc::new(new),
@@ -523,7 +529,12 @@ async fn replace(shared: &Arc<Shared>, before: Option<Job>, change: Change) -> J
 }
 
 /// Syncs a pool whenever discovery finds other groups.
-async fn follow(shared: Arc<Shared>, pool: Arc<Mutex<Pool>>, mut known: watch::Receiver<TargetGroups>, epoch: Epoch) {
+async fn follow(
+    shared: Arc<ScraperShared>,
+    pool: Arc<Mutex<ScrapePool>>,
+    mut known: watch::Receiver<TargetGroups>,
+    epoch: Epoch,
+) {
     while known.changed().await.is_ok() {
         let _permit = shared.sync_permits.acquire().await;
         let now = known.borrow_and_update().clone();

@@ -18,8 +18,8 @@ use covering::{Cover, CoveredTarget, Covering};
 use model::{DurationMs, TimestampMs};
 use tokio::sync::watch;
 
-use crate::schedule::Schedule;
-use crate::target::{Host, Target};
+use crate::schedule::ScrapeSchedule;
+use crate::target::{Target, TargetHost};
 
 /// What a scraper needs to share the targets with others.
 #[derive(Clone)]
@@ -43,13 +43,13 @@ pub(crate) struct Overlap {
 
 /// The targets of one scraper.
 #[derive(Clone, Debug)]
-pub(crate) enum Share {
+pub(crate) enum TargetShare {
     /// All targets, for a scraper outside of a cluster.
     Everything { offset_seed: u64 },
     /// No targets, because the map has no scraper yet.
     Nothing,
     /// The targets that the ring assigns to this scraper. `me` is `None` once the scraper leaves.
-    Arcs { me: Option<NodeId>, ring: Arc<Ring<NodeId>>, layout: Arc<Layout> },
+    Arcs { me: Option<NodeId>, ring: Arc<Ring<NodeId>>, layout: Arc<ScraperLayout> },
 }
 
 /// What a scraper does with a target.
@@ -64,7 +64,7 @@ pub(crate) enum Duty {
 
 /// What the cluster map says about targets, beside the live scrapers.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Layout {
+pub(crate) struct ScraperLayout {
     /// `None` until [`Feature::StableTargets`] is enabled, because scrapers of all versions must agree on owners and times.
     offset_seed: Option<u64>,
     /// The hosts of all-in-one nodes, each with a node that is up there.
@@ -73,8 +73,8 @@ pub(crate) struct Layout {
     mixes_machines: bool,
 }
 
-impl Layout {
-    fn of(map: &ClusterMap) -> Layout {
+impl ScraperLayout {
+    fn of(map: &ClusterMap) -> ScraperLayout {
         // All-in-one nodes that have just founded a cluster are about to enable the feature, before any other.
         let is_new = |cluster: &ClusterId| cluster.is_of_equal_nodes() && map.features().is_empty();
         let is_stable = |cluster: &ClusterId| map.features().contains(Feature::StableTargets) || is_new(cluster);
@@ -97,7 +97,7 @@ impl Layout {
         if offset_seed.is_none() {
             machines.clear();
         }
-        Layout { offset_seed, machines, mixes_machines }
+        ScraperLayout { offset_seed, machines, mixes_machines }
     }
 
     fn ring_hash(&self, target: &Target) -> u64 {
@@ -110,22 +110,22 @@ pub(crate) fn offset_seed(cluster: ClusterId) -> u64 {
     u64::try_from(cluster.0 >> 64).expect("the upper half")
 }
 
-impl Share {
+impl TargetShare {
     /// The share of `me` according to `map`. Nothing if no scraper is live.
-    pub(crate) fn of(me: &NodeId, map: &ClusterMap) -> Share {
-        Share::Nothing.updated(me, map).unwrap_or(Share::Nothing)
+    pub(crate) fn of(me: &NodeId, map: &ClusterMap) -> TargetShare {
+        TargetShare::Nothing.updated(me, map).unwrap_or(TargetShare::Nothing)
     }
 
     /// The share according to a newer map; `None` if it is the same. A map without live scrapers changes nothing: no
     /// other scraper could take over, and a restarted control plane has received no heartbeats yet.
-    pub(crate) fn updated(&self, me: &NodeId, map: &ClusterMap) -> Option<Share> {
+    pub(crate) fn updated(&self, me: &NodeId, map: &ClusterMap) -> Option<TargetShare> {
         live_scrapers(map).next()?;
-        let new = Layout::of(map);
+        let new = ScraperLayout::of(map);
         let is_same = match self {
-            Share::Everything { .. } | Share::Nothing => false,
-            Share::Arcs { ring, layout, .. } => ring.owners().iter().eq(live_scrapers(map)) && **layout == new,
+            TargetShare::Everything { .. } | TargetShare::Nothing => false,
+            TargetShare::Arcs { ring, layout, .. } => ring.owners().iter().eq(live_scrapers(map)) && **layout == new,
         };
-        (!is_same).then(|| Share::Arcs {
+        (!is_same).then(|| TargetShare::Arcs {
             me: Some(me.clone()),
             ring: Arc::new(scraper_ring(map)),
             layout: Arc::new(new),
@@ -134,7 +134,7 @@ impl Share {
 
     /// Gives up all targets.
     pub(crate) fn leave(&mut self) {
-        if let Share::Arcs { me, .. } = self {
+        if let TargetShare::Arcs { me, .. } = self {
             *me = None;
         }
     }
@@ -142,17 +142,17 @@ impl Share {
     /// Whether this point of the ring belongs to the share.
     pub(crate) fn is_mine(&self, hash: u64) -> bool {
         match self {
-            Share::Everything { .. } => true,
-            Share::Nothing => false,
-            Share::Arcs { me, ring, .. } => me.is_some() && ring.owner(hash) == me.as_ref(),
+            TargetShare::Everything { .. } => true,
+            TargetShare::Nothing => false,
+            TargetShare::Arcs { me, ring, .. } => me.is_some() && ring.owner(hash) == me.as_ref(),
         }
     }
 
     /// Replaces each loopback target by a copy for each host of all-in-one nodes, unless the job has that target
     /// already.
     pub(crate) fn expand(&self, mut targets: Vec<Target>) -> Vec<Target> {
-        let Share::Arcs { layout, .. } = self else { return targets };
-        let is_expanded = |target: &mut Target| target.host == Host::Loopback && !layout.machines.is_empty();
+        let TargetShare::Arcs { layout, .. } = self else { return targets };
+        let is_expanded = |target: &mut Target| target.host == TargetHost::Loopback && !layout.machines.is_empty();
         let local = Vec::from_iter(targets.extract_if(.., is_expanded));
         if !local.is_empty() {
             let mut known = HashSet::<_>::from_iter(targets.iter().map(Target::page_hash));
@@ -164,9 +164,9 @@ impl Share {
 
     pub(crate) fn duty(&self, target: &Target) -> Duty {
         let scrape_if = |is_mine| if is_mine { Duty::Scrape } else { Duty::Remote };
-        let Share::Arcs { me, layout, .. } = self else { return scrape_if(self.is_mine(target.hash)) };
+        let TargetShare::Arcs { me, layout, .. } = self else { return scrape_if(self.is_mine(target.hash)) };
         let is_mine = self.is_mine(layout.ring_hash(target));
-        let Host::Pinned(host) = &target.host else { return scrape_if(is_mine) };
+        let TargetHost::Pinned(host) = &target.host else { return scrape_if(is_mine) };
         match layout.machines.get(host).and_then(Option::as_ref) {
             Some(node) => scrape_if(me.as_ref() == Some(node)),
             None if is_mine => {
@@ -179,7 +179,7 @@ impl Share {
     /// Returns `Some` if this scraper covers the target for a silent peer. No other node reaches a pinned target.
     pub(crate) fn covered(&self, target: &Target, cover: &Cover, job_digest: u64) -> Option<CoveredTarget> {
         match (self, &target.host) {
-            (Share::Arcs { me: Some(me), ring, layout }, Host::Fixed | Host::Loopback) => {
+            (TargetShare::Arcs { me: Some(me), ring, layout }, TargetHost::Fixed | TargetHost::Loopback) => {
                 cover.target(me, ring, layout.ring_hash(target), job_digest)
             }
             _ => None,
@@ -188,37 +188,39 @@ impl Share {
 
     /// Whether the target is the localhost of a node that stops or starts, and so reports no targets.
     pub(crate) fn is_unreported(&self, target: &Target) -> bool {
-        let (Share::Arcs { ring, layout, .. }, Host::Pinned(host)) = (self, &target.host) else { return false };
+        let (TargetShare::Arcs { ring, layout, .. }, TargetHost::Pinned(host)) = (self, &target.host) else {
+            return false;
+        };
         layout.machines.get(host).and_then(Option::as_ref).is_some_and(|node| !ring.owners().contains(node))
     }
 
-    pub(crate) fn schedule(&self, target: &Target) -> Schedule {
-        let seeded = |seed: u64| Schedule::new(target.interval, target.hash ^ seed);
+    pub(crate) fn schedule(&self, target: &Target) -> ScrapeSchedule {
+        let seeded = |seed: u64| ScrapeSchedule::new(target.interval, target.hash ^ seed);
         match self {
-            Share::Everything { offset_seed } => seeded(*offset_seed),
-            Share::Nothing => seeded(0).for_several_scrapers(),
-            Share::Arcs { layout, .. } => seeded(layout.offset_seed.unwrap_or(0)).for_several_scrapers(),
+            TargetShare::Everything { offset_seed } => seeded(*offset_seed),
+            TargetShare::Nothing => seeded(0).for_several_scrapers(),
+            TargetShare::Arcs { layout, .. } => seeded(layout.offset_seed.unwrap_or(0)).for_several_scrapers(),
         }
     }
 
     pub(crate) fn mixes_machines(&self) -> bool {
-        matches!(self, Share::Arcs { layout, .. } if layout.mixes_machines)
+        matches!(self, TargetShare::Arcs { layout, .. } if layout.mixes_machines)
     }
 
     /// Whether there are other scrapers.
     pub(crate) fn has_others(&self) -> bool {
         match self {
-            Share::Everything { .. } | Share::Nothing => false,
-            Share::Arcs { me, ring, .. } => ring.owners().iter().any(|owner| Some(owner) != me.as_ref()),
+            TargetShare::Everything { .. } | TargetShare::Nothing => false,
+            TargetShare::Arcs { me, ring, .. } => ring.owners().iter().any(|owner| Some(owner) != me.as_ref()),
         }
     }
 
     /// Number of scrapers that share the targets.
     pub(crate) fn scrapers(&self) -> usize {
         match self {
-            Share::Everything { .. } => 1,
-            Share::Nothing => 0,
-            Share::Arcs { ring, .. } => ring.owners().len(),
+            TargetShare::Everything { .. } => 1,
+            TargetShare::Nothing => 0,
+            TargetShare::Arcs { ring, .. } => ring.owners().len(),
         }
     }
 }

@@ -9,7 +9,7 @@ use model::{Labels, MetricType, SeriesId, TenantId, TimestampMs, stale_nan};
 use storage::Appender;
 use writer::histogram_bytes_max;
 
-use crate::body::{HistogramRow, Marker, REMEMBERED, Row, Rows};
+use crate::body::{HistogramRow, Marker, REMEMBERED, Rows, ScrapedRow};
 use crate::report::ReportSeries;
 use crate::sample_rules::SampleRules;
 
@@ -112,7 +112,7 @@ impl Scrape {
         }
     }
 
-    fn labels_of(&self, row: &Row) -> Option<Labels> {
+    fn labels_of(&self, row: &ScrapedRow) -> Option<Labels> {
         if row.fresh != REMEMBERED {
             return self.rows.fresh.get(row.fresh as usize).cloned();
         }

@@ -49,12 +49,12 @@ pub(crate) struct Target {
     /// Places the target on the ring of scrapers: hash of the job's name and `instance`. So the target keeps its scraper
     /// while nodes have different versions of its other settings.
     pub(crate) ring_hash: u64,
-    pub(crate) host: Host,
+    pub(crate) host: TargetHost,
 }
 
 /// The host that a target's address leads to.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Host {
+pub(crate) enum TargetHost {
     /// The host is the same from every scraper, or `instance` does not come from the address.
     Fixed,
     /// The scraper's own host, because `instance` is a loopback address.
@@ -73,7 +73,7 @@ impl Target {
             labels: labels.build(),
             hash: xxh3_64_with_seed(host.as_bytes(), self.hash),
             ring_hash: xxh3_64_with_seed(host.as_bytes(), self.ring_hash),
-            host: Host::Pinned(host.clone()),
+            host: TargetHost::Pinned(host.clone()),
             ..self.clone()
         }
     }
@@ -217,7 +217,7 @@ fn find_with(
     // Relabelling often copies the address into `instance`, without the port.
     let is_loopback =
         discovered.get(INSTANCE).is_none() && [&address, builder.get(INSTANCE)].into_iter().all(cluster::is_loopback);
-    let host = if is_loopback { Host::Loopback } else { Host::Fixed };
+    let host = if is_loopback { TargetHost::Loopback } else { TargetHost::Fixed };
     let ring_hash = xxh3_64_with_seed(builder.get(INSTANCE).as_bytes(), xxh3_64(job.job_name.as_bytes()));
     let full = Labels::from_pairs(builder.iter()).ok_or(TargetError::EmptyName)?;
     let public = full.iter().filter(|l| !l.name.starts_with(RESERVED_PREFIX)).map(|l| (l.name, l.value));

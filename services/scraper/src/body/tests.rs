@@ -67,11 +67,11 @@ fn with_start_zeros(format: ExpositionFormat, bodies: &[(i64, Vec<u8>)]) -> Vec<
     assert_eq!(config.scrape_configs[0].scrape_protocols, exposition::PROTO_FIRST_SCRAPE_PROTOCOLS);
     let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20).unwrap();
     let rules = SampleRules { job, target_labels: Labels::empty() };
-    let mut memory = Memory::new(&rules);
+    let mut memory = TargetBodyState::new(&rules);
     let mut found = Vec::new();
     for (second, body) in bodies {
         let choice = exposition::HistogramChoice { native: true, ..Default::default() };
-        let context = Context {
+        let context = BodyContext {
             rules: &rules,
             tenant: &TenantId::anonymous(),
             admission: AcceptedRange { oldest: TimestampMs(0), newest: TimestampMs::MAX },
@@ -79,7 +79,7 @@ fn with_start_zeros(format: ExpositionFormat, bodies: &[(i64, Vec<u8>)]) -> Vec<
             histograms: HistogramRules::new(&rules.job.config, choice),
             older: OlderSamples::Drop,
         };
-        let mut counts = Counts::default();
+        let mut counts = ScrapeCounts::default();
         let (_, rows, outcome) = read(&mut memory, context, body.clone(), format, &mut counts);
         outcome.unwrap();
         assert_eq!(older_and_revised(&rows), (0, 0));
@@ -138,7 +138,7 @@ fn counters_and_native_histograms_in_protobuf_get_a_zero() {
 /// A target whose label `id` is dropped, and whose series all get staleness markers.
 struct DatedTarget {
     rules: SampleRules,
-    memory: Memory,
+    memory: TargetBodyState,
 }
 
 impl DatedTarget {
@@ -148,13 +148,13 @@ impl DatedTarget {
         let config = config::parse(text, "", &Defaults::default(), &|_| None).unwrap();
         let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20);
         let rules = SampleRules { job: job.unwrap(), target_labels: Labels::empty() };
-        DatedTarget { memory: Memory::new(&rules), rules }
+        DatedTarget { memory: TargetBodyState::new(&rules), rules }
     }
 
     /// Checks the times of the written samples, and the numbers of older samples, revised ones and markers.
     #[track_caller]
     fn check(&mut self, body: &str, times: &[i64], numbers: (usize, usize, usize)) {
-        let context = Context {
+        let context = BodyContext {
             rules: &self.rules,
             tenant: &TenantId::anonymous(),
             admission: AcceptedRange { oldest: TimestampMs(0), newest: TimestampMs::MAX },
@@ -162,7 +162,7 @@ impl DatedTarget {
             histograms: HistogramRules::new(&self.rules.job.config, exposition::HistogramChoice::default()),
             older: OlderSamples::Drop,
         };
-        let mut counts = Counts::default();
+        let mut counts = ScrapeCounts::default();
         let (_, rows, _) = read(&mut self.memory, context, body.into(), ExpositionFormat::Text, &mut counts);
         assert_eq!(Vec::from_iter(rows.samples.iter().map(|row| row.at)), times);
         let (older, revised) = older_and_revised(&rows);

@@ -36,7 +36,7 @@ struct Series {
 
 /// The samples of one scrape. Exemplars are not buffered, and the next scrape repeats the metadata.
 #[derive(Default)]
-pub(super) struct Samples {
+pub(super) struct BufferedSamples {
     at: i64,
     /// The series of the float samples at `at`. `values` has their values.
     slots: Vec<Slot>,
@@ -47,7 +47,7 @@ pub(super) struct Samples {
     label_bytes: usize,
 }
 
-impl Samples {
+impl BufferedSamples {
     pub(super) fn bytes(&self) -> usize {
         let floats = size_of_val(&*self.slots) + size_of_val(&*self.values) + size_of_val(&*self.timestamped);
         SCRAPE_BYTES + floats + size_of_val(&*self.histograms) + self.histogram_bytes
@@ -76,8 +76,8 @@ impl SeriesTable {
     }
 
     /// Converts a scrape to the compact form. Its series stay in the table until the samples are released.
-    pub(super) fn record(&mut self, scrape: &Scrape) -> Samples {
-        let samples = Samples { at: scrape.timestamp().0, ..Samples::default() };
+    pub(super) fn record(&mut self, scrape: &Scrape) -> BufferedSamples {
+        let samples = BufferedSamples { at: scrape.timestamp().0, ..BufferedSamples::default() };
         let mut recorder = Recorder { table: self, samples, slot: 0 };
         scrape.walk(&mut recorder);
         let mut samples = recorder.samples;
@@ -88,7 +88,7 @@ impl SeriesTable {
         samples
     }
 
-    pub(super) fn replay(&self, samples: &Samples, appender: &mut impl Appender) {
+    pub(super) fn replay(&self, samples: &BufferedSamples, appender: &mut impl Appender) {
         appender.begin_unit(samples.write_bytes() + samples.label_bytes);
         let current = samples.slots.iter().zip(&samples.values).map(|(slot, value)| (*slot, samples.at, *value));
         for (slot, at, value) in current.chain(samples.timestamped.iter().copied()) {
@@ -103,7 +103,7 @@ impl SeriesTable {
         }
     }
 
-    pub(super) fn release(&mut self, samples: &Samples) {
+    pub(super) fn release(&mut self, samples: &BufferedSamples) {
         for slot in samples.all_slots() {
             let place = &mut self.series[slot as usize];
             place.as_mut().expect("samples keep their series").sample_count -= 1;
@@ -139,7 +139,7 @@ impl SeriesTable {
 /// Converts a scrape to [`Samples`].
 struct Recorder<'a> {
     table: &'a mut SeriesTable,
-    samples: Samples,
+    samples: BufferedSamples,
     /// The series that was admitted last.
     slot: Slot,
 }

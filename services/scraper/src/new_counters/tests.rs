@@ -4,7 +4,7 @@ use model::{Labels, TenantId};
 use writer::AcceptedRange;
 
 use super::*;
-use crate::body::{Counts, Memory, read};
+use crate::body::{ScrapeCounts, TargetBodyState, read};
 use crate::histograms::HistogramRules;
 use crate::order::OlderSamples;
 use crate::sample_rules::SampleRules;
@@ -25,10 +25,10 @@ fn zeros_of_job(keys: &str, scrape_features: ScrapeFeatures, choice: HistogramCh
     let config = config::parse(&yaml, "", &defaults, &|_| None).unwrap();
     let job = JobSettings::new(&config.scrape_configs[0], &crate::EnvironmentProxy::default(), "x", 1 << 20).unwrap();
     let rules = SampleRules { job, target_labels: Labels::from_pairs([("instance", "i")]).unwrap() };
-    let mut memory = Memory::new(&rules);
+    let mut memory = TargetBodyState::new(&rules);
     let mut found = Vec::new();
     for (second, body) in (100..).step_by(10).zip(bodies) {
-        let context = Context {
+        let context = BodyContext {
             rules: &rules,
             tenant: &TenantId::anonymous(),
             admission: AcceptedRange { oldest: TimestampMs(0), newest: TimestampMs::MAX },
@@ -38,7 +38,7 @@ fn zeros_of_job(keys: &str, scrape_features: ScrapeFeatures, choice: HistogramCh
         };
         let format = if body.ends_with("# EOF") { ExpositionFormat::OpenMetrics } else { ExpositionFormat::Text };
         let body = format!("{body};").replace(';', "\n").into_bytes();
-        let (_, rows, _) = read(&mut memory, context, body, format, &mut Counts::default());
+        let (_, rows, _) = read(&mut memory, context, body, format, &mut ScrapeCounts::default());
         for row in rows.all().filter(|row| row.at != context.at.0 && !row.has_timestamp) {
             assert_eq!(row.value, 0.0);
             found.push(format!("{}@{}", rows.fresh[row.fresh as usize].metric_name().unwrap(), row.at / 1000));

@@ -12,7 +12,8 @@ fn hashes(count: u64) -> impl Iterator<Item = u64> {
 
 /// The owner of each hash. Each hash must have exactly one.
 fn owners<'a>(names: &[&'a str], map: &ClusterMap) -> Vec<&'a str> {
-    let shares: Vec<(&str, Share)> = names.iter().map(|name| (*name, Share::of(&node(name), map))).collect();
+    let shares: Vec<(&str, TargetShare)> =
+        names.iter().map(|name| (*name, TargetShare::of(&node(name), map))).collect();
     hashes(3000)
         .map(|hash| {
             let of: Vec<&str> = shares.iter().filter(|(_, share)| share.is_mine(hash)).map(|(name, _)| *name).collect();
@@ -48,7 +49,7 @@ fn adding_or_removing_a_scraper_only_moves_its_share() {
 fn a_share_only_changes_with_the_live_scrapers() {
     let me = node("s0");
     let mut control_plane = TestControlPlane::of(&[]);
-    let nothing = Share::of(&me, control_plane.map());
+    let nothing = TargetShare::of(&me, control_plane.map());
     assert!(!nothing.is_mine(7) && nothing.updated(&me, &ClusterMap::default()).is_none());
     control_plane.join("s1");
     let of_another = nothing.updated(&me, control_plane.map()).unwrap();
@@ -63,12 +64,12 @@ fn a_share_only_changes_with_the_live_scrapers() {
     // Without a live scraper nothing changes.
     control_plane.set("s0", NodeState::Down);
     assert!(alone.updated(&me, control_plane.map()).is_none());
-    let everything = Share::Everything { offset_seed: 0 };
+    let everything = TargetShare::Everything { offset_seed: 0 };
     assert!(everything.is_mine(7) && !everything.has_others());
 }
 
 /// The ticks in `(from, to]` that a scraper scrapes if it receives the target at `from`.
-fn taken(schedule: Schedule, from: i64, to: i64) -> Vec<i64> {
+fn taken(schedule: ScrapeSchedule, from: i64, to: i64) -> Vec<i64> {
     let mut last = None;
     let mut ticks = Vec::new();
     loop {
@@ -86,7 +87,7 @@ fn no_tick_is_lost_while_a_target_moves() {
     let overlap = Overlap { propagation: Duration::from_secs(5), max: Duration::from_secs(60) };
     for (n, hash) in (0..).zip(hashes(2000)) {
         let interval = [1000, 5000, 15_000, 40_000][n % 4];
-        let schedule = Schedule::new(DurationMs(interval), hash);
+        let schedule = ScrapeSchedule::new(DurationMs(interval), hash);
         // The old scraper gets the map at `given`, the new one up to five seconds earlier or later.
         let given = 1_000_000 + i64::try_from(hash % 100_000).unwrap();
         let found = given - 5000 + i64::try_from(hash / 7 % 10_000).unwrap();
@@ -123,7 +124,7 @@ fn equal_nodes(host: Option<&str>) -> TestControlPlane {
 fn duties(map: &ClusterMap, found: &Target) -> Vec<String> {
     let mut duties = Vec::new();
     for (id, _) in map.nodes() {
-        let share = Share::of(id, map);
+        let share = TargetShare::of(id, map);
         for target in share.expand(vec![found.clone()]) {
             let instance = target.labels.get("instance").unwrap();
             match share.duty(&target) {
@@ -166,7 +167,7 @@ fn each_equal_node_scrapes_its_own_localhost_and_another_reports_one_that_is_dow
     // A node that stops keeps its localhost.
     control_plane.join_as("c", Roles::one(Role::Ingester).with(Role::Ruler), "c:9095");
     assert_eq!(duties(control_plane.map(), &local), ["a a:9100", "b b:9100", "c c:9100"]);
-    let share = Share::of(&node("a"), control_plane.map());
+    let share = TargetShare::of(&node("a"), control_plane.map());
     let copies = share.expand(vec![local.clone()]);
     assert_eq!(Vec::from_iter(copies.iter().map(|copy| share.is_unreported(copy))), [false, false, true]);
     control_plane.set("c", NodeState::Down);
@@ -187,7 +188,7 @@ fn localhost_stays_one_target_with_its_own_instance_and_on_one_machine() {
 
 #[test]
 fn localhost_doubles_no_target_that_the_job_has_already() {
-    let share = Share::of(&node("a"), equal_nodes(None).map());
+    let share = TargetShare::of(&node("a"), equal_nodes(None).map());
     let mut targets = Vec::from(["localhost:9100", "127.0.0.1:9100", "a:9100"].map(|address| target(address, &[], "")));
     let urls = |targets| Vec::from_iter(share.expand(targets).into_iter().map(|target| target.url));
     let local = "http://localhost:9100/metrics";
@@ -198,7 +199,7 @@ fn localhost_doubles_no_target_that_the_job_has_already() {
 
 #[test]
 fn only_separate_scrapers_on_several_hosts_mix_machines() {
-    let mixes = |control_plane: &TestControlPlane| Share::of(&node("s0"), control_plane.map()).mixes_machines();
+    let mixes = |control_plane: &TestControlPlane| TargetShare::of(&node("s0"), control_plane.map()).mixes_machines();
     let mut control_plane = TestControlPlane::of(&["s0", "s1"]);
     assert!(!mixes(&control_plane) && !mixes(&equal_nodes(None)));
     control_plane.join_as("s2", Roles::one(Role::Scraper), "other:1");

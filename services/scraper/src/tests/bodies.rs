@@ -333,7 +333,7 @@ async fn two_single_servers_scrape_a_target_at_different_moments() {
         });
         fixture.apply(&job("", &["127.0.0.1:1"])).await;
         until("the target", || !fixture.pool().active.is_empty()).await;
-        let schedule = |pool: &crate::pool::Pool| pool.scrape_loops().next().unwrap().schedule;
+        let schedule = |pool: &crate::pool::ScrapePool| pool.scrape_loops().next().unwrap().schedule;
         schedules.extend(fixture.scraper.pools().read(&[model::TenantId::anonymous()], schedule));
     }
     assert!(schedules[0] != schedules[1] && schedules[0] == schedules[2], "{schedules:?}");

@@ -87,7 +87,7 @@ async fn the_ticks_since_the_last_confirmation_are_scraped_at_once() {
     assert_eq!(pair.covered_targets().len(), TARGETS - own_count);
     assert_eq!(pair.fixture.metric("narthex_scraper_covered_targets"), TARGETS - own_count);
 
-    let share = crate::share::Share::of(&node("me"), pair.control_plane.map());
+    let share = crate::share::TargetShare::of(&node("me"), pair.control_plane.map());
     let loops = pair
         .fixture
         .scraper
