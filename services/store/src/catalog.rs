@@ -21,7 +21,7 @@ use ulid::Ulid;
 
 use crate::Metrics;
 use crate::headers::Headers;
-use crate::listing::{Listing, Open, Unreadable};
+use crate::listing::{OpenedBlock, StoreListing, UnreadableStoreBlock};
 use crate::reads::CountedBlock;
 
 /// Maximum number of deleted blocks whose names are remembered. Ingesters refer to a block for a day.
@@ -47,7 +47,7 @@ pub(crate) struct Catalog {
     cache: Arc<ReadCache>,
     other_deletions: OtherDeletions,
     /// Every request takes the lock. It is never held across I/O.
-    known: Mutex<Listing>,
+    known: Mutex<StoreListing>,
     /// Held until the thread that opens a block has ended, so that only one writes its header.
     opening: Vec<Arc<tokio::sync::Mutex<()>>>,
     readers: Arc<BlockReaders>,
@@ -121,11 +121,15 @@ impl Catalog {
                 Ok(Some(meta)) if is_downsampled(&meta) => drop(self.known.lock().copies.insert(ulid, Arc::new(meta))),
                 Ok(Some(meta)) if foreign_labels(&meta) => {
                     let reason = "it has external labels, which this version does not add on reading".to_owned();
-                    self.mark_unreadable(ulid, Unreadable { meta: Some(Arc::new(meta)), reason, retry: false });
+                    self.mark_unreadable(
+                        ulid,
+                        UnreadableStoreBlock { meta: Some(Arc::new(meta)), reason, retry: false },
+                    );
                 }
                 Ok(Some(meta)) => self.known.lock().add(ulid, Arc::new(meta)),
                 Err(e) => {
-                    let unreadable = Unreadable { meta: None, reason: storage::chain(&e), retry: may_pass(&e) };
+                    let unreadable =
+                        UnreadableStoreBlock { meta: None, reason: storage::chain(&e), retry: may_pass(&e) };
                     self.mark_unreadable(ulid, unreadable);
                 }
             }
@@ -179,7 +183,7 @@ impl Catalog {
         self.known.lock().pending_since.map_or(Duration::ZERO, |since| since.elapsed())
     }
 
-    fn update_metrics(&self, known: &Listing) {
+    fn update_metrics(&self, known: &StoreListing) {
         let count = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         self.metrics.blocks.set(count(known.listed().len()));
         self.metrics.blocks_open.set(count(known.open.len()));
@@ -224,7 +228,7 @@ impl Catalog {
         let mut imported = Vec::new();
         let unknown = blocks.unknown().iter().copied().take_while(|_| tenancy == BucketTenancy::Off);
         for ulid in blocks.lacking(tenant.as_str(), range).chain(unknown) {
-            let Unreadable { meta, reason, .. } = &known.unreadable()[&ulid];
+            let UnreadableStoreBlock { meta, reason, .. } = &known.unreadable()[&ulid];
             if meta.as_deref().is_none_or(is_read) {
                 entries.push(entry(ulid, meta.as_deref(), Some(reason.clone())));
             }
@@ -351,7 +355,7 @@ impl Catalog {
             Ok(block) if foreign_labels(block.meta()) => {
                 let reason = "it has external labels, which this version does not add on reading".to_owned();
                 let meta = Some(Arc::new(block.meta().clone()));
-                self.mark_unreadable(ulid, Unreadable { meta, reason, retry: false });
+                self.mark_unreadable(ulid, UnreadableStoreBlock { meta, reason, retry: false });
                 None
             }
             Ok(block) => {
@@ -377,7 +381,7 @@ impl Catalog {
         let mut known = self.known.lock();
         known.uses += 1;
         let last_use = known.uses;
-        known.open.insert(ulid, Open { block: block.clone(), last_use });
+        known.open.insert(ulid, OpenedBlock { block: block.clone(), last_use });
         while known.open.len() > self.open_max {
             let Some(oldest) = known.open.iter().min_by_key(|(_, open)| open.last_use).map(|(ulid, _)| *ulid) else {
                 break;
@@ -407,11 +411,11 @@ impl Catalog {
         };
         // The header may be corrupt, and not the block. So the header is removed, and the next refresh retries the
         // block.
-        self.mark_unreadable(ulid, Unreadable { meta, reason: storage::chain(e), retry: is_first });
+        self.mark_unreadable(ulid, UnreadableStoreBlock { meta, reason: storage::chain(e), retry: is_first });
         self.headers.remove(ulid);
     }
 
-    fn mark_unreadable(&self, ulid: Ulid, unreadable: Unreadable) {
+    fn mark_unreadable(&self, ulid: Ulid, unreadable: UnreadableStoreBlock) {
         warn!(block_ulid = %ulid, error = %unreadable.reason, retry = unreadable.retry, "block cannot be read");
         let mut known = self.known.lock();
         known.mark_unreadable(ulid, unreadable);

@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use ulid::Ulid;
 
 #[derive(Default)]
-pub(crate) struct Listing {
+pub(crate) struct StoreListing {
     /// The blocks of the last listing, marked ones included.
     there: BTreeSet<Ulid>,
     /// Blocks that are not marked for deletion.
     listed: BTreeMap<Ulid, Arc<BlockMeta>>,
-    unreadable: BTreeMap<Ulid, Unreadable>,
+    unreadable: BTreeMap<Ulid, UnreadableStoreBlock>,
     /// An index of `listed` and `unreadable`. [`Listing::index`] must be called after each change of these.
     by_tenant: BlocksByTenant,
     /// For each block that was merged, also if it is deleted: a block that contains it.
@@ -30,7 +30,7 @@ pub(crate) struct Listing {
     pub(crate) failures: BTreeMap<Ulid, u32>,
     /// Listed blocks of which a file was not found.
     pub(crate) absent: BTreeSet<Ulid>,
-    pub(crate) open: BTreeMap<Ulid, Open>,
+    pub(crate) open: BTreeMap<Ulid, OpenedBlock>,
     /// Number of uses of open blocks so far.
     pub(crate) uses: u64,
     /// Start time of the last successful listing.
@@ -39,19 +39,19 @@ pub(crate) struct Listing {
     pub(crate) pending_since: Option<Instant>,
 }
 
-pub(crate) struct Open {
+pub(crate) struct OpenedBlock {
     pub(crate) block: Arc<Block>,
     pub(crate) last_use: u64,
 }
 
-pub(crate) struct Unreadable {
+pub(crate) struct UnreadableStoreBlock {
     pub(crate) meta: Option<Arc<BlockMeta>>,
     pub(crate) reason: String,
     /// Whether the next refresh retries the block.
     pub(crate) retry: bool,
 }
 
-impl Listing {
+impl StoreListing {
     /// Begins a refresh that has found these unmarked blocks. Returns those whose `meta.json` must be read.
     pub(crate) fn begin(&mut self, listed: &BTreeSet<Ulid>) -> Vec<Ulid> {
         let retried: Vec<_> = self.unreadable.extract_if(.., |_, block| block.retry).collect();
@@ -84,7 +84,7 @@ impl Listing {
     }
 
     /// Marks a block as unreadable. The blocks that were merged into it are read again, if they still exist.
-    pub(crate) fn mark_unreadable(&mut self, ulid: Ulid, unreadable: Unreadable) {
+    pub(crate) fn mark_unreadable(&mut self, ulid: Ulid, unreadable: UnreadableStoreBlock) {
         self.open.remove(&ulid);
         self.unreadable.insert(ulid, unreadable);
         self.index(ulid);
@@ -120,7 +120,7 @@ impl Listing {
         &self.listed
     }
 
-    pub(crate) fn unreadable(&self) -> &BTreeMap<Ulid, Unreadable> {
+    pub(crate) fn unreadable(&self) -> &BTreeMap<Ulid, UnreadableStoreBlock> {
         &self.unreadable
     }
 
@@ -164,11 +164,11 @@ mod tests {
 
     #[test]
     fn marked_blocks_are_listed_until_the_merged_one_is_read() {
-        let wanted = |listing: &Listing| -> Vec<u128> {
+        let wanted = |listing: &StoreListing| -> Vec<u128> {
             let range = TimeRange::new(TimestampMs(0), TimestampMs(10));
             listing.by_tenant().wanted(TenantId::ANONYMOUS, range).map(|meta| meta.ulid.0).collect()
         };
-        let mut listing = Listing::default();
+        let mut listing = StoreListing::default();
         [1, 2].into_iter().for_each(|name| listing.add(Ulid(name), meta(name, &[])));
         let unmarked = BTreeSet::from([Ulid(10)]);
         assert_eq!(listing.begin(&unmarked), [Ulid(10)]);

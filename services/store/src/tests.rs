@@ -129,18 +129,22 @@ fn all() -> SelectRequest {
     request(vec![Matcher::equal("__name__", "m")])
 }
 
-type Answer = Vec<(SeriesId, Labels, Vec<Chunk>)>;
+type SelectResult = Vec<(SeriesId, Labels, Vec<Chunk>)>;
 
-fn comparable(batches: impl IntoIterator<Item = SeriesBatch>) -> Answer {
+fn comparable(batches: impl IntoIterator<Item = SeriesBatch>) -> SelectResult {
     batches.into_iter().flatten().map(|Series { id, labels, chunks }| (id, labels, chunks)).collect()
 }
 
-async fn collect(selected: StoreSeries) -> Result<Answer, SelectError> {
+async fn collect(selected: StoreSeries) -> Result<SelectResult, SelectError> {
     let batches: Vec<Result<SeriesBatch, SelectError>> = selected.series.collect().await;
     Ok(comparable(batches.into_iter().collect::<Result<Vec<_>, _>>()?))
 }
 
-async fn ask(store: &BlockStore, blocks: &[Ulid], request: SelectRequest) -> (Vec<Ulid>, Result<Answer, SelectError>) {
+async fn ask(
+    store: &BlockStore,
+    blocks: &[Ulid],
+    request: SelectRequest,
+) -> (Vec<Ulid>, Result<SelectResult, SelectError>) {
     let selected = store.select(blocks.iter().map(|ulid| ulid.0).collect(), request).await.unwrap();
     let mut served: Vec<Ulid> = selected.served.iter().map(|name| Ulid(*name)).collect();
     served.sort_unstable();
@@ -152,7 +156,7 @@ fn sorted(mut ulids: Vec<Ulid>) -> Vec<Ulid> {
     ulids
 }
 
-async fn directly(place: &TestBucket, blocks: &[Ulid], request: &SelectRequest) -> Answer {
+async fn directly(place: &TestBucket, blocks: &[Ulid], request: &SelectRequest) -> SelectResult {
     let mut merge = SeriesMerge::new();
     for ulid in blocks {
         let mut batches = Vec::new();
