@@ -24,7 +24,7 @@ pub struct Released {
 
 /// A request to the HTTP API, and the recorded response.
 #[derive(Clone, Debug)]
-pub struct Answered {
+pub struct RecordedResponse {
     /// Path and query of a GET request.
     pub request: String,
     pub headers: Vec<(String, String)>,
@@ -36,7 +36,7 @@ pub struct Answered {
 pub struct FurtherData {
     /// The flags of the binary that gave the responses.
     pub flags: Vec<String>,
-    pub answers: Vec<Answered>,
+    pub answers: Vec<RecordedResponse>,
 }
 
 const LIST: &str = include_str!("../../released.txt");
@@ -118,7 +118,7 @@ impl Released {
     }
 
     /// The recorded responses about its data.
-    pub fn answers(&self) -> Result<Vec<Answered>> {
+    pub fn answers(&self) -> Result<Vec<RecordedResponse>> {
         parse_answers(&self.read_json("answers.json")?)
     }
 
@@ -146,12 +146,12 @@ impl Released {
     }
 }
 
-fn parse_answers(list: &Value) -> Result<Vec<Answered>> {
+fn parse_answers(list: &Value) -> Result<Vec<RecordedResponse>> {
     let answered = |one: &Value| {
         let request = one["request"].as_str().context("an answer without its request")?.to_owned();
         let headers = one["headers"].as_object().into_iter().flatten();
         let headers = headers.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()));
-        Ok(Answered { request, headers: headers.collect(), answer: one["answer"].clone() })
+        Ok(RecordedResponse { request, headers: headers.collect(), answer: one["answer"].clone() })
     };
     list.as_array().context("the answers are no list")?.iter().map(answered).collect()
 }

@@ -28,7 +28,7 @@ mod since;
 mod starts;
 mod stats;
 
-use answers::{Answer, Order, Strictness, When};
+use answers::{FullResponse, Order, Strictness, When};
 use grammar::{Choice, Expression, Free, Grammar};
 use samples::{BASE_MS, LENGTH_MS};
 use since::Language;
@@ -300,13 +300,13 @@ impl Servers<'_> {
     }
 
     /// Compares the results of an expression, and returns that of Prometheus.
-    fn compare(&mut self, expression: &Expression, when: When, tally: &mut Tally) -> Result<Answer> {
+    fn compare(&mut self, expression: &Expression, when: When, tally: &mut Tally) -> Result<FullResponse> {
         let theirs = match answers::ask(&mut self.theirs, &expression.text, when) {
             // With a float and a histogram of the same time, these functions never end in Prometheus.
             Err(error) if ENDLESS.iter().any(|name| expression.text.contains(name)) => {
                 eprintln!("Prometheus does not end: {error:#}");
                 self.theirs.replace()?;
-                Answer::timed_out()
+                FullResponse::timed_out()
             }
             answered => answered?,
         };
@@ -367,10 +367,10 @@ impl Servers<'_> {
         &mut self,
         expression: &Expression,
         when: When,
-        ours: &Answer,
+        ours: &FullResponse,
         strictness: Strictness,
     ) -> Result<bool> {
-        let mut repeated: Vec<Answer> = Vec::new();
+        let mut repeated: Vec<FullResponse> = Vec::new();
         for _ in 0..REPEATS {
             let again = answers::ask(&mut self.theirs, &expression.text, when)?;
             if answers::difference(ours, &again, strictness).is_none() {
@@ -389,7 +389,7 @@ impl Servers<'_> {
         &mut self,
         expression: &Expression,
         when: When,
-        ours: &Answer,
+        ours: &FullResponse,
         strictness: Strictness,
     ) -> Result<bool> {
         if !expression.text.contains("info(") {
@@ -454,7 +454,7 @@ impl Servers<'_> {
     }
 
     /// Whether both results of a choice are valid.
-    fn may_choose(&mut self, choice: &Choice, when: When, ours: &Answer, theirs: &Answer) -> Result<bool> {
+    fn may_choose(&mut self, choice: &Choice, when: When, ours: &FullResponse, theirs: &FullResponse) -> Result<bool> {
         if choice.free == Free::OfEqualValues {
             return Ok(answers::same_values(ours, theirs));
         }
@@ -472,7 +472,7 @@ impl Servers<'_> {
         Ok(varies && is_chosen && has_as_many)
     }
 
-    fn ask_both(&mut self, text: &str, when: When) -> Result<(Answer, Answer)> {
+    fn ask_both(&mut self, text: &str, when: When) -> Result<(FullResponse, FullResponse)> {
         Ok((answers::ask(&mut self.ours, text, when)?, answers::ask(&mut self.theirs, text, when)?))
     }
 }

@@ -11,7 +11,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::fake_server::{self, Page};
 use e2e::narthex::binary;
-use e2e::released::{self, Answered, Released};
+use e2e::released::{self, RecordedResponse, Released};
 use e2e::write::{self, Series};
 use e2e::{api, process, wait};
 use harness::{Client, now_ms};
@@ -159,9 +159,9 @@ fn alert_starts(client: &mut Client, count: usize) -> Result<Vec<String>> {
 }
 
 /// Compares a released version's recorded responses about samples and stored rule groups.
-fn check_recorded(client: &mut Client, answers: &[Answered]) -> Result<()> {
+fn check_recorded(client: &mut Client, answers: &[RecordedResponse]) -> Result<()> {
     let is_kept = |request: &str| !request.contains("exemplars") && !request.contains("metadata");
-    for Answered { request, headers, answer } in answers.iter().filter(|answered| is_kept(&answered.request)) {
+    for RecordedResponse { request, headers, answer } in answers.iter().filter(|answered| is_kept(&answered.request)) {
         let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let body = client.request("GET", request, &headers, &[])?.success(request)?.body;
         let is_same = match answer {

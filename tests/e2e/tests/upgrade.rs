@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::compare::equal;
 use e2e::narthex::{Server, Setup, binary};
-use e2e::released::{self, Answered, Released};
+use e2e::released::{self, RecordedResponse, Released};
 use e2e::write::{self, Series};
 use e2e::{api, features, wait};
 use harness::now_ms;
@@ -43,8 +43,8 @@ fn in_order(values: &[Value]) -> Vec<&Value> {
     values
 }
 
-pub(crate) fn check_answers(server: &mut Server, answers: &[Answered]) -> Result<()> {
-    for Answered { request, headers, answer } in answers {
+pub(crate) fn check_answers(server: &mut Server, answers: &[RecordedResponse]) -> Result<()> {
+    for RecordedResponse { request, headers, answer } in answers {
         let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let response = server.client.request("GET", request, &headers, &[])?.success(request)?;
         let found = match answer {

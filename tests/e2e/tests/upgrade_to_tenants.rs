@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::narthex::{REQUEST_TIMEOUT, Setup};
-use e2e::released::{self, Answered, Released};
+use e2e::released::{self, RecordedResponse, Released};
 use e2e::write::{self, Series};
 use e2e::{features, wait};
 use harness::{Client, Response, now_ms};
@@ -62,7 +62,7 @@ fn check_default_tenant(released: &Released) -> Result<()> {
     check_answers(&mut server, &answers).context("without a header")?;
     check_stored_rules(&mut server, released)?;
     check_metrics(&address, Some("team-a"), &[])?;
-    for Answered { request, answer, .. } in &answers {
+    for RecordedResponse { request, answer, .. } in &answers {
         let found = get(&address, Some("main"), request)?;
         ensure!(same(&found, answer), "{request}\n  main:     {found}\n  released: {answer}");
     }

@@ -53,19 +53,19 @@ pub(crate) struct Strictness {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Answer {
+pub(crate) struct FullResponse {
     pub(crate) status: u16,
     pub(crate) body: Value,
 }
 
-impl Answer {
+impl FullResponse {
     pub(crate) fn is_error(&self) -> bool {
         self.status != 200
     }
 
     /// Stands for a response that did not arrive in time.
-    pub(crate) fn timed_out() -> Answer {
-        Answer { status: 503, body: serde_json::json!({"status": "error", "errorType": "timeout"}) }
+    pub(crate) fn timed_out() -> FullResponse {
+        FullResponse { status: 503, body: serde_json::json!({"status": "error", "errorType": "timeout"}) }
     }
 
     pub(crate) fn has_timed_out(&self) -> bool {
@@ -87,7 +87,7 @@ impl Answer {
         self.body["data"]["result"].as_array().into_iter().flatten()
     }
 
-    pub(crate) fn with_label_renamed(mut self, from: &str, to: &str) -> Answer {
+    pub(crate) fn with_label_renamed(mut self, from: &str, to: &str) -> FullResponse {
         for one in self.body["data"]["result"].as_array_mut().into_iter().flatten() {
             let metric = one.get_mut("metric").and_then(Value::as_object_mut);
             if let Some((metric, value)) = metric.and_then(|metric| metric.remove(from).map(|value| (metric, value))) {
@@ -145,11 +145,11 @@ impl Answer {
     }
 }
 
-pub(crate) fn ask(server: &mut Server, expr: &str, when: When) -> Result<Answer> {
+pub(crate) fn ask(server: &mut Server, expr: &str, when: When) -> Result<FullResponse> {
     ask_client(&mut server.client, expr, when).with_context(|| format!("{expr}\n{}", when.text()))
 }
 
-fn ask_client(client: &mut Client, expr: &str, when: When) -> Result<Answer> {
+fn ask_client(client: &mut Client, expr: &str, when: When) -> Result<FullResponse> {
     let response = match when {
         When::At(at) => client.post_form("/api/v1/query", &[("query", expr), ("time", &api::seconds(at))])?,
         When::Over(range) => {
@@ -159,11 +159,11 @@ fn ask_client(client: &mut Client, expr: &str, when: When) -> Result<Answer> {
         }
     };
     let body = serde_json::from_slice(&response.body).with_context(|| response.excerpt())?;
-    Ok(Answer { status: response.status, body })
+    Ok(FullResponse { status: response.status, body })
 }
 
 /// Describes the first difference, if there is one.
-pub(crate) fn difference(ours: &Answer, theirs: &Answer, strictness: Strictness) -> Option<String> {
+pub(crate) fn difference(ours: &FullResponse, theirs: &FullResponse, strictness: Strictness) -> Option<String> {
     if ours.status != theirs.status || strictness.texts && ours.error() != theirs.error() {
         return Some("status or error".to_owned());
     }
@@ -186,12 +186,12 @@ pub(crate) fn difference(ours: &Answer, theirs: &Answer, strictness: Strictness)
 
 /// Whether each number of a result is in the range of the other results' numbers, extended by its width on both sides.
 /// Errors must have the same text, except for the series that they name.
-pub(crate) fn is_among(ours: &Answer, others: &[Answer]) -> bool {
+pub(crate) fn is_among(ours: &FullResponse, others: &[FullResponse]) -> bool {
     if ours.is_error() {
-        let words = |answer: &Answer| without_series(answer.body["error"].as_str().unwrap_or_default());
+        let words = |answer: &FullResponse| without_series(answer.body["error"].as_str().unwrap_or_default());
         return others.iter().any(|other| other.status == ours.status && words(other) == words(ours));
     }
-    let in_order = |answer: &Answer| {
+    let in_order = |answer: &FullResponse| {
         let mut data = answer.body["data"].clone();
         if let Some(series) = data["result"].as_array_mut().filter(|list| list.iter().all(Value::is_object)) {
             series.sort_by_key(|one| name_of(&one["metric"]));
@@ -240,14 +240,14 @@ fn without_series(text: &str) -> String {
 }
 
 /// Whether the other result contains all samples of this one.
-pub(crate) fn is_part_of(part: &Answer, whole: &Answer) -> bool {
+pub(crate) fn is_part_of(part: &FullResponse, whole: &FullResponse) -> bool {
     let whole = whole.samples();
     part.samples().iter().all(|(place, value)| whole.get(place).is_some_and(|other| same(value, other)))
 }
 
 /// Whether both have the same number of samples at each time.
-pub(crate) fn same_counts(ours: &Answer, theirs: &Answer) -> bool {
-    let counts = |answer: &Answer| {
+pub(crate) fn same_counts(ours: &FullResponse, theirs: &FullResponse) -> bool {
+    let counts = |answer: &FullResponse| {
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
         answer.samples().into_keys().for_each(|(at, _)| *counts.entry(at).or_default() += 1);
         counts
@@ -256,7 +256,7 @@ pub(crate) fn same_counts(ours: &Answer, theirs: &Answer) -> bool {
 }
 
 /// Whether both have the same values at the same times, even if they belong to different series.
-pub(crate) fn same_values(ours: &Answer, theirs: &Answer) -> bool {
+pub(crate) fn same_values(ours: &FullResponse, theirs: &FullResponse) -> bool {
     let ours = ours.values_by_time();
     let theirs = theirs.values_by_time();
     let alike = |a: &[f64], b: &[f64]| a.len() == b.len() && a.iter().zip(b).all(|(a, b)| equal(*a, *b));

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde_json::{Map, Value};
 
-use super::answers::{self, Answer, When};
+use super::answers::{self, FullResponse, When};
 use super::grammar::{Choice, Expression};
 use super::samples::{BASE_MS, LENGTH_MS};
 use super::{FREE, Servers, Tally, strictness};
@@ -28,7 +28,7 @@ impl Servers<'_> {
         &mut self,
         expression: &Expression,
         when: When,
-        ours: &Answer,
+        ours: &FullResponse,
         tally: &mut Tally,
     ) -> Result<bool> {
         let other = rewritten(expression);
@@ -50,7 +50,7 @@ impl Servers<'_> {
     }
 
     /// Whether both agree on a range selector for each series by itself. Prometheus may panic if our result is empty.
-    fn agrees_per_series(&mut self, selector: &str, window: &str, when: When, ours: &Answer) -> Result<bool> {
+    fn agrees_per_series(&mut self, selector: &str, window: &str, when: When, ours: &FullResponse) -> Result<bool> {
         let end = e2e::api::seconds(BASE_MS + LENGTH_MS);
         let all = format!("last_over_time({selector}[{LENGTH_MS}ms] @ {end})");
         let all = answers::ask(&mut self.theirs, &all, when)?;

@@ -12,7 +12,7 @@ use crate::isolation::tenant::{Headers, bearer, contains};
 const UNLISTED: &str = "nobody";
 
 /// Bad credentials, and what they get.
-struct Refusal {
+struct Rejection {
     headers: Headers,
     status: u16,
     /// Words of the reason.
@@ -55,7 +55,7 @@ impl Walk {
 
     pub(super) fn check_store_api_refusals(&self) -> Result<()> {
         for call in store_api::calls().iter().filter(|call| !call.shows.is_empty()) {
-            for Refusal { headers, .. } in self.refusals(Some("read")) {
+            for Rejection { headers, .. } in self.refusals(Some("read")) {
                 let response = call.send(&self.store_api, &headers)?;
                 let text = String::from_utf8_lossy(&response);
                 let is_refused = text.contains("grpc-message: ") && !text.contains("grpc-status: 0");
@@ -78,13 +78,13 @@ impl Walk {
     }
 
     /// All are about the first tenant. With `right`, one has a token that lacks it.
-    fn refusals(&self, right: Option<&str>) -> Vec<Refusal> {
+    fn refusals(&self, right: Option<&str>) -> Vec<Rejection> {
         let [first, second, _] = &self.tenants;
         let naming = |mut headers: Headers, name: &str| {
             headers.push(("X-Scope-OrgID", name.to_owned()));
             headers
         };
-        let refusal = |headers, status, reason: &str| Refusal { headers, status, reason: reason.to_owned() };
+        let refusal = |headers, status, reason: &str| Rejection { headers, status, reason: reason.to_owned() };
         let of_second = || vec![bearer(&second.token("all"))];
         let mut all = vec![
             refusal(naming(self.operator.clone(), UNLISTED), 403, UNLISTED),
@@ -115,7 +115,7 @@ impl Walk {
         // An operator with a password may list and delete the rule groups of an unlisted tenant.
         let accepts_unlisted =
             !self.operator.is_empty() && request.target.contains("/config/v1/rules") && request.method != "POST";
-        for Refusal { headers, status, reason } in self.refusals(right) {
+        for Rejection { headers, status, reason } in self.refusals(right) {
             let response = node.send(&headers, request)?;
             let method = request.method;
             let text = response.excerpt();
