@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use harness::now_ms;
-use rig::api::{self, Answer, Range};
+use rig::api::{self, QueryData, Range};
 use rig::wait;
 
 use events::{Kind, Step};
@@ -110,7 +110,7 @@ fn read(site: &Site, range: &Range) -> Result<(Vec<Series>, Vec<Series>)> {
     Ok((stored.collect(), sums))
 }
 
-fn complete(found: api::Annotated) -> Result<Answer> {
+fn complete(found: api::Annotated) -> Result<QueryData> {
     ensure!(found.annotations.is_empty(), "the answer warns: {:?}", found.annotations);
     Ok(found.answer)
 }

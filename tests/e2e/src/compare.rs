@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::{Answer, Labels, Points};
+use crate::api::{Labels, Points, QueryData};
 
 /// The allowed relative difference. Correct implementations can add values in different orders.
 pub const RELATIVE_MAX: f64 = 1e-12;
@@ -16,18 +16,18 @@ pub enum Order {
 }
 
 /// The first difference between two results.
-pub fn difference(ours: &Answer, theirs: &Answer, order: Order) -> Option<String> {
+pub fn difference(ours: &QueryData, theirs: &QueryData, order: Order) -> Option<String> {
     match (ours, theirs) {
-        (Answer::Vector(ours), Answer::Vector(theirs)) | (Answer::Matrix(ours), Answer::Matrix(theirs)) => {
+        (QueryData::Vector(ours), QueryData::Vector(theirs)) | (QueryData::Matrix(ours), QueryData::Matrix(theirs)) => {
             match order {
                 Order::Counts => ordered(ours, theirs),
                 Order::Free => unordered(ours, theirs),
             }
         }
-        (Answer::Scalar(our_time, ours), Answer::Scalar(their_time, theirs)) => {
+        (QueryData::Scalar(our_time, ours), QueryData::Scalar(their_time, theirs)) => {
             (our_time != their_time || !equal(*ours, *theirs)).then(|| format!("{ours:?} and {theirs:?}"))
         }
-        (Answer::String(..), Answer::String(..)) => (ours != theirs).then(|| format!("{ours:?} and {theirs:?}")),
+        (QueryData::String(..), QueryData::String(..)) => (ours != theirs).then(|| format!("{ours:?} and {theirs:?}")),
         _ => Some("the answers are of different types".to_string()),
     }
 }
@@ -96,12 +96,12 @@ fn points(a: &Points, b: &Points) -> Option<String> {
 mod tests {
     use super::*;
 
-    fn vector(values: &[(&str, f64)]) -> Answer {
+    fn vector(values: &[(&str, f64)]) -> QueryData {
         let one = |&(name, value): &(&str, f64)| Points {
             labels: Labels::from([("a".to_string(), name.to_string())]),
             samples: vec![(5, value)],
         };
-        Answer::Vector(values.iter().map(one).collect())
+        QueryData::Vector(values.iter().map(one).collect())
     }
 
     #[test]

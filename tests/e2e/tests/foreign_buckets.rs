@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use e2e::api::{self, Answer};
+use e2e::api::{self, QueryData};
 use e2e::cluster::Cluster;
 use e2e::narthex::Setup;
 use e2e::process::{self, Process};
@@ -71,7 +71,7 @@ fn foreign_flag(file: &Path, buckets: &str) -> Result<String> {
 }
 
 /// The result, once it has no warning.
-fn complete(client: &mut Client, expr: &str, at_ms: i64) -> Result<Answer> {
+fn complete(client: &mut Client, expr: &str, at_ms: i64) -> Result<QueryData> {
     wait::until_ok(expr, PATIENCE, || {
         let found = api::query(client, expr, at_ms)?;
         ensure!(found.annotations.is_empty(), "{:?}", found.annotations);
@@ -141,7 +141,7 @@ pub(crate) fn start_thanos(thanos: &Path, folder: &Path, part: &str, flags: &[&s
     Ok((Process::start(command, &folder.join(format!("{part}.log")))?, address))
 }
 
-fn sorted(answer: &Answer) -> Vec<api::Points> {
+fn sorted(answer: &QueryData) -> Vec<api::Points> {
     let mut series = answer.series().to_vec();
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     series

@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use e2e::api::{Answer, Labels, Range};
+use e2e::api::{Labels, QueryData, Range};
 use e2e::cluster::PATIENCE;
 use e2e::compare::{self, Order};
 use e2e::narthex::{Server, Setup};
@@ -95,7 +95,7 @@ fn wait_until_closed(server: &mut Server, oldest_ms: i64, window_ms: i64) -> Res
 }
 
 /// Runs queries over all samples, and returns queries and results.
-fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, Answer)>> {
+fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, QueryData)>> {
     let raw = ["history_total[4w]", "history_ratio{job=\"b\"}[4w]", "{n=~\"1.\"}[6h] offset 12h"];
     let instant =
         ["count_over_time(history_ratio[4w])", "sum by (job) (sum_over_time(history_total[2w]))", "history_total"];
@@ -122,7 +122,7 @@ fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(Stri
     Ok(all)
 }
 
-fn ensure_same(before: &[(String, Answer)], after: &[(String, Answer)], when: &str) -> Result<()> {
+fn ensure_same(before: &[(String, QueryData)], after: &[(String, QueryData)], when: &str) -> Result<()> {
     for ((expr, a), (_, b)) in before.iter().zip(after) {
         if let Some(why) = compare::difference(a, b, Order::Free) {
             anyhow::bail!("{expr}: different answer {when}: {why}");
@@ -214,7 +214,7 @@ fn ensure_dumped(promtool: &Path, copy: &Path, series: &[Series], before_ms: i64
 fn prometheus_reads(
     copy: &Path,
     folder: &Path,
-    before: &[(String, Answer)],
+    before: &[(String, QueryData)],
     series: &[Series],
     before_ms: i64,
 ) -> Result<()> {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use e2e::api::{Answer, Range};
+use e2e::api::{QueryData, Range};
 use e2e::compare::{self, Order};
 use e2e::fake_server::{self, MESSAGES, Page};
 use e2e::narthex::{Server, Setup};
@@ -109,7 +109,7 @@ const QUERIES: [&str; 6] = [
 ];
 
 /// Runs queries over the first half of the scrapes, which is complete, and returns queries and results.
-fn answers(server: &mut Server, base_ms: i64) -> Result<Vec<(String, Answer)>> {
+fn answers(server: &mut Server, base_ms: i64) -> Result<Vec<(String, QueryData)>> {
     let end_ms = base_ms + SCRAPES as i64 * STEP_MS / 2;
     let range = Range { start_ms: base_ms, end_ms, step_ms: STEP_MS };
     let one = |expr: &str| {
@@ -120,7 +120,7 @@ fn answers(server: &mut Server, base_ms: i64) -> Result<Vec<(String, Answer)>> {
     QUERIES.into_iter().map(one).collect()
 }
 
-fn ensure_same(before: &[(String, Answer)], after: &[(String, Answer)], when: &str) -> Result<()> {
+fn ensure_same(before: &[(String, QueryData)], after: &[(String, QueryData)], when: &str) -> Result<()> {
     for ((expr, a), (_, b)) in before.iter().zip(after) {
         if let Some(why) = compare::difference(a, b, Order::Free) {
             anyhow::bail!("{expr}: different answer {when}: {why}");
@@ -196,7 +196,7 @@ fn queries_of_scraped_native_histograms_return_the_same_after_kills_and_from_a_b
 }
 
 /// Checks that a Prometheus on the blocks gives the same results.
-fn prometheus_reads(bucket: &Path, folder: &Path, before: &[(String, Answer)], base_ms: i64) -> Result<()> {
+fn prometheus_reads(bucket: &Path, folder: &Path, before: &[(String, QueryData)], base_ms: i64) -> Result<()> {
     let Some(setup) = Setup::prometheus(folder)? else { return Ok(()) };
     blocks::copy(bucket, &setup.data())?;
     let mut server = setup.start()?;

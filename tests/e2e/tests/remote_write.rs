@@ -1,7 +1,7 @@
 //! One Narthex sends its samples to another. Neither a kill nor a stop of either loses a sample.
 
 use anyhow::{Result, anyhow, ensure};
-use e2e::api::Answer;
+use e2e::api::QueryData;
 use e2e::cluster::{Cluster, PATIENCE};
 use e2e::compare::{self, Order};
 use e2e::narthex::{Server, Setup};
@@ -54,7 +54,7 @@ fn a_restart_of_the_sender_or_the_receiver_loses_no_sample() -> Result<()> {
     ensure!(count == (SERIES * SAMPLES * 5) as usize, "the sender has {count} samples");
     wait::until_ok("all samples arrive", PATIENCE, || {
         let mut received = receiver.query("sent{from=\"sender\"}[1h]", at_ms)?;
-        if let Answer::Matrix(series) = &mut received {
+        if let QueryData::Matrix(series) = &mut received {
             // The sender adds this label to what it sends.
             series.iter_mut().for_each(|series| drop(series.labels.remove("from")));
         }

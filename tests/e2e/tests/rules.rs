@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use e2e::api::{Answer, Points};
+use e2e::api::{Points, QueryData};
 use e2e::compare::{self, Order};
 use e2e::narthex::{Server, Setup};
 use e2e::wait;
@@ -97,7 +97,7 @@ fn run(folder: &Path, prometheus: Setup) -> Result<bool> {
 }
 
 /// Each rule that can write has done so, and one that always does has written at each evaluation.
-fn ensure_complete(answer: &Answer) -> Result<()> {
+fn ensure_complete(answer: &QueryData) -> Result<()> {
     let find = |name: &str, value: &str| -> Vec<&Points> {
         answer.series().iter().filter(|one| one.labels.get(name).is_some_and(|v| v == value)).collect()
     };
@@ -114,13 +114,13 @@ fn ensure_complete(answer: &Answer) -> Result<()> {
 }
 
 /// What the rules wrote after `first` and up to `last`.
-fn written(server: &mut Server, first: i64, last: i64) -> Result<Answer> {
-    let Answer::Matrix(mut series) = server.query(&format!("{WRITTEN}[1m]"), last)? else { bail!("not a matrix") };
+fn written(server: &mut Server, first: i64, last: i64) -> Result<QueryData> {
+    let QueryData::Matrix(mut series) = server.query(&format!("{WRITTEN}[1m]"), last)? else { bail!("not a matrix") };
     for one in &mut series {
         one.samples.retain(|(at, _)| (first + 1..=last).contains(at));
     }
     series.retain(|one| !one.samples.is_empty());
-    Ok(Answer::Matrix(series))
+    Ok(QueryData::Matrix(series))
 }
 
 fn missed(server: &mut Server) -> Result<f64> {

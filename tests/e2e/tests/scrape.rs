@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use e2e::api::{Answer, Labels, Range};
+use e2e::api::{Labels, QueryData, Range};
 use e2e::compare::{self, Order};
 use e2e::narthex::{Server, Setup};
 use e2e::process::{self, Process};
@@ -55,7 +55,7 @@ fn scraped_samples_survive_a_kill() -> Result<()> {
 
 /// Waits until there is a rate for each mode. Returns the time of the query and the result. The time is half a second
 /// ago, so that all scrapes until then are complete.
-fn wait_for_rates(server: &mut Server) -> Result<(i64, Answer)> {
+fn wait_for_rates(server: &mut Server) -> Result<(i64, QueryData)> {
     let found = wait::until("rates of node_cpu_seconds_total", SCRAPE_TIMEOUT, || {
         server.process.ensure_running()?;
         let at_ms = now_ms() - 500;
@@ -71,7 +71,7 @@ fn wait_for_rates(server: &mut Server) -> Result<(i64, Answer)> {
     Ok((at_ms, answer))
 }
 
-fn same(a: &Answer, b: &Answer) -> bool {
+fn same(a: &QueryData, b: &QueryData) -> bool {
     compare::difference(a, b, Order::Free).is_none()
 }
 

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use e2e::api::{Answer, Range};
+use e2e::api::{QueryData, Range};
 use e2e::compare::{self, Order};
 use e2e::histogram::{Buckets, Hint, Histogram};
 use e2e::narthex::{START_TIMEOUT, Server, Setup, binary};
@@ -56,7 +56,7 @@ fn history(from_ms: i64, until_ms: i64) -> Vec<Series> {
 }
 
 /// Runs queries over all samples. No sample is at the edge of a window, which versions of Prometheus treat differently.
-fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, Answer)>> {
+fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, QueryData)>> {
     let raw = ["{__name__=~'requests_total|late'}[1d]", "count_over_time({__name__=~'.+'}[1d])", "requests_total"];
     let ranged = [
         "sum by (zone) (rate(requests_total[5m]))",
@@ -82,7 +82,7 @@ fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(Stri
     Ok(all)
 }
 
-fn ensure_same(ours: &[(String, Answer)], theirs: &[(String, Answer)]) -> Result<()> {
+fn ensure_same(ours: &[(String, QueryData)], theirs: &[(String, QueryData)]) -> Result<()> {
     for ((expr, a), (_, b)) in ours.iter().zip(theirs) {
         if let Some(why) = compare::difference(a, b, Order::Free) {
             anyhow::bail!("{expr}: {why}");

@@ -17,7 +17,7 @@ pub struct Points {
 }
 
 #[derive(Clone, Debug, PartialEq)]
-pub enum Answer {
+pub enum QueryData {
     /// Each series has one sample.
     Vector(Vec<Points>),
     Matrix(Vec<Points>),
@@ -28,7 +28,7 @@ pub enum Answer {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Annotated {
-    pub answer: Answer,
+    pub answer: QueryData,
     /// Warnings and infos, sorted.
     pub annotations: Vec<String>,
 }
@@ -42,29 +42,29 @@ pub struct Range {
     pub step_ms: i64,
 }
 
-impl Answer {
+impl QueryData {
     /// The series of a vector or matrix.
     pub fn series(&self) -> &[Points] {
         match self {
-            Answer::Vector(series) | Answer::Matrix(series) => series,
-            Answer::Scalar(..) | Answer::String(..) => &[],
+            QueryData::Vector(series) | QueryData::Matrix(series) => series,
+            QueryData::Scalar(..) | QueryData::String(..) => &[],
         }
     }
 
     /// Whether it is a vector or matrix without series.
     pub fn is_empty(&self) -> bool {
-        matches!(self, Answer::Vector(series) | Answer::Matrix(series) if series.is_empty())
+        matches!(self, QueryData::Vector(series) | QueryData::Matrix(series) if series.is_empty())
     }
 
     /// The value of a scalar or of a vector with one series.
     pub fn number(&self) -> Option<f64> {
         match self {
-            Answer::Scalar(_, value) => Some(*value),
-            Answer::Vector(series) => match series.as_slice() {
+            QueryData::Scalar(_, value) => Some(*value),
+            QueryData::Vector(series) => match series.as_slice() {
                 [only] => only.samples.first().map(|sample| sample.1),
                 _ => None,
             },
-            Answer::Matrix(_) | Answer::String(..) => None,
+            QueryData::Matrix(_) | QueryData::String(..) => None,
         }
     }
 }
@@ -142,15 +142,15 @@ fn annotated(body: &Value) -> Result<Annotated> {
     let data = &body["data"];
     let result = &data["result"];
     let answer = match data["resultType"].as_str().context("no resultType")? {
-        "vector" => Answer::Vector(all_points(result)?),
-        "matrix" => Answer::Matrix(all_points(result)?),
+        "vector" => QueryData::Vector(all_points(result)?),
+        "matrix" => QueryData::Matrix(all_points(result)?),
         "scalar" => {
             let (at_ms, value) = sample(result)?;
-            Answer::Scalar(at_ms, value)
+            QueryData::Scalar(at_ms, value)
         }
         "string" => {
             let text = result[1].as_str().context("not a text")?;
-            Answer::String(time(&result[0])?, text.to_string())
+            QueryData::String(time(&result[0])?, text.to_string())
         }
         other => bail!("an answer of type {other}"),
     };
