@@ -15,7 +15,7 @@ use crate::check::Checked;
 use crate::data::{Key, Sample, SimBatch, bits_of, join_into};
 use crate::message::{Endpoint, Message};
 use crate::scheduler::{Simulation, Tag, event};
-use crate::store::{StoreAsk, StoreReply};
+use crate::store::{StoreReply, StoreRequest};
 
 /// So small that runs reach the limit.
 const IN_FLIGHT_BYTES_MAX: usize = 20_000;
@@ -259,13 +259,13 @@ impl Simulation {
                     self.send(Endpoint::Reader(r), Endpoint::Replica(to), Message::Read { query: id, entry, alone });
                 }
                 reader::ReaderRequest::Manifest { start, .. } => {
-                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreAsk::ReadManifest { group, start });
+                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadManifest { group, start });
                 }
                 reader::ReaderRequest::Index => {
-                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreAsk::ReadIndex { group })
+                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadIndex { group })
                 }
                 reader::ReaderRequest::Block(block) => {
-                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreAsk::ReadBlock(block));
+                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadBlock(block));
                 }
             }
         }

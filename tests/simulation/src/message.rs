@@ -11,7 +11,7 @@ use replication::replica::{ListReply, PushReply, ReadReply, SealReply, SnapshotH
 use replication::{GroupEntry, Position};
 
 use crate::data::{Head, Key, SimBatch};
-use crate::store::{StoreAsk, StoreReply};
+use crate::store::{StoreReply, StoreRequest};
 
 /// The sender or receiver of a message.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,7 +40,7 @@ pub(crate) enum Message {
     Held { query: u64, from: ReplicaId, reply: ReadReply, vouched: Vouched, samples: Arc<Vec<(Key, f64)>> },
     Vouch { read: u64, entry: GroupEntry, after: Position },
     Voucher { read: u64, from: ReplicaId, voucher: Voucher },
-    Store { tag: u64, ask: StoreAsk },
+    Store { tag: u64, ask: StoreRequest },
     Stored { tag: u64, reply: StoreReply },
     Map { entry: GroupEntry },
 }
@@ -150,7 +150,7 @@ impl fmt::Display for Envelope {
             Message::Held { query, reply, vouched, samples, .. } => {
                 write!(f, "read {query}: {} samples, {reply:?}, for {vouched:?}", samples.len())
             }
-            Message::Store { tag, ask: StoreAsk::Upload(blocks) } => {
+            Message::Store { tag, ask: StoreRequest::Upload(blocks) } => {
                 let names: Vec<_> = blocks.iter().map(|b| (b.name, b.start, b.samples.len())).collect();
                 write!(f, "bucket {tag}: upload {names:?}")
             }

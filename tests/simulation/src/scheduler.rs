@@ -17,7 +17,7 @@ use crate::data::{PARTITIONS, Series, series_id};
 use crate::message::{Endpoint, Envelope, Message, PendingCall};
 use crate::node::{Node, Setup};
 use crate::profile::Profile;
-use crate::store::{Store, StoreAsk};
+use crate::store::{Store, StoreRequest};
 
 /// Messages in transit at once. When the pool is full, a new message replaces a random one, as in a full queue.
 const POOL_MAX: usize = 240;
@@ -160,7 +160,7 @@ impl Simulation {
         self.pool.push(Envelope { from, to, message });
     }
 
-    pub(crate) fn ask_store(&mut self, from: Endpoint, tag: Tag, ask: StoreAsk) {
+    pub(crate) fn ask_store(&mut self, from: Endpoint, tag: Tag, ask: StoreRequest) {
         self.tags.push(tag);
         let tag = self.tags.len() as u64 - 1;
         self.send(from, Endpoint::Store, Message::Store { tag, ask });
@@ -288,8 +288,8 @@ impl Simulation {
         }
         let reply = self.store.answer(&ask);
         match &ask {
-            StoreAsk::Create(manifest) => self.check_manifest(manifest.group, manifest.start.0)?,
-            StoreAsk::Delete(_) => {
+            StoreRequest::Create(manifest) => self.check_manifest(manifest.group, manifest.start.0)?,
+            StoreRequest::Delete(_) => {
                 let groups: Vec<GroupId> = self.entries.keys().copied().collect();
                 groups.into_iter().for_each(|group| self.check_later(group));
             }

@@ -13,7 +13,7 @@ use crate::data::{Head, SimBatch, bits_of};
 use crate::message::{Endpoint, Envelope, Message, PendingCall, SnapshotFor};
 use crate::node::{Logged, apply};
 use crate::scheduler::{Simulation, Tag};
-use crate::store::{Block, Samples, StoreAsk, StoreReply};
+use crate::store::{Block, Samples, StoreReply, StoreRequest};
 
 /// The time range of all queries.
 pub(crate) const ALL_TIME: (TimestampMs, TimestampMs) = (TimestampMs(0), TimestampMs::MAX);
@@ -325,7 +325,7 @@ impl Simulation {
             let group = process.replica.durable().entry.id();
             match ask {
                 CloserRequest::ReadManifest { start } => {
-                    self.ask_store(here, Tag::Manifest(attempt), StoreAsk::ReadManifest { group, start })
+                    self.ask_store(here, Tag::Manifest(attempt), StoreRequest::ReadManifest { group, start })
                 }
                 CloserRequest::Seal { to, entry, start } => {
                     self.send(here, Endpoint::Replica(to), Message::Seal { attempt, entry, start });
@@ -337,15 +337,15 @@ impl Simulation {
                 }
                 CloserRequest::Cut { start } => {
                     let blocks = self.cut(index, start);
-                    self.ask_store(here, Tag::Upload(attempt), StoreAsk::Upload(blocks));
+                    self.ask_store(here, Tag::Upload(attempt), StoreRequest::Upload(blocks));
                 }
                 CloserRequest::Create(manifest) => {
-                    self.ask_store(here, Tag::Create(attempt), StoreAsk::Create(manifest))
+                    self.ask_store(here, Tag::Create(attempt), StoreRequest::Create(manifest))
                 }
                 CloserRequest::FindMetas(blocks) => {
-                    self.ask_store(here, Tag::Metas(attempt), StoreAsk::FindMetas(blocks))
+                    self.ask_store(here, Tag::Metas(attempt), StoreRequest::FindMetas(blocks))
                 }
-                CloserRequest::Delete(blocks) => self.ask_store(here, Tag::Delete, StoreAsk::Delete(blocks)),
+                CloserRequest::Delete(blocks) => self.ask_store(here, Tag::Delete, StoreRequest::Delete(blocks)),
             }
         }
         Ok(())

@@ -22,7 +22,7 @@ pub(crate) struct Block {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum StoreAsk {
+pub(crate) enum StoreRequest {
     ReadManifest { group: GroupId, start: TimestampMs },
     Upload(Vec<Block>),
     Create(Manifest),
@@ -59,12 +59,12 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn answer(&mut self, ask: &StoreAsk) -> StoreReply {
+    pub(crate) fn answer(&mut self, ask: &StoreRequest) -> StoreReply {
         match ask {
-            StoreAsk::ReadManifest { group, start } => {
+            StoreRequest::ReadManifest { group, start } => {
                 StoreReply::Manifest(self.manifests.get(&(*group, start.0)).cloned())
             }
-            StoreAsk::Upload(blocks) => {
+            StoreRequest::Upload(blocks) => {
                 for block in blocks {
                     if self.blocks.insert(block.name, block.clone()).is_none() {
                         *self.uploads.entry((block.group, block.start, block.tenant)).or_insert(0) += 1;
@@ -72,7 +72,7 @@ impl Store {
                 }
                 StoreReply::Uploaded(blocks.iter().map(|block| block.name).collect())
             }
-            StoreAsk::Create(manifest) => {
+            StoreRequest::Create(manifest) => {
                 let key = (manifest.group, manifest.start.0);
                 let sent = self.sent.entry(key).or_default();
                 if !sent.contains(manifest) {
@@ -83,15 +83,15 @@ impl Store {
                 }
                 StoreReply::Created(self.manifests.entry(key).or_insert_with(|| manifest.clone()).clone())
             }
-            StoreAsk::FindMetas(blocks) => {
+            StoreRequest::FindMetas(blocks) => {
                 StoreReply::Metas { all: blocks.iter().all(|b| self.blocks.contains_key(b)) }
             }
-            StoreAsk::Delete(blocks) => {
+            StoreRequest::Delete(blocks) => {
                 blocks.iter().for_each(|block| drop(self.blocks.remove(block)));
                 StoreReply::Deleted
             }
-            StoreAsk::ReadBlock(block) => StoreReply::Block(self.blocks.get(block).cloned()),
-            StoreAsk::ReadIndex { group } => {
+            StoreRequest::ReadBlock(block) => StoreReply::Block(self.blocks.get(block).cloned()),
+            StoreRequest::ReadIndex { group } => {
                 let of_group = self.blocks.values().filter(|block| block.group == *group);
                 let blocks = of_group.map(|block| (TimestampMs(block.start), block.name)).collect();
                 StoreReply::Index(GroupBlockIndex { blocks, is_young: true })
