@@ -113,7 +113,7 @@ const fn three(phase: Phase, metric: &'static str, peer: Option<Kind>, bound: Bo
 
 /// Returns a line per aim and mode of Narthex, and whether all aims of these phases are met. An aim is not met if a
 /// figure is missing, for instance because a peer is not installed. Aims against the baseline count only if there is one.
-pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, bool) {
+pub fn check_aims(report: &Report, systems: &[System], phases: &[Phase]) -> (String, bool) {
     let mut text = String::new();
     let mut all_met = true;
     let ours: Vec<Kind> = systems.iter().map(|system| system.kind).filter(|kind| kind.is_narthex()).collect();
@@ -157,7 +157,7 @@ pub fn judge(report: &Report, systems: &[System], phases: &[Phase]) -> (String, 
         }
     }
     for phase in [Phase::Promql, Phase::PromqlBlocks].into_iter().filter(|phase| phases.contains(phase)) {
-        let verdict = shapes::judge(report, phase);
+        let verdict = shapes::check_phase(report, phase);
         text.push_str(&verdict.text);
         all_met &= verdict.met;
     }
@@ -178,12 +178,12 @@ mod tests {
         let phase = "restart";
         let metric = "until a query answers after kill -9";
         report.note(0, &systems[0], phase, metric, 0.9, Unit::Seconds).unwrap();
-        assert!(!judge(&report, &systems, &[Phase::Restart]).1);
+        assert!(!check_aims(&report, &systems, &[Phase::Restart]).1);
         report.note(0, &systems[1], phase, metric, 5.0, Unit::Seconds).unwrap();
-        let (text, met) = judge(&report, &systems, &[Phase::Restart]);
+        let (text, met) = check_aims(&report, &systems, &[Phase::Restart]);
         assert!(met && text.contains("0.180, aim at most 0.200"), "{text}");
-        assert!(!judge(&report, &systems, &[Phase::Restart, Phase::Window]).1);
-        assert!(!judge(&report, &systems[1..], &[Phase::Restart]).1);
+        assert!(!check_aims(&report, &systems, &[Phase::Restart, Phase::Window]).1);
+        assert!(!check_aims(&report, &systems[1..], &[Phase::Restart]).1);
         std::fs::remove_file(path).unwrap();
     }
 
@@ -197,7 +197,7 @@ mod tests {
         let metric = "VmRSS, long history to short";
         report.note(0, &systems[0], phase, metric, 1.0347201875183123, Unit::Number).unwrap();
         report.note(0, &systems[1], phase, metric, 1.3171528325261854, Unit::Number).unwrap();
-        let (text, met) = judge(&report, &systems, &[Phase::Window]);
+        let (text, met) = check_aims(&report, &systems, &[Phase::Window]);
         let verdicts: Vec<_> = text.lines().map(|line| line.split(':').next().unwrap()).collect();
         assert_eq!((verdicts, met), (vec!["met", "not met"], false), "{text}");
         std::fs::remove_file(path).unwrap();

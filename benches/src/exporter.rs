@@ -80,7 +80,7 @@ fn serve_connection(fleet: &Fleet, counters: &Counters, stream: &TcpStream) -> R
     stream.set_nodelay(true)?;
     let mut reader = BufReader::new(stream);
     let mut body = Vec::new();
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     while let Some(path) = read_request(&mut reader)? {
         let path = path.split('?').next().unwrap_or_default();
         let target = path.strip_prefix("/metrics/").and_then(|number| number.parse::<usize>().ok());
@@ -96,11 +96,11 @@ fn serve_connection(fleet: &Fleet, counters: &Counters, stream: &TcpStream) -> R
             ("404 Not Found", "text/plain")
         };
         let head = format!("HTTP/1.1 {status}\r\nContent-Type: {kind}\r\nContent-Length: {}\r\n\r\n", body.len());
-        answer.clear();
-        answer.extend_from_slice(head.as_bytes());
-        answer.extend_from_slice(&body);
+        response.clear();
+        response.extend_from_slice(head.as_bytes());
+        response.extend_from_slice(&body);
         let mut stream = stream;
-        stream.write_all(&answer)?;
+        stream.write_all(&response)?;
         if path != "/stats" {
             counters.bytes.fetch_add(body.len() as u64, Ordering::Relaxed);
             counters.bodies.fetch_add(1, Ordering::Relaxed);

@@ -4,7 +4,6 @@
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
 pub mod aims;
-pub mod answer;
 pub mod exporter;
 pub mod fleet;
 pub mod machine;
@@ -13,6 +12,7 @@ pub mod phases;
 pub mod plot;
 pub mod queries;
 pub mod report;
+pub mod response;
 pub mod scale;
 pub mod shapes;
 pub mod summary;

@@ -407,7 +407,7 @@ impl Bench {
         let mut command = self.generator(targets, "remote-write");
         let per_request = samples_per_request.to_string();
         add_history(&mut command, address, history).args(["--samples-per-request", &per_request]);
-        let sent: Sent = answer_of(command)?;
+        let sent: Sent = run_for_json(command)?;
         ensure!(sent.samples == history.steps * targets as u64 * 1_000, "the generator sent {sent:?}");
         Ok(sent)
     }
@@ -415,7 +415,7 @@ impl Bench {
     fn verify(&self, address: &str, targets: usize, history: History, raw_targets: usize) -> Result<Verdict> {
         let mut command = self.generator(targets, "verify");
         add_history(&mut command, address, history).args(["--raw-targets", &raw_targets.to_string()]);
-        answer_of(command)
+        run_for_json(command)
     }
 }
 
@@ -427,11 +427,11 @@ fn add_history<'a>(command: &'a mut Command, address: &str, history: History) ->
 }
 
 /// Runs the generator and parses its line of JSON. The exit status is ignored, because a failed check has a line, too.
-fn answer_of<T: DeserializeOwned>(mut command: Command) -> Result<T> {
+fn run_for_json<T: DeserializeOwned>(mut command: Command) -> Result<T> {
     let output = command.output().with_context(|| format!("run {command:?}"))?;
     let line = String::from_utf8_lossy(&output.stdout);
     match serde_json::from_str(line.trim()) {
-        Ok(answer) => Ok(answer),
+        Ok(response) => Ok(response),
         Err(_) => bail!("the generator: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()),
     }
 }

@@ -1,8 +1,8 @@
 //! The queries of the phases `promql` and `promql-blocks`, each in three forms.
 
-use crate::answer::ERROR;
 use crate::fleet::Fleet;
 use crate::native;
+use crate::response::ERROR;
 
 /// How many series a query reads with 200 targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

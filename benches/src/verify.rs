@@ -10,8 +10,8 @@ use anyhow::{Result, ensure};
 use harness::Client;
 use serde::{Deserialize, Serialize};
 
-use crate::answer::{ask_instant, close, key, parse};
 use crate::fleet::{Fleet, Generation, LATE_MS_MAX, Template};
+use crate::response::{close, key, parse, run_instant_query};
 
 mod scraped;
 
@@ -24,7 +24,7 @@ const VALUE_ERROR: f64 = 1e-15;
 /// The number of mismatches that are described. The others are only counted.
 const DESCRIBED_MAX: usize = 5;
 /// Enough for two hours of a metric with fifty thousand series.
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(600);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// A history that was sent by remote write.
 #[derive(Clone, Debug)]
@@ -127,7 +127,7 @@ impl ExpectedSeries<'_> {
 
 /// Checks a history that was sent by remote write.
 pub fn written(fleet: &Fleet, written: &Written) -> Result<Verdict> {
-    let mut client = Client::new(&written.address, ANSWER_TIME_MAX);
+    let mut client = Client::new(&written.address, RESPONSE_TIME_MAX);
     let mut verdict = Verdict::default();
     let names: BTreeSet<&str> = fleet.templates().iter().map(|template| template.name.as_str()).collect();
     for name in names {
@@ -142,7 +142,7 @@ pub fn written(fleet: &Fleet, written: &Written) -> Result<Verdict> {
 /// Compares the counts and sums of all series of a metric.
 /// Checks each sample of some targets, for fleets that are too large for [`written`].
 pub fn some_targets(fleet: &Fleet, written: &Written) -> Result<Verdict> {
-    let mut client = Client::new(&written.address, ANSWER_TIME_MAX);
+    let mut client = Client::new(&written.address, RESPONSE_TIME_MAX);
     let mut verdict = Verdict::default();
     for target in spread(fleet, written.raw_targets) {
         target_samples(fleet, written, &mut client, target, &mut verdict)?;
@@ -159,14 +159,14 @@ pub fn totals(fleet: &Fleet, written: &Written) -> Result<Verdict> {
 
 /// Checks that each metric has the samples of `scrapes` scrapes, summed over all targets, in the `span` before `end_ms`.
 pub fn scrape_counts(fleet: &Fleet, address: &str, scrapes: u64, span: &str, end_ms: i64) -> Result<Verdict> {
-    let mut client = Client::new(address, ANSWER_TIME_MAX);
+    let mut client = Client::new(address, RESPONSE_TIME_MAX);
     let mut verdict = Verdict::default();
     let mut series_by_name = BTreeMap::<&str, u64>::new();
     fleet.templates().iter().for_each(|t| *series_by_name.entry(&t.name).or_default() += 1);
     for (name, series_per_target) in series_by_name {
         let samples = series_per_target * scrapes;
         let query = format!("sum(count_over_time({name}[{span}]))");
-        let body = ask_instant(&mut client, &query, end_ms)?;
+        let body = run_instant_query(&mut client, &query, end_ms)?;
         let got = parse(&body)?.first().map(|sum| sum.samples()).transpose()?.and_then(|sum| Some(sum.first()?.1));
         if got != Some(samples as f64) {
             verdict.mismatch(|| format!("{query}: {got:?}, expected {samples}"));
@@ -191,7 +191,7 @@ fn metric(fleet: &Fleet, written: &Written, client: &mut Client, name: &str, ver
     }
     for (index, function) in ["count_over_time", "sum_over_time"].into_iter().enumerate() {
         let query = format!("{function}({name}[{}])", written.span());
-        let body = ask_instant(client, &query, written.end_ms())?;
+        let body = run_instant_query(client, &query, written.end_ms())?;
         let series = parse(&body)?;
         if series.len() != expected.len() {
             verdict.mismatch(|| format!("{query}: {} series, expected {}", series.len(), expected.len()));
@@ -222,7 +222,7 @@ fn target_samples(
         }
     }
     let query = format!("{{instance=\"{}\"}}[{}]", fleet.instance(target), written.span());
-    let body = ask_instant(client, &query, written.end_ms())?;
+    let body = run_instant_query(client, &query, written.end_ms())?;
     for series in parse(&body)? {
         let name = series.metric.get("__name__").cloned().unwrap_or_default();
         let samples = series.samples()?;

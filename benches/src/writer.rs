@@ -16,7 +16,7 @@ use crate::wire::Batch;
 const LEAD_ROUNDS_MAX: u64 = 8;
 /// The maximum time for retries of a request.
 const RETRY_TIME_MAX: Duration = Duration::from_secs(120);
-const ANSWER_TIME_MAX: Duration = Duration::from_secs(120);
+const RESPONSE_TIME_MAX: Duration = Duration::from_secs(120);
 
 /// The history and how it is sent.
 #[derive(Clone, Debug)]
@@ -160,7 +160,7 @@ fn send_share(fleet: &Fleet, plan: &Plan, connection: usize, pace: &Pace) -> Res
         .chunks(plan.series_per_request)
         .map(|members| Batch::new(fleet, members, plan.samples_per_request, plan.start_ms))
         .collect();
-    let mut client = Client::new(&plan.address, ANSWER_TIME_MAX);
+    let mut client = Client::new(&plan.address, RESPONSE_TIME_MAX);
     let mut encoder = snap::raw::Encoder::new();
     let mut body = Vec::new();
     let mut sent = Sent::default();

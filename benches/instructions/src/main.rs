@@ -59,12 +59,12 @@ fn main() -> Result<ExitCode> {
         Err(error) if error.kind() == std::io::ErrorKind::NotFound && arguments.keep => None,
         Err(error) => return Err(error).with_context(|| format!("read {}", arguments.kept.display())),
     };
-    let program = std::env::current_exe().context("find this program")?;
+    let binary = std::env::current_exe().context("find this program")?;
     let wanted = |one: &&Loop| arguments.only.is_empty() || arguments.only.iter().any(|name| name == one.name);
     let mut counts = Vec::new();
     for one in Loop::ALL.iter().filter(wanted) {
-        let few = counted(&program, one.name, ROUNDS)?;
-        let many = counted(&program, one.name, ROUNDS + ROUNDS_MORE)?;
+        let few = counted(&binary, one.name, ROUNDS)?;
+        let many = counted(&binary, one.name, ROUNDS + ROUNDS_MORE)?;
         let instructions = many.checked_sub(few).with_context(|| format!("{}: {many} after {few}", one.name))?;
         let per_unit = instructions as f64 / (ROUNDS_MORE * one.units) as f64;
         let count = Count { name: one.name.to_string(), per_unit, unit: one.unit.to_string() };
@@ -86,10 +86,10 @@ fn main() -> Result<ExitCode> {
 }
 
 /// Counts the instructions of a process that runs a loop.
-fn counted(program: &Path, name: &str, rounds: u64) -> Result<u64> {
+fn counted(binary: &Path, name: &str, rounds: u64) -> Result<u64> {
     let output = Command::new("valgrind")
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
-        .arg(program)
+        .arg(binary)
         .args(["--run", name, &rounds.to_string()])
         .output()
         .context("run valgrind; get it with: apt-get install valgrind")?;

@@ -74,7 +74,7 @@ impl Verdict {
 
 /// Checks one phase. If a peer cannot evaluate a query, only the other peer counts. A peer without any figure was not
 /// measured, which fails the check. So does a query without a figure of Narthex.
-pub(super) fn judge(report: &Report, phase: Phase) -> Verdict {
+pub(super) fn check_phase(report: &Report, phase: Phase) -> Verdict {
     let mut verdict = Verdict { text: String::new(), met: true };
     let measured =
         |kind| classes().any(|(name, form, _)| report.median(phase.id(), &metric(name, form), kind).is_some());
@@ -87,9 +87,9 @@ pub(super) fn judge(report: &Report, phase: Phase) -> Verdict {
             verdict.line(false, &format!("{}: {metric}: no answer", phase.id()));
         }
     }
-    SPEEDS.iter().for_each(|speed| judge_speed(report, phase, speed, &mut verdict));
-    judge_elsewhere(report, phase, &mut verdict);
-    judge_memory(report, phase, &mut verdict);
+    SPEEDS.iter().for_each(|speed| check_speed(report, phase, speed, &mut verdict));
+    check_elsewhere(report, phase, &mut verdict);
+    check_memory(report, phase, &mut verdict);
     verdict
 }
 
@@ -98,7 +98,7 @@ fn times_as_fast(report: &Report, phase: Phase, name: &str, form: Form, peer: Ki
     report.median_ratio(phase.id(), &metric(name, form), peer, OURS)
 }
 
-fn judge_speed(report: &Report, phase: Phase, aim: &Speed, verdict: &mut Verdict) {
+fn check_speed(report: &Report, phase: Phase, aim: &Speed, verdict: &mut Verdict) {
     let of_class = classes().filter(|(_, _, class)| *class == aim.class);
     let speeds: Vec<(String, f64)> = of_class
         .filter_map(|(name, form, _)| Some((metric(name, form), times_as_fast(report, phase, name, form, aim.peer)?)))
@@ -126,8 +126,8 @@ fn judge_speed(report: &Report, phase: Phase, aim: &Speed, verdict: &mut Verdict
     }
 }
 
-fn judge_elsewhere(report: &Report, phase: Phase, verdict: &mut Verdict) {
-    let mut judged = 0;
+fn check_elsewhere(report: &Report, phase: Phase, verdict: &mut Verdict) {
+    let mut checked = 0;
     let mut missed = 0;
     for (name, form, _) in classes().filter(|(_, _, class)| *class == Class::Elsewhere) {
         let metric = metric(name, form);
@@ -135,7 +135,7 @@ fn judge_elsewhere(report: &Report, phase: Phase, verdict: &mut Verdict) {
         let (Some(ours), Some(theirs)) = (median(OURS), PEERS.into_iter().filter_map(median).reduce(f64::min)) else {
             continue;
         };
-        judged += 1;
+        checked += 1;
         let most = (theirs * SLOWER_MAX).max(theirs + SLOWER_MS_MAX);
         if ours > most {
             missed += 1;
@@ -145,11 +145,11 @@ fn judge_elsewhere(report: &Report, phase: Phase, verdict: &mut Verdict) {
     if missed == 0 {
         let text =
             format!("{}: range queries of few series, none slower than the faster peer by 10 % or 0.3 ms", phase.id());
-        verdict.line(judged > 0, &text);
+        verdict.line(checked > 0, &text);
     }
 }
 
-fn judge_memory(report: &Report, phase: Phase, verdict: &mut Verdict) {
+fn check_memory(report: &Report, phase: Phase, verdict: &mut Verdict) {
     let pair = |metric: &str| {
         let median = |kind| report.median(phase.id(), metric, kind);
         Some((median(OURS)?, median(Kind::Prometheus)?))
@@ -207,7 +207,7 @@ mod tests {
     }
 
     /// The lines of aims that are not met.
-    fn judged(name: &str, times: Times, memory: Memory) -> (Vec<String>, bool) {
+    fn unmet_aims(name: &str, times: Times, memory: Memory) -> (Vec<String>, bool) {
         let (text, met) = verdict(name, times, memory);
         let missed = text.lines().filter_map(|line| line.strip_prefix("not met: promql: "));
         (missed.map(str::to_string).collect(), met)
@@ -229,13 +229,13 @@ mod tests {
             note(MEMORY_METRIC, peak * 1_048_576.0, Unit::Bytes);
             note(&memory_metric("sum(rate)", Form::Fine), one * 1_048_576.0, Unit::Bytes);
         }
-        let verdict = judge(&report, PHASE);
+        let verdict = check_phase(&report, PHASE);
         std::fs::remove_file(path).unwrap();
         (verdict.text, verdict.met)
     }
 
     fn check(name: &str, times: Times, memory: Memory, missed: &[&str]) {
-        let (lines, met) = judged(name, times, memory);
+        let (lines, met) = unmet_aims(name, times, memory);
         assert_eq!((lines, met), (missed.iter().map(|line| line.to_string()).collect(), missed.is_empty()));
     }
 
@@ -315,7 +315,7 @@ mod tests {
         check("ours", ours, light, &["deriv, 5 min: no answer"]);
         let peer: Times =
             |kind, name, form, class| if kind == Kind::Prometheus { None } else { good(kind, name, form, class) };
-        let (lines, met) = judged("peer", peer, light);
+        let (lines, met) = unmet_aims("peer", peer, light);
         assert!(!met && lines[0] == "prometheus was not measured", "{lines:?}");
     }
 

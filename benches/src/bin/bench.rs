@@ -154,7 +154,7 @@ fn main() -> Result<ExitCode> {
     for failure in &report.failures {
         println!("failed: {failure}");
     }
-    let (text, met) = aims::judge(&report, &shown, &phases);
+    let (text, met) = aims::check_aims(&report, &shown, &phases);
     if arguments.summary {
         println!("\nNarthex' cost divided by the other's:\n");
         print!("{}", summary::tables(&report, &[bench.systems, bench.clusters].concat()));

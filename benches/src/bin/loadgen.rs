@@ -137,7 +137,7 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
         Mode::Serve { listen } => serve(fleet, &listen),
         Mode::Verify { history, raw_targets } => {
             let History { address, start_ms, steps, step_ms } = history;
-            judge(&verify::written(&fleet, &Written { address, start_ms, step_ms, steps, raw_targets })?)
+            report_verdict(&verify::written(&fleet, &Written { address, start_ms, step_ms, steps, raw_targets })?)
         }
         Mode::VerifyScraped { address, check_targets, window_s, interval_s } => {
             let window = ScrapedWindow {
@@ -147,7 +147,7 @@ fn run(arguments: Arguments) -> Result<ExitCode> {
                 window_ms: window_s * 1000,
                 interval_ms: interval_s * 1000,
             };
-            judge(&verify::scraped(&fleet, &window)?)
+            report_verdict(&verify::scraped(&fleet, &window)?)
         }
     }
 }
@@ -166,7 +166,7 @@ fn serve(fleet: Fleet, listen: &str) -> Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-fn judge(verdict: &Verdict) -> Result<ExitCode> {
+fn report_verdict(verdict: &Verdict) -> Result<ExitCode> {
     println!("{}", serde_json::to_string(verdict)?);
     Ok(if verdict.ensure_equal().is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

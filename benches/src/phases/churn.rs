@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result};
 
 use super::running::Running;
-use super::{Bench, History, Phase, STEP_MS, add_history, answer_of};
+use super::{Bench, History, Phase, STEP_MS, add_history, run_for_json};
 use crate::report::{Report, Unit};
 use crate::system::{self, Purpose, System};
 use crate::verify;
@@ -42,7 +42,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
         (history, rest) = rest.split(TURN_MINUTES);
         let mut command = bench.generator_with_churn(targets, "remote-write", CHURN_PER_HOUR);
         add_history(&mut command, &running.address, history).args(["--samples-per-request", "10"]);
-        answer_of::<Sent>(command)?;
+        run_for_json::<Sent>(command)?;
         running.process.settle(Duration::from_secs(60))?;
         memory.push(running.memory_per_series()?[2]);
     }

@@ -9,10 +9,10 @@ use harness::Client;
 use rig::process::{Memory, Signal};
 
 use self::processes::Processes;
-use super::{Bench, History, Phase, add_history, answer_of};
-use crate::answer::{ERROR, ask_instant, ask_range, compare};
+use super::{Bench, History, Phase, add_history, run_for_json};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::report::{Report, Unit};
+use crate::response::{ERROR, compare, run_instant_query, run_range_query};
 use crate::system::{Kind, System};
 use crate::writer::Sent;
 
@@ -133,21 +133,21 @@ fn queries(subjects: &[Subject<'_>], history: History) -> Result<()> {
     let sums = join(&names, |name| format!("sum(sum_over_time({name}[{span_ms}ms]))"));
     let rates = join(&names, |name| format!("sum(rate({name}[5m]))"));
     for (name, query) in [("sum_over_time", sums), ("sum(rate) range", rates)] {
-        let ask = |client: &mut Client| match name {
-            "sum_over_time" => ask_instant(client, &query, end_ms),
-            _ => ask_range(client, &query, history.start_ms + 300_000 + OFF_GRID_MS, end_ms, 60_000),
+        let request = |client: &mut Client| match name {
+            "sum_over_time" => run_instant_query(client, &query, end_ms),
+            _ => run_range_query(client, &query, history.start_ms + 300_000 + OFF_GRID_MS, end_ms, 60_000),
         };
         let mut clients: Vec<Client> = subjects.iter().map(|subject| subject.processes.client()).collect();
-        let answers: Vec<Vec<u8>> = clients.iter_mut().map(ask).collect::<Result<_>>()?;
-        for answer in &answers[1..] {
-            let difference = compare(answer, &answers[0], ERROR)?;
+        let responses: Vec<Vec<u8>> = clients.iter_mut().map(request).collect::<Result<_>>()?;
+        for response in &responses[1..] {
+            let difference = compare(response, &responses[0], ERROR)?;
             ensure!(difference.is_none(), "{name} differs from the other system's: {difference:?}");
         }
         let mut cpu_ms = vec![Vec::new(); subjects.len()];
         for _ in 0..repeats {
             for ((subject, client), cpu_ms) in subjects.iter().zip(&mut clients).zip(&mut cpu_ms) {
                 let before = subject.processes.cpu()?;
-                ask(client)?;
+                request(client)?;
                 cpu_ms.push((subject.processes.cpu()? - before) * 1e3);
             }
         }
@@ -223,7 +223,7 @@ impl Subject<'_> {
         if let Some(rate) = rate {
             command.args(["--rate", &rate.to_string()]);
         }
-        let sent: Sent = answer_of(command)?;
+        let sent: Sent = run_for_json(command)?;
         let due = history.steps * (self.fleet.targets() * SERIES_PER_TARGET) as u64;
         ensure!(sent.samples == due, "the generator sent {sent:?}");
         Ok(sent)

@@ -43,21 +43,21 @@ pub(super) fn during<T>(processes: &[&Process], work: impl FnOnce() -> Result<T>
 pub(super) fn of_query<T>(
     processes: &[&Process],
     time: Duration,
-    mut ask: impl FnMut() -> Result<T>,
+    mut request: impl FnMut() -> Result<T>,
 ) -> Result<(T, f64)> {
     let began = Instant::now();
-    let (answer, first_ms) = during(processes, &mut ask)?;
+    let (response, first_ms) = during(processes, &mut request)?;
     if began.elapsed() > SLOW_TIME {
-        return Ok((answer, first_ms));
+        return Ok((response, first_ms));
     }
     let (repeats, all_ms) = during(processes, || {
         let began = Instant::now();
         let mut repeats = 0.0;
         while began.elapsed() < time {
-            ask()?;
+            request()?;
             repeats += 1.0;
         }
         Ok(repeats)
     })?;
-    Ok((answer, all_ms / repeats))
+    Ok((response, all_ms / repeats))
 }

@@ -7,9 +7,9 @@ use harness::percent;
 
 use super::running::Running;
 use super::{Bench, History, Phase, SETTLE_TIME_MAX, STEP_MS, cpu};
-use crate::answer::{compare, parse, seconds};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::report::{Report, Unit, median};
+use crate::response::{compare, parse, seconds};
 use crate::system::Purpose;
 use crate::wire::Batch;
 use crate::writer::post;

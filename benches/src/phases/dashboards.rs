@@ -7,9 +7,9 @@ use rig::write::{self, Series};
 
 use super::running::Running;
 use super::{Bench, History, Phase, cpu};
-use crate::answer::{ERROR, ask, compare, seconds};
 use crate::fleet::mix;
 use crate::report::{Report, Unit};
+use crate::response::{ERROR, compare, run_query, seconds};
 use crate::system::{Kind, Purpose, System};
 
 pub(crate) const ALL_PANELS: &str = "CPU of all panels";
@@ -61,13 +61,13 @@ const VARIABLE: (&str, &str) = ("pod", r#"pod_info{site="a", namespace="ns-1"}"#
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
     let history = History::recent(MINUTES);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     bench.each(report, Phase::Dashboards, |system, report| {
-        answers.push((system.clone(), measure_system(bench, run, system, history, report)?));
+        responses.push((system.clone(), measure_system(bench, run, system, history, report)?));
         Ok(())
     });
-    let Some((_, right)) = answers.iter().find(|(system, _)| system.kind == Kind::Prometheus) else { return Ok(()) };
-    for (system, own) in answers.iter().filter(|(system, _)| system.kind.is_narthex()) {
+    let Some((_, right)) = responses.iter().find(|(system, _)| system.kind == Kind::Prometheus) else { return Ok(()) };
+    for (system, own) in responses.iter().filter(|(system, _)| system.kind.is_narthex()) {
         let differences = own.iter().zip(right).map(|(own, right)| compare(own, right, ERROR));
         let count = differences.collect::<Result<Vec<_>>>()?.iter().flatten().count();
         report.note(run, system, Phase::Dashboards.id(), DIFFERENT, count as f64, Unit::Number)?;
@@ -100,13 +100,13 @@ fn measure_system(
     let end_ms = history.end_ms() - 7_000;
     let start_ms = end_ms - 3_600_000;
     let mut note = |name: &str, ms| report.note(run, system, Phase::Dashboards.id(), name, ms, Unit::Millis);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut all_ms = 0.0;
     for (name, is_range, query) in PANELS {
         let query = query.replace("$pods", "site, namespace, pod");
-        let ask = || ask(&mut client, &query, start_ms, end_ms, is_range.then_some(INTERVAL_MS));
-        let (reply, cpu_ms) = cpu::of_query(&[&running.process], bench.scale.repeat_time, ask)?;
-        answers.push(reply.with_series()?);
+        let request = || run_query(&mut client, &query, start_ms, end_ms, is_range.then_some(INTERVAL_MS));
+        let (reply, cpu_ms) = cpu::of_query(&[&running.process], bench.scale.repeat_time, request)?;
+        responses.push(reply.with_series()?);
         all_ms += cpu_ms;
         note(&format!("CPU of {name}"), cpu_ms)?;
     }
@@ -114,11 +114,11 @@ fn measure_system(
     let (label, selector) = VARIABLE;
     let [start, end] = [start_ms, end_ms].map(seconds);
     let path = format!("/api/v1/label/{label}/values?match[]={}&start={start}&end={end}", percent(selector));
-    let ask = || client.get(&path)?.success("label values");
-    let (values, cpu_ms) = cpu::of_query(&[&running.process], bench.scale.repeat_time, ask)?;
+    let request = || client.get(&path)?.success("label values");
+    let (values, cpu_ms) = cpu::of_query(&[&running.process], bench.scale.repeat_time, request)?;
     ensure!(String::from_utf8_lossy(&values.body).contains("\"app-1-1\""), "a pod is missing: {}", values.excerpt());
     note("CPU of a variable", cpu_ms)?;
-    Ok(answers)
+    Ok(responses)
 }
 
 /// The series of a node and its pods, without samples.

@@ -9,10 +9,10 @@ use anyhow::{Context, Result, anyhow, ensure};
 use self::loading::Loaded;
 use self::samples::{BLOCK_MS, Samples};
 use super::{Bench, Phase, cpu};
-use crate::answer::{ERROR, ask, ask_instant, compare, parse};
 use crate::fleet::Fleet;
 use crate::plot::{self, Line, Spacing};
 use crate::report::{Report, Unit};
+use crate::response::{ERROR, compare, parse, run_instant_query, run_query};
 use crate::system::{Kind, System};
 
 mod loading;
@@ -148,8 +148,9 @@ impl Run<'_> {
         for query in queries {
             let mut expected = None;
             for loaded in &all {
-                let asked = self.ask(loaded, query, &mut expected);
-                self.report.attempt(&format!("history: {} of {}", query.name, loaded.running.system.kind.id()), asked);
+                let requested = self.run_query(loaded, query, &mut expected);
+                self.report
+                    .attempt(&format!("history: {} of {}", query.name, loaded.running.system.kind.id()), requested);
             }
         }
         progress("queries");
@@ -173,16 +174,17 @@ impl Run<'_> {
 
     /// Stores Prometheus' result in `expected`, and compares Narthex's with it. VictoriaMetrics' results differ by
     /// design.
-    fn ask(&mut self, loaded: &Loaded<'_>, query: &Query, expected: &mut Option<Vec<u8>>) -> Result<()> {
+    fn run_query(&mut self, loaded: &Loaded<'_>, query: &Query, expected: &mut Option<Vec<u8>>) -> Result<()> {
         let system = loaded.running.system;
         let mut client = loaded.running.client();
-        let request = || ask(&mut client, &query.text, query.start_ms, query.end_ms, query.step_ms)?.with_series();
-        let (answer, cpu_ms) = cpu::of_query(&[&loaded.running.process], self.bench.scale.repeat_time, request)?;
+        let request =
+            || run_query(&mut client, &query.text, query.start_ms, query.end_ms, query.step_ms)?.with_series();
+        let (response, cpu_ms) = cpu::of_query(&[&loaded.running.process], self.bench.scale.repeat_time, request)?;
         self.note(system, &query.name, cpu_ms, Unit::Millis)?;
         match (system.kind, &*expected) {
-            (Kind::Prometheus, _) => *expected = Some(answer),
+            (Kind::Prometheus, _) => *expected = Some(response),
             (Kind::Narthex | Kind::Parquet, Some(expected)) => {
-                let difference = compare(&answer, expected, ERROR)?;
+                let difference = compare(&response, expected, ERROR)?;
                 *self.different.entry(system.kind).or_default() += u32::from(difference.is_some());
                 return difference.map_or(Ok(()), |difference| Err(anyhow!("unlike Prometheus: {difference}")));
             }
@@ -225,7 +227,7 @@ fn check_count(loaded: &Loaded<'_>, samples: &Samples<'_>) -> Result<()> {
         format!(r#"{COUNTER}{{instance="{}",route="/",method="GET",code="200"}}"#, samples.fleet.instance(0));
     let span_ms = samples.time.end - samples.time.start;
     let query = format!("sum(count_over_time({selector}[{span_ms}ms])) == {}", samples.steps());
-    let body = ask_instant(&mut loaded.running.client(), &query, samples.time.end)?;
+    let body = run_instant_query(&mut loaded.running.client(), &query, samples.time.end)?;
     ensure!(!parse(&body)?.is_empty(), "not true: {query}");
     Ok(())
 }

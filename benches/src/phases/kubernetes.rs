@@ -10,9 +10,9 @@ use serde_json::json;
 
 use super::running::Running;
 use super::{Bench, Phase};
-use crate::answer::{ask_instant, ask_range, parse};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::report::{Report, Unit};
+use crate::response::{parse, run_instant_query, run_range_query};
 use crate::system::{Kind, Purpose, System};
 use crate::wire::Batch;
 use crate::writer::{post, quantile};
@@ -46,7 +46,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
         let client = running.client();
         let (panels_ms, writes_ms) = std::thread::scope(|scope| {
             let writes = scope.spawn(|| write(client, &fleet, seconds));
-            (ask_panels(running.client(), seconds), writes.join().expect("the writer does not panic"))
+            (query_panels(running.client(), seconds), writes.join().expect("the writer does not panic"))
         });
         let cores = (running.process.cpu_seconds()? - cpu_before) / began.elapsed().as_secs_f64();
         let peak_bytes = running.process.memory()?.rss_peak as f64;
@@ -98,10 +98,10 @@ fn request_rate(app: usize) -> String {
     format!("sum by (job, path) (rate(requests_total{{job=\"app-{app}\"}}[1m]))")
 }
 
-fn ask_panels(mut client: Client, seconds: u64) -> Result<f64> {
+fn query_panels(mut client: Client, seconds: u64) -> Result<f64> {
     repeat(seconds, |round| {
         let end_ms = now_ms();
-        ask_range(&mut client, &request_rate(round % JOBS), end_ms - 300_000, end_ms, 15_000).map(drop)
+        run_range_query(&mut client, &request_rate(round % JOBS), end_ms - 300_000, end_ms, 15_000).map(drop)
     })
 }
 
@@ -148,7 +148,7 @@ fn number(running: &Running<'_>, query: &str, at_ms: i64) -> Result<f64> {
     if let Some(path) = running.system.flush_path() {
         running.client().get(path)?.success("flush")?;
     }
-    let body = ask_instant(&mut running.client(), query, at_ms)?;
+    let body = run_instant_query(&mut running.client(), query, at_ms)?;
     let (_, value) =
         parse(&body)?.first().and_then(|series| series.value).with_context(|| format!("{query} is empty"))?;
     Ok(value.parse()?)

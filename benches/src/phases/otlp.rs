@@ -7,8 +7,8 @@ use harness::protobuf::{put_bytes, put_double, put_varint, put_whole};
 
 use super::running::Running;
 use super::{AGE_MS, Bench, Phase, STEP_MS};
-use crate::answer::{ask_instant, parse};
 use crate::report::{Report, Unit};
+use crate::response::{parse, run_instant_query};
 use crate::system::{Kind, Purpose, System};
 
 /// The first request of a service creates its series, and is not measured.
@@ -42,7 +42,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let cpu = running.process.cpu_seconds()? - cpu_before;
 
     let end_ms = start_ms + STEPS as i64 * STEP_MS;
-    let number = |query: &str| -> Result<Vec<u8>> { ask_instant(&mut running.client(), query, end_ms) };
+    let number = |query: &str| -> Result<Vec<u8>> { run_instant_query(&mut running.client(), query, end_ms) };
     let expected = format!("count({{job=\"web\"}}) == {}", services * SERIES);
     ensure!(!parse(&number(&expected)?)?.is_empty(), "not true: {expected}");
     let sum = services * POINTS_PER_NUMBER * (0..=STEPS as usize).sum::<usize>();

@@ -13,10 +13,10 @@ use rig::process::Process;
 use super::blocks::steady_blocks;
 use super::running::Running;
 use super::{Bench, History, Phase, SETTLE_TIME_MAX, STEP_MS};
-use crate::answer::{Reply, ask, compare, parse};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::native;
 use crate::report::{Report, Unit, median};
+use crate::response::{Reply, compare, parse, run_query};
 use crate::shapes::{Form, MEMORY_METRIC, Reads, Shape, cpu_metric, memory_metric, metric, shapes};
 use crate::system::{Kind, Purpose, System};
 pub(crate) use cancel::METRIC as CANCELLED;
@@ -48,7 +48,7 @@ struct Subject<'a> {
     /// Anonymous memory before the first query, and its maximum.
     first_bytes: u64,
     peak_bytes: u64,
-    answers: Responses,
+    responses: Responses,
     /// The measurement of the current query. `None` if the system cannot evaluate it.
     current: Option<Measurement>,
 }
@@ -64,7 +64,7 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     for system in bench.systems.iter().filter(|system| system.kind != Kind::NarthexInterval) {
         eprintln!("{}: {}", phase.id(), system.title());
         let loaded = load(bench, system, &fleet, phase, history).map(|running| {
-            subjects.push(Subject { running, first_bytes: 0, peak_bytes: 0, answers: Vec::new(), current: None });
+            subjects.push(Subject { running, first_bytes: 0, peak_bytes: 0, responses: Vec::new(), current: None });
         });
         note_failure(phase, system, loaded, report);
     }
@@ -94,9 +94,9 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
         }
     }
     with_each(&mut |subject, report| subject.finish(run, phase, bounds, report));
-    let answers: Vec<(&System, Responses)> =
-        subjects.into_iter().map(|subject| (subject.running.system, subject.answers)).collect();
-    compare_answers(run, phase, &fleet, &answers, report)
+    let responses: Vec<(&System, Responses)> =
+        subjects.into_iter().map(|subject| (subject.running.system, subject.responses)).collect();
+    compare_responses(run, phase, &fleet, &responses, report)
 }
 
 /// Returns whether the system succeeded. The others continue after a failure.
@@ -168,15 +168,15 @@ impl Subject<'_> {
     /// Runs a query for the first time.
     fn begin(&mut self, name: &str, query: &Query<'_>) -> Result<()> {
         let first = Measurement::begin(self.running.client(), &self.running.process, query)?;
-        let (measurement, answer) = match first {
-            Ok((measurement, answer)) => (Some(measurement), Some(answer)),
-            Err(refusal) => {
-                eprintln!("{} cannot answer {name}: {refusal}", self.running.system.kind.id());
+        let (measurement, response) = match first {
+            Ok((measurement, response)) => (Some(measurement), Some(response)),
+            Err(rejection) => {
+                eprintln!("{} cannot answer {name}: {rejection}", self.running.system.kind.id());
                 (None, None)
             }
         };
         self.current = measurement;
-        self.answers.push(answer);
+        self.responses.push(response);
         Ok(())
     }
 
@@ -240,17 +240,17 @@ impl Measurement {
         query: &Query<'_>,
     ) -> Result<Result<(Measurement, Vec<u8>), String>> {
         let before_bytes = process.memory()?.rss_anon;
-        let (peak_bytes, reply) = ask_watched(&mut client, process, query)?;
-        let answer = match reply {
-            Reply::Refusal(reason) => return Ok(Err(reason)),
+        let (peak_bytes, reply) = run_watched_query(&mut client, process, query)?;
+        let response = match reply {
+            Reply::Rejection(reason) => return Ok(Err(reason)),
             // All queries have results. If the result is empty, the system does not support the function or the type of
             // samples.
-            Reply::Answer(body) if parse(&body)?.is_empty() => return Ok(Err("the answer is empty".to_string())),
-            Reply::Answer(body) => body,
+            Reply::Success(body) if parse(&body)?.is_empty() => return Ok(Err("the answer is empty".to_string())),
+            Reply::Success(body) => body,
         };
         let mut measurement = Measurement { client, times_ms: Vec::new(), cpu_seconds: 0.0, before_bytes, peak_bytes };
         measurement.time(process, query)?;
-        Ok(Ok((measurement, answer)))
+        Ok(Ok((measurement, response)))
     }
 
     /// Measures another turn.
@@ -258,9 +258,9 @@ impl Measurement {
         let cpu_before = process.cpu_seconds()?;
         for _ in 0..REPEATS {
             let start = Instant::now();
-            let reply = query.ask(&mut self.client)?;
+            let reply = query.send(&mut self.client)?;
             self.times_ms.push(start.elapsed().as_secs_f64() * 1e3);
-            ensure!(matches!(reply, Reply::Answer(_)), "answered {} once, then refused: {reply:?}", query.text);
+            ensure!(matches!(reply, Reply::Success(_)), "answered {} once, then refused: {reply:?}", query.text);
         }
         self.cpu_seconds += process.cpu_seconds()? - cpu_before;
         Ok(())
@@ -268,13 +268,13 @@ impl Measurement {
 }
 
 impl Query<'_> {
-    fn ask(&self, client: &mut Client) -> Result<Reply> {
-        ask(client, self.text, self.bounds.0, self.bounds.1, self.form.step_ms())
+    fn send(&self, client: &mut Client) -> Result<Reply> {
+        run_query(client, self.text, self.bounds.0, self.bounds.1, self.form.step_ms())
     }
 }
 
 /// Runs a query and returns the maximum of anonymous memory, too.
-fn ask_watched(client: &mut Client, process: &Process, query: &Query<'_>) -> Result<(u64, Reply)> {
+fn run_watched_query(client: &mut Client, process: &Process, query: &Query<'_>) -> Result<(u64, Reply)> {
     let done = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let watcher = scope.spawn(|| {
@@ -289,7 +289,7 @@ fn ask_watched(client: &mut Client, process: &Process, query: &Query<'_>) -> Res
                 std::thread::sleep(MEMORY_PAUSE);
             }
         });
-        let reply = query.ask(client);
+        let reply = query.send(client);
         done.store(true, Ordering::Relaxed);
         let peak_bytes = watcher.join().expect("a watcher does not panic").context("watch the memory")?;
         Ok((peak_bytes, reply?))
@@ -298,26 +298,26 @@ fn ask_watched(client: &mut Client, process: &Process, query: &Query<'_>) -> Res
 
 /// Compares results with Prometheus'. Narthex's must be equal. VictoriaMetrics' differences are only counted, because
 /// its language differs by design.
-fn compare_answers(
+fn compare_responses(
     run: usize,
     phase: Phase,
     fleet: &Fleet,
-    answers: &[(&System, Responses)],
+    responses: &[(&System, Responses)],
     report: &mut Report,
 ) -> Result<()> {
-    let Some((_, expected)) = answers.iter().find(|(system, _)| system.kind == Kind::Prometheus) else {
+    let Some((_, expected)) = responses.iter().find(|(system, _)| system.kind == Kind::Prometheus) else {
         return Ok(());
     };
     let names = |shape: &Shape| Form::ALL.map(|form| (metric(shape.name, form), shape.error()));
     let names: Vec<(String, f64)> = shapes(fleet).iter().flat_map(names).collect();
-    for (system, given) in answers.iter().filter(|(system, _)| system.kind != Kind::Prometheus) {
+    for (system, given) in responses.iter().filter(|(system, _)| system.kind != Kind::Prometheus) {
         let mut differing = 0;
-        let mut refused = 0;
+        let mut rejected = 0;
         for (((name, error), ours), theirs) in names.iter().zip(given).zip(expected) {
             let difference = match (ours, theirs) {
                 (Some(ours), Some(theirs)) => compare(ours, theirs, *error)?,
                 (None, _) => {
-                    refused += 1;
+                    rejected += 1;
                     system.kind.is_narthex().then(|| "no answer".to_string())
                 }
                 (Some(_), None) => None,
@@ -334,7 +334,7 @@ fn compare_answers(
         let mut note =
             |metric, value: i32| report.note(run, system, phase.id(), metric, f64::from(value), Unit::Number);
         note("answers that differ from Prometheus'", differing)?;
-        note("queries that it cannot answer", refused)?;
+        note("queries that it cannot answer", rejected)?;
     }
     Ok(())
 }

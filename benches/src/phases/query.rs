@@ -6,9 +6,9 @@ use anyhow::{Result, bail, ensure};
 use harness::{Client, percent};
 use serde::Deserialize;
 
-use crate::answer::{ERROR, compare, parse, seconds};
 use crate::phases::History;
 use crate::phases::cluster::OFF_GRID_MS;
+use crate::response::{ERROR, compare, parse, seconds};
 
 const STEP_MS: i64 = 60_000;
 /// The first step has a whole window of `rate`.
@@ -30,7 +30,7 @@ pub(super) struct Query {
     text: String,
     start_ms: i64,
     end_ms: i64,
-    first_answer: Option<Vec<u8>>,
+    first_response: Option<Vec<u8>>,
     /// Of the last request.
     pub(super) latency: Duration,
 }
@@ -45,7 +45,7 @@ impl Query {
     pub(super) fn over(text: &str, history: History) -> Query {
         let start_ms = history.start_ms + FIRST_STEP_MS;
         let end_ms = history.end_ms();
-        Query { text: text.to_owned(), start_ms, end_ms, first_answer: None, latency: Duration::ZERO }
+        Query { text: text.to_owned(), start_ms, end_ms, first_response: None, latency: Duration::ZERO }
     }
 
     /// With each step a little later.
@@ -62,9 +62,9 @@ impl Query {
     }
 
     /// Fails if the result is empty, has a warning, or differs from the first one.
-    pub(super) fn ask(&mut self, client: &mut Client, mode: Mode) -> Result<()> {
+    pub(super) fn send(&mut self, client: &mut Client, mode: Mode) -> Result<()> {
         let body = self.request(client, mode)?;
-        match &self.first_answer {
+        match &self.first_response {
             Some(first) if *first == body => {}
             Some(first) => {
                 if let Some(difference) = compare(first, &body, ERROR)? {
@@ -73,7 +73,7 @@ impl Query {
             }
             None => {
                 ensure!(!parse(&body)?.is_empty(), "{} as {mode:?} has no series", self.text);
-                self.first_answer = Some(body);
+                self.first_response = Some(body);
             }
         }
         Ok(())

@@ -5,8 +5,8 @@ use anyhow::Result;
 use super::query::{Mode, Query};
 use super::running::Running;
 use super::{Bench, History, Phase, SETTLE_TIME_MAX, cpu};
-use crate::answer::ask_instant;
 use crate::report::{Report, Unit};
+use crate::response::run_instant_query;
 use crate::system::Purpose;
 
 pub(crate) const CACHE_HIT: &str = "CPU of a hit of the result cache, to the first query";
@@ -42,8 +42,8 @@ pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<
     let query = format!("node_load1{{instance=\"{}\"}}", fleet.instance(0));
     for _ in 0..TURNS {
         for (client, running, cpu_ms) in &mut all {
-            let ask = |_| ask_instant(client, &query, history.end_ms()).map(drop);
-            *cpu_ms += cpu::during(&[&running.process], || (0..QUERIES_PER_TURN).try_for_each(ask))?.1;
+            let request = |_| run_instant_query(client, &query, history.end_ms()).map(drop);
+            *cpu_ms += cpu::during(&[&running.process], || (0..QUERIES_PER_TURN).try_for_each(request))?.1;
         }
         all.reverse();
     }
@@ -63,16 +63,16 @@ fn dashboards(bench: &Bench, running: &Running<'_>, history: History) -> Result<
         bench.send(&running.address, bench.scale.month_targets, new, LATE_STEPS as usize)?;
         running.process.settle(SETTLE_TIME_MAX)
     };
-    let mut ask = |shown: History, skipped_steps: i64| {
+    let mut request = |shown: History, skipped_steps: i64| {
         // Each dashboard has other steps, so it has an entry of its own in the result cache.
         let dashboard = |n| Query::over(AGGREGATION, shown).later(n).without_first_steps(skipped_steps);
         let mut queries: Vec<Query> = (0..DASHBOARDS).map(dashboard).collect();
-        queries[0].ask(&mut client, Mode::Plain)?;
-        let ask_all = || queries.iter_mut().try_for_each(|query| query.ask(&mut client, Mode::Cached));
-        anyhow::Ok(cpu::during(&[&running.process], ask_all)?.1 / DASHBOARDS as f64)
+        queries[0].send(&mut client, Mode::Plain)?;
+        let request_all = || queries.iter_mut().try_for_each(|query| query.send(&mut client, Mode::Cached));
+        anyhow::Ok(cpu::during(&[&running.process], request_all)?.1 / DASHBOARDS as f64)
     };
     write(early)?;
-    let first_ms = ask(early, 0)?;
+    let first_ms = request(early, 0)?;
     write(late)?;
-    Ok([first_ms, ask(history, 2)?, ask(history, 2)?])
+    Ok([first_ms, request(history, 2)?, request(history, 2)?])
 }

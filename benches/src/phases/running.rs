@@ -9,8 +9,8 @@ use harness::Client;
 use rig::process::{Memory, Process};
 
 use super::{Bench, SETTLE_TIME_MAX};
-use crate::answer::{ask_instant, parse};
 use crate::fleet::Fleet;
+use crate::response::{parse, run_instant_query};
 use crate::system::{Purpose, System};
 
 const READY_TIME_MAX: Duration = Duration::from_secs(300);
@@ -64,8 +64,8 @@ impl<'a> Running<'a> {
         let began = Instant::now();
         self.process = Process::start(command, &self.folder.join("log"))?;
         self.wait("answer a query", READY_TIME_MAX, |running| {
-            let answer = ask_instant(&mut running.client(), query, at_ms);
-            answer.is_ok_and(|body| parse(&body).is_ok_and(|series| !series.is_empty()))
+            let response = run_instant_query(&mut running.client(), query, at_ms);
+            response.is_ok_and(|body| parse(&body).is_ok_and(|series| !series.is_empty()))
         })?;
         Ok(began.elapsed())
     }

@@ -8,10 +8,10 @@ use anyhow::{Context, Result};
 use harness::Client;
 
 use super::running::Running;
-use super::{Bench, Phase, answer_of};
-use crate::answer::{ask_instant, parse};
+use super::{Bench, Phase, run_for_json};
 use crate::exporter::Served;
 use crate::report::{Report, Unit};
+use crate::response::{parse, run_instant_query};
 use crate::system::{Purpose, System};
 use crate::verify::Verdict;
 
@@ -57,7 +57,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let all = fleet.targets().to_string();
     running.wait("bring all targets up", Duration::from_secs(120), |running| {
         std::thread::sleep(Duration::from_millis(500));
-        let up = ask_instant(&mut running.client(), "sum(up)", harness::now_ms());
+        let up = run_instant_query(&mut running.client(), "sum(up)", harness::now_ms());
         up.is_ok_and(|body| {
             parse(&body).is_ok_and(|sum| sum.first().is_some_and(|s| s.value.is_some_and(|v| v.1 == all)))
         })
@@ -86,7 +86,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     check.args(["--address", &running.address, "--interval-s", &INTERVAL_S.to_string()]);
     check.args(["--check-targets", &(bench.scale.raw_targets * 4).to_string()]);
     check.args(["--window-s", &bench.scale.scrape_s.min(60).to_string()]);
-    let verdict: Verdict = answer_of(check)?;
+    let verdict: Verdict = run_for_json(check)?;
     note("series that read back wrong", verdict.mismatches as f64, Unit::Number)?;
     verdict.ensure_equal()
 }

@@ -9,9 +9,9 @@ use sha2::{Digest, Sha256};
 
 use super::running::Running;
 use super::{AGE_MS, Bench, Phase, STEP_MS};
-use crate::answer::{parse, seconds};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::report::{Report, Unit};
+use crate::response::{parse, seconds};
 use crate::system::{Kind, Purpose, System};
 use crate::wire::Batch;
 

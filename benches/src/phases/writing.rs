@@ -6,10 +6,10 @@ use anyhow::Result;
 
 use super::running::Running;
 use super::{Bench, History, Phase};
-use crate::answer::{ERROR, ask_instant, ask_range, compare};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
 use crate::queries::{Shape, shapes};
 use crate::report::{Report, Unit, median};
+use crate::response::{ERROR, compare, run_instant_query, run_range_query};
 use crate::system::{Kind, Purpose, System};
 
 /// Queries are evaluated this long after samples, so that no sample is on the edge of a window: Prometheus 2 includes the left
@@ -23,19 +23,19 @@ type Responses = Vec<Option<Vec<u8>>>;
 pub(super) fn measure(bench: &Bench, run: usize, phases: &[Phase], report: &mut Report) -> Result<()> {
     let history = History::recent(bench.scale.minutes);
     let fleet = bench.fleet(bench.scale.targets);
-    let mut answers: Vec<(Kind, Responses)> = Vec::new();
+    let mut responses: Vec<(Kind, Responses)> = Vec::new();
     bench.each(report, Phase::Write1, |system, report| {
         let mut running = Running::start(bench, system, &fleet, &Purpose::default())?;
         write(bench, run, &running, history, Phase::Write1, report)?;
         if phases.contains(&Phase::Query) {
-            answers.push((system.kind, query(bench, run, &running, &fleet, history, report)?));
+            responses.push((system.kind, query(bench, run, &running, &fleet, history, report)?));
         }
         if phases.contains(&Phase::Restart) {
             restart(bench, run, &mut running, &fleet, history, report)?;
         }
         Ok(())
     });
-    compare_answers(bench, run, &fleet, &answers, report)
+    compare_responses(bench, run, &fleet, &responses, report)
 }
 
 /// Writes ten samples per series and request.
@@ -88,48 +88,48 @@ fn query(
     let mut client = running.client();
     let end_ms = history.end_ms() + OFF_GRID_MS;
     let start_ms = (end_ms - 3_600_000).max(history.start_ms + OFF_GRID_MS);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     let mut logarithms = Vec::new();
     for Shape { name, query, range } in shapes(fleet) {
-        let mut ask = || match range {
-            Some(range) => ask_range(&mut client, &query, start_ms, end_ms, range.step_ms()),
-            None => ask_instant(&mut client, &query, end_ms),
+        let mut request = || match range {
+            Some(range) => run_range_query(&mut client, &query, start_ms, end_ms, range.step_ms()),
+            None => run_instant_query(&mut client, &query, end_ms),
         };
-        let answer = match ask() {
-            Ok(answer) => answer,
+        let response = match request() {
+            Ok(response) => response,
             Err(error) => {
                 report.failures.push(format!("query of {}: {name}: {error:#}", running.system.kind.id()));
-                answers.push(None);
+                responses.push(None);
                 continue;
             }
         };
         let mut times_ms = Vec::new();
         for _ in 0..bench.scale.query_repeats {
             let began = Instant::now();
-            ask()?;
+            request()?;
             times_ms.push(began.elapsed().as_secs_f64() * 1000.0);
         }
         let time_ms = median(&times_ms);
         logarithms.push(time_ms.ln());
         report.note(run, running.system, Phase::Query.id(), name, time_ms, Unit::Millis)?;
-        answers.push(Some(answer));
+        responses.push(Some(response));
     }
     let mean_ms = (logarithms.iter().sum::<f64>() / logarithms.len().max(1) as f64).exp();
     report.note(run, running.system, Phase::Query.id(), "geometric mean", mean_ms, Unit::Millis)?;
-    Ok(answers)
+    Ok(responses)
 }
 
 /// Compares results with Prometheus'. Narthex's must be equal. VictoriaMetrics' differences are only counted, because
 /// its language differs by design: its rates do not extrapolate and include the sample before the window.
-fn compare_answers(
+fn compare_responses(
     bench: &Bench,
     run: usize,
     fleet: &Fleet,
-    answers: &[(Kind, Responses)],
+    responses: &[(Kind, Responses)],
     report: &mut Report,
 ) -> Result<()> {
-    let Some((_, expected)) = answers.iter().find(|(kind, _)| *kind == Kind::Prometheus) else { return Ok(()) };
-    for (kind, given) in answers.iter().filter(|(kind, _)| *kind != Kind::Prometheus) {
+    let Some((_, expected)) = responses.iter().find(|(kind, _)| *kind == Kind::Prometheus) else { return Ok(()) };
+    for (kind, given) in responses.iter().filter(|(kind, _)| *kind != Kind::Prometheus) {
         let mut differing = 0;
         for ((shape, ours), theirs) in shapes(fleet).iter().zip(given).zip(expected) {
             let difference = match (ours, theirs) {

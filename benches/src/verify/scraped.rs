@@ -5,10 +5,10 @@ use std::collections::HashMap;
 use anyhow::Result;
 use harness::Client;
 
-use super::{ANSWER_TIME_MAX, VALUE_ERROR, Verdict, spread};
-use crate::answer::{ask_instant, close, key, parse};
+use super::{RESPONSE_TIME_MAX, VALUE_ERROR, Verdict, spread};
 use crate::exporter::BODY_GRID_MS;
 use crate::fleet::{Fleet, Generation, Template};
+use crate::response::{close, key, parse, run_instant_query};
 
 /// The maximum time between a sample's timestamp and the body.
 const LAG_MS_MAX: i64 = 4_000;
@@ -28,7 +28,7 @@ pub struct ScrapedWindow {
 /// Checks all samples of the window. Each series must have a sample per interval (one may be missing at the edge), and each
 /// value must be that of a body at that time.
 pub fn scraped(fleet: &Fleet, window: &ScrapedWindow) -> Result<Verdict> {
-    let mut client = Client::new(&window.address, ANSWER_TIME_MAX);
+    let mut client = Client::new(&window.address, RESPONSE_TIME_MAX);
     let mut verdict = Verdict::default();
     for target in spread(fleet, window.targets) {
         scraped_target(fleet, window, &mut client, target, &mut verdict)?;
@@ -44,7 +44,7 @@ fn scraped_target(
     verdict: &mut Verdict,
 ) -> Result<()> {
     let query = format!("{{instance=\"{}\"}}[{}ms]", fleet.instance(target), window.window_ms);
-    let body = ask_instant(client, &query, window.end_ms)?;
+    let body = run_instant_query(client, &query, window.end_ms)?;
     // If a pod was replaced within the window, its templates have two series each, which are counted together.
     let mut places = HashMap::new();
     for (place, template) in fleet.templates().iter().enumerate() {

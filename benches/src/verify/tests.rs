@@ -77,13 +77,13 @@ fn serve(stored: &Stored, stream: &TcpStream) -> Option<()> {
         reader.read_exact(&mut body).unwrap();
         let body = String::from_utf8(body).unwrap();
         let query = body.strip_prefix("query=").unwrap().split('&').next().unwrap();
-        let answer = answer(stored, &query.replace("%28", "(").replace("%5B", "["));
-        let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", answer.len());
-        (&mut &*stream).write_all((head + &answer).as_bytes()).unwrap();
+        let response = query_response(stored, &query.replace("%28", "(").replace("%5B", "["));
+        let head = format!("HTTP/1.1 200 OK\r\nContent-Length: {}\r\n\r\n", response.len());
+        (&mut &*stream).write_all((head + &response).as_bytes()).unwrap();
     }
 }
 
-fn answer(stored: &Stored, query: &str) -> String {
+fn query_response(stored: &Stored, query: &str) -> String {
     let function = query.split_once('(').map(|(function, _)| function);
     let name = query.split_once('(').map(|(_, rest)| rest.split('[').next().unwrap());
     let mut result = Vec::new();

@@ -121,13 +121,13 @@ impl Run<'_> {
         let dashboard = |history: History, n: usize| Query::over(AGGREGATION, history).later(n as i64);
         self.bench.send(&nodes.first("distributor")?.http, size.targets, early, LATE_STEPS as usize)?;
         nodes.settle()?;
-        dashboard(early, 0).ask(&mut client, Mode::Tasks)?;
-        let first = nodes.cost(repeats, |n| dashboard(early, n).ask(&mut client, Mode::Cached))?;
+        dashboard(early, 0).send(&mut client, Mode::Tasks)?;
+        let first = nodes.cost(repeats, |n| dashboard(early, n).send(&mut client, Mode::Cached))?;
         self.bench.send(&nodes.first("distributor")?.http, size.targets, late, LATE_STEPS as usize)?;
         nodes.settle()?;
         let mut refreshes: Vec<Query> = (0..repeats).map(|n| dashboard(history, n).without_first_steps(2)).collect();
-        let refresh = nodes.cost(repeats, |n| refreshes[n].ask(&mut client, Mode::Cached))?;
-        refreshes[0].ask(&mut client, Mode::Plain)?;
+        let refresh = nodes.cost(repeats, |n| refreshes[n].send(&mut client, Mode::Cached))?;
+        refreshes[0].send(&mut client, Mode::Plain)?;
         self.note("CPU of a dashboard's first query", first.total_ms(), Unit::Millis, None)?;
         let aim = (size.minutes == WINDOW_MINUTES).then_some(REFRESH);
         self.note("CPU of its refresh, to that", refresh.total_ms() / first.total_ms(), Unit::Number, aim)?;
@@ -144,7 +144,7 @@ impl Run<'_> {
         let repeats = self.bench.scale.groups_repeats;
         let mut client = nodes.client()?;
         let mut measure = |mode: Mode, name: &str| {
-            let cost = nodes.cost(repeats, |_| query.ask(&mut client, mode))?;
+            let cost = nodes.cost(repeats, |_| query.send(&mut client, mode))?;
             self.note(&format!("{name}: CPU"), cost.total_ms(), Unit::Millis, None)?;
             self.note(&format!("{name}: the querier's share"), cost.querier_share(), Unit::Number, None)?;
             self.note(&format!("{name}: CPU of the busiest node"), cost.busiest_ms(), Unit::Millis, None)?;
@@ -161,7 +161,7 @@ impl Run<'_> {
         let mut times_ms = [Vec::new(), Vec::new()];
         for _ in 0..ONE_SERIES_TURNS {
             for (mode, times_ms) in [Mode::Cached, Mode::Plain].into_iter().zip(&mut times_ms) {
-                query.ask(&mut client, mode)?;
+                query.send(&mut client, mode)?;
                 times_ms.push(query.latency.as_secs_f64() * 1e3);
             }
         }
@@ -174,17 +174,17 @@ impl Run<'_> {
     fn measure_blocks(&mut self, nodes: &Nodes, query: &mut Query) -> Result<Cost> {
         let mut client = nodes.client()?;
         let read = |metric: &str| nodes.metric("store", metric);
-        let cold = nodes.cost(1, |_| query.ask(&mut client, Mode::Tasks))?;
+        let cold = nodes.cost(1, |_| query.send(&mut client, Mode::Tasks))?;
         // Since the start of the stores, so with index headers.
         let cold_bytes = read("narthex_store_range_read_bytes_total")?;
         self.note("cold: CPU", cold.total_ms(), Unit::Millis, None)?;
         self.note("cold: bucket requests", read("narthex_store_range_reads_total")?, Unit::Number, None)?;
         self.note("cold: bucket reads", cold_bytes, Unit::Bytes, None)?;
-        query.ask(&mut client, Mode::Tasks)?;
+        query.send(&mut client, Mode::Tasks)?;
         let repeated_bytes = read("narthex_store_range_read_bytes_total")? - cold_bytes;
         self.note("repeated: bucket reads", repeated_bytes, Unit::Bytes, Some(REPEATED_READS))?;
         // The plain path may place blocks on other stores.
-        query.ask(&mut client, Mode::Plain)?;
+        query.send(&mut client, Mode::Plain)?;
         let (tasks, plain) = self.measure_modes(nodes, query)?;
         // On the plain path, the chunks are what stores send. In a short history the index outweighs them.
         let aim = query.spans_most_of(WINDOW_MINUTES).then_some(COLD_READS);
@@ -196,14 +196,14 @@ impl Run<'_> {
         let Some((thanos, name)) = peers::start_thanos(&self.folder.join("thanos"), bucket)? else { return Ok(()) };
         let mut client = thanos.client()?;
         let mut least_ms = f64::INFINITY;
-        let cold = thanos.cost(1, |_| query.ask(&mut client, Mode::Thanos("prometheus")))?;
+        let cold = thanos.cost(1, |_| query.send(&mut client, Mode::Thanos("prometheus")))?;
         self.note(&format!("{name}, cold: CPU"), cold.total_ms(), Unit::Millis, None)?;
         let fetched = || thanos.metric("store", "thanos_objstore_bucket_operation_fetched_bytes_total");
         self.note(&format!("{name}, cold: bucket reads"), fetched()?, Unit::Bytes, None)?;
         let repeats = self.bench.scale.groups_repeats.div_ceil(2);
         for engine in ["prometheus", "thanos"] {
             let before = fetched()?;
-            let cost = thanos.cost(repeats, |_| query.ask(&mut client, Mode::Thanos(engine)))?;
+            let cost = thanos.cost(repeats, |_| query.send(&mut client, Mode::Thanos(engine)))?;
             self.note(&format!("{name}, engine {engine}: CPU"), cost.total_ms(), Unit::Millis, None)?;
             let bytes = (fetched()? - before) / repeats as f64;
             self.note(&format!("{name}, engine {engine}: bucket reads"), bytes, Unit::Bytes, None)?;

@@ -32,8 +32,8 @@ const RULES: &str =
 
 const WORKS: [(&str, Work); 3] = [
     ("1,000 samples", |processes| scale::send_paced(processes, SENDERS, 500, Duration::from_secs(2))),
-    ("a panel of an hour", |processes| ask_panels(processes, HOUR_MS)),
-    ("a panel of a day", |processes| ask_panels(processes, DAY_MS)),
+    ("a panel of an hour", |processes| query_panels(processes, HOUR_MS)),
+    ("a panel of a day", |processes| query_panels(processes, DAY_MS)),
 ];
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
@@ -91,7 +91,7 @@ fn start(processes: &mut Processes, groups: usize) -> Result<()> {
 }
 
 /// One tenant after the other opens a dashboard.
-fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
+fn query_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     let address = processes.query_address();
     for tenant in tenants() {
         scale::at_once(PANELS_AT_ONCE, |browser| {
@@ -137,8 +137,8 @@ fn count_failures(processes: &Processes, tenants: &[String]) -> Result<[(&'stati
             failed_writes += usize::from(pushed.is_err());
         }
     })?;
-    let ask = |tenant: &String| check_panels(client_of(processes.query_address(), tenant), 0..INSTANCES, DAY_MS);
-    let failed_panels = tenants.iter().map(ask).filter(Result::is_err).count();
+    let request = |tenant: &String| check_panels(client_of(processes.query_address(), tenant), 0..INSTANCES, DAY_MS);
+    let failed_panels = tenants.iter().map(request).filter(Result::is_err).count();
     let not_resolved = await_alerts(processes, tenants, 0, || {})?;
     Ok([(FAILED_WRITES, failed_writes), (FAILED_PANELS, failed_panels), (HELD_RULES, not_fired + not_resolved)])
 }

@@ -11,11 +11,11 @@ use rig::wait;
 
 use super::processes::Processes;
 use super::{OFF_GRID_MS, TURN_MINUTES};
-use crate::answer::{ERROR, ask_below, compare};
 use crate::fleet::{Fleet, SERIES_PER_TARGET};
-use crate::phases::{Bench, History, Phase, add_history, answer_of, cpu};
+use crate::phases::{Bench, History, Phase, add_history, cpu, run_for_json};
 use crate::queries::{Range, Shape, shapes};
 use crate::report::{Report, Unit, median};
+use crate::response::{ERROR, compare, run_query_with_prefix};
 use crate::system::{Kind, System};
 use crate::writer::Sent;
 
@@ -110,7 +110,7 @@ impl Run<'_> {
         // No system may be fast because it lacks samples, or counts them three times.
         let count = 100 * self.fleet.targets() as u64 * self.history.steps;
         let query = format!("sum(count_over_time(http_requests_total[1d])) == {count}");
-        wait::until_ok(&query, VISIBLE_TIME_MAX, || self.ask(&mut processes.client(), &query, None))?;
+        wait::until_ok(&query, VISIBLE_TIME_MAX, || self.run_query(&mut processes.client(), &query, None))?;
         self.note(report, WRITE_CPU, cost, Unit::CpuMicrosPerSample)?;
         self.note(report, "writes: repeated requests", sent.repeats as f64, Unit::Number)?;
         let series = (self.fleet.targets() * SERIES_PER_TARGET) as f64;
@@ -121,7 +121,7 @@ impl Run<'_> {
         let Subject { processes, write_address, write_path, flush_path, .. } = &self.subject;
         let mut command = self.bench.generator(self.fleet.targets(), "remote-write");
         add_history(&mut command, write_address, history).args(["--path", write_path]);
-        let sent = answer_of(command)?;
+        let sent = run_for_json(command)?;
         processes.finish_writing()?;
         if let Some(path) = flush_path {
             for (node, _) in processes.cluster.running_as("ingester") {
@@ -156,7 +156,7 @@ impl Run<'_> {
         let mut times_ms = Vec::new();
         for _ in 0..SMALL_QUERY_REPEATS {
             let began = Instant::now();
-            self.ask(&mut client, &shape.query, shape.range)?;
+            self.run_query(&mut client, &shape.query, shape.range)?;
             times_ms.push(began.elapsed().as_secs_f64() * 1e3);
         }
         self.note(report, &format!("median latency: {}", shape.name), median(&times_ms), Unit::Millis)
@@ -164,24 +164,25 @@ impl Run<'_> {
 
     fn cost(&self, report: &mut Report, shape: &Shape, ours: &mut BTreeMap<&'static str, Vec<u8>>) -> Result<f64> {
         let mut client = self.subject.processes.client();
-        let (answer, cpu_ms) = cpu::of_query(&self.all(), self.bench.scale.repeat_time, || {
-            self.ask(&mut client, &shape.query, shape.range)
+        let (response, cpu_ms) = cpu::of_query(&self.all(), self.bench.scale.repeat_time, || {
+            self.run_query(&mut client, &shape.query, shape.range)
         })?;
         self.note(report, &format!("CPU of a range query: {}", shape.name), cpu_ms, Unit::Millis)?;
         if self.system.kind == Kind::Cluster3 {
-            ours.insert(shape.name, answer);
+            ours.insert(shape.name, response);
         } else if let (Kind::Thanos, Some(ours)) = (self.system.kind, ours.get(shape.name)) {
-            let difference = compare(ours, &answer, ERROR)?;
+            let difference = compare(ours, &response, ERROR)?;
             ensure!(difference.is_none(), "Narthex answers otherwise: {difference:?}");
         }
         Ok(cpu_ms)
     }
 
     /// A range is the whole history.
-    fn ask(&self, client: &mut Client, query: &str, range: Option<Range>) -> Result<Vec<u8>> {
+    fn run_query(&self, client: &mut Client, query: &str, range: Option<Range>) -> Result<Vec<u8>> {
         let start_ms = self.history.start_ms + OFF_GRID_MS;
         let end_ms = self.history.end_ms() + OFF_GRID_MS;
-        ask_below(client, self.subject.query_prefix, query, start_ms, end_ms, range.map(Range::step_ms))?.with_series()
+        run_query_with_prefix(client, self.subject.query_prefix, query, start_ms, end_ms, range.map(Range::step_ms))?
+            .with_series()
     }
 
     fn all(&self) -> Vec<&Process> {

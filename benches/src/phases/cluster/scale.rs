@@ -41,8 +41,8 @@ pub(super) type Work = fn(&Processes) -> Result<f64>;
 const WORKS: [(&str, Work); 5] = [
     ("1,000 samples", |processes| send_paced(processes, 1, 1000, Duration::from_secs(1))),
     ("1,000 of small tenants", |processes| send_paced(processes, SENDERS, 500, Duration::from_secs(2))),
-    ("a panel of an hour", |processes| ask_panels(processes, HOUR_MS)),
-    ("a panel of a day", |processes| ask_panels(processes, DAY_MS)),
+    ("a panel of an hour", |processes| query_panels(processes, HOUR_MS)),
+    ("a panel of a day", |processes| query_panels(processes, DAY_MS)),
     ("a rule", evaluate_rules),
 ];
 
@@ -192,7 +192,7 @@ pub(super) fn send_paced(processes: &Processes, tenants: usize, size: usize, int
 }
 
 /// Queries six panels at a time, as a browser does.
-fn ask_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
+fn query_panels(processes: &Processes, range_ms: i64) -> Result<f64> {
     let address = processes.query_address();
     at_once(6, |browser| {
         let instances = (0..INSTANCES).map(|panel| (panel + 16 * browser) % INSTANCES);

@@ -12,9 +12,9 @@ use s3mock::{MockS3, Request};
 
 use super::samples::{BLOCK_MS, Samples};
 use super::{COUNTER, HOUR_MS, MONTH_DAYS, NO_CHURN, Query, SETTLED_MS, WINDOW_MS, loading};
-use crate::answer::{ERROR, ask, compare};
 use crate::phases::{Bench, Phase};
 use crate::report::{Report, Unit};
+use crate::response::{ERROR, compare, run_query};
 use crate::system::{Kind, Purpose, System};
 
 pub(crate) const COLD_HOUR_IN_A_ROW: &str = "an hour: requests in a row";
@@ -55,8 +55,8 @@ pub(in crate::phases) fn measure(bench: &Bench, number: usize, report: &mut Repo
         // Thanos reads only the first format.
         for system in [narthex].into_iter().chain(gateway.take()) {
             for (query, expected) in &mut queries {
-                let asked = run.ask(&system, &s3, query, expected);
-                run.report.attempt(&format!("object-store: {} of {}", query.name, system.kind.id()), asked);
+                let requested = run.run_query(&system, &s3, query, expected);
+                run.report.attempt(&format!("object-store: {} of {}", query.name, system.kind.id()), requested);
             }
         }
     }
@@ -80,16 +80,17 @@ fn queries(end_ms: i64, day_ms: i64) -> [Query; 3] {
 
 impl Run<'_> {
     /// Stores the first result in `expected`. Later results must equal it.
-    fn ask(&mut self, system: &System, s3: &MockS3, query: &Query, expected: &mut Option<Vec<u8>>) -> Result<()> {
+    fn run_query(&mut self, system: &System, s3: &MockS3, query: &Query, expected: &mut Option<Vec<u8>>) -> Result<()> {
         let folder = self.bench.work.join("object-store");
         empty(&folder)?;
         let address = free_address()?;
         let processes = self.start(system, s3, &folder, &address)?;
         s3.take_requests();
         let began = Instant::now();
-        let reply = ask(&mut Client::new(&address, TIMEOUT), &query.text, query.start_ms, query.end_ms, query.step_ms);
+        let reply =
+            run_query(&mut Client::new(&address, TIMEOUT), &query.text, query.start_ms, query.end_ms, query.step_ms);
         let seconds = began.elapsed().as_secs_f64();
-        let answer = reply?.with_series()?;
+        let response = reply?.with_series()?;
         let mut requests = s3.take_requests();
         // A process that has just started sends other requests, too.
         requests.retain(|request| !request.header("range").is_empty());
@@ -110,7 +111,7 @@ impl Run<'_> {
                 unit,
             )?;
         }
-        if let Some(difference) = compare(&answer, expected.get_or_insert_with(|| answer.clone()), ERROR)? {
+        if let Some(difference) = compare(&response, expected.get_or_insert_with(|| response.clone()), ERROR)? {
             bail!("unlike the first answer: {difference}");
         }
         drop(processes);

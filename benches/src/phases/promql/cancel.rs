@@ -31,10 +31,10 @@ pub(super) fn measure(address: &str, process: &Process, start_ms: i64, end_ms: i
         let end = end_ms as f64 / 1e3;
         let path = format!("/api/v1/query_range?query={query}&start={start}&end={end}&step=1");
         write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\n\r\n").context("send the query")?;
-        let asked = Instant::now();
+        let requested = Instant::now();
         let before = process.run_time()?;
         while process.run_time()?.saturating_sub(before) < WORK {
-            ensure!(asked.elapsed() < TIME_MAX, "the query to be cancelled does not begin");
+            ensure!(requested.elapsed() < TIME_MAX, "the query to be cancelled does not begin");
             std::thread::sleep(PAUSE);
         }
         drop(stream);

@@ -52,8 +52,8 @@ impl Cost {
 
 impl Nodes {
     /// For the processes of another system.
-    pub(super) fn new(program: &Path, folder: &Path) -> Result<Nodes> {
-        Ok(Nodes { folder: folder.to_owned(), cluster: Cluster::of_program(program, folder, 0)? })
+    pub(super) fn new(binary: &Path, folder: &Path) -> Result<Nodes> {
+        Ok(Nodes { folder: folder.to_owned(), cluster: Cluster::of_program(binary, folder, 0)? })
     }
 
     /// Starts a cluster with an ingester and a store for each group, which accepts samples of any age.
@@ -156,11 +156,11 @@ impl Nodes {
     }
 
     /// The mean cost of `ask`, which gets the number of its turn.
-    pub(super) fn cost(&self, turns: usize, ask: impl FnMut(usize) -> Result<()>) -> Result<Cost> {
+    pub(super) fn cost(&self, turns: usize, request: impl FnMut(usize) -> Result<()>) -> Result<Cost> {
         let read_traffic = || Traffic::to(self.of("ingester").chain(self.of("store")));
         let traffic = read_traffic()?;
         let before = self.cpu_times()?;
-        (0..turns).try_for_each(ask)?;
+        (0..turns).try_for_each(request)?;
         let spent = self.cpu_times()?.into_iter().zip(&before).map(|(now, before)| now.ms_since(before) / turns as f64);
         let cpu_ms = self.cluster.running().map(|(node, _)| node.role).zip(spent).collect();
         Ok(Cost { cpu_ms, bytes: read_traffic()?.since(&traffic)? as f64 / turns as f64 })

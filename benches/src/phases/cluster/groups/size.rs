@@ -31,8 +31,8 @@ mod tests {
     #[test]
     fn a_size_has_targets_and_minutes_within_one_window() {
         assert_eq!("50x480".parse::<GroupsSize>().unwrap(), GroupsSize { targets: 50, minutes: 480 });
-        for refused in ["50", "0x60", "1x10", "1x61", "1x485", "ax60"] {
-            assert!(refused.parse::<GroupsSize>().is_err(), "{refused}");
+        for rejected in ["50", "0x60", "1x10", "1x61", "1x485", "ax60"] {
+            assert!(rejected.parse::<GroupsSize>().is_err(), "{rejected}");
         }
     }
 }

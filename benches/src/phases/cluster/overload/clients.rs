@@ -11,8 +11,8 @@ use anyhow::{Context, Result, ensure};
 use harness::Client;
 
 use super::series::{self, Shard};
-use crate::answer::parse;
 use crate::report::median;
+use crate::response::parse;
 
 /// Enough to keep all cores busy, and too few to reach a queue.
 const QUERIES_AT_CAPACITY: usize = 9;

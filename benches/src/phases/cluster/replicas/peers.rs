@@ -17,9 +17,9 @@ const REPLICAS: usize = 3;
 
 pub(super) fn start_victoria(bench: &Bench, system: &System) -> Result<Subject> {
     let mut processes = Processes::new(bench, system, 0)?;
-    let mut start = |role, program: &str, flags: &dyn Fn(&Node) -> String| {
+    let mut start = |role, binary: &str, flags: &dyn Fn(&Node) -> String| {
         let flags = |node: &Node| format!("-httpListenAddr={} -loggerLevel=WARN {}", node.http, flags(node));
-        start(&mut processes, role, &system.binary.with_file_name(program), "/health", flags)
+        start(&mut processes, role, &system.binary.with_file_name(binary), "/health", flags)
     };
     let mut for_writes = Vec::new();
     let mut for_queries = Vec::new();
@@ -76,14 +76,14 @@ pub(super) fn start_thanos(bench: &Bench, system: &System) -> Result<Subject> {
 fn start(
     processes: &mut Processes,
     role: &'static str,
-    program: &Path,
+    binary: &Path,
     ready_path: &str,
     arguments: impl FnOnce(&Node) -> String,
 ) -> Result<Node> {
     let cluster = &mut processes.cluster;
     let name = cluster.add(role, "")?;
     let node = cluster.node(&name).clone();
-    let mut command = process::command(&std::path::absolute(program)?);
+    let mut command = process::command(&std::path::absolute(binary)?);
     command.args(arguments(&node).split(' ')).current_dir(node.data.with_file_name(""));
     cluster.launch_command(&name, command)?;
     cluster.process(&name)?.until_ready(&node.http, ready_path, PATIENCE)?;

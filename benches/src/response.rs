@@ -54,29 +54,29 @@ pub fn parse(body: &[u8]) -> Result<Vec<Series<'_>>> {
 
 #[derive(Debug)]
 pub enum Reply {
-    Answer(Vec<u8>),
+    Success(Vec<u8>),
     /// The status was 4xx: the system does not support the query, or rejects it.
-    Refusal(String),
+    Rejection(String),
 }
 
 impl Reply {
     /// Fails unless the result has series.
     pub fn with_series(self) -> Result<Vec<u8>> {
         match self {
-            Reply::Answer(body) if parse(&body)?.is_empty() => bail!("the answer is empty"),
-            Reply::Answer(body) => Ok(body),
-            Reply::Refusal(reason) => bail!("refused: {reason}"),
+            Reply::Success(body) if parse(&body)?.is_empty() => bail!("the answer is empty"),
+            Reply::Success(body) => Ok(body),
+            Reply::Rejection(reason) => bail!("refused: {reason}"),
         }
     }
 }
 
 /// Runs a range query, or without a step an instant query at the end of the range. A rejection is not an error.
-pub fn ask(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: Option<i64>) -> Result<Reply> {
-    ask_below(client, "", query, start_ms, end_ms, step_ms)
+pub fn run_query(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: Option<i64>) -> Result<Reply> {
+    run_query_with_prefix(client, "", query, start_ms, end_ms, step_ms)
 }
 
 /// As [`ask`], for a system whose API is below the path `prefix`.
-pub fn ask_below(
+pub fn run_query_with_prefix(
     client: &mut Client,
     prefix: &str,
     query: &str,
@@ -98,14 +98,14 @@ pub fn ask_below(
     let response =
         post_uncached(client, &format!("{prefix}{path}"), &form).with_context(|| format!("query {query}"))?;
     match response.status {
-        200..=299 => Ok(Reply::Answer(response.body)),
-        400..=499 => Ok(Reply::Refusal(response.excerpt())),
+        200..=299 => Ok(Reply::Success(response.body)),
+        400..=499 => Ok(Reply::Rejection(response.excerpt())),
         status => bail!("query {query}: status {status}: {}", response.excerpt()),
     }
 }
 
 /// Runs an instant query and returns the body.
-pub fn ask_instant(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u8>> {
+pub fn run_instant_query(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u8>> {
     // `nocache` is for VictoriaMetrics; the others ignore it.
     let form = [("query", query), ("time", &seconds(at_ms)), ("nocache", "1")];
     let response = client.post_form("/api/v1/query", &form).and_then(|response| response.success("query"));
@@ -113,7 +113,7 @@ pub fn ask_instant(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u
 }
 
 /// Runs a range query and returns the body.
-pub fn ask_range(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: i64) -> Result<Vec<u8>> {
+pub fn run_range_query(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, step_ms: i64) -> Result<Vec<u8>> {
     let start = seconds(start_ms);
     let end = seconds(end_ms);
     let step = seconds(step_ms);
