@@ -85,10 +85,10 @@ impl Scenario {
     }
 
     /// `folder` must be empty. Both paths must be absolute.
-    pub fn perform(&self, program: &Path, folder: &Path) -> Result<History> {
+    pub fn perform(&self, binary: &Path, folder: &Path) -> Result<History> {
         let mut workload = Workload::start(self, folder)?;
-        let (_reference, reference_address) = start_reference(program, folder, &workload)?;
-        let mut nodes = Nodes::start(self.layout, program, folder, workload.config(Side::Subject))?;
+        let (_reference, reference_address) = start_reference(binary, folder, &workload)?;
+        let mut nodes = Nodes::start(self.layout, binary, folder, workload.config(Side::Subject))?;
         workload.start_pushing(Side::Reference, vec![reference_address.clone()]);
         workload.start_pushing(Side::Subject, nodes.addresses_of("distributor"));
         // Rates need two scrapes, and the alerts over recorded rates two evaluations.
@@ -121,10 +121,10 @@ impl Scenario {
 }
 
 /// Returns the process and its HTTP address.
-fn start_reference(program: &Path, folder: &Path, workload: &Workload) -> Result<(Process, String)> {
+fn start_reference(binary: &Path, folder: &Path, workload: &Workload) -> Result<(Process, String)> {
     let address = free_address()?;
     std::fs::write(folder.join("reference.yml"), workload.config(Side::Reference)).context("write reference.yml")?;
-    let mut command = process::command(program);
+    let mut command = process::command(binary);
     command.current_dir(folder).args(["all", "--config.file=reference.yml", "--storage.path=reference"]);
     command.arg(format!("--web.listen-address={address}"));
     let mut process = Process::start(command, &folder.join("reference.log"))?;

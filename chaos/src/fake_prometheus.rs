@@ -32,7 +32,7 @@ impl FakePrometheus {
     pub fn start() -> Result<FakePrometheus> {
         let state = Arc::new(Mutex::<State>::default());
         let shared = state.clone();
-        let server = Server::start(Arc::new(move |request: &Request| Some(answer(&mut lock(&shared), request))))?;
+        let server = Server::start(Arc::new(move |request: &Request| Some(respond(&mut lock(&shared), request))))?;
         Ok(FakePrometheus { state, server })
     }
 
@@ -60,7 +60,7 @@ fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
     state.lock().expect("nothing panics while it holds the state")
 }
 
-fn answer(state: &mut State, request: &Request) -> Reply {
+fn respond(state: &mut State, request: &Request) -> Reply {
     let result = match request.path.as_str() {
         "/api/v1/write" if state.failures > 0 => {
             state.failures -= 1;
@@ -101,11 +101,11 @@ fn query(state: &State, form: &[u8]) -> Result<Reply> {
             result.push(json!({ "metric": labels, "values": values }));
         }
     }
-    let mut answer = json!({ "status": "success", "data": { "resultType": "matrix", "result": result } });
+    let mut response = json!({ "status": "success", "data": { "resultType": "matrix", "result": result } });
     if state.hidden.is_some_and(|(start, end)| start < end_ms && start_ms < end) {
-        answer["warnings"] = json!([WARNING]);
+        response["warnings"] = json!([WARNING]);
     }
-    Ok(Reply::text(200, &answer.to_string()))
+    Ok(Reply::text(200, &response.to_string()))
 }
 
 /// Parses `name{label="value",…}[range]`, the only form of query that it knows.

@@ -147,13 +147,13 @@ impl State {
     }
 
     fn strip_warnings(&self, reply: &mut Reply) -> Result<()> {
-        let mut answer: serde_json::Value = serde_json::from_slice(&reply.body).context("an answer")?;
-        if let Some(answer) = answer.as_object_mut()
-            && answer.remove("warnings").is_some()
+        let mut response: serde_json::Value = serde_json::from_slice(&reply.body).context("an answer")?;
+        if let Some(response) = response.as_object_mut()
+            && response.remove("warnings").is_some()
         {
             self.applied.fetch_add(1, Ordering::SeqCst);
         }
-        reply.body = answer.to_string().into_bytes();
+        reply.body = response.to_string().into_bytes();
         Ok(())
     }
 }

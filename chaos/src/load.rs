@@ -39,7 +39,7 @@ pub struct Options {
 pub struct Written {
     /// Acknowledged samples.
     pub acked: u64,
-    pub refused: u64,
+    pub rejected: u64,
     pub given_up: u64,
     /// Requests that were sent more than once.
     pub retried: u64,
@@ -92,7 +92,7 @@ pub fn write(plan: &WritePlan, options: &Options) -> Result<Written> {
     for one in written {
         let one = one?;
         total.acked += one.acked;
-        total.refused += one.refused;
+        total.rejected += one.rejected;
         total.given_up += one.given_up;
         total.retried += one.retried;
     }
@@ -148,7 +148,7 @@ impl<'a> Sender<'a> {
             let samples = self.plan.request_samples();
             match outcome {
                 RequestOutcome::Acked => written.acked += samples,
-                RequestOutcome::Refused(_) => written.refused += samples,
+                RequestOutcome::Refused(_) => written.rejected += samples,
                 RequestOutcome::GivenUp | RequestOutcome::Finished => written.given_up += samples,
             }
             written.retried += u64::from(attempts > 1);
@@ -200,8 +200,8 @@ impl<'a> Sender<'a> {
         let mut attempts = 0;
         loop {
             attempts += 1;
-            let answer = self.clients[self.at].request("POST", "/api/v1/write", &rig::write::HEADERS, body);
-            match answer.map(|answer| answer.status) {
+            let response = self.clients[self.at].request("POST", "/api/v1/write", &rig::write::HEADERS, body);
+            match response.map(|response| response.status) {
                 Ok(200..=299) => return (RequestOutcome::Acked, attempts),
                 Ok(429 | 500..) | Err(_) => {}
                 Ok(status) => return (RequestOutcome::Refused(status), attempts),

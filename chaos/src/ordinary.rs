@@ -44,7 +44,7 @@ pub struct Run {
     pub layout: Layout,
     pub steps: Vec<Step>,
     /// The binary under test, as an absolute path.
-    pub program: PathBuf,
+    pub binary: PathBuf,
     /// An empty folder for data and logs, as an absolute path.
     pub folder: PathBuf,
 }
@@ -53,12 +53,12 @@ impl Run {
     /// Fails if the life cannot be played to its end.
     pub fn perform(&self) -> Result<History> {
         let recorder = Arc::new(Recorder::new(self.layout));
-        let first_program = if self.steps.iter().any(|step| step.kind == Kind::Upgrade) {
+        let first_binary = if self.steps.iter().any(|step| step.kind == Kind::Upgrade) {
             e2e::released::newest().context("an upgrade needs NARTHEX_RELEASED")?.program()?
         } else {
-            self.program.clone()
+            self.binary.clone()
         };
-        let mut operator = Operator::start(self, &first_program, &recorder)?;
+        let mut operator = Operator::start(self, &first_binary, &recorder)?;
         let probes = Probes::start(&self.folder, &operator.subject, &operator.reference, &recorder)?;
         let began_ms = now_ms();
         recorder.lock().began_ms = began_ms;
@@ -83,8 +83,8 @@ impl Run {
     }
 }
 
-fn wait_for<T>(what: &str, most: Duration, mut ask: impl FnMut() -> Result<T>) -> Result<T> {
-    wait::until_ok(what, most, || ask().inspect_err(|_| std::thread::sleep(POLL_INTERVAL)))
+fn wait_for<T>(what: &str, most: Duration, mut request: impl FnMut() -> Result<T>) -> Result<T> {
+    wait::until_ok(what, most, || request().inspect_err(|_| std::thread::sleep(POLL_INTERVAL)))
 }
 
 fn has_scraped_since(site: &Site, since_ms: i64) -> Result<()> {
@@ -97,8 +97,9 @@ fn has_scraped_since(site: &Site, since_ms: i64) -> Result<()> {
 fn read(site: &Site, range: &Range) -> Result<(Vec<Series>, Vec<Series>)> {
     let mut client = site.client();
     let selector = format!("{{__name__=~\".+\"}}[{}ms]", range.end_ms - range.start_ms);
-    let answer = complete(api::query(&mut client, &selector, range.end_ms)?)?;
-    let stored = answer.series().iter().map(|one| Series { labels: one.labels.clone(), samples: one.samples.clone() });
+    let response = complete(api::query(&mut client, &selector, range.end_ms)?)?;
+    let stored =
+        response.series().iter().map(|one| Series { labels: one.labels.clone(), samples: one.samples.clone() });
     let mut sums = Vec::new();
     for expr in SUMS {
         for one in complete(api::query_range(&mut client, expr, range)?)?.series() {

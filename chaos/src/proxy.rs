@@ -109,7 +109,7 @@ impl TcpProxy {
     }
 
     /// Reverts [`TcpProxy::cut_off`].
-    pub fn mend(&self, name: &str) {
+    pub fn restore(&self, name: &str) {
         self.state.cut().remove(name);
     }
 
@@ -204,7 +204,7 @@ mod tests {
     use crate::serve::{Reply, Request, Server};
 
     #[test]
-    fn the_proxy_forwards_stalls_and_refuses() {
+    fn the_proxy_forwards_stalls_and_rejects() {
         let server = Server::start(Arc::new(|_: &Request| Some(Reply::text(200, "here")))).unwrap();
         let proxy = TcpProxy::start(&server.address(), Arc::default()).unwrap();
         let mut kept = Client::new(&proxy.address(), Duration::from_secs(10));
@@ -217,10 +217,10 @@ mod tests {
 
         proxy.set(Mode::Stall);
         assert!(fresh().get("/").is_err(), "a new connection gets an answer");
-        let waiting = std::thread::spawn(move || (kept.get("/").map(|answer| answer.body), kept));
+        let waiting = std::thread::spawn(move || (kept.get("/").map(|response| response.body), kept));
         proxy.set(Mode::Pass);
-        let (answer, mut kept) = waiting.join().unwrap();
-        assert_eq!(answer.unwrap(), b"here", "bytes that waited arrive");
+        let (response, mut kept) = waiting.join().unwrap();
+        assert_eq!(response.unwrap(), b"here", "bytes that waited arrive");
 
         proxy.set(Mode::Refuse);
         assert!(kept.get("/").is_err() && fresh().get("/").is_err());
@@ -240,8 +240,8 @@ mod tests {
         assert_eq!(kept.get("/").unwrap().body, b"here");
         owners.set("this", std::process::id());
         assert!(fresh(200).get("/").is_err(), "a new connection gets an answer");
-        let waiting = std::thread::spawn(move || kept.get("/").map(|answer| answer.body));
-        proxy.mend("this");
+        let waiting = std::thread::spawn(move || kept.get("/").map(|response| response.body));
+        proxy.restore("this");
         assert_eq!(waiting.join().unwrap().unwrap(), b"here", "bytes that waited arrive");
         proxy.cut_off("another");
         assert_eq!(fresh(60_000).get("/").unwrap().status, 200);

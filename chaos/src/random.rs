@@ -83,7 +83,7 @@ pub struct Run {
     pub equal_nodes: Option<usize>,
     /// Whether the named tenants have homes, which change.
     pub has_homes: bool,
-    pub programs: Binaries,
+    pub binaries: Binaries,
     /// An empty folder for data and logs, as an absolute path.
     pub folder: PathBuf,
     /// How long the cluster may take for anything that the run waits for.
@@ -95,7 +95,7 @@ impl Run {
     pub fn perform(&self) -> (History, Result<()>) {
         let recorder = Arc::new(Recorder::default());
         recorder.lock().began_ms = now_ms();
-        recorder.lock().is_recent = self.programs.is_recent;
+        recorder.lock().is_recent = self.binaries.is_recent;
         let result = self.record(&recorder);
         let mut history = std::mem::take(&mut *recorder.lock());
         history.panics = nodes::logged(&self.folder, "panicked");
@@ -125,7 +125,7 @@ impl Run {
 
         let mut nemesis = Nemesis::new(self, &mut nodes, &surroundings, recorder);
         for (number, steps) in self.rounds.iter().enumerate() {
-            if self.programs.earlier.is_some() && number == self.rounds.len() / 2 {
+            if self.binaries.earlier.is_some() && number == self.rounds.len() / 2 {
                 nemesis.upgrade().context("the upgrade")?;
             }
             config::narrow_window(&self.folder, &surroundings, number)?;

@@ -10,7 +10,7 @@ use harness::Client;
 use crate::record;
 
 /// The approximate number of samples in a query result.
-const ANSWER_SAMPLES: u64 = 100_000;
+const RESPONSE_SAMPLES: u64 = 100_000;
 /// How long failed queries are repeated.
 const RETRY_FOR: Duration = Duration::from_secs(60);
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -50,7 +50,7 @@ fn query_connection(
     incomplete: &mut Vec<IncompleteWindow>,
 ) -> Result<()> {
     let numbers = account.requests_sent() * plan.samples;
-    let per_window = (ANSWER_SAMPLES / plan.series).max(1);
+    let per_window = (RESPONSE_SAMPLES / plan.series).max(1);
     let window_ms = plan.step_ms * i64::try_from(per_window).expect("few");
     // One more window on either side finds phantoms. No sample of the plan is on the edge of a window.
     let mut start_ms = plan.base_ms - window_ms;
@@ -58,10 +58,10 @@ fn query_connection(
     while start_ms < last_ms {
         let end_ms = start_ms + window_ms;
         let query = plan.selector(connection, window_ms);
-        let answer = query_body(client, &query, end_ms).and_then(|body| Ok(InstantResponse::parse(&body)?));
-        let answer = answer.with_context(|| format!("{query} at {end_ms}"))?;
-        answer.add_samples(plan, start_ms, end_ms, classifier);
-        if let Some(warning) = answer.warning() {
+        let response = query_body(client, &query, end_ms).and_then(|body| Ok(InstantResponse::parse(&body)?));
+        let response = response.with_context(|| format!("{query} at {end_ms}"))?;
+        response.add_samples(plan, start_ms, end_ms, classifier);
+        if let Some(warning) = response.warning() {
             incomplete.push(IncompleteWindow { connection, start_ms, end_ms, warning });
         }
         start_ms = end_ms;
@@ -74,8 +74,8 @@ fn query_body(client: &mut Client, query: &str, at_ms: i64) -> Result<Vec<u8>> {
     let began = Instant::now();
     let form = canary::query_form(query, at_ms);
     loop {
-        let answer = client.request("POST", "/api/v1/query", &canary::QUERY_HEADERS, form.as_bytes());
-        let failure = match answer {
+        let reply = client.request("POST", "/api/v1/query", &canary::QUERY_HEADERS, form.as_bytes());
+        let failure = match reply {
             Ok(response) if response.status / 100 == 2 => return Ok(response.body),
             Ok(response) if response.status == 503 || response.status == 429 => {
                 anyhow::anyhow!("status {}: {}", response.status, response.excerpt())

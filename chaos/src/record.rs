@@ -212,9 +212,9 @@ pub(crate) mod tests {
     fn damage_before_the_last_record_is_an_error() {
         let whole = bytes(&some());
         for at in 0..whole.len() - RECORD_BYTES {
-            let mut damaged = whole.clone();
-            damaged[at] ^= 0x10;
-            assert!(parse(&damaged).is_err(), "byte {at}");
+            let mut corrupt = whole.clone();
+            corrupt[at] ^= 0x10;
+            assert!(parse(&corrupt).is_err(), "byte {at}");
         }
         let error = parse(&bytes(&[record(0, RequestOutcome::Acked), record(2, RequestOutcome::Acked)])).unwrap_err();
         assert_eq!(error.to_string(), "record 1 is of request 2, not 1");

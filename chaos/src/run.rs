@@ -42,7 +42,7 @@ pub fn run(scenario: &Scenario, folder: &Path, ledger: &Path, print: &mut dyn Fn
         scenario,
         folder: folder.canonicalize().context("the folder of a run")?,
         ledger: ledger.to_path_buf(),
-        programs: released_programs(scenario)?,
+        binaries: released_binaries(scenario)?,
         released_features: ReleasedFeatures::default(),
         configs: scenario.processes.iter().map(|(name, file)| (name.clone(), file.config.clone())).collect(),
         running: BTreeMap::new(),
@@ -72,7 +72,7 @@ pub fn run(scenario: &Scenario, folder: &Path, ledger: &Path, print: &mut dyn Fn
 }
 
 /// The released binary for each node, if the cluster starts with it.
-fn released_programs(scenario: &Scenario) -> Result<BTreeMap<String, FoundBinary>> {
+fn released_binaries(scenario: &Scenario) -> Result<BTreeMap<String, FoundBinary>> {
     let Some(cluster) = scenario.cluster.as_ref().filter(|cluster| cluster.released) else {
         return Ok(BTreeMap::new());
     };
@@ -87,7 +87,7 @@ struct Runner<'a> {
     /// The `chaos-ledger` binary.
     ledger: PathBuf,
     /// By process.
-    programs: BTreeMap<String, FoundBinary>,
+    binaries: BTreeMap<String, FoundBinary>,
     released_features: ReleasedFeatures,
     configs: BTreeMap<String, String>,
     running: BTreeMap<String, Process>,
@@ -139,9 +139,9 @@ impl Runner<'_> {
                 ensure!(succeeds, "{text}");
                 Ok(())
             }
-            Step::AdminRefuses(refused) => {
-                let (succeeds, text) = self.run_admin(&refused.words)?;
-                ensure!(!succeeds && text.contains(&refused.text), "{text}");
+            Step::AdminRefuses(rejected) => {
+                let (succeeds, text) = self.run_admin(&rejected.words)?;
+                ensure!(!succeeds && text.contains(&rejected.text), "{text}");
                 Ok(())
             }
             Step::Pause(name) => self.send_signal(name, Signal::Stop),
@@ -165,7 +165,7 @@ impl Runner<'_> {
             Step::Refuse(port) => self.set_proxy(port, Mode::Refuse),
             Step::Pass(port) => self.set_proxy(port, Mode::Pass),
             Step::CutPair(pair) => self.set_pair(pair, "cut off from each other", TcpProxy::cut_off),
-            Step::MendPair(pair) => self.set_pair(pair, "connected again", TcpProxy::mend),
+            Step::MendPair(pair) => self.set_pair(pair, "connected again", TcpProxy::restore),
             Step::BucketDown(path) => self.bucket_down(path),
             Step::BucketUp(path) => self.bucket_up(path),
             Step::Wipe(path) => {
@@ -190,7 +190,7 @@ impl Runner<'_> {
             }
             Step::Repeat(repeat) => (0..repeat.times).try_for_each(|_| self.steps(&repeat.steps)),
             Step::Exchange(exchange) => self.exchange(exchange),
-            Step::Answers(names) => self.check_answer(names),
+            Step::Answers(names) => self.check_query_result(names),
             Step::Says(says) => {
                 let page = self.fill(&says.page, "")?;
                 let rest = self.rest();
@@ -236,12 +236,12 @@ impl Runner<'_> {
     fn launch(&mut self, name: &str) -> Result<()> {
         ensure!(!self.running.contains_key(name), "{name} runs already");
         let file = self.file(name)?.clone();
-        if !self.programs.contains_key(name) {
-            self.programs.insert(name.to_string(), system::find(file.program)?);
+        if !self.binaries.contains_key(name) {
+            self.binaries.insert(name.to_string(), system::find(file.program)?);
         }
         self.write_config(name)?;
-        let mut command = process::command(&self.programs[name].path);
-        let more = if self.programs[name].is_released { [].as_slice() } else { &file.upgraded_args };
+        let mut command = process::command(&self.binaries[name].path);
+        let more = if self.binaries[name].is_released { [].as_slice() } else { &file.upgraded_args };
         for argument in file.args.iter().chain(more) {
             command.arg(self.fill(argument, name)?);
         }
@@ -283,8 +283,8 @@ impl Runner<'_> {
     fn exchange(&mut self, exchange: &Exchange) -> Result<()> {
         let nodes = self.scenario.cluster.as_ref().context("there is no cluster")?.processes();
         let mut names: Vec<String> = nodes.into_iter().map(|(name, _)| name).collect();
-        let programs: BTreeMap<String, FoundBinary> = match exchange.to {
-            Version::Released => released_programs(self.scenario)?,
+        let binaries: BTreeMap<String, FoundBinary> = match exchange.to {
+            Version::Released => released_binaries(self.scenario)?,
             Version::Today => {
                 let today = system::find(BinaryKind::Narthex)?;
                 names.iter().map(|name| (name.clone(), today.clone())).collect()
@@ -296,7 +296,7 @@ impl Runner<'_> {
             let name = names.swap_remove(next);
             self.stop(&name)?;
             self.steps(&exchange.without)?;
-            self.programs.insert(name.clone(), programs[&name].clone());
+            self.binaries.insert(name.clone(), binaries[&name].clone());
             self.launch(&name)?;
             self.ready(&name)?;
             if !names.is_empty() {
@@ -306,7 +306,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn check_answer(&mut self, names: &[String]) -> Result<()> {
+    fn check_query_result(&mut self, names: &[String]) -> Result<()> {
         let name = names.iter().find(|name| self.running.contains_key(*name)).context("none of them runs")?.clone();
         let plan = record::load_plan(&self.ledger_folder())?;
         let address = self.address(&name, MAIN_PORT)?;

@@ -380,25 +380,25 @@ mod tests {
                         ready: /x\nsteps:\n- start: a\n- load: {to: [\"{a}\"]}\n- repeat:\n    times: 2\n    steps:\n    - \
                         requests: {least: 3, most: 4}\n    - kill: a\n- end_load: now\n- reconcile: \"{a}\"\n";
 
-    fn check_refused(from: &str, to: &str, expected: &str) {
+    fn check_rejected(from: &str, to: &str, expected: &str) {
         assert!(GOOD.contains(from), "{from}");
         let error = format!("{:#}", Scenario::parse(&GOOD.replace(from, to)).unwrap_err());
         assert!(error.contains(expected), "{error}");
     }
 
     #[test]
-    fn invalid_scenarios_are_refused() {
+    fn invalid_scenarios_are_rejected() {
         let scenario = Scenario::parse(GOOD).unwrap();
         assert_eq!((scenario.steps.len(), scenario.expect), (5, Expect::Holds));
-        check_refused("kill: a", "kill: b", "there is no process b");
-        check_refused("system: a", "system: b", "there is no process b");
-        check_refused("kill: a", "tickle: a", "tickle");
-        check_refused("kill: a", "cut_pair: [a, b]", "there is no process b");
-        check_refused("kill: a", "mend_pair: [a, a]", "are one process");
-        check_refused("least: 3", "least: 7", "most is below least");
-        check_refused("- reconcile: \"{a}\"\n", "", "nothing is reconciled");
-        check_refused("- load: {to: [\"{a}\"]}\n", "", "0 steps start the ledger");
-        check_refused("limit_s: 9", "limit_s: 0", "limit_s");
+        check_rejected("kill: a", "kill: b", "there is no process b");
+        check_rejected("system: a", "system: b", "there is no process b");
+        check_rejected("kill: a", "tickle: a", "tickle");
+        check_rejected("kill: a", "cut_pair: [a, b]", "there is no process b");
+        check_rejected("kill: a", "mend_pair: [a, a]", "are one process");
+        check_rejected("least: 3", "least: 7", "most is below least");
+        check_rejected("- reconcile: \"{a}\"\n", "", "nothing is reconciled");
+        check_rejected("- load: {to: [\"{a}\"]}\n", "", "0 steps start the ledger");
+        check_rejected("limit_s: 9", "limit_s: 0", "limit_s");
     }
 
     #[test]

@@ -17,8 +17,8 @@ pub struct FoundBinary {
 }
 
 /// Finds Narthex by `NARTHEX_BIN` or beside this binary, and other binaries by their variables or `tools/peers.sh`.
-pub fn find(program: BinaryKind) -> Result<FoundBinary> {
-    let (kind, narthex) = match program {
+pub fn find(binary: BinaryKind) -> Result<FoundBinary> {
+    let (kind, narthex) = match binary {
         BinaryKind::Narthex => (Kind::Narthex, rig::process::binary()?),
         BinaryKind::Prometheus => (Kind::Prometheus, PathBuf::new()),
         BinaryKind::VictoriaMetrics => (Kind::VictoriaMetrics, PathBuf::new()),

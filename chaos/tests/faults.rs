@@ -148,7 +148,7 @@ fn failed_requests_are_repeated_for_a_limited_time() -> Result<()> {
 }
 
 #[test]
-fn refused_samples_are_recorded_and_may_be_missing() -> Result<()> {
+fn rejected_samples_are_recorded_and_may_be_missing() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let server = chaos::serve::Server::start(std::sync::Arc::new(|request: &chaos::serve::Request| {
         let empty = r#"{"status":"success","data":{"resultType":"matrix","result":[]}}"#;
@@ -157,17 +157,17 @@ fn refused_samples_are_recorded_and_may_be_missing() -> Result<()> {
     }))?;
     let plan = load::create(folder.path(), &plan(1))?;
     let written = load::write(&plan, &options(folder.path(), server.address()))?;
-    ensure!(written.refused == CONNECTIONS * REQUESTS * plan.request_samples(), "{written:?}");
+    ensure!(written.rejected == CONNECTIONS * REQUESTS * plan.request_samples(), "{written:?}");
     let summary = reconcile::by_query(folder.path(), &server.address())?;
-    ensure!(!summary.is_violated() && summary.acked == 0 && summary.refused == written.refused, "{summary:?}");
+    ensure!(!summary.is_violated() && summary.acked == 0 && summary.refused == written.rejected, "{summary:?}");
     Ok(())
 }
 
 #[test]
 fn a_failed_query_is_an_error() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let refuse = |_: &chaos::serve::Request| Some(chaos::serve::Reply::text(422, "no"));
-    let server = chaos::serve::Server::start(std::sync::Arc::new(refuse))?;
+    let reject = |_: &chaos::serve::Request| Some(chaos::serve::Reply::text(422, "no"));
+    let server = chaos::serve::Server::start(std::sync::Arc::new(reject))?;
     load::create(folder.path(), &plan(1))?;
     let error = reconcile::by_query(folder.path(), &server.address()).unwrap_err();
     ensure!(format!("{error:#}").contains("status 422: no"), "{error:#}");

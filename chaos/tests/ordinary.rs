@@ -1,7 +1,7 @@
 //! A short ordinary life in each layout, and the load balancer of the guide.
 
 use anyhow::{Result, ensure};
-use chaos::ordinary::check::{Verdict, judge};
+use chaos::ordinary::check::{Verdict, evaluate};
 use chaos::ordinary::events::{Kind, Reloads, Step};
 use chaos::ordinary::site::{Balancer, Layout};
 use chaos::ordinary::{Run, centre};
@@ -32,10 +32,10 @@ fn play(layout: Layout, kinds: &[Kind]) -> Result<Verdict> {
         reloads: if *kind == Kind::AddJob { Reloads::One } else { Reloads::Each },
     };
     let steps = kinds.iter().enumerate().map(step).collect();
-    let program = std::path::absolute(process::binary()?)?;
-    let history = Run { layout, steps, program, folder: folder.path().to_owned() }.perform()?;
+    let binary = std::path::absolute(process::binary()?)?;
+    let history = Run { layout, steps, binary, folder: folder.path().to_owned() }.perform()?;
     eprintln!("since {}: {:?}", history.began_ms, history.events);
-    Ok(judge(&history, 10))
+    Ok(evaluate(&history, 10))
 }
 
 #[test]
@@ -63,10 +63,10 @@ fn an_ordinary_life_of_a_centre_ends_alerts_when_its_sites_do() -> Result<()> {
     }
     check_verdict(|| {
         let folder = tempfile::tempdir()?;
-        let program = std::path::absolute(process::binary()?)?;
-        let history = centre::perform(&[Retire, Rename, CutLink, KillReceivers], &program, folder.path())?;
+        let binary = std::path::absolute(process::binary()?)?;
+        let history = centre::perform(&[Retire, Rename, CutLink, KillReceivers], &binary, folder.path())?;
         eprintln!("{}", centre::check::summarize(&history));
-        Ok(centre::check::judge(&history, 10))
+        Ok(centre::check::evaluate(&history, 10))
     })
 }
 

@@ -168,7 +168,7 @@ impl Rulers {
                 (true, true) => proxy.set(Mode::Stall),
                 (true, false) => proxy.set(Mode::Pass),
                 (false, true) => proxy.cut_off(name),
-                (false, false) => proxy.mend(name),
+                (false, false) => proxy.restore(name),
             }
         }
         Ok(())

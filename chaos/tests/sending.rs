@@ -72,7 +72,7 @@ fn stored(centre: &mut Server, name: &str) -> Result<f64> {
 }
 
 #[test]
-fn no_refusal_of_a_centre_costs_a_second_request_or_any_other_sample() -> Result<()> {
+fn no_rejection_of_a_centre_costs_a_second_request_or_any_other_sample() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let tenants = folder.path().join("tenants.yml");
     std::fs::write(&tenants, "defaults: {ha_pairs: {enabled: true}}")?;
@@ -99,9 +99,9 @@ fn no_refusal_of_a_centre_costs_a_second_request_or_any_other_sample() -> Result
         link.until_used_up()?;
         failed = wait::until_ok(name, PATIENCE, || {
             ensure!(stored(&mut centre, "good")? == 20.0 * round as f64, "good samples are missing");
-            let refused = if is_reported { 500.0 - stored(&mut centre, name)? } else { 0.0 };
+            let rejected = if is_reported { 500.0 - stored(&mut centre, name)? } else { 0.0 };
             let counted = metric(&mut agent, FAILED_SAMPLES)?;
-            ensure!(counted - failed == refused, "{} of {refused} refused samples are counted", counted - failed);
+            ensure!(counted - failed == rejected, "{} of {rejected} refused samples are counted", counted - failed);
             Ok(counted)
         })?;
     }

@@ -37,20 +37,20 @@ struct Arguments {
 
 fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
-    let program = std::path::absolute(arguments.program.clone().map_or_else(rig::process::binary, Ok)?)?;
+    let binary = std::path::absolute(arguments.program.clone().map_or_else(rig::process::binary, Ok)?)?;
     let work = match &arguments.work {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join("narthex-failover"),
     };
-    Ok(seeds::run(arguments.seeds.clone(), arguments.jobs, |seed| run_seed(&arguments, &program, &work, seed)))
+    Ok(seeds::run(arguments.seeds.clone(), arguments.jobs, |seed| run_seed(&arguments, &binary, &work, seed)))
 }
 
 /// Prints the verdict, and returns whether the run has passed.
-fn run_seed(arguments: &Arguments, program: &Path, work: &Path, seed: u64) -> Result<bool> {
+fn run_seed(arguments: &Arguments, binary: &Path, work: &Path, seed: u64) -> Result<bool> {
     let folder = seeds::empty_folder(work, seed)?;
     let mut scenario = Scenario::from_seed(seed);
     scenario.layout = arguments.layout.unwrap_or(scenario.layout);
-    let history = scenario.perform(program, &folder).with_context(|| format!("logs: {}", folder.display()))?;
+    let history = scenario.perform(binary, &folder).with_context(|| format!("logs: {}", folder.display()))?;
     let violations = history.violations();
     let verdict = if violations.is_empty() { "passed" } else { "FAILED" };
     println!("seed {seed}: {verdict}\n  {scenario:?}\n  {}", history.summary());

@@ -138,7 +138,7 @@ fn write(arguments: Write) -> Result<ExitCode> {
     let written = load::write(&plan, &options)?;
     println!(
         "{}: {} samples acknowledged, {} refused, {} given up; {} requests were sent more than once",
-        plan.run, written.acked, written.refused, written.given_up, written.retried
+        plan.run, written.acked, written.rejected, written.given_up, written.retried
     );
     Ok(ExitCode::SUCCESS)
 }

@@ -9,7 +9,7 @@ use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
 use benches::machine;
-use chaos::ordinary::check::{Verdict, judge};
+use chaos::ordinary::check::{Verdict, evaluate};
 use chaos::ordinary::events::{self, Kind};
 use chaos::ordinary::history::History;
 use chaos::ordinary::site::Layout;
@@ -63,25 +63,25 @@ fn main() -> Result<ExitCode> {
     let arguments = Arguments::parse();
     if let Some(file) = &arguments.check {
         let bytes = std::fs::read(file).with_context(|| format!("read {}", file.display()))?;
-        let verdict = judge(&serde_json::from_slice(&bytes)?, usize::MAX);
+        let verdict = evaluate(&serde_json::from_slice(&bytes)?, usize::MAX);
         println!("{verdict}");
         return Ok(if verdict == Verdict::Passed { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    let program = std::path::absolute(arguments.program.clone().map_or_else(rig::process::binary, Ok)?)?;
+    let binary = std::path::absolute(arguments.program.clone().map_or_else(rig::process::binary, Ok)?)?;
     let work = match &arguments.work {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join(format!("narthex-ordinary-{:?}", arguments.layout).to_lowercase()),
     };
-    Ok(seeds::run(arguments.seeds.clone(), arguments.jobs, |seed| run_seed(&arguments, &program, &work, seed)))
+    Ok(seeds::run(arguments.seeds.clone(), arguments.jobs, |seed| run_seed(&arguments, &binary, &work, seed)))
 }
 
 /// Prints the verdict, and returns whether the run has passed.
-fn run_seed(arguments: &Arguments, program: &Path, work: &Path, seed: u64) -> Result<bool> {
+fn run_seed(arguments: &Arguments, binary: &Path, work: &Path, seed: u64) -> Result<bool> {
     let folder = seeds::empty_folder(work, seed)?;
     let outcome = match arguments.layout {
-        AnyLayout::One => play(arguments, Layout::One, program, &folder, seed),
-        AnyLayout::Three => play(arguments, Layout::Three, program, &folder, seed),
-        AnyLayout::Centre => play_centre(arguments, program, &folder, seed),
+        AnyLayout::One => play(arguments, Layout::One, binary, &folder, seed),
+        AnyLayout::Three => play(arguments, Layout::Three, binary, &folder, seed),
+        AnyLayout::Centre => play_centre(arguments, binary, &folder, seed),
     };
     let Outcome { verdict, summary, history } = outcome.with_context(|| format!("logs: {}", folder.display()))?;
     println!("seed {seed}: {verdict}\n  {summary}");
@@ -101,18 +101,18 @@ struct Outcome {
     history: Vec<u8>,
 }
 
-fn play(arguments: &Arguments, layout: Layout, program: &Path, folder: &Path, seed: u64) -> Result<Outcome> {
+fn play(arguments: &Arguments, layout: Layout, binary: &Path, folder: &Path, seed: u64) -> Result<Outcome> {
     let steps = if arguments.events.is_empty() { events::life(seed) } else { events::steps(seed, &arguments.events) };
-    let run = Run { layout, steps, program: program.to_owned(), folder: folder.to_owned() };
+    let run = Run { layout, steps, binary: binary.to_owned(), folder: folder.to_owned() };
     let history = run.perform()?;
-    let verdict = judge(&history, SHOWN_MAX);
+    let verdict = evaluate(&history, SHOWN_MAX);
     Ok(Outcome { verdict, summary: summarize(&run, &history), history: serde_json::to_vec(&history)? })
 }
 
-fn play_centre(arguments: &Arguments, program: &Path, folder: &Path, seed: u64) -> Result<Outcome> {
+fn play_centre(arguments: &Arguments, binary: &Path, folder: &Path, seed: u64) -> Result<Outcome> {
     ensure!(arguments.events.is_empty(), "the layout centre takes no --events");
-    let history = centre::perform(&centre::life(seed), program, folder)?;
-    let verdict = centre::check::judge(&history, SHOWN_MAX);
+    let history = centre::perform(&centre::life(seed), binary, folder)?;
+    let verdict = centre::check::evaluate(&history, SHOWN_MAX);
     Ok(Outcome { verdict, summary: centre::check::summarize(&history), history: serde_json::to_vec(&history)? })
 }
 

@@ -77,17 +77,17 @@ fn main() -> Result<ExitCode> {
         print!("{violations}");
         return Ok(if violations.is_empty() { ExitCode::SUCCESS } else { ExitCode::FAILURE });
     }
-    let program = arguments.program.clone().map_or_else(|| built_binary("narthex"), Ok)?;
-    let programs = Binaries::find(&program, arguments.earlier.as_deref())?;
+    let binary = arguments.program.clone().map_or_else(|| built_binary("narthex"), Ok)?;
+    let binaries = Binaries::find(&binary, arguments.earlier.as_deref())?;
     let work = match &arguments.work {
         Some(work) => std::path::absolute(work)?,
         None => machine::cache_folder()?.join("narthex-chaos"),
     };
-    Ok(seeds::run(arguments.seeds.clone(), arguments.jobs, |seed| run_seed(&arguments, &programs, &work, seed)))
+    Ok(seeds::run(arguments.seeds.clone(), arguments.jobs, |seed| run_seed(&arguments, &binaries, &work, seed)))
 }
 
 /// Prints the verdict, and returns whether the run has passed.
-fn run_seed(arguments: &Arguments, programs: &Binaries, work: &Path, seed: u64) -> Result<bool> {
+fn run_seed(arguments: &Arguments, binaries: &Binaries, work: &Path, seed: u64) -> Result<bool> {
     let folder = seeds::empty_folder(work, seed)?;
     let of_slowness: &[Kind] = if arguments.slow { &schedule::OF_SLOWNESS } else { &[] };
     let of_links: &[Kind] = if arguments.links { &schedule::OF_LINKS } else { &[] };
@@ -101,7 +101,7 @@ fn run_seed(arguments: &Arguments, programs: &Binaries, work: &Path, seed: u64) 
         rounds,
         equal_nodes,
         has_homes: arguments.homes,
-        programs: programs.clone(),
+        binaries: binaries.clone(),
         folder: folder.clone(),
         patience,
     }

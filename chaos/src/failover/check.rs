@@ -72,12 +72,12 @@ impl History {
         format!(
             "{} scrapes, {} alerts fired or resolved, alerts about Narthex: {own:?}, longest stall: {:?}",
             self.subject.up.iter().map(|series| series.samples.len()).sum::<usize>(),
-            transitions(&self.subject).iter().filter(|one| self.is_judged(one.at_ms)).count(),
+            transitions(&self.subject).iter().filter(|one| self.is_checked(one.at_ms)).count(),
             self.longest_stall,
         )
     }
 
-    fn is_judged(&self, at_ms: i64) -> bool {
+    fn is_checked(&self, at_ms: i64) -> bool {
         (self.began_ms..self.ended_ms).contains(&at_ms)
     }
 
@@ -133,12 +133,12 @@ impl History {
                     && (allowance_ms == 0 || other.received_ms <= one.received_ms + margin_ms + allowance_ms)
             })
         };
-        let mut judged = transitions(side);
-        judged.retain(|one| self.is_judged(one.at_ms) && !one.is_steady());
-        if judged.is_empty() {
+        let mut checked = transitions(side);
+        checked.retain(|one| self.is_checked(one.at_ms) && !one.is_steady());
+        if checked.is_empty() {
             return vec!["no alert has fired or resolved".to_owned()];
         }
-        judged.iter().filter(|one| !is_matched(one)).map(|one| one.describe(self.began_ms)).collect()
+        checked.iter().filter(|one| !is_matched(one)).map(|one| one.describe(self.began_ms)).collect()
     }
 
     /// These alerts need no reference: each target has two, which fire from the start.

@@ -24,9 +24,9 @@ pub(super) struct Nodes {
 
 impl Nodes {
     /// Returns when the cluster is repaired.
-    pub(super) fn start(layout: Layout, program: &Path, folder: &Path, config: String) -> Result<Nodes> {
+    pub(super) fn start(layout: Layout, binary: &Path, folder: &Path, config: String) -> Result<Nodes> {
         let rulers = if layout == Layout::Roles { ZONES } else { 0 };
-        let mut cluster = Cluster::of_program(program, folder, rulers)?;
+        let mut cluster = Cluster::of_program(binary, folder, rulers)?;
         cluster.config = config;
         match layout {
             Layout::AllInOne => cluster.add_equal_voters(ZONES)?,
@@ -96,7 +96,7 @@ impl Nodes {
         sleep(FAULT_DURATION);
         for name in names {
             self.proxies[name].set(Mode::Pass);
-            self.proxies.values().for_each(|proxy| proxy.mend(name));
+            self.proxies.values().for_each(|proxy| proxy.restore(name));
         }
     }
 }

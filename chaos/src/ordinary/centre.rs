@@ -85,8 +85,8 @@ pub fn life(seed: u64) -> Vec<Kind> {
 }
 
 /// Fails if the life cannot be played to its end. Paths are absolute.
-pub fn perform(kinds: &[Kind], program: &Path, folder: &Path) -> Result<History> {
-    let mut run = Run::start(program, folder)?;
+pub fn perform(kinds: &[Kind], binary: &Path, folder: &Path) -> Result<History> {
+    let mut run = Run::start(binary, folder)?;
     run.recorder.lock().began_ms = now_ms();
     for kind in kinds {
         let began_ms = now_ms();
@@ -110,9 +110,9 @@ struct Run {
 }
 
 impl Run {
-    fn start(program: &Path, folder: &Path) -> Result<Run> {
+    fn start(binary: &Path, folder: &Path) -> Result<Run> {
         let recorder = Recorder::default();
-        let mut cluster = Cluster::of_program(program, &folder.join("centre"), 1)?;
+        let mut cluster = Cluster::of_program(binary, &folder.join("centre"), 1)?;
         for zone in ["z1", "z2", "z3"] {
             cluster.add("ingester", zone)?;
         }

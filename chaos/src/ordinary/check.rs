@@ -57,7 +57,7 @@ impl fmt::Display for Verdict {
 }
 
 /// Shows at most `shown_max` violations of each check.
-pub fn judge(history: &History, shown_max: usize) -> Verdict {
+pub fn evaluate(history: &History, shown_max: usize) -> Verdict {
     let violations = describe_violations(history, shown_max);
     if !violations.is_empty() {
         return Verdict::Failed { violations };

@@ -41,13 +41,13 @@ pub(super) struct Operator<'a> {
 
 impl<'a> Operator<'a> {
     /// Starts both sites, the subject with `first_program`, and waits until they monitor.
-    pub(super) fn start(run: &'a Run, first_program: &Path, recorder: &Arc<Recorder>) -> Result<Operator<'a>> {
+    pub(super) fn start(run: &'a Run, first_binary: &Path, recorder: &Arc<Recorder>) -> Result<Operator<'a>> {
         let mut operator = Operator {
             run,
             recorder: recorder.clone(),
             files: Files::new(run.steps.first().map_or(0, |step| step.node)),
-            subject: Site::new(run.layout, &run.folder.join("subject"), first_program)?,
-            reference: Site::new(Layout::One, &run.folder.join("reference"), &run.program)?,
+            subject: Site::new(run.layout, &run.folder.join("subject"), first_binary)?,
+            reference: Site::new(Layout::One, &run.folder.join("reference"), &run.binary)?,
             of_subject: Surroundings::start(Side::Subject, recorder)?,
             of_reference: Surroundings::start(Side::Reference, recorder)?,
         };
@@ -59,7 +59,7 @@ impl<'a> Operator<'a> {
             }
             site.start()?;
         }
-        if first_program == run.program {
+        if first_binary == run.binary {
             operator.subject.wait_for_features()?;
         }
         for site in [&operator.reference, &operator.subject] {
@@ -172,7 +172,7 @@ impl<'a> Operator<'a> {
     fn upgrade(&mut self, first: usize) -> Result<()> {
         for node in self.nodes_from(first) {
             let machine = &mut self.subject.machines[node];
-            machine.program.clone_from(&self.run.program);
+            machine.binary.clone_from(&self.run.binary);
             machine.terminate()?;
             machine.wait_for_exit()?;
             self.subject.start()?;

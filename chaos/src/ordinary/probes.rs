@@ -146,8 +146,8 @@ fn cpu_waits_ms(process: u32) -> BTreeMap<PathBuf, i64> {
 }
 
 fn query(client: &mut Client) -> Result<()> {
-    let answer = complete(api::query(client, "count(weight)", now_ms())?)?;
-    ensure!(!answer.is_empty(), "the answer is empty");
+    let response = complete(api::query(client, "count(weight)", now_ms())?)?;
+    ensure!(!response.is_empty(), "the answer is empty");
     Ok(())
 }
 

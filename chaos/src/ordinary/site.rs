@@ -34,7 +34,7 @@ pub(super) struct Machine {
     /// host:port.
     pub(super) http: String,
     /// For the next start.
-    pub(super) program: PathBuf,
+    pub(super) binary: PathBuf,
     /// The id of the last process that became ready.
     pub(super) ready_process: Arc<AtomicU32>,
     flags: Vec<String>,
@@ -64,8 +64,8 @@ impl Balancer {
         ensure!(!config.contains(":9090"), "an address of haproxy.cfg was not replaced:\n{config}");
         let file = folder.join("haproxy.cfg");
         replace(&file, &config)?;
-        let program = harness::peer::find("HAPROXY")?.context("HAProxy is missing: run tools/peers.sh")?;
-        let mut command = process::command(&program);
+        let binary = harness::peer::find("HAPROXY")?.context("HAProxy is missing: run tools/peers.sh")?;
+        let mut command = process::command(&binary);
         // Without a limit of connections, HAProxy takes memory for as many as the machine allows.
         command.args(["-db", "-n", "200", "-f"]).arg(file);
         Ok(Balancer { address, process: Process::start(command, &folder.join("haproxy.log"))? })
@@ -74,15 +74,15 @@ impl Balancer {
 
 impl Site {
     /// Creates the folders, and starts no node.
-    pub(super) fn new(layout: Layout, folder: &Path, program: &Path) -> Result<Site> {
+    pub(super) fn new(layout: Layout, folder: &Path, binary: &Path) -> Result<Site> {
         if layout == Layout::One {
-            return Ok(Site { machines: vec![Machine::new(folder.to_owned(), program)?], balancer: None });
+            return Ok(Site { machines: vec![Machine::new(folder.to_owned(), binary)?], balancer: None });
         }
         let control_plane = [free_address()?, free_address()?, free_address()?];
         let bucket = json!({ "type": "FILESYSTEM", "config": { "directory": folder.join("bucket") } });
         let mut machines = Vec::new();
         for (name, grpc) in NAMES.iter().zip(&control_plane) {
-            let mut machine = Machine::new(folder.join(name), program)?;
+            let mut machine = Machine::new(folder.join(name), binary)?;
             replace(&machine.folder.join("bucket.yml"), &bucket)?;
             machine.flags = vec![
                 control_plane_flag(&control_plane),
@@ -142,12 +142,12 @@ impl Site {
 }
 
 impl Machine {
-    fn new(folder: PathBuf, program: &Path) -> Result<Machine> {
+    fn new(folder: PathBuf, binary: &Path) -> Result<Machine> {
         std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
         Ok(Machine {
             folder,
             http: free_address()?,
-            program: program.to_owned(),
+            binary: binary.to_owned(),
             ready_process: Arc::default(),
             flags: Vec::new(),
             process: None,
@@ -175,7 +175,7 @@ impl Machine {
     }
 
     fn launch(&mut self) -> Result<()> {
-        let mut command = process::command(&self.program);
+        let mut command = process::command(&self.binary);
         // Paths are relative, because the nodes of a cluster must have their rule files at the same path.
         command.current_dir(&self.folder).args(["all", "--config.file=prometheus.yml", "--storage.path=data"]);
         command.arg("--web.enable-lifecycle").arg(format!("--web.listen-address={}", self.http)).args(&self.flags);

@@ -34,7 +34,7 @@ impl Surroundings {
         let routes = Arc::new(Routes { side, recorder, version: 0.into(), is_destination_away: false.into() });
         let shared = routes.clone();
         let server = Server::start(Arc::new(move |request: &Request| {
-            Some(shared.answer(request).unwrap_or_else(|error| Reply::text(500, &format!("{error:#}"))))
+            Some(shared.respond(request).unwrap_or_else(|error| Reply::text(500, &format!("{error:#}"))))
         }))?;
         Ok(Surroundings { routes, server })
     }
@@ -58,7 +58,7 @@ impl Surroundings {
 }
 
 impl Routes {
-    fn answer(&self, request: &Request) -> Result<Reply> {
+    fn respond(&self, request: &Request) -> Result<Reply> {
         if let Some(number) = request.path.strip_prefix("/metrics/") {
             return Ok(Reply::text(200, &self.page(number.parse()?)));
         }

@@ -24,7 +24,7 @@ impl ForeignBlock {
         let folder = run.folder.join("foreign");
         std::fs::write(&text, format!("foreign 1 {}\n# EOF\n", (now_ms() - 20 * DAY_MS) / 1000))?;
         output(
-            Command::new(&run.programs.promtool)
+            Command::new(&run.binaries.promtool)
                 .args(["tsdb", "create-blocks-from", "openmetrics"])
                 .arg(text)
                 .arg(&folder),
@@ -83,7 +83,7 @@ pub(super) fn observe(run: &Run, s3: &MockS3, foreign: &ForeignBlock) -> Result<
             std::fs::write(folder.join(key), bytes).with_context(|| format!("write {key}"))?;
         }
     }
-    match dump(&run.programs.promtool, &folder) {
+    match dump(&run.binaries.promtool, &folder) {
         Ok(samples) => bucket.samples = samples,
         Err(error) => bucket.defects.push(format!("promtool cannot read the blocks: {error:#}")),
     }

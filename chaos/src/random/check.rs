@@ -4,13 +4,13 @@
 //! [pending](Violation::is_pending), and the run waits for it.
 
 pub mod alerts;
-pub mod answers;
 mod bucket;
 pub mod control_plane;
 mod deletions;
 mod links;
 pub mod overload;
 mod pair;
+pub mod results;
 mod samples;
 pub mod sending;
 pub mod status;
@@ -23,7 +23,7 @@ pub type Checker = fn(&History) -> Vec<Violation>;
 pub const CHECKERS: [(&str, Checker); 12] = [
     ("durable", samples::check_durable),
     ("complete", samples::check_complete),
-    ("same answers", answers::check),
+    ("same answers", results::check),
     ("one alert", alerts::check),
     ("control plane", control_plane::check),
     ("your data", bucket::check),

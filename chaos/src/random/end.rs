@@ -127,7 +127,7 @@ fn compare(run: &Run, querier: &(String, String), prometheus: &str) -> Result<Ve
     let copy = workload::read(&("prometheus".to_owned(), prometheus.to_owned()), Stream::Live, HOUR_MS, run.patience)?;
     ensure!(copy.samples.len() >= raw.samples.len(), "Prometheus has not stored the samples");
     let range = Range { start_ms: first_ms.max(end_ms - HOUR_MS / 3), end_ms, step_ms: 7000 };
-    let ask = |address: &str, expression: &str| -> Result<BTreeMap<_, _>> {
+    let request = |address: &str, expression: &str| -> Result<BTreeMap<_, _>> {
         let response = api::query_range(&mut Client::new(address, run.patience), expression, &range)?;
         ensure!(!response.annotations.iter().any(|text| text.contains("may be missing")), "{:?}", response.annotations);
         Ok(response
@@ -139,7 +139,11 @@ fn compare(run: &Run, querier: &(String, String), prometheus: &str) -> Result<Ve
     };
     let compare = |expression: &str| {
         let expression = expression.replace('M', Stream::Live.metric());
-        Ok(Comparison { narthex: ask(&querier.1, &expression)?, prometheus: ask(prometheus, &expression)?, expression })
+        Ok(Comparison {
+            narthex: request(&querier.1, &expression)?,
+            prometheus: request(prometheus, &expression)?,
+            expression,
+        })
     };
     EXPRESSIONS.into_iter().map(compare).collect()
 }

@@ -244,15 +244,15 @@ impl<'a, 'run> Nemesis<'a, 'run> {
                 fault.nodes.iter().for_each(|name| self.nodes.switch_on(name));
             }
             Kind::Pause => self.nodes.signal(name, Signal::Continue)?,
-            Kind::CutOff | Kind::RulersApart => fault.nodes.iter().for_each(|name| self.nodes.mend(name)),
+            Kind::CutOff | Kind::RulersApart => fault.nodes.iter().for_each(|name| self.nodes.restore(name)),
             Kind::FillDisk => self.nodes.limit_file_size(name, "unlimited")?,
             Kind::ShiftClock => self.nodes.shift_clock(name, 0)?,
             Kind::CutLink | Kind::CutRole | Kind::CutLeader => {
-                fault.nodes.iter().chain(&fault.peers).for_each(|name| self.nodes.mend(name));
+                fault.nodes.iter().chain(&fault.peers).for_each(|name| self.nodes.restore(name));
             }
-            Kind::CutBucket => self.surroundings.bucket_proxy.mend(name),
+            Kind::CutBucket => self.surroundings.bucket_proxy.restore(name),
             Kind::HangDisk | Kind::SlowDisk => self.nodes.delay_syncs(name, 0)?,
-            Kind::DelayLinks => self.nodes.mend(name),
+            Kind::DelayLinks => self.nodes.restore(name),
             Kind::BucketSlow | Kind::BucketAway => self.surroundings.bucket_proxy.set(Mode::Pass),
             Kind::ReceiverAway => self.surroundings.bring_receiver_back(),
             // Not earlier: the group could be repaired before the run has looked at its status.

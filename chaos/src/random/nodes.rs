@@ -15,8 +15,8 @@ use rig::node::{Node, control_plane_flag, zone_in_turn, zone_of_host};
 use rig::process::{self, Process, Signal};
 use serde_json::Value;
 
-use super::check::answers::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::check::overload::REJECTED_SAMPLES;
+use super::check::results::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::check::sending::{FAILED_SAMPLES, UNCONFIRMED_SAMPLES};
 use super::formats::Format;
 use super::history::{ALL_ROLES, Exit, Fault, Readiness, Recorder};
@@ -92,9 +92,9 @@ impl<'a> Nodes<'a> {
             let arguments = ["-shared", "-fPIC", "-o", "slow_sync.so", "slow_sync.c", "-ldl"];
             super::bucket::output(Command::new("cc").args(arguments).current_dir(&run.folder))?;
         }
-        let format = run.programs.is_recent.then_some(Format::Parquet);
+        let format = run.binaries.is_recent.then_some(Format::Parquet);
         let owners = surroundings.owners.clone();
-        let earlier = run.programs.earlier.clone();
+        let earlier = run.binaries.earlier.clone();
         let mut nodes = Nodes {
             run,
             host,
@@ -127,7 +127,7 @@ impl<'a> Nodes<'a> {
             }
         }
         // A compactor that works before this feature is enabled keeps all series for the longest retention for a day.
-        if run.programs.is_recent {
+        if run.binaries.is_recent {
             nodes.names(Role::Compactor).iter().try_for_each(|name| nodes.stop(name))?;
             nodes.wait_for("retention by series", |nodes| nodes.all_have_feature("retention-by-series"))?;
             nodes.restart_compactors()?;
@@ -145,12 +145,12 @@ impl<'a> Nodes<'a> {
         let grpc = format!("{}:{}", self.host, port + 1);
         let proxy = TcpProxy::start(&grpc, self.owners.clone())?;
         let mut flags = self.run.equal_nodes.map_or_else(|| config::flags(role), config::flags_of_equal_node);
-        if (is_equal || role == Role::Compactor) && self.run.programs.has_removal_delay {
+        if (is_equal || role == Role::Compactor) && self.run.binaries.has_removal_delay {
             // Old samples must expire within the run.
             flags.push("--storage.removal-delay=0s".to_owned());
         }
         let reads = is_equal || matches!(role, Role::Querier | Role::Ruler);
-        if reads && self.run.programs.has_zone_preference && self.run.seed % 2 == 1 {
+        if reads && self.run.binaries.has_zone_preference && self.run.seed % 2 == 1 {
             flags.push("--query.prefer-own-zone".to_owned());
         }
         flags.push(format!("--tenants.file={name}.tenants"));
@@ -250,7 +250,7 @@ impl<'a> Nodes<'a> {
 
     fn launch(&mut self, name: &str) -> Result<()> {
         // A node does not start with a broken file.
-        self.write_tenants(name, &tenants::file(&self.run.programs, self.home_changes))?;
+        self.write_tenants(name, &tenants::file(&self.run.binaries, self.home_changes))?;
         let node = &self.nodes[name];
         let mut command = process::command(Path::new("bash"));
         command.current_dir(&self.run.folder).args(["-c", WRAPPER, "-", "AWS_EC2_METADATA_DISABLED=true"]);
@@ -261,7 +261,7 @@ impl<'a> Nodes<'a> {
         let mut preloaded = Vec::new();
         let mut steps = self.run.rounds.iter().flatten();
         if steps.any(|step| step.kind == Kind::ShiftClock && (is_equal || step.role == node.role)) {
-            preloaded.push(self.run.programs.libfaketime.display().to_string());
+            preloaded.push(self.run.binaries.libfaketime.display().to_string());
             command.arg(format!("FAKETIME_TIMESTAMP_FILE={name}.clock"));
             command.args(["FAKETIME_CACHE_DURATION=1", "DONT_FAKE_MONOTONIC=1"]);
         }
@@ -273,8 +273,8 @@ impl<'a> Nodes<'a> {
         // Other roles may get the cluster map from ingesters.
         let seeds: &[Role] =
             if is_equal || node.role == Role::Ruler { &[Role::Ruler] } else { &[Role::Ruler, Role::Ingester] };
-        let program = node.earlier.as_ref().unwrap_or(&self.run.programs.narthex);
-        command.arg(program).args(node.description.arguments(&self.control_plane(seeds)));
+        let binary = node.earlier.as_ref().unwrap_or(&self.run.binaries.narthex);
+        command.arg(binary).args(node.description.arguments(&self.control_plane(seeds)));
         command.args(self.format.filter(|_| is_equal || node.role == Role::Compactor).map(Format::flag));
         let process = Process::start(command, &self.run.folder.join(format!("{name}.log")))?;
         self.owners.set(name, process.id());
@@ -298,7 +298,7 @@ impl<'a> Nodes<'a> {
 
     /// Starts `narthex admin`, with its output in `admin.log`.
     pub(super) fn admin(&self, arguments: &[String]) -> Result<Process> {
-        let mut command = process::command(&self.run.programs.narthex);
+        let mut command = process::command(&self.run.binaries.narthex);
         command.arg("admin").args(arguments).arg(control_plane_flag(&self.control_plane(&[Role::Ruler])));
         Process::start(command, &self.run.folder.join("admin.log"))
     }
@@ -396,8 +396,8 @@ impl Nodes<'_> {
         self.nodes[name].proxy.set(Mode::Stall);
     }
 
-    pub(super) fn mend(&self, name: &str) {
-        self.nodes.values().for_each(|node| node.proxy.mend(name));
+    pub(super) fn restore(&self, name: &str) {
+        self.nodes.values().for_each(|node| node.proxy.restore(name));
         self.nodes[name].proxy.set(Mode::Pass);
     }
 
@@ -427,7 +427,7 @@ impl Nodes<'_> {
 
     /// Replaces the file of tenants of the nodes that are ready, and sends them SIGHUP.
     pub(super) fn reload_tenants(&self, file: fn(&Binaries, Option<usize>) -> String) -> Result<()> {
-        let text = &file(&self.run.programs, self.home_changes);
+        let text = &file(&self.run.binaries, self.home_changes);
         for name in self.nodes.keys().filter(|name| self.readiness(name).is_ok_and(|(status, _)| status == 200)) {
             self.write_tenants(name, text)?;
             self.signal(name, Signal::Hup)?;
@@ -494,9 +494,9 @@ impl Nodes<'_> {
     }
 
     pub(super) fn cluster_status(&self) -> Result<Value> {
-        let ask = |name: &String| rig::api::get(&mut self.client(name), "/api/v1/status/cluster");
-        let answers = self.names(Role::Querier).iter().map(ask).collect::<Result<Vec<_>>>()?;
-        answers.into_iter().max_by_key(|status| status["version"].as_u64()).context("no querier")
+        let request = |name: &String| rig::api::get(&mut self.client(name), "/api/v1/status/cluster");
+        let responses = self.names(Role::Querier).iter().map(request).collect::<Result<Vec<_>>>()?;
+        responses.into_iter().max_by_key(|status| status["version"].as_u64()).context("no querier")
     }
 
     /// Whether a feature is enabled in the map of each node from which others get theirs.

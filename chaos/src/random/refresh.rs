@@ -63,18 +63,18 @@ pub(super) fn refresh_with(connect: &dyn Fn() -> Client, querier: &str, panel: (
     let expression = expression.replace(['W', 'L'], &format!("{window_ms}ms")).replace('M', stream.metric());
     let mut client = connect();
     let before = points(api::plain_query_range(&mut client, &expression, &range)?)?;
-    let mut answers = vec![points(api::query_range_with_tasks(&mut client, &expression, &range)?)?];
+    let mut responses = vec![points(api::query_range_with_tasks(&mut client, &expression, &range)?)?];
     if is_long {
         // The second evaluation records summaries, and the third uses them.
         for _ in 0..2 {
-            answers.push(points(api::query_range(&mut client, &expression, &range)?)?);
+            responses.push(points(api::query_range(&mut client, &expression, &range)?)?);
         }
     }
     // The cache has old steps nearly always, and would hide how they are computed.
     let mut uncached = connect().with_header("Cache-Control", "no-store");
     if stream == Stream::Dense {
-        answers.push(points(api::query_range(&mut uncached, &expression, &range)?)?);
-        answers.push(points(api::query_range_with_tasks(&mut uncached, &expression, &range)?)?);
+        responses.push(points(api::query_range(&mut uncached, &expression, &range)?)?);
+        responses.push(points(api::query_range_with_tasks(&mut uncached, &expression, &range)?)?);
     }
     let after = points(api::plain_query_range(&mut client, &expression, &range)?)?;
     let has_skeletons = stream == Stream::Dense && reads_skeletons(&mut uncached, &expression, &range);
@@ -82,21 +82,31 @@ pub(super) fn refresh_with(connect: &dyn Fn() -> Client, querier: &str, panel: (
     let ulps_max = if panel.1 == SUM_OF_FRACTIONS { SUM_ULPS_MAX } else { 0 };
     let mut compared = 0;
     let mut differences = Vec::new();
-    for answer in answers {
-        let all: BTreeSet<_> = before.keys().chain(answer.keys()).collect();
+    for response in responses {
+        let all: BTreeSet<_> = before.keys().chain(response.keys()).collect();
         compared += all.len();
         // Where the plain results disagree, a deletion or a write has arrived in between.
         for key in all.into_iter().filter(|key| before.get(*key) == after.get(*key)) {
             let plain = before.get(key).copied();
-            let found = answer.get(key).copied();
+            let found = response.get(key).copied();
             if plain.zip(found).is_none_or(|(plain, found)| plain.to_bits().abs_diff(found.to_bits()) > ulps_max) {
                 differences.push(Difference { labels: key.0.clone(), at_ms: key.1, plain, found });
             }
         }
     }
     let querier = querier.to_owned();
-    let answered_ms = now_ms();
-    Ok(Refresh { querier, stream, expression, window_ms, sent_ms, answered_ms, compared, differences, has_skeletons })
+    let responded_ms = now_ms();
+    Ok(Refresh {
+        querier,
+        stream,
+        expression,
+        window_ms,
+        sent_ms,
+        answered_ms: responded_ms,
+        compared,
+        differences,
+        has_skeletons,
+    })
 }
 
 fn reads_skeletons(client: &mut Client, expression: &str, range: &Range) -> bool {

@@ -54,7 +54,7 @@ impl Surroundings {
         });
         let shared = routes.clone();
         let server = Server::start(Arc::new(move |request: &Request| {
-            Some(shared.answer(request).unwrap_or_else(|error| Reply::text(500, &format!("{error:#}"))))
+            Some(shared.respond(request).unwrap_or_else(|error| Reply::text(500, &format!("{error:#}"))))
         }))?;
 
         let webhook = json!({ "url": format!("http://{}/webhook", server.address()), "send_resolved": true });
@@ -62,8 +62,8 @@ impl Surroundings {
             "route": { "receiver": "run", "group_by": ["..."], "group_wait": "0s", "group_interval": "2s" },
             "receivers": [{ "name": "run", "webhook_configs": [webhook] }],
         });
-        let (program, root) = e2e::alertmanager::relocate(&run.programs.alertmanager, &run.folder)?;
-        let mut alerting = process::command(&program);
+        let (binary, root) = e2e::alertmanager::relocate(&run.binaries.alertmanager, &run.folder)?;
+        let mut alerting = process::command(&binary);
         alerting.current_dir(root).arg("--cluster.listen-address=");
         alerting.arg(format!("--storage.path={}/alertmanager/data", run.folder.display()));
         let processes = [
@@ -105,7 +105,7 @@ impl Surroundings {
 
 /// Starts a Prometheus with default settings that accepts remote write.
 pub(super) fn start_prometheus(run: &Run, name: &str, address: &str) -> Result<Process> {
-    let mut command = process::command(&run.programs.prometheus);
+    let mut command = process::command(&run.binaries.prometheus);
     command.arg("--web.enable-remote-write-receiver");
     command.arg(format!("--storage.tsdb.path={}/{name}/data", run.folder.display()));
     start_peer(run, name, command, &json!({}), address)
@@ -121,7 +121,7 @@ fn start_peer(run: &Run, name: &str, mut command: Command, config: &Value, addre
 }
 
 impl Routes {
-    fn answer(&self, request: &Request) -> Result<Reply> {
+    fn respond(&self, request: &Request) -> Result<Reply> {
         if let Some(i) = request.path.strip_prefix("/metrics/") {
             return Ok(Reply::text(200, &format!("{} {i}\n", Stream::Scraped.metric())));
         }

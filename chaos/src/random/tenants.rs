@@ -32,20 +32,20 @@ impl Tenant {
     }
 }
 
-pub(super) fn file(programs: &Binaries, home_changes: Option<usize>) -> String {
-    format!("{:#}", settings(programs, home_changes))
+pub(super) fn file(binaries: &Binaries, home_changes: Option<usize>) -> String {
+    format!("{:#}", settings(binaries, home_changes))
 }
 
 /// If a node used any part of it, two tenants would get each other's samples, and old samples would expire.
-pub(super) fn broken_file(programs: &Binaries, home_changes: Option<usize>) -> String {
-    let mut file = settings(programs, home_changes);
+pub(super) fn broken_file(binaries: &Binaries, home_changes: Option<usize>) -> String {
+    let mut file = settings(binaries, home_changes);
     (file["tenants"]["red"], file["tenants"]["green"]) = (entry("green"), entry("red"));
     file["defaults"] = json!({ "retention": "1d" });
     file["tenants"]["red"][MISTAKE] = 1.into();
     format!("{file:#}")
 }
 
-fn settings(programs: &Binaries, home_changes: Option<usize>) -> Value {
+fn settings(binaries: &Binaries, home_changes: Option<usize>) -> Value {
     let mut file = json!({ "enabled": true, "tenants": {} });
     for tenant in WITH_LEDGER.into_iter().chain([WITH_PAIR]) {
         file["tenants"][tenant.name] = entry(tenant.name);
@@ -55,7 +55,7 @@ fn settings(programs: &Binaries, home_changes: Option<usize>) -> Value {
     for (tenant, size) in home_changes.into_iter().flat_map(homes::sizes) {
         file["tenants"][tenant]["groups"] = size.into();
     }
-    if programs.is_recent {
+    if binaries.is_recent {
         // The first entry holds at once, and decides for its series. The second would take samples from the merged blocks,
         // but not before the day of grace is over.
         file["defaults"]["retention_by_series"] = json!([

@@ -274,9 +274,9 @@ pub(super) fn read(server: &(String, String), stream: Stream, length_ms: i64, ti
 fn read_with(mut client: Client, querier: &str, stream: Stream, length_ms: i64) -> Result<Read> {
     let sent_ms = now_ms();
     let metric = stream.metric();
-    let answer = api::query(&mut client, &format!("{metric}[{length_ms}ms]"), sent_ms)?;
+    let response = api::query(&mut client, &format!("{metric}[{length_ms}ms]"), sent_ms)?;
     let mut samples = Vec::new();
-    for series in answer.answer.series() {
+    for series in response.answer.series() {
         for (at_ms, value) in &series.samples {
             let id = series.labels.get("i").and_then(|i| SampleId::of(metric, i, *at_ms));
             samples.push((id.with_context(|| format!("unknown series {:?}", series.labels))?, *value));
@@ -284,7 +284,7 @@ fn read_with(mut client: Client, querier: &str, stream: Stream, length_ms: i64) 
     }
     let querier = querier.to_owned();
     let after_ms = sent_ms - length_ms;
-    let warnings = answer.annotations;
+    let warnings = response.annotations;
     Ok(Read { querier, stream, after_ms, until_ms: sent_ms, sent_ms, answered_ms: now_ms(), samples, warnings })
 }
 

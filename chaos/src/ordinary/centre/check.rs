@@ -30,7 +30,7 @@ struct End {
 }
 
 /// Shows at most `shown_max` violations of each check.
-pub fn judge(history: &History, shown_max: usize) -> Verdict {
+pub fn evaluate(history: &History, shown_max: usize) -> Verdict {
     let violations = describe_violations(history, shown_max);
     if !violations.is_empty() {
         return Verdict::Failed { violations };
@@ -87,10 +87,10 @@ fn false_ends(history: &History) -> Vec<String> {
         let mut reloads = history.events.iter().filter(|event| event.kind == Kind::Rename && event.concerns(&end.site));
         end.name == "Fault" && reloads.any(|event| event.overlaps(end.at_ms, end.at_ms))
     };
-    let judged = ends(&history.of_centre).into_iter().filter(|end| {
+    let checked = ends(&history.of_centre).into_iter().filter(|end| {
         end.started_ms > history.began_ms || matches!(&*end.name, "Errors" | "Total" | "LongErrors" | "LongFault")
     });
-    judged
+    checked
         .filter(|end| end.name != "Gone" && !is_true(end) && !lacks_reference(end))
         .map(|end| history.describe(&end))
         .collect()

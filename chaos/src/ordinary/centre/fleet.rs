@@ -70,7 +70,7 @@ impl Fleet {
         replace(&folder.join("rules.yml"), &json!({"groups": [{"name": "sites", "rules": rules}]}))?;
         let routes = Routes { recorder: recorder.clone(), scraped_ms: Mutex::default() };
         let surroundings = Server::start(Arc::new(move |request: &Request| {
-            Some(routes.answer(request).unwrap_or_else(|error| Reply::text(500, &format!("{error:#}"))))
+            Some(routes.respond(request).unwrap_or_else(|error| Reply::text(500, &format!("{error:#}"))))
         }))?;
         Ok(Fleet { folder: folder.to_owned(), senders: BTreeMap::new(), surroundings })
     }
@@ -153,7 +153,7 @@ impl Fleet {
 }
 
 impl Routes {
-    fn answer(&self, request: &Request) -> Result<Reply> {
+    fn respond(&self, request: &Request) -> Result<Reply> {
         match request.path.as_str() {
             "/centre/api/v2/alerts" => self.recorder.lock().of_centre.extend(parse_notifications(&request.body)?),
             "/site/api/v2/alerts" => self.recorder.lock().of_sites.extend(parse_notifications(&request.body)?),

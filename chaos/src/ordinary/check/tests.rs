@@ -124,11 +124,11 @@ fn no_outage_excuses_a_sample_that_the_destination_lacks() {
 fn a_run_that_needs_excuses_for_over_a_tenth_of_its_time_has_no_verdict() {
     for kind in [Kind::Stall, Kind::LongStall] {
         let mut history = faultless(kind);
-        assert_eq!(judge(&history, 1), Verdict::Passed);
+        assert_eq!(evaluate(&history, 1), Verdict::Passed);
         lose_scrapes(&mut history, 44_000, 44_000);
-        assert_eq!(judge(&history, 1), Verdict::None { excused_percent: 20 });
+        assert_eq!(evaluate(&history, 1), Verdict::None { excused_percent: 20 });
         history.ended_ms = 240_000;
-        assert_eq!(judge(&history, 1), Verdict::Passed);
+        assert_eq!(evaluate(&history, 1), Verdict::Passed);
     }
 }
 

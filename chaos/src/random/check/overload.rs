@@ -14,11 +14,11 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
         texts.push(format!("{} ended at {}: {}", exit.node, time_of_day(exit.at_ms), exit.status));
     }
     // During a fault, any request may get 5xx.
-    let answered = || history.excesses.iter().filter(|excess| excess.status < 500);
-    for excess in answered().filter(|excess| excess.status < 400 || !excess.message.contains(&excess.cause)) {
+    let responded = || history.excesses.iter().filter(|excess| excess.status < 500);
+    for excess in responded().filter(|excess| excess.status < 400 || !excess.message.contains(&excess.cause)) {
         texts.push(format!("{} got {} without {:?}: {}", excess.name, excess.status, excess.cause, excess.message));
     }
-    let is_unseen = history.end.is_some() && (answered().next().is_none() || history.counter(REJECTED_SAMPLES) == 0.0);
+    let is_unseen = history.end.is_some() && (responded().next().is_none() || history.counter(REJECTED_SAMPLES) == 0.0);
     let unseen = is_unseen.then(|| format!("no request was refused and counted in {REJECTED_SAMPLES}"));
     texts.into_iter().map(Violation::broken).chain(unseen.map(Violation::pending)).collect()
 }

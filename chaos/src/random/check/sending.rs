@@ -15,9 +15,9 @@ pub const UNCONFIRMED_SAMPLES: &str = "narthex_remote_write_unconfirmed_samples_
 struct Missing {
     never_sent: BTreeSet<SampleId>,
     /// Samples that Prometheus could have accepted, but whose whole request it rejected.
-    refused_with_others: BTreeSet<SampleId>,
+    rejected_with_others: BTreeSet<SampleId>,
     /// They were too old, or behind a newer one.
-    refused: BTreeSet<SampleId>,
+    rejected: BTreeSet<SampleId>,
 }
 
 /// Prometheus holds every sample, unless it has rejected that very sample. A Prometheus without remote write 2.0 may
@@ -25,9 +25,9 @@ struct Missing {
 pub(super) fn check(history: &History) -> Vec<Violation> {
     let missing = missing(history);
     let counted = counted(history, FAILED_SAMPLES) + counted(history, UNCONFIRMED_SAMPLES);
-    let is_excused = history.receiver_lacks_version_2 && counted >= missing.refused_with_others.len();
-    let dropped = missing.refused_with_others.iter().filter(|_| !is_excused);
-    let is_uncounted = !missing.refused.is_empty() && counted == 0;
+    let is_excused = history.receiver_lacks_version_2 && counted >= missing.rejected_with_others.len();
+    let dropped = missing.rejected_with_others.iter().filter(|_| !is_excused);
+    let is_uncounted = !missing.rejected.is_empty() && counted == 0;
     let found = [
         count("were never sent", missing.never_sent.iter()),
         count("were refused because of other samples, and not sent again", dropped),
@@ -38,8 +38,8 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
 
 /// The numbers of missing and of counted samples. A sample is valid if it was written in order and in time.
 pub fn summarize(history: &History) -> String {
-    let Missing { never_sent, refused_with_others, refused } = missing(history);
-    let all = Vec::from_iter([never_sent, refused_with_others, refused].into_iter().flatten());
+    let Missing { never_sent, rejected_with_others, rejected } = missing(history);
+    let all = Vec::from_iter([never_sent, rejected_with_others, rejected].into_iter().flatten());
     format!(
         "the receiver lacks {} samples ({}) after {} requests, at least {} failed and {} unconfirmed",
         all.len(),
@@ -61,7 +61,7 @@ fn is_valid(id: &SampleId) -> bool {
 
 fn missing(history: &History) -> Missing {
     let Some(end) = &history.end else { return Missing::default() };
-    let (offered, refused) = offers(history);
+    let (offered, rejected) = offers(history);
     let received: BTreeSet<SampleId> = end.received.iter().copied().collect();
     let stored = end.reads.iter().filter(|read| !read.stream.is_written()).flat_map(|read| &read.samples);
     let stored = stored.map(|(id, _)| *id).filter(|id| id.at_ms < end.calm_ms);
@@ -70,22 +70,22 @@ fn missing(history: &History) -> Missing {
     let missing: BTreeSet<SampleId> = history.acknowledged(i64::MAX).chain(stored).filter(is_missing).collect();
     Missing {
         never_sent: &missing - &offered,
-        refused_with_others: &(&missing & &offered) - &refused,
-        refused: &missing & &refused,
+        rejected_with_others: &(&missing & &offered) - &rejected,
+        rejected: &missing & &rejected,
     }
 }
 
 /// The samples that were sent, and those of them that Prometheus could not take: too old, or behind a newer one.
 fn offers(history: &History) -> (BTreeSet<SampleId>, BTreeSet<SampleId>) {
     let mut offered = BTreeSet::new();
-    let mut refused = BTreeSet::new();
+    let mut rejected = BTreeSet::new();
     let mut newest_ms = BTreeMap::<(Stream, u32), i64>::new();
     for request in &history.forwarded {
         for id in &request.samples {
             offered.insert(*id);
             let is_behind = newest_ms.get(&(id.stream, id.series)).is_some_and(|newest_ms| id.at_ms < *newest_ms);
             if is_behind || !is_valid(id) {
-                refused.insert(*id);
+                rejected.insert(*id);
             }
         }
         let is_stored = request.status / 100 == 2 || request.status == 400 && request.is_version_2;
@@ -94,5 +94,5 @@ fn offers(history: &History) -> (BTreeSet<SampleId>, BTreeSet<SampleId>) {
             *newest_ms = id.at_ms.max(*newest_ms);
         }
     }
-    (offered, refused)
+    (offered, rejected)
 }

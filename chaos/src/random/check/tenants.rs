@@ -1,6 +1,6 @@
 //! Tenants are separate.
 
-use super::{Violation, answers, samples};
+use super::{Violation, results, samples};
 use crate::random::history::{History, RejectedWrite};
 
 /// The tenant that sends more series than it may have.
@@ -12,17 +12,17 @@ pub(super) fn check(history: &History) -> Vec<Violation> {
     let mut violations = Vec::new();
     for (name, tenant) in &history.tenants {
         let found = samples::check_durable(tenant).into_iter().chain(samples::check_complete(tenant));
-        let stale = tenant.refreshes.iter().filter_map(|refresh| answers::stale(tenant, refresh));
+        let stale = tenant.refreshes.iter().filter_map(|refresh| results::stale(tenant, refresh));
         let found = found.chain(stale.map(Violation::broken));
         violations.extend(found.map(|one| Violation { text: format!("{name}: {}", one.text), ..one }));
         if history.home_changes > 0 && tenant.refreshes.iter().all(|refresh| refresh.compared == 0) {
             violations.push(Violation::broken(format!("{name}: no answer was compared with a plain one")));
         }
     }
-    let is_at_limit = |refusal: &RejectedWrite| refusal.status == 400 && refusal.message.contains("max_series");
-    for refusal @ RejectedWrite { tenant, status, message } in &history.refusals {
+    let is_at_limit = |rejection: &RejectedWrite| rejection.status == 400 && rejection.message.contains("max_series");
+    for rejection @ RejectedWrite { tenant, status, message } in &history.refusals {
         // A node with a shifted clock may reject samples with 400.
-        if *status != 400 || is_at_limit(refusal) && tenant != LIMITED {
+        if *status != 400 || is_at_limit(rejection) && tenant != LIMITED {
             violations.push(Violation::broken(format!("{tenant} got {status}: {message}")));
         }
     }

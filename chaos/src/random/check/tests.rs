@@ -1,8 +1,8 @@
 //! Each test puts one fault into the history of a correct run. Exactly the checkers of its promises must fail.
 
 use super::alerts::{NEVER, PERIODIC, SCRAPED, STEADY};
-use super::answers::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::overload::REJECTED_SAMPLES;
+use super::results::{CACHE_HITS, REMOTE_TASKS, SUMMARY_HITS};
 use super::sending::FAILED_SAMPLES;
 use super::tenants::LIMITED;
 use crate::random::history::*;
@@ -29,8 +29,17 @@ fn ids(stream: Stream, times_ms: &[i64]) -> Vec<SampleId> {
 fn read(querier: &str, stream: Stream, sent_ms: i64, times_ms: &[i64]) -> Read {
     let querier = querier.to_owned();
     let samples = samples(stream, times_ms);
-    let answered_ms = sent_ms + 10;
-    Read { querier, stream, after_ms: 0, until_ms: sent_ms, sent_ms, answered_ms, samples, warnings: Vec::new() }
+    let responded_ms = sent_ms + 10;
+    Read {
+        querier,
+        stream,
+        after_ms: 0,
+        until_ms: sent_ms,
+        sent_ms,
+        answered_ms: responded_ms,
+        samples,
+        warnings: Vec::new(),
+    }
 }
 
 /// The old samples that are neither expired nor deleted.
@@ -222,9 +231,9 @@ fn an_answer_that_lacks_samples_needs_a_warning() {
 
 #[test]
 fn another_result_than_prometheus_has_is_found() {
-    let answer = |points: Vec<(i64, f64)>| [("{}".to_owned(), points)].into();
-    check("same answers", "1.6", |h| end(h).comparisons[0].narthex = answer(vec![(at(30), 1.6)]));
-    check("same answers", "0 points", |h| end(h).comparisons[0].narthex = answer(Vec::new()));
+    let response = |points: Vec<(i64, f64)>| [("{}".to_owned(), points)].into();
+    check("same answers", "1.6", |h| end(h).comparisons[0].narthex = response(vec![(at(30), 1.6)]));
+    check("same answers", "0 points", |h| end(h).comparisons[0].narthex = response(Vec::new()));
     check("same answers", "series", |h| end(h).comparisons[0].narthex.clear());
 }
 
@@ -344,7 +353,7 @@ fn samples_that_are_skipped_or_dropped_with_others_are_found() {
 }
 
 #[test]
-fn crashes_and_excesses_that_are_not_refused_are_found() {
+fn crashes_and_excesses_that_are_not_rejected_are_found() {
     check("overload", "ingester-4 ended", |h| h.exits[0].was_replaced = false);
     check("overload", "panicked", |h| h.panics.push("ruler-1: panicked at".to_owned()));
     check("overload", "got 200", |h| h.excesses[0].status = 200);
@@ -424,11 +433,11 @@ fn samples_of_other_tenants_and_their_deletions_limits_and_mistakes_are_found() 
     check("tenants", "red: querier-1", |h| h.tenant("red").reads[0].samples[0].1 += 1e6);
     check("tenants", "never sent", |h| h.tenant("red").reads[0].samples.extend(samples(Stream::Old, &[at(1)])));
     check("tenants", "1 samples are lost", |h| end(h.tenant("red")).reads[0] = old_read("querier-1", at(510)));
-    let refusal =
+    let rejection =
         |status, message: &str| RejectedWrite { tenant: "red".to_owned(), status, message: message.to_owned() };
-    check("tenants", "red got 400", |h| h.refusals.push(refusal(400, "max_series is 100")));
-    check("tenants", "red got 401", |h| h.refusals.push(refusal(401, "unknown token")));
-    check("", "", |h| h.refusals.push(refusal(400, "too far in the future")));
+    check("tenants", "red got 400", |h| h.refusals.push(rejection(400, "max_series is 100")));
+    check("tenants", "red got 401", |h| h.refusals.push(rejection(401, "unknown token")));
+    check("", "", |h| h.refusals.push(rejection(400, "too far in the future")));
     check("tenants", "at its limit", |h| h.refusals.clear());
     check("tenants", "broken file", |h| h.refused_reloads = 0);
     check("tenants", "red: no answer was compared", |h| h.home_changes = 2);

@@ -88,8 +88,8 @@ impl Shared {
 /// Records the last reads of each tenant from each querier.
 pub(in crate::random) fn read_all(fronts: &Fronts, timeout: Duration, recorder: &Recorder, calm_ms: i64) -> Result<()> {
     for tenant in WITH_LEDGER {
-        let asked = fronts.queriers.iter().flat_map(|querier| STREAMS.map(|stream| (querier, stream)));
-        let reads = asked.map(|(querier, stream)| read_as(tenant, querier, stream, timeout));
+        let requested = fronts.queriers.iter().flat_map(|querier| STREAMS.map(|stream| (querier, stream)));
+        let reads = requested.map(|(querier, stream)| read_as(tenant, querier, stream, timeout));
         let reads = reads.collect::<Result<Vec<_>>>()?;
         let mut history = recorder.lock();
         let history = history.tenant(tenant.name);
