@@ -32,7 +32,7 @@ pub enum ReloadError {
     Load(#[from] LoadError),
     /// A reloader rejected the configuration. The message of `cause` names the block or file.
     #[error("{cause}")]
-    Refused { reloader: &'static str, cause: ReloadCause },
+    Rejected { reloader: &'static str, cause: ReloadCause },
     #[error("internal error: loading the configuration panicked, see the log")]
     Panicked,
     #[error("listen for SIGHUP")]
@@ -61,7 +61,7 @@ pub struct LastReload {
 /// Callbacks for the tenants file, which also reloads on its own.
 pub(crate) struct ActiveTenantsFile {
     reload: Box<dyn Fn() -> BoxFuture<'static, Result<(), ReloadCause>> + Send + Sync>,
-    pub(crate) is_refused: Box<dyn Fn() -> bool + Send + Sync>,
+    pub(crate) is_rejected: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 /// The configuration of a process, with the result of its last reload.
@@ -90,7 +90,7 @@ pub struct ActiveConfig {
     /// Fingerprint of the files before the first load, if they are watched.
     pub(crate) first_seen: Option<Fingerprint>,
     pub(crate) monitors: OnceLock<Monitors>,
-    pub(crate) refusals: RejectedObjects,
+    pub(crate) rejections: RejectedObjects,
     pub(crate) tenants_file: OnceLock<ActiveTenantsFile>,
     /// Whether the last reload failed because of the tenants file.
     pub(crate) waits_for_tenants: watch::Sender<bool>,
@@ -122,7 +122,7 @@ impl ActiveConfig {
             first_seen,
             tenants_file: OnceLock::new(),
             waits_for_tenants: watch::Sender::new(false),
-            refusals: RejectedObjects::default(),
+            rejections: RejectedObjects::default(),
             metrics: ReloadMetrics::new(&process.metrics),
         });
         let weak = Arc::downgrade(&active);
@@ -163,7 +163,7 @@ impl ActiveConfig {
 
     pub fn last_reload(&self) -> LastReload {
         let mut last = self.last_reload.lock().clone();
-        last.notices.extend(self.refusals.notices());
+        last.notices.extend(self.rejections.notices());
         last
     }
 
@@ -206,10 +206,10 @@ impl ActiveConfig {
     pub fn reload_tenants_first(
         &self,
         reload: impl Fn() -> BoxFuture<'static, Result<(), ReloadCause>> + Send + Sync + 'static,
-        is_refused: impl Fn() -> bool + Send + Sync + 'static,
+        is_rejected: impl Fn() -> bool + Send + Sync + 'static,
     ) {
         self.tenants_file
-            .get_or_init(|| ActiveTenantsFile { reload: Box::new(reload), is_refused: Box::new(is_refused) });
+            .get_or_init(|| ActiveTenantsFile { reload: Box::new(reload), is_rejected: Box::new(is_rejected) });
     }
 
     /// Reloads this node and its peers in a separate task, so that the reload finishes even if the client disconnects.
@@ -229,7 +229,7 @@ impl ActiveConfig {
             if let Some(ActiveTenantsFile { reload, .. }) = self.tenants_file.get() {
                 let result = reload().await;
                 self.waits_for_tenants.send_replace(result.is_err());
-                result.map_err(|cause| ReloadError::Refused { reloader: "tenants", cause })?;
+                result.map_err(|cause| ReloadError::Rejected { reloader: "tenants", cause })?;
             }
             let config = self.source.load()?;
             let digests = Digests::read(&self.source.file, &config);
@@ -262,23 +262,23 @@ impl ActiveConfig {
             let commit = reloader.prepare(&config, &objects).await;
             let masked = |cause: ReloadCause| config.mask.apply(&cause.to_string()).into();
             commits
-                .push((*name, commit.map_err(|cause| ReloadError::Refused { reloader: name, cause: masked(cause) })?));
+                .push((*name, commit.map_err(|cause| ReloadError::Rejected { reloader: name, cause: masked(cause) })?));
         }
-        let mut refused_objects = Vec::new();
-        let mut refused_entries = Vec::new();
+        let mut rejected_objects = Vec::new();
+        let mut rejected_entries = Vec::new();
         for (name, commit) in commits {
             let report = commit.await;
             debug!(reloader = name, "configuration applied");
-            refused_objects.extend(report.objects);
-            refused_entries.extend(report.entries.into_iter().map(|cause| (name, cause)));
+            rejected_objects.extend(report.objects);
+            rejected_entries.extend(report.entries.into_iter().map(|cause| (name, cause)));
         }
         if self.supported.rules {
             let unmatched = crate::rule_files::unmatched(&config).into_iter();
-            refused_entries.extend(unmatched.map(|entry| ("rule_files", entry.into())));
+            rejected_entries.extend(unmatched.map(|entry| ("rule_files", entry.into())));
         }
-        self.refusals.replace(refused_objects);
+        self.rejections.replace(rejected_objects);
         let now = clock::now();
-        let mut texts = self.report_without_effect(&config, refused_entries);
+        let mut texts = self.report_without_effect(&config, rejected_entries);
         if let Some(name) = self.source.unexpanded_variable() {
             warn!(variable = name, "a variable of the configuration is not replaced without --config.expand-env");
             // This notice raises no alert, because a file written for Prometheus may mean the text literally.
@@ -298,11 +298,11 @@ impl ActiveConfig {
     fn report_without_effect(
         &self,
         config: &Config,
-        refused_entries: Vec<(&'static str, ReloadCause)>,
+        rejected_entries: Vec<(&'static str, ReloadCause)>,
     ) -> Vec<(Severity, String)> {
         let mut texts = Vec::new();
         self.metrics.unsupported.clear();
-        for (block, error) in refused_entries {
+        for (block, error) in rejected_entries {
             self.metrics.unsupported.get_or_create(&ConfigBlockLabels { block: block.to_owned() }).set(1);
             warn!(%error, "this entry of the configuration does nothing");
             texts.push((Severity::Warning, format!("{error}. This entry does nothing.")));

@@ -32,7 +32,7 @@ impl RejectedObjects {
     }
 
     /// Replaces all rejections. Logs only the reasons that are new.
-    pub(crate) fn replace(&self, refused: Vec<MonitorRejection>) {
+    pub(crate) fn replace(&self, rejected: Vec<MonitorRejection>) {
         let mut notices = self.notices.lock();
         let text = |MonitorRejection { object, reason }: &MonitorRejection| format!("{object} {reason}");
         let notice = |text: String| match notices.iter().find(|notice| notice.text == text) {
@@ -42,8 +42,8 @@ impl RejectedObjects {
                 Notice { text, since: clock::now(), severity: health::Severity::Warning }
             }
         };
-        *notices = refused.iter().map(text).map(notice).collect();
-        self.current.send_replace(refused);
+        *notices = rejected.iter().map(text).map(notice).collect();
+        self.current.send_replace(rejected);
     }
 
     /// Creates events on rejected monitoring objects, periodically and after each change.
@@ -51,8 +51,8 @@ impl RejectedObjects {
         let mut changes = self.current.subscribe();
         let mut is_logged = false;
         loop {
-            let refused = changes.borrow_and_update().clone();
-            match monitors.create_events(&refused, clock::now()).await {
+            let rejected = changes.borrow_and_update().clone();
+            match monitors.create_events(&rejected, clock::now()).await {
                 Ok(()) => is_logged = false,
                 Err(error) => {
                     if !std::mem::replace(&mut is_logged, true) {
@@ -96,7 +96,7 @@ impl ActiveConfig {
         let apply = async {
             while process::task::survive("monitoring objects", self.apply_changes(monitors)).await.is_none() {}
         };
-        tokio::join!(apply, self.refusals.create_events(monitors));
+        tokio::join!(apply, self.rejections.create_events(monitors));
     }
 
     async fn apply_changes(&self, monitors: &Monitors) {
@@ -105,11 +105,11 @@ impl ActiveConfig {
             let reloaders = self.reloaders.lock().await;
             let config = self.config();
             let objects = self.objects();
-            let mut refused = Vec::new();
+            let mut rejected = Vec::new();
             for (_, reloader) in &reloaders.0 {
-                refused.extend(reloader.apply_objects(&config, &objects).await);
+                rejected.extend(reloader.apply_objects(&config, &objects).await);
             }
-            self.refusals.replace(refused);
+            self.rejections.replace(rejected);
         }
     }
 }

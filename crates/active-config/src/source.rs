@@ -114,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_target_that_is_a_url_is_refused_with_advice() {
+    fn a_target_that_is_a_url_is_rejected_with_advice() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("a.yml");
         let job = "scrape_configs: [{job_name: a, static_configs: [{targets: ['http://a:1/metrics']}]}]";

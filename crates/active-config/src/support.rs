@@ -95,12 +95,15 @@ mod tests {
         ] {
             let text = format!("remote_write: [{{url: 'http://a', {entry}}}]");
             let config = config::parse(&text, "", &Defaults::default(), &|_| None).unwrap();
-            let refused = check_remote_write(&config, &EnvironmentProxy::default())
+            let rejected = check_remote_write(&config, &EnvironmentProxy::default())
                 .err()
                 .map(|e| e.to_string())
                 .unwrap_or_default();
             assert!(check_clients(&config, &EnvironmentProxy::default()).is_ok(), "{entry}");
-            assert!(refused.starts_with(expected) && refused.is_empty() == expected.is_empty(), "{entry}: {refused}");
+            assert!(
+                rejected.starts_with(expected) && rejected.is_empty() == expected.is_empty(),
+                "{entry}: {rejected}"
+            );
         }
     }
 

@@ -39,7 +39,7 @@ impl ActiveConfig {
         let mut waits = self.waits_for_tenants.subscribe();
         while waits.wait_for(|waits| *waits).await.is_ok() {
             tokio::time::sleep(RELOAD_INTERVAL_MIN).await;
-            let is_accepted = self.tenants_file.get().is_some_and(|file| !(file.is_refused)());
+            let is_accepted = self.tenants_file.get().is_some_and(|file| !(file.is_rejected)());
             if is_accepted && *waits.borrow() {
                 // `reload` logs its errors.
                 drop(self.reload().await);

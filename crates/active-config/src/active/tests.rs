@@ -42,14 +42,14 @@ fn source(folder: &Path) -> ConfigSource {
 }
 
 #[tokio::test]
-async fn no_reloader_applies_a_configuration_that_a_later_one_refuses() {
+async fn no_reloader_applies_a_configuration_that_a_later_one_rejects() {
     let folder = tempfile::tempdir().unwrap();
     let (reloaders, applied) = counting();
     let reloaders = reloaders.with("rules", Arc::new(WithoutRules));
     let (active, _stop) = start(source(folder.path()), "global: {}", reloaders).await;
     std::fs::write(&active.source.file, "rule_files: [a]").unwrap();
     let error = active.reload().await.unwrap_err();
-    assert!(matches!(error, ReloadError::Refused { reloader: "rules", .. }), "{error:?}");
+    assert!(matches!(error, ReloadError::Rejected { reloader: "rules", .. }), "{error:?}");
     assert_eq!((*applied.borrow(), active.config().rule_files.len(), active.metrics.successful.get()), (1, 0, 0));
 }
 
@@ -148,12 +148,13 @@ async fn a_reload_that_failed_with_the_tenants_file_is_repeated_once_that_is_cor
     let (reloaders, applied) = counting();
     let (active, _stop) = start(source(folder.path()), "", reloaders).await;
     let is_broken = Arc::new(AtomicBool::new(true));
-    let is_refused = {
+    let is_rejected = {
         let is_broken = is_broken.clone();
         move || is_broken.load(Ordering::Relaxed)
     };
-    let fails = is_refused.clone();
-    active.reload_tenants_first(move || ready(if fails() { Err("broken".into()) } else { Ok(()) }).boxed(), is_refused);
+    let fails = is_rejected.clone();
+    active
+        .reload_tenants_first(move || ready(if fails() { Err("broken".into()) } else { Ok(()) }).boxed(), is_rejected);
     std::fs::write(&active.source.file, "scrape_configs: [{job_name: a}]").unwrap();
     active.reload().await.unwrap_err();
     // The gauge, the problems, the jobs, and how often a configuration was applied.
