@@ -88,9 +88,9 @@ impl AdminClient {
                 GroupId(group)
             }
             // An earlier request can succeed although its response was lost.
-            Err(refused) => {
+            Err(rejected) => {
                 let has_begun = |group: &&Group| !is_member(group, leaving) || map.is_node_drained(leaving);
-                map.group_of(leaving).filter(has_begun).ok_or(refused)?.id()
+                map.group_of(leaving).filter(has_begun).ok_or(rejected)?.id()
             }
         };
         if !map.features().contains(Feature::Learners) {

@@ -4,13 +4,13 @@
 //! This crate rejects the removal of a voter unless most of the other voters respond. The leader validates all other
 //! changes.
 
+mod all_in_one;
 mod checks;
 mod control_plane;
 mod drain;
 mod groups;
 mod homes;
 mod ingesters;
-mod machines;
 mod recovery;
 mod status;
 #[cfg(test)]
@@ -47,7 +47,7 @@ pub enum Error {
     #[error("no ruler sent the cluster map")]
     NoMap,
     #[error("ask the ruler at {0}")]
-    Unanswered(String, #[source] Box<tonic::Status>),
+    Rpc(String, #[source] Box<tonic::Status>),
     #[error("{0} is no ruler")]
     NoRuler(String),
     #[error("there is no voter {name}; there are: {voters}")]
@@ -81,8 +81,8 @@ pub enum Error {
     BothVote { old: NodeId, new: NodeId },
     #[error("{new} has not taken the samples of {old}: name the machine that has, which `admin status` shows")]
     OtherSuccessor { old: NodeId, new: NodeId },
-    #[error("there is no machine {name}; there are: {machines}")]
-    NoMachine { name: NodeId, machines: String },
+    #[error("there is no machine {name}; there are: {nodes}")]
+    UnknownNode { name: NodeId, nodes: String },
     #[error("Restarting an ingester or a Raft voter now can cause an outage:\n  {}", .0.join("\n  "))]
     UnsafeRestart(Vec<String>),
     #[error("The cluster still needs these nodes:\n  {}", .0.join("\n  "))]

@@ -67,11 +67,11 @@ impl AdminClient {
                 Ok(GroupId(group))
             }
             // An earlier request can succeed although its response was lost.
-            Err(refused) => {
+            Err(rejected) => {
                 let map = self.snapshot().await?.map;
                 let group = map.group_of(survivor);
                 let has_begun = |group: &&Group| group.survivor().is_some_and(|left| left.node == *survivor);
-                group.filter(has_begun).map(Group::id).ok_or_else(|| refused.into())
+                group.filter(has_begun).map(Group::id).ok_or_else(|| rejected.into())
             }
         }
     }

@@ -21,12 +21,12 @@ impl AdminClient {
     /// Returns the status of the leader that has the new voter.
     pub(crate) async fn admit_voter(&self, address: &str) -> Result<StatusReply, Error> {
         let status = self.ruler_status(address).await;
-        let status = status.map_err(|e| Error::Unanswered(address.to_owned(), e.into()))?;
+        let status = status.map_err(|e| Error::Rpc(address.to_owned(), e.into()))?;
         let voter = status.voter.ok_or_else(|| Error::NoRuler(address.to_owned()))?;
         let id = voter.id;
-        let program = status.program;
+        let binary = status.program;
         let cluster = self.cluster.clone();
-        let request = AdmitVoterRequest { cluster, voter: Some(voter), by_operator: true, program };
+        let request = AdmitVoterRequest { cluster, voter: Some(voter), by_operator: true, program: binary };
         let admitted = self.request(|mut client| {
             let request = request.clone();
             async move { client.admit_voter(request).await }
@@ -41,7 +41,7 @@ impl AdminClient {
         let id = find(&status.voters, voter)?;
         let remaining: Vec<&Voter> = status.voters.iter().filter(|voter| voter.id != id).collect();
         if safety == Safety::Check {
-            self.check_majority_answers(&remaining).await?;
+            self.check_majority_responds(&remaining).await?;
         }
         let request = RemoveVoterRequest { cluster: self.cluster.clone(), id };
         let started = Instant::now();
@@ -53,7 +53,7 @@ impl AdminClient {
             });
             match response.await {
                 Ok(_) => break,
-                Err(refused @ CallError::Refused(_)) => return Err(refused.into()),
+                Err(rejected @ CallError::Refused(_)) => return Err(rejected.into()),
                 // The removal can succeed although the response was lost, for instance if the removed voter was the
                 // leader.
                 Err(CallError::Unavailable(last)) => {
@@ -80,7 +80,7 @@ impl AdminClient {
     }
 
     /// Fails unless a majority of the remaining voters responds, because they could not elect a leader otherwise.
-    async fn check_majority_answers(&self, remaining: &[&Voter]) -> Result<(), Error> {
+    async fn check_majority_responds(&self, remaining: &[&Voter]) -> Result<(), Error> {
         let mut silent = Vec::new();
         for voter in remaining {
             if let Err(status) = self.ruler_status(&voter.address).await {

@@ -50,9 +50,9 @@ impl AdminClient {
     async fn reset_voter(&self, survivor: &NodeId) -> Result<bool, Error> {
         let mut nodes = Vec::<(Voter, StatusReply)>::new();
         let mut addresses = self.addresses.clone();
-        let mut asked = 0;
-        while let Some(address) = addresses.get(asked).cloned() {
-            asked += 1;
+        let mut requested = 0;
+        while let Some(address) = addresses.get(requested).cloned() {
+            requested += 1;
             let Ok(status) = self.ruler_status(&address).await else { continue };
             addresses
                 .extend(Vec::from_iter(status.listed.iter().filter(|listed| !addresses.contains(listed)).cloned()));
@@ -90,7 +90,7 @@ impl AdminClient {
         let voters = self.status().await?.voters;
         let has_vote = |node: &NodeId| voters.iter().any(|voter| voter.name == node.as_str());
         if map.node(old).is_none() && !has_vote(old) {
-            return Err(Error::NoMachine { name: old.clone(), machines: names(map.nodes().map(|(id, _)| id)) });
+            return Err(Error::UnknownNode { name: old.clone(), nodes: names(map.nodes().map(|(id, _)| id)) });
         }
         let is_spare = map.is_node_up(old) && map.group_of(old).is_none() && !map.is_node_drained(old);
         if is_spare && !has_vote(old) && has_vote(new) {
