@@ -120,10 +120,10 @@ fn damage_is_an_error_or_changes_nothing() {
     for at in 0..whole.len() {
         assert!(Batch::from_message(whole.slice(..at), None).is_err(), "cut at {at}");
         for change in [1, 0x80, 0xff] {
-            let mut damaged = whole.to_vec();
-            damaged[at] ^= change;
-            fuzz_compact(&damaged);
-            let read = Batch::from_message(damaged.into(), None);
+            let mut corrupt = whole.to_vec();
+            corrupt[at] ^= change;
+            fuzz_compact(&corrupt);
+            let read = Batch::from_message(corrupt.into(), None);
             assert!(read.ok().is_none_or(|read| read.bytes() == batch.bytes()), "changed at {at}");
         }
     }

@@ -136,24 +136,24 @@ fn in_the_steady_state_a_sample_takes_24_bytes_and_a_section_8() {
 #[test]
 fn invalid_batches_are_rejected() {
     let good = sample_batch();
-    let refused = |change: &dyn Fn(&mut Vec<u8>)| {
+    let rejected = |change: &dyn Fn(&mut Vec<u8>)| {
         let mut bytes = good.clone();
         change(&mut bytes);
         Batch::parse(bytes.into()).err()
     };
-    assert_eq!(refused(&|b| b[0] = 1), Some(ParseError::Version(1)));
-    assert_eq!(refused(&|b| b.push(0)), Some(ParseError::Malformed("bytes after the last section")));
+    assert_eq!(rejected(&|b| b[0] = 1), Some(ParseError::Version(1)));
+    assert_eq!(rejected(&|b| b.push(0)), Some(ParseError::Malformed("bytes after the last section")));
     assert_eq!(
-        refused(&|b| b.resize(BATCH_BYTES_MAX + 1, 0)),
+        rejected(&|b| b.resize(BATCH_BYTES_MAX + 1, 0)),
         Some(ParseError::TooLong { bytes: BATCH_BYTES_MAX + 1 })
     );
     let tenant_at = 38;
-    assert_eq!(refused(&|b| b[tenant_at] = b'/'), Some(ParseError::Malformed("tenant")));
+    assert_eq!(rejected(&|b| b[tenant_at] = b'/'), Some(ParseError::Malformed("tenant")));
     let columns_at = tenant_at + "anonymous".len() + 1 + 1;
-    assert_eq!(refused(&|b| b[columns_at] |= 0x40), Some(ParseError::Kind(6)));
+    assert_eq!(rejected(&|b| b[columns_at] |= 0x40), Some(ParseError::Kind(6)));
     let id_at = columns_at + 2;
     assert_eq!(
-        refused(&|b| b[id_at] ^= 1),
+        rejected(&|b| b[id_at] ^= 1),
         Some(ParseError::Malformed("a definition's labels have another id")),
         "a definition that lies about its id must not poison a head"
     );
@@ -181,10 +181,10 @@ fn repeated_partitions_are_rejected() {
         Batch::parse(bytes.into()).map(|b| b.sections().map(|s| s.partition.0).collect::<Vec<_>>())
     };
     assert_eq!(parsed([1, 4, 9]), Ok(vec![1, 4, 9]));
-    let refused = Err(ParseError::Malformed("partitions are not in order"));
-    assert_eq!(parsed([3, 3, 5]), refused);
-    assert_eq!(parsed([3, 4, 3]), refused);
-    assert_eq!(parsed([4, 3, 5]), refused);
+    let rejected = Err(ParseError::Malformed("partitions are not in order"));
+    assert_eq!(parsed([3, 3, 5]), rejected);
+    assert_eq!(parsed([3, 4, 3]), rejected);
+    assert_eq!(parsed([4, 3, 5]), rejected);
 }
 
 /// A batch with these samples: partition, series, timestamp.
@@ -260,17 +260,17 @@ fn histograms_that_do_not_fit_into_a_chunk_are_rejected() {
     };
     assert_eq!(parsed(&histogram()), Ok(1));
     assert_eq!(parsed(&SampleValue::Histogram(Box::new(Histogram::stale()))), Ok(1));
-    let refused = Err(ParseError::Malformed("histogram"));
-    assert_eq!(parsed(&with(|h| h.schema = 9)), refused);
-    assert_eq!(parsed(&with(|h| h.schema = 0)), refused, "bounds without custom buckets");
-    assert_eq!(parsed(&with(|h| h.positive_spans[0].length = 3)), refused);
-    assert_eq!(parsed(&with(|h| h.positive_spans[0].length = u32::MAX)), refused);
-    assert_eq!(parsed(&with(|h| h.positive_spans[1].offset = -1)), refused);
-    assert_eq!(parsed(&with(|h| h.custom_values = vec![1.0])), refused);
+    let rejected = Err(ParseError::Malformed("histogram"));
+    assert_eq!(parsed(&with(|h| h.schema = 9)), rejected);
+    assert_eq!(parsed(&with(|h| h.schema = 0)), rejected, "bounds without custom buckets");
+    assert_eq!(parsed(&with(|h| h.positive_spans[0].length = 3)), rejected);
+    assert_eq!(parsed(&with(|h| h.positive_spans[0].length = u32::MAX)), rejected);
+    assert_eq!(parsed(&with(|h| h.positive_spans[1].offset = -1)), rejected);
+    assert_eq!(parsed(&with(|h| h.custom_values = vec![1.0])), rejected);
 }
 
 #[test]
-fn parsing_damaged_batches_never_panics() {
+fn parsing_corrupt_batches_never_panics() {
     harness::damaged(&[sample_batch()], 7).take(4000).for_each(|bytes| crate::fuzzing::fuzz_batch(&bytes));
 }
 
@@ -307,7 +307,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_bytes_never_panic(at in 0usize..400, byte in any::<u8>(), cut in 0usize..400) {
+    fn corrupt_bytes_never_panic(at in 0usize..400, byte in any::<u8>(), cut in 0usize..400) {
         let mut bytes = sample_batch();
         let n = bytes.len();
         bytes[at % n] = byte;
