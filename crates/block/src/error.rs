@@ -89,8 +89,8 @@ pub enum ReadError {
         #[source]
         source: io::Error,
     },
-    #[error("{file} is damaged at {offset}: {damage}")]
-    Corrupt { file: BlockFile, offset: u64, damage: BlockCorruption },
+    #[error("{file} is damaged at {offset}: {corruption}")]
+    Corrupt { file: BlockFile, offset: u64, corruption: BlockCorruption },
     #[error("meta.json is damaged")]
     Meta(#[source] serde_json::Error),
     /// Newer or much older software wrote the file.
@@ -167,8 +167,8 @@ pub enum WriteError {
     #[error("series {labels} has a chunk from {mint} to {maxt} outside of the block's range {range:?}")]
     OutsideRange { labels: Labels, mint: TimestampMs, maxt: TimestampMs, range: TimeRange },
     /// The data is not a valid chunk, or its first sample has another timestamp.
-    #[error("series {labels} has a bad chunk at {mint}: {damage}")]
-    Chunk { labels: Labels, mint: TimestampMs, damage: BlockCorruption },
+    #[error("series {labels} has a bad chunk at {mint}: {corruption}")]
+    Chunk { labels: Labels, mint: TimestampMs, corruption: BlockCorruption },
     /// Symbols must be ascending and unique.
     #[error("symbols are not in order")]
     SymbolOrder,

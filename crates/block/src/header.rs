@@ -44,7 +44,7 @@ pub enum HeaderError {
     Block(#[from] ReadError),
     /// The file is corrupt and must be recreated.
     #[error("index header {path} is damaged")]
-    Damaged { path: PathBuf },
+    Corrupt { path: PathBuf },
 }
 
 /// A block whose index header is a local file.
@@ -154,19 +154,19 @@ impl IndexHeader {
         checksums: Checksums,
     ) -> Result<IndexHeader, HeaderError> {
         let local = |source| HeaderError::Local { path: path.to_owned(), source };
-        let damaged = || HeaderError::Damaged { path: path.to_owned() };
+        let corrupt = || HeaderError::Corrupt { path: path.to_owned() };
         let len = file.len().map_err(local)?;
-        let footer_at = len.checked_sub(FOOTER_BYTES).ok_or_else(damaged)?;
+        let footer_at = len.checked_sub(FOOTER_BYTES).ok_or_else(corrupt)?;
         let stored = file.read(len - 4, 4).map_err(local)?;
         let matches = checksum(&*file, len - 4).map_err(local)?.to_le_bytes()[..] == stored[..];
         if !matches && checksums == Checksums::Compared {
-            return Err(damaged());
+            return Err(corrupt());
         }
         let footer = file.read(footer_at, FOOTER_BYTES as usize).map_err(local)?;
         let head = file.read(0, MAGIC.len()).map_err(local)?;
-        let footer = Footer::parse(&footer, footer_at).filter(|_| head[..] == MAGIC[..]).ok_or_else(damaged)?;
+        let footer = Footer::parse(&footer, footer_at).filter(|_| head[..] == MAGIC[..]).ok_or_else(corrupt)?;
         let small = |at: u64, len: u64| {
-            let len = usize::try_from(len).map_err(|_| damaged())?;
+            let len = usize::try_from(len).map_err(|_| corrupt())?;
             file.read(at, len).map_err(local)
         };
         let meta_at = MAGIC.len() as u64;
@@ -176,7 +176,7 @@ impl IndexHeader {
             ABSENT => (None, tombstones_at),
             bytes => (Some(small(tombstones_at, bytes)?), tombstones_at + bytes),
         };
-        let meta = serde_json::from_slice(&meta_bytes).map_err(|_| damaged())?;
+        let meta = serde_json::from_slice(&meta_bytes).map_err(|_| corrupt())?;
         let Footer { front, back, len, .. } = footer;
         let opened = OnceLock::new();
         let index = Arc::new(HeaderIndex { local: file, base, front, back, len, remote: remote.clone(), opened });

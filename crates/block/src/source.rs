@@ -267,8 +267,8 @@ impl OpenFile {
         Ok(OpenFile { reader, ..self.clone() })
     }
 
-    pub(crate) fn corrupt(&self, offset: u64, damage: BlockCorruption) -> ReadError {
-        ReadError::Corrupt { file: self.name, offset, damage }
+    pub(crate) fn corrupt(&self, offset: u64, corruption: BlockCorruption) -> ReadError {
+        ReadError::Corrupt { file: self.name, offset, corruption }
     }
 
     /// Verifies a checksum of data at `offset`.

@@ -143,7 +143,7 @@ pub(crate) fn select(block: &Block, request: &SelectRequest) -> Result<Vec<Serie
 /// Id, labels and the samples of each chunk.
 pub(crate) type SelectResult = Vec<(SeriesId, Labels, Vec<Samples>)>;
 
-pub(crate) fn answer(series: &[Series]) -> SelectResult {
+pub(crate) fn select_result(series: &[Series]) -> SelectResult {
     let one = |s: &Series| (s.id, s.labels.clone(), s.chunks.iter().map(samples_of).collect());
     series.iter().map(one).collect()
 }

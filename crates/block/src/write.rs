@@ -215,7 +215,7 @@ fn without_rows(labels: &Labels, chunks: &[Chunk]) -> Result<Vec<Chunk>, WriteEr
             let bad = |error| WriteError::Chunk {
                 labels: labels.clone(),
                 mint: chunk.mint,
-                damage: BlockCorruption::Chunk(error),
+                corruption: BlockCorruption::Chunk(error),
             };
             all.extend(unpack_row(chunk).map_err(bad)?);
         } else {
@@ -251,7 +251,7 @@ fn check_chunk(
     if !range.contains(mint) || !range.contains(maxt) {
         return Err(WriteError::OutsideRange { labels: labels(), mint, maxt, range });
     }
-    let bad = |damage| WriteError::Chunk { labels: labels(), mint, damage };
+    let bad = |corruption| WriteError::Chunk { labels: labels(), mint, corruption };
     if chunk.encoding == ChunkEncoding::Skeleton {
         return Err(bad(BlockCorruption::Chunk(chunkenc::DecodeError::NotAllSamples)));
     }

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use super::*;
 use crate::WriterLimits;
 use crate::source::MemoryBlock;
-use crate::testing::{answer, in_memory, open, random_series, request, select};
+use crate::testing::{in_memory, open, random_series, request, select, select_result};
 use harness::Random;
 use model::Matcher;
 
@@ -52,7 +52,7 @@ fn a_block_with_an_index_header_gives_the_same_answers() {
             let found = select(&block, &request(matchers.clone())).unwrap();
             // One read for series and one for chunks. The header of the chunk file is only read once.
             assert!(reads.load(Ordering::SeqCst) <= 3, "{} reads", reads.load(Ordering::SeqCst));
-            assert_eq!(answer(&found), answer(&select(&near, &request(matchers)).unwrap()));
+            assert_eq!(select_result(&found), select_result(&select(&near, &request(matchers)).unwrap()));
         }
     }
 }
@@ -72,8 +72,8 @@ fn damage_anywhere_in_a_header_is_detected() {
     for at in (0..whole.len()).step_by(37) {
         let mut bytes = whole.clone();
         bytes[at] ^= 0x10;
-        assert!(matches!(check(&bytes), Err(HeaderError::Damaged { .. })), "flipped at {at}");
-        assert!(matches!(check(&whole[..at]), Err(HeaderError::Damaged { .. })), "cut at {at}");
+        assert!(matches!(check(&bytes), Err(HeaderError::Corrupt { .. })), "flipped at {at}");
+        assert!(matches!(check(&whole[..at]), Err(HeaderError::Corrupt { .. })), "cut at {at}");
     }
     // A footer whose numbers do not fit together, with a valid checksum.
     let footer = whole.len() - FOOTER_BYTES as usize;
@@ -85,7 +85,7 @@ fn damage_anywhere_in_a_header_is_detected() {
             let crc = crc32c::crc32c(&bytes[..end]);
             bytes[end..].copy_from_slice(&crc.to_le_bytes());
             if bytes != whole {
-                assert!(matches!(check(&bytes), Err(HeaderError::Damaged { .. })), "number {number} is {value}");
+                assert!(matches!(check(&bytes), Err(HeaderError::Corrupt { .. })), "number {number} is {value}");
             }
         }
     }

@@ -53,8 +53,11 @@ impl Block {
             let offset = meta.reference & 0xffff_ffff;
             match encoding {
                 AGGREGATES_ENCODING => {
-                    let parsed =
-                        parse(&data).ok_or(ReadError::Corrupt { file, offset, damage: BlockCorruption::Truncated })?;
+                    let parsed = parse(&data).ok_or(ReadError::Corrupt {
+                        file,
+                        offset,
+                        corruption: BlockCorruption::Truncated,
+                    })?;
                     read[tag].chunks.push(parsed);
                 }
                 // Some versions of Thanos have left chunks without samples as they were.

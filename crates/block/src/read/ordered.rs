@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_chunk_is_an_error() {
+    fn a_corrupt_chunk_is_an_error() {
         let series = random_series(&mut Random::new(6), 20);
         let mut memory = in_memory(&series, WriterLimits::default());
         let chunks = memory.0.get_mut(&BlockFile::Segment(1)).unwrap();

@@ -106,13 +106,13 @@ impl Block {
                 for entry in together {
                     let offset = offset_of(entry);
                     let rest = &window[usize::try_from(offset - start).expect("within a window")..];
-                    let size = Page::size(rest).map_err(|error| damaged(file, offset, error))?;
+                    let size = Page::size(rest).map_err(|error| corruption_error(file, offset, error))?;
                     let beyond = if size > rest.len() { Some(file.read(offset, size as u64)?) } else { None };
                     let page = Page::parse(beyond.as_deref().unwrap_or(rest));
-                    let page = page.map_err(|error| damaged(file, offset, error))?;
+                    let page = page.map_err(|error| corruption_error(file, offset, error))?;
                     let is_in_place = matches!(file.name, BlockFile::Pages(kind, _) if kind == page.kind());
                     let visited = if is_in_place { visit(entry, page)? } else { Err(BlockCorruption::Page) };
-                    visited.map_err(|damage| file.corrupt(offset, damage))?;
+                    visited.map_err(|corruption| file.corrupt(offset, corruption))?;
                 }
                 Ok(())
             })?;
@@ -121,7 +121,7 @@ impl Block {
     }
 }
 
-fn damaged(file: &OpenFile, offset: u64, error: PageError) -> ReadError {
+fn corruption_error(file: &OpenFile, offset: u64, error: PageError) -> ReadError {
     match error {
         PageError::Header => file.corrupt(offset, BlockCorruption::Page),
         PageError::Checksum { stored, computed } => {
@@ -165,7 +165,7 @@ mod tests {
             assert!(memory.0[&BlockFile::Pages(PageKind::Integers, 1)].len() <= 12_000);
             let all = request(Vec::new());
             for block in open_mapped_and_remote(&memory) {
-                assert!(answer(&select(&block, &all).unwrap()) == naive(&series, &all));
+                assert!(select_result(&select(&block, &all).unwrap()) == naive(&series, &all));
             }
         }
     }
@@ -200,7 +200,7 @@ mod tests {
             let windows = StepWindows::new(first_end, step, count, width, SkeletonUse::Never).unwrap();
             let request = SelectRequest { samples: WantedSamples::Windows(windows), ..request(Vec::new()) };
             for block in &blocks {
-                assert_eq!(floats(answer(&select(block, &request).unwrap())), expected, "{windows:?}");
+                assert_eq!(floats(select_result(&select(block, &request).unwrap())), expected, "{windows:?}");
             }
         }
         let dense = WantedSamples::Windows(StepWindows::new(0, 70, 99, 10, SkeletonUse::Never).unwrap());
@@ -233,27 +233,27 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_or_cut_file_is_an_error_or_changes_nothing() {
+    fn a_corrupt_or_cut_file_is_an_error_or_changes_nothing() {
         let series = mixed_series(6, 10);
         let memory = in_rows(&series, Format::CompactParquet, 1 << 20);
         let all = request(Vec::new());
         for file in PageKind::ALL.map(|kind| BlockFile::Pages(kind, 1)) {
             let whole = &memory.0[&file];
-            let mut refused = 0;
+            let mut rejected = 0;
             for at in 0..whole.len() {
                 let mut flipped = whole.to_vec();
                 flipped[at] ^= 1 << (at % 8);
                 for bytes in [flipped.into(), whole.slice(..at)] {
-                    let mut damaged = memory.clone();
-                    damaged.0.insert(file, bytes);
-                    match select(&open(&damaged).unwrap(), &all) {
-                        Ok(found) => assert!(answer(&found) == naive(&series, &all), "{file} at {at}"),
-                        Err(ReadError::Corrupt { file: named, .. }) if named == file => refused += 1,
+                    let mut corrupt = memory.clone();
+                    corrupt.0.insert(file, bytes);
+                    match select(&open(&corrupt).unwrap(), &all) {
+                        Ok(found) => assert!(select_result(&found) == naive(&series, &all), "{file} at {at}"),
+                        Err(ReadError::Corrupt { file: named, .. }) if named == file => rejected += 1,
                         Err(error) => panic!("{file} at {at}: {error}"),
                     }
                 }
             }
-            assert!(refused > 200, "{file}: {refused}");
+            assert!(rejected > 200, "{file}: {rejected}");
         }
     }
 }

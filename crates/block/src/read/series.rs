@@ -209,8 +209,8 @@ impl<'a> SeriesEntry<'a> {
         symbol(&self.block.symbols, number).ok_or_else(|| self.corrupt(BlockCorruption::Symbol(number)))
     }
 
-    fn corrupt(&self, damage: BlockCorruption) -> ReadError {
-        self.block.index.corrupt(offset_of(self.series.0), damage)
+    fn corrupt(&self, corruption: BlockCorruption) -> ReadError {
+        self.block.index.corrupt(offset_of(self.series.0), corruption)
     }
 }
 

@@ -136,8 +136,8 @@ impl Block {
     }
 
     fn on_unreadable_skeletons(&self, error: &ReadError) {
-        let is_damaged = error.class() == ErrorClass::Corrupt;
-        if is_damaged {
+        let is_corrupt = error.class() == ErrorClass::Corrupt;
+        if is_corrupt {
             // The bytes may have been corrupted on their way into the cache.
             self.source.discard_cached();
         }
@@ -145,7 +145,7 @@ impl Block {
         let mut state = self.skeleton_state();
         state.file = None;
         // A local block retries at once, because checking a local folder is cheap.
-        state.is_unusable = (is_damaged || is_missing) && !self.index.is_mapped();
+        state.is_unusable = (is_corrupt || is_missing) && !self.index.is_mapped();
     }
 
     fn skeleton_state(&self) -> MutexGuard<'_, SkeletonState> {

@@ -89,7 +89,7 @@ impl PostingsTable {
         for _ in 0..count {
             let offset = stream.offset();
             let bytes = stream.entry(skip_entry)?;
-            let entry = parse_entry(&mut Cursor::new(bytes)).map_err(|damage| index.corrupt(offset, damage))?;
+            let entry = parse_entry(&mut Cursor::new(bytes)).map_err(|corruption| index.corrupt(offset, corruption))?;
             let order = || index.corrupt(offset, BlockCorruption::Order);
             let begins_name = match table.names.last() {
                 None => true,
@@ -137,7 +137,7 @@ impl PostingsTable {
         while !stream.is_at_end() {
             let offset = stream.offset();
             let bytes = stream.entry(skip_entry)?;
-            let entry = parse_entry(&mut Cursor::new(bytes)).map_err(|damage| index.corrupt(offset, damage))?;
+            let entry = parse_entry(&mut Cursor::new(bytes)).map_err(|corruption| index.corrupt(offset, corruption))?;
             if entry.name != last {
                 names += 1;
                 entry.name.clone_into(&mut last);
@@ -252,13 +252,13 @@ impl PostingsTable {
     ) -> Result<(), ReadError> {
         let offset = self.start + u64::from(self.groups[group].offset);
         index.check(offset, self.groups[group].crc, crc32c::crc32c(bytes))?;
-        let damaged = |damage| index.corrupt(offset, damage);
+        let corrupt = |corruption| index.corrupt(offset, corruption);
         let mut cursor = Cursor::new(bytes);
         let mut current: Option<Entry<'_>> = None;
         loop {
-            let next = if cursor.rest.is_empty() { None } else { Some(parse_entry(&mut cursor).map_err(damaged)?) };
+            let next = if cursor.rest.is_empty() { None } else { Some(parse_entry(&mut cursor).map_err(corrupt)?) };
             if next.as_ref().is_some_and(|entry| entry.name != name) {
-                return Err(damaged(BlockCorruption::Order));
+                return Err(corrupt(BlockCorruption::Order));
             }
             if let Some(entry) = current.take() {
                 let end = next.as_ref().map_or_else(|| self.postings_after(group), |next| next.postings);

@@ -96,7 +96,7 @@ fn written_series_are_read_sorted_by_id() {
         let block = open(&in_memory(&series, WriterLimits::default())).unwrap();
         assert_eq!(block.meta().stats.num_series, count as u64);
         let request = request(vec![]);
-        assert_eq!(answer(&select(&block, &request).unwrap()), naive(&series, &request), "{count} series");
+        assert_eq!(select_result(&select(&block, &request).unwrap()), naive(&series, &request), "{count} series");
     }
 }
 
@@ -109,7 +109,7 @@ fn small_limits_give_the_same_block_in_more_files_and_passes() {
     let segment = |n| pieces.0.get(&BlockFile::Segment(n)).map(Bytes::len);
     assert!((1..).map_while(segment).all(|bytes| bytes <= 4000));
     let all = request(vec![]);
-    assert_eq!(answer(&select(&open(&pieces).unwrap(), &all).unwrap()), naive(&series, &all));
+    assert_eq!(select_result(&select(&open(&pieces).unwrap(), &all).unwrap()), naive(&series, &all));
     let one_pass = in_memory(&series, WriterLimits { postings_per_pass: 1, ..WriterLimits::default() });
     assert_eq!(one_pass.0[&BlockFile::Index], whole.0[&BlockFile::Index]);
 }
@@ -133,7 +133,7 @@ fn matchers_ranges_and_shards_select_what_a_naive_filter_selects() {
                 [random.below(4) as usize];
             for block in &blocks {
                 let selected = select(block, &request).unwrap();
-                assert_eq!(answer(&selected), naive(&series, &request), "{:?}", request.matchers);
+                assert_eq!(select_result(&selected), naive(&series, &request), "{:?}", request.matchers);
             }
         }
     }
@@ -222,18 +222,23 @@ fn what_matched_once_is_known() {
     let block = Block::open(Arc::new(source)).unwrap().with_cache(matches.clone());
     let mut random = Random::new(57);
     for _ in 0..40 {
-        let mut asked = request(random_matchers(&mut random));
-        let ask = |asked: &SelectRequest| {
-            assert_eq!(answer(&select(&block, asked).unwrap()), naive(&series, asked), "{:?}", asked.matchers);
+        let mut requested = request(random_matchers(&mut random));
+        let query = |requested: &SelectRequest| {
+            assert_eq!(
+                select_result(&select(&block, requested).unwrap()),
+                naive(&series, requested),
+                "{:?}",
+                requested.matchers
+            );
         };
-        ask(&asked);
-        ask(&asked);
-        asked.shard = Shard { index: 1, count: 2 };
-        ask(&asked);
-        asked.tenant = TenantId::new("another").unwrap();
-        ask(&asked);
-        asked.range = TimeRange::new(TimestampMs(1_000_000), TimestampMs(1_500_000));
-        ask(&asked);
+        query(&requested);
+        query(&requested);
+        requested.shard = Shard { index: 1, count: 2 };
+        query(&requested);
+        requested.tenant = TenantId::new("another").unwrap();
+        query(&requested);
+        requested.range = TimeRange::new(TimestampMs(1_000_000), TimestampMs(1_500_000));
+        query(&requested);
     }
     let nothing = request(vec![Matcher::equal("__name__", "none")]);
     assert!(select(&block, &nothing).unwrap().is_empty());
@@ -271,8 +276,8 @@ fn reads_are_proportional_to_what_is_asked() {
     let one = &series[1300].labels;
     let matchers = one.iter().map(|l| Matcher::equal(l.name, l.value)).collect();
     assert_eq!(select(&block, &request(matchers)).unwrap().len(), 1);
-    let asking = read_bytes.load(Ordering::Relaxed);
-    assert!(opening < 60_000 && asking < 30_000 && whole > 450_000, "{opening} and {asking} of {whole}");
+    let requesting = read_bytes.load(Ordering::Relaxed);
+    assert!(opening < 60_000 && requesting < 30_000 && whole > 450_000, "{opening} and {requesting} of {whole}");
 }
 
 /// Unrelated series have the labels and values of the eight selected ones, but another name and other pods. Both
@@ -374,7 +379,7 @@ fn deleted_samples_are_left_out() {
     memory.0.insert(BlockFile::Tombstones, tombstones::encode(&stones).into());
     let request = request(vec![]);
     for block in open_mapped_and_remote(&memory) {
-        assert_eq!(answer(&select(&block, &request).unwrap()), naive(&left, &request));
+        assert_eq!(select_result(&select(&block, &request).unwrap()), naive(&left, &request));
     }
 }
 
@@ -468,7 +473,7 @@ fn everything(block: &Block) -> Result<(SelectResult, Vec<String>, Vec<Vec<Serie
         texts.extend(block.label_values(&name, &up)?);
         texts.push(name);
     }
-    Ok((answer(&select(block, &request(vec![]))?), texts, lists))
+    Ok((select_result(&select(block, &request(vec![]))?), texts, lists))
 }
 
 #[test]
@@ -477,33 +482,33 @@ fn a_flipped_bit_is_an_error_or_changes_nothing() {
     let memory = in_memory(&series, WriterLimits { segment_bytes_max: 6000, ..WriterLimits::default() });
     let expected = everything(&open(&memory).unwrap()).unwrap();
     let mut random = Random::new(73);
-    let mut refused = 0;
+    let mut rejected = 0;
     let mut unharmed = 0;
     for file in [BlockFile::Index, BlockFile::Segment(1), BlockFile::Segment(2), BlockFile::Tombstones] {
         let len = memory.0[&file].len() as u64;
         for _ in 0..if file == BlockFile::Index { 750 } else { 150 } {
-            let mut damaged = memory.clone();
-            let mut bytes = damaged.0[&file].to_vec();
+            let mut corrupt = memory.clone();
+            let mut bytes = corrupt.0[&file].to_vec();
             let at = random.below(len) as usize;
             let before = bytes[at];
             bytes[at] ^= 1 << random.below(8);
-            damaged.0.insert(file, bytes.into());
-            match open(&damaged).and_then(|block| everything(&block)) {
-                Ok(answer) => {
-                    assert_eq!(answer, expected, "{file}");
+            corrupt.0.insert(file, bytes.into());
+            match open(&corrupt).and_then(|block| everything(&block)) {
+                Ok(response) => {
+                    assert_eq!(response, expected, "{file}");
                     assert_eq!(before, 0, "{file} at {at}: only padding may change unseen");
                     unharmed += 1;
                 }
                 Err(ReadError::Corrupt { file: f, .. } | ReadError::UnknownVersion { file: f, .. }) => {
                     assert_eq!(f, file);
-                    refused += 1;
+                    rejected += 1;
                 }
                 Err(error) => panic!("{file}: {error}"),
             }
         }
     }
     // In such a small index, a fifth of the bytes is padding.
-    assert!(refused > 800 && refused + unharmed == 1200, "{refused} refused, {unharmed} unharmed");
+    assert!(rejected > 800 && rejected + unharmed == 1200, "{rejected} refused, {unharmed} unharmed");
 }
 
 #[test]
@@ -513,15 +518,15 @@ fn a_cut_file_is_an_error() {
     for file in [BlockFile::Meta, BlockFile::Index, BlockFile::Segment(1), BlockFile::Tombstones] {
         let len = memory.0[&file].len();
         for cut in (0..len).step_by((len / 150).max(1)) {
-            let mut damaged = memory.clone();
-            damaged.0.insert(file, memory.0[&file].slice(..cut));
-            assert!(open(&damaged).and_then(|block| everything(&block)).is_err(), "{file} cut at {cut}");
+            let mut corrupt = memory.clone();
+            corrupt.0.insert(file, memory.0[&file].slice(..cut));
+            assert!(open(&corrupt).and_then(|block| everything(&block)).is_err(), "{file} cut at {cut}");
         }
     }
 }
 
 #[test]
-fn any_bytes_are_read_or_refused() {
+fn any_bytes_are_read_or_rejected() {
     let series = random_series(&mut Random::new(81), 12);
     let memory = in_memory(&series, WriterLimits::default());
     let mut random = Random::new(83);
@@ -557,7 +562,7 @@ proptest! {
         let series = random_series(&mut Random::new(seed), count);
         let block = open(&in_memory(&series, WriterLimits { segment_bytes_max, postings_per_pass })).unwrap();
         let request = request(random_matchers(&mut Random::new(seed ^ 1)));
-        prop_assert_eq!(answer(&select(&block, &request).unwrap()), naive(&series, &request));
+        prop_assert_eq!(select_result(&select(&block, &request).unwrap()), naive(&series, &request));
     }
 }
 

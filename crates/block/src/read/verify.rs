@@ -47,8 +47,8 @@ pub enum VerifyError {
     Empty,
     #[error("series {0} is repeated or out of order")]
     SeriesOrder(Labels),
-    #[error("series {labels} has a chunk at {mint} that {fault}")]
-    Chunk { labels: Labels, mint: TimestampMs, fault: ChunkDefect },
+    #[error("series {labels} has a chunk at {mint} that {defect}")]
+    Chunk { labels: Labels, mint: TimestampMs, defect: ChunkDefect },
     #[error("its postings do not match the labels of its series")]
     Postings,
     #[error("the check was stopped")]
@@ -197,7 +197,7 @@ impl Verifier<'_> {
                     Ok(())
                 },
             )?;
-            checked.map_err(|fault| VerifyError::Chunk { labels: labels.clone(), mint: meta.mint, fault })?;
+            checked.map_err(|defect| VerifyError::Chunk { labels: labels.clone(), mint: meta.mint, defect })?;
             previous = Some(meta.maxt);
         }
         Ok(())
@@ -317,7 +317,7 @@ mod tests {
                 let changed = change(&memory, file, |bytes| bytes[at] ^= 1);
                 if verify(&changed, 1 << 20).is_ok() {
                     let read = select(&open(&changed).unwrap(), &all).unwrap();
-                    assert!(answer(&read) == naive(&written, &all), "{file} at {at}");
+                    assert!(select_result(&read) == naive(&written, &all), "{file} at {at}");
                 }
             }
         }

@@ -48,13 +48,13 @@ impl OpenFile {
     /// Reads the table of this compressed file. The result reads its content.
     pub(crate) fn decompressing(self) -> Result<OpenFile, ReadError> {
         let footer_at = self.len.saturating_sub(FOOTER_BYTES);
-        let damaged = |damage| self.corrupt(footer_at, damage);
-        let size = PieceTable::size(&self.read(footer_at, FOOTER_BYTES)?).map_err(damaged)?;
+        let corrupt = |corruption| self.corrupt(footer_at, corruption);
+        let size = PieceTable::size(&self.read(footer_at, FOOTER_BYTES)?).map_err(corrupt)?;
         let offset = self.len.saturating_sub(size);
         let bytes = self.read(offset, size)?;
         let (body, table_crc) = split_crc(&bytes).expect("as long as the footer");
         self.check(offset, table_crc, crc32c::crc32c(body))?;
-        let table = PieceTable::parse(body, offset).map_err(damaged)?;
+        let table = PieceTable::parse(body, offset).map_err(corrupt)?;
         let len = table.content_bytes;
         let pieces = Pieces {
             table,
@@ -164,7 +164,8 @@ impl Pieces {
         let offset = self.table.stored(piece..piece).start;
         let (frame, crc) = split_crc(stored).ok_or_else(|| file.corrupt(offset, BlockCorruption::Truncated))?;
         file.check(offset, crc, crc32c::crc32c(frame))?;
-        let content = Bytes::from(self.table.decompress(piece, frame).map_err(|damage| file.corrupt(offset, damage))?);
+        let content =
+            Bytes::from(self.table.decompress(piece, frame).map_err(|corruption| file.corrupt(offset, corruption))?);
         self.keep(file, piece, content.clone());
         Ok(content)
     }

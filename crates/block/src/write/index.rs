@@ -165,14 +165,14 @@ impl IndexWriter {
         let path = self.out.path();
         let reader = disk.open(path).map_err(|source| WriteError::Io { path: path.to_owned(), source })?;
         let file = OpenFile::new(reader, BlockFile::Index, Checksums::Compared).map_err(WriteError::ReadBack)?;
-        let room = self.postings_per_pass.max(all.len());
+        let capacity = self.postings_per_pass.max(all.len());
         let posting_count: usize = self.name_uses.values().sum();
         let mut names = std::mem::take(&mut self.name_uses).into_iter().peekable();
         // One buffer for all passes, because the allocator keeps freed ones for seconds.
-        let mut postings = Vec::with_capacity(room.min(posting_count));
+        let mut postings = Vec::with_capacity(capacity.min(posting_count));
         while let Some((first, mut taken)) = names.next() {
             let mut last = first;
-            while let Some((name, uses)) = names.next_if(|(_, uses)| taken + uses <= room) {
+            while let Some((name, uses)) = names.next_if(|(_, uses)| taken + uses <= capacity) {
                 last = name;
                 taken += uses;
             }

@@ -54,12 +54,12 @@ impl PageWriter {
 
     /// Writes a packed chunk, and returns its reference.
     pub(super) fn add(&mut self, labels: &Labels, chunk: &Chunk, format: Format) -> Result<u64, WriteError> {
-        let damaged = |error| WriteError::Chunk {
+        let corrupt = |error| WriteError::Chunk {
             labels: labels.clone(),
             mint: chunk.mint,
-            damage: BlockCorruption::Chunk(error),
+            corruption: BlockCorruption::Chunk(error),
         };
-        let (values, encoded) = PackedValues::split(&chunk.data).map_err(damaged)?;
+        let (values, encoded) = PackedValues::split(&chunk.data).map_err(corrupt)?;
         let row = |page, times| Row { page, times, first: chunk.mint, last: chunk.maxt, labels };
         let bytes = (chunk.data.len() + labels.as_packed().len()) as u64;
         let hash = xxh3_128(encoded);

@@ -14,19 +14,19 @@ use crate::testing::*;
 /// A disk that records calls and has limited space.
 struct RecordingDisk {
     calls: Arc<Mutex<Vec<String>>>,
-    room_bytes: Arc<AtomicU64>,
+    free_bytes: Arc<AtomicU64>,
 }
 
 struct RecordingFile {
     name: String,
     file: Box<dyn OutputFile>,
     calls: Arc<Mutex<Vec<String>>>,
-    room_bytes: Arc<AtomicU64>,
+    free_bytes: Arc<AtomicU64>,
 }
 
 impl RecordingDisk {
-    fn new(room_bytes: u64) -> RecordingDisk {
-        RecordingDisk { calls: Arc::default(), room_bytes: Arc::new(AtomicU64::new(room_bytes)) }
+    fn new(capacity_bytes: u64) -> RecordingDisk {
+        RecordingDisk { calls: Arc::default(), free_bytes: Arc::new(AtomicU64::new(capacity_bytes)) }
     }
 
     fn note(&self, call: &str, path: &Path) {
@@ -46,7 +46,7 @@ impl Directory for RecordingDisk {
         self.note("create", path);
         let name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
         let file = LocalDirectory.create(path)?;
-        Ok(Box::new(RecordingFile { name, file, calls: self.calls.clone(), room_bytes: self.room_bytes.clone() }))
+        Ok(Box::new(RecordingFile { name, file, calls: self.calls.clone(), free_bytes: self.free_bytes.clone() }))
     }
     fn open(&self, path: &Path) -> io::Result<Arc<dyn RangeRead>> {
         LocalDirectory.open(path)
@@ -64,8 +64,9 @@ impl Directory for RecordingDisk {
 impl OutputFile for RecordingFile {
     fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         let taken = bytes.len() as u64;
-        let room = self.room_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |room| room.checked_sub(taken));
-        room.map_err(|_| io::ErrorKind::StorageFull)?;
+        let capacity =
+            self.free_bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |capacity| capacity.checked_sub(taken));
+        capacity.map_err(|_| io::ErrorKind::StorageFull)?;
         self.file.append(bytes)
     }
     fn sync(&mut self) -> io::Result<()> {
@@ -114,27 +115,27 @@ fn a_full_disk_is_an_error_and_leaves_no_block() {
     let series = random_series(&mut Random::new(3), 50);
     let mut symbols = SymbolsBuilder::new();
     series.iter().for_each(|s| symbols.add_labels(&s.labels).unwrap());
-    let write = |room: u64, dir: &Path| -> Result<BlockMeta, WriteError> {
+    let write = |capacity: u64, dir: &Path| -> Result<BlockMeta, WriteError> {
         let symbols = Symbols::from_sorted(symbols_of(&series).iter().map(String::as_str)).unwrap();
-        let disk = Arc::new(RecordingDisk::new(room));
+        let disk = Arc::new(RecordingDisk::new(capacity));
         let mut writer = Writer::create(disk, dir, ULID, RANGE, symbols, WriterLimits::default())?;
         for one in &series {
             writer.add_series(&one.labels, &one.chunks.iter().map(|c| xor_chunk(c)).collect::<Vec<_>>())?;
         }
         writer.finish(Origin::default())
     };
-    let mut room = 0;
+    let mut capacity = 0;
     loop {
         let dir = tempfile::tempdir().unwrap();
-        match write(room, dir.path()) {
+        match write(capacity, dir.path()) {
             Ok(_) => break,
             Err(WriteError::Io { source, .. }) => assert_eq!(source.kind(), io::ErrorKind::StorageFull),
             Err(error) => panic!("{error}"),
         }
         assert!(!dir.path().join(ULID.to_string()).exists());
-        room += 2000;
+        capacity += 2000;
     }
-    assert!(room > 10_000);
+    assert!(capacity > 10_000);
 }
 
 fn symbols_of(series: &[Written]) -> Vec<String> {

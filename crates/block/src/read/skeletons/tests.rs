@@ -146,7 +146,7 @@ fn a_series_with_deleted_samples_reads_chunks() {
 }
 
 #[test]
-fn a_damaged_file_or_that_of_another_block_is_not_used() {
+fn a_corrupt_file_or_that_of_another_block_is_not_used() {
     let hourly = hourly(SkeletonUse::Summary);
     assert_eq!(kinds(&open(&files_of(&[chunks(0)], Ulid(7))), hourly), ["cccccccc"]);
     for format in [Format::Prometheus, Format::CompactParquet] {
@@ -155,9 +155,9 @@ fn a_damaged_file_or_that_of_another_block_is_not_used() {
         for at in 0..whole.len() {
             let mut flipped = whole.to_vec();
             flipped[at] ^= 1 << (at % 8);
-            for damaged in [flipped.into(), whole.slice(..at)] {
-                crate::fuzzing::fuzz_skeletons(&damaged);
-                files.0.insert(BlockFile::Skeletons, damaged);
+            for corrupt in [flipped.into(), whole.slice(..at)] {
+                crate::fuzzing::fuzz_skeletons(&corrupt);
+                files.0.insert(BlockFile::Skeletons, corrupt);
                 assert_eq!(kinds(&open(&files), hourly), ["cccccccc"], "{at}");
             }
         }

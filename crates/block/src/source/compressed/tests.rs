@@ -85,7 +85,10 @@ fn any_range_of_any_content_is_read_back() {
         };
         file.visit_many(&ranges, visit).unwrap();
         assert!(visited.into_iter().eq(ranges.iter().map(expected)), "{len} bytes");
-        assert!(matches!(file.read(file.len, 1), Err(ReadError::Corrupt { damage: BlockCorruption::Truncated, .. })));
+        assert!(matches!(
+            file.read(file.len, 1),
+            Err(ReadError::Corrupt { corruption: BlockCorruption::Truncated, .. })
+        ));
     }
 }
 
@@ -95,9 +98,9 @@ fn every_changed_byte_and_every_cut_is_damage_of_that_file() {
     for at in 0..whole.len() {
         let mut flipped = whole.clone();
         flipped[at] ^= 1 << (at % 8);
-        for damaged in [&flipped[..], &whole[..at]] {
-            crate::fuzzing::fuzz_pieces(damaged);
-            let error = open_file(damaged).and_then(|file| file.read(0, file.len)).unwrap_err();
+        for corrupt in [&flipped[..], &whole[..at]] {
+            crate::fuzzing::fuzz_pieces(corrupt);
+            let error = open_file(corrupt).and_then(|file| file.read(0, file.len)).unwrap_err();
             let text = error.into_select_error("B").to_string();
             assert!(text.contains("block B") && text.contains("index is damaged"), "{at}: {text}");
         }
@@ -113,7 +116,7 @@ fn a_piece_and_a_read_expand_no_further_than_their_limits() {
     crate::cursor::put_crc(&mut stored, table_at);
     assert!(matches!(
         open_file(&stored).unwrap().read(0, 1),
-        Err(ReadError::Corrupt { damage: BlockCorruption::Piece, .. })
+        Err(ReadError::Corrupt { corruption: BlockCorruption::Piece, .. })
     ));
 
     let file = open_file(&compress(&vec![0; 3 * PIECE], PIECE)).unwrap();
@@ -121,7 +124,7 @@ fn a_piece_and_a_read_expand_no_further_than_their_limits() {
     assert!(file.read(1, PIECE_BYTES).is_ok());
     assert!(matches!(
         file.read(0, PIECE_BYTES + 1),
-        Err(ReadError::Corrupt { damage: BlockCorruption::Expansion(_), .. })
+        Err(ReadError::Corrupt { corruption: BlockCorruption::Expansion(_), .. })
     ));
 }
 
@@ -147,7 +150,7 @@ fn a_compressed_index_is_smaller_and_gives_the_same_answers_in_no_more_requests_
             for open in opens {
                 let block = open().unwrap().with_cache(Arc::default());
                 note();
-                assert!(answer(&select(&block, request).unwrap()) == naive(&series, request));
+                assert!(select_result(&select(&block, request).unwrap()) == naive(&series, request));
                 note();
             }
         }
