@@ -131,7 +131,7 @@ impl Harness {
         self.uploads.options.blocks.metas()
     }
 
-    fn check_refused(&self, tenant: &'static str, meta: &BlockMeta, reason: &str) {
+    fn check_rejected(&self, tenant: &'static str, meta: &BlockMeta, reason: &str) {
         let before = self.entries("bucket");
         let error = self.upload(tenant, meta).unwrap_err();
         assert!(matches!(&error, transfer::Error::BlockRefused { text, .. } if text.contains(reason)), "{error}");
@@ -166,7 +166,7 @@ fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
 }
 
 #[test]
-fn a_block_that_would_expire_or_push_out_others_is_refused_unless_the_loss_is_accepted() {
+fn a_block_that_would_expire_or_push_out_others_is_rejected_unless_the_loss_is_accepted() {
     let rig = Harness::with_size(Some(40_000));
     let accepting = |loss, meta: &BlockMeta| {
         let mut connection = rig.connect("b");
@@ -174,12 +174,12 @@ fn a_block_that_would_expire_or_push_out_others_is_refused_unless_the_loss_is_ac
         transfer::upload(&connection, &rig.path(meta), meta, None, &TransferProgress::hidden()).ok()
     };
     let old = rig.block(1, 1, NOW - 101 * HOUR);
-    rig.check_refused("b", &old, "the retention of 4d4h would remove it");
+    rig.check_rejected("b", &old, "the retention of 4d4h would remove it");
     assert_eq!(accepting(AcceptedLoss::Age, &old), Some(Uploaded::Stored));
 
     let [first, second] = [2, 3].map(|name| rig.block(name, 300, NOW - HOUR));
     assert_eq!(rig.upload("a", &first).unwrap(), Uploaded::Stored);
-    rig.check_refused("b", &second, "storage.tsdb.retention.size would remove");
+    rig.check_rejected("b", &second, "storage.tsdb.retention.size would remove");
     assert_eq!(rig.upload("a", &first).unwrap(), Uploaded::Held);
     assert_eq!(accepting(AcceptedLoss::Age, &second), None);
     assert_eq!(accepting(AcceptedLoss::Any, &second), Some(Uploaded::Stored));
@@ -239,28 +239,28 @@ fn a_block_may_have_as_many_series_as_ingesters_admit() {
 }
 
 #[test]
-fn a_bad_block_is_refused_with_the_reason_and_leaves_nothing() {
+fn a_bad_block_is_rejected_with_the_reason_and_leaves_nothing() {
     let rig = Harness::new();
     let good = rig.block(1, 3, NOW - HOUR);
     let labelled = |name: &str| with_thanos(&good, |thanos| drop(thanos.labels.insert(name.into(), "b".into())));
-    rig.check_refused("a", &labelled("tenant_id"), "belongs to the tenant \"b\"");
-    rig.check_refused("a", &labelled("__org_id__"), "belongs to the tenant \"b\"");
-    rig.check_refused("a", &labelled("replica"), "external label \"replica\"");
-    rig.check_refused("a", &with_thanos(&good, |thanos| thanos.downsample.resolution = 300_000), "downsampled");
-    rig.check_refused("a", &BlockMeta { min_time: -1, ..good.clone() }, "not before 1970");
-    rig.check_refused("a", &BlockMeta { max_time: good.max_time - 1, ..good.clone() }, "outside of the block's time");
-    rig.check_refused("small", &rig.block(9, 4, NOW - HOUR), "raise the tenant's max_series of 2");
-    rig.check_refused("a", &rig.block(2, 5000, NOW - HOUR), "--web.block-upload.max-size");
-    rig.check_refused("a", &rig.block(3, 1, NOW + HOUR), "into the future");
-    rig.check_refused("a", &rig.block(4, 1, NOW + 30 * HOUR), "into the future");
+    rig.check_rejected("a", &labelled("tenant_id"), "belongs to the tenant \"b\"");
+    rig.check_rejected("a", &labelled("__org_id__"), "belongs to the tenant \"b\"");
+    rig.check_rejected("a", &labelled("replica"), "external label \"replica\"");
+    rig.check_rejected("a", &with_thanos(&good, |thanos| thanos.downsample.resolution = 300_000), "downsampled");
+    rig.check_rejected("a", &BlockMeta { min_time: -1, ..good.clone() }, "not before 1970");
+    rig.check_rejected("a", &BlockMeta { max_time: good.max_time - 1, ..good.clone() }, "outside of the block's time");
+    rig.check_rejected("small", &rig.block(9, 4, NOW - HOUR), "raise the tenant's max_series of 2");
+    rig.check_rejected("a", &rig.block(2, 5000, NOW - HOUR), "--web.block-upload.max-size");
+    rig.check_rejected("a", &rig.block(3, 1, NOW + HOUR), "into the future");
+    rig.check_rejected("a", &rig.block(4, 1, NOW + 30 * HOUR), "into the future");
     for file in ["index", "chunks/000001"] {
         let path = rig.path(&good).join(file);
         let whole = fs::read(&path).unwrap();
         let mut changed = whole.clone();
         changed[12] ^= 1;
-        for damaged in [&changed[..], &whole[..whole.len() - 5]] {
-            fs::write(&path, damaged).unwrap();
-            rig.check_refused("a", &good, file);
+        for corrupt in [&changed[..], &whole[..whole.len() - 5]] {
+            fs::write(&path, corrupt).unwrap();
+            rig.check_rejected("a", &good, file);
         }
         fs::write(&path, whole).unwrap();
     }

@@ -214,18 +214,18 @@ impl Uploads {
         let mut removed = Vec::new();
         let mut entries = self.entries.lock();
         let of_tenant = entries.entry(tenant.clone()).or_default();
-        let has_room = |others: &HashMap<Ulid, Entry>| {
+        let has_capacity = |others: &HashMap<Ulid, Entry>| {
             let bytes = others.values().filter_map(Entry::upload).map(BlockUpload::bytes).fold(0, u64::saturating_add);
             others.len() < UPLOADS_MAX && bytes <= bytes_max - upload.bytes()
         };
-        if !has_room(of_tenant) {
+        if !has_capacity(of_tenant) {
             let is_over = |entry: &Entry| entry.upload().is_none() || entry.is_idle_since(now - REPLACED_AFTER);
             removed.extend(of_tenant.extract_if(|_, entry| is_over(entry)));
         }
         if of_tenant.contains_key(&name) {
             return Err(Error::Busy);
         }
-        if !has_room(of_tenant) {
+        if !has_capacity(of_tenant) {
             return Err(Error::TooManyUploads);
         }
         of_tenant.insert(name, Entry { phase: UploadPhase::Uploading(Arc::new(upload)), last_request: now });
