@@ -173,7 +173,7 @@ impl Uploads {
 
     pub(crate) async fn held(&self, tenant: &TenantId) -> Result<Held, Error> {
         let blocks = &self.options.blocks;
-        if blocks.bucket().is_refused() {
+        if blocks.bucket().is_rejected() {
             blocks.bucket().check_binding().await?;
         }
         tokio::time::timeout(LISTING_TIMEOUT, blocks.until_refreshed()).await.map_err(|_| Error::NotReady)?;

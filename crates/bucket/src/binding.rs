@@ -26,7 +26,7 @@ use crate::{Bucket, Error, Manifest};
 pub use moving::Move;
 
 const FILE: &str = "binding.json";
-const DAMAGE_ADVICE: &str =
+const CORRUPTION_ADVICE: &str =
     "It may be deleted. Then only the newest manifest shows whether the bucket is the right one";
 /// How long after startup an unbound node waits for the leader to announce the bucket.
 const ANNOUNCEMENT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -99,7 +99,7 @@ struct State {
     /// The mark whose `mark-ID` this process has written or found.
     proven: Option<BucketMark>,
     /// When a check or a probe last got a response from the bucket.
-    answered: Option<Instant>,
+    last_response: Option<Instant>,
     local: moving::LocalBucket,
 }
 
@@ -143,7 +143,7 @@ impl Binding {
             Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(Record::default()),
             read => read.and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)),
         }
-        .map_err(|source| Error::Local { path, source: disk::with_advice(source, DAMAGE_ADVICE) })?;
+        .map_err(|source| Error::Local { path, source: disk::with_advice(source, CORRUPTION_ADVICE) })?;
         Ok(Binding(Arc::new(Inner {
             storage: storage.to_owned(),
             announcement: Box::new(announcement),
@@ -236,7 +236,7 @@ impl Binding {
                 State { announced, ..state.clone() }
             };
             let mut record = before.record.clone();
-            let verdict = self.judge(bucket, &before, &mut record).await?;
+            let verdict = self.evaluate(bucket, &before, &mut record).await?;
             let mut state = self.0.state.lock();
             // Retry if another task has bound the directory or closed a range meanwhile.
             if state.record == before.record {
@@ -249,7 +249,7 @@ impl Binding {
     }
 
     /// Binds `record` to the bucket if it is the cluster's.
-    async fn judge(&self, bucket: &Bucket, state: &State, record: &mut Record) -> Result<Verdict, Error> {
+    async fn evaluate(&self, bucket: &Bucket, state: &State, record: &mut Record) -> Result<Verdict, Error> {
         if record.cluster.is_empty() {
             return Ok(Verdict::Usable);
         }
@@ -271,7 +271,7 @@ impl Binding {
         };
         let read = read.or_else(|e| if is_proven { Ok(expected.clone()) } else { Err(e) })?;
         let has_newest = bucket.has_manifest(&record.cluster, newest).await?;
-        self.0.state.lock().answered = Some(Instant::now());
+        self.0.state.lock().last_response = Some(Instant::now());
         if state.local.moves_to(record, read.as_ref(), has_newest) {
             return Ok(Verdict::Moving);
         }
@@ -329,15 +329,15 @@ impl Binding {
     }
 
     /// Runs `probe`, unless any role of this process got a response from the bucket within `interval`.
-    pub(crate) async fn unless_answered(
+    pub(crate) async fn probe_unless_recent(
         &self,
         interval: Duration,
         probe: impl Future<Output = Result<(), Error>>,
     ) -> Result<(), Error> {
         let _probing = self.0.probing.lock().await;
-        if self.0.state.lock().answered.is_none_or(|at| at.elapsed() >= interval) {
+        if self.0.state.lock().last_response.is_none_or(|at| at.elapsed() >= interval) {
             probe.await?;
-            self.0.state.lock().answered = Some(Instant::now());
+            self.0.state.lock().last_response = Some(Instant::now());
         }
         Ok(())
     }
@@ -452,7 +452,7 @@ impl Bucket {
     }
 
     /// Whether the last check found that the cluster's blocks are in another bucket.
-    pub fn is_refused(&self) -> bool {
+    pub fn is_rejected(&self) -> bool {
         self.verdict().is_some_and(|verdict| verdict != Verdict::Usable)
     }
 
@@ -468,7 +468,7 @@ impl Bucket {
                 Some(&["the server has another bucket than the one with its history, so older samples are missing"])
             }
             Some(Verdict::Wrong { .. }) => Some(&[]),
-            _ => self.binding.as_ref()?.0.state.lock().local.answers().then_some(&[]),
+            _ => self.binding.as_ref()?.0.state.lock().local.serves_queries().then_some(&[]),
         }
     }
 

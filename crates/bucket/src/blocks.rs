@@ -24,7 +24,7 @@ use ulid::Ulid;
 use crate::foreign::FOLDERS_MAX;
 use crate::known::{BlockList, MetaRead, Retry, UnreadableMeta, foreign_labels, not_open_warning, unreadable_warning};
 use crate::permit::DeletionPermit;
-use crate::remote::{is_absent, may_pass};
+use crate::remote::{is_absent, is_transient};
 use crate::stream::merged;
 use crate::{
     BlockReaders, Bucket, DeletionsByCluster, Error, ForeignFolders, ImportOwner, OnFailure, OtherDeletions,
@@ -241,8 +241,8 @@ impl Blocks {
     /// Like [`Blocks::metas`], but includes corrupt blocks.
     pub fn all_metas(&self) -> Vec<Arc<BlockMeta>> {
         let known = self.0.known.read();
-        let damaged = known.unreadable().filter_map(|(_, block)| block.meta.as_ref());
-        known.metas().chain(damaged.filter(|meta| !foreign_labels(meta))).cloned().collect()
+        let corrupt = known.unreadable().filter_map(|(_, block)| block.meta.as_ref());
+        known.metas().chain(corrupt.filter(|meta| !foreign_labels(meta))).cloned().collect()
     }
 
     /// The blocks that queries skip because a merged block has their samples, each mapped to that block.
@@ -266,10 +266,10 @@ impl Blocks {
     }
 
     /// Corrupt blocks, with the reason. Query results lack their samples until the blocks are restored or deleted.
-    pub fn damaged(&self) -> Vec<(Ulid, String)> {
+    pub fn corrupt_blocks(&self) -> Vec<(Ulid, String)> {
         let known = self.0.known.read();
-        let damaged = known.lacking().filter(|(_, block)| block.retry == Retry::Never);
-        damaged.map(|(ulid, block)| (*ulid, block.reason.clone())).collect()
+        let corrupt = known.lacking().filter(|(_, block)| block.retry == Retry::Never);
+        corrupt.map(|(ulid, block)| (*ulid, block.reason.clone())).collect()
     }
 
     /// Deletes a block from the bucket. New queries stop using it first.
@@ -379,7 +379,7 @@ impl Blocks {
     }
 
     /// Whether no source serves the range: the head does not cover it, and none of the `wanted` blocks is open.
-    fn is_unanswered(&self, range: TimeRange, wanted: &[Arc<BlockMeta>]) -> bool {
+    fn is_unserved(&self, range: TimeRange, wanted: &[Arc<BlockMeta>]) -> bool {
         self.0.head_clock.get().is_none_or(|clock| range.maxt <= clock() - RECENT)
             && wanted.iter().all(|meta| self.opened(meta.ulid).is_none())
     }
@@ -421,11 +421,11 @@ impl Blocks {
             let wanted = this.0.known.read().wanted(&query.tenant, query.range);
             let query = Arc::new(query);
             let mut values = BTreeSet::new();
-            let mut answers = futures::stream::iter(wanted)
+            let mut responses = futures::stream::iter(wanted)
                 .map(|meta| this.read_labels(meta, query.clone(), read.clone()))
                 .buffer_unordered(THREADS_MAX);
-            while let Some(answer) = answers.next().await {
-                match answer {
+            while let Some(response) = responses.next().await {
+                match response {
                     Ok(found) => values.extend(found),
                     Err(warning) => drop(warnings.insert(warning)),
                 }
@@ -465,7 +465,7 @@ fn open_timeout(deadline: Option<Instant>) -> Duration {
 
 fn retry(e: &ReadError) -> Retry {
     match e {
-        _ if may_pass(e) => Retry::Always,
+        _ if is_transient(e) => Retry::Always,
         ReadError::Io { file, .. } if is_absent(e) => Retry::IfDeleted(*file),
         _ => Retry::Never,
     }
@@ -483,7 +483,7 @@ impl Queryable for Blocks {
         let reported = missing.clone();
         let range = request.range;
         let end = futures::stream::poll_fn(move |_| {
-            if !reported.temporary().is_empty() && this.is_unanswered(range, &wanted) {
+            if !reported.temporary().is_empty() && this.is_unserved(range, &wanted) {
                 reported.mark_outage();
             }
             Poll::<Option<Item>>::Ready(None)

@@ -147,8 +147,8 @@ impl PageCache {
             return true;
         }
         // If the page was evicted during the read, nothing is wrong with the disk.
-        let is_damaged = self.0.state.lock().slots.remove(key, slot);
-        if is_damaged {
+        let is_corrupt = self.0.state.lock().slots.remove(key, slot);
+        if is_corrupt {
             self.on_error(&read.map_or_else(|e| format!("read: {e}"), |()| "a page has a wrong checksum".to_owned()));
         }
         false

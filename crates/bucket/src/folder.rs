@@ -27,9 +27,9 @@ const CALLS_MAX: usize = 24;
 const READ_BYTES_MAX: u64 = 8 << 20;
 
 /// Timeout of a call that reads a little.
-pub(crate) const SHORT: Duration = Duration::from_secs(30);
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Timeout of a call that syncs, copies or lists many files.
-pub(crate) const LONG: Duration = Duration::from_mins(30);
+pub(crate) const LONG_TIMEOUT: Duration = Duration::from_mins(30);
 
 /// A bucket that is a folder.
 #[derive(Clone, Debug)]
@@ -93,8 +93,8 @@ impl FolderCalls {
             };
             Ok(tokio::task::spawn_blocking(holding).await?)
         };
-        let no_answer = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the folder does not answer"));
-        tokio::time::timeout(timeout, run).await.unwrap_or_else(no_answer)
+        let no_response = |_| Err(io::Error::new(io::ErrorKind::TimedOut, "the folder does not answer"));
+        tokio::time::timeout(timeout, run).await.unwrap_or_else(no_response)
     }
 
     /// Runs a future on a thread that may block. The library blocks in some of its futures, and when it closes a file.
@@ -175,11 +175,12 @@ impl fmt::Display for BoundedFolder {
 #[async_trait::async_trait]
 impl ObjectStore for BoundedFolder {
     async fn put_opts(&self, key: &Key, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        self.write(LONG, key, |files, key| async move { files.put_opts(&key, payload, options).await }).await
+        self.write(LONG_TIMEOUT, key, |files, key| async move { files.put_opts(&key, payload, options).await }).await
     }
 
     async fn put_multipart_opts(&self, key: &Key, options: PutMultipartOptions) -> Result<Box<dyn MultipartUpload>> {
-        let upload = self.write(SHORT, key, |files, key| async move { files.put_multipart_opts(&key, options).await });
+        let upload =
+            self.write(SHORT_TIMEOUT, key, |files, key| async move { files.put_multipart_opts(&key, options).await });
         Ok(Box::new(BoundedUpload { upload: Arc::new(Mutex::new(upload.await?)), calls: self.folder.calls.clone() }))
     }
 
@@ -195,7 +196,7 @@ impl ObjectStore for BoundedFolder {
                 let starts = range.clone().step_by(READ_BYTES_MAX as usize);
                 let read = move |start: u64| {
                     let part = start..end.min(start + READ_BYTES_MAX);
-                    this.call(SHORT, &key, |files, key| async move { files.get_range(&key, part).await })
+                    this.call(SHORT_TIMEOUT, &key, |files, key| async move { files.get_range(&key, part).await })
                 };
                 stream::iter(starts).then(read).boxed()
             } else {
@@ -204,30 +205,34 @@ impl ObjectStore for BoundedFolder {
             let payload = GetResultPayload::Stream(bytes);
             Ok(GetResult { payload, meta, range, attributes: Default::default(), extensions: Default::default() })
         };
-        self.call(SHORT, key, get).await
+        self.call(SHORT_TIMEOUT, key, get).await
     }
 
     fn delete_stream(&self, keys: BoxStream<'static, Result<Key>>) -> BoxStream<'static, Result<Key>> {
         let this = self.clone();
         let delete = |files: Arc<LocalFileSystem>, key: Key| async move { files.delete(&key).await.map(|()| key) };
-        keys.and_then(move |key| this.call(LONG, &key, delete)).boxed()
+        keys.and_then(move |key| this.call(LONG_TIMEOUT, &key, delete)).boxed()
     }
 
     fn list(&self, prefix: Option<&Key>) -> BoxStream<'static, Result<ObjectMeta>> {
         let list = |files: Arc<LocalFileSystem>, prefix: Key| async move {
             Ok(files.list(Some(&prefix)).collect::<Vec<_>>().await)
         };
-        self.call(LONG, &prefix.cloned().unwrap_or_default(), list).map_ok(stream::iter).try_flatten_stream().boxed()
+        self.call(LONG_TIMEOUT, &prefix.cloned().unwrap_or_default(), list)
+            .map_ok(stream::iter)
+            .try_flatten_stream()
+            .boxed()
     }
 
     async fn list_with_delimiter(&self, prefix: Option<&Key>) -> Result<ListResult> {
         let prefix = prefix.cloned().unwrap_or_default();
-        self.call(LONG, &prefix, |files, prefix| async move { files.list_with_delimiter(Some(&prefix)).await }).await
+        self.call(LONG_TIMEOUT, &prefix, |files, prefix| async move { files.list_with_delimiter(Some(&prefix)).await })
+            .await
     }
 
     async fn copy_opts(&self, from: &Key, to: &Key, options: CopyOptions) -> Result<()> {
         let to = to.clone();
-        self.write(LONG, from, |files, from| async move { files.copy_opts(&from, &to, options).await }).await
+        self.write(LONG_TIMEOUT, from, |files, from| async move { files.copy_opts(&from, &to, options).await }).await
     }
 }
 
@@ -245,7 +250,7 @@ impl BoundedUpload {
     ) -> BoxFuture<'static, Result<T>> {
         let upload = self.upload.clone();
         let calls = self.calls.clone();
-        async move { calls.run(LONG, move || call(&mut **upload.lock())).await.map_err(failed)? }.boxed()
+        async move { calls.run(LONG_TIMEOUT, move || call(&mut **upload.lock())).await.map_err(failed)? }.boxed()
     }
 }
 

@@ -115,7 +115,7 @@ impl BucketFollower {
             let state = &mut *self.state.lock().await;
             bucket.release_cache_space().await;
             if let Err(e) = bucket.check_binding().await {
-                state.notice.take_if(|_| bucket.is_refused());
+                state.notice.take_if(|_| bucket.is_rejected());
                 return Err(e);
             }
             let began_ms = now_ms();

@@ -68,7 +68,7 @@ struct StallError {
 struct ConditionRejected;
 
 /// Whether a write has failed because the server does not implement its condition.
-pub(crate) fn is_condition_refused(e: &object_store::Error) -> bool {
+pub(crate) fn is_condition_rejected(e: &object_store::Error) -> bool {
     std::iter::successors(std::error::Error::source(e), |e| e.source()).any(|e| e.is::<ConditionRejected>())
 }
 
@@ -300,7 +300,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_region_is_found_in_refusals() {
+    fn the_region_is_found_in_rejections() {
         for (error, expected) in [
             ("<Error><Code>AuthorizationHeaderMalformed</Code><Region>eu-west-1</Region></Error>", Some("eu-west-1")),
             ("the region 'us-east-1' is wrong; expecting 'fr-par'", Some("fr-par")),

@@ -326,8 +326,8 @@ impl BlockList {
                 }
                 let mut unknown = self.by_tenant.unknown().iter().map(|ulid| &self.unreadable[ulid]);
                 if unknown.len() > 0 {
-                    let are_damaged = unknown.all(|block| block.retry == Retry::Never);
-                    let warnings = if are_damaged { &mut permanent } else { &mut temporary };
+                    let are_corrupt = unknown.all(|block| block.retry == Retry::Never);
+                    let warnings = if are_corrupt { &mut permanent } else { &mut temporary };
                     warnings.add(|| OF_UNKNOWN_TENANT.to_owned());
                 }
             }

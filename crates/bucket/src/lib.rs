@@ -99,7 +99,7 @@ pub use partitions::{BlockPartitions, partitions, without_partitions};
 pub use permit::{DeletionPermit, DeletionReason};
 pub use probe::Defect;
 pub use read_only::ReadOnlyBucket;
-pub use remote::may_pass;
+pub use remote::is_transient;
 pub use retention::{ExpiryTimes, PendingRetention, Retentions, TenantRetention};
 pub use series_retention::{
     EarlierList, RetentionEntry, RetentionLists, SeriesRetentions, expired_series, note_expired_series,

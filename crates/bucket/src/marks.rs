@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
-use crate::folder::LONG;
+use crate::folder::LONG_TIMEOUT;
 use crate::store::fail;
 use crate::{Bucket, Error, ImportOwner};
 
@@ -166,7 +166,7 @@ impl Bucket {
                 Err(e) if e.kind() == std::io::ErrorKind::CrossesDevices => Ok(false),
                 renamed => renamed.and_then(|()| std::fs::File::open(root)?.sync_all()).map(|()| true),
             };
-            self.in_folder_within(LONG, rename).await
+            self.in_folder_within(LONG_TIMEOUT, rename).await
         })
     }
 
@@ -178,7 +178,7 @@ impl Bucket {
             let Some(root) = self.folder() else { return Err(Error::NotLocal) };
             let to = folder.join(ulid.to_string());
             let link = move |root: &Path| Ok(link_folder(&root.join(ulid.to_string()), &to));
-            let linked = self.in_folder_within(LONG, link).await?;
+            let linked = self.in_folder_within(LONG_TIMEOUT, link).await?;
             // A deletion begins with `meta.json`.
             if !self.has(ulid).await? {
                 return Ok(false);

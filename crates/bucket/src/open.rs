@@ -73,7 +73,7 @@ impl Blocks {
         let blocks = Arc::new(Blocks::new(bucket));
         if !is_remote
             && let Err(e) = blocks.refresh().await
-            && !blocks.bucket().is_refused()
+            && !blocks.bucket().is_rejected()
         {
             return Err(e);
         }

@@ -12,23 +12,23 @@ use crate::Bucket;
 
 const INTERVAL: Duration = Duration::from_secs(5);
 /// How long one response counts for all roles of the process. Each request costs money.
-const ANSWER_LASTS: Duration = Duration::from_secs(14);
+const RESPONSE_TTL: Duration = Duration::from_secs(14);
 const TIMEOUT: Duration = Duration::from_secs(10);
 const SILENCE_MAX: Duration = Duration::from_secs(15);
 
 impl Bucket {
     /// Requests one object every few seconds, forever. `consequence` completes "The bucket cannot be used, so …".
     pub async fn watch(self, consequence: &'static str, health: ProblemRegistry) {
-        let ask = || async {
+        let request = || async {
             let probe = async {
                 self.has(Ulid::nil()).await?;
                 self.check_folder().await
             };
-            let answer = match &self.binding {
-                Some(binding) => binding.unless_answered(ANSWER_LASTS, probe).await,
+            let response = match &self.binding {
+                Some(binding) => binding.probe_unless_recent(RESPONSE_TTL, probe).await,
                 None => probe.await,
             };
-            answer.map_err(|e| storage::chain(&e))
+            response.map_err(|e| storage::chain(&e))
         };
         // Applies the leader's announcements sooner than a role's own work would. The binding reports its own problem.
         let follow = async {
@@ -37,7 +37,7 @@ impl Bucket {
                 drop(self.ensure_binding().await);
             }
         };
-        tokio::join!(probe(ask, consequence, &health), follow);
+        tokio::join!(probe(request, consequence, &health), follow);
     }
 }
 
@@ -51,7 +51,7 @@ struct LastBucketResponse {
 }
 
 async fn probe<F: Future<Output = Result<(), String>>>(
-    ask: impl Fn() -> F,
+    request: impl Fn() -> F,
     consequence: &'static str,
     health: &ProblemRegistry,
 ) {
@@ -66,7 +66,7 @@ async fn probe<F: Future<Output = Result<(), String>>>(
             .then(|| Problem::warning(ProblemName::BucketUnreachable, "", description, advice))
     });
     loop {
-        let result = timeout(TIMEOUT, ask()).await;
+        let result = timeout(TIMEOUT, request()).await;
         if !matches!(result, Ok(Ok(()))) {
             last.send_modify(|last| last.failed_at = last.failed_at.or(Some(Instant::now())));
         }
@@ -91,7 +91,7 @@ mod tests {
     async fn a_bucket_that_hangs_is_a_problem_until_it_answers() {
         let health = ProblemRegistry::default();
         let began = Instant::now();
-        let ask = || async move {
+        let request = || async move {
             if (20..60).contains(&began.elapsed().as_secs()) { std::future::pending().await } else { Ok(()) }
         };
         let check = async {
@@ -101,7 +101,7 @@ mod tests {
             }
         };
         tokio::select! {
-            () = probe(ask, "nothing is read", &health) => unreachable!("it does not end"),
+            () = probe(request, "nothing is read", &health) => unreachable!("it does not end"),
             () = check => {}
         }
     }

@@ -139,10 +139,10 @@ fn io_error(e: object_store::Error) -> io::Error {
 
 /// Whether a read failed for a temporary reason, such as an unreachable store or too many open files, and not because
 /// of the block's content.
-pub fn may_pass(e: &ReadError) -> bool {
+pub fn is_transient(e: &ReadError) -> bool {
     use io::ErrorKind::{FileTooLarge, InvalidData, NotFound, UnexpectedEof};
-    let is_damage = |kind| matches!(kind, NotFound | UnexpectedEof | InvalidData | FileTooLarge);
-    matches!(e, ReadError::Io { source, .. } if !is_damage(source.kind()))
+    let is_corruption = |kind| matches!(kind, NotFound | UnexpectedEof | InvalidData | FileTooLarge);
+    matches!(e, ReadError::Io { source, .. } if !is_corruption(source.kind()))
 }
 
 pub(crate) fn is_absent(e: &ReadError) -> bool {

@@ -174,7 +174,7 @@ mod tests {
 
     #[test]
     fn unsupported_settings_are_rejected() {
-        let refused =
+        let rejected =
             |text: &str| stores(&s3(text), "", &|_| None).err().map(|e| storage::chain(&e)).unwrap_or_default();
         for (text, expected) in [
             ("http_config: {tls_config: {server_name: x}}", "http_config.tls_config.server_name"),
@@ -183,7 +183,7 @@ mod tests {
             ("sse_config: {type: SSE-KMS, kms_key_id: k, kms_encryption_context: {a: b}}", "kms_encryption_context"),
             ("sse_config: {type: SSE-C, encryption_key: /nowhere}", "read /nowhere: No such file"),
         ] {
-            let error = refused(&format!("endpoint: e, {text}"));
+            let error = rejected(&format!("endpoint: e, {text}"));
             assert!(error.contains(expected), "{text}: {error}");
         }
     }

@@ -19,8 +19,8 @@ use ulid::Ulid;
 
 use crate::client::{BucketClients, ClientError};
 use crate::create;
-use crate::folder::{BoundedFolder, FolderBucket, FolderCalls, LONG, SHORT};
-use crate::http::is_condition_refused;
+use crate::folder::{BoundedFolder, FolderBucket, FolderCalls, LONG_TIMEOUT, SHORT_TIMEOUT};
+use crate::http::is_condition_rejected;
 use crate::marks::DELETION_MARK;
 use crate::permit::{DeletionPermit, DeletionReason};
 use crate::remote::{RemoteReads, is_absent};
@@ -232,7 +232,7 @@ impl Bucket {
         &self,
         call: impl FnOnce(&Path) -> std::io::Result<T> + Send + 'static,
     ) -> Result<T, Error> {
-        self.in_folder_within(SHORT, call).await
+        self.in_folder_within(SHORT_TIMEOUT, call).await
     }
 
     pub(crate) async fn in_folder_within<T: Send + 'static>(
@@ -346,7 +346,7 @@ impl Bucket {
                 }
                 std::fs::File::open(bucket)?.sync_all().map(|()| true)
             };
-            if !self.is_remote() && !self.is_mirrored() && self.in_folder_within(LONG, rename).await? {
+            if !self.is_remote() && !self.is_mirrored() && self.in_folder_within(LONG_TIMEOUT, rename).await? {
                 return Ok(());
             }
             self.upload(folder, ulid).await.map(drop)
@@ -396,7 +396,7 @@ impl Bucket {
     }
 
     /// Names of all blocks, including those that are being uploaded or deleted.
-    pub async fn names(&self) -> Result<BTreeSet<Ulid>, Error> {
+    pub async fn block_ids(&self) -> Result<BTreeSet<Ulid>, Error> {
         Ok(self.top_folders().await?.iter().filter_map(|name| name.parse().ok()).collect())
     }
 
@@ -504,7 +504,7 @@ impl Bucket {
             }
             // A local directory also keeps empty folders, and files of uploads that were killed, which listings do not
             // show.
-            self.in_folder_within(LONG, move |folder| remove_folder(&folder.join(ulid.to_string()))).await
+            self.in_folder_within(LONG_TIMEOUT, move |folder| remove_folder(&folder.join(ulid.to_string()))).await
         })
     }
 
@@ -562,7 +562,7 @@ impl Bucket {
         }
         let options = PutOptions { mode: PutMode::Create, ..PutOptions::default() };
         let created = self.store.put_opts(key, PutPayload::from(content.clone()), options).await;
-        if created.as_ref().is_err_and(is_condition_refused) {
+        if created.as_ref().is_err_and(is_condition_rejected) {
             return self.store.put(key, PutPayload::from(content)).await.map(drop);
         }
         let Some(FolderBucket { path, calls, .. }) = &self.folder else { return created.map(drop) };
@@ -570,7 +570,7 @@ impl Bucket {
             return created.map(drop);
         }
         let path = path.join(key.as_ref());
-        calls.run(LONG, move || create::create(&path, &content)).await.flatten().map_err(|e| {
+        calls.run(LONG_TIMEOUT, move || create::create(&path, &content)).await.flatten().map_err(|e| {
             let path = key.to_string();
             let is_there = e.kind() == std::io::ErrorKind::AlreadyExists;
             let source = Box::new(e);
@@ -590,7 +590,7 @@ impl Bucket {
             let key = Bucket::manifest_key(&manifest.cluster, manifest.group, manifest.start);
             let mut attempt = 1;
             loop {
-                let refused = match self.create(&key, manifest.write()).await {
+                let rejected = match self.create(&key, manifest.write()).await {
                     Ok(_) => return Ok(CreateOutcome::Ours),
                     Err(e @ object_store::Error::AlreadyExists { .. }) => e,
                     Err(e) => return Err(fail("create", &key)(e)),
@@ -606,7 +606,7 @@ impl Bucket {
                         tokio::time::sleep(CREATE_BACKOFF * 2u32.pow(attempt - 1)).await;
                         attempt += 1;
                     }
-                    None => return Err(fail("create", &key)(refused)),
+                    None => return Err(fail("create", &key)(rejected)),
                 }
             }
         })

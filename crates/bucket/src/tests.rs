@@ -235,7 +235,7 @@ async fn meta_json_is_put_last_and_deleted_first() {
     };
     assert_eq!(files("put"), ["chunks/000001", "index", "tombstones", "meta.json"]);
     assert!(bucket.has(ulid).await.unwrap());
-    assert_eq!(bucket.names().await.unwrap(), [ulid].into());
+    assert_eq!(bucket.block_ids().await.unwrap(), [ulid].into());
     bucket.delete(crate::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
     assert_eq!(files("delete")[0], "meta.json");
     assert_eq!((files("delete").len(), store.inner.keys().await), (4, names(&[])));
@@ -379,21 +379,21 @@ async fn a_folder_that_has_vanished_is_no_empty_bucket() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_block_stays_unreadable_while_others_answer() {
+async fn a_corrupt_block_stays_unreadable_while_others_answer() {
     let folder = tempfile::tempdir().unwrap();
     let bucket = Bucket::local(folder.path()).unwrap();
     let blocks = Blocks::new(bucket.clone());
     let [early, late, good] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await, put(&bucket, 0, "c").await];
     // One block cannot be opened. The other has a corrupt chunk, which only shows when it is read.
-    let damage = |ulid: Ulid, file: &str| {
+    let corruption = |ulid: Ulid, file: &str| {
         let file = folder.path().join(ulid.to_string()).join(file);
         let mut bytes = std::fs::read(&file).unwrap();
         let at = bytes.len() - 2;
         bytes[at] ^= 1;
         std::fs::write(&file, bytes).unwrap();
     };
-    damage(early, "index");
-    damage(late, "chunks/000001");
+    corruption(early, "index");
+    corruption(late, "chunks/000001");
     blocks.refresh().await.unwrap();
     assert_eq!(blocks.unreadable(), [], "nothing was read yet");
     assert!(matches!(read(&blocks).await, Err(SelectError::Unreadable { .. })), "a query is begun again without it");
@@ -403,7 +403,7 @@ async fn a_damaged_block_stays_unreadable_while_others_answer() {
         assert!(named.len() == 2 && [early, late].iter().all(|u| named.iter().any(|m| m.contains(&u.to_string()))));
         blocks.refresh().await.unwrap();
     }
-    assert_eq!((missing_for_now(&blocks), blocks.damaged().len()), (0, 2), "they fail no rule");
+    assert_eq!((missing_for_now(&blocks), blocks.corrupt_blocks().len()), (0, 2), "they fail no rule");
     assert_eq!(blocks.metas().iter().map(|m| m.ulid).collect::<Vec<_>>(), [good]);
     // Queries about other times do not miss them.
     let later = TimeRange::new(TimestampMs(HOURS_2), TimestampMs(2 * HOURS_2));
@@ -446,7 +446,7 @@ async fn a_block_that_could_not_be_opened_for_a_moment_comes_back() {
     for _ in 0..2 {
         blocks.refresh().await.unwrap();
         assert_eq!((read(&blocks).await.unwrap().len(), missing(&blocks).len()), (0, 1));
-        assert_eq!((missing_for_now(&blocks), blocks.damaged().len()), (1, 0));
+        assert_eq!((missing_for_now(&blocks), blocks.corrupt_blocks().len()), (1, 0));
     }
     std::fs::remove_dir(&index).unwrap();
     std::fs::rename(&away, &index).unwrap();
@@ -595,24 +595,24 @@ async fn an_upload_in_progress_is_not_reported_as_missing() {
 async fn a_block_deleted_by_others_is_reported_as_missing_until_the_next_refresh() {
     let store = RecordingStore::new();
     let bucket = Bucket::of_store(store.clone());
-    let [deleted, damaged] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await];
+    let [deleted, corrupt] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await];
     let blocks = Blocks::new(bucket);
     blocks.refresh().await.unwrap();
     // One block was deleted in part; another lost a file.
     store.inner.delete_one(&format!("{deleted}/meta.json")).await;
     store.inner.delete_one(&format!("{deleted}/chunks/000001")).await;
-    store.inner.delete_one(&format!("{damaged}/chunks/000001")).await;
+    store.inner.delete_one(&format!("{corrupt}/chunks/000001")).await;
     while read(&blocks).await.is_err() {}
     assert_eq!(missing(&blocks).len(), 2);
     for _ in 0..2 {
         blocks.refresh().await.unwrap();
         let named = missing(&blocks);
-        assert!(named.len() == 1 && named[0].contains(&damaged.to_string()), "{named:?}");
+        assert!(named.len() == 1 && named[0].contains(&corrupt.to_string()), "{named:?}");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_block_whose_file_was_away_between_two_refreshes_is_not_damaged() {
+async fn a_block_whose_file_was_away_between_two_refreshes_is_not_corrupt() {
     let store = RecordingStore::new();
     let bucket = Bucket::of_store(store.clone());
     let key = Key::from(format!("{}/chunks/000001", put(&bucket, 0, "a").await));
@@ -623,7 +623,7 @@ async fn a_block_whose_file_was_away_between_two_refreshes_is_not_damaged() {
     assert_eq!(missing(&blocks).len(), 1);
     store.inner.put(&key, bytes.into()).await.unwrap();
     blocks.refresh().await.unwrap();
-    assert_eq!((read(&blocks).await.unwrap().len(), blocks.damaged()), (1, Vec::new()));
+    assert_eq!((read(&blocks).await.unwrap().len(), blocks.corrupt_blocks()), (1, Vec::new()));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -677,8 +677,8 @@ struct Moto {
 
 impl Moto {
     fn start() -> Option<Moto> {
-        let program = harness::peer::find("MOTO_SERVER").unwrap()?;
-        let mut command = Command::new(program);
+        let binary = harness::peer::find("MOTO_SERVER").unwrap()?;
+        let mut command = Command::new(binary);
         command.args(["-H", "127.0.0.1", "-p", "0"]).env("PYTHONUNBUFFERED", "1");
         let mut child = command.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
         // " * Running on http://127.0.0.1:12345"
@@ -744,9 +744,9 @@ fn create_bucket(endpoint: &str) {
     // Unsigned, which moto accepts.
     write!(stream, "PUT /blocks HTTP/1.1\r\nHost: {endpoint}\r\nContent-Length: 0\r\nConnection: close\r\n\r\n")
         .unwrap();
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 200"), "{response}");
 }
 
 #[test]

@@ -103,7 +103,7 @@ pub(crate) async fn import_new(
     }
     let last_segment = crate::log::last_segment(storage)?;
     let is_empty_log_new = contents.log.is_none() && last_segment.is_some() && last_segment != record.last_segment;
-    let is_listed = !blocks.bucket().is_remote() && !blocks.bucket().is_refused();
+    let is_listed = !blocks.bucket().is_remote() && !blocks.bucket().is_rejected();
     let arrivals = Arrivals {
         storage,
         blocks,

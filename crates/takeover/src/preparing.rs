@@ -84,7 +84,7 @@ async fn store(
     // An import keeps blocks in `uploads/` until the object store has them.
     for folder in [storage.join("uploads"), blocks].into_iter().filter(|folder| folder.is_dir()) {
         let local = Bucket::local(&folder)?;
-        for block in local.names().await? {
+        for block in local.block_ids().await? {
             if local.has(block).await? && !bucket.has(block).await? {
                 bucket.upload(&folder.join(block.to_string()), block).await?;
             }

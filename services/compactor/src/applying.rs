@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 use block::{Block, BlockMeta};
-use bucket::{StoredDeletion, applied_deletions, may_pass, tenant_of};
+use bucket::{StoredDeletion, applied_deletions, is_transient, tenant_of};
 use cluster::Deletion;
 use compaction::CompactionJob;
 use deletions::DeletedRange;
@@ -140,7 +140,7 @@ impl Compactor {
         let found = match tokio::task::spawn_blocking(find).await {
             Ok(Ok(found)) => found,
             Ok(Err(e)) => {
-                if !may_pass(&e) {
+                if !is_transient(&e) {
                     self.skip(meta.ulid, chain(&e));
                 }
                 return open;

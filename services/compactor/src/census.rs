@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use block::{Block, BlockMeta, ReadError};
-use bucket::{Bucket, may_pass};
+use bucket::{Bucket, is_transient};
 use model::{DurationMs, TimestampMs};
 use storage::chain;
 use tracing::warn;
@@ -114,7 +114,7 @@ impl Censuses {
         let take = move || Census::take(&Block::open_known(source, opened)?, &change);
         let census = match tokio::task::spawn_blocking(take).await.ok()? {
             Ok(census) => Some(Arc::new(census)),
-            Err(e) if may_pass(&e) => return None,
+            Err(e) if is_transient(&e) => return None,
             Err(e) => {
                 warn!(block_ulid = %meta.ulid, error = chain(&e), "block cannot be read, and keeps its expired series");
                 None

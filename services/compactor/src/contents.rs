@@ -143,7 +143,7 @@ impl BackupSource {
             return Err(ContentsError::UnknownBlock);
         }
         metas.retain(|meta| bucket::belongs(meta, tenant) && !bucket::is_downsampled(meta));
-        let damaged: BTreeSet<_> = self.blocks.damaged().into_iter().map(|(ulid, _)| ulid).collect();
+        let damaged: BTreeSet<_> = self.blocks.corrupt_blocks().into_iter().map(|(ulid, _)| ulid).collect();
         let all = metas.iter().map(|meta| &**meta);
         let superseded = bucket::superseded(all.clone().filter(|meta| !damaged.contains(&meta.ulid)), all);
         metas.retain(|meta| !superseded.contains_key(&meta.ulid));

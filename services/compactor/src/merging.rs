@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta, Format};
-use bucket::{BegunUpload, may_pass, tenant_of};
+use bucket::{BegunUpload, is_transient, tenant_of};
 use compaction::{BlockMerge, CompactionJob, Limits, MergeCandidate, MergeError, plan};
 use model::{DurationMs, Labels, TimestampMs};
 use tracing::{info, warn};
@@ -244,7 +244,7 @@ pub fn space(path: &Path) -> std::io::Result<(u64, u64)> {
 /// The block without which the others can be merged.
 fn damaged_block(e: &MergeError) -> Option<Ulid> {
     match e {
-        MergeError::Read { block, source } if !may_pass(source) => Some(*block),
+        MergeError::Read { block, source } if !is_transient(source) => Some(*block),
         _ => e.damaged_block(),
     }
 }

@@ -215,7 +215,7 @@ impl RangeCloser {
         self.ingester.set_held_ranges(&held, began);
         let outcome = match self.blocks.bucket().ensure_binding().await {
             Ok(()) => self.close_all(&mut closing).await,
-            Err(e) if self.blocks.bucket().is_refused() => return Err(e.into()),
+            Err(e) if self.blocks.bucket().is_rejected() => return Err(e.into()),
             Err(e) => Err(e.into()),
         };
         if let Some(foreign) = closing.core.foreign() {

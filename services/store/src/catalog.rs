@@ -8,7 +8,7 @@ use std::time::Duration;
 use block::{Block, BlockMeta, BlockSource, ReadCache, ReadError};
 use bucket::{
     BlockReaders, Bucket, BucketFollower, BucketTenancy, ManifestBlock, OtherDeletions, belongs, foreign_labels,
-    imported_block, is_downsampled, may_pass,
+    imported_block, is_downsampled, is_transient,
 };
 use cluster::GroupId;
 use futures::StreamExt;
@@ -129,7 +129,7 @@ impl Catalog {
                 Ok(Some(meta)) => self.known.lock().add(ulid, Arc::new(meta)),
                 Err(e) => {
                     let unreadable =
-                        UnreadableStoreBlock { meta: None, reason: storage::chain(&e), retry: may_pass(&e) };
+                        UnreadableStoreBlock { meta: None, reason: storage::chain(&e), retry: is_transient(&e) };
                     self.mark_unreadable(ulid, unreadable);
                 }
             }
@@ -214,7 +214,7 @@ impl Catalog {
         let cluster = (self.cluster)();
         let tenancy = self.bucket.tenancy();
         let known = self.known.lock();
-        let age = known.listed_at.filter(|_| !self.bucket.is_refused())?.elapsed();
+        let age = known.listed_at.filter(|_| !self.bucket.is_rejected())?.elapsed();
         let entry = |ulid: Ulid, meta: Option<&BlockMeta>, unreadable: Option<String>| IndexEntry {
             block: ulid.0,
             origin: meta.and_then(|meta| origin(meta, cluster.as_deref()?)),
@@ -403,7 +403,7 @@ impl Catalog {
         let (meta, is_first) = {
             let mut known = self.known.lock();
             let failures = known.failures.entry(ulid).or_default();
-            *failures += u32::from(!may_pass(e));
+            *failures += u32::from(!is_transient(e));
             let is_first = *failures <= 1;
             let open = || known.open.get(&ulid).map(|open| Arc::new(open.block.meta().clone()));
             let before = || known.unreadable().get(&ulid)?.meta.clone();

@@ -50,7 +50,7 @@ pub(super) enum LocalBucket {
 }
 
 impl LocalBucket {
-    pub(super) fn answers(&self) -> bool {
+    pub(super) fn serves_queries(&self) -> bool {
         matches!(self, LocalBucket::Source { .. })
     }
 
@@ -63,7 +63,7 @@ impl LocalBucket {
         // return to such a bucket.
         let mut own = record.local.iter().chain(&record.moved_to).chain(&record.moved_earlier);
         let is_known = found.is_none_or(|found| own.any(|mark| mark == found));
-        self.answers() && is_known && !is_moved
+        self.serves_queries() && is_known && !is_moved
     }
 
     pub(super) fn on_bound(&self, record: &mut Record) {
@@ -145,13 +145,13 @@ impl Binding {
             let is_bound = match record.mark {
                 Some(_) => record.local.is_some() && local.mark(cluster).await? == record.local,
                 // Version 0.4 has no marks. If it has closed no range, its blocks were imported.
-                None => record.newest.is_some() || !local.names().await?.is_empty(),
+                None => record.newest.is_some() || !local.block_ids().await?.is_empty(),
             };
             if is_bound && local.has_manifest(cluster, record.newest).await? {
                 binding.set_local(LocalBucket::Source { bucket: local.clone(), error: None });
                 return Ok((binding.clone(), Some(Move { binding, blocks: Blocks::load(local).await? })));
             }
-            if !local.names().await?.is_empty() {
+            if !local.block_ids().await?.is_empty() {
                 binding.set_local(LocalBucket::LeftBehind);
             }
             Ok((binding, None))
@@ -266,7 +266,7 @@ impl Move {
 }
 
 async fn copy_history(local: &Bucket, to: &Bucket, cluster: &str) -> Result<(), Error> {
-    let names = local.names().await?;
+    let names = local.block_ids().await?;
     info!(blocks = names.len(), "copying the local bucket to the object store");
     let names = futures::stream::iter(names).map(Ok);
     names.try_for_each_concurrent(COPIES_AT_ONCE, |ulid| copy_block(local, to, ulid)).await?;
@@ -310,14 +310,14 @@ async fn delete_outdated_copies(local: &Bucket, to: &Bucket, cluster: &str) -> R
     let notes = list(local, &format!("closed/{cluster}/emptied")).await?;
     let emptied: BTreeSet<Ulid> =
         notes.iter().filter_map(|note| note.location.filename()?.strip_suffix(".json")?.parse().ok()).collect();
-    let kept = local.names().await?;
+    let kept = local.block_ids().await?;
     // The sources of the local blocks, each with its tenant.
     let mut held = BTreeSet::new();
     for ulid in &kept {
         let Some(meta) = local.readable_meta(*ulid).await? else { continue };
         held.extend(sources(&meta).iter().map(|source| (tenant_of(&meta).to_owned(), *source)));
     }
-    for ulid in &to.names().await? - &kept {
+    for ulid in &to.block_ids().await? - &kept {
         let Some(meta) = to.readable_meta(ulid).await? else { continue };
         let is_own = written_by(&meta) == Some(cluster);
         let is_held = |source: Ulid| is_own && held.contains(&(tenant_of(&meta).to_owned(), source));

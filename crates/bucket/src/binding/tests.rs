@@ -103,7 +103,7 @@ async fn the_newest_manifest_binds_where_no_mark_is_and_an_unreadable_mark_is_no
     std::fs::remove_file(&proof).unwrap();
     let (bucket, _) = site.start("first", Some(1)).await;
     let error = bucket.check_binding().await.unwrap_err().to_string();
-    assert!(error.contains("may be deleted") && !bucket.is_refused(), "{error}");
+    assert!(error.contains("may be deleted") && !bucket.is_rejected(), "{error}");
     std::os::unix::fs::symlink(&proof, &proof).unwrap();
     assert_eq!(bucket.check_binding().await.unwrap_err().to_string(), error, "a failing proof hides no error");
     std::fs::remove_file(&proof).unwrap();
@@ -178,7 +178,7 @@ async fn a_move_can_be_undone_or_redirected_until_its_delay_ends() {
         site.close(&site.move_to("store", 2).await.0, 3).await;
         site.close(&site.start("data/bucket", Some(3)).await.0, 4).await;
         let (store, moving) = site.move_to("store", 4).await;
-        assert_eq!(store.names().await.unwrap(), [1, 2, 3, 4].map(Ulid).into());
+        assert_eq!(store.block_ids().await.unwrap(), [1, 2, 3, 4].map(Ulid).into());
         assert_eq!(store.closed_ranges(CLUSTER, 0).await.unwrap(), [1, 2, 3, 4].into());
         assert!(site.passes("store", Some(4)).await, "a restart copies nothing again");
         moving.mirror(DurationMs(1)).await;
@@ -207,7 +207,7 @@ async fn a_start_with_a_mistyped_bucket_after_a_move_can_be_corrected() {
     site.close(&site.move_to("store", 1).await.0, 2).await;
     site.close(&site.move_to("mistyped", 2).await.0, 3).await;
     let (store, moving) = site.move_to("store", 3).await;
-    assert_eq!(store.names().await.unwrap(), [1, 2, 3].map(Ulid).into());
+    assert_eq!(store.block_ids().await.unwrap(), [1, 2, 3].map(Ulid).into());
     moving.mirror(DurationMs(1)).await;
     assert!(site.passes("store", Some(3)).await && !site.passes("mistyped", Some(3)).await);
 }
@@ -242,7 +242,7 @@ async fn a_second_move_brings_no_block_back_whose_samples_were_deleted_after_the
     local.delete(crate::DeletionReason::Unlisted.permit(Ulid(2))).await.unwrap();
     local.check_binding().await.unwrap();
     let (store, _) = site.move_to("store", 3).await;
-    assert_eq!(store.names().await.unwrap(), [2, 3].map(Ulid).into());
+    assert_eq!(store.block_ids().await.unwrap(), [2, 3].map(Ulid).into());
 }
 
 /// A folder with a block that `cluster` has merged from the blocks 1 and 2.
@@ -274,7 +274,7 @@ async fn a_second_move_deletes_a_merged_block_that_only_the_object_store_has() {
     local.delete(crate::DeletionReason::Unlisted.permit(Ulid(1))).await.unwrap();
     local.check_binding().await.unwrap();
     let (store, _) = site.move_to("store", 2).await;
-    assert_eq!(store.names().await.unwrap(), [2, 9].map(Ulid).into());
+    assert_eq!(store.block_ids().await.unwrap(), [2, 9].map(Ulid).into());
 }
 
 #[tokio::test]

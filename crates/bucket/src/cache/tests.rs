@@ -179,7 +179,7 @@ fn concurrent_random_reads_are_right_whatever_the_size_of_the_cache() {
 }
 
 #[test]
-fn a_damaged_page_is_fetched_again() {
+fn a_corrupt_page_is_fetched_again() {
     let (_folder, cache) = open(100);
     let remote = Remote::new(0);
     let file = remote.through(&cache);

@@ -69,7 +69,7 @@ async fn azure_satisfies_the_contract() {
 }
 
 #[tokio::test]
-async fn unusable_settings_of_a_cloud_are_refused_at_the_start() {
+async fn unusable_settings_of_a_cloud_are_rejected_at_the_start() {
     let key = format!("AccountKey={KEY}");
     let gcs = |more: &str| format!("type: GCS\nconfig: {{bucket: b, {more}}}");
     for (text, expected) in [
@@ -94,9 +94,9 @@ impl Drop for Azurite {
 
 impl Azurite {
     /// Also returns the URL of the account.
-    fn start(program: &str, folder: &std::path::Path) -> (Azurite, String) {
+    fn start(binary: &str, folder: &std::path::Path) -> (Azurite, String) {
         let port = harness::free_port().unwrap().to_string();
-        let mut command = Command::new(program);
+        let mut command = Command::new(binary);
         command.args(["--blobHost", "127.0.0.1", "--blobPort", &port, "--inMemoryPersistence", "--silent"]);
         command.arg("--disableTelemetry").env("AZURITE_ACCOUNTS", format!("account:{KEY}")).current_dir(folder);
         let mut azurite = Azurite(command.stdout(Stdio::piped()).spawn().unwrap());
@@ -120,12 +120,12 @@ async fn create_container(url: &str) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn azurite_satisfies_the_contract() {
-    let Some(program) = harness::variable("NARTHEX_AZURITE") else { return harness::skip("Azurite (NARTHEX_AZURITE)") };
+    let Some(binary) = harness::variable("NARTHEX_AZURITE") else { return harness::skip("Azurite (NARTHEX_AZURITE)") };
     let folder = tempfile::tempdir().unwrap();
-    let (_azurite, url) = Azurite::start(&program, folder.path());
+    let (_azurite, url) = Azurite::start(&binary, folder.path());
     let wrong = open(&azure(&url, "AccountKey=d3Jvbmc=", ""), &[]).unwrap();
     create_container(&url).await;
-    assert!(wrong.names().await.is_err(), "the emulator checks signatures");
+    assert!(wrong.block_ids().await.is_err(), "the emulator checks signatures");
     for prefix in ["", "a/b"] {
         let bucket = open(&azure(&url, &format!("AccountKey={KEY}"), prefix), &[]).unwrap();
         check_bucket(&bucket).await;

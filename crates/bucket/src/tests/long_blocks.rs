@@ -181,7 +181,7 @@ async fn chunks_that_are_larger_than_the_index_suggests_stay_within_the_budget()
 }
 
 #[tokio::test]
-async fn too_many_series_and_too_large_a_series_are_refused_before_any_chunk_is_fetched() {
+async fn too_many_series_and_too_large_a_series_are_rejected_before_any_chunk_is_fetched() {
     let block = LongBlock::write(2, &chunks(HOURS, 2000), Format::Prometheus);
     for (series_max, expected) in [(1, "more than 1 series"), (2, "more than the 2 MiB that --memory.limit allows")] {
         let (samples, counts) =

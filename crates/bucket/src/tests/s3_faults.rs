@@ -34,12 +34,13 @@ async fn a_small_block_takes_three_requests() {
     let (mock, blocks) = with_blocks(&["a", "b"]).await;
     blocks.refresh().await.unwrap();
     assert_eq!(read(&blocks).await.unwrap().len(), 2);
-    let mut asked: Vec<String> = mock.take_requests().into_iter().map(|r| format!("{} {}", r.method, r.key)).collect();
-    asked.sort_unstable();
+    let mut requested: Vec<String> =
+        mock.take_requests().into_iter().map(|r| format!("{} {}", r.method, r.key)).collect();
+    requested.sort_unstable();
     let ulids: Vec<Ulid> = blocks.metas().iter().map(|meta| meta.ulid).collect();
     let of_block = |ulid: &Ulid| ["chunks/000001", "index", "meta.json"].map(|file| format!("GET {ulid}/{file}"));
     let expected: Vec<String> = ["GET ".to_owned()].into_iter().chain(ulids.iter().flat_map(of_block)).collect();
-    assert_eq!(asked, expected, "the list, and of each block every file but its tombstones once");
+    assert_eq!(requested, expected, "the list, and of each block every file but its tombstones once");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -159,8 +160,8 @@ async fn the_region_is_learned_once() {
     mock.change(|nature| nature.region = Some("eu-west-1".to_owned()));
     blocks.refresh().await.unwrap();
     assert_eq!(read(&blocks).await.unwrap().len(), 1);
-    let refused = mock.take_requests().into_iter().filter(|r| r.header("authorization").contains("us-east-1")).count();
-    assert_eq!(refused, 1);
+    let rejected = mock.take_requests().into_iter().filter(|r| r.header("authorization").contains("us-east-1")).count();
+    assert_eq!(rejected, 1);
     // The signature of an upload covers its body.
     let ulid = put(blocks.bucket(), 0, "b").await;
     assert!(blocks.bucket().has(ulid).await.unwrap());
@@ -192,11 +193,11 @@ async fn a_listing_of_an_old_server_is_complete_or_fails() {
         nature.page_keys = 2;
         nature.region = Some("eu-west-1".to_owned());
     });
-    let error = storage::chain(&blocks.bucket().names().await.unwrap_err());
+    let error = storage::chain(&blocks.bucket().block_ids().await.unwrap_err());
     assert!(error.contains("list_objects_version: v1"), "{error}");
     assert!(blocks.bucket().survey().await.is_err());
     let by_marker = bucket(&mock, "list_objects_version: v1");
-    assert_eq!(by_marker.names().await.unwrap().len(), 3);
+    assert_eq!(by_marker.block_ids().await.unwrap().len(), 3);
     assert_eq!(by_marker.survey().await.unwrap().0.len(), 3);
 }
 

@@ -19,7 +19,7 @@ fn a_folder_that_hangs_takes_few_threads_and_its_calls_time_out() {
         let others = async {
             tokio::task::spawn_blocking(|| std::thread::sleep(Duration::from_millis(200))).await.unwrap();
             tokio::task::spawn_blocking(|| ()).await.unwrap();
-            tokio::time::advance(crate::folder::SHORT).await;
+            tokio::time::advance(crate::folder::SHORT_TIMEOUT).await;
         };
         let (results, ()) = tokio::join!(calls.collect::<Vec<_>>(), others);
         assert!(results.into_iter().all(|got| got.unwrap_err().to_string().contains("does not answer")));

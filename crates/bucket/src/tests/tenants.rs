@@ -18,9 +18,9 @@ async fn with_tenants_no_warning_names_the_block_of_another() {
     let switch = is_on.clone();
     let tenancy = move || if switch.load(Ordering::SeqCst) { BucketTenancy::On } else { BucketTenancy::Off };
     let bucket = Bucket::local(folder.path()).unwrap().with_tenancy(tenancy);
-    let put = async |tenant, damaged: &str| {
+    let put = async |tenant, corrupt: &str| {
         let (_folder, path, ulid) = cut(0, "n", tenant);
-        std::fs::write(path.join(damaged), "damaged").unwrap();
+        std::fs::write(path.join(corrupt), "damaged").unwrap();
         bucket.upload(&path, ulid).await.unwrap();
         ulid.to_string()
     };
@@ -40,7 +40,10 @@ async fn with_tenants_no_warning_names_the_block_of_another() {
     let unknown = put("a", "meta.json").await;
     blocks.refresh().await.unwrap();
     assert_eq!(warnings(&blocks, "b").await, ["a block of an unknown tenant cannot be read, samples may be missing"]);
-    assert!(blocks.damaged().iter().any(|(ulid, _)| ulid.to_string() == unknown), "the operator learns its name");
+    assert!(
+        blocks.corrupt_blocks().iter().any(|(ulid, _)| ulid.to_string() == unknown),
+        "the operator learns its name"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

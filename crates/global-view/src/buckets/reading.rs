@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use block::{Block, ReadError};
-use bucket::{BlockReaders, may_pass};
+use bucket::{BlockReaders, is_transient};
 use futures::StreamExt;
 use limits::{Memory, MemoryPurpose, Reservation};
 use model::TimeRange;
@@ -97,7 +97,7 @@ impl ForeignBlockReader {
                             Err(e.into_select_error(&located.block.meta.ulid.to_string()))
                         }
                         Err(BlockReadFailure::Block(e)) => {
-                            if may_pass(&e) {
+                            if is_transient(&e) {
                                 unreachable.lock().insert(located.source.name.clone());
                             }
                             Ok(Some(this.note_failure(&located, &e)))
@@ -140,7 +140,7 @@ impl ForeignBlockReader {
         let cause = chain(error);
         source.metrics.failed_reads.get_or_create(&source.label()).inc();
         source.outdated.notify_one();
-        if !may_pass(error) {
+        if !is_transient(error) {
             self.open.lock().remove(&(source.name.clone(), ulid));
             if block.damage.lock().replace(cause.clone()).is_none() {
                 warn!(bucket = source.name, block_ulid = %ulid, error = cause, "foreign block cannot be read");

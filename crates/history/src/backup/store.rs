@@ -57,7 +57,7 @@ impl Backup {
             }
         };
         // The destination may be the bucket of a server. A tenant's name may look like that of a block.
-        for name in runtime.block_on(bucket.names())?.into_iter().take(PROBES_MAX) {
+        for name in runtime.block_on(bucket.block_ids())?.into_iter().take(PROBES_MAX) {
             if runtime.block_on(bucket.has(name))? {
                 return Err(Error::ForeignBlocks);
             }
@@ -154,7 +154,7 @@ impl TenantBackup<'_> {
 
     /// Lists all blocks, including incomplete ones.
     pub(crate) fn names(&self) -> Result<BTreeSet<Ulid>, Error> {
-        Ok(self.runtime.block_on(self.bucket.names())?)
+        Ok(self.runtime.block_on(self.bucket.block_ids())?)
     }
 
     /// Lists the files of all blocks.

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use block::{Block, BlockMeta};
-use bucket::{DeletionMark, may_pass, tenant_of};
+use bucket::{DeletionMark, is_transient, tenant_of};
 use compaction::{CheckError, check_digest, check_whole};
 use model::{DurationMs, TenantId, TimestampMs};
 use storage::chain;
@@ -148,7 +148,7 @@ impl Compactor {
                 "it has {series} series and {listed_bytes} bytes instead of {} and {expected_bytes}",
                 meta.stats.num_series
             ),
-            Ok(Err(CheckError::Read(e))) if may_pass(&e) => return Condition::Unknown,
+            Ok(Err(CheckError::Read(e))) if is_transient(&e) => return Condition::Unknown,
             Ok(Err(e)) => chain(&e),
             Err(_) => return Condition::Unknown,
         };

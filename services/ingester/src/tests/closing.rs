@@ -332,7 +332,7 @@ impl Closers {
             }
             assert_eq!(held, *samples, "{what}: range {start}");
         }
-        let mut doubles = bucket.names().await.unwrap();
+        let mut doubles = bucket.block_ids().await.unwrap();
         doubles.retain(|ulid| !listed.contains(&ulid.to_string()));
         for ulid in &doubles {
             assert!(bucket.is_complete(*ulid).await.unwrap(), "{what}: {ulid} is incomplete and listed nowhere");

@@ -322,7 +322,7 @@ fn writer_limits(window: DurationMs, memory: &limits::Memory) -> writer::Limits 
 /// Reports the corrupt blocks that queries have found. They fail no rule, so nothing else would show them.
 fn report_damage(blocks: Arc<Blocks>, health: &health::ProblemRegistry) {
     health.add_source(move || {
-        blocks.damaged().into_iter().map(|(ulid, reason)| {
+        blocks.corrupt_blocks().into_iter().map(|(ulid, reason)| {
             let description = format!("Block {ulid} is corrupt, and queries and rules miss its samples: {reason}.");
             let advice = "Restore it from a backup or delete its directory, then restart the process.";
             health::Problem::warning(health::ProblemName::BlocksDamaged, ulid.to_string(), description, advice)

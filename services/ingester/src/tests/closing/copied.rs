@@ -129,7 +129,7 @@ async fn a_stale_bucket_stays_refused_outside_the_directory_or_if_it_lacks_a_ran
         fs::remove_file(manifest_path(&storage.path().join(bucket), last_range(&closers))).unwrap();
         let (closer, blocks) = start(&closers, storage.path(), bucket).await;
         closer.run().await.unwrap_err();
-        assert!(blocks.bucket().is_refused() && closers.losses.lock().as_ref().unwrap().is_empty(), "{bucket}");
+        assert!(blocks.bucket().is_rejected() && closers.losses.lock().as_ref().unwrap().is_empty(), "{bucket}");
     }
 }
 
