@@ -148,7 +148,7 @@ impl<'a> Sender<'a> {
             let samples = self.plan.request_samples();
             match outcome {
                 RequestOutcome::Acked => written.acked += samples,
-                RequestOutcome::Refused(_) => written.rejected += samples,
+                RequestOutcome::Rejected(_) => written.rejected += samples,
                 RequestOutcome::GivenUp | RequestOutcome::Finished => written.given_up += samples,
             }
             written.retried += u64::from(attempts > 1);
@@ -204,7 +204,7 @@ impl<'a> Sender<'a> {
             match response.map(|response| response.status) {
                 Ok(200..=299) => return (RequestOutcome::Acked, attempts),
                 Ok(429 | 500..) | Err(_) => {}
-                Ok(status) => return (RequestOutcome::Refused(status), attempts),
+                Ok(status) => return (RequestOutcome::Rejected(status), attempts),
             }
             if began.elapsed() >= self.options.retry_for || self.failed.load(Ordering::SeqCst) {
                 return (RequestOutcome::GivenUp, attempts);

@@ -19,7 +19,7 @@ const BODY_BYTES: usize = 24;
 fn encode(record: &WriteRecord) -> [u8; RECORD_BYTES] {
     let (kind, status) = match record.outcome {
         RequestOutcome::Acked => (1, 0),
-        RequestOutcome::Refused(status) => (2, status),
+        RequestOutcome::Rejected(status) => (2, status),
         RequestOutcome::GivenUp => (3, 0),
         RequestOutcome::Finished => (4, 0),
     };
@@ -42,7 +42,7 @@ fn decode(bytes: &[u8; RECORD_BYTES]) -> Option<WriteRecord> {
     }
     let outcome = match bytes[0] {
         1 => RequestOutcome::Acked,
-        2 => RequestOutcome::Refused(u16::from_le_bytes(*bytes[2..].first_chunk()?)),
+        2 => RequestOutcome::Rejected(u16::from_le_bytes(*bytes[2..].first_chunk()?)),
         3 => RequestOutcome::GivenUp,
         4 => RequestOutcome::Finished,
         _ => return None,
@@ -178,7 +178,7 @@ pub(crate) mod tests {
     fn some() -> Vec<WriteRecord> {
         vec![
             record(0, RequestOutcome::Acked),
-            record(1, RequestOutcome::Refused(422)),
+            record(1, RequestOutcome::Rejected(422)),
             record(2, RequestOutcome::GivenUp),
         ]
     }

@@ -5,7 +5,7 @@ pub enum RequestOutcome {
     /// Status 2xx. Its samples must be in the system.
     Acked,
     /// Status 4xx. Its samples may be in the system.
-    Refused(u16),
+    Rejected(u16),
     /// All retries failed. Its samples may be in the system.
     GivenUp,
     /// The ledger stopped: it sent nothing after the previous request.

@@ -103,7 +103,7 @@ impl<'a> Classifier<'a> {
             summary.sent += numbers * plan.series;
             for record in &account.requests {
                 match record.outcome {
-                    RequestOutcome::Refused(_) => summary.refused += plan.request_samples(),
+                    RequestOutcome::Rejected(_) => summary.refused += plan.request_samples(),
                     RequestOutcome::GivenUp => summary.given_up += plan.request_samples(),
                     RequestOutcome::Acked | RequestOutcome::Finished => {}
                 }
@@ -251,7 +251,7 @@ mod tests {
     /// sent nothing.
     fn accounts() -> Vec<WriteAccount> {
         let outcomes =
-            [RequestOutcome::Acked, RequestOutcome::Acked, RequestOutcome::Refused(400), RequestOutcome::GivenUp];
+            [RequestOutcome::Acked, RequestOutcome::Acked, RequestOutcome::Rejected(400), RequestOutcome::GivenUp];
         let record = |(request, outcome)| WriteRecord { outcome, attempts: 1, request: request as u64, at_ms: 5 };
         let requests = outcomes.into_iter().enumerate().map(record).collect();
         let nothing = WriteAccount { finished: true, ..WriteAccount::default() };

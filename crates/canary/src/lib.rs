@@ -5,20 +5,20 @@
 //! under load, with accounts on disk.
 
 mod account;
-mod answer;
 mod classes;
 mod error;
 mod ledger;
 mod metrics;
 mod plan;
+mod response;
 mod rotation;
 mod run;
 mod verdict;
 
 pub use account::{RequestOutcome, WriteAccount, WriteRecord};
-pub use answer::{InstantResponse, QUERY_HEADERS, query_form, reports_loss};
 pub use classes::{Classifier, PassScope, PassSummary};
 pub use error::RequestError;
 pub use plan::{METRIC, SeriesKey, WritePlan};
+pub use response::{InstantResponse, QUERY_HEADERS, query_form, reports_loss};
 pub use run::{Canary, Options, ServerUrls};
 pub use verdict::{CanaryCounts, CanaryVerdict, DowntimeTracker};

@@ -24,11 +24,7 @@ impl CanaryVerdict {
                 self.counts.unchecked as f64,
             ),
             ("narthex_canary_write_outage_seconds", "How long writes have failed", self.writes.current.as_secs_f64()),
-            (
-                "narthex_canary_read_outage_seconds",
-                "How long no answer was complete",
-                self.answers.current.as_secs_f64(),
-            ),
+            ("narthex_canary_read_outage_seconds", "How long no answer was complete", self.reads.current.as_secs_f64()),
         ];
         let metrics = process::Metrics::default();
         metrics.register(|registry| {

@@ -221,7 +221,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn invalid_plans_are_refused() {
+    fn invalid_plans_are_rejected() {
         plan().check().unwrap();
         for bad in [
             WritePlan { run: "a\"b".to_string(), ..plan() },

@@ -22,7 +22,7 @@ const WRITE_HEADERS: [(&str, &str); 3] = [
     ("x-prometheus-remote-write-version", "0.1.0"),
 ];
 /// A correct response has about 50 kB.
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 /// After the grace, the last check goes on for this many timeouts.
 const LAST_CHECK_TIMEOUTS: u32 = 5;
 
@@ -56,7 +56,7 @@ pub struct Canary {
     rotation: Mutex<Rotation>,
     ledger: Mutex<SampleLedger>,
     writes: Mutex<DowntimeTracker>,
-    answers: Mutex<DowntimeTracker>,
+    reads: Mutex<DowntimeTracker>,
     began: Instant,
 }
 
@@ -71,7 +71,7 @@ impl Canary {
             preferred: AtomicUsize::new(0),
             rotation: Mutex::default(),
             writes: Mutex::default(),
-            answers: Mutex::default(),
+            reads: Mutex::default(),
             began: Instant::now(),
         }
     }
@@ -89,7 +89,7 @@ impl Canary {
 
     pub fn verdict(&self) -> CanaryVerdict {
         let writes = self.writes.lock().clone();
-        let answers = self.answers.lock().clone();
+        let reads = self.reads.lock().clone();
         let skipped = self.rotation.lock().skipped();
         let describe = |(url, error): &(String, String)| {
             format!("not reading from {}: {error}", httpclient::without_password(url))
@@ -101,7 +101,7 @@ impl Canary {
             counts: ledger.counts(),
             example: ledger.example.clone(),
             writes,
-            answers,
+            reads,
             downtime_max,
             unreachable,
         }
@@ -139,8 +139,8 @@ impl Canary {
         loop {
             let is_last = began.elapsed() >= patience;
             let starts = self.ledger.lock().unchecked();
-            let is_refused = self.read(starts).await.is_some_and(|error| !error.is_transient());
-            if is_last || is_refused || self.ledger.lock().unchecked().is_empty() {
+            let is_rejected = self.read(starts).await.is_some_and(|error| !error.is_transient());
+            if is_last || is_rejected || self.ledger.lock().unchecked().is_empty() {
                 return self.verdict();
             }
             tokio::time::sleep(DurationMs(STEP_MS).to_std()).await;
@@ -166,7 +166,7 @@ impl Canary {
                 Ok(warning) => warning.clone().or(problem),
                 Err(error) => Some(error.to_string()),
             };
-            self.answers.lock().record(self.began.elapsed(), problem.clone());
+            self.reads.lock().record(self.began.elapsed(), problem.clone());
             if let Err(error) = result {
                 return Some(error);
             }
@@ -191,7 +191,7 @@ impl Canary {
         let mut errors = Vec::new();
         for url in urls {
             match self.query_server(&url, query, window.end_ms()).await {
-                Ok(answer) => return Ok(answer),
+                Ok(response) => return Ok(response),
                 Err(error) => errors.push(error),
             }
         }
@@ -208,9 +208,9 @@ impl Canary {
 
     async fn query_server(&self, url: &str, query: &str, at_ms: i64) -> Result<InstantResponse, RequestError> {
         let body = self.post(url, &QUERY_HEADERS, query_form(query, at_ms).as_bytes()).await;
-        let answer = body.and_then(|body| InstantResponse::parse(&body));
-        self.rotation.lock().record(url, answer.as_ref().err().map(ToString::to_string));
-        answer
+        let response = body.and_then(|body| InstantResponse::parse(&body));
+        self.rotation.lock().record(url, response.as_ref().err().map(ToString::to_string));
+        response
     }
 
     /// Tries each server once.
@@ -255,7 +255,7 @@ impl Canary {
             let location = httpclient::without_password(response.header(&header::LOCATION));
             return Err(RequestError::Redirect { url, location });
         }
-        match response.read(ANSWER_BYTES_MAX, 0).await {
+        match response.read(RESPONSE_BYTES_MAX, 0).await {
             Ok(body) if status.is_success() => Ok(body),
             Ok(body) => Err(RequestError::Status {
                 url,

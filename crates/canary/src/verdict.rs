@@ -32,7 +32,7 @@ pub struct CanaryVerdict {
     /// The first lost or wrong sample.
     pub example: Option<String>,
     pub writes: DowntimeTracker,
-    pub answers: DowntimeTracker,
+    pub reads: DowntimeTracker,
     /// The run fails after a longer time without writes or without complete responses.
     pub downtime_max: Option<Duration>,
     /// The last error of each server that reads skip. It does not affect the exit code.
@@ -84,7 +84,7 @@ impl CanaryVerdict {
         } else if let Some(excess) = self.excess_downtime() {
             (4, format!("FAILED: {excess}"))
         } else if self.counts.unchecked > 0 {
-            (1, format!("UNKNOWN: {} samples could not be checked: {}", self.counts.unchecked, cause(&self.answers)))
+            (1, format!("UNKNOWN: {} samples could not be checked: {}", self.counts.unchecked, cause(&self.reads)))
         } else if let Some(error) = &self.writes.error {
             (1, format!("UNKNOWN: writes failed for the last {:.1}s: {error}", self.writes.current.as_secs_f64()))
         } else {
@@ -94,7 +94,7 @@ impl CanaryVerdict {
 
     fn excess_downtime(&self) -> Option<String> {
         let limit = self.downtime_max?;
-        let downtimes = [("writes", self.writes.longest), ("complete answers", self.answers.longest)];
+        let downtimes = [("writes", self.writes.longest), ("complete answers", self.reads.longest)];
         let (missing, downtime) = downtimes.into_iter().find(|(_, downtime)| *downtime > limit)?;
         Some(format!("{:.1}s without {missing} exceeds the maximum downtime of {limit:?}", downtime.as_secs_f64()))
     }
@@ -114,9 +114,9 @@ impl fmt::Display for CanaryCounts {
 impl fmt::Display for CanaryVerdict {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let writes = self.writes.longest.as_secs_f64();
-        let answers = self.answers.longest.as_secs_f64();
+        let responses = self.reads.longest.as_secs_f64();
         writeln!(f, "{}", self.counts)?;
-        writeln!(f, "longest time without writes {writes:.1}s, without complete answers {answers:.1}s")?;
+        writeln!(f, "longest time without writes {writes:.1}s, without complete answers {responses:.1}s")?;
         for error in &self.unreachable {
             writeln!(f, "{error}")?;
         }
@@ -145,14 +145,14 @@ mod tests {
 
     #[test]
     fn a_run_fails_after_more_downtime_than_allowed() {
-        let check = |limit: Option<u64>, [writes, answers]: [u64; 2], example: Option<&str>, expected: (u8, &str)| {
+        let check = |limit: Option<u64>, [writes, responses]: [u64; 2], example: Option<&str>, expected: (u8, &str)| {
             let outages =
                 |seconds| DowntimeTracker { longest: Duration::from_secs(seconds), ..DowntimeTracker::default() };
             let verdict = CanaryVerdict {
                 counts: CanaryCounts { acknowledged: 100, found: 100, ..CanaryCounts::default() },
                 example: example.map(str::to_owned),
                 writes: outages(writes),
-                answers: outages(answers),
+                reads: outages(responses),
                 downtime_max: limit.map(Duration::from_secs),
                 ..CanaryVerdict::default()
             };

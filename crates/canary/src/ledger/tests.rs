@@ -39,9 +39,9 @@ fn respond(
     warnings: &[&str],
 ) -> [u64; 4] {
     let plan = &window.plan;
-    let answer = |result: Value| {
-        let answer = json!({"status": "success", "data": {"result": result}, "warnings": warnings});
-        InstantResponse::parse(answer.to_string().as_bytes()).unwrap()
+    let response = |result: Value| {
+        let response = json!({"status": "success", "data": {"result": result}, "warnings": warnings});
+        InstantResponse::parse(response.to_string().as_bytes()).unwrap()
     };
     let series = plan.series_of(0).map(|key| {
         let mut labels = BTreeMap::from_iter(plan.labels(key));
@@ -52,8 +52,8 @@ fn respond(
     let total: u64 = summed.iter().map(|n| (4950 << 24) + 100 * n).sum();
     ledger.record_read(
         window,
-        answer(series.collect()),
-        &answer(json!([{"metric": {}, "value": [0, total.to_string()]}])),
+        response(series.collect()),
+        &response(json!([{"metric": {}, "value": [0, total.to_string()]}])),
     );
     let CanaryCounts { found, lost, wrong, unchecked, .. } = ledger.counts();
     assert_eq!(ledger.example.is_some(), lost + wrong > 0);

@@ -109,8 +109,8 @@ async fn print_progress(canary: &Canary) -> anyhow::Result<()> {
     let mut printed_at = Instant::now();
     let mut printed_problems = 0;
     loop {
-        let CanaryVerdict { counts, example, writes, answers, unreachable, .. } = canary.verdict();
-        let problems = Vec::from_iter([example, writes.error, answers.error].into_iter().flatten().chain(unreachable));
+        let CanaryVerdict { counts, example, writes, reads, unreachable, .. } = canary.verdict();
+        let problems = Vec::from_iter([example, writes.error, reads.error].into_iter().flatten().chain(unreachable));
         if problems.len() != printed_problems || printed_at.elapsed() >= PROGRESS_INTERVAL {
             printed_at = Instant::now();
             printed_problems = problems.len();

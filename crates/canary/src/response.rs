@@ -52,8 +52,8 @@ struct Series {
 
 impl InstantResponse {
     pub fn parse(body: &[u8]) -> Result<InstantResponse, RequestError> {
-        let answer: InstantResponse = serde_json::from_slice(body)?;
-        if answer.status == "success" { Ok(answer) } else { Err(RequestError::Query(answer.error)) }
+        let response: InstantResponse = serde_json::from_slice(body)?;
+        if response.status == "success" { Ok(response) } else { Err(RequestError::Query(response.error)) }
     }
 
     /// `None` if the response is complete.
