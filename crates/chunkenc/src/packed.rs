@@ -98,17 +98,17 @@ impl<'a> PackedValues<'a> {
     pub fn split(chunk: &'a [u8]) -> Result<(PackedValues<'a>, &'a [u8]), DecodeError> {
         let ([high, low, scale], rest) =
             chunk.split_first_chunk().ok_or(DecodeError::NoHeader { bytes: chunk.len() })?;
-        let damaged = DecodeError::Packed("header");
+        let corrupt = DecodeError::Packed("header");
         let count = u16::from_be_bytes([*high, *low]);
-        let scale = if *scale == FLOATS { None } else { Some(Scale::new(*scale).ok_or(damaged)?) };
+        let scale = if *scale == FLOATS { None } else { Some(Scale::new(*scale).ok_or(corrupt)?) };
         let mut cursor = Cursor::new(rest);
-        let plain_bytes = cursor.uvarint().and_then(|bytes| usize::try_from(bytes).ok()).ok_or(damaged)?;
-        let levels = cursor.text().ok_or(damaged)?;
-        let compressed = cursor.text().ok_or(damaged)?;
+        let plain_bytes = cursor.uvarint().and_then(|bytes| usize::try_from(bytes).ok()).ok_or(corrupt)?;
+        let levels = cursor.text().ok_or(corrupt)?;
+        let compressed = cursor.text().ok_or(corrupt)?;
         // This bounds what zstd may write.
         let samples = usize::from(count);
         if !(1..=PACKED_SAMPLES_MAX).contains(&samples) || plain_bytes > delta::bytes_max(samples) {
-            return Err(damaged);
+            return Err(corrupt);
         }
         Ok((PackedValues { count, scale, levels, compressed, plain_bytes }, cursor.rest))
     }
@@ -186,7 +186,7 @@ impl Unpacker {
         wanted: Range<usize>,
         out: &mut Vec<f64>,
     ) -> Result<(), DecodeError> {
-        let damaged = DecodeError::Packed("values");
+        let corrupt = DecodeError::Packed("values");
         let markers = packed.markers()?;
         let present = usize::from(packed.count) - markers;
         if self.plain.len() < packed.plain_bytes {
@@ -194,14 +194,14 @@ impl Unpacker {
         }
         let plain = &mut self.plain[..packed.plain_bytes];
         if self.zstd.decompress_to_buffer(packed.compressed, plain).ok() != Some(packed.plain_bytes) {
-            return Err(damaged);
+            return Err(corrupt);
         }
         // Markers shift the positions.
         let needed = if markers == 0 { wanted.clone() } else { 0..present };
         match packed.scale {
             Some(scale) => {
                 self.integers.clear();
-                delta::decode(plain, present, needed, &mut self.integers).ok_or(damaged)?;
+                delta::decode(plain, present, needed, &mut self.integers).ok_or(corrupt)?;
                 let values = self.integers.iter().map(|integer| scale.to_float(*integer));
                 append(packed.levels, markers, wanted, values, out);
             }
@@ -210,7 +210,7 @@ impl Unpacker {
                 let value = |at: usize| f64::from_le_bytes(std::array::from_fn(|byte| streams[byte][at]));
                 append(packed.levels, markers, wanted, (0..needed.len()).map(value), out);
             }
-            None => return Err(damaged),
+            None => return Err(corrupt),
         }
         Ok(())
     }

@@ -307,7 +307,7 @@ fn full_chunks_accept_no_samples() {
 }
 
 #[test]
-fn damaged_chunks_fail_without_large_allocations() {
+fn corrupt_chunks_fail_without_large_allocations() {
     let all = vectors("int", integer).into_iter().map(|v| (false, v.chunks));
     let all = all.chain(vectors("float", float).into_iter().map(|v| (true, v.chunks)));
     let mut whole = Vec::new();

@@ -60,7 +60,7 @@ proptest! {
     }
 
     #[test]
-    fn damaged_chunks_cause_no_panic(values in any_values(), at in any::<usize>(), byte in any::<u8>()) {
+    fn corrupt_chunks_cause_no_panic(values in any_values(), at in any::<usize>(), byte in any::<u8>()) {
         let times: Vec<i64> = (0..values.len() as i64).collect();
         let mut chunk = Packer::default().pack(&times, &values);
         let at = at % chunk.len();

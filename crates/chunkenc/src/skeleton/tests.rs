@@ -114,16 +114,16 @@ fn two_days_of_a_counter_with_jitter_take_less_than_an_eighth_of_a_byte_for_each
 }
 
 #[test]
-fn damaged_skeletons_cause_no_panic() {
+fn corrupt_skeletons_cause_no_panic() {
     let values: Vec<f64> = (0..600).map(|i| f64::from(i * i % 97) / 10.0).collect();
     let bytes = skeleton(&five_cells(), &values).unwrap().bytes;
     for at in 0..bytes.len() {
         let cut = decode_skeleton(&bytes[..at], OmittedSums::Decoded, &mut vec![], &mut vec![], &mut vec![]);
         assert_eq!(cut, Err(crate::DecodeError::Skeleton));
         for bit in 0..8 {
-            let mut damaged = bytes.clone();
-            damaged[at] ^= 1 << bit;
-            fuzz_skeleton(&damaged);
+            let mut corrupt = bytes.clone();
+            corrupt[at] ^= 1 << bit;
+            fuzz_skeleton(&corrupt);
         }
     }
 }

@@ -316,8 +316,8 @@ fn append(
     let values_before = values.len();
     timestamps.resize(timestamps_before + count, 0);
     values.resize(values_before + count, 0.0);
-    let room = Columns { timestamps: &mut timestamps[timestamps_before..], values: &mut values[values_before..] };
-    if fill(room).is_err() {
+    let capacity = Columns { timestamps: &mut timestamps[timestamps_before..], values: &mut values[values_before..] };
+    if fill(capacity).is_err() {
         timestamps.truncate(timestamps_before);
         values.truncate(values_before);
         return None;
@@ -391,14 +391,14 @@ impl<'a> Columns<'a> {
     /// Decodes the first two samples. Returns the remaining space.
     fn begin<'b>(self, bytes: &'b [u8], state: &mut State<'b>) -> Result<Columns<'a>, XorSampleError> {
         let beginning = self.timestamps.len().min(2);
-        let (room, rest) = self.split_at(beginning);
+        let (capacity, rest) = self.split_at(beginning);
         if beginning > 0 {
             state.first(bytes)?;
-            (room.timestamps[0], room.values[0]) = state.sample();
+            (capacity.timestamps[0], capacity.values[0]) = state.sample();
         }
         if beginning > 1 {
             state.second(bytes)?;
-            (room.timestamps[1], room.values[1]) = state.sample();
+            (capacity.timestamps[1], capacity.values[1]) = state.sample();
         }
         Ok(rest)
     }
@@ -475,12 +475,12 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
     /// Returns the next chunk that is suited for alternate decoding. Chunks before it are decoded.
     fn next(
         chunks: &mut impl Iterator<Item = &'b [u8]>,
-        room: &mut Columns<'a>,
+        capacity: &mut Columns<'a>,
     ) -> Result<Option<StartedChunk<'b, 'a>>, XorSampleError> {
         for bytes in chunks {
             let count = usize::from(header(bytes).map_err(|_| XorSampleError::Truncated)?);
-            let (columns, behind) = std::mem::take(room).split_at(count);
-            *room = behind;
+            let (columns, behind) = std::mem::take(capacity).split_at(count);
+            *capacity = behind;
             if suits_alternate_decoding(bytes, count) {
                 let mut state = State::start(bytes);
                 let rest = columns.begin(bytes, &mut state)?.decode_constant(&mut state);
@@ -521,10 +521,10 @@ impl<'b, 'a> StartedChunk<'b, 'a> {
 /// Decodes chunks, two at a time. When one ends, the next takes its place.
 fn fill_alternately<'b>(
     mut chunks: impl Iterator<Item = &'b [u8]>,
-    mut room: Columns<'_>,
+    mut capacity: Columns<'_>,
 ) -> Result<(), XorSampleError> {
-    let Some(mut longer) = StartedChunk::next(&mut chunks, &mut room)? else { return Ok(()) };
-    while let Some(mut other) = StartedChunk::next(&mut chunks, &mut room)? {
+    let Some(mut longer) = StartedChunk::next(&mut chunks, &mut capacity)? else { return Ok(()) };
+    while let Some(mut other) = StartedChunk::next(&mut chunks, &mut capacity)? {
         longer.decode_alternately(&mut other)?;
         if other.rest.timestamps.len() > longer.rest.timestamps.len() {
             std::mem::swap(&mut longer, &mut other);

@@ -83,9 +83,9 @@ fn prefixes_of_chunks_are_valid_and_can_be_resumed() {
 fn truncated_chunks_are_rejected() {
     for (name, _, bytes) in vectors() {
         for len in 0..bytes.len() {
-            let refused = decode(&bytes[..len]);
-            let as_expected = matches!(refused, Err(DecodeError::NoHeader { .. } | DecodeError::Truncated { .. }));
-            assert!(as_expected, "{name} {len}: {refused:?}");
+            let rejected = decode(&bytes[..len]);
+            let as_expected = matches!(rejected, Err(DecodeError::NoHeader { .. } | DecodeError::Truncated { .. }));
+            assert!(as_expected, "{name} {len}: {rejected:?}");
             fuzz_xor2(&bytes[..len]);
         }
     }
@@ -164,7 +164,7 @@ proptest! {
 }
 
 #[test]
-fn decoding_damaged_chunks_never_panics() {
+fn decoding_corrupt_chunks_never_panics() {
     let chunks: Vec<Vec<u8>> = vectors().into_iter().map(|(_, _, chunk)| chunk).collect();
     harness::damaged(&chunks, 1).take(4000).for_each(|bytes| fuzz_xor2(&bytes));
 }
