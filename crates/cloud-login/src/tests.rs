@@ -35,7 +35,7 @@ impl Cloud {
         let address = listener.local_addr().unwrap().to_string();
         let seen = Arc::<Mutex<Vec<Seen>>>::default();
         let requests = seen.clone();
-        let answer = move |uri: Uri, form: String| async move {
+        let response = move |uri: Uri, form: String| async move {
             let all = format!("{}&{form}", uri.query().unwrap_or_default());
             let mut requests = requests.lock();
             requests.push((uri.path().to_owned(), form_urlencoded::parse(all.as_bytes()).into_owned().collect()));
@@ -48,7 +48,7 @@ impl Cloud {
             (StatusCode::OK, body.to_string())
         };
         let mut task = JoinSet::new();
-        task.spawn(async { axum::serve(listener, axum::Router::new().fallback(answer)).await.unwrap() });
+        task.spawn(async { axum::serve(listener, axum::Router::new().fallback(response)).await.unwrap() });
         Cloud { address, seen, _task: task }
     }
 

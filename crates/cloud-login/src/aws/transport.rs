@@ -95,9 +95,9 @@ impl FileRead for Transport {
 }
 
 impl CommandExecute for Transport {
-    async fn command_execute<'a>(&'a self, program: &'a str, args: &'a [&'a str]) -> Result<CommandOutput> {
-        let output = tokio::process::Command::new(program).args(args).stdin(Stdio::null()).kill_on_drop(true).output();
-        let output = output.await.map_err(|error| unexpected(format!("run {program}: {error}")))?;
+    async fn command_execute<'a>(&'a self, binary: &'a str, args: &'a [&'a str]) -> Result<CommandOutput> {
+        let output = tokio::process::Command::new(binary).args(args).stdin(Stdio::null()).kill_on_drop(true).output();
+        let output = output.await.map_err(|error| unexpected(format!("run {binary}: {error}")))?;
         Ok(CommandOutput { status: output.status.code().unwrap_or(-1), stdout: output.stdout, stderr: output.stderr })
     }
 }
