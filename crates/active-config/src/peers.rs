@@ -61,7 +61,7 @@ impl ActiveConfig {
         let map = peers.map.borrow().clone();
         // A node that is down or shutting down reads its files at its next start.
         let running = map.nodes().filter(|(id, node)| {
-            **id != peers.own && node.state == NodeState::Up && (!node.is_equal() || node.roles == Roles::ALL)
+            **id != peers.own && node.state == NodeState::Up && (!node.is_all_in_one() || node.roles == Roles::ALL)
         });
         let lines = running.map(async |(id, node)| match peers.call(&node.address, request.clone()).await {
             Ok(()) => format!("{id}: reloaded\n"),

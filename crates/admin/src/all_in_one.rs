@@ -85,7 +85,7 @@ impl AdminClient {
     /// Gives `new` the samples and the vote of `old`, whether that still runs or not.
     pub async fn replace(&self, old: &NodeId, new: &NodeId) -> Result<(), Error> {
         let map = self.snapshot().await?.map;
-        let running = map.node(new).filter(|node| old != new && node.is_equal() && node.state == NodeState::Up);
+        let running = map.node(new).filter(|node| old != new && node.is_all_in_one() && node.state == NodeState::Up);
         let address = &running.ok_or_else(|| Error::NoSuccessor(new.clone()))?.address;
         let voters = self.status().await?.voters;
         let has_vote = |node: &NodeId| voters.iter().any(|voter| voter.name == node.as_str());

@@ -101,7 +101,7 @@ pub(crate) fn as_json(snapshot: &ClusterSnapshot) -> serde_json::Value {
 
 pub(crate) fn as_table(snapshot: &ClusterSnapshot) -> String {
     let ClusterSnapshot { map, replication, .. } = snapshot;
-    let noun = if map.has_only_equal_nodes() { "NODE" } else { "INGESTER" };
+    let noun = if map.has_only_all_in_one_nodes() { "NODE" } else { "INGESTER" };
     let mut rows = vec![["GROUP", noun, "ZONE", "STATE", "SAMPLES"].map(str::to_owned)];
     let row = |group: String, id: &NodeId, node: &Node, samples: String| {
         let machine = machines(map, &[]).find(|machine| machine.name == id);
@@ -144,7 +144,7 @@ pub(crate) fn as_table(snapshot: &ClusterSnapshot) -> String {
     for hole in map.holes().iter() {
         text.push_str(&format!("group {}: samples {} may be missing\n", hole.group, hole.range));
     }
-    let others = if map.has_only_equal_nodes() { String::new() } else { other_nodes(snapshot) + &versions(map) };
+    let others = if map.has_only_all_in_one_nodes() { String::new() } else { other_nodes(snapshot) + &versions(map) };
     text + &formats(&snapshot.compactors)
         + &load(replication)
         + &homes::table(map, replication)

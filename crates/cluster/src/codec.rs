@@ -261,14 +261,14 @@ mod tests {
     }
 
     #[test]
-    fn a_count_beyond_the_rest_is_refused() {
+    fn a_count_beyond_the_rest_is_rejected() {
         let bytes = [1, 255, 255, 255, 255, 0, 0];
         let mut d = Decoder::new(&bytes, "test", 1).unwrap();
         assert_eq!(d.count(4), Err(DecodeError::Truncated { at: 7 }));
     }
 
     #[test]
-    fn another_version_is_refused() {
+    fn another_version_is_rejected() {
         let error = Decoder::new(&[9], "snapshot", 1).unwrap_err();
         assert_eq!(error.to_string(), "snapshot has version 9, which this program does not read");
     }

@@ -6,8 +6,8 @@ use model::{PartitionId, TenantId, TimeRange, TimestampMs};
 
 use crate::codec::{DecodeError, Decoder, Encoder};
 use crate::map_codec::{
-    get_address, get_deletion, get_incarnation, get_learner, get_named_tenant, get_node_id, get_node_state,
-    get_program_version, get_replica, get_roles, get_tenant, get_zone, more_than_one_group, put_deletion, put_learner,
+    get_address, get_binary_version, get_deletion, get_incarnation, get_learner, get_named_tenant, get_node_id,
+    get_node_state, get_replica, get_roles, get_tenant, get_zone, more_than_one_group, put_deletion, put_learner,
     put_replica,
 };
 use crate::pairs::{PairChange, get_changes, put_changes};
@@ -451,7 +451,7 @@ impl ClusterCommand {
             10 => ClusterCommand::RecordVersion {
                 node: get_node_id(&mut d)?,
                 incarnation: get_incarnation(&mut d)?,
-                version: get_program_version(&mut d)?,
+                version: get_binary_version(&mut d)?,
             },
             11 => ClusterCommand::ReportRuleGroups { ruler: get_replica(&mut d)?, report: get_report(&mut d)? },
             kind @ (12 | 57) => {

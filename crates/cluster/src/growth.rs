@@ -140,8 +140,8 @@ fn place_partitions(map: &ClusterMap) -> Option<ClusterCommand> {
     let mut owners = Vec::with_capacity(unplaced.len());
     for partition in unplaced {
         let taken = |group: &GroupId| load.get(group).copied().unwrap_or(0);
-        let has_room = |group: &&GroupId| taken(group) < even || (taken(group) == even && extra > 0);
-        let group = *ring.walk(partition_hash(partition.0)).find(has_room)?;
+        let has_capacity = |group: &&GroupId| taken(group) < even || (taken(group) == even && extra > 0);
+        let group = *ring.walk(partition_hash(partition.0)).find(has_capacity)?;
         let loaded = load.entry(group).or_default();
         if *loaded == even {
             extra -= 1;

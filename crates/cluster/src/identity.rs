@@ -10,16 +10,16 @@ pub struct ClusterId(pub u128);
 impl ClusterId {
     /// The low bits of the id of a cluster that all-in-one nodes have founded. So every copy of the map records that
     /// fact, in a format that all versions read.
-    const OF_EQUAL_NODES: u128 = 0xa11a_11a1_1a11;
+    const ALL_IN_ONE: u128 = 0xa11a_11a1_1a11;
     const ORIGIN_MASK: u128 = (1 << 48) - 1;
 
     /// Creates the id of a cluster that all-in-one nodes found.
     pub fn of_equal_nodes(random: u128) -> ClusterId {
-        ClusterId(random & !ClusterId::ORIGIN_MASK | ClusterId::OF_EQUAL_NODES)
+        ClusterId(random & !ClusterId::ORIGIN_MASK | ClusterId::ALL_IN_ONE)
     }
 
-    pub fn is_of_equal_nodes(self) -> bool {
-        self.0 & ClusterId::ORIGIN_MASK == ClusterId::OF_EQUAL_NODES
+    pub fn is_all_in_one(self) -> bool {
+        self.0 & ClusterId::ORIGIN_MASK == ClusterId::ALL_IN_ONE
     }
 }
 

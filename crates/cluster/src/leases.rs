@@ -42,7 +42,7 @@ pub struct JoiningNode {
     pub zone: Zone,
     pub address: Address,
     pub incarnation: Incarnation,
-    pub program: NodeBinary,
+    pub binary: NodeBinary,
 }
 
 impl JoiningNode {
@@ -61,9 +61,9 @@ pub enum JoinRejection {
     InUse { node: NodeId, address: Address, incarnation: Incarnation },
     /// A member of a group cannot change its zone, because its data would count for the wrong zone.
     #[error(
-        "node {node} with directory {incarnation} is in zone {recorded}, not {asked}; start it with --cluster.zone={recorded}"
+        "node {node} with directory {incarnation} is in zone {recorded}, not {requested}; start it with --cluster.zone={recorded}"
     )]
-    OtherZone { node: NodeId, incarnation: Incarnation, recorded: Zone, asked: Zone },
+    OtherZone { node: NodeId, incarnation: Incarnation, recorded: Zone, requested: Zone },
 }
 
 /// The leader's response to a heartbeat.
@@ -135,8 +135,8 @@ impl Leases {
         }
         if known.incarnation == joining.incarnation && known.zone != joining.zone && map.group_of(&node).is_some() {
             let recorded = known.zone.clone();
-            let asked = joining.zone.clone();
-            return Err(JoinRejection::OtherZone { node, incarnation: joining.incarnation, recorded, asked });
+            let requested = joining.zone.clone();
+            return Err(JoinRejection::OtherZone { node, incarnation: joining.incarnation, recorded, requested });
         }
         Ok(())
     }

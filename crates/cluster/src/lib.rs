@@ -10,6 +10,7 @@
 //! read belong to a [`Feature`], which is enabled when all nodes can read it ([`Programs`]). Consistent hashing
 //! ([`Ring`]) is here too.
 
+mod binaries;
 mod bootstrap;
 pub mod codec;
 mod command;
@@ -29,7 +30,6 @@ mod map;
 mod map_codec;
 mod moves;
 mod pairs;
-mod programs;
 mod promise;
 mod recovery;
 mod replacement;
@@ -42,6 +42,7 @@ mod tenant_share;
 #[cfg(test)]
 mod test_cluster;
 
+pub use binaries::{BinaryTracker, PendingFeature};
 pub use bootstrap::{SingleNode, next_step};
 pub use codec::DecodeError;
 pub use command::{COMMAND_BYTES_MAX, ClusterCommand};
@@ -60,7 +61,6 @@ pub use leases::{HeartbeatOutcome, JoinRejection, JoiningNode, LeaseTimes, Lease
 pub use map::{ClusterMap, GroupDrain, MapVersion, Node, NodeState, Ownership, owner};
 pub use moves::{ClosedRanges, MovedPartitions, MovesBlocked, moves, next_forgotten, next_move, planned_gains};
 pub use pairs::{HaPair, HaPairs, PairChange, PairKey, PairName, PairStep};
-pub use programs::{BinaryTracker, PendingFeature};
 pub use promise::{Promise, Shortcoming, shortcomings};
 pub use recovery::{NotRecovered, RecoveryMode, continue_from, recover_group};
 pub use replacement::{

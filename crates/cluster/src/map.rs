@@ -184,9 +184,9 @@ impl ClusterMap {
     }
 
     /// Whether there are nodes, and all are [all-in-one nodes](Node::is_equal). Messages then use different wording.
-    pub fn has_only_equal_nodes(&self) -> bool {
+    pub fn has_only_all_in_one_nodes(&self) -> bool {
         let mut nodes = self.nodes().map(|(_, node)| node).filter(|node| node.state != NodeState::Left).peekable();
-        nodes.peek().is_some() && nodes.all(Node::is_equal)
+        nodes.peek().is_some() && nodes.all(Node::is_all_in_one)
     }
 
     /// Whether the node was drained, and has left its group.
@@ -461,7 +461,7 @@ impl FixedSettings {
 
 impl Node {
     /// Whether the node runs `narthex all`. Such a node keeps the ingester and ruler roles when it shuts down.
-    pub fn is_equal(&self) -> bool {
+    pub fn is_all_in_one(&self) -> bool {
         self.roles.contains(Role::Ingester) && self.roles.contains(Role::Ruler)
     }
 

@@ -389,7 +389,7 @@ fn get_versions(d: &mut Decoder<'_>) -> Result<BTreeMap<NodeId, BinaryVersion>, 
         if versions.last_key_value().is_some_and(|(last, _)| *last >= id) {
             return Err(DecodeError::Rule { rule: "versions are in ascending order of nodes" });
         }
-        versions.insert(id, get_program_version(d)?);
+        versions.insert(id, get_binary_version(d)?);
     }
     Ok(versions)
 }
@@ -437,7 +437,7 @@ pub(crate) fn get_incarnation(d: &mut Decoder<'_>) -> Result<Incarnation, Decode
     Ok(Incarnation(d.u64()?))
 }
 
-pub(crate) fn get_program_version(d: &mut Decoder<'_>) -> Result<BinaryVersion, DecodeError> {
+pub(crate) fn get_binary_version(d: &mut Decoder<'_>) -> Result<BinaryVersion, DecodeError> {
     BinaryVersion::new(d.text("program version")?).ok_or(DecodeError::Text { field: "program version" })
 }
 

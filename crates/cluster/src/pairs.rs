@@ -112,7 +112,7 @@ impl HaPairs {
     }
 
     /// Whether a tenant may have another pair. It gets at most three quarters of the capacity that other tenants leave.
-    pub fn has_room(&self, tenant: &TenantId) -> bool {
+    pub fn has_capacity(&self, tenant: &TenantId) -> bool {
         let own = self.counts.get(tenant).copied().unwrap_or(0);
         crate::tenant_share::is_within_share(own + 1, self.pairs.len(), HaPairs::PAIRS_MAX)
     }
@@ -121,7 +121,7 @@ impl HaPairs {
     pub(crate) fn apply(&mut self, version: MapVersion, PairChange { key, step }: &PairChange) -> bool {
         match (step, self.pairs.get_mut(key)) {
             (PairStep::Add { owner, at }, None) => {
-                if !self.has_room(&key.tenant) {
+                if !self.has_capacity(&key.tenant) {
                     return false;
                 }
                 let owner = owner.clone();

@@ -261,8 +261,8 @@ mod tests {
         lose(&mut cluster, &["a"]);
         assert_eq!(recover(&cluster, "c", RecoveryMode::Forced).unwrap_err(), has_majority);
         cluster.set("b", NodeState::Down);
-        let refused = recover(&cluster, "c", RecoveryMode::Safe).unwrap_err();
-        assert!(refused.starts_with("b was up a short time ago"), "{refused}");
+        let rejected = recover(&cluster, "c", RecoveryMode::Safe).unwrap_err();
+        assert!(rejected.starts_with("b was up a short time ago"), "{rejected}");
         let no_spare =
             "group 0 needs a second member before it takes writes: start an ingester in zone z1 or z2".to_owned();
         assert_eq!(recover(&cluster, "c", RecoveryMode::Forced), Err(no_spare));

@@ -202,10 +202,10 @@ impl RuleGroups {
         {
             return Err(CommandRejection::TenantShare { what });
         }
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for RuleGroupCommit { group: id, term, evaluated_at, changes } in commits {
             let Some(group) = self.groups.get_mut(id).filter(|group| group.term == *term) else {
-                refused.push(*id);
+                rejected.push(*id);
                 continue;
             };
             if group.sequence >= sequence {
@@ -233,7 +233,7 @@ impl RuleGroups {
                 }
             }
         }
-        Ok(refused)
+        Ok(rejected)
     }
 
     fn alert_bytes_of(&self, tenant: &TenantId) -> usize {

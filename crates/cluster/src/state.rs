@@ -45,9 +45,9 @@ pub enum ClusterCommandOutcome {
     /// The map has not changed: it is already as the command wants it, or the command is about rules.
     Unchanged,
     /// The commits of a ruler are applied, except for these groups, which the ruler no longer owns.
-    Committed { refused: Vec<RuleGroupId> },
+    Committed { rejected: Vec<RuleGroupId> },
     /// The command is illegal. Nothing has changed.
-    Refused(CommandRejection),
+    Rejected(CommandRejection),
 }
 
 /// A change of the map.
@@ -124,8 +124,8 @@ pub enum CommandRejection {
     #[error("node {0} is not an ingester that is up")]
     NoIngester(NodeId),
     /// Groups are numbered without gaps.
-    #[error("the next group is {next}, not {asked}")]
-    GroupNumber { asked: GroupId, next: GroupId },
+    #[error("the next group is {next}, not {requested}")]
+    GroupNumber { requested: GroupId, next: GroupId },
     /// A group has as many members as the replication factor.
     #[error("a group has {expected} members, not {found}")]
     MemberCount { expected: usize, found: usize },
@@ -227,7 +227,7 @@ impl ReplicatedState {
                 ClusterCommandOutcome::Changed(event)
             }
             Ok(None) => self.change_rules(index, command),
-            Err(refusal) => ClusterCommandOutcome::Refused(refusal),
+            Err(rejection) => ClusterCommandOutcome::Rejected(rejection),
         };
         debug_assert_eq!(self.map.check(), Ok(()), "after {command}");
         outcome
@@ -389,7 +389,7 @@ impl ReplicatedState {
         match command {
             ClusterCommand::SetRuleGroup(group) => {
                 let set = self.stored_rules.set(index, group, self.map.features);
-                set.map_or_else(ClusterCommandOutcome::Refused, |()| ClusterCommandOutcome::Unchanged)
+                set.map_or_else(ClusterCommandOutcome::Rejected, |()| ClusterCommandOutcome::Unchanged)
             }
             ClusterCommand::DeleteRuleGroups { tenant, namespace, name } => {
                 self.stored_rules.delete(index, tenant, namespace, name.as_deref());
@@ -401,8 +401,9 @@ impl ReplicatedState {
             }
             ClusterCommand::CommitRuleGroups { sequence, tenant, commits, .. } => {
                 let committed = self.rule_groups.commit(*sequence, tenant, commits, shares);
-                committed
-                    .map_or_else(ClusterCommandOutcome::Refused, |refused| ClusterCommandOutcome::Committed { refused })
+                committed.map_or_else(ClusterCommandOutcome::Rejected, |rejected| ClusterCommandOutcome::Committed {
+                    rejected,
+                })
             }
             _ => ClusterCommandOutcome::Unchanged,
         }
@@ -499,7 +500,7 @@ impl ReplicatedState {
     ) -> Result<Option<MapEvent>, CommandRejection> {
         let next = GroupId(u32::try_from(self.map.groups.len()).expect("groups are at most 256"));
         if id != next {
-            return Err(CommandRejection::GroupNumber { asked: id, next });
+            return Err(CommandRejection::GroupNumber { requested: id, next });
         }
         if self.map.groups.len() >= ClusterMap::GROUPS_MAX {
             return Err(CommandRejection::Limit { what: "groups", max: ClusterMap::GROUPS_MAX });

@@ -71,7 +71,7 @@ impl StoredRules {
 
     /// Whether [`Feature::MoreRules`] is needed: half of an earlier limit is used. Tenant shares reject groups from
     /// three quarters on.
-    pub fn needs_more_room(&self) -> bool {
+    pub fn needs_more_capacity(&self) -> bool {
         let (groups_max, bytes_max) = StoredRules::EARLIER_LIMITS;
         let lengths = self.tenants.values().flat_map(Groups::values).map(|definition| definition.len());
         self.tenants.values().map(Groups::len).sum::<usize>() > groups_max / 2 || lengths.sum::<usize>() > bytes_max / 2
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_feature_groups_are_refused_as_by_released_rulers() {
+    fn without_the_feature_groups_are_rejected_as_by_released_rulers() {
         let features = Features::default().with(Feature::Tenants);
         assert_eq!(fill(features, 1, Some(2900)), [1500, 375, 93]);
         assert_eq!(fill(features, 60_000, Some(2900)), [104, 26, 7]);

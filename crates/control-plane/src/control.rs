@@ -182,7 +182,7 @@ impl ControlPlane for Control {
         }
         let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
         let is_ingester = joining.roles.contains(Role::Ingester);
-        let checked = self.leader.check_held_map(&replica, &joining.address, &joining.program, held_map, is_ingester);
+        let checked = self.leader.check_held_map(&replica, &joining.address, &joining.binary, held_map, is_ingester);
         checked.map_err(|why| status(&why))?;
         if is_ingester {
             // Nodes of older versions report nothing, and form groups.

@@ -517,7 +517,7 @@ impl Leader {
 
     /// Records which features the tenants file of a node needs, and adds the one that stored rules need.
     pub(crate) fn on_demand(&self, node: &NodeId, mut wanted: Features) {
-        if self.node.stored_rules().borrow().needs_more_room() {
+        if self.node.stored_rules().borrow().needs_more_capacity() {
             wanted = wanted.with(Feature::MoreRules);
         }
         if let Some(state) = self.state.lock().as_mut() {
@@ -708,7 +708,7 @@ impl Leader {
     /// Handles a request to join.
     pub(crate) async fn join(&self, joining: &JoiningNode) -> Result<(), DecisionError> {
         self.confirm().await?;
-        self.check_program(joining.node.as_str(), &joining.program)?;
+        self.check_program(joining.node.as_str(), &joining.binary)?;
         {
             let map = self.map();
             let now = self.now();
@@ -728,7 +728,7 @@ impl Leader {
         if let Some(state) = self.state.lock().as_mut() {
             state.leases.on_join(joining, self.now());
             let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
-            state.programs.on_report(&replica, &joining.program);
+            state.programs.on_report(&replica, &joining.binary);
         }
         Ok(())
     }
@@ -771,14 +771,14 @@ fn check_outcome(command: &str, outcome: ClusterCommandOutcome) -> Result<Vec<Ru
     match outcome {
         ClusterCommandOutcome::Changed(_) => tracing::info!(command, "committed"),
         ClusterCommandOutcome::Unchanged => {}
-        ClusterCommandOutcome::Committed { refused } => return Ok(refused),
+        ClusterCommandOutcome::Committed { rejected } => return Ok(rejected),
         // A later attempt may succeed.
-        ClusterCommandOutcome::Refused(
+        ClusterCommandOutcome::Rejected(
             refusal @ (CommandRejection::NotCreated | CommandRejection::MapChanged { .. }),
         ) => {
             return Err(DecisionError::Retry(refusal.to_string()));
         }
-        ClusterCommandOutcome::Refused(refusal) => return Err(refusal.into()),
+        ClusterCommandOutcome::Rejected(refusal) => return Err(refusal.into()),
     }
     Ok(Vec::new())
 }

@@ -52,7 +52,7 @@ impl LoadReports {
         self.nodes.retain(|id, _| map.is_node_up(id));
         let mut by_role = BTreeMap::<&'static str, Vec<Usage<'_>>>::new();
         for (node, shares) in &self.nodes {
-            let role = map.node(node).filter(|node| !node.is_equal()).and_then(|node| node.roles.iter().next());
+            let role = map.node(node).filter(|node| !node.is_all_in_one()).and_then(|node| node.roles.iter().next());
             let usages = shares.iter().map(|&(limit, share)| Usage { node, role, limit, share });
             by_role.entry(role.map_or("all", Role::as_str)).or_default().extend(usages);
         }

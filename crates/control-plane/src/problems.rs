@@ -69,7 +69,7 @@ fn missing_voter(map: &ClusterMap, voter: &RaftPeer) -> Option<Problem> {
     let description =
         format!("The node {name} is down, but is still a Raft voter. The control plane needs a quorum of voters.");
     let advice = Advice::from("Start it again. If it is permanently lost, run ");
-    let advice = match map.has_only_equal_nodes() {
+    let advice = match map.has_only_all_in_one_nodes() {
         true => advice.command(format!("narthex admin replace {name} NEW")).then(" with the name of another node."),
         false => advice
             .command("narthex admin add-voter HOST:PORT")

@@ -77,7 +77,7 @@ async fn settle(node: &RaftNode, single: &SingleNode) -> Result<(), Error> {
                 | ClusterCommandOutcome::Unchanged
                 | ClusterCommandOutcome::Committed { .. },
             ) => {}
-            Ok(ClusterCommandOutcome::Refused(why)) => return Err(Error::NodeRefused(why)),
+            Ok(ClusterCommandOutcome::Rejected(why)) => return Err(Error::NodeRefused(why)),
             // A new leader accepts commands once it has confirmed its majority, which is soon with one voter.
             Err(ProposeError::NoMajority | ProposeError::NotLeader { .. } | ProposeError::Unknown { .. }) => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -93,7 +93,7 @@ pub async fn propose(node: &RaftNode, command: ClusterCommand) -> Result<(), Err
         ClusterCommandOutcome::Changed(_)
         | ClusterCommandOutcome::Unchanged
         | ClusterCommandOutcome::Committed { .. } => Ok(()),
-        ClusterCommandOutcome::Refused(why) => Err(Error::Refused(why)),
+        ClusterCommandOutcome::Rejected(why) => Err(Error::Refused(why)),
     }
 }
 
@@ -101,7 +101,7 @@ pub async fn propose(node: &RaftNode, command: ClusterCommand) -> Result<(), Err
 /// if there are many groups.
 pub async fn propose_with(node: &RaftNode, features: &[Feature], command: ClusterCommand) -> Result<(), Error> {
     enable(node, features).await?;
-    if matches!(command, ClusterCommand::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_room() {
+    if matches!(command, ClusterCommand::SetRuleGroup(_)) && node.stored_rules().borrow().needs_more_capacity() {
         enable(node, &[Feature::MoreRules]).await?;
     }
     propose(node, command).await

@@ -80,7 +80,7 @@ impl Rulers {
             zone: Zone::new(&format!("z{i}")).unwrap(),
             address: config.address.clone(),
             incarnation: Incarnation(100 + u64::try_from(i).unwrap()),
-            program: NodeBinary::this(),
+            binary: NodeBinary::this(),
         };
         let mut services = Routes::builder();
         let voter = ControlPlaneNode::start(config, &mut services, &self.processes[i]).await.unwrap();
@@ -166,7 +166,7 @@ fn ingester(name: &str, zone: &str, address: &str, incarnation: u64) -> JoiningN
         zone: Zone::new(zone).unwrap(),
         address: Address::new(address).unwrap(),
         incarnation: Incarnation(incarnation),
-        program: NodeBinary::this(),
+        binary: NodeBinary::this(),
     }
 }
 

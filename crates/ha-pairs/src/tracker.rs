@@ -215,7 +215,8 @@ impl<R: Clone> Tracker<R> {
         let timeout = survey.settings.timeout;
         if pair.is_none() && !self.seen.contains_key(key) {
             let new_pairs = self.new_pairs.entry(key.tenant.clone()).or_default();
-            if *new_pairs >= NEW_PAIRS_MAX || sender.oldest_sample().is_none() || !self.pairs.has_room(&key.tenant) {
+            if *new_pairs >= NEW_PAIRS_MAX || sender.oldest_sample().is_none() || !self.pairs.has_capacity(&key.tenant)
+            {
                 return Some(TimestampMs::MIN);
             }
             *new_pairs += 1;
@@ -267,7 +268,9 @@ impl<R: Clone> Tracker<R> {
         let Some((pair, seen)) = self.pairs.get(key).zip(seen) else {
             return match sender.oldest_sample() {
                 None => Ok(Verdict { rule: keep(Vec::new(), sender), hold: None }),
-                Some(_) if !self.pairs.has_room(&key.tenant) => Ok(Verdict { rule: SenderRule::NoRoom, hold: None }),
+                Some(_) if !self.pairs.has_capacity(&key.tenant) => {
+                    Ok(Verdict { rule: SenderRule::NoRoom, hold: None })
+                }
                 Some(_) => {
                     let since = seen.map_or(TimestampMs::MIN, |seen| seen.first_request);
                     Err(Wait::NewPair { cluster: cluster(), since })

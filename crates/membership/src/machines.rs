@@ -38,7 +38,7 @@ impl AllInOneNode<'_> {
 
 /// The all-in-one nodes that have not left, by name.
 pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl Iterator<Item = AllInOneNode<'a>> {
-    let equal = map.nodes().filter(|(_, node)| node.is_equal() && node.state != NodeState::Left);
+    let equal = map.nodes().filter(|(_, node)| node.is_all_in_one() && node.state != NodeState::Left);
     equal.map(|(name, node)| {
         let state = match node.state {
             NodeState::Down | NodeState::Lost if map.is_replaced(name) => "replaced",

@@ -48,7 +48,7 @@ pub struct NodeIdentity {
 
 impl NodeIdentity {
     pub(crate) fn sender(&self) -> RequestSender {
-        let JoiningNode { node, incarnation, address, program, .. } = self.joining.clone();
+        let JoiningNode { node, incarnation, address, binary: program, .. } = self.joining.clone();
         RequestSender { replica: Replica { node, incarnation }, address, program }
     }
 }

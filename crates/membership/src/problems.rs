@@ -121,7 +121,7 @@ impl View {
 }
 
 fn no_leader(map: &ClusterMap) -> Problem {
-    if map.has_only_equal_nodes() {
+    if map.has_only_all_in_one_nodes() {
         let description = "No Raft leader responds to this node. It keeps firing alerts alive, but may store no samples \
                            and raise no new alerts. The problems of other nodes are unknown.";
         let advice = Advice::from(

@@ -66,7 +66,7 @@ pub fn joining(request: v1::JoinRequest) -> Result<JoiningNode, Status> {
     let zone = Zone::new(&request.zone).ok_or_else(|| invalid("the zone"))?;
     let roles = request.roles.iter().map(|name| Role::from_name(name).ok_or_else(|| invalid("a role")));
     let roles = Roles::of(roles.collect::<Result<Vec<_>, _>>()?).ok_or_else(|| invalid("the list of roles"))?;
-    Ok(JoiningNode { node: replica.node, roles, zone, address, incarnation: replica.incarnation, program })
+    Ok(JoiningNode { node: replica.node, roles, zone, address, incarnation: replica.incarnation, binary: program })
 }
 
 pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
@@ -76,7 +76,7 @@ pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
         node: Some(node_message(&RequestSender {
             replica,
             address: joining.address.clone(),
-            program: joining.program.clone(),
+            program: joining.binary.clone(),
         })),
         zone: joining.zone.as_str().to_owned(),
         roles: joining.roles.iter().map(|role| role.as_str().to_owned()).collect(),
@@ -119,13 +119,13 @@ mod tests {
             zone: Zone::new("z").unwrap(),
             address: Address::new("h:1").unwrap(),
             incarnation: Incarnation(7),
-            program: NodeBinary::this(),
+            binary: NodeBinary::this(),
         };
         let request = join_request("c", &asked);
         assert_eq!(joining(request.clone()).unwrap(), asked);
         let mut released = request.clone();
         released.node.as_mut().unwrap().program = None;
-        assert_eq!(joining(released).unwrap(), JoiningNode { program: NodeBinary::default(), ..asked });
+        assert_eq!(joining(released).unwrap(), JoiningNode { binary: NodeBinary::default(), ..asked });
         for damage in [
             |r: &mut v1::JoinRequest| r.node = None,
             |r: &mut v1::JoinRequest| r.zone = String::new(),

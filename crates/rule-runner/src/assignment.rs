@@ -306,7 +306,7 @@ impl ClusterGroups {
         connected_at: TimeNs,
     ) -> Vec<AssignedGroup> {
         let ClusterRuler { replica, process, map, .. } = &self.ruler;
-        let is_equal_node = map.borrow().node(&replica.node).is_some_and(cluster::Node::is_equal);
+        let is_equal_node = map.borrow().node(&replica.node).is_some_and(cluster::Node::is_all_in_one);
         let own = defined.groups.iter().filter_map(|(id, definition)| {
             let group = groups.group(*id)?;
             (group.owner == replica.node && group.process == *process).then_some((*id, definition, group))

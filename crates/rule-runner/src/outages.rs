@@ -47,7 +47,7 @@ impl OutageDetector {
         if covering::covered_since(scrapers, map, &failed).await.is_some() {
             info!(scrapers = names, "failed scrapers were covered");
             let nodes = failed.iter().filter_map(|id| map.node(id));
-            for node in nodes.filter(|node| node.is_equal() && !is_loopback(node.address.as_str())) {
+            for node in nodes.filter(|node| node.is_all_in_one() && !is_loopback(node.address.as_str())) {
                 runner.gaps().add_host_outage(split_port(node.address.as_str()).0, outage);
             }
         } else {

@@ -367,9 +367,9 @@ impl Connection {
                 let outcome = connection.simulated.apply(&command);
                 connection.pass().await;
                 match outcome {
-                    ClusterCommandOutcome::Committed { refused } => Ok(refused),
+                    ClusterCommandOutcome::Committed { rejected } => Ok(rejected),
                     ClusterCommandOutcome::Changed(_) | ClusterCommandOutcome::Unchanged => Ok(Vec::new()),
-                    ClusterCommandOutcome::Refused(refusal) => Err(ProposeError::Refused(refusal.to_string())),
+                    ClusterCommandOutcome::Rejected(refusal) => Err(ProposeError::Refused(refusal.to_string())),
                 }
             }
             .boxed()

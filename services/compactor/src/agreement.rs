@@ -38,7 +38,7 @@ impl OwnRetention {
     /// The retention of this node in a cluster. The default applies only if all-in-one nodes founded the cluster: a
     /// cluster of separate roles keeps its blocks forever, and the default would delete them.
     fn in_cluster(self, cluster: Option<ClusterId>) -> NodeRetention {
-        let holds = !self.is_default || cluster.is_some_and(ClusterId::is_of_equal_nodes);
+        let holds = !self.is_default || cluster.is_some_and(ClusterId::is_all_in_one);
         NodeRetention { time_ms: Some(self.time.0).filter(|ms| holds && *ms > 0), bytes: self.size.as_limit() }
     }
 }

@@ -128,7 +128,7 @@ fn joining(name: &str) -> JoiningNode {
         zone: Zone::new("z").unwrap(),
         address: Address::new(&format!("{name}:1")).unwrap(),
         incarnation: Incarnation(1),
-        program: NodeBinary::this(),
+        binary: NodeBinary::this(),
     }
 }
 

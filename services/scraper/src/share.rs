@@ -76,7 +76,7 @@ pub(crate) struct ScraperLayout {
 impl ScraperLayout {
     fn of(map: &ClusterMap) -> ScraperLayout {
         // All-in-one nodes that have just founded a cluster are about to enable the feature, before any other.
-        let is_new = |cluster: &ClusterId| cluster.is_of_equal_nodes() && map.features().is_empty();
+        let is_new = |cluster: &ClusterId| cluster.is_all_in_one() && map.features().is_empty();
         let is_stable = |cluster: &ClusterId| map.features().contains(Feature::StableTargets) || is_new(cluster);
         let offset_seed = map.cluster().filter(is_stable).map(offset_seed);
         let mut machines = BTreeMap::<Arc<str>, Option<NodeId>>::new();
@@ -84,7 +84,7 @@ impl ScraperLayout {
         for (id, node) in map.nodes().filter(|(_, node)| !is_loopback(node.address.as_str())) {
             let (host, _) = split_port(node.address.as_str());
             let is_up = node.state == NodeState::Up;
-            if node.is_equal() && (is_up || node.state != NodeState::Left && !map.is_replaced(id)) {
+            if node.is_all_in_one() && (is_up || node.state != NodeState::Left && !map.is_replaced(id)) {
                 let running = machines.entry(host.into()).or_default();
                 if is_up {
                     running.get_or_insert_with(|| id.clone());

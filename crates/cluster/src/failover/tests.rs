@@ -69,7 +69,7 @@ fn other_failovers_moves_and_the_end_of_a_drain_wait() {
     for command in &commands {
         assert_eq!(
             cluster.0.apply(cluster.0.applied() + 1, command),
-            ClusterCommandOutcome::Refused(CommandRejection::FailedOver(GroupId(1)))
+            ClusterCommandOutcome::Rejected(CommandRejection::FailedOver(GroupId(1)))
         );
     }
     assert_eq!(cluster.0.apply(cluster.0.applied() + 1, &end(0)), ClusterCommandOutcome::Unchanged);
@@ -85,7 +85,7 @@ fn a_substitute_is_another_group_that_owns_partitions() {
         let outcome =
             cluster.0.apply(cluster.0.applied() + 1, &ClusterCommand::FailOver(record(&cluster, 1, substitutes)));
         assert!(
-            matches!(outcome, ClusterCommandOutcome::Refused(CommandRejection::Failover(_))),
+            matches!(outcome, ClusterCommandOutcome::Rejected(CommandRejection::Failover(_))),
             "{substitutes:?}: {outcome:?}"
         );
     }

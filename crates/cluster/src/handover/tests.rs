@@ -68,10 +68,10 @@ fn a_drained_member_stays_until_the_learner_has_caught_up() {
     check(&mut cluster, "a b c", "group 0: a/1 cannot be replaced while c/1 is missing");
     cluster.set("c", NodeState::Up);
     check(&mut cluster, "b c", "group 0 after generation 2: d/1 for a/1");
-    let refused = cluster.0.apply(cluster.0.applied() + 1, &cancel("a"));
+    let rejected = cluster.0.apply(cluster.0.applied() + 1, &cancel("a"));
     assert!(
-        matches!(refused, ClusterCommandOutcome::Refused(crate::CommandRejection::HandedOver { .. })),
-        "{refused:?}"
+        matches!(rejected, ClusterCommandOutcome::Rejected(crate::CommandRejection::HandedOver { .. })),
+        "{rejected:?}"
     );
     fill(&mut cluster);
     check(&mut cluster, "", "nothing");
@@ -107,7 +107,7 @@ fn a_cancelled_drain_leaves_the_group_as_it_was() {
     begin_drain(&mut cluster, "a");
     let late = next_handover(cluster.map(), &|_, _| true).next.unwrap();
     cluster.apply(&cancel("a"));
-    assert!(matches!(cluster.0.apply(cluster.0.applied() + 1, &late), ClusterCommandOutcome::Refused(_)));
+    assert!(matches!(cluster.0.apply(cluster.0.applied() + 1, &late), ClusterCommandOutcome::Rejected(_)));
     check(&mut cluster, "a b c", "nothing");
     assert_eq!((cluster.groups(), cluster.map().group_of(&node("d"))), (vec!["a b c".to_owned()], None));
 }

@@ -67,7 +67,7 @@ fn new_rulers_without_a_file_keep_homes_and_drain_them() {
     change(&mut cluster, None).unwrap();
     assert_eq!(owners(&cluster), "33332222");
     let late = ClusterCommand::ChangeHomes { seen: earlier.map().homes().version(), step: HomeStep::Settle };
-    assert!(matches!(cluster.0.apply(1000, &late), ClusterCommandOutcome::Refused(_)));
+    assert!(matches!(cluster.0.apply(1000, &late), ClusterCommandOutcome::Rejected(_)));
 }
 
 #[test]

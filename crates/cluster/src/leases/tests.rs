@@ -127,7 +127,7 @@ fn joining(name: &str, zone: &str, address: &str, incarnation: u64) -> JoiningNo
         zone: Zone::new(zone).unwrap(),
         address: Address::new(address).unwrap(),
         incarnation: Incarnation(incarnation),
-        program: NodeBinary::this(),
+        binary: NodeBinary::this(),
     }
 }
 
@@ -136,7 +136,7 @@ fn check_join(leases: &Leases, cluster: &TestCluster, joining: &JoiningNode, now
 }
 
 #[test]
-fn a_node_id_in_use_is_refused_until_its_lease_has_run_out() {
+fn a_node_id_in_use_is_rejected_until_its_lease_has_run_out() {
     let cluster = TestCluster::new(16, 1, 1).grow("a@z1");
     let mut leases = Leases::new(cluster.map(), TIMES, at(0));
     beat(&mut leases, &cluster, "a", 1, 3);
@@ -154,7 +154,7 @@ fn a_node_id_in_use_is_refused_until_its_lease_has_run_out() {
 }
 
 #[test]
-fn a_new_leader_refuses_a_used_node_id_for_a_lease() {
+fn a_new_leader_rejects_a_used_node_id_for_a_lease() {
     let cluster = TestCluster::new(16, 1, 1).grow("a@z1");
     let leases = Leases::new(cluster.map(), TIMES, at(50));
     let newcomer = joining("a", "z1", "b:1", 2);
@@ -171,8 +171,8 @@ fn a_directory_changes_its_zone_only_while_it_is_in_no_group() {
     let mut cluster = TestCluster::new(16, 1, 1).grow("a@z1");
     cluster.apply(&join("spare", "z1", Roles::one(Role::Ingester), 1));
     let leases = Leases::new(cluster.map(), TIMES, at(0));
-    let refused = "node a with directory 0000000000000001 is in zone z1, not z2; start it with --cluster.zone=z1";
-    assert_eq!(check_join(&leases, &cluster, &joining("a", "z2", "a:9095", 1), 0), refused);
+    let rejected = "node a with directory 0000000000000001 is in zone z1, not z2; start it with --cluster.zone=z1";
+    assert_eq!(check_join(&leases, &cluster, &joining("a", "z2", "a:9095", 1), 0), rejected);
     assert_eq!(check_join(&leases, &cluster, &joining("a", "z2", "a:9095", 2), 0), "ok");
     assert_eq!(check_join(&leases, &cluster, &joining("spare", "z2", "spare:9095", 1), 0), "ok");
     cluster.set("spare", NodeState::Left);

@@ -145,7 +145,7 @@ fn nothing_moves_while_ingesters_are_missing_or_nodes_cannot_read_it() {
 fn a_drained_group_is_empty_when_all_its_samples_are_in_blocks() {
     let mut moving = Moving::new(16, 1);
     let only = moving.cluster.0.clone().apply(1000, &ClusterCommand::DrainGroup { group: GroupId(0), drains: true });
-    assert!(matches!(only, crate::ClusterCommandOutcome::Refused(crate::CommandRejection::OnlyGroup(_))));
+    assert!(matches!(only, crate::ClusterCommandOutcome::Rejected(crate::CommandRejection::OnlyGroup(_))));
     moving.add_group();
     moving.settle();
     moving.drain(1, true);
@@ -194,10 +194,10 @@ fn the_next_owner_takes_over_the_time_of_a_forgotten_one() {
     let left = [first_owner(other), Ownership { since: second, group: own }];
     assert_eq!(both.map().ownership(partition), left);
     let early = ClusterCommand::MovePartitions { since: second, owners: vec![(partition, other)] };
-    let refused = both.0.apply(both.0.applied() + 1, &early);
+    let rejected = both.0.apply(both.0.applied() + 1, &early);
     assert!(
-        matches!(refused, crate::ClusterCommandOutcome::Refused(crate::CommandRejection::Move { .. })),
-        "{refused:?}"
+        matches!(rejected, crate::ClusterCommandOutcome::Rejected(crate::CommandRejection::Move { .. })),
+        "{rejected:?}"
     );
 }
 

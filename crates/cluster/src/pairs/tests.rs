@@ -37,7 +37,7 @@ fn with_a_pair() -> ReplicatedState {
     apply(&mut state, &create);
     assert_eq!(
         state.apply(2, &change(add())),
-        ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::HaPairs))
+        ClusterCommandOutcome::Rejected(CommandRejection::NotEnabled(Feature::HaPairs))
     );
     apply(&mut state, &ClusterCommand::EnableFeature { feature: Feature::HaPairs, seen: MapVersion(1) });
     assert!(apply(&mut state, &change(add())));

@@ -45,9 +45,9 @@ fn check(cluster: &TestCluster, named: &str, how: RecoveryMode, expected: &str) 
                 break cluster.map().groups()[0].newest().members.iter().map(show).collect::<Vec<_>>().join(" ");
             }
             Ok(None) => break "it has a survivor".to_owned(),
-            Err(refusal) => {
+            Err(rejection) => {
                 assert_eq!(*cluster.map(), before, "a refusal changes nothing");
-                break refusal.to_string();
+                break rejection.to_string();
             }
         }
     };

@@ -119,11 +119,11 @@ fn groups_leave_a_ruler_that_stops_and_the_last_ruler_keeps_them() {
 }
 
 #[test]
-fn a_commit_of_an_earlier_term_is_refused_and_a_late_one_has_no_effect() {
+fn a_commit_of_an_earlier_term_is_rejected_and_a_late_one_has_no_effect() {
     let mut cluster = three_rulers();
     let (&group, &(_, term)) = owners(&cluster).iter().find(|(_, (owner, _))| owner == "a").unwrap();
     let map = cluster.map().version();
-    let accepted = ClusterCommandOutcome::Committed { refused: Vec::new() };
+    let accepted = ClusterCommandOutcome::Committed { rejected: Vec::new() };
     assert_eq!(commit(&mut cluster, 1, group, term, &[("x", Some("pending")), ("y", Some("firing"))]), accepted);
     assert_eq!(commit(&mut cluster, 3, group, term, &[("x", Some("firing")), ("y", None)]), accepted);
     assert_eq!(commit(&mut cluster, 2, group, term, &[("x", None)]), accepted, "it arrives after a later one");
@@ -131,8 +131,8 @@ fn a_commit_of_an_earlier_term_is_refused_and_a_late_one_has_no_effect() {
     assert_eq!((state(&cluster).evaluated_at, cluster.map().version()), (30, map), "the map does not change");
     // A restarted process is another owner.
     report(&mut cluster, "a", 2, 0..30);
-    let refused = ClusterCommandOutcome::Committed { refused: vec![RuleGroupId(group)] };
-    assert_eq!(commit(&mut cluster, 4, group, term, &[("x", None)]), refused);
+    let rejected = ClusterCommandOutcome::Committed { rejected: vec![RuleGroupId(group)] };
+    assert_eq!(commit(&mut cluster, 4, group, term, &[("x", None)]), rejected);
     let taken_over = state(&cluster);
     assert_eq!((taken_over.process, taken_over.evaluated_at), (2, 30));
     assert_eq!(taken_over.alerts, BTreeMap::from([(b"x".to_vec(), b"firing".to_vec())]));
@@ -149,8 +149,8 @@ fn alerts_have_a_limit_in_total() {
         commit(&mut cluster, 1, group, term, &[("a", Some(&alert))]),
         ClusterCommandOutcome::Committed { .. }
     ));
-    let refused = commit(&mut cluster, 2, group, term, &[("b", Some(&alert))]);
-    assert!(matches!(refused, ClusterCommandOutcome::Refused(_)), "too much");
+    let rejected = commit(&mut cluster, 2, group, term, &[("b", Some(&alert))]);
+    assert!(matches!(rejected, ClusterCommandOutcome::Rejected(_)), "too much");
     assert!(matches!(commit(&mut cluster, 3, group, term, &[("a", None)]), ClusterCommandOutcome::Committed { .. }));
     assert!(matches!(
         commit(&mut cluster, 4, group, term, &[("b", Some(&alert))]),
@@ -173,17 +173,17 @@ fn the_alerts_of_a_tenant_leave_room_for_those_of_others() {
     };
     assert_eq!(
         commit(&mut cluster, "t", 0, 0, Some(0)),
-        ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::Tenants))
+        ClusterCommandOutcome::Rejected(CommandRejection::NotEnabled(Feature::Tenants))
     );
     cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });
-    let accepted = ClusterCommandOutcome::Committed { refused: Vec::new() };
-    let refused = ClusterCommandOutcome::Refused(CommandRejection::TenantShare { what: "bytes of alerts" });
+    let accepted = ClusterCommandOutcome::Committed { rejected: Vec::new() };
+    let rejected = ClusterCommandOutcome::Rejected(CommandRejection::TenantShare { what: "bytes of alerts" });
     for (tenant, group, key, mebibytes, expected) in [
         ("t", 0, 0, Some(20), &accepted),
         ("t", 0, 1, Some(2), &accepted),
-        ("t", 1, 0, Some(3), &refused),
+        ("t", 1, 0, Some(3), &rejected),
         ("anonymous", 2, 0, Some(7), &accepted),
-        ("anonymous", 2, 1, Some(1), &refused),
+        ("anonymous", 2, 1, Some(1), &rejected),
         ("u", 3, 0, Some(1), &accepted),
         ("t", 0, 0, None, &accepted),
         ("t", 1, 0, Some(3), &accepted),
@@ -211,7 +211,7 @@ fn commands_and_snapshots_keep_the_tenant_of_stored_groups() {
         assert_eq!(ClusterCommand::decode(&command.encode()).as_ref(), Ok(command));
         assert_eq!(
             apply(&mut cluster, command),
-            ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::Tenants))
+            ClusterCommandOutcome::Rejected(CommandRejection::NotEnabled(Feature::Tenants))
         );
     }
     cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::Tenants, seen: cluster.map().version() });

@@ -14,10 +14,10 @@ impl ReplicatedState {
             return Err(CommandRejection::Drained(id));
         }
         let group = self.map.group(id).ok_or(CommandRejection::UnknownGroup(id))?;
-        let refuse = |change| CommandRejection::Group { group: id, change };
-        let newest = group.newest_as_seen(seen).map_err(refuse)?;
+        let reject = |change| CommandRejection::Group { group: id, change };
+        let newest = group.newest_as_seen(seen).map_err(reject)?;
         if let Some(learner) = learner {
-            group.check_learner(seen, learner).map_err(refuse)?;
+            group.check_learner(seen, learner).map_err(reject)?;
             let node = &learner.replica.node;
             if let Some(other) = self.map.group_of(node).filter(|other| other.id() != id) {
                 return Err(CommandRejection::IsMember { node: node.clone(), group: other.id() });

@@ -20,15 +20,15 @@ impl ReplicatedState {
             if self.map.group(*group).is_none() {
                 return Err(CommandRejection::UnknownGroup(*group));
             }
-            let refuse = |reason| Err(CommandRejection::Move { partition: partition.0, group: *group, reason });
+            let reject = |reason| Err(CommandRejection::Move { partition: partition.0, group: *group, reason });
             let owners = self.map.ownership(*partition);
             match owners.last() {
-                _ if last >= Some(*partition) => return refuse("it is listed twice or out of order"),
-                _ if self.map.drains.contains_key(group) => return refuse("the group is emptied"),
-                _ if owners.len() >= ClusterMap::OWNERS_MAX => return refuse("it has moved too often lately"),
-                None => return refuse("it has no owner yet"),
-                Some(owner) if owner.group == *group => return refuse("it belongs to the group already"),
-                Some(owner) if owner.since >= since => return refuse("its last owner begins later"),
+                _ if last >= Some(*partition) => return reject("it is listed twice or out of order"),
+                _ if self.map.drains.contains_key(group) => return reject("the group is emptied"),
+                _ if owners.len() >= ClusterMap::OWNERS_MAX => return reject("it has moved too often lately"),
+                None => return reject("it has no owner yet"),
+                Some(owner) if owner.group == *group => return reject("it belongs to the group already"),
+                Some(owner) if owner.since >= since => return reject("its last owner begins later"),
                 Some(_) => last = Some(*partition),
             }
         }

@@ -135,8 +135,8 @@ fn apply(state: &mut ReplicatedState, command: &ClusterCommand) -> String {
     match outcome {
         ClusterCommandOutcome::Changed(_) => "changed".into(),
         ClusterCommandOutcome::Unchanged => "unchanged".into(),
-        ClusterCommandOutcome::Committed { refused } => format!("committed, but not {refused:?}"),
-        ClusterCommandOutcome::Refused(refusal) => refusal.to_string(),
+        ClusterCommandOutcome::Committed { rejected } => format!("committed, but not {rejected:?}"),
+        ClusterCommandOutcome::Rejected(rejection) => rejection.to_string(),
     }
 }
 
@@ -171,8 +171,8 @@ fn commands_need_a_cluster_and_it_is_created_once() {
         [(0, 1, 1), (3, 1, 1), (8192, 1, 1), (16, 0, 0), (16, 4, 4), (16, 3, 2), (16, 3, 1025)]
     {
         let command = create_waiting(partition_count, replication_factor, waited);
-        let refused = apply(&mut state, &command);
-        assert!(refused.contains(" is ") || refused.contains(" are "), "{command}: {refused}");
+        let rejected = apply(&mut state, &command);
+        assert!(rejected.contains(" is ") || rejected.contains(" are "), "{command}: {rejected}");
     }
     assert_eq!(apply(&mut state, &create(1)), "changed");
     assert_eq!(apply(&mut state, &create(1)), "unchanged");
@@ -263,8 +263,8 @@ fn unfilled_members_cannot_be_exchanged_for_ever() {
         assert_eq!(apply(&mut state, &replace(incarnation - 1, leaving, joining)), "changed");
     }
     apply(&mut state, &join("c", "z3", 9));
-    let refused = "group 0: 8 generations without all members filled: wait until the new member is filled";
-    assert_eq!(apply(&mut state, &replace(8, ("c", 8), ("c", 9))), refused);
+    let rejected = "group 0: 8 generations without all members filled: wait until the new member is filled";
+    assert_eq!(apply(&mut state, &replace(8, ("c", 8), ("c", 9))), rejected);
     assert_eq!(apply(&mut state, &filled(8, "c", 8)), "changed");
     assert_eq!(apply(&mut state, &replace(8, ("c", 8), ("c", 9))), "changed");
 }
@@ -386,8 +386,8 @@ fn a_feature_is_enabled_once_and_the_version_of_a_node_goes_with_its_record() {
     let mut state = three();
     let enable = ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: state.map.version };
     assert_eq!(apply(&mut ReplicatedState::default(), &enable), "the cluster does not exist yet");
-    let refused = "node-versions is not enabled: some nodes cannot read it, or have not sent a heartbeat yet";
-    assert_eq!(apply(&mut state, &record("d", 1, "2.0.0")), refused);
+    let rejected = "node-versions is not enabled: some nodes cannot read it, or have not sent a heartbeat yet";
+    assert_eq!(apply(&mut state, &record("d", 1, "2.0.0")), rejected);
     for (command, expected) in [
         (enable.clone(), "changed"),
         (enable, "unchanged"),
@@ -761,7 +761,7 @@ proptest! {
 }
 
 #[test]
-fn damaged_bytes_are_refused_or_are_another_legal_value() {
+fn corrupt_bytes_are_rejected_or_are_another_legal_value() {
     let state = check(&[
         (replace(1, ("c", 1), ("d", 1)), "changed"),
         (place(&[(0, 0)]), "changed"),

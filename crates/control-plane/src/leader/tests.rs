@@ -71,7 +71,7 @@ fn joining(address: &str, incarnation: u64) -> JoiningNode {
         zone: Zone::new("z").unwrap(),
         address: Address::new(address).unwrap(),
         incarnation: Incarnation(incarnation),
-        program: NodeBinary::this(),
+        binary: NodeBinary::this(),
     }
 }
 
@@ -226,9 +226,9 @@ async fn missing(leader: &Leader) -> Vec<String> {
     missing.iter().map(ToString::to_string).collect()
 }
 
-async fn join(leader: &Leader, name: &str, program: NodeBinary) -> Result<(), DecisionError> {
+async fn join(leader: &Leader, name: &str, binary: NodeBinary) -> Result<(), DecisionError> {
     let node = NodeId::new(name).unwrap();
-    leader.join(&JoiningNode { node, program, ..joining(&format!("{name}:1"), 1) }).await
+    leader.join(&JoiningNode { node, binary, ..joining(&format!("{name}:1"), 1) }).await
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

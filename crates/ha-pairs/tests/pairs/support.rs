@@ -139,7 +139,7 @@ pub(crate) fn node(number: usize) -> NodeId {
 
 pub(crate) fn apply(state: &mut ReplicatedState, command: &ClusterCommand) {
     let outcome = state.apply(state.applied() + 1, command);
-    assert!(!matches!(outcome, ClusterCommandOutcome::Refused(_)), "{command}: {outcome:?}");
+    assert!(!matches!(outcome, ClusterCommandOutcome::Rejected(_)), "{command}: {outcome:?}");
 }
 
 /// A cluster with pairs and so many distributors.

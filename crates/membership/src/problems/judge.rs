@@ -23,7 +23,7 @@ pub fn groups_without_quorum(map: &ClusterMap) -> Vec<GroupId> {
 pub fn scraper_missing(map: &ClusterMap) -> Option<Problem> {
     let is_missing = !map.groups().is_empty() && nodes(map, Role::Scraper).all(|(_, state)| state == NodeState::Left);
     // All-in-one nodes give up the scraper role when they stop.
-    let is_missing = is_missing && !map.has_only_equal_nodes();
+    let is_missing = is_missing && !map.has_only_all_in_one_nodes();
     let description = "The configuration has jobs, but no scraper runs: no target is scraped.";
     is_missing.then(|| Problem::critical(ROLE_DOWN, "scraper", description, "Start a scraper."))
 }
@@ -37,7 +37,7 @@ pub fn problems_of(map: &ClusterMap) -> Vec<Problem> {
     let short = shortcomings(map);
     let mut problems = Vec::from_iter(incomplete(&short));
     problems.extend(map.groups_in_use().filter_map(|group| of_group(map, group, &short)));
-    problems.extend(if map.has_only_equal_nodes() { of_machines(map) } else { of_roles(map) });
+    problems.extend(if map.has_only_all_in_one_nodes() { of_machines(map) } else { of_roles(map) });
     problems.extend(idle_ingesters(map));
     problems.extend(map.holes().iter().map(|hole| {
         Problem::info(
@@ -161,7 +161,7 @@ fn recovery_advice(map: &ClusterMap, group: &Group) -> Advice {
 fn repair_advice(map: &ClusterMap, group: &Group) -> Advice {
     let mut members = group.newest().members.iter().map(|member| &member.replica.node);
     match members.find(|node| !map.is_node_up(node)) {
-        Some(node) if map.has_only_equal_nodes() => {
+        Some(node) if map.has_only_all_in_one_nodes() => {
             Advice::from(format!("Start {node}. If it is permanently lost, start a new node and run "))
                 .command(format!("narthex admin replace {node} NEW"))
                 .then(" with its name.")

@@ -211,7 +211,7 @@ async fn a_group_of_one_commits_restarts_and_has_the_same_state() {
     }
     let state = NodeState::Up;
     let set = ClusterCommand::SetNodeState { node: single.node.clone(), incarnation: Incarnation(1), state };
-    assert!(matches!(node.propose(set).await.unwrap(), ClusterCommandOutcome::Refused(_)));
+    assert!(matches!(node.propose(set).await.unwrap(), ClusterCommandOutcome::Rejected(_)));
 
     let before = Arc::clone(&node.map().borrow());
     let metrics = node.metrics();

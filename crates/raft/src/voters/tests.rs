@@ -447,7 +447,7 @@ async fn a_new_voter_gets_a_snapshot_with_the_most_rule_groups_and_alerts() {
     let mut outcomes =
         futures::stream::iter(definitions.chain(alerts)).map(|command| leader.propose(command)).buffered(100);
     while let Some(outcome) = outcomes.next().await {
-        assert!(!matches!(outcome.unwrap(), ClusterCommandOutcome::Refused(_)));
+        assert!(!matches!(outcome.unwrap(), ClusterCommandOutcome::Rejected(_)));
     }
     group.compact("a").await;
 

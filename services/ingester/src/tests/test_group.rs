@@ -113,7 +113,7 @@ impl ControlPlaneModel {
             self.0.applied() + 1,
             &ClusterCommand::ReportFilled { group: GroupId(0), seen, replica: id(member) },
         );
-        assert!(!matches!(outcome, ClusterCommandOutcome::Refused(_)), "{outcome:?}");
+        assert!(!matches!(outcome, ClusterCommandOutcome::Rejected(_)), "{outcome:?}");
     }
 
     pub(super) fn entry(&self) -> GroupEntry {

@@ -177,8 +177,8 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     let recorded_zone = on_disk.node(&name).map(|node| &node.zone);
     let zone = cluster.zone(&on_disk, &name).await?;
     let fallback_zone = recorded_zone.filter(|recorded| cluster.zone.is_none() && **recorded != zone).cloned();
-    let program = crate::environment::program();
-    let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, program };
+    let binary = crate::environment::program();
+    let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, binary };
     let identity = NodeIdentity { cluster: cluster.cluster_name.clone(), joining, fallback_zone };
     let own = ServingNode { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
 

@@ -14,14 +14,14 @@ fn names(text: &str) -> BTreeSet<NodeId> {
     text.split_whitespace().map(node).collect()
 }
 
-fn report(programs: &mut BinaryTracker, cluster: &TestCluster, name: &str, program: &NodeBinary) {
+fn report(binaries: &mut BinaryTracker, cluster: &TestCluster, name: &str, binary: &NodeBinary) {
     let incarnation = cluster.map().node(&node(name)).map_or(Incarnation(1), |node| node.incarnation);
-    programs.on_report(&Replica { node: node(name), incarnation }, program);
+    binaries.on_report(&Replica { node: node(name), incarnation }, binary);
 }
 
 /// The missing nodes, and for how many seconds nodes can still be downgraded.
-fn pending(programs: &mut BinaryTracker, cluster: &TestCluster, voters: &str, now: u64) -> (String, u64) {
-    let pending = programs.pending(cluster.map(), &names(voters), WINDOW, at(now));
+fn pending(binaries: &mut BinaryTracker, cluster: &TestCluster, voters: &str, now: u64) -> (String, u64) {
+    let pending = binaries.pending(cluster.map(), &names(voters), WINDOW, at(now));
     assert_eq!(pending.len(), Features::AUTOMATIC.iter().count(), "{pending:?}");
     assert!(pending.iter().all(|one| one.missing == pending[0].missing), "{pending:?}");
     let missing: Vec<&str> = pending[0].missing.iter().map(NodeId::as_str).collect();
@@ -39,25 +39,25 @@ fn cluster() -> TestCluster {
 #[test]
 fn a_feature_waits_for_all_nodes_and_then_for_the_downgrade_window() {
     let cluster = cluster();
-    let mut programs = BinaryTracker::default();
-    assert_eq!(pending(&mut programs, &cluster, "r", 0), ("i q r".to_owned(), 3600), "no node has reported");
+    let mut binaries = BinaryTracker::default();
+    assert_eq!(pending(&mut binaries, &cluster, "r", 0), ("i q r".to_owned(), 3600), "no node has reported");
     for name in ["i", "q"] {
-        report(&mut programs, &cluster, name, &NodeBinary::this());
+        report(&mut binaries, &cluster, name, &NodeBinary::this());
     }
     // A released binary reports nothing.
-    report(&mut programs, &cluster, "r", &NodeBinary::default());
-    assert_eq!(pending(&mut programs, &cluster, "r", 10), ("r".to_owned(), 3600));
-    report(&mut programs, &cluster, "r", &NodeBinary::this());
-    assert_eq!(pending(&mut programs, &cluster, "r out-of-reach", 20).0, "out-of-reach", "a voter that is no node");
-    assert_eq!(pending(&mut programs, &cluster, "r", 30), (String::new(), 3600));
-    assert_eq!(pending(&mut programs, &cluster, "r", 1830), (String::new(), 1800));
+    report(&mut binaries, &cluster, "r", &NodeBinary::default());
+    assert_eq!(pending(&mut binaries, &cluster, "r", 10), ("r".to_owned(), 3600));
+    report(&mut binaries, &cluster, "r", &NodeBinary::this());
+    assert_eq!(pending(&mut binaries, &cluster, "r out-of-reach", 20).0, "out-of-reach", "a voter that is no node");
+    assert_eq!(pending(&mut binaries, &cluster, "r", 30), (String::new(), 3600));
+    assert_eq!(pending(&mut binaries, &cluster, "r", 1830), (String::new(), 1800));
     // A node is downgraded and upgraded again.
-    report(&mut programs, &cluster, "q", &NodeBinary::default());
-    assert_eq!(pending(&mut programs, &cluster, "r", 3000), ("q".to_owned(), 3600));
-    report(&mut programs, &cluster, "q", &NodeBinary::this());
-    assert_eq!(pending(&mut programs, &cluster, "r", 3100), (String::new(), 3600));
-    assert_eq!(programs.pending(cluster.map(), &names("r"), WINDOW, at(6699))[0].command(cluster.map()), None);
-    let due = programs.pending(cluster.map(), &names("r"), WINDOW, at(6700))[0].command(cluster.map());
+    report(&mut binaries, &cluster, "q", &NodeBinary::default());
+    assert_eq!(pending(&mut binaries, &cluster, "r", 3000), ("q".to_owned(), 3600));
+    report(&mut binaries, &cluster, "q", &NodeBinary::this());
+    assert_eq!(pending(&mut binaries, &cluster, "r", 3100), (String::new(), 3600));
+    assert_eq!(binaries.pending(cluster.map(), &names("r"), WINDOW, at(6699))[0].command(cluster.map()), None);
+    let due = binaries.pending(cluster.map(), &names("r"), WINDOW, at(6700))[0].command(cluster.map());
     assert_eq!(
         due,
         Some(ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() })
@@ -67,62 +67,62 @@ fn a_feature_waits_for_all_nodes_and_then_for_the_downgrade_window() {
 #[test]
 fn a_feature_on_demand_waits_for_a_running_node_that_asks_and_for_no_window() {
     let mut cluster = cluster();
-    let mut programs = BinaryTracker::default();
-    let due = |programs: &mut BinaryTracker, cluster: &TestCluster| -> Vec<Feature> {
-        let pending = programs.pending(cluster.map(), &names("r"), WINDOW, at(0));
+    let mut binaries = BinaryTracker::default();
+    let due = |binaries: &mut BinaryTracker, cluster: &TestCluster| -> Vec<Feature> {
+        let pending = binaries.pending(cluster.map(), &names("r"), WINDOW, at(0));
         pending.iter().filter(|one| one.command(cluster.map()).is_some()).map(|one| one.feature).collect()
     };
-    ["i", "q"].into_iter().for_each(|name| report(&mut programs, &cluster, name, &NodeBinary::this()));
-    programs.on_demand(&node("q"), Features::default().with(Feature::HaPairs));
-    assert_eq!(due(&mut programs, &cluster), [], "r may run an older program");
-    report(&mut programs, &cluster, "r", &NodeBinary::this());
-    assert_eq!(due(&mut programs, &cluster), [Feature::HaPairs]);
-    programs.on_demand(&node("q"), Features::default());
-    assert_eq!(due(&mut programs, &cluster), []);
+    ["i", "q"].into_iter().for_each(|name| report(&mut binaries, &cluster, name, &NodeBinary::this()));
+    binaries.on_demand(&node("q"), Features::default().with(Feature::HaPairs));
+    assert_eq!(due(&mut binaries, &cluster), [], "r may run an older program");
+    report(&mut binaries, &cluster, "r", &NodeBinary::this());
+    assert_eq!(due(&mut binaries, &cluster), [Feature::HaPairs]);
+    binaries.on_demand(&node("q"), Features::default());
+    assert_eq!(due(&mut binaries, &cluster), []);
     let takeover = Features::default().with(Feature::Takeover);
-    programs.on_demand(&node("q"), Features::ALL.except(takeover));
-    assert_eq!(due(&mut programs, &cluster), Features::ON_DEMAND.except(takeover).iter().collect::<Vec<_>>());
-    programs.on_demand(&node("q"), takeover);
-    assert_eq!(due(&mut programs, &cluster), Features::AUTOMATIC.with(Feature::Takeover).iter().collect::<Vec<_>>());
+    binaries.on_demand(&node("q"), Features::ALL.except(takeover));
+    assert_eq!(due(&mut binaries, &cluster), Features::ON_DEMAND.except(takeover).iter().collect::<Vec<_>>());
+    binaries.on_demand(&node("q"), takeover);
+    assert_eq!(due(&mut binaries, &cluster), Features::AUTOMATIC.with(Feature::Takeover).iter().collect::<Vec<_>>());
     cluster.set("q", NodeState::Left);
-    assert_eq!(due(&mut programs, &cluster), []);
+    assert_eq!(due(&mut binaries, &cluster), []);
 }
 
 #[test]
 fn a_lost_node_delays_a_feature_only_if_it_is_a_voter() {
     let mut cluster = cluster();
-    let mut programs = BinaryTracker::default();
-    report(&mut programs, &cluster, "q", &NodeBinary::this());
+    let mut binaries = BinaryTracker::default();
+    report(&mut binaries, &cluster, "q", &NodeBinary::this());
     for (state, expected) in [(NodeState::Down, "i r"), (NodeState::Lost, "r"), (NodeState::Left, "r")] {
         ["i", "r"].into_iter().for_each(|name| cluster.set(name, state));
-        assert_eq!(pending(&mut programs, &cluster, "r", 0).0, expected, "{state:?}");
+        assert_eq!(pending(&mut binaries, &cluster, "r", 0).0, expected, "{state:?}");
     }
 }
 
 #[test]
 fn versions_are_recorded_once_their_feature_is_enabled_and_when_they_change() {
     let mut cluster = cluster();
-    let mut programs = BinaryTracker::default();
+    let mut binaries = BinaryTracker::default();
     let version = |text: &str| NodeBinary { version: BinaryVersion::new(text), reads: Features::ALL };
     for name in ["i", "q", "r"] {
-        report(&mut programs, &cluster, name, &version("2.0.0"));
+        report(&mut binaries, &cluster, name, &version("2.0.0"));
     }
-    assert_eq!(programs.versions_due(cluster.map()), []);
+    assert_eq!(binaries.versions_due(cluster.map()), []);
     let command =
-        programs.pending(cluster.map(), &names("r"), Duration::ZERO, at(0))[0].command(cluster.map()).unwrap();
+        binaries.pending(cluster.map(), &names("r"), Duration::ZERO, at(0))[0].command(cluster.map()).unwrap();
     cluster.apply(&command);
-    let rest = programs.pending(cluster.map(), &names("r"), Duration::ZERO, at(0));
+    let rest = binaries.pending(cluster.map(), &names("r"), Duration::ZERO, at(0));
     assert!(rest.iter().all(|pending| pending.feature != Feature::NodeVersions), "{rest:?}");
-    let due = programs.versions_due(cluster.map());
+    let due = binaries.versions_due(cluster.map());
     assert_eq!(due.len(), 3);
     due.iter().for_each(|command| cluster.apply(command));
-    assert_eq!(programs.versions_due(cluster.map()), []);
-    report(&mut programs, &cluster, "q", &version("2.0.1"));
-    let due = programs.versions_due(cluster.map());
+    assert_eq!(binaries.versions_due(cluster.map()), []);
+    report(&mut binaries, &cluster, "q", &version("2.0.1"));
+    let due = binaries.versions_due(cluster.map());
     assert_eq!(due.iter().map(ToString::to_string).collect::<Vec<_>>(), ["q/0000000000000001 runs version 2.0.1"]);
     // A new data directory under the same name: the earlier report does not count for it.
     cluster.apply(&join("q", "z1", Roles::one(Role::Querier), 2));
-    assert_eq!(programs.versions_due(cluster.map()), []);
+    assert_eq!(binaries.versions_due(cluster.map()), []);
 }
 
 #[test]
@@ -133,12 +133,12 @@ fn a_node_that_joins_while_a_feature_is_being_enabled_delays_it() {
     let current = cluster.map().version();
     let ClusterCommand::EnableFeature { seen, .. } = command else { unreachable!() };
     let outcome = cluster.0.apply(current.0 + 1, &command);
-    assert_eq!(outcome, ClusterCommandOutcome::Refused(CommandRejection::MapChanged { seen, current }));
+    assert_eq!(outcome, ClusterCommandOutcome::Rejected(CommandRejection::MapChanged { seen, current }));
     assert!(cluster.map().features().is_empty());
 }
 
 #[test]
-fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() {
+fn without_the_feature_its_commands_are_rejected_and_the_old_format_is_written() {
     let mut cluster = cluster();
     let record = ClusterCommand::RecordVersion {
         node: node("i"),
@@ -147,8 +147,8 @@ fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() 
     };
     let version = |cluster: &TestCluster| (cluster.map().encode()[0], cluster.0.encode()[0]);
     assert_eq!(version(&cluster), (1, 1));
-    let refused = cluster.0.apply(cluster.0.applied() + 1, &record);
-    assert_eq!(refused, ClusterCommandOutcome::Refused(CommandRejection::NotEnabled(Feature::NodeVersions)));
+    let rejected = cluster.0.apply(cluster.0.applied() + 1, &record);
+    assert_eq!(rejected, ClusterCommandOutcome::Rejected(CommandRejection::NotEnabled(Feature::NodeVersions)));
     cluster.apply(&ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen: cluster.map().version() });
     cluster.apply(&record);
     assert_eq!(version(&cluster), (2, 1));
@@ -167,20 +167,20 @@ fn without_the_feature_its_commands_are_refused_and_the_old_format_is_written() 
 #[test]
 fn federated_rules_wait_for_a_grant_and_for_the_last_released_node() {
     let cluster = cluster();
-    let mut programs = BinaryTracker::default();
+    let mut binaries = BinaryTracker::default();
     let feature = Feature::FederatedRules;
-    let is_due = |programs: &mut BinaryTracker| {
-        let pending = programs.pending(cluster.map(), &names("r"), Duration::ZERO, at(0));
+    let is_due = |binaries: &mut BinaryTracker| {
+        let pending = binaries.pending(cluster.map(), &names("r"), Duration::ZERO, at(0));
         pending.iter().any(|one| one.feature == feature && one.command(cluster.map()).is_some())
     };
     for name in ["i", "q", "r"] {
-        report(&mut programs, &cluster, name, &NodeBinary::this());
+        report(&mut binaries, &cluster, name, &NodeBinary::this());
     }
-    assert!(!is_due(&mut programs), "without a grant, a rollback stays possible");
-    programs.on_demand(&node("q"), Features::default().with(feature));
-    assert!(is_due(&mut programs));
+    assert!(!is_due(&mut binaries), "without a grant, a rollback stays possible");
+    binaries.on_demand(&node("q"), Features::default().with(feature));
+    assert!(is_due(&mut binaries));
     // Version 0.7 reads the features up to number 18.
     let released = NodeBinary { reads: Features::from_bits((1 << 19) - 1), ..NodeBinary::this() };
-    report(&mut programs, &cluster, "r", &released);
-    assert!(!is_due(&mut programs));
+    report(&mut binaries, &cluster, "r", &released);
+    assert!(!is_due(&mut binaries));
 }

@@ -33,10 +33,10 @@ pub struct BinaryTracker {
 
 impl BinaryTracker {
     /// Records the binary that a node reports.
-    pub fn on_report(&mut self, node: &Replica, program: &NodeBinary) {
+    pub fn on_report(&mut self, node: &Replica, binary: &NodeBinary) {
         let known = self.reported.get(&node.node);
-        if known.is_none_or(|(incarnation, known)| *incarnation != node.incarnation || known != program) {
-            self.reported.insert(node.node.clone(), (node.incarnation, program.clone()));
+        if known.is_none_or(|(incarnation, known)| *incarnation != node.incarnation || known != binary) {
+            self.reported.insert(node.node.clone(), (node.incarnation, binary.clone()));
         }
     }
 
@@ -55,7 +55,7 @@ impl BinaryTracker {
     pub fn missing(&self, map: &ClusterMap, voters: &BTreeSet<NodeId>, feature: Feature) -> BTreeSet<NodeId> {
         let is_expected = |state: NodeState| matches!(state, NodeState::Up | NodeState::Down);
         let nodes = map.nodes().filter(|(_, node)| is_expected(node.state)).map(|(id, _)| id);
-        let reads = |id: &NodeId| self.reported.get(id).is_some_and(|(_, program)| program.reads.contains(feature));
+        let reads = |id: &NodeId| self.reported.get(id).is_some_and(|(_, binary)| binary.reads.contains(feature));
         nodes.chain(voters).filter(|id| !reads(id)).cloned().collect()
     }
 
@@ -102,8 +102,8 @@ impl BinaryTracker {
             return Vec::new();
         }
         let due = map.nodes().filter_map(|(id, node)| {
-            let (incarnation, program) = self.reported.get(id)?;
-            let version = program.version.clone()?;
+            let (incarnation, binary) = self.reported.get(id)?;
+            let version = binary.version.clone()?;
             let is_new = *incarnation == node.incarnation && map.version_of(id) != Some(&version);
             is_new.then(|| ClusterCommand::RecordVersion { node: id.clone(), incarnation: *incarnation, version })
         });
