@@ -12,8 +12,8 @@ use crate::merge::{PROGRESS_SERIES, batch_bytes, batch_series};
 pub enum CheckError {
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("series {labels} has a chunk at {mint} that {fault}")]
-    Chunk { labels: Labels, mint: TimestampMs, fault: ChunkDefect },
+    #[error("series {labels} has a chunk at {mint} that {defect}")]
+    Chunk { labels: Labels, mint: TimestampMs, defect: ChunkDefect },
     #[error("its samples have the digest {computed}, and those that were merged had {stored}")]
     Differs { stored: Digest, computed: Digest },
     #[error("the check was stopped")]
@@ -22,7 +22,7 @@ pub enum CheckError {
 
 impl CheckError {
     /// Whether the block is corrupt. Otherwise another attempt may succeed.
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         match self {
             CheckError::Read(error) => error.class() == ErrorClass::Corrupt,
             CheckError::Chunk { .. } | CheckError::Differs { .. } => true,
@@ -52,7 +52,7 @@ pub fn check_digest(block: &Block, progress: &dyn Fn(u64) -> ControlFlow<()>) ->
     visit_series(block, progress, &mut |labels, chunks| {
         digester.add_series(labels);
         for chunk in chunks {
-            let faulty = |fault| CheckError::Chunk { labels: labels.clone(), mint: chunk.mint, fault };
+            let faulty = |defect| CheckError::Chunk { labels: labels.clone(), mint: chunk.mint, defect };
             digester.add_chunk(chunk).map_err(faulty)?;
         }
         Ok(())

@@ -214,11 +214,11 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_chunk_names_its_block() {
-        let damaged = Chunk { data: vec![0, 9, 1].into(), ..floats(&[(5, 1.0)]) };
-        let error = join(parts(&[floats(&[(1, 1.0)]), damaged.clone()])).unwrap_err();
+    fn a_corrupt_chunk_names_its_block() {
+        let corrupt = Chunk { data: vec![0, 9, 1].into(), ..floats(&[(5, 1.0)]) };
+        let error = join(parts(&[floats(&[(1, 1.0)]), corrupt.clone()])).unwrap_err();
         assert_eq!((error.block, error.mint), (1, TimestampMs(5)));
-        assert_eq!(join(parts(&[floats(&[(1, 1.0), (6, 1.0)]), damaged])).unwrap_err().block, 1);
+        assert_eq!(join(parts(&[floats(&[(1, 1.0), (6, 1.0)]), corrupt])).unwrap_err().block, 1);
     }
 
     #[test]

@@ -53,7 +53,7 @@ pub enum MergeError {
     },
     /// The contents of a block contradict each other.
     #[error("block {block} is damaged: {what}")]
-    Damaged {
+    Corrupt {
         block: Ulid,
         /// A description of the contradiction.
         what: String,
@@ -71,10 +71,10 @@ pub enum MergeError {
 
 impl MergeError {
     /// The block that causes the error whenever it is merged. `None` if another attempt may succeed.
-    pub fn damaged_block(&self) -> Option<Ulid> {
+    pub fn corrupt_block(&self) -> Option<Ulid> {
         match self {
             MergeError::Read { block, source } => (source.class() == ErrorClass::Corrupt).then_some(*block),
-            MergeError::Decode { block, .. } | MergeError::Damaged { block, .. } => Some(*block),
+            MergeError::Decode { block, .. } | MergeError::Corrupt { block, .. } => Some(*block),
             MergeError::Write(_) | MergeError::Check(_) | MergeError::Stopped => None,
         }
     }
@@ -279,7 +279,7 @@ impl BlockMerge<'_> {
         if let Some(digester) = digester {
             digester.add_series(labels);
             for SourceChunk { block, chunk } in &parts {
-                digester.add_chunk(chunk).map_err(|fault| MergeError::Damaged {
+                digester.add_chunk(chunk).map_err(|fault| MergeError::Corrupt {
                     block: self.blocks[*block].meta().ulid,
                     what: format!("series {labels} has a chunk at {} that {fault}", chunk.mint),
                 })?;
@@ -290,7 +290,7 @@ impl BlockMerge<'_> {
         let packed = rows.as_mut().map(|rows| rows.pack(&chunks).expect("the digester has decoded them"));
         writer.add_series(labels, packed.as_ref().unwrap_or(&chunks)).map_err(|error| match &error {
             WriteError::Chunk { mint, .. } => match chunks.iter().position(|chunk| chunk.mint == *mint) {
-                Some(at) => MergeError::Damaged { block: self.blocks[blocks[at]].meta().ulid, what: error.to_string() },
+                Some(at) => MergeError::Corrupt { block: self.blocks[blocks[at]].meta().ulid, what: error.to_string() },
                 None => error.into(),
             },
             _ => error.into(),
@@ -401,13 +401,13 @@ impl MergeReader<'_> {
         };
         self.read.retain(|batch| batch.series.len() > 0);
         if self.last.as_ref().is_some_and(|last| labels <= *last) {
-            return Err(MergeError::Damaged { block, what: format!("series {labels} is not in order") });
+            return Err(MergeError::Corrupt { block, what: format!("series {labels} is not in order") });
         }
         let range = self.block.meta().range();
         if let Some(chunk) = chunks.iter().find(|chunk| !range.contains(chunk.mint) || !range.contains(chunk.maxt)) {
             let what =
                 format!("series {labels} has a chunk from {} to {}, outside of the block", chunk.mint, chunk.maxt);
-            return Err(MergeError::Damaged { block, what });
+            return Err(MergeError::Corrupt { block, what });
         }
         self.last = Some(labels.clone());
         self.chunks = chunks;

@@ -146,7 +146,7 @@ fn deleted_samples_are_not_written() {
 }
 
 #[test]
-fn a_damaged_block_is_named() {
+fn a_corrupt_block_is_named() {
     let folder = tempfile::tempdir().unwrap();
     let [good, bad] = [0, 1].map(|_| write(folder.path(), 0, &[("a", minutes(0, 1.0))]));
     let ulid = bad.meta().ulid;
@@ -157,7 +157,7 @@ fn a_damaged_block_is_named() {
     bytes[middle] ^= 1;
     std::fs::write(&file, bytes).unwrap();
     let error = merge(folder.path(), &[good, open(folder.path(), ulid)], &nothing).unwrap_err();
-    assert_eq!(error.damaged_block(), Some(ulid), "{error}");
+    assert_eq!(error.corrupt_block(), Some(ulid), "{error}");
     assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 2);
 }
 

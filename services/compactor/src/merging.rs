@@ -245,7 +245,7 @@ pub fn space(path: &Path) -> std::io::Result<(u64, u64)> {
 fn damaged_block(e: &MergeError) -> Option<Ulid> {
     match e {
         MergeError::Read { block, source } if !is_transient(source) => Some(*block),
-        _ => e.damaged_block(),
+        _ => e.corrupt_block(),
     }
 }
 

@@ -207,9 +207,9 @@ fn the_check_finds_other_samples_behind_valid_checksums() {
     let integers = |ulid: Ulid| folder.join(ulid.to_string()).join(BlockFile::Pages(PageKind::Integers, 1).to_string());
     fs::rename(integers(other), integers(one)).unwrap();
     let error = check_digest(&open(folder, one), &go_on).unwrap_err();
-    assert!(matches!(error, CheckError::Differs { .. }) && error.is_damage(), "{error}");
-    assert!(!check_digest(&open(folder, other), &go_on).unwrap_err().is_damage(), "a file may appear later");
-    assert!(!check_digest(&open(folder, one), &|_| ControlFlow::Break(())).unwrap_err().is_damage());
+    assert!(matches!(error, CheckError::Differs { .. }) && error.is_corruption(), "{error}");
+    assert!(!check_digest(&open(folder, other), &go_on).unwrap_err().is_corruption(), "a file may appear later");
+    assert!(!check_digest(&open(folder, one), &|_| ControlFlow::Break(())).unwrap_err().is_corruption());
 }
 
 #[test]
@@ -233,6 +233,6 @@ fn a_block_that_fails_its_check_is_removed() {
     let error = BlockMerge { blocks: &blocks, ulid, folder, format, extensions, deleted: &nothing, progress }
         .run()
         .unwrap_err();
-    assert!(matches!(&error, MergeError::Check(check) if check.is_damage()), "{error}");
-    assert_eq!((error.damaged_block(), fs::read_dir(folder).unwrap().count()), (None, 1));
+    assert!(matches!(&error, MergeError::Check(check) if check.is_corruption()), "{error}");
+    assert_eq!((error.corrupt_block(), fs::read_dir(folder).unwrap().count()), (None, 1));
 }
