@@ -56,8 +56,8 @@ mod tests {
 
     #[test]
     fn the_error_names_the_line_that_is_not_utf_8() {
-        let refused = text_of(b"a: b\nc: caf\xe9\n".to_vec()).unwrap_err().to_string();
-        assert_eq!(refused, "line 2 has the byte 0xE9, which is not UTF-8; save the file as UTF-8");
+        let rejected = text_of(b"a: b\nc: caf\xe9\n".to_vec()).unwrap_err().to_string();
+        assert_eq!(rejected, "line 2 has the byte 0xE9, which is not UTF-8; save the file as UTF-8");
         assert!(text_of(b"\xff\xfe\x00\xd8a\x00".to_vec()).is_err(), "half a pair");
     }
 }

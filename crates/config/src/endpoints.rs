@@ -10,7 +10,7 @@ use crate::read::read_into;
 use crate::relabel_config::{RawRelabelConfig, RelabelConfig};
 use crate::scheme::NameValidation;
 use crate::yaml::record::Paths;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 /// Endpoints with common settings.
 #[derive(Clone, Debug, PartialEq)]
@@ -75,19 +75,19 @@ impl RawEndpoint {
         self.discoveries.check()?;
         self.http_client.check()?;
         if !["", "http", "https"].contains(&self.scheme.as_str()) {
-            return refuse_at("scheme", "the scheme of an endpoint is http or https");
+            return reject_at("scheme", "the scheme of an endpoint is http or https");
         }
         if self.max_missing > 0 && !self.group.is_empty() {
-            return refuse_at("max_missing", "one member of a group is enough: leave out max_missing or group");
+            return reject_at("max_missing", "one member of a group is enough: leave out max_missing or group");
         }
         if self.relabel_configs.contains(&None) {
-            return refuse_at("relabel_configs", "empty or null endpoint relabeling rule");
+            return reject_at("relabel_configs", "empty or null endpoint relabeling rule");
         }
         if let Some(mechanism) = self.discoveries.unsupported().next() {
-            return refuse(format!("{mechanism} is not supported yet"));
+            return reject(format!("{mechanism} is not supported yet"));
         }
         if self.addresses.is_empty() && ServiceDiscovery::from_raw(&self.discoveries).is_empty() {
-            return refuse("an entry of endpoints needs addresses or a discovery mechanism");
+            return reject("an entry of endpoints needs addresses or a discovery mechanism");
         }
         Ok(())
     }
@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_refused_with_their_line() {
+    fn mistakes_are_rejected_with_their_line() {
         for (entry, words) in [
             ("{group: g}", "needs addresses"),
             ("{addresses: [a:1], strict: true}", "field strict not found"),
@@ -134,8 +134,8 @@ mod tests {
             ("{addresses: [a:1], scheme: grpc}", "http or https"),
             ("{kuma_sd_configs: [{server: 'http://a'}]}", "kuma_sd_configs is not supported"),
         ] {
-            let refused = parse_endpoints(&format!("endpoints:\n- {entry}"), "").unwrap_err();
-            assert!(refused.to_string().contains(words) && refused.at().line == 2, "{refused:?}");
+            let rejected = parse_endpoints(&format!("endpoints:\n- {entry}"), "").unwrap_err();
+            assert!(rejected.to_string().contains(words) && rejected.at().line == 2, "{rejected:?}");
         }
     }
 }

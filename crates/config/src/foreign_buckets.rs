@@ -6,7 +6,7 @@ use model::{DurationMs, METRIC_NAME, TenantId};
 
 use crate::error::TextError;
 use crate::read::read_into;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 /// Maximum number of tenants of all buckets, where a bucket without `tenants` counts as one. Each is listed by itself.
 const SOURCES_MAX: usize = 64;
@@ -90,7 +90,7 @@ impl RawFile {
     fn check(&mut self) -> Result<(), RecordRejection> {
         let buckets: Vec<&RawBucket> = self.buckets.iter().flatten().collect();
         if buckets.iter().map(|bucket| bucket.tenants.len().max(1)).sum::<usize>() > SOURCES_MAX {
-            return refuse(format!("at most {SOURCES_MAX} buckets and tenants can be read"));
+            return reject(format!("at most {SOURCES_MAX} buckets and tenants can be read"));
         }
         match pairs(&buckets).find(|(a, b)| a.name == b.name) {
             Some((_, again)) => {
@@ -112,19 +112,19 @@ impl RawBucket {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.name.is_empty() || !self.name.chars().all(|c| c.is_ascii_alphanumeric() || "_-.".contains(c)) {
-            return refuse_at("name", "a bucket needs a name of letters, digits, '_', '-' and '.'");
+            return reject_at("name", "a bucket needs a name of letters, digits, '_', '-' and '.'");
         }
         if self.objstore_config_file.is_empty() {
-            return refuse(format!("bucket {} has no objstore_config_file", self.name));
+            return reject(format!("bucket {} has no objstore_config_file", self.name));
         }
         if !self.is_mimir() && self.layout != "thanos" {
-            return refuse_at("layout", "layout must be thanos or mimir");
+            return reject_at("layout", "layout must be thanos or mimir");
         }
         if self.sync_interval < SYNC_INTERVAL_MIN {
-            return refuse_at("sync_interval", format!("sync_interval must be at least {SYNC_INTERVAL_MIN}"));
+            return reject_at("sync_interval", format!("sync_interval must be at least {SYNC_INTERVAL_MIN}"));
         }
         if self.replica_labels.iter().any(|name| name.is_empty() || name == METRIC_NAME) {
-            return refuse_at("replica_labels", "a replica label cannot be empty or the name of the metric");
+            return reject_at("replica_labels", "a replica label cannot be empty or the name of the metric");
         }
         self.check_tenants()
     }
@@ -132,10 +132,10 @@ impl RawBucket {
     fn check_tenants(&self) -> Result<(), RecordRejection> {
         let tenants: Vec<&RawTenant> = self.tenants.iter().flatten().collect();
         if tenants.len() != self.tenants.len() || tenants.len() > SOURCES_MAX {
-            return refuse_at("tenants", format!("tenants must have at most {SOURCES_MAX} entries, and no empty one"));
+            return reject_at("tenants", format!("tenants must have at most {SOURCES_MAX} entries, and no empty one"));
         }
         if self.is_mimir() && (tenants.is_empty() || tenants.iter().any(|tenant| tenant.source.is_empty())) {
-            return refuse_at(
+            return reject_at(
                 "layout",
                 "the layout mimir needs the folders to read, such as tenants: [{source: anonymous}]",
             );
@@ -159,10 +159,10 @@ impl RawBucket {
 impl RawTenant {
     fn check(&mut self) -> Result<(), RecordRejection> {
         if !self.source.is_empty() && TenantId::new(&self.source).is_none() {
-            return refuse_at("source", format!("{:?} is not the name of a tenant", self.source));
+            return reject_at("source", format!("{:?} is not the name of a tenant", self.source));
         }
         if self.labels.iter().any(|(name, value)| name.is_empty() || name == METRIC_NAME || value.is_empty()) {
-            return refuse_at("labels", "a label needs a name and a value, and cannot be the name of the metric");
+            return reject_at("labels", "a label needs a name and a value, and cannot be the name of the metric");
         }
         Ok(())
     }
@@ -178,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_list_that_would_mix_or_miss_series_is_refused() {
+    fn a_list_that_would_mix_or_miss_series_is_rejected() {
         let entry = |more: &str| format!("- {{name: old, objstore_config_file: f, {more}}}\n");
         let many: String =
             (0..65).map(|n| format!("- {{name: b{n}, objstore_config_file: f, layout: thanos}}\n")).collect();

@@ -18,7 +18,7 @@ pub fn fuzz_rules(bytes: &[u8]) {
     let Ok(text) = str::from_utf8(bytes) else { return };
     let checks = crate::RuleChecks {
         names: crate::NameValidation::Utf8,
-        unknown_keys: crate::UnknownKeys::Refuse,
+        unknown_keys: crate::UnknownKeys::Reject,
         expression: &|_| Ok(()),
         template: &|_, _| Ok(()),
     };

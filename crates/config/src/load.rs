@@ -156,7 +156,7 @@ fn load_files(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Resu
     let main = |source| LoadError::Main { file: file.to_owned(), source };
     let loading = MainFile::of_text(&text, &go::dir_of(file), defaults, outside).map_err(main)?;
     let imported = loading.imported(outside)?;
-    loading.finish(imported).map_err(|refusal| main(unplaced(refusal)))
+    loading.finish(imported).map_err(|rejection| main(unplaced(rejection)))
 }
 
 /// Parses the text of a main file in the folder `dir`, without importing other files.
@@ -176,8 +176,8 @@ pub fn parse(
     MainFile::of_text(text, dir, defaults, &outside)?.finish(Vec::new()).map_err(unplaced)
 }
 
-fn unplaced(refusal: RecordRejection) -> TextError {
-    TextError::Value { at: refusal.at().unwrap_or(TextPosition { line: 1, column: 1 }), text: refusal.into_text() }
+fn unplaced(rejection: RecordRejection) -> TextError {
+    TextError::Value { at: rejection.at().unwrap_or(TextPosition { line: 1, column: 1 }), text: rejection.into_text() }
 }
 
 /// A valid main file before its imports.
@@ -219,18 +219,18 @@ impl MainFile {
                 let absolute = go::join_dir(outside.working_directory, &file);
                 let text = (outside.read)(Path::new(&file))
                     .map_err(|source| LoadError::ReadImported { file: absolute.clone(), source })?;
-                let refused = |source| LoadError::Imported { file: absolute.clone(), source };
+                let rejected = |source| LoadError::Imported { file: absolute.clone(), source };
                 let mut jobs = RawScrapeConfigs::default();
-                let doc = variables::parse(&text, outside.expanded_variable).map_err(refused)?;
-                read_document(&doc, &mut jobs).map_err(refused)?;
+                let doc = variables::parse(&text, outside.expanded_variable).map_err(rejected)?;
+                read_document(&doc, &mut jobs).map_err(rejected)?;
                 for mut job in jobs.scrape_configs {
-                    scrape::validate(job.as_mut(), &self.raw.global).map_err(|r| refused(unplaced(r)))?;
+                    scrape::validate(job.as_mut(), &self.raw.global).map_err(|r| rejected(unplaced(r)))?;
                     let Some(mut job) = job else { continue };
                     if let Some(first) = first_in.get(&job.job_name) {
                         let name = go::quote(&job.job_name);
                         let text =
                             format!("found multiple scrape configs with job name {name}, first found in {first}");
-                        return Err(refused(TextError::Value { at: job.at, text }));
+                        return Err(rejected(TextError::Value { at: job.at, text }));
                     }
                     first_in.insert(job.job_name.clone(), go::quote(&absolute));
                     job.set_directory(&go::dir_of(&file));

@@ -13,7 +13,7 @@ use crate::raw::text::checked_string;
 use crate::secret::Secret;
 use crate::yaml::decode::Uint64;
 use crate::yaml::record::no_paths;
-use crate::yaml::{Decode, Decoder, Document, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse};
+use crate::yaml::{Decode, Decoder, Document, Encode, Fail, NodeId, OutputValue, RecordRejection, record, reject};
 use azure::RawAzure;
 pub use azure::{AzureAccess, AzureConfig};
 pub use gcs::GcsConfig;
@@ -233,13 +233,13 @@ no_paths!(Later);
 pub fn parse_object_store(text: &str) -> Result<ObjectStoreConfig, TextError> {
     let doc = Document::parse(text).map_err(|e| TextError::Syntax { at: e.at, text: e.text })?;
     let mut decoder = Decoder::new(&doc);
-    let refused = |fail: Fail| TextError::Value { at: fail.at, text: fail.text };
+    let rejected = |fail: Fail| TextError::Value { at: fail.at, text: fail.text };
     let mut raw = RawStore::default();
     if let Some(root) = doc.root() {
-        decoder.fill(root, &mut raw).map_err(refused)?;
+        decoder.fill(root, &mut raw).map_err(rejected)?;
     }
     let read = |decoder: &mut Decoder<'_>| read_bucket(decoder, &raw);
-    let bucket = read(&mut decoder).map_err(refused)?;
+    let bucket = read(&mut decoder).map_err(rejected)?;
     let errors = decoder.into_errors();
     if !errors.is_empty() {
         return Err(TextError::Types(errors));
@@ -248,7 +248,7 @@ pub fn parse_object_store(text: &str) -> Result<ObjectStoreConfig, TextError> {
     let at = raw.config.0.map_or(start, |id| doc.node(id).at);
     let bucket = bucket
         .validate(&raw.kind)
-        .map_err(|refusal| TextError::Value { at: refusal.at().unwrap_or(at), text: refusal.into_text() })?;
+        .map_err(|rejection| TextError::Value { at: rejection.at().unwrap_or(at), text: rejection.into_text() })?;
     Ok(ObjectStoreConfig { bucket, prefix: raw.prefix.trim_matches('/').to_owned() })
 }
 
@@ -287,12 +287,12 @@ impl RawBucket {
             RawBucket::Gcs(raw) => raw.validate().map(Box::new).map(BucketBackend::Gcs),
             RawBucket::Azure(raw) => raw.validate().map(Box::new).map(BucketBackend::Azure),
             RawBucket::Unknown => {
-                return refuse(format!(
+                return reject(format!(
                     "bucket with type {kind} is not supported; there are FILESYSTEM, S3, GCS and AZURE"
                 ));
             }
         };
-        bucket.or_else(|text| refuse(format!("create {kind} client: {text}")))
+        bucket.or_else(|text| reject(format!("create {kind} client: {text}")))
     }
 }
 
@@ -485,7 +485,7 @@ config:
     }
 
     #[test]
-    fn a_bad_store_is_refused_with_a_reason_and_a_place() {
+    fn a_bad_store_is_rejected_with_a_reason_and_a_place() {
         for (text, expected) in [
             (
                 "type: OSS\nconfig: {bucket: a}",

@@ -16,7 +16,7 @@ pub(crate) mod tracing;
 use std::collections::HashSet;
 
 use crate::go;
-use crate::yaml::{Encode, RecordRejection, record, refuse_at};
+use crate::yaml::{Encode, RecordRejection, record, reject_at};
 use alerting::RawAlerting;
 use global::RawGlobal;
 use otlp::RawOtlp;
@@ -70,13 +70,13 @@ impl RawConfig {
         }
         for file in &self.rule_files {
             if !is_file_pattern(file) {
-                return refuse_at("rule_files", format!("invalid rule file path {}", go::quote(file)));
+                return reject_at("rule_files", format!("invalid rule file path {}", go::quote(file)));
             }
         }
         for file in &self.scrape_config_files {
             if !is_file_pattern(file) {
                 let text = format!("invalid scrape config file path {}", go::quote(file));
-                return refuse_at("scrape_config_files", text);
+                return reject_at("scrape_config_files", text);
             }
         }
         let mut seen = HashSet::new();
@@ -96,7 +96,7 @@ impl RawConfig {
         let mut names = Vec::new();
         for remote in &mut self.remote_write {
             let Some(remote) = remote else {
-                return refuse_at("remote_write", "empty or null remote write config section");
+                return reject_at("remote_write", "empty or null remote write config section");
             };
             if !remote.name.is_empty() && names.contains(&remote.name) {
                 let name = go::quote(&remote.name);
@@ -111,7 +111,7 @@ impl RawConfig {
         names.clear();
         for remote in &self.remote_read {
             let Some(remote) = remote else {
-                return refuse_at("remote_read", "empty or null remote read config section");
+                return reject_at("remote_read", "empty or null remote read config section");
             };
             if !remote.name.is_empty() && names.contains(&remote.name) {
                 let name = go::quote(&remote.name);

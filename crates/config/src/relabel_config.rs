@@ -11,7 +11,7 @@ use crate::scheme::NameValidation;
 use crate::yaml::decode::Uint64;
 use crate::yaml::record::Paths;
 use crate::yaml::scalar::Scalar;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, reject_at};
 
 /// The default of `regex`.
 pub const REGEX_DEFAULT: &str = "(.*)";
@@ -159,19 +159,19 @@ impl RawRelabelConfig {
 
     /// Validates the rule. `scheme` contains the rules for names of labels.
     pub(crate) fn validate(&self, scheme: NameValidation) -> Result<RelabelConfig, RecordRejection> {
-        self.check(scheme).map_err(|refusal| refusal.moved_to(self.at))
+        self.check(scheme).map_err(|rejection| rejection.moved_to(self.at))
     }
 
     fn check(&self, scheme: NameValidation) -> Result<RelabelConfig, RecordRejection> {
         let Some(action) = RelabelAction::parse(&self.action.0) else {
-            return refuse_at("action", "relabel action cannot be empty");
+            return reject_at("action", "relabel action cannot be empty");
         };
         let name = action.as_str();
         if self.modulus.0 == 0 && action == RelabelAction::HashMod {
-            return refuse_at("action", "relabel configuration for hashmod requires non-zero modulus");
+            return reject_at("action", "relabel configuration for hashmod requires non-zero modulus");
         }
         if action.needs_target() && self.target_label.is_empty() {
-            return refuse_at(
+            return reject_at(
                 "action",
                 format!("relabel configuration for {name} action requires 'target_label' value"),
             );
@@ -194,7 +194,7 @@ impl RawRelabelConfig {
         let bad_target = || {
             let text =
                 format!("{} is invalid 'target_label' for {} action", go::quote(&self.target_label), action.as_str());
-            refuse_at("target_label", text)
+            reject_at("target_label", text)
         };
         let target_valid = scheme.allows_label_name(&self.target_label);
         if action == RelabelAction::Replace {
@@ -213,12 +213,12 @@ impl RawRelabelConfig {
             }
             if self.replacement != REPLACEMENT_DEFAULT {
                 let text = format!("'replacement' can not be set for {} action", action.as_str());
-                return refuse_at("replacement", text);
+                return reject_at("replacement", text);
             }
         }
         if action == RelabelAction::LabelMap && !scheme.allows_label_template(&self.replacement) {
             let text = format!("{} is invalid 'replacement' for labelmap action", go::quote(&self.replacement));
-            return refuse_at("replacement", text);
+            return reject_at("replacement", text);
         }
         if action == RelabelAction::HashMod && !target_valid { bad_target() } else { Ok(()) }
     }
@@ -234,12 +234,12 @@ impl RawRelabelConfig {
             {
                 let text =
                     format!("{name} action requires only 'source_labels' and `target_label`, and no other fields");
-                refuse_at("action", text)
+                reject_at("action", text)
             }
             RelabelAction::LabelDrop | RelabelAction::LabelKeep
                 if !common_untouched || self.source_labels.0.is_some() || !self.target_label.is_empty() =>
             {
-                refuse_at("action", format!("{name} action requires only 'regex', and no other fields"))
+                reject_at("action", format!("{name} action requires only 'regex', and no other fields"))
             }
             _ => Ok(()),
         }
@@ -285,7 +285,7 @@ impl Decode for RawRegex {
     }
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         let Some(text) = d.text(id)? else { return Ok(false) };
-        Regexp::wrapped(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
+        Regexp::wrapped(&text).map_err(|e| d.locate_rejection(id, RecordRejection::from(e.to_string())))?;
         *self = RawRegex::Written(text);
         Ok(true)
     }
@@ -314,7 +314,7 @@ impl Decode for RawAction {
         let Some(text) = d.text(id)? else { return Ok(false) };
         let Some(action) = RelabelAction::parse(&text) else {
             let text = format!("unknown relabel action {}", go::quote(&text));
-            return Err(d.refused(id, RecordRejection::from(text)));
+            return Err(d.locate_rejection(id, RecordRejection::from(text)));
         };
         action.as_str().clone_into(&mut self.0);
         Ok(true)

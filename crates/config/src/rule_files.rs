@@ -93,7 +93,7 @@ pub enum RuleKind {
         /// The name of the alert.
         alert: String,
         /// How long an element must exist before the alert fires (`for`).
-        hold: DurationMs,
+        for_duration: DurationMs,
         /// How long an alert keeps firing after its element has disappeared.
         keep_firing_for: DurationMs,
         /// Templates by name.
@@ -152,7 +152,7 @@ impl std::error::Error for RuleFileError {}
 pub fn parse_rules(file: &str, text: &str, checks: &RuleChecks<'_>) -> Result<RuleFile, Vec<RuleFileError>> {
     let (raw, has_ignored_documents) = match read::read(text, checks.unknown_keys) {
         Ok(read) => read,
-        Err(refused) => return Err(unreadable(file, &refused)),
+        Err(rejected) => return Err(unreadable(file, &rejected)),
     };
     let mut found = Errors { file, checks, errors: Vec::new() };
     found.check_groups(&raw);
@@ -170,7 +170,7 @@ pub fn parse_wrapped_rules(
     text: &str,
     checks: &RuleChecks<'_>,
 ) -> Result<Vec<RuleGroup>, Vec<RuleFileError>> {
-    let raw = read::read_wrapped(text, checks.unknown_keys).map_err(|refused| unreadable(file, &refused))?;
+    let raw = read::read_wrapped(text, checks.unknown_keys).map_err(|rejected| unreadable(file, &rejected))?;
     let mut found = Errors { file, checks, errors: Vec::new() };
     for groups in &raw {
         found.check_groups(groups);
@@ -184,16 +184,16 @@ pub fn parse_wrapped_rules(
 
 /// Parses a group without a file around it, as Mimir's ruler API has it. `file` names it in errors.
 pub fn parse_rule_group(file: &str, text: &str, checks: &RuleChecks<'_>) -> Result<RuleGroup, Vec<RuleFileError>> {
-    let raw = read::read_group(text, checks.unknown_keys).map_err(|refused| unreadable(file, &refused))?;
+    let raw = read::read_group(text, checks.unknown_keys).map_err(|rejected| unreadable(file, &rejected))?;
     let mut found = Errors { file, checks, errors: Vec::new() };
     found.check_groups(std::slice::from_ref(&raw));
     if found.errors.is_empty() { Ok(raw.checked()) } else { Err(found.errors) }
 }
 
-fn unreadable(file: &str, refused: &TextError) -> Vec<RuleFileError> {
-    let text = shortened(&refused.to_string()).into_owned();
-    let error = RuleFileError { file: file.to_owned(), at: refused.at(), text, is_placed: false };
-    match refused {
+fn unreadable(file: &str, rejected: &TextError) -> Vec<RuleFileError> {
+    let text = shortened(&rejected.to_string()).into_owned();
+    let error = RuleFileError { file: file.to_owned(), at: rejected.at(), text, is_placed: false };
+    match rejected {
         // Prometheus reads each file twice. An invalid value ends both reads, and is reported by both.
         TextError::Value { .. } => vec![error.clone(), error],
         TextError::Json { .. } | TextError::Syntax { .. } | TextError::Types(_) => vec![error],
@@ -278,7 +278,7 @@ impl Errors<'_> {
         let record = &rule.record;
         let alerting_keys = [
             ("annotations", !rule.annotations.0.is_empty()),
-            ("for", rule.hold != DurationMs::ZERO),
+            ("for", rule.for_duration != DurationMs::ZERO),
             ("keep_firing_for", rule.keep_firing_for != DurationMs::ZERO),
         ];
         for (key, _) in alerting_keys.iter().filter(|(_, is_set)| *is_set) {
@@ -338,7 +338,7 @@ impl RawRule {
         } else {
             RuleKind::Alerting {
                 alert: self.alert.text,
-                hold: self.hold,
+                for_duration: self.for_duration,
                 keep_firing_for: self.keep_firing_for,
                 annotations: self.annotations.0,
             }

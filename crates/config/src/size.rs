@@ -136,7 +136,7 @@ impl Decode for ByteSize {
     fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &Scalar) -> Result<bool, Fail> {
         let mut text = String::new();
         text.scalar(d, id, scalar)?;
-        *self = ByteSize::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
+        *self = ByteSize::parse(&text).map_err(|e| d.locate_rejection(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
 }
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_size_is_refused_in_the_librarys_words() {
+    fn what_is_no_size_is_rejected_in_the_librarys_words() {
         for (text, expected) in [
             ("100", "units: unknown unit  in 100"),
             ("1kB", "units: unknown unit kB in 1kB"),

@@ -64,11 +64,11 @@ fn parse_json(text: &str) -> Result<Vec<TargetGroup>, TextError> {
         text: e.to_string(),
     })?;
     // Values of serde_json have no positions.
-    let refused = |text: String| TextError::Value { at: TextPosition { line: 1, column: 1 }, text };
+    let rejected = |text: String| TextError::Value { at: TextPosition { line: 1, column: 1 }, text };
     match value {
         Value::Null => Ok(Vec::new()),
-        Value::Array(items) => items.iter().map(|item| json_group(item).map_err(refused)).collect(),
-        other => Err(refused(mismatch(&other, "[]*targetgroup.Group"))),
+        Value::Array(items) => items.iter().map(|item| json_group(item).map_err(rejected)).collect(),
+        other => Err(rejected(mismatch(&other, "[]*targetgroup.Group"))),
     }
 }
 
@@ -195,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn what_prometheus_refuses_is_refused() {
+    fn what_prometheus_rejects_is_rejected() {
         for (text, format, expected) in [
             ("- targts: [a]", TargetFormat::Yaml, "line 1: field targts not found"),
             ("- targets: a", TargetFormat::Yaml, "cannot unmarshal !!str `a` into []string"),

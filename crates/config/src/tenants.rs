@@ -106,7 +106,7 @@ pub struct TenantToken {
     /// The token's name, for people and logs.
     pub name: String,
     pub sha256: [u8; 32],
-    pub rights: BTreeSet<Permission>,
+    pub permissions: BTreeSet<Permission>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -405,7 +405,7 @@ impl Decode for Url {
     }
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         let Some(text) = d.text(id)? else { return Ok(false) };
-        *self = Url::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
+        *self = Url::parse(&text).map_err(|e| d.locate_rejection(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
 }
@@ -491,7 +491,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_url_is_refused_in_gos_words() {
+    fn what_is_no_url_is_rejected_in_gos_words() {
         for (text, expected) in [
             ("://invalid", r#"parse "://invalid": missing protocol scheme"#),
             ("http://a b/", r#"parse "http://a b/": invalid character " " in host name"#),

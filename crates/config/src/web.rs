@@ -12,7 +12,7 @@ use crate::secret::Secret;
 use crate::yaml::decode::Int64;
 use crate::yaml::record::{Paths, no_paths};
 use crate::yaml::scalar::Scalar;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, reject, reject_at};
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct WebConfig {
@@ -187,11 +187,11 @@ pub fn parse_web(text: &str, dir: &str) -> Result<WebConfig, TextError> {
     let at = |block: crate::TextPosition| {
         if block == crate::TextPosition::default() { crate::TextPosition { line: 1, column: 1 } } else { block }
     };
-    let refused = |block, refusal: RecordRejection| TextError::Value { at: at(block), text: refusal.into_text() };
+    let rejected = |block, rejection: RecordRejection| TextError::Value { at: at(block), text: rejection.into_text() };
     let http = &raw.http_server_config;
-    check_headers(&http.headers).map_err(|e| refused(http.at, e))?;
-    raw.basic_auth_users.values().try_for_each(|hash| check_bcrypt(hash.reveal())).map_err(|e| refused(raw.at, e))?;
-    let tls = raw.tls_server_config.validate().map_err(|e| refused(raw.tls_server_config.at, e))?;
+    check_headers(&http.headers).map_err(|e| rejected(http.at, e))?;
+    raw.basic_auth_users.values().try_for_each(|hash| check_bcrypt(hash.reveal())).map_err(|e| rejected(raw.at, e))?;
+    let tls = raw.tls_server_config.validate().map_err(|e| rejected(raw.tls_server_config.at, e))?;
     let limit = &raw.rate_limit;
     Ok(WebConfig {
         tls,
@@ -209,7 +209,7 @@ fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), RecordRejecti
             "X-Frame-Options" => &["deny", "sameorigin"],
             "Strict-Transport-Security" | "X-XSS-Protection" | "Content-Security-Policy" => continue,
             other => {
-                return refuse_at("headers", format!("HTTP header {} can not be configured", go::quote(other)));
+                return reject_at("headers", format!("HTTP header {} can not be configured", go::quote(other)));
             }
         };
         if !allowed.contains(&value.as_str()) {
@@ -219,7 +219,7 @@ fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), RecordRejecti
                 allowed.join(" "),
                 go::quote(value)
             );
-            return refuse_at("headers", text);
+            return reject_at("headers", text);
         }
     }
     Ok(())
@@ -230,17 +230,17 @@ fn check_bcrypt(hash: &str) -> Result<(), RecordRejection> {
     const BYTES_MIN: usize = 59;
     let bytes = hash.as_bytes();
     if bytes.len() < BYTES_MIN {
-        return refuse("crypto/bcrypt: hashedSecret too short to be a bcrypted password");
+        return reject("crypto/bcrypt: hashedSecret too short to be a bcrypted password");
     }
     if bytes[0] != b'$' {
         let first = char::from(bytes[0]);
-        return refuse(format!(
+        return reject(format!(
             "crypto/bcrypt: bcrypt hashes must start with '$', but hashedSecret started with '{first}'"
         ));
     }
     if bytes[1] > b'2' {
         let version = char::from(bytes[1]);
-        return refuse(format!(
+        return reject(format!(
             "crypto/bcrypt: bcrypt algorithm version '{version}' requested is newer than current version '2'"
         ));
     }
@@ -248,8 +248,8 @@ fn check_bcrypt(hash: &str) -> Result<(), RecordRejection> {
     let cost_text = String::from_utf8_lossy(&bytes[cost_at..cost_at + 2]).into_owned();
     match cost_text.parse::<i64>() {
         Ok(4..=31) => Ok(()),
-        Ok(cost) => refuse(format!("crypto/bcrypt: cost {cost} is outside allowed inclusive range 4..31")),
-        Err(_) => refuse(format!("strconv.Atoi: parsing {}: invalid syntax", go::quote(&cost_text))),
+        Ok(cost) => reject(format!("crypto/bcrypt: cost {cost} is outside allowed inclusive range 4..31")),
+        Err(_) => reject(format!("strconv.Atoi: parsing {}: invalid syntax", go::quote(&cost_text))),
     }
 }
 
@@ -266,8 +266,8 @@ impl RawServerTls {
         if cert.is_none() && key.is_none() && client_ca.is_none() && self.client_auth_type.is_empty() {
             return Ok(None);
         }
-        let Some(cert) = cert else { return refuse("missing one of cert or cert_file") };
-        let Some(key) = key else { return refuse("missing one of key or key_file") };
+        let Some(cert) = cert else { return reject("missing one of cert or cert_file") };
+        let Some(key) = key else { return reject("missing one of key or key_file") };
         let client_auth = match self.client_auth_type.as_str() {
             "" | "NoClientCert" => ClientAuth::NoClientCert,
             "RequestClientCert" => ClientAuth::RequestClientCert,
@@ -275,10 +275,10 @@ impl RawServerTls {
             "RequireAnyClientCert" | "RequireClientCert" => ClientAuth::RequireAnyClientCert,
             "VerifyClientCertIfGiven" => ClientAuth::VerifyClientCertIfGiven,
             "RequireAndVerifyClientCert" => ClientAuth::RequireAndVerifyClientCert,
-            other => return refuse_at("client_auth_type", format!("invalid ClientAuth: {other}")),
+            other => return reject_at("client_auth_type", format!("invalid ClientAuth: {other}")),
         };
         if client_ca.is_some() && client_auth == ClientAuth::NoClientCert {
-            return refuse("client CA's have been configured without a Client Auth Policy");
+            return reject("client CA's have been configured without a Client Auth Policy");
         }
         Ok(Some(ServerTls {
             cert,
@@ -408,7 +408,7 @@ basic_auth_users:
     }
 
     #[test]
-    fn a_bad_file_is_refused_in_the_toolkits_words() {
+    fn a_bad_file_is_rejected_in_the_toolkits_words() {
         for (text, expected) in [
             ("tls_server_config: {cert_file: a}", "missing one of key or key_file"),
             ("tls_server_config: {key_file: a}", "missing one of cert or cert_file"),

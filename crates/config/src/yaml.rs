@@ -16,7 +16,7 @@ pub(crate) mod tree;
 mod written;
 
 pub use decode::UnknownKeys;
-pub(crate) use decode::{Decode, Decoder, Fail, RecordRejection, refuse, refuse_at};
+pub(crate) use decode::{Decode, Decoder, Fail, RecordRejection, reject, reject_at};
 pub(crate) use emit::{Encode, OutputValue};
 pub(crate) use record::record;
 pub(crate) use tree::{Document, NodeId};

@@ -37,7 +37,7 @@ fn every_file_has_prometheus_verdict_and_words() {
     let Some(folder) = conformance::path("config") else { return };
     let verdicts = fs::read_to_string(folder.join("verdicts.tsv")).unwrap();
     let mut loads = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     for line in verdicts.lines().skip(1) {
         let [file, verdict, error] = line.split('\t').collect::<Vec<_>>()[..] else { panic!("{line}") };
         if WAITING.iter().any(|(waiting, _)| *waiting == file) {
@@ -49,7 +49,7 @@ fn every_file_has_prometheus_verdict_and_words() {
                 assert!(config.to_yaml().starts_with("global:\n"), "{file}");
             }
             ("refused", Err(e)) => {
-                refused += 1;
+                rejected += 1;
                 let text = e.prometheus_text().replace('\n', "\\n");
                 // Prometheus suggests no keys.
                 let text = text.split("; did you mean").next().unwrap();
@@ -64,7 +64,7 @@ fn every_file_has_prometheus_verdict_and_words() {
             (_, Err(e)) => panic!("{file}: {e}"),
         }
     }
-    assert_eq!((loads, refused), (65, 150), "files that load and that are refused");
+    assert_eq!((loads, rejected), (65, 150), "files that load and that are refused");
     assert_eq!(WAITING.len(), 0);
 }
 

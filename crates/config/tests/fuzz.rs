@@ -75,7 +75,7 @@ fn mutated_texts_never_panic() {
 }
 
 #[test]
-fn small_texts_that_expand_are_refused_in_time() {
+fn small_texts_that_expand_are_rejected_in_time() {
     // Each line contains the previous one nine times.
     let mut bomb =
         "scrape_configs:\n- job_name: a\n  oauth2:\n    claims:\n      l0: &l0 [x, x, x, x, x, x, x, x, x]\n"

@@ -301,7 +301,7 @@ impl Manager {
         LoadOptions {
             tenant: TenantId::anonymous(),
             names: config.global.name_validation,
-            unknown_keys: UnknownKeys::Refuse,
+            unknown_keys: UnknownKeys::Reject,
             promql: self.parse,
             interval: config.global.evaluation_interval,
             external_labels: config.global.external_labels.clone(),

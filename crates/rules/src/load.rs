@@ -33,7 +33,7 @@ impl Default for LoadOptions {
         LoadOptions {
             tenant: TenantId::anonymous(),
             names: NameValidation::Utf8,
-            unknown_keys: UnknownKeys::Refuse,
+            unknown_keys: UnknownKeys::Reject,
             promql: ParseOptions::STABLE,
             interval: DurationMs::mins(1),
             external_labels: Labels::empty(),
@@ -163,9 +163,9 @@ fn kind_of(
 ) -> RuleKind {
     match &rule.kind {
         rule_files::RuleKind::Recording { .. } => RuleKind::Recording,
-        rule_files::RuleKind::Alerting { alert, hold, keep_firing_for, annotations } => {
+        rule_files::RuleKind::Alerting { alert, for_duration, keep_firing_for, annotations } => {
             RuleKind::Alerting(AlertingDefinition {
-                hold: *hold,
+                hold: *for_duration,
                 keep_firing_for: *keep_firing_for,
                 annotations: annotations.clone(),
                 label_templates: templates(alert, labels),

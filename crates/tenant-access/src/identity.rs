@@ -161,7 +161,7 @@ impl<'a> RequestIdentity<'a> {
     }
 
     pub(crate) fn has(&self, right: Permission) -> bool {
-        self.token.is_none_or(|token| token.rights.contains(&right))
+        self.token.is_none_or(|token| token.permissions.contains(&right))
     }
 
     /// The caller, if it may use a route.

@@ -30,7 +30,7 @@ struct RemovedToken {
 
 impl RemovedTokens {
     pub(crate) fn on_reload(&mut self, old: &LoadedFile, new: &LoadedFile) {
-        for (tenant, token) in old.tokens.values().filter(|(_, token)| token.rights.contains(&Permission::Write)) {
+        for (tenant, token) in old.tokens.values().filter(|(_, token)| token.permissions.contains(&Permission::Write)) {
             self.0.push_front(RemovedToken { tenant: tenant.clone(), token: token.clone(), last_write: None });
         }
         self.0.retain(|removed| !new.tokens.contains_key(&removed.token.sha256));

@@ -233,7 +233,7 @@ impl LoadedRule {
     fn to_rule(&self) -> Rule {
         let kind = RuleKind::Alerting {
             alert: self.name.clone(),
-            hold: duration(self.duration.unwrap_or_default()),
+            for_duration: duration(self.duration.unwrap_or_default()),
             keep_firing_for: duration(self.keep_firing_for),
             annotations: BTreeMap::new(),
         };

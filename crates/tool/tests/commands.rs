@@ -56,7 +56,7 @@ impl Folder {
 }
 
 fn lint(options: &str, is_fatal: bool, console: &mut Console<'_>) -> RuleLint {
-    RuleLint::new(options, is_fatal, UnknownKeys::Refuse, LoadOptions::default(), console).unwrap()
+    RuleLint::new(options, is_fatal, UnknownKeys::Reject, LoadOptions::default(), console).unwrap()
 }
 
 fn check_rules(folder: &Folder, file: &str, options: &str) -> (CommandOutcome, String, String) {
@@ -213,7 +213,7 @@ fn test_rules(folder: &Folder, file: &str, change: impl FnOnce(&mut TestOptions)
         run: Vec::new(),
         diff: false,
         debug: false,
-        unknown_keys: UnknownKeys::Refuse,
+        unknown_keys: UnknownKeys::Reject,
         promql: ParseOptions::STABLE,
         now: TimestampMs(0),
     };
@@ -346,7 +346,7 @@ fn an_input_series_may_repeat_a_value_for_ever() {
     let test = "{interval: 1m, input_series: [{series: up, values: '0x1000000'}], promql_expr_test: \
                 [{expr: 'count_over_time(up[1h])', eval_time: 10m, exp_samples: [{labels: '{}', value: 11}]}]}";
     let folder = Folder::with(&[("t.yml", &format!("tests: [{test}]"))]);
-    let unknown_keys = UnknownKeys::Refuse;
+    let unknown_keys = UnknownKeys::Reject;
     let promql = ParseOptions::STABLE;
     let options = TestOptions { run: Vec::new(), diff: false, debug: false, unknown_keys, promql, now: TimestampMs(0) };
     let (outcome, _, err) =

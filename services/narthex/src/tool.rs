@@ -384,7 +384,7 @@ fn load_web(file: &Path) -> Result<(), String> {
 }
 
 fn unknown_keys(ignore: bool) -> UnknownKeys {
-    if ignore { UnknownKeys::Ignore } else { UnknownKeys::Refuse }
+    if ignore { UnknownKeys::Ignore } else { UnknownKeys::Reject }
 }
 
 impl Lint {

@@ -17,7 +17,7 @@ fn loaded(text: &str) -> Config {
     parse(text, "/etc/p", &Defaults::default(), &|_| None).unwrap()
 }
 
-fn refused(text: &str) -> TextError {
+fn rejection(text: &str) -> TextError {
     parse(text, "/etc/p", &Defaults::default(), &|_| None).unwrap_err()
 }
 
@@ -236,7 +236,7 @@ fn errors_name_line_and_column() {
         ("rule_files: [a, b/*/c]\n", 1, 1, "invalid rule file path"),
         ("a: [1\n", 1, 4, "yaml: line 1: unclosed bracket"),
     ] {
-        let error = refused(text);
+        let error = rejection(text);
         assert!(error.to_string().contains(part), "{text}: {error}");
         assert_eq!((error.at().line, error.at().column), (line, column), "{text}: {error}");
     }
@@ -244,7 +244,7 @@ fn errors_name_line_and_column() {
 
 #[test]
 fn unknown_and_repeated_keys_are_all_named() {
-    let error = refused("x: 1\nglobal: {y: 2}\nglobal: {}\n");
+    let error = rejection("x: 1\nglobal: {y: 2}\nglobal: {}\n");
     assert_eq!(
         error.to_string(),
         "yaml: unmarshal errors:\n  line 1: field x not found in type config.plain\n  line 2: field y not found in type \

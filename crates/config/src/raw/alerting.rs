@@ -8,7 +8,7 @@ use super::remote::RawSigV4;
 use super::text::checked_string;
 use crate::relabel_config::RawRelabelConfig;
 use crate::scheme::NameValidation;
-use crate::yaml::{RecordRejection, record, refuse_at};
+use crate::yaml::{RecordRejection, record, reject_at};
 
 record! {
     /// The `alerting` block.
@@ -43,7 +43,7 @@ record! {
 impl RawAlerting {
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.alert_relabel_configs.contains(&None) {
-            return refuse_at("alert_relabel_configs", "empty or null alert relabeling rule");
+            return reject_at("alert_relabel_configs", "empty or null alert relabeling rule");
         }
         Ok(())
     }
@@ -84,16 +84,16 @@ impl RawAlertmanager {
         let authenticated = http.basic_auth.is_some() || http.authorization.is_some() || http.oauth2.is_some();
         if authenticated && self.sigv4.is_some() {
             let text = "at most one of basic_auth, authorization, oauth2, & sigv4 must be configured";
-            return refuse_at("sigv4", text);
+            return reject_at("sigv4", text);
         }
         if self.relabel_configs.is_empty() {
             check_static_targets(&self.discoveries.static_configs)?;
         }
         if self.relabel_configs.contains(&None) {
-            return refuse_at("relabel_configs", "empty or null Alertmanager target relabeling rule");
+            return reject_at("relabel_configs", "empty or null Alertmanager target relabeling rule");
         }
         if self.alert_relabel_configs.contains(&None) {
-            return refuse_at("alert_relabel_configs", "empty or null Alertmanager alert relabeling rule");
+            return reject_at("alert_relabel_configs", "empty or null Alertmanager alert relabeling rule");
         }
         Ok(())
     }

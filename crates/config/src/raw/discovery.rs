@@ -19,7 +19,7 @@ use crate::go;
 use crate::target_groups::TargetGroup;
 use crate::url::Url;
 use crate::yaml::record::Paths;
-use crate::yaml::{Encode, RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{Encode, RecordRejection, record, reject, reject_at};
 
 /// The default port of discovered machines.
 const PORT: i64 = 80;
@@ -56,7 +56,7 @@ macro_rules! discoveries {
             /// Rejects null entries.
             pub(crate) fn check(&mut self) -> Result<(), RecordRejection> {
                 $(if self.$field.contains(&None) {
-                    return refuse_at($key, concat!("empty or null section in ", $key));
+                    return reject_at($key, concat!("empty or null section in ", $key));
                 })*
                 Ok(())
             }
@@ -164,10 +164,10 @@ impl RawFileSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.files.is_empty() {
-            return refuse("file service discovery config must contain at least one path name");
+            return reject("file service discovery config must contain at least one path name");
         }
         match self.files.iter().find(|name| !is_target_file_pattern(name)) {
-            Some(name) => refuse_at("files", format!("path name {} is not valid for file discovery", go::quote(name))),
+            Some(name) => reject_at("files", format!("path name {} is not valid for file discovery", go::quote(name))),
             None => Ok(()),
         }
     }
@@ -208,14 +208,14 @@ impl RawHttpSd {
 /// Checks that the URL exists and has a host and the scheme http or https.
 fn check_http_url(url: &str) -> Result<(), RecordRejection> {
     if url.is_empty() {
-        return refuse("URL is missing");
+        return reject("URL is missing");
     }
-    let url = Url::parse(url).or_else(|e| refuse_at("url", e.to_string()))?;
+    let url = Url::parse(url).or_else(|e| reject_at("url", e.to_string()))?;
     if !matches!(url.scheme(), "http" | "https") {
-        return refuse_at("url", "URL scheme must be 'http' or 'https'");
+        return reject_at("url", "URL scheme must be 'http' or 'https'");
     }
     if url.host().is_empty() {
-        return refuse_at("url", "host is missing in URL");
+        return reject_at("url", "host is missing in URL");
     }
     Ok(())
 }
@@ -223,7 +223,7 @@ fn check_http_url(url: &str) -> Result<(), RecordRejection> {
 /// Rejects targets that are URLs instead of addresses.
 pub(crate) fn check_static_targets(groups: &[Option<TargetGroup>]) -> Result<(), RecordRejection> {
     match groups.iter().flatten().flat_map(|g| &g.targets).find(|address| address.contains('/')) {
-        Some(address) => refuse_at("static_configs", format!("{} {NO_HOSTNAME}", go::quote(address))),
+        Some(address) => reject_at("static_configs", format!("{} {NO_HOSTNAME}", go::quote(address))),
         None => Ok(()),
     }
 }

@@ -12,7 +12,7 @@ use crate::size::ByteSize;
 use crate::yaml::decode::Bytes;
 use crate::yaml::emit::sorted_map;
 use crate::yaml::record::no_paths;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, reject_at};
 
 const SCRAPE_INTERVAL: DurationMs = DurationMs::mins(1);
 const SCRAPE_TIMEOUT: DurationMs = DurationMs::secs(10);
@@ -67,11 +67,11 @@ impl RawGlobal {
                 str::from_utf8(&name.0).is_ok_and(|name| self.metric_name_validation_scheme.allows_label_name(name));
             if !valid {
                 let text = format!("{} is not a valid label name", go::quote_bytes(&name.0));
-                return refuse_at("external_labels", text);
+                return reject_at("external_labels", text);
             }
             if str::from_utf8(&value.0).is_err() {
                 let text = format!("{} is not a valid label value", go::quote_bytes(&value.0));
-                return refuse_at("external_labels", text);
+                return reject_at("external_labels", text);
             }
         }
         // The interval must be set first, because the timeout is compared with it.
@@ -79,7 +79,7 @@ impl RawGlobal {
             self.scrape_interval = SCRAPE_INTERVAL;
         }
         if self.scrape_timeout > self.scrape_interval {
-            return refuse_at("scrape_timeout", "global scrape timeout greater than scrape interval");
+            return reject_at("scrape_timeout", "global scrape timeout greater than scrape interval");
         }
         if self.scrape_timeout.is_zero() {
             self.scrape_timeout = SCRAPE_TIMEOUT.min(self.scrape_interval);
@@ -90,7 +90,7 @@ impl RawGlobal {
         self.scrape_native_histograms.get_or_insert(false);
         if let Some(protocols) = &self.scrape_protocols.0 {
             check_protocols(protocols)
-                .or_else(|text| refuse_at("scrape_protocols", format!("{text} for global config")))?;
+                .or_else(|text| reject_at("scrape_protocols", format!("{text} for global config")))?;
         }
         Ok(())
     }

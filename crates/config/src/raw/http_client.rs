@@ -11,7 +11,7 @@ use crate::yaml::emit::sorted_map;
 use crate::yaml::record::{Paths, no_paths};
 use crate::yaml::scalar::Scalar;
 use crate::yaml::tree::YamlNodeKind;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, reject, reject_at};
 
 const JWT_BEARER: &str = "urn:ietf:params:oauth:grant-type:jwt-bearer";
 
@@ -142,17 +142,17 @@ impl RawHttpClient {
     pub(crate) fn check(&mut self) -> Result<(), RecordRejection> {
         let bearer = !self.bearer_token.is_empty() || !self.bearer_token_file.is_empty();
         if !self.bearer_token.is_empty() && !self.bearer_token_file.is_empty() {
-            return refuse_at("bearer_token", "at most one of bearer_token & bearer_token_file must be configured");
+            return reject_at("bearer_token", "at most one of bearer_token & bearer_token_file must be configured");
         }
         if (self.basic_auth.is_some() || self.oauth2.is_some()) && bearer {
-            return refuse("at most one of basic_auth, oauth2, bearer_token & bearer_token_file must be configured");
+            return reject("at most one of basic_auth, oauth2, bearer_token & bearer_token_file must be configured");
         }
         if let Some(basic) = &self.basic_auth {
             basic.check_sources()?;
         }
         self.check_authorization(bearer)?;
         if self.oauth2.is_some() && self.basic_auth.is_some() {
-            return refuse_at("oauth2", "at most one of basic_auth, oauth2 & authorization must be configured");
+            return reject_at("oauth2", "at most one of basic_auth, oauth2 & authorization must be configured");
         }
         if let Some(oauth2) = &self.oauth2 {
             oauth2.check_sources()?;
@@ -174,12 +174,12 @@ impl RawHttpClient {
             return Ok(());
         };
         if bearer {
-            return refuse_at("authorization", "authorization is not compatible with bearer_token & bearer_token_file");
+            return reject_at("authorization", "authorization is not compatible with bearer_token & bearer_token_file");
         }
         let a = &authorization;
         if several([!a.credentials.is_empty(), !a.credentials_file.is_empty(), !a.credentials_ref.is_empty()]) {
             let text = "at most one of authorization credentials & credentials_file must be configured";
-            return refuse_at("authorization", text);
+            return reject_at("authorization", text);
         }
         authorization.kind = authorization.kind.trim().to_owned();
         if authorization.kind.is_empty() {
@@ -187,10 +187,10 @@ impl RawHttpClient {
         }
         if authorization.kind.to_lowercase() == "basic" {
             let text = r#"authorization type cannot be set to "basic", use "basic_auth" instead"#;
-            return refuse_at("authorization", text);
+            return reject_at("authorization", text);
         }
         if self.basic_auth.is_some() || self.oauth2.is_some() {
-            return refuse_at("authorization", "at most one of basic_auth, oauth2 & authorization must be configured");
+            return reject_at("authorization", "at most one of basic_auth, oauth2 & authorization must be configured");
         }
         Ok(())
     }
@@ -204,11 +204,11 @@ impl RawBasicAuth {
     fn check_sources(&self) -> Result<(), RecordRejection> {
         if several([!self.username.is_empty(), !self.username_file.is_empty(), !self.username_ref.is_empty()]) {
             let text = "at most one of basic_auth username, username_file & username_ref must be configured";
-            return refuse_at("basic_auth", text);
+            return reject_at("basic_auth", text);
         }
         if several([!self.password.is_empty(), !self.password_file.is_empty(), !self.password_ref.is_empty()]) {
             let text = "at most one of basic_auth password, password_file & password_ref must be configured";
-            return refuse_at("basic_auth", text);
+            return reject_at("basic_auth", text);
         }
         Ok(())
     }
@@ -217,10 +217,10 @@ impl RawBasicAuth {
 impl RawOAuth2 {
     fn check_sources(&self) -> Result<(), RecordRejection> {
         if self.client_id.is_empty() {
-            return refuse_at("oauth2", "oauth2 client_id must be configured");
+            return reject_at("oauth2", "oauth2 client_id must be configured");
         }
         if self.token_url.is_empty() {
-            return refuse_at("oauth2", "oauth2 token_url must be configured");
+            return reject_at("oauth2", "oauth2 token_url must be configured");
         }
         if self.grant_type == JWT_BEARER {
             let keys = [
@@ -233,10 +233,10 @@ impl RawOAuth2 {
                     "at most one of oauth2 client_certificate_key, client_certificate_key_file & \
                      client_certificate_key_ref must be configured using grant-type={JWT_BEARER}"
                 );
-                return refuse_at("oauth2", text);
+                return reject_at("oauth2", text);
             }
             if !matches!(self.signature_algorithm.as_str(), "" | "RS256" | "RS384" | "RS512") {
-                return refuse_at("oauth2", "valid signature algorithms are RS256, RS384 and RS512");
+                return reject_at("oauth2", "valid signature algorithms are RS256, RS384 and RS512");
             }
             return Ok(());
         }
@@ -245,7 +245,7 @@ impl RawOAuth2 {
         if several(secrets) {
             let text = "at most one of oauth2 client_secret, client_secret_file & client_secret_ref must be configured \
                         using grant-type=client_credentials";
-            return refuse_at("oauth2", text);
+            return reject_at("oauth2", text);
         }
         Ok(())
     }
@@ -254,22 +254,22 @@ impl RawOAuth2 {
 impl RawTls {
     fn check(&mut self) -> Result<(), RecordRejection> {
         if several([!self.ca.is_empty(), !self.ca_file.is_empty(), !self.ca_ref.is_empty()]) {
-            return refuse("at most one of ca, ca_file & ca_ref must be configured");
+            return reject("at most one of ca, ca_file & ca_ref must be configured");
         }
         let cert = [!self.cert.is_empty(), !self.cert_file.is_empty(), !self.cert_ref.is_empty()];
         if several(cert) {
-            return refuse("at most one of cert, cert_file & cert_ref must be configured");
+            return reject("at most one of cert, cert_file & cert_ref must be configured");
         }
         let key = [!self.key.is_empty(), !self.key_file.is_empty(), !self.key_ref.is_empty()];
         if several(key) {
-            return refuse("at most one of key and key_file must be configured");
+            return reject("at most one of key and key_file must be configured");
         }
         match (cert.contains(&true), key.contains(&true)) {
             (true, false) => {
-                refuse("exactly one of key or key_file must be configured when a client certificate is configured")
+                reject("exactly one of key or key_file must be configured when a client certificate is configured")
             }
             (false, true) => {
-                refuse("exactly one of cert or cert_file must be configured when a client key is configured")
+                reject("exactly one of cert or cert_file must be configured when a client key is configured")
             }
             (true, true) | (false, false) => Ok(()),
         }
@@ -282,18 +282,18 @@ impl RawProxy {
         if !self.proxy_connect_header.is_empty() && !self.proxy_from_environment && !proxy_url {
             let text =
                 "if proxy_connect_header is configured, proxy_url or proxy_from_environment must also be configured";
-            return refuse_at("proxy_connect_header", text);
+            return reject_at("proxy_connect_header", text);
         }
         if self.proxy_from_environment && proxy_url {
             let text = "if proxy_from_environment is configured, proxy_url must not be configured";
-            return refuse_at("proxy_from_environment", text);
+            return reject_at("proxy_from_environment", text);
         }
         if self.proxy_from_environment && !self.no_proxy.is_empty() {
             let text = "if proxy_from_environment is configured, no_proxy must not be configured";
-            return refuse_at("proxy_from_environment", text);
+            return reject_at("proxy_from_environment", text);
         }
         if self.proxy_url.is_none() && !self.no_proxy.is_empty() {
-            return refuse_at("no_proxy", "if no_proxy is configured, proxy_url must also be configured");
+            return reject_at("no_proxy", "if no_proxy is configured, proxy_url must also be configured");
         }
         Ok(())
     }
@@ -328,7 +328,7 @@ impl RawHeaders {
     fn check(&self) -> Result<(), RecordRejection> {
         let taken = |name: &String| RESERVED_HEADERS.iter().find(|r| r.eq_ignore_ascii_case(name));
         match self.0.keys().find_map(taken) {
-            Some(reserved) => refuse_at("http_headers", format!("setting header \"{reserved}\" is not allowed")),
+            Some(reserved) => reject_at("http_headers", format!("setting header \"{reserved}\" is not allowed")),
             None => Ok(()),
         }
     }
@@ -389,7 +389,9 @@ impl Decode for Any {
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         const DEPTH_MAX: usize = 100;
         if depth_exceeds(d, id, DEPTH_MAX) {
-            return Err(d.refused(id, RecordRejection::from(format!("yaml: exceeded max depth of {DEPTH_MAX}"))));
+            return Err(
+                d.locate_rejection(id, RecordRejection::from(format!("yaml: exceeded max depth of {DEPTH_MAX}")))
+            );
         }
         d.fill_plain(id, self)
     }

@@ -3,7 +3,7 @@
 use super::text::named_string;
 use crate::go;
 use crate::scheme::NameValidation;
-use crate::yaml::{RecordRejection, record, refuse_at};
+use crate::yaml::{RecordRejection, record, reject_at};
 
 named_string! {
     pub(crate) struct TranslationStrategy as "otlptranslator.TranslationStrategyOption"
@@ -39,19 +39,19 @@ impl RawOtlp {
             if !self.promote_resource_attributes.is_empty() {
                 let text = "'promote_all_resource_attributes' and 'promote_resource_attributes' cannot be configured \
                             simultaneously";
-                return refuse_at("promote_resource_attributes", text);
+                return reject_at("promote_resource_attributes", text);
             }
             return trim_names(&mut self.ignore_resource_attributes, "ignored").or_else(|text| {
-                refuse_at("ignore_resource_attributes", format!("invalid 'ignore_resource_attributes': {text}"))
+                reject_at("ignore_resource_attributes", format!("invalid 'ignore_resource_attributes': {text}"))
             });
         }
         if !self.ignore_resource_attributes.is_empty() {
             let text =
                 "'ignore_resource_attributes' cannot be configured unless 'promote_all_resource_attributes' is true";
-            return refuse_at("ignore_resource_attributes", text);
+            return reject_at("ignore_resource_attributes", text);
         }
         trim_names(&mut self.promote_resource_attributes, "promoted").or_else(|text| {
-            refuse_at("promote_resource_attributes", format!("invalid 'promote_resource_attributes': {text}"))
+            reject_at("promote_resource_attributes", format!("invalid 'promote_resource_attributes': {text}"))
         })
     }
 
@@ -63,10 +63,10 @@ impl RawOtlp {
             "NoTranslation" | "NoUTF8EscapingWithSuffixes" if validation == NameValidation::Legacy => {
                 let text =
                     format!("OTLP translation strategy {} is not allowed when UTF8 is disabled", go::quote(strategy));
-                refuse_at("otlp", text)
+                reject_at("otlp", text)
             }
             "NoTranslation" | "NoUTF8EscapingWithSuffixes" => Ok(()),
-            other => refuse_at("otlp", format!("unsupported OTLP translation strategy {}", go::quote(other))),
+            other => reject_at("otlp", format!("unsupported OTLP translation strategy {}", go::quote(other))),
         }
     }
 }

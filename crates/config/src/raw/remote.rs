@@ -11,7 +11,7 @@ use crate::scheme::NameValidation;
 use crate::secret::Secret;
 use crate::url::Url;
 use crate::yaml::decode::Uint64;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 mod azure_ad;
 
@@ -126,10 +126,10 @@ impl RawRemoteWrite {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.url.is_none() {
-            return refuse_at("url", "url for remote_write is empty");
+            return reject_at("url", "url for remote_write is empty");
         }
         if self.write_relabel_configs.contains(&None) {
-            return refuse_at("write_relabel_configs", "empty or null relabeling rule in remote write config");
+            return reject_at("write_relabel_configs", "empty or null relabeling rule in remote write config");
         }
         check_headers(&self.headers)?;
         if !matches!(self.protobuf_message.0.as_str(), "prometheus.WriteRequest" | "io.prometheus.write.v2.Request") {
@@ -138,7 +138,7 @@ impl RawRemoteWrite {
                  prometheus.WriteRequest, io.prometheus.write.v2.Request",
                 self.protobuf_message.0
             );
-            return refuse_at("protobuf_message", text);
+            return reject_at("protobuf_message", text);
         }
         self.http_client.check()?;
         self.queue_config.check()?;
@@ -156,7 +156,7 @@ impl RawRemoteWrite {
         ];
         let given: Vec<&str> = given.into_iter().filter(|(is, _)| *is).map(|(_, name)| name).collect();
         if given.len() > 1 {
-            return refuse(format!(
+            return reject(format!(
                 "at most one of basic_auth, authorization, oauth2, sigv4, azuread or google_iam must be configured. \
                  Currently configured: [{}]",
                 given.join(" ")
@@ -189,7 +189,7 @@ impl RawRemoteRead {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.url.is_none() {
-            return refuse_at("url", "url for remote_read is empty");
+            return reject_at("url", "url for remote_read is empty");
         }
         check_headers(&self.headers)?;
         self.http_client.check()
@@ -207,15 +207,15 @@ impl RawQueue {
         ];
         match positive.iter().find(|(value, _)| *value <= 0) {
             Some((_, "")) => {
-                return refuse_at("queue_config", "remote write queue min_shards must not be greater than max_shards");
+                return reject_at("queue_config", "remote write queue min_shards must not be greater than max_shards");
             }
             Some((_, name)) => {
-                return refuse_at("queue_config", format!("remote write queue {name} must be positive"));
+                return reject_at("queue_config", format!("remote write queue {name} must be positive"));
             }
             None => {}
         }
         if self.max_backoff < self.min_backoff {
-            return refuse_at("queue_config", "remote write queue max_backoff must not be less than min_backoff");
+            return reject_at("queue_config", "remote write queue max_backoff must not be less than min_backoff");
         }
         Ok(())
     }
@@ -229,12 +229,12 @@ impl RawSigV4 {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.access_key.is_empty() != self.secret_key.is_empty() {
-            return refuse(
+            return reject(
                 "must provide a AWS SigV4 Access key and Secret Key if credentials are specified in the SigV4 config",
             );
         }
         if !self.external_id.is_empty() && self.role_arn.is_empty() {
-            return refuse_at("external_id", "external_id can only be used with role_arn");
+            return reject_at("external_id", "external_id can only be used with role_arn");
         }
         Ok(())
     }
@@ -276,5 +276,5 @@ pub(super) fn reserved_header(headers: &BTreeMap<String, String>, authorization:
 fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), RecordRejection> {
     let authorization = "authorization header must be changed via the basic_auth, authorization, oauth2, sigv4, azuread \
                          or google_iam parameter";
-    reserved_header(headers, authorization).or_else(|text| refuse_at("headers", text))
+    reserved_header(headers, authorization).or_else(|text| reject_at("headers", text))
 }

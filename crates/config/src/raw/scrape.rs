@@ -14,7 +14,7 @@ use crate::relabel_config::{RawRelabelConfig, RelabelConfig};
 use crate::scheme::NameValidation;
 use crate::scrape_config::ScrapeFeatures;
 use crate::size::ByteSize;
-use crate::yaml::{RecordRejection, record, refuse_at};
+use crate::yaml::{RecordRejection, record, reject_at};
 
 named_string! {
     /// The name of an exposition format. Unknown names are rejected when the job is validated.
@@ -74,7 +74,7 @@ impl RawScrapeConfig {
     fn check(&mut self) -> Result<(), RecordRejection> {
         self.discoveries.check()?;
         if self.job_name.is_empty() {
-            return refuse_at("job_name", "job_name is empty");
+            return reject_at("job_name", "job_name is empty");
         }
         self.http_client.check()?;
         // With relabelling rules, the final addresses are not known yet.
@@ -82,10 +82,10 @@ impl RawScrapeConfig {
             check_static_targets(&self.discoveries.static_configs)?;
         }
         if self.relabel_configs.contains(&None) {
-            return refuse_at("relabel_configs", "empty or null target relabeling rule in scrape config");
+            return reject_at("relabel_configs", "empty or null target relabeling rule in scrape config");
         }
         if self.metric_relabel_configs.contains(&None) {
-            return refuse_at("metric_relabel_configs", "empty or null metric relabeling rule in scrape config");
+            return reject_at("metric_relabel_configs", "empty or null metric relabeling rule in scrape config");
         }
         Ok(())
     }
@@ -129,12 +129,12 @@ impl RawScrapeConfig {
         let job = go::quote(&self.job_name);
         if let Some(protocols) = &self.scrape_protocols.0 {
             check_protocols(protocols)
-                .or_else(|e| refuse_at("scrape_protocols", format!("{e} for scrape config with job name {job}")))?;
+                .or_else(|e| reject_at("scrape_protocols", format!("{e} for scrape config with job name {job}")))?;
         }
         if !self.fallback_scrape_protocol.0.is_empty() {
             check_protocol(&self.fallback_scrape_protocol).or_else(|e| {
                 let text = format!("invalid fallback_scrape_protocol for scrape config with job name {job}: {e}");
-                refuse_at("fallback_scrape_protocol", text)
+                reject_at("fallback_scrape_protocol", text)
             })?;
         }
         Ok(())
@@ -165,7 +165,7 @@ impl RawScrapeConfig {
         let escaping = check_escaping("scrape config name", &self.metric_name_escaping_scheme)?;
         if escaping == Escaping::AllowUtf8 && self.metric_name_validation_scheme != NameValidation::Utf8 {
             let text = "utf8 metric names requested but validation scheme is not set to UTF8";
-            return refuse_at("metric_name_escaping_scheme", text);
+            return reject_at("metric_name_escaping_scheme", text);
         }
         Ok(())
     }
@@ -175,7 +175,7 @@ impl RawScrapeConfig {
         if self.scrape_timeout > self.scrape_interval {
             let job = go::quote(&self.job_name);
             let text = format!("scrape timeout greater than scrape interval for scrape config with job name {job}");
-            return refuse_at("scrape_timeout", text);
+            return reject_at("scrape_timeout", text);
         }
         let timeout = global.scrape_timeout.min(self.scrape_interval);
         inherit(&mut self.scrape_timeout, &timeout);
@@ -198,8 +198,8 @@ pub(crate) fn validate<'a>(
     job: Option<&'a mut RawScrapeConfig>,
     global: &RawGlobal,
 ) -> Result<&'a mut RawScrapeConfig, RecordRejection> {
-    let Some(job) = job else { return refuse_at("scrape_configs", "empty or null scrape config section") };
-    job.settle(global).map_err(|refusal| refusal.moved_to(job.at))?;
+    let Some(job) = job else { return reject_at("scrape_configs", "empty or null scrape config section") };
+    job.settle(global).map_err(|rejection| rejection.moved_to(job.at))?;
     RawScrapeConfig::rules(&job.relabel_configs, job.metric_name_validation_scheme)?;
     RawScrapeConfig::rules(&job.metric_relabel_configs, job.metric_name_validation_scheme)?;
     Ok(job)
@@ -214,7 +214,7 @@ fn inherit<T: crate::yaml::Encode + Clone>(own: &mut T, global: &T) {
 fn check_escaping(whose: &str, text: &str) -> Result<Escaping, RecordRejection> {
     match Escaping::from_word(text) {
         Some(escaping) => Ok(escaping),
-        None => refuse_at(
+        None => reject_at(
             "metric_name_escaping_scheme",
             format!(
                 "unknown {whose} escaping method specified, must be one of 'allow-utf-8', 'underscores', 'dots', or \

@@ -6,7 +6,7 @@ use crate::go;
 use crate::size::ByteSize;
 use crate::yaml::decode::Int64;
 use crate::yaml::record::no_paths;
-use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, refuse_at};
+use crate::yaml::{Decode, Decoder, Encode, Fail, NodeId, OutputValue, RecordRejection, record, reject_at};
 
 record! {
     /// The `storage` block.
@@ -87,7 +87,7 @@ impl RawTsdb {
                  got {}",
                 go::quote(floats)
             );
-            return refuse_at("chunk_encoding", text);
+            return reject_at("chunk_encoding", text);
         }
         Ok(())
     }
@@ -97,14 +97,14 @@ impl RawRetention {
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.size.0 < 0 {
             let text = format!("'storage.tsdb.retention.size' must be greater than or equal to 0, got {}", self.size);
-            return refuse_at("size", text);
+            return reject_at("size", text);
         }
         if self.percentage < 0.0 || self.percentage > 100.0 {
             let text = format!(
                 "'storage.tsdb.retention.percentage' must be in the range [0, 100], got {}",
                 go::float(self.percentage, 21)
             );
-            return refuse_at("percentage", text);
+            return reject_at("percentage", text);
         }
         Ok(())
     }

@@ -40,7 +40,7 @@ macro_rules! checked_string {
             ) -> Result<bool, $crate::yaml::Fail> {
                 let Some(text) = d.text(id)? else { return Ok(false) };
                 let check: fn(&str) -> Result<(), String> = $check;
-                check(&text).map_err(|e| d.refused(id, $crate::yaml::RecordRejection::from(e)))?;
+                check(&text).map_err(|e| d.locate_rejection(id, $crate::yaml::RecordRejection::from(e)))?;
                 self.0 = text;
                 Ok(true)
             }
@@ -96,12 +96,12 @@ impl Decode for DurationMs {
     fn scalar(&mut self, d: &mut Decoder<'_>, id: NodeId, scalar: &Scalar) -> Result<bool, Fail> {
         let mut text = String::new();
         text.scalar(d, id, scalar)?;
-        *self = DurationMs::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
+        *self = DurationMs::parse(&text).map_err(|e| d.locate_rejection(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
     fn unmarshal(&mut self, d: &mut Decoder<'_>, id: NodeId) -> Result<bool, Fail> {
         let Some(text) = d.text(id)? else { return Ok(false) };
-        *self = DurationMs::parse(&text).map_err(|e| d.refused(id, RecordRejection::from(e.to_string())))?;
+        *self = DurationMs::parse(&text).map_err(|e| d.locate_rejection(id, RecordRejection::from(e.to_string())))?;
         Ok(true)
     }
 }
@@ -129,7 +129,7 @@ impl Decode for NameValidation {
             "utf8" => NameValidation::Utf8,
             other => {
                 let text = format!("unrecognized ValidationScheme: {}", go::quote(other));
-                return Err(d.refused(id, RecordRejection::from(text)));
+                return Err(d.locate_rejection(id, RecordRejection::from(text)));
             }
         };
         Ok(true)

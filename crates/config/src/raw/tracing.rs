@@ -7,7 +7,7 @@ use model::DurationMs;
 use super::http_client::RawTls;
 use super::remote::reserved_header;
 use super::text::checked_string;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 checked_string! {
     pub(crate) struct ClientType as "config.TracingClientType", |kind| match kind {
@@ -37,13 +37,13 @@ impl RawTracing {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         let authorization = "custom authorization header configuration is not yet supported";
-        reserved_header(&self.headers, authorization).or_else(|text| refuse_at("headers", text))?;
+        reserved_header(&self.headers, authorization).or_else(|text| reject_at("headers", text))?;
         if self.endpoint.is_empty() {
-            return refuse("tracing endpoint must be set");
+            return reject("tracing endpoint must be set");
         }
         if !matches!(self.compression.as_str(), "" | "gzip") {
             let text = format!("invalid compression type {} provided, valid options: gzip", self.compression);
-            return refuse_at("compression", text);
+            return reject_at("compression", text);
         }
         Ok(())
     }

@@ -62,8 +62,8 @@ impl Rule {
             RuleKind::Alerting { alert, .. } => ("alert".to_owned(), alert.encode()),
         };
         let mut keys = vec![name, ("expr".to_owned(), self.expr.encode())];
-        if let RuleKind::Alerting { hold, keep_firing_for, .. } = &self.kind {
-            put(&mut keys, "for", Some(*hold).filter(|hold| *hold != DurationMs::ZERO));
+        if let RuleKind::Alerting { for_duration, keep_firing_for, .. } = &self.kind {
+            put(&mut keys, "for", Some(*for_duration).filter(|for_duration| *for_duration != DurationMs::ZERO));
             put(&mut keys, "keep_firing_for", Some(*keep_firing_for).filter(|keep| *keep != DurationMs::ZERO));
         }
         put_texts(&mut keys, "labels", &self.labels);

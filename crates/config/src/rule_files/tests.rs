@@ -7,7 +7,7 @@ use crate::scheme::NameValidation;
 
 const CHECKS: RuleChecks<'static> = RuleChecks {
     names: NameValidation::Utf8,
-    unknown_keys: UnknownKeys::Refuse,
+    unknown_keys: UnknownKeys::Reject,
     expression: &|expr| if expr.contains("bad") { Err("1:1: parse error: bad".to_owned()) } else { Ok(()) },
     template: &|alert, text| if text == "bad" { Err(format!("template: {alert}:1: bad")) } else { Ok(()) },
 };
@@ -17,33 +17,33 @@ fn parse(text: &str, unknown_keys: UnknownKeys) -> Result<RuleFile, Vec<RuleFile
 }
 
 fn loaded(text: &str) -> RuleFile {
-    parse(text, UnknownKeys::Refuse).unwrap()
+    parse(text, UnknownKeys::Reject).unwrap()
 }
 
-fn check_refused(text: &str, expected: &[&str]) {
-    let errors = parse(text, UnknownKeys::Refuse).unwrap_err();
+fn check_rejected(text: &str, expected: &[&str]) {
+    let errors = parse(text, UnknownKeys::Reject).unwrap_err();
     let printed: Vec<String> = errors.iter().map(ToString::to_string).collect();
     assert_eq!(printed, expected, "{text}");
 }
 
 #[test]
 fn errors_say_file_group_rule_and_place() {
-    check_refused(
+    check_rejected(
         "groups:\n- name: g\n  rules:\n  - record: r\n    expr: |\n      # why\n      bad\n",
         &["r.yml: 5:11: group \"g\", rule 1, \"r\": could not parse expression: 1:1: parse error: bad"],
     );
-    check_refused(
+    check_rejected(
         "groups:\n- name: g\n  rules:\n  - alert: A\n    expr: a\n    labels: {x: bad}\n    annotations: {y: bad}\n",
         &[
             "r.yml: group \"g\", rule 1, \"A\": label \"x\": template: A:1: bad (r.yml:4:5)",
             "r.yml: group \"g\", rule 1, \"A\": annotation \"y\": template: A:1: bad (r.yml:4:5)",
         ],
     );
-    check_refused(
+    check_rejected(
         "groups:\n- name: g\n- name: g\n",
         &["r.yml: 0:0: groupname: \"g\" is repeated in the same file (r.yml:3:3)"],
     );
-    check_refused(
+    check_rejected(
         "groups:\n- name: g\n  rules: [{expr: a, for: 1x}]\n",
         &["r.yml: unknown unit \"x\" in duration \"1x\" (r.yml:3:26)"; 2],
     );
@@ -61,13 +61,13 @@ fn a_written_key_wins_over_a_merged_one_wherever_it_stands() {
 }
 
 #[test]
-fn merges_that_go_in_circles_or_name_no_mapping_are_refused() {
+fn merges_that_go_in_circles_or_name_no_mapping_are_rejected() {
     for (text, expected) in [
         ("groups: [&a {name: g, <<: *a}]", "anchor value contains itself"),
         ("groups: [{name: g, <<: 1}]", "map merge requires map or sequence of maps"),
         ("groups: [{name: g, <<: [1]}]", "map merge requires map or sequence of maps"),
     ] {
-        let errors = parse(text, UnknownKeys::Refuse).unwrap_err();
+        let errors = parse(text, UnknownKeys::Reject).unwrap_err();
         assert!(errors[0].to_string().contains(expected), "{text}: {errors:?}");
     }
 }
@@ -83,9 +83,9 @@ fn null_entries_are_passed_over() {
 }
 
 #[test]
-fn unknown_keys_refuse_a_file_unless_they_are_ignored() {
+fn unknown_keys_reject_a_file_unless_they_are_ignored() {
     let text = "foo: 1\ngroups:\n- name: g\n  bar: 1\n  rules: [{alert: A, expr: e, baz: 1}]\n";
-    check_refused(
+    check_rejected(
         text,
         &[
             "r.yml: yaml: unmarshal errors:\n  line 1: field foo not found in type rulefmt.RuleGroups\n  line 4: field bar not \
@@ -151,7 +151,7 @@ fn groups_of_thanos_and_mimir_load() {
         let group = loaded(&format!("groups: [{{name: g, {keys}}}]")).groups.remove(0);
         assert_eq!(group.query_offset, offset_secs.map(model::DurationMs::secs), "{keys}");
     }
-    assert!(parse("groups: [{name: g, source_tenants: [a|b]}]", UnknownKeys::Refuse).is_err());
+    assert!(parse("groups: [{name: g, source_tenants: [a|b]}]", UnknownKeys::Reject).is_err());
 }
 
 #[test]
@@ -184,7 +184,7 @@ fn groups_are_found_in_files_of_mimirtool_and_in_manifests() {
         super::parse_wrapped_rules(
             "r.yml",
             &text,
-            &RuleChecks { unknown_keys: UnknownKeys::Refuse, ..RuleChecks::NONE },
+            &RuleChecks { unknown_keys: UnknownKeys::Reject, ..RuleChecks::NONE },
         )
     };
     for (text, count) in [

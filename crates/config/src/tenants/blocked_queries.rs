@@ -5,7 +5,7 @@ use std::sync::Arc;
 use promql::ParseOptions;
 use regexp::Regexp;
 
-use super::read::refuse;
+use super::read::reject;
 use super::values::PositionedText;
 use crate::error::{TextError, TextPosition};
 use crate::yaml::record;
@@ -50,9 +50,9 @@ impl BlockedQuery {
             && self.panel.as_deref().is_none_or(|panel| query.panel == Some(panel))
             && self.pattern.as_ref().is_none_or(|pattern| match pattern {
                 Pattern::Printed(printed) => printed == query.printed,
-                Pattern::Regexp(regexp, text) => {
-                    [query.text.trim(), query.printed].iter().any(|asked| asked == text || regexp.is_match(asked))
-                }
+                Pattern::Regexp(regexp, text) => [query.text.trim(), query.printed]
+                    .iter()
+                    .any(|requested| requested == text || regexp.is_match(requested)),
             })
     }
 }
@@ -74,7 +74,7 @@ pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: TextPosition) -> Result
     for entry in raw {
         let Some(entry) = entry.as_ref().filter(|entry| entry.pattern.is_some() || entry.dashboard.is_some()) else {
             let at = entry.as_ref().map_or(at, |entry| entry.at);
-            return refuse(&[at], "an entry of blocked_queries needs pattern or dashboard");
+            return reject(&[at], "an entry of blocked_queries needs pattern or dashboard");
         };
         let query = entry.check()?;
         if let Some(Pattern::Regexp(regexp, _)) = &query.pattern {
@@ -83,7 +83,7 @@ pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: TextPosition) -> Result
         if checked.len() == ENTRIES_MAX || regexp_bytes > REGEXP_BYTES_MAX {
             let text =
                 format!("blocked_queries has more than {ENTRIES_MAX} entries, or over 8MiB of compiled patterns");
-            return refuse(&[entry.at], text);
+            return reject(&[entry.at], text);
         }
         checked.push(query);
     }
@@ -93,11 +93,11 @@ pub(super) fn check(raw: &[Option<RawBlockedQuery>], at: TextPosition) -> Result
 impl RawBlockedQuery {
     fn check(&self) -> Result<BlockedQuery, TextError> {
         let condition = |value: &Option<PositionedText>| match value.as_ref().map(|value| value.text.trim()) {
-            Some("") => refuse(&[self.at], "pattern, dashboard and panel of blocked_queries cannot be empty"),
+            Some("") => reject(&[self.at], "pattern, dashboard and panel of blocked_queries cannot be empty"),
             text => Ok(text.map(str::to_owned)),
         };
         if self.panel.is_some() && self.dashboard.is_none() {
-            return refuse(&[self.at], "panel needs dashboard: each dashboard numbers its own panels");
+            return reject(&[self.at], "panel needs dashboard: each dashboard numbers its own panels");
         }
         let pattern = condition(&self.pattern)?.map(|text| match self.regex {
             true => Regexp::matcher(&text)
@@ -108,7 +108,7 @@ impl RawBlockedQuery {
                 .map_err(|e| format!("pattern is no query, and a regular expression needs `regex: true`: {e}")),
         });
         Ok(BlockedQuery {
-            pattern: pattern.transpose().or_else(|text| refuse(&[self.at], text))?,
+            pattern: pattern.transpose().or_else(|text| reject(&[self.at], text))?,
             dashboard: condition(&self.dashboard)?,
             panel: condition(&self.panel)?,
             reason: self.reason.trim().to_owned(),
@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_blocked_queries_are_refused_with_their_line() {
+    fn wrong_blocked_queries_are_rejected_with_their_line() {
         let many = format!("{}{{pattern: x}}", "{pattern: x}, ".repeat(ENTRIES_MAX));
         for (entry, expected) in [
             ("{reason: x}", "needs pattern or dashboard"),

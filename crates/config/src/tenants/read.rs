@@ -111,7 +111,7 @@ impl Encode for BTreeMap<PositionedText, RawTenant> {
 impl Paths for BTreeMap<PositionedText, RawTenant> {}
 
 /// A null has no position, so errors name the first of `places` that has one.
-pub(super) fn refuse<T>(places: &[TextPosition], text: impl Into<String>) -> Result<T, TextError> {
+pub(super) fn reject<T>(places: &[TextPosition], text: impl Into<String>) -> Result<T, TextError> {
     Err(TextError::Value { at: places.iter().copied().find(|at| at.line > 0).unwrap_or(START), text: text.into() })
 }
 
@@ -124,9 +124,9 @@ fn read(text: &str) -> Result<RawFile, TextError> {
             text.lines().enumerate().filter(|(_, line)| line.starts_with("---") || line.starts_with("..."));
         let first = raw.map_or(0, |raw| raw.at.line);
         let line = separators.map(|(before, _)| before + 1).find(|line| *line > first).unwrap_or(1);
-        return refuse(&[TextPosition { line, column: 1 }], "a second YAML document would be ignored: make it one");
+        return reject(&[TextPosition { line, column: 1 }], "a second YAML document would be ignored: make it one");
     }
-    raw.map_or_else(|| refuse(&[], "the file is empty: it needs at least `enabled: true` or `enabled: false`"), Ok)
+    raw.map_or_else(|| reject(&[], "the file is empty: it needs at least `enabled: true` or `enabled: false`"), Ok)
 }
 
 impl RawFile {
@@ -145,16 +145,16 @@ impl RawFile {
         for (name, raw) in &self.tenants {
             let id = match (self.tenant_id(name)?, &default_tenant) {
                 (id, Some(default)) if id.is_anonymous() => {
-                    return refuse(&[name.at], format!("default_tenant has renamed anonymous: list it as {default}"));
+                    return reject(&[name.at], format!("default_tenant has renamed anonymous: list it as {default}"));
                 }
                 (id, Some(default)) if id == *default => TenantId::anonymous(),
                 (id, _) => id,
             };
             if self.switched_off && !id.is_anonymous() {
-                return refuse(&[name.at], format!("switched_off: true allows no other tenants: remove {id}"));
+                return reject(&[name.at], format!("switched_off: true allows no other tenants: remove {id}"));
             }
             if id.is_anonymous() && raw.settings.groups.is_some_and(|count| count.0 > 0) {
-                return refuse(&[name.at], "the default tenant always uses all groups: remove its `groups`");
+                return reject(&[name.at], "the default tenant always uses all groups: remove its `groups`");
             }
             let mut tenant = raw.check(name.at, &self.defaults, dir)?;
             tenant.allowed_source_tenants = self.grants(raw, default_tenant.as_ref())?;
@@ -167,16 +167,16 @@ impl RawFile {
             tenants.insert(id, tenant);
         }
         if self.switched_off && (self.enabled || self.require_tenant == Some(true)) {
-            return refuse(&[self.at], "switched_off: true contradicts enabled: true and require_tenant: true");
+            return reject(&[self.at], "switched_off: true contradicts enabled: true and require_tenant: true");
         }
         self.check_unique()?;
         let operator_name = self.operator_name.as_ref().map(|name| self.tenant_id(name)).transpose()?;
         if let Some((name, text)) = operator_name.as_ref().zip(self.operator_name.as_ref()) {
             if !self.trust_header {
-                return refuse(&[text.at], "operator_name needs trust_header: true");
+                return reject(&[text.at], "operator_name needs trust_header: true");
             }
             if tenants.contains_key(name) || default_tenant.as_ref() == Some(name) {
-                return refuse(&[text.at], format!("operator_name must not be a tenant, and {name} is one"));
+                return reject(&[text.at], format!("operator_name must not be a tenant, and {name} is one"));
             }
         }
         Ok(TenantsFile {
@@ -196,7 +196,7 @@ impl RawFile {
         let text = &name.text;
         let max = TenantId::BYTES_MAX;
         let problem = || format!("{text:?} is not the name of a tenant: use 1 to {max} of a-z A-Z 0-9 ! - _ . * ' ( )");
-        TenantId::new(text).map_or_else(|| refuse(&[name.at, self.at], problem()), Ok)
+        TenantId::new(text).map_or_else(|| reject(&[name.at, self.at], problem()), Ok)
     }
 
     /// A grant for an unlisted name is rejected, because it would open the data of whoever gets that name later.
@@ -208,7 +208,7 @@ impl RawFile {
             } else if self.tenants.contains_key(name) {
                 Ok(id)
             } else {
-                refuse(&[name.at], format!("allowed_source_tenants has {id}, which is not listed under tenants"))
+                reject(&[name.at], format!("allowed_source_tenants has {id}, which is not listed under tenants"))
             }
         };
         owner.allowed_source_tenants.iter().map(stored_name).collect()
@@ -221,7 +221,7 @@ impl RawFile {
         for (name, tenant) in &self.tenants {
             for PositionedText { text, at } in tenant.tokens.iter().flatten().map(|token| &token.sha256) {
                 if let Some(first) = hashes.insert(text.to_ascii_lowercase(), at.line) {
-                    return refuse(
+                    return reject(
                         &[*at],
                         format!("this token is also in line {first}: make a new one for each entry"),
                     );
@@ -229,7 +229,7 @@ impl RawFile {
             }
             for PositionedText { text, at } in &tenant.scrape_jobs {
                 if let Some(first) = jobs.insert(text, &name.text).filter(|first| **first != name.text) {
-                    return refuse(&[*at], format!("the job {text:?} belongs to {first} and to {}", name.text));
+                    return reject(&[*at], format!("the job {text:?} belongs to {first} and to {}", name.text));
                 }
             }
         }
@@ -240,18 +240,18 @@ impl RawFile {
         if !new.enabled {
             let text = "tenants are on, and the file lacks `enabled: true`. To switch them off, remove all tenants \
                         and write `switched_off: true`";
-            return refuse(&[self.at], text);
+            return reject(&[self.at], text);
         }
         if old.require_tenant && self.require_tenant.is_none() {
             let text = "require_tenant is true, and the file no longer has the key. To open the default tenant to \
                         requests without a tenant, write `require_tenant: false`";
-            return refuse(&[self.at], text);
+            return reject(&[self.at], text);
         }
         for (one, other) in [(old, new), (new, old)] {
             if let Some(name) = one.default_tenant.as_ref().filter(|name| other.tenants.contains_key(name)) {
                 let at = self.default_tenant.as_ref().map_or(self.at, |name| name.at);
                 let text = format!("this change of default_tenant would give {name} the data of another tenant");
-                return refuse(&[at], text);
+                return reject(&[at], text);
             }
         }
         let listed: HashSet<_> = new.tenants.values().flat_map(|one| &one.scrape_jobs).collect();
@@ -264,7 +264,7 @@ impl RawFile {
                      meant, or the job is gone, list it in scrape_jobs of {} for one reload",
                     new.name(&default)
                 );
-                return refuse(&[at], text);
+                return reject(&[at], text);
             }
         }
         Ok(())
@@ -275,14 +275,14 @@ impl RawTenant {
     /// `at` is the position of the tenant's name.
     fn check(&self, at: TextPosition, defaults: &RawSettings, dir: &str) -> Result<TenantConfig, TextError> {
         if self.scrape_jobs.iter().chain(&self.rule_files).any(|entry| entry.text.is_empty()) {
-            return refuse(&[at], "scrape_jobs and rule_files cannot have an empty entry");
+            return reject(&[at], "scrape_jobs and rule_files cannot have an empty entry");
         }
         if let Some(bad) = self.rule_files.iter().find(|pattern| GlobPattern::parse(&pattern.text).is_err()) {
-            return refuse(&[bad.at], format!("{:?} is not a valid pattern of file names", bad.text));
+            return reject(&[bad.at], format!("{:?} is not a valid pattern of file names", bad.text));
         }
         let token = |token: &Option<RawToken>| match token {
             Some(token) => token.check(),
-            None => refuse(&[at], "tokens has an empty entry"),
+            None => reject(&[at], "tokens has an empty entry"),
         };
         let own_list = self.settings.retention_by_series.as_deref().unwrap_or_default();
         Ok(TenantConfig {
@@ -304,7 +304,7 @@ impl RawTenant {
 
     fn external_labels(&self, at: TextPosition) -> Result<BTreeMap<String, String>, TextError> {
         let check = |(name, value): (&String, &PositionedText)| match name.as_str() {
-            "" | METRIC_NAME | TENANT_LABEL => refuse(&[value.at, at], format!("external_labels cannot set {name:?}")),
+            "" | METRIC_NAME | TENANT_LABEL => reject(&[value.at, at], format!("external_labels cannot set {name:?}")),
             _ => Ok((name.clone(), value.text.clone())),
         };
         self.external_labels.iter().map(check).collect()
@@ -313,7 +313,7 @@ impl RawTenant {
     fn alertmanagers(&self, at: TextPosition, dir: &str) -> Result<Vec<AlertmanagerConfig>, TextError> {
         for entry in self.alertmanagers.iter().flatten() {
             if let Some(mechanism) = entry.discoveries.unsupported().next() {
-                return refuse(&[entry.at], format!("{mechanism} is not supported yet"));
+                return reject(&[entry.at], format!("{mechanism} is not supported yet"));
             }
         }
         let mut raw = RawAlerting { alertmanagers: self.alertmanagers.clone(), at, ..RawAlerting::default() };
@@ -322,7 +322,7 @@ impl RawTenant {
             raw.validate(NameValidation::Utf8).and_then(|()| AlertingConfig::from_raw(&raw, NameValidation::Utf8));
         checked
             .map(|config| config.alertmanagers)
-            .or_else(|e: RecordRejection| refuse(&[e.at().unwrap_or(at), at], e.into_text()))
+            .or_else(|e: RecordRejection| reject(&[e.at().unwrap_or(at), at], e.into_text()))
     }
 }
 
@@ -334,8 +334,8 @@ impl RawSettings {
     ) -> Result<Vec<RelabelConfig>, TextError> {
         let owner = if self.metric_relabel_configs.is_some() { self } else { defaults };
         let check = |rule: &Option<RawRelabelConfig>| match rule {
-            Some(rule) => rule.validate(NameValidation::Utf8).or_else(|e| refuse(&[rule.at], e.into_text())),
-            None => refuse(&[owner.at, at], "metric_relabel_configs has an empty entry"),
+            Some(rule) => rule.validate(NameValidation::Utf8).or_else(|e| reject(&[rule.at], e.into_text())),
+            None => reject(&[owner.at, at], "metric_relabel_configs has an empty entry"),
         };
         owner.metric_relabel_configs.iter().flatten().map(check).collect()
     }
@@ -346,7 +346,7 @@ impl RawSettings {
             Some(LimitValue(count @ ..=256)) if count.is_power_of_two() => Ok(Some(count as usize)),
             Some(LimitValue(count)) => {
                 let at = if self.groups.is_some() { at } else { defaults.at };
-                refuse(&[at], format!("groups cannot be {count}: use 1, 2, 4, … 256, or 0 for all groups"))
+                reject(&[at], format!("groups cannot be {count}: use 1, 2, 4, … 256, or 0 for all groups"))
             }
         }
     }
@@ -354,7 +354,7 @@ impl RawSettings {
     fn replica_labels(&self, defaults: &RawSettings) -> Result<Vec<String>, TextError> {
         let names = self.replica_labels.as_ref().or(defaults.replica_labels.as_ref());
         let check = |PositionedText { text, at }: &PositionedText| match text.as_str() {
-            "" | METRIC_NAME => refuse(&[*at, self.at], "a replica label cannot be empty or the name of the metric"),
+            "" | METRIC_NAME => reject(&[*at, self.at], "a replica label cannot be empty or the name of the metric"),
             _ => Ok(text.clone()),
         };
         names.into_iter().flatten().map(check).collect()
@@ -379,7 +379,7 @@ impl RawPairs {
     fn check(&self, defaults: &RawPairs) -> Result<Option<PairLabels>, TextError> {
         let label = |PositionedText { text, at }: &PositionedText| {
             if text.is_empty() || text == METRIC_NAME {
-                return refuse(
+                return reject(
                     &[*at, self.at, defaults.at],
                     "a label of ha_pairs cannot be empty or the name of the metric",
                 );
@@ -394,19 +394,19 @@ impl RawPairs {
         cluster_labels.dedup();
         if !(1..=CLUSTER_LABELS_MAX).contains(&cluster_labels.len()) {
             let at = if self.cluster_label.is_some() { self.at } else { defaults.at };
-            return refuse(&[at], format!("cluster_label must name 1 to {CLUSTER_LABELS_MAX} labels"));
+            return reject(&[at], format!("cluster_label must name 1 to {CLUSTER_LABELS_MAX} labels"));
         }
         let replica_label = match self.replica_label.as_ref().or(defaults.replica_label.as_ref()) {
             Some(name) => label(name)?,
             None => "__replica__".to_owned(),
         };
         if cluster_labels.contains(&replica_label) {
-            return refuse(&[self.at, defaults.at], "cluster_label and replica_label must differ");
+            return reject(&[self.at, defaults.at], "cluster_label and replica_label must differ");
         }
         let failover_timeout = self.failover_timeout.or(defaults.failover_timeout).unwrap_or(DurationMs::secs(30));
         if !(DurationMs::secs(2)..=DurationMs::mins(5)).contains(&failover_timeout) {
             let at = if self.failover_timeout.is_some() { self.at } else { defaults.at };
-            return refuse(&[at], "failover_timeout of ha_pairs must be from 2s to 5m");
+            return reject(&[at], "failover_timeout of ha_pairs must be from 2s to 5m");
         }
         let labels = PairLabels { cluster_labels, replica_label, failover_timeout };
         Ok((self.enabled.or(defaults.enabled) == Some(true)).then_some(labels))
@@ -418,14 +418,14 @@ impl RawToken {
         // The message does not show the value, which may be the token itself.
         let Some(sha256) = from_hex(&self.sha256.text) else {
             let text = "sha256 must be the hash of a token, as 64 hexadecimal digits: `narthex tool token` makes both";
-            return refuse(&[self.sha256.at, self.at], text);
+            return reject(&[self.sha256.at, self.at], text);
         };
         if self.rights.is_empty() {
-            return refuse(&[self.at], "a token needs rights: some of read, write, rules, admin, upload and backup");
+            return reject(&[self.at], "a token needs rights: some of read, write, rules, admin, upload and backup");
         }
         let right = |PositionedText { text, at }: &PositionedText| match Permission::from_name(text) {
             Some(right) => Ok(right),
-            None => refuse(
+            None => reject(
                 &[*at, self.at],
                 format!("{text:?} is not a right: use read, write, rules, admin, upload or backup"),
             ),
@@ -433,7 +433,7 @@ impl RawToken {
         Ok(TenantToken {
             name: self.name.clone(),
             sha256,
-            rights: self.rights.iter().map(right).collect::<Result<_, _>>()?,
+            permissions: self.rights.iter().map(right).collect::<Result<_, _>>()?,
         })
     }
 }

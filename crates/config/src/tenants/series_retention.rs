@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use model::{DurationMs, MatchOp, Matcher};
 
-use super::read::refuse;
+use super::read::reject;
 use super::values::PositionedText;
 use crate::error::{TextError, TextPosition};
 use crate::yaml::record;
@@ -89,12 +89,12 @@ pub(super) fn check(raw: &[Option<RawEntry>], at: TextPosition) -> Result<Arc<[S
     for entry in raw {
         let Some(RawEntry { selector: Some(selector), retention: Some(retention), at }) = entry else {
             let at = entry.as_ref().map_or(at, |entry| entry.at);
-            return refuse(&[at], "an entry of retention_by_series needs match and retention");
+            return reject(&[at], "an entry of retention_by_series needs match and retention");
         };
         if *retention != DurationMs::ZERO && *retention < RETENTION_MIN {
-            return refuse(&[*at], format!("a retention of {retention} is less than 1h: m means minutes, not months"));
+            return reject(&[*at], format!("a retention of {retention} is less than 1h: m means minutes, not months"));
         }
-        let matchers = parser.parse(&selector.text).or_else(|e| refuse(&[selector.at, *at], e.to_string()))?;
+        let matchers = parser.parse(&selector.text).or_else(|e| reject(&[selector.at, *at], e.to_string()))?;
         let hides = |earlier: &[Matcher]| earlier.iter().all(|condition| implies(&matchers, condition));
         let hidden_by = checked.iter().find(|(_, earlier)| hides(earlier)).map(|(earlier, _)| earlier.line);
         let selector = selector.text.clone();
@@ -140,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_entries_are_refused_with_their_line() {
+    fn wrong_entries_are_rejected_with_their_line() {
         let long = format!("{{match: '{{a=\"{}\"}}', retention: 3d}}", "a".repeat(64 << 10));
         for (entry, expected) in [
             ("{match: '{env=dev}', retention: 3d}", "not a valid selector"),

@@ -35,7 +35,7 @@ fn tenants_inherit_the_defaults_key_by_key() {
             Some(PairLabels { cluster_labels, replica_label, failover_timeout: DurationMs::secs(30) })
         );
         assert_eq!((&a.tokens[0].sha256[..2], a.tokens[0].sha256[31]), (&[0x2b, 0xb8][..], 0x5b));
-        assert_eq!(a.tokens[0].rights, [Permission::Read, Permission::Admin].into());
+        assert_eq!(a.tokens[0].permissions, [Permission::Read, Permission::Admin].into());
         assert_eq!(a.rule_files, ["/etc/team-a/*.yml"]);
         assert_eq!(a.alertmanagers[0].http_client.tls.ca, Some(ValueSource::File("/etc/ca.pem".to_owned())));
     }
@@ -58,8 +58,8 @@ fn without_enabled_only_pairs_of_the_default_tenant_count() {
 }
 
 #[test]
-fn mistakes_are_refused_with_their_line() {
-    let token = |hash: &str, rights: &str| format!("{{tokens: [{{sha256: {hash}, rights: [{rights}]}}]}}");
+fn mistakes_are_rejected_with_their_line() {
+    let token = |hash: &str, permissions: &str| format!("{{tokens: [{{sha256: {hash}, rights: [{permissions}]}}]}}");
     let twice = format!("tenants:\n  a: {}\n  b: {}", token(HASH, "read"), token(&HASH.to_uppercase(), "read"));
     for (text, line, words) in [
         ("", 1, "the file is empty"),
@@ -106,9 +106,9 @@ fn mistakes_are_refused_with_their_line() {
         ("enabled: true\nswitched_off: true", 1, "contradicts"),
         ("switched_off: true\ntenants:\n  a:", 3, "remove a"),
     ] {
-        let refused = parse_tenants(text, "").unwrap_err();
-        let message = refused.to_string();
-        assert!(message.contains(words) && refused.at().line == line, "{text}: {refused:?}");
+        let rejected = parse_tenants(text, "").unwrap_err();
+        let message = rejected.to_string();
+        assert!(message.contains(words) && rejected.at().line == line, "{text}: {rejected:?}");
         assert!(!message.contains("secret"), "{message}");
     }
 }
@@ -130,7 +130,7 @@ fn what_opens_data_must_be_written_out() {
     let old = "{enabled: true, require_tenant: true, default_tenant: main, tenants: {a: {scrape_jobs: [j]}}}";
     let old = parse_tenants(old, "").unwrap();
     let on = "enabled: true, require_tenant: false";
-    for (keys, refusal) in [
+    for (keys, rejection) in [
         ("enabled: false".to_owned(), Some("switched_off: true")),
         ("switched_off: true".to_owned(), None),
         ("enabled: true".to_owned(), Some("write `require_tenant: false`")),
@@ -139,9 +139,9 @@ fn what_opens_data_must_be_written_out() {
         (format!("{on}, default_tenant: a, tenants: {{a: {{scrape_jobs: [j]}}}}"), Some("would give a the data")),
         (format!("{on}, tenants: {{main: {{scrape_jobs: [j]}}}}"), Some("would give main the data")),
     ] {
-        match (parse_next_tenants(&format!("{{{keys}}}"), "", &old), refusal) {
+        match (parse_next_tenants(&format!("{{{keys}}}"), "", &old), rejection) {
             (Ok(_), None) => {}
-            (Err(refused), Some(words)) if refused.to_string().contains(words) => {}
+            (Err(rejected), Some(words)) if rejected.to_string().contains(words) => {}
             (other, _) => panic!("{keys}: {other:?}"),
         }
     }

@@ -105,7 +105,7 @@ impl Decode for LimitValue {
             _ => written.replace('_', "").parse().ok(),
         };
         let advice = || format!("{written:?} is not a limit: write a whole number such as 1500000, or 0 for none");
-        self.0 = number.ok_or_else(|| d.refused(id, RecordRejection::from(advice())))?;
+        self.0 = number.ok_or_else(|| d.locate_rejection(id, RecordRejection::from(advice())))?;
         Ok(true)
     }
 }

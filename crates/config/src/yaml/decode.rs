@@ -60,12 +60,12 @@ impl RecordRejection {
 }
 
 /// Rejects the complete mapping.
-pub(crate) fn refuse<T>(text: impl Into<String>) -> Result<T, RecordRejection> {
+pub(crate) fn reject<T>(text: impl Into<String>) -> Result<T, RecordRejection> {
     Err(RecordRejection { place: Place::Record, text: text.into() })
 }
 
 /// Rejects the mapping because of a key.
-pub(crate) fn refuse_at<T>(key: &'static str, text: impl Into<String>) -> Result<T, RecordRejection> {
+pub(crate) fn reject_at<T>(key: &'static str, text: impl Into<String>) -> Result<T, RecordRejection> {
     Err(RecordRejection { place: Place::Key(key), text: text.into() })
 }
 
@@ -111,7 +111,7 @@ pub(crate) trait Decode: Default {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownKeys {
     /// Unknown keys are errors.
-    Refuse,
+    Reject,
     Ignore,
 }
 
@@ -134,7 +134,7 @@ const ALIAS_BYTES_MAX: usize = 64 << 20;
 
 impl<'d> Decoder<'d> {
     pub(crate) fn new(doc: &'d Document) -> Decoder<'d> {
-        let unknown_keys = UnknownKeys::Refuse;
+        let unknown_keys = UnknownKeys::Reject;
         Decoder {
             doc,
             unknown_keys,
@@ -205,7 +205,7 @@ impl<'d> Decoder<'d> {
         if self.errors.len() > before {
             return Ok(false);
         }
-        check(out).map_err(|refusal| self.refused(id, refusal))?;
+        check(out).map_err(|rejection| self.locate_rejection(id, rejection))?;
         Ok(true)
     }
 
@@ -223,14 +223,14 @@ impl<'d> Decoder<'d> {
         }
     }
 
-    pub(crate) fn refused(&self, id: NodeId, refusal: RecordRejection) -> Fail {
+    pub(crate) fn locate_rejection(&self, id: NodeId, rejection: RecordRejection) -> Fail {
         let whole = self.doc.node(id).at;
-        let at = match refusal.place {
+        let at = match rejection.place {
             Place::Record => whole,
             Place::Key(key) => self.doc.key_position(id, key).unwrap_or(whole),
             Place::At(at) => at,
         };
-        Fail { at, text: refusal.text }
+        Fail { at, text: rejection.text }
     }
 
     pub(crate) fn yaml_fail(&self, id: NodeId, text: &str) -> Fail {
@@ -255,7 +255,7 @@ impl<'d> Decoder<'d> {
     /// decoded.
     pub(crate) fn unknown_key(&mut self, key: NodeId, name: &str, type_name: &str, keys: &[&str]) -> bool {
         match self.unknown_keys {
-            UnknownKeys::Refuse => {
+            UnknownKeys::Reject => {
                 let hint = super::spelling::closest(name, keys).map(|key| format!("; did you mean {key}?"));
                 self.note(key, format!("field {name} not found in type {type_name}{}", hint.unwrap_or_default()));
             }

@@ -81,11 +81,11 @@ impl Document {
         let text = text.strip_prefix('\u{feff}').unwrap_or(text);
         let attempt = |parsed: &str| {
             let build = |rewritten: &str| Document::build(rewritten, text, parsed.len() != text.len());
-            build(parsed).or_else(|refused| libyaml::rewrite(parsed).map_or(Err(refused), |other| build(&other)))
+            build(parsed).or_else(|rejected| libyaml::rewrite(parsed).map_or(Err(rejected), |other| build(&other)))
         };
         match attempt(text) {
             // YAML 1.2 also forbids tabs at the start of lines within brackets and quotes, where libyaml accepts them.
-            Err(refused) if refused.text == TAB => attempt(&widen_tabs(text)).map_err(|_| refused),
+            Err(rejected) if rejected.text == TAB => attempt(&widen_tabs(text)).map_err(|_| rejected),
             built => built,
         }
     }
@@ -435,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_text_is_refused_with_its_place() {
+    fn broken_text_is_rejected_with_its_place() {
         let e = Document::parse("a: [1\nb: 2\n").unwrap_err();
         assert!(e.at.line >= 1, "{e:?}");
         assert!(Document::parse("a: *nowhere\n").is_err());
@@ -461,8 +461,8 @@ mod tests {
             ("a:\n  - b: [x]\n\tc: 2\n", 3),
             ("a:\n  - b:\n\tc: 2\nd: 1\n", 3),
         ] {
-            let refused = Document::parse(text).expect_err(text);
-            assert_eq!(refused.at.line, line, "{text:?}: {refused:?}");
+            let rejected = Document::parse(text).expect_err(text);
+            assert_eq!(rejected.at.line, line, "{text:?}: {rejected:?}");
         }
         for bad in
             ["a: {b: [\n\t1]}\nc: |\n  x\n\ty\n", "a: {b: [\n\t1]}\nc: x\n\ty\n", "a: {b: [\n\t1]}\nc:\n\td: 1\n"]
@@ -475,8 +475,8 @@ mod tests {
 
     #[test]
     fn a_no_break_space_is_named() {
-        let refused = Document::parse("a:\n  b:\u{a0}x\n  c: 1\n").unwrap_err().text;
-        assert!(refused.ends_with("; line 2 has a no-break space in place of a space"), "{refused}");
+        let rejected = Document::parse("a:\n  b:\u{a0}x\n  c: 1\n").unwrap_err().text;
+        assert!(rejected.ends_with("; line 2 has a no-break space in place of a space"), "{rejected}");
         assert!(!Document::parse("a: 'x:\u{a0}y'\nb: c: d\n").unwrap_err().text.contains("no-break"));
     }
 

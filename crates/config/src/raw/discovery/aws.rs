@@ -6,7 +6,7 @@ use super::super::http_client::RawHttpClient;
 use super::super::text::checked_string;
 use crate::go;
 use crate::secret::Secret;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 const REFRESH: DurationMs = DurationMs::secs(60);
 
@@ -50,7 +50,7 @@ record! {
 
 impl AwsSd {
     fn check(&mut self) -> Result<(), RecordRejection> {
-        if self.role.0.is_empty() { refuse(unknown_role("")) } else { Ok(()) }
+        if self.role.0.is_empty() { reject(unknown_role("")) } else { Ok(()) }
     }
 }
 
@@ -77,7 +77,7 @@ impl Ec2Sd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.filters.iter().any(|f| f.as_ref().is_none_or(|f| f.values.is_empty())) {
-            return refuse_at("filters", "EC2 SD configuration filter values cannot be empty");
+            return reject_at("filters", "EC2 SD configuration filter values cannot be empty");
         }
         self.http_client.check()
     }

@@ -6,7 +6,7 @@ use super::super::http_client::RawHttpClient;
 use super::{PORT, REFRESH, roles};
 use crate::go;
 use crate::secret::Secret;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 roles!(DigitalOceanRole, "digitalocean.Role", "DigitalOcean SD role", "droplets" | "databases");
 roles!(HetznerRole, "hetzner.Role", "role", "robot" | "hcloud");
@@ -41,7 +41,7 @@ impl AzureSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         let required = |given: bool, name: &str| {
-            if given { Ok(()) } else { refuse(format!("azure SD configuration requires a {name}")) }
+            if given { Ok(()) } else { reject(format!("azure SD configuration requires a {name}")) }
         };
         required(!self.subscription_id.is_empty(), "subscription_id")?;
         match self.authentication_method.as_str() {
@@ -57,7 +57,7 @@ impl AzureSd {
                      \"WorkloadIdentity\"",
                     go::quote(other)
                 );
-                return refuse_at("authentication_method", text);
+                return reject_at("authentication_method", text);
             }
         }
         self.http_client.check()
@@ -93,7 +93,7 @@ impl DigitalOceanSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
-            return refuse("role missing (one of: droplets, databases)");
+            return reject("role missing (one of: droplets, databases)");
         }
         self.http_client.check()
     }
@@ -117,9 +117,9 @@ impl GceSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.project.is_empty() {
-            return refuse("GCE SD configuration requires a project");
+            return reject("GCE SD configuration requires a project");
         }
-        if self.zone.is_empty() { refuse("GCE SD configuration requires a zone") } else { Ok(()) }
+        if self.zone.is_empty() { reject("GCE SD configuration requires a zone") } else { Ok(()) }
     }
 }
 
@@ -145,7 +145,7 @@ impl HetznerSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
-            return refuse("role missing (one of: robot, hcloud)");
+            return reject("role missing (one of: robot, hcloud)");
         }
         self.http_client.check()
     }
@@ -167,7 +167,7 @@ impl IonosSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.datacenter_id.is_empty() {
-            return refuse("datacenter id can't be empty");
+            return reject("datacenter id can't be empty");
         }
         self.http_client.check()
     }
@@ -225,15 +225,15 @@ impl OciSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.region.is_empty() {
-            return refuse("oci_sd: region is required");
+            return reject("oci_sd: region is required");
         }
         self.check_auth()?;
         if let Some(i) = self.compartments.iter().position(String::is_empty) {
-            return refuse_at("compartments", format!("oci_sd: compartments[{i}] must not be empty"));
+            return reject_at("compartments", format!("oci_sd: compartments[{i}] must not be empty"));
         }
         if self.refresh_interval <= DurationMs::ZERO {
             let text = format!("oci_sd: refresh_interval must be positive, got {}", self.refresh_interval);
-            return refuse_at("refresh_interval", text);
+            return reject_at("refresh_interval", text);
         }
         self.http_client.check()
     }
@@ -250,11 +250,11 @@ impl OciSd {
         match self.auth.as_str() {
             "api_key" => {
                 if let Some((_, name)) = named.iter().find(|(value, _)| value.is_empty()) {
-                    return refuse(format!("oci_sd: api_key auth requires {name}"));
+                    return reject(format!("oci_sd: api_key auth requires {name}"));
                 }
                 if passphrase && passphrase_file {
                     let text = "oci_sd: at most one of key_passphrase and key_passphrase_file must be configured";
-                    return refuse_at("key_passphrase", text);
+                    return reject_at("key_passphrase", text);
                 }
                 Ok(())
             }
@@ -262,7 +262,7 @@ impl OciSd {
                 if passphrase || passphrase_file || named.iter().any(|(value, _)| !value.is_empty()) {
                     let text = "oci_sd: instance_principal auth must not have tenancy, user, fingerprint, key_file, \
                                 key_passphrase, or key_passphrase_file set";
-                    return refuse_at("auth", text);
+                    return reject_at("auth", text);
                 }
                 Ok(())
             }
@@ -270,7 +270,7 @@ impl OciSd {
                 let other = go::quote(other);
                 let text =
                     format!("oci_sd: unknown auth method {other}, expected \"api_key\" or \"instance_principal\"");
-                refuse_at("auth", text)
+                reject_at("auth", text)
             }
         }
     }

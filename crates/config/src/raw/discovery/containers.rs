@@ -5,7 +5,7 @@ use model::DurationMs;
 use super::super::http_client::RawHttpClient;
 use crate::secret::Secret;
 use crate::url::Url;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 record! {
     pub(crate) struct DockerFilter as "moby.Filter" in "moby.Filter" [] {
@@ -28,9 +28,9 @@ record! {
 
 fn check_host(host: &str) -> Result<(), RecordRejection> {
     if host.is_empty() {
-        return refuse("host missing");
+        return reject("host missing");
     }
-    Url::parse(host).map(|_| ()).or_else(|e| refuse_at("host", e.to_string()))
+    Url::parse(host).map(|_| ()).or_else(|e| reject_at("host", e.to_string()))
 }
 
 impl DockerSd {
@@ -76,9 +76,9 @@ impl DockerSwarmSd {
         check_host(&self.host)?;
         match self.role.as_str() {
             "services" | "nodes" | "tasks" => {}
-            "" => return refuse("role missing (one of: tasks, services, nodes)"),
+            "" => return reject("role missing (one of: tasks, services, nodes)"),
             role => {
-                return refuse_at("role", format!("invalid role {role}, expected tasks, services, or nodes"));
+                return reject_at("role", format!("invalid role {role}, expected tasks, services, or nodes"));
             }
         }
         self.http_client.check()
@@ -107,12 +107,12 @@ impl KumaSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.is_empty() {
-            return refuse("kuma SD server must not be empty: ");
+            return reject("kuma SD server must not be empty: ");
         }
-        let url = Url::parse(&self.server).or_else(|e| refuse_at("server", e.to_string()))?;
+        let url = Url::parse(&self.server).or_else(|e| reject_at("server", e.to_string()))?;
         if url.scheme().is_empty() || url.host().is_empty() {
             let text = format!("kuma SD server must not be empty and have a scheme: {}", self.server);
-            return refuse_at("server", text);
+            return reject_at("server", text);
         }
         self.http_client.check()
     }
@@ -139,12 +139,12 @@ impl MarathonSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.servers.is_empty() {
-            return refuse("marathon_sd: must contain at least one Marathon server");
+            return reject("marathon_sd: must contain at least one Marathon server");
         }
         let token = !self.auth_token.is_empty();
         let file = !self.auth_token_file.is_empty();
         if token && file {
-            return refuse_at(
+            return reject_at(
                 "auth_token",
                 "marathon_sd: at most one of auth_token & auth_token_file must be configured",
             );
@@ -161,7 +161,7 @@ impl MarathonSd {
                 ""
             };
             if !clash.is_empty() {
-                return refuse(format!("marathon_sd: at most one of {clash} must be configured"));
+                return reject(format!("marathon_sd: at most one of {clash} must be configured"));
             }
         }
         self.http_client.check()
@@ -196,7 +196,7 @@ impl NomadSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.trim().is_empty() {
-            return refuse("nomad SD configuration requires a server address");
+            return reject("nomad SD configuration requires a server address");
         }
         self.http_client.check()
     }

@@ -7,7 +7,7 @@ use super::{PORT, REFRESH, roles};
 use crate::go;
 use crate::secret::Secret;
 use crate::url::Url;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 roles!(OpenStackRole, "openstack.Role", "OpenStack SD role", "hypervisor" | "instance" | "loadbalancer");
 roles!(ScalewayRole, "scaleway.role", "role", "instance" | "baremetal");
@@ -48,20 +48,20 @@ impl OpenStackSd {
     fn check(&mut self) -> Result<(), RecordRejection> {
         if !matches!(self.availability.as_str(), "public" | "internal" | "admin") {
             let text = format!("unknown availability {}, must be one of admin, internal or public", self.availability);
-            return refuse_at("availability", text);
+            return reject_at("availability", text);
         }
         if self.role.0.is_empty() {
-            return refuse("role missing (one of: instance, hypervisor, loadbalancer)");
+            return reject("role missing (one of: instance, hypervisor, loadbalancer)");
         }
-        if self.region.is_empty() { refuse("openstack SD configuration requires a region") } else { Ok(()) }
+        if self.region.is_empty() { reject("openstack SD configuration requires a region") } else { Ok(()) }
     }
 }
 
 /// Checks a secret that can be in the configuration or in a file.
 fn check_secret_key(key: &Secret, file: &str) -> Result<(), RecordRejection> {
     match (key.is_empty(), file.is_empty()) {
-        (true, true) => refuse("one of secret_key & secret_key_file must be configured"),
-        (false, false) => refuse("at most one of secret_key & secret_key_file must be configured"),
+        (true, true) => reject("one of secret_key & secret_key_file must be configured"),
+        (false, false) => reject("at most one of secret_key & secret_key_file must be configured"),
         (true, false) | (false, true) => Ok(()),
     }
 }
@@ -92,10 +92,10 @@ impl OutscaleSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.region.is_empty() {
-            return refuse("outscale SD configuration requires a region");
+            return reject("outscale SD configuration requires a region");
         }
         if self.access_key.is_empty() {
-            return refuse("outscale SD configuration requires access_key");
+            return reject("outscale SD configuration requires access_key");
         }
         check_secret_key(&self.secret_key, &self.secret_key_file)?;
         if self.endpoint.is_empty() {
@@ -129,11 +129,11 @@ impl OvhCloudSd {
             (self.consumer_key.is_empty(), "consumer key"),
         ];
         if let Some((_, name)) = required.iter().find(|(missing, _)| *missing) {
-            return refuse(format!("{name} can not be empty"));
+            return reject(format!("{name} can not be empty"));
         }
         match self.service.as_str() {
             "dedicated_server" | "vps" => Ok(()),
-            other => refuse_at("service", format!("unknown service: {other}")),
+            other => reject_at("service", format!("unknown service: {other}")),
         }
     }
 }
@@ -171,16 +171,16 @@ impl ScalewaySd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
-            return refuse("role missing (one of: instance, baremetal)");
+            return reject("role missing (one of: instance, baremetal)");
         }
         if self.project_id.is_empty() {
-            return refuse("project_id is mandatory");
+            return reject("project_id is mandatory");
         }
         check_secret_key(&self.secret_key, &self.secret_key_file)?;
         if self.access_key.is_empty() {
-            return refuse("access_key is mandatory");
+            return reject("access_key is mandatory");
         }
-        self.check_formats().or_else(|text| refuse(format!("scaleway-sdk-go: {text}")))?;
+        self.check_formats().or_else(|text| reject(format!("scaleway-sdk-go: {text}")))?;
         self.http_client.check()
     }
 
@@ -266,11 +266,11 @@ impl StackitSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.endpoint.is_empty() && self.region.is_empty() {
-            return refuse("stackit_sd: endpoint and region missing");
+            return reject("stackit_sd: endpoint and region missing");
         }
         if let Err(e) = Url::parse(&self.endpoint) {
             let text = format!("stackit_sd: invalid endpoint {}: {e}", go::quote(&self.endpoint));
-            return refuse_at("endpoint", text);
+            return reject_at("endpoint", text);
         }
         self.http_client.check()
     }
@@ -303,20 +303,20 @@ impl TritonSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if !matches!(self.role.as_str(), "container" | "cn") {
-            return refuse_at("role", "triton SD configuration requires role to be 'container' or 'cn'");
+            return reject_at("role", "triton SD configuration requires role to be 'container' or 'cn'");
         }
         if self.account.is_empty() {
-            return refuse("triton SD configuration requires an account");
+            return reject("triton SD configuration requires an account");
         }
         if self.dns_suffix.is_empty() {
-            return refuse("triton SD configuration requires a dns_suffix");
+            return reject("triton SD configuration requires a dns_suffix");
         }
         if self.endpoint.is_empty() {
-            return refuse("triton SD configuration requires an endpoint");
+            return reject("triton SD configuration requires an endpoint");
         }
         if self.refresh_interval <= DurationMs::ZERO {
             let text = "triton SD configuration requires RefreshInterval to be a positive integer";
-            return refuse_at("refresh_interval", text);
+            return reject_at("refresh_interval", text);
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use super::super::text::checked_string;
 use super::prints_like;
 use crate::go;
 use crate::url::Url;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 checked_string! {
     pub(crate) struct KubernetesRole as "kubernetes.Role", |role| match role {
@@ -60,29 +60,29 @@ impl KubernetesSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.role.0.is_empty() {
-            return refuse("role missing (one of: pod, service, endpoints, endpointslice, node, ingress)");
+            return reject("role missing (one of: pod, service, endpoints, endpointslice, node, ingress)");
         }
         self.http_client.check()?;
         let custom_client = !prints_like(&self.http_client, &RawHttpClient::defaults());
         let server = self.api_server.is_some();
         let file = !self.kubeconfig_file.is_empty();
         if server && file {
-            return refuse_at("api_server", "cannot use 'kubeconfig_file' and 'api_server' simultaneously");
+            return reject_at("api_server", "cannot use 'kubeconfig_file' and 'api_server' simultaneously");
         }
         if file && custom_client {
             let text = "cannot use a custom HTTP client configuration together with 'kubeconfig_file'";
-            return refuse_at("kubeconfig_file", text);
+            return reject_at("kubeconfig_file", text);
         }
         if !server && custom_client {
-            return refuse("to use custom HTTP client configuration please provide the 'api_server' URL explicitly");
+            return reject("to use custom HTTP client configuration please provide the 'api_server' URL explicitly");
         }
         if server && self.namespaces.own_namespace {
             let text = "cannot use 'api_server' and 'namespaces.own_namespace' simultaneously";
-            return refuse_at("namespaces", text);
+            return reject_at("namespaces", text);
         }
         if file && self.namespaces.own_namespace {
             let text = "cannot use 'kubeconfig_file' and 'namespaces.own_namespace' simultaneously";
-            return refuse_at("namespaces", text);
+            return reject_at("namespaces", text);
         }
         self.check_selectors()
     }
@@ -108,7 +108,7 @@ impl KubernetesSd {
             seen.push(of);
             if allowed.is_empty() {
                 let text = "expecting one of: pod, service, endpoints, endpointslice, node or ingress";
-                return refuse_at("role", format!("invalid role: {}, {text}", go::quote(role)));
+                return reject_at("role", format!("invalid role: {}, {text}", go::quote(role)));
             }
             if !allowed.contains(&of) {
                 let text = format!("{role} role supports only {} selectors", allowed.join(", "));

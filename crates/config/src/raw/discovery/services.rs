@@ -8,7 +8,7 @@ use super::super::http_client::{RawBasicAuth, RawHttpClient};
 use super::check_http_url;
 use crate::secret::Secret;
 use crate::url::Url;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 record! {
     pub(crate) struct ConsulSd as "consul.SDConfig" in "consul.plain" [reset = ConsulSd::defaults, check = ConsulSd::check] {
@@ -48,14 +48,14 @@ impl ConsulSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.trim().is_empty() {
-            return refuse("consul SD configuration requires a server address");
+            return reject("consul SD configuration requires a server address");
         }
         let http = &mut self.http_client;
         if !self.username.is_empty() || !self.password.is_empty() {
             if http.basic_auth.is_some() {
                 let text =
                     "at most one of consul SD configuration username and password and basic auth can be configured";
-                return refuse_at("basic_auth", text);
+                return reject_at("basic_auth", text);
             }
             http.basic_auth = Some(RawBasicAuth {
                 username: self.username.clone(),
@@ -64,7 +64,7 @@ impl ConsulSd {
             });
         }
         if !self.token.is_empty() && (http.authorization.is_some() || http.oauth2.is_some()) {
-            return refuse_at("token", "at most one of consul SD token, authorization, or oauth2 can be configured");
+            return reject_at("token", "at most one of consul SD token, authorization, or oauth2 can be configured");
         }
         http.check()
     }
@@ -86,15 +86,15 @@ impl DnsSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.names.is_empty() {
-            return refuse("DNS-SD config must contain at least one SRV record name");
+            return reject("DNS-SD config must contain at least one SRV record name");
         }
         match self.kind.to_uppercase().as_str() {
             "SRV" => Ok(()),
             "A" | "AAAA" | "MX" | "NS" if self.port != 0 => Ok(()),
             "A" | "AAAA" | "MX" | "NS" => {
-                refuse("a port is required in DNS-SD configs for all record types except SRV")
+                reject("a port is required in DNS-SD configs for all record types except SRV")
             }
-            _ => refuse_at("type", format!("invalid DNS-SD records type {}", self.kind)),
+            _ => reject_at("type", format!("invalid DNS-SD records type {}", self.kind)),
         }
     }
 }
@@ -118,11 +118,11 @@ impl EurekaSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.is_empty() {
-            return refuse("eureka_sd: empty or null eureka server");
+            return reject("eureka_sd: empty or null eureka server");
         }
-        let url = Url::parse(&self.server).or_else(|e| refuse_at("server", e.to_string()))?;
+        let url = Url::parse(&self.server).or_else(|e| reject_at("server", e.to_string()))?;
         if url.scheme().is_empty() || url.host().is_empty() {
-            return refuse_at("server", "eureka_sd: invalid eureka server URL");
+            return reject_at("server", "eureka_sd: invalid eureka server URL");
         }
         self.http_client.check()
     }
@@ -146,15 +146,15 @@ macro_rules! zookeeper_sd {
 
             fn check(&mut self) -> Result<(), RecordRejection> {
                 if self.servers.is_empty() {
-                    return refuse(concat!($called, " SD config must contain at least one Zookeeper server"));
+                    return reject(concat!($called, " SD config must contain at least one Zookeeper server"));
                 }
                 if self.paths.is_empty() {
-                    return refuse(concat!($called, " SD config must contain at least one path"));
+                    return reject(concat!($called, " SD config must contain at least one path"));
                 }
                 match self.paths.iter().find(|path| !path.starts_with('/')) {
                     Some(path) => {
                         let text = format!(concat!($called, " SD config paths must begin with '/': {}"), path);
-                        refuse_at("paths", text)
+                        reject_at("paths", text)
                     }
                     None => Ok(()),
                 }
@@ -190,7 +190,7 @@ impl PuppetDbSd {
     fn check(&mut self) -> Result<(), RecordRejection> {
         check_http_url(&self.url)?;
         if self.query.is_empty() {
-            return refuse("query missing");
+            return reject("query missing");
         }
         self.http_client.check()
     }
@@ -221,14 +221,14 @@ impl UyuniSd {
 
     fn check(&mut self) -> Result<(), RecordRejection> {
         if self.server.is_empty() {
-            return refuse("Uyuni SD configuration requires server host");
+            return reject("Uyuni SD configuration requires server host");
         }
-        Url::parse(&self.server).or_else(|e| refuse_at("server", format!("Uyuni Server URL is not valid: {e}")))?;
+        Url::parse(&self.server).or_else(|e| reject_at("server", format!("Uyuni Server URL is not valid: {e}")))?;
         if self.username.is_empty() {
-            return refuse("Uyuni SD configuration requires a username");
+            return reject("Uyuni SD configuration requires a username");
         }
         if self.password.is_empty() {
-            return refuse("Uyuni SD configuration requires a password");
+            return reject("Uyuni SD configuration requires a password");
         }
         self.http_client.check()
     }

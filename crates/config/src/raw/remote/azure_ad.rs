@@ -3,7 +3,7 @@
 use crate::cloud_login::{AZURE_TOKEN_FILE, AzureAd, AzureCloud, AzureIdentity};
 use crate::scrape_config::given;
 use crate::secret::Secret;
-use crate::yaml::{RecordRejection, record, refuse, refuse_at};
+use crate::yaml::{RecordRejection, record, reject, reject_at};
 
 record! {
     pub(crate) struct RawAzureAd as "azuread.AzureADConfig" in "azuread.plain" [reset = RawAzureAd::default, check = RawAzureAd::check] {
@@ -84,7 +84,7 @@ impl RawAzureAd {
             "AzurePublic".clone_into(&mut self.cloud);
         }
         if !matches!(self.cloud.as_str(), "AzureChina" | "AzureGovernment" | "AzurePublic") {
-            return refuse_at("cloud", "must provide a cloud in the Azure AD config");
+            return reject_at("cloud", "must provide a cloud in the Azure AD config");
         }
         let methods = [
             self.managed_identity.is_some(),
@@ -95,18 +95,18 @@ impl RawAzureAd {
         ];
         match methods.iter().filter(|m| **m).count() {
             0 => {
-                return refuse(
+                return reject(
                     "must provide an Azure Managed Identity, Azure Workload Identity, Azure OAuth, Azure Certificate \
                      or Azure SDK in the Azure AD config",
                 );
             }
             1 => {}
-            _ => return refuse("cannot provide multiple authentication methods in the Azure AD config"),
+            _ => return reject("cannot provide multiple authentication methods in the Azure AD config"),
         }
         self.check_method()?;
         let in_scope = |c: char| c.is_ascii_alphanumeric() || c.is_ascii_whitespace() || "_:/.-".contains(c);
         if !self.scope.chars().all(in_scope) {
-            return refuse_at("scope", "the provided scope contains invalid characters");
+            return reject_at("scope", "the provided scope contains invalid characters");
         }
         Ok(())
     }
@@ -143,23 +143,23 @@ impl RawAzureAd {
 }
 
 fn required(value: &str, name: &str) -> Result<(), RecordRejection> {
-    if value.is_empty() { refuse(format!("must provide an Azure {name} in the Azure AD config")) } else { Ok(()) }
+    if value.is_empty() { reject(format!("must provide an Azure {name} in the Azure AD config")) } else { Ok(()) }
 }
 
 /// Validates a UUID in the formats of Google's `uuid.Parse`: plain, with the prefix `urn:uuid:`, between any two
 /// characters, or without `-`.
 fn uuid(text: &str, name: &str) -> Result<(), RecordRejection> {
-    let refused = || refuse(format!("the provided Azure {name} is invalid"));
+    let rejected = || reject(format!("the provided Azure {name} is invalid"));
     let hex = |s: &[u8]| s.iter().all(u8::is_ascii_hexdigit);
     let bytes = text.as_bytes();
     let core = match bytes.len() {
-        32 => return if hex(bytes) { Ok(()) } else { refused() },
+        32 => return if hex(bytes) { Ok(()) } else { rejected() },
         36 => bytes,
         38 => &bytes[1..37],
         45 if bytes[..9].eq_ignore_ascii_case(b"urn:uuid:") => &bytes[9..],
-        _ => return refused(),
+        _ => return rejected(),
     };
     let dashed = |i: usize| matches!(i, 8 | 13 | 18 | 23);
     let valid = core.iter().enumerate().all(|(i, b)| if dashed(i) { *b == b'-' } else { b.is_ascii_hexdigit() });
-    if valid { Ok(()) } else { refused() }
+    if valid { Ok(()) } else { rejected() }
 }
