@@ -73,7 +73,7 @@ impl VoterAdmission {
             let had_vote = raft.voters.iter().any(|voter| voter.id == raft.id);
             let addresses = raft.voters.into_iter().map(|voter| voter.address).chain(self.listed.iter().cloned());
             let addresses = Vec::from_iter(BTreeSet::from_iter(addresses));
-            let replies = founders::ask(&self.dialer, &self.cluster, &addresses).await;
+            let replies = founders::fetch_statuses(&self.dialer, &self.cluster, &addresses).await;
             let newest = replies.iter().flatten().filter(|reply| reply.initialized).max_by_key(|reply| reply.last_log);
             let Some(newest) = newest.filter(|reply| reply.voters.iter().all(|voter| voter.id != raft.id.0)) else {
                 continue;
@@ -131,10 +131,10 @@ impl VoterAdmission {
     /// `Err` has the reason for which the ruler has to wait.
     async fn attempt(&self) -> Result<AdmissionState, String> {
         if let Some(founders_min) = self.founders_min.filter(|_| !self.node.metrics().initialized) {
-            let replies = founders::ask(&self.dialer, &self.cluster, &self.listed).await;
-            match founders::judge(&self.node.peer(), &self.listed, founders_min, &replies)? {
+            let replies = founders::fetch_statuses(&self.dialer, &self.cluster, &self.listed).await;
+            match founders::decide(&self.node.peer(), &self.listed, founders_min, &replies)? {
                 FoundingDecision::Found => {}
-                FoundingDecision::AskForVote => return self.ask_for_vote().await,
+                FoundingDecision::RequestVote => return self.request_vote().await,
                 FoundingDecision::NotListed => return Ok(AdmissionState::NoVote),
             }
         }
@@ -144,7 +144,7 @@ impl VoterAdmission {
                 Ok(AdmissionState::Member)
             }
             Ok(Bootstrap::AlreadyMember) => Ok(AdmissionState::Member),
-            Ok(Bootstrap::NeedsAdmission) => self.ask_for_vote().await,
+            Ok(Bootstrap::NeedsAdmission) => self.request_vote().await,
             Ok(Bootstrap::WaitFor(id)) => Err(format!("waiting for ruler {id} to initialise the control plane")),
             Ok(Bootstrap::Unknown { address, reason, refused: false }) => {
                 Err(format!("waiting for the ruler at {address}: {reason}"))
@@ -162,14 +162,14 @@ impl VoterAdmission {
         }
     }
 
-    async fn ask_for_vote(&self) -> Result<AdmissionState, String> {
+    async fn request_vote(&self) -> Result<AdmissionState, String> {
         self.admit().await.and_then(|()| Err("admitted; waiting for the log".into()))
     }
 
     async fn admit(&self) -> Result<(), String> {
         let voter = Some(self.node.peer().into());
-        let program = Some(program_message(&NodeBinary::this()));
-        let request = AdmitVoterRequest { cluster: self.cluster.clone(), voter, by_operator: false, program };
+        let binary = Some(program_message(&NodeBinary::this()));
+        let request = AdmitVoterRequest { cluster: self.cluster.clone(), voter, by_operator: false, program: binary };
         let reply = self.caller.call(|mut client| {
             let request = request.clone();
             async move { client.admit_voter(request).await }

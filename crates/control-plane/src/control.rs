@@ -105,11 +105,11 @@ impl Control {
 }
 
 /// Logs why a node was rejected.
-fn refusal_status(node: &impl std::fmt::Display, why: &DecisionError) -> Status {
+fn rejection_status(node: &impl std::fmt::Display, why: &DecisionError) -> Status {
     let status = status(why);
     if matches!(
         why,
-        DecisionError::Refused(_)
+        DecisionError::Rejected(_)
             | DecisionError::Join(_)
             | DecisionError::Namesake(..)
             | DecisionError::Outdated { .. }
@@ -124,11 +124,11 @@ fn status(why: &DecisionError) -> Status {
     match why {
         DecisionError::NotLeader(leader) => not_leader(leader.as_ref(), message),
         DecisionError::Retry(_) => Status::unavailable(message),
-        DecisionError::Refused(_)
+        DecisionError::Rejected(_)
         | DecisionError::Blocked(_)
         | DecisionError::NotRecovered(_)
         | DecisionError::NotRestored(_)
-        | DecisionError::NoRoom(_)
+        | DecisionError::NoCapacity(_)
         | DecisionError::Outdated { .. } => Status::failed_precondition(message),
         DecisionError::Join(_) | DecisionError::Namesake(..) => Status::already_exists(message),
     }
@@ -188,7 +188,7 @@ impl ControlPlane for Control {
             // Nodes of older versions report nothing, and form groups.
             self.leader.on_ingester_status(&replica, ingester.unwrap_or_default());
         }
-        self.leader.join(&joining).await.map_err(|why| refusal_status(&joining.node, &why))?;
+        self.leader.join(&joining).await.map_err(|why| rejection_status(&joining.node, &why))?;
         Ok(Response::new(JoinReply { map_version: self.map_version() }))
     }
 
@@ -209,7 +209,7 @@ impl ControlPlane for Control {
         if let Err(DecisionError::NotLeader(Some(_))) = outcome {
             self.redirects.record(&self.leader.map(), &sender.replica);
         }
-        let outcome = outcome.map_err(|why| refusal_status(&sender.replica, &why))?;
+        let outcome = outcome.map_err(|why| rejection_status(&sender.replica, &why))?;
         if outcome == HeartbeatOutcome::Counted && self.is_ingester(&sender.replica.node) {
             self.leader.on_ingester_status(&sender.replica, request.ingester.unwrap_or_default());
             self.leader.on_ingester_map(&sender.replica, MapVersion(request.map_version));
@@ -263,7 +263,7 @@ impl ControlPlane for Control {
             incarnation: replica.incarnation,
             state: NodeState::Left,
         };
-        self.leader.propose(left).await.map_err(|why| refusal_status(&replica, &why))?;
+        self.leader.propose(left).await.map_err(|why| rejection_status(&replica, &why))?;
         Ok(Response::new(LeaveReply { map_version: self.map_version() }))
     }
 
@@ -273,9 +273,9 @@ impl ControlPlane for Control {
         let RequestSender { replica, .. } = wire::sender(request.node)?;
         let bytes = proto::open(request.command, COMMAND_BYTES_MAX)?;
         let command = self.leader.without_held_deletions(wire::decode_report(&replica, &bytes)?);
-        let refused = self.leader.propose(command).await.map_err(|why| refusal_status(&replica, &why))?;
-        let refused_rule_groups = refused.into_iter().map(|group| group.0).collect();
-        Ok(Response::new(ReportReply { map_version: self.map_version(), refused_rule_groups }))
+        let rejected = self.leader.propose(command).await.map_err(|why| rejection_status(&replica, &why))?;
+        let rejected_rule_groups = rejected.into_iter().map(|group| group.0).collect();
+        Ok(Response::new(ReportReply { map_version: self.map_version(), refused_rule_groups: rejected_rule_groups }))
     }
 
     async fn report_pairs(
@@ -305,10 +305,10 @@ impl ControlPlane for Control {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
         let peer = peer(request.voter)?;
-        let program = wire::program(request.program);
+        let binary = wire::program(request.program);
         let admitting = self.leader.admit_voters().map_err(|why| status(&why))?;
         self.leader.confirm().await.map_err(|why| status(&why))?;
-        self.leader.check_program(&peer.name, &program).map_err(|why| refusal_status(&peer.name, &why))?;
+        self.leader.check_binary(&peer.name, &binary).map_err(|why| rejection_status(&peer.name, &why))?;
         if !request.by_operator && !self.may_vote(&peer) {
             let message = format!(
                 "{} at {} is not listed in --cluster.control-plane={} of {}; `narthex admin add-voter {1}` gives it a vote",

@@ -13,9 +13,9 @@ use model::TimestampMs;
 use replication::{acks_needed, has_quorum_up};
 use tracing::warn;
 
+use crate::capacity::{FailoverCapacity, SHARE_MAX};
 use crate::moves::BACKLOG_WAIT_MAX;
 use crate::replication::ReplicationReports;
-use crate::room::{FailoverCapacity, SHARE_MAX};
 
 /// A failover ends when its group has had a quorum for this long.
 const RECOVERED_AFTER: Duration = Duration::from_secs(60);

@@ -20,13 +20,17 @@ pub(crate) enum FoundingDecision {
     /// All listed nodes are empty, and agree.
     Found,
     /// The cluster exists, and this node is listed or has the name of a voter.
-    AskForVote,
+    RequestVote,
     /// The cluster exists, and this node is an additional one that is not listed.
     NotListed,
 }
 
 /// The status of each listed node, or why there is none.
-pub(crate) async fn ask(dialer: &Dialer, cluster: &str, listed: &[String]) -> Vec<Result<StatusReply, String>> {
+pub(crate) async fn fetch_statuses(
+    dialer: &Dialer,
+    cluster: &str,
+    listed: &[String],
+) -> Vec<Result<StatusReply, String>> {
     let mut replies = Vec::new();
     for address in listed {
         replies.push(status_at_both_addresses(dialer, cluster, address).await);
@@ -60,21 +64,21 @@ async fn status(dialer: &Dialer, cluster: &str, address: &str) -> Result<StatusR
 }
 
 /// `replies` are in the order of `listed`. The error says what the node `own` waits for.
-pub(crate) fn judge(
+pub(crate) fn decide(
     own: &RaftPeer,
     listed: &[String],
     founders_min: usize,
     replies: &[Result<StatusReply, String>],
 ) -> Result<FoundingDecision, String> {
     let this = format!("this node, {} at {},", own.name, own.address);
-    let answered = || listed.iter().zip(replies).filter_map(|(address, reply)| Some((address, reply.as_ref().ok()?)));
+    let responded = || listed.iter().zip(replies).filter_map(|(address, reply)| Some((address, reply.as_ref().ok()?)));
     let is_own = |reply: &StatusReply| reply.voter.as_ref().is_some_and(|voter| voter.id == own.id.0);
-    if answered().any(|(_, reply)| reply.initialized) {
-        let has_name = answered().flat_map(|(_, reply)| &reply.voters).any(|voter| voter.name == own.name);
-        let is_listed = listed.contains(&own.address) || answered().any(|(_, reply)| is_own(reply));
-        return Ok(if has_name || is_listed { FoundingDecision::AskForVote } else { FoundingDecision::NotListed });
+    if responded().any(|(_, reply)| reply.initialized) {
+        let has_name = responded().flat_map(|(_, reply)| &reply.voters).any(|voter| voter.name == own.name);
+        let is_listed = listed.contains(&own.address) || responded().any(|(_, reply)| is_own(reply));
+        return Ok(if has_name || is_listed { FoundingDecision::RequestVote } else { FoundingDecision::NotListed });
     }
-    for (address, reply) in answered().filter(|(_, reply)| !is_own(reply)) {
+    for (address, reply) in responded().filter(|(_, reply)| !is_own(reply)) {
         let name = reply.voter.as_ref().map_or("", |voter| &voter.name);
         if name == own.name {
             return Err(format!(
@@ -105,7 +109,7 @@ pub(crate) fn judge(
             failures.join(" and ")
         ));
     }
-    if !answered().any(|(_, reply)| is_own(reply)) {
+    if !responded().any(|(_, reply)| is_own(reply)) {
         return Err(format!("{this} waits until the nodes of --cluster.control-plane have founded the cluster"));
     }
     Ok(FoundingDecision::Found)
@@ -133,7 +137,7 @@ mod tests {
     /// The node `own` has the list `abc`, in which `a` and `c` are empty and agree.
     fn check(own: char, of_b: Result<StatusReply, &str>, expected: Result<FoundingDecision, &str>) {
         let replies = [Ok(empty('a', "abc")), of_b.map_err(str::to_owned), Ok(empty('c', "cba"))];
-        match (judge(&peer(own), &list("abc"), 3, &replies), expected) {
+        match (decide(&peer(own), &list("abc"), 3, &replies), expected) {
             (Err(found), Err(expected)) => assert!(found.contains(expected), "{found}"),
             (found, expected) => assert_eq!(found, expected.map_err(str::to_owned)),
         }
@@ -156,14 +160,14 @@ mod tests {
         check('a', Err("refused"), Err("a at a:1, waits for an answer from b:1 (refused)"));
         check('a', Err("refused"), Err("--grpc.advertise-address"));
         check('d', Ok(empty('b', "abc")), Err("waits until the nodes of"));
-        assert!(judge(&peer('a'), &list("a"), 3, &[Ok(empty('a', "a"))]).unwrap_err().contains("list at least 3"));
+        assert!(decide(&peer('a'), &list("a"), 3, &[Ok(empty('a', "a"))]).unwrap_err().contains("list at least 3"));
     }
 
     #[test]
     fn only_listed_nodes_and_namesakes_of_voters_ask_a_running_cluster_for_a_vote() {
         let running = StatusReply { initialized: true, voters: vec![peer('e').into()], ..empty('b', "bef") };
-        check('a', Ok(running.clone()), Ok(FoundingDecision::AskForVote));
-        check('e', Ok(running.clone()), Ok(FoundingDecision::AskForVote));
+        check('a', Ok(running.clone()), Ok(FoundingDecision::RequestVote));
+        check('e', Ok(running.clone()), Ok(FoundingDecision::RequestVote));
         check('d', Ok(running), Ok(FoundingDecision::NotListed));
     }
 }

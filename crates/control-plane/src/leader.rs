@@ -19,13 +19,13 @@ use proto::v1;
 use raft::{ProposeError, RaftNode, RaftPeer};
 use tokio::sync::{OwnedRwLockReadGuard, RwLock, watch};
 
+use crate::capacity::GroupCapacityError;
 use crate::failover::{FailoverInputs, FailoverPlanner, has_full_substitute};
 use crate::last_ruler::loses_last_ruler;
 use crate::load::LoadReports;
 use crate::reachability::Reachability;
 use crate::replication::ReplicationReports;
 use crate::restoration::{EarlierMaps, NodeMapReport, NotRestored};
-use crate::room::GroupCapacityError;
 use crate::waiting_nodes::WaitingNodes;
 
 /// The leader checks the cluster at this interval, and when the map changes.
@@ -33,7 +33,7 @@ const TICK: Duration = Duration::from_millis(500);
 /// Time for a majority to confirm the leader.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 /// No other leader can be elected within this time after a majority has acknowledged this one.
-const ANSWER_AGE_MAX: Duration = Duration::from_secs(1);
+const QUORUM_ACK_AGE_MAX: Duration = Duration::from_secs(1);
 /// Time to commit a command. A command that times out may still be committed.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// A slow leader hands over at most this often, because the disks of the others may be as slow.
@@ -65,7 +65,7 @@ pub(crate) enum DecisionError {
     Retry(String),
     /// The state machine rejected the command.
     #[error(transparent)]
-    Refused(#[from] CommandRejection),
+    Rejected(#[from] CommandRejection),
     /// The node may not join, because of the heartbeats so far.
     #[error(transparent)]
     Join(#[from] JoinRejection),
@@ -85,7 +85,7 @@ pub(crate) enum DecisionError {
     #[error(transparent)]
     NotRestored(#[from] NotRestored),
     #[error(transparent)]
-    NoRoom(#[from] GroupCapacityError),
+    NoCapacity(#[from] GroupCapacityError),
     /// The node's binary cannot read all enabled features.
     #[error(
         "this cluster uses {unread}, which the program of {node} does not read: run a newer version of Narthex there"
@@ -151,7 +151,7 @@ struct LeaderState {
     confirmed: Duration,
     leases: Leases,
     reachability: Reachability,
-    programs: BinaryTracker,
+    binaries: BinaryTracker,
     /// The features that are not enabled, as of the last check.
     pending: Vec<PendingFeature>,
     replication: ReplicationReports,
@@ -185,7 +185,7 @@ impl LeaderState {
             None => {
                 tracing::info!(term, "leading the control plane; all nodes get new leases");
                 let leases = Leases::new(map, times, now);
-                let programs = BinaryTracker::default();
+                let binaries = BinaryTracker::default();
                 let pending = Vec::new();
                 let replication = ReplicationReports::default();
                 *state = Some(LeaderState {
@@ -194,7 +194,7 @@ impl LeaderState {
                     confirmed: now,
                     leases,
                     reachability: Reachability::new(now),
-                    programs,
+                    binaries,
                     pending,
                     replication,
                     compactors: BTreeMap::new(),
@@ -257,8 +257,8 @@ impl Leader {
             let checked = self.check_cluster().await;
             // Only a rejected command counts as a failed round. Other errors mean waiting, or are reported as separate
             // problems.
-            let refusal = checked.as_ref().err().filter(|why| matches!(why, DecisionError::Refused(_)));
-            process::rounds::record("control plane", &refusal.map_or(Ok(()), Err));
+            let rejection = checked.as_ref().err().filter(|why| matches!(why, DecisionError::Rejected(_)));
+            process::rounds::record("control plane", &rejection.map_or(Ok(()), Err));
             if let Err(why) = checked {
                 tracing::debug!(%why, "the control plane cannot decide now");
             }
@@ -385,7 +385,7 @@ impl Leader {
         &self,
         from: &Replica,
         address: &Address,
-        program: &NodeBinary,
+        binary: &NodeBinary,
         held: Option<v1::HeldMap>,
         is_ingester: bool,
     ) -> Result<(), DecisionError> {
@@ -402,7 +402,7 @@ impl Leader {
             return Err(DecisionError::Retry(format!("{} belongs to cluster {}", from.node, held.cluster_id)));
         }
         // An all-in-one node with a map is also a voter, and restoring needs a feature that waits for all voters.
-        state.programs.on_report(from, program);
+        state.binaries.on_report(from, binary);
         state
             .earlier_maps
             .on_report(from, NodeMapReport { address: address.clone(), held, is_ingester, at: self.now() });
@@ -521,7 +521,7 @@ impl Leader {
             wanted = wanted.with(Feature::MoreRules);
         }
         if let Some(state) = self.state.lock().as_mut() {
-            state.programs.on_demand(node, wanted);
+            state.binaries.on_demand(node, wanted);
         }
     }
 
@@ -564,7 +564,7 @@ impl Leader {
     fn versions_due(&self) -> Vec<ClusterCommand> {
         let map = self.map();
         let state = self.state.lock();
-        let mut due = state.as_ref().map(|state| state.programs.versions_due(&map)).unwrap_or_default();
+        let mut due = state.as_ref().map(|state| state.binaries.versions_due(&map)).unwrap_or_default();
         due.truncate(COMMANDS_MAX);
         due
     }
@@ -582,7 +582,7 @@ impl Leader {
         let command = {
             let mut state = self.state.lock();
             let Some(state) = state.as_mut() else { return Ok(()) };
-            state.pending = state.programs.pending(&map, &voters, window, now);
+            state.pending = state.binaries.pending(&map, &voters, window, now);
             // Scrapers of a new cluster rely on this order, so that they begin with their final targets.
             let due = state.pending.iter().filter_map(|pending| Some((pending.feature, pending.command(&map)?)));
             due.min_by_key(|(feature, _)| *feature != Feature::StableTargets).map(|(_, command)| command)
@@ -610,8 +610,8 @@ impl Leader {
     }
 
     /// Checks that a node or a voter can read all enabled features.
-    pub(crate) fn check_program(&self, node: &str, program: &NodeBinary) -> Result<(), DecisionError> {
-        let unread = self.map().features().except(program.reads);
+    pub(crate) fn check_binary(&self, node: &str, binary: &NodeBinary) -> Result<(), DecisionError> {
+        let unread = self.map().features().except(binary.reads);
         if unread.is_empty() { Ok(()) } else { Err(DecisionError::Outdated { node: node.to_owned(), unread }) }
     }
 
@@ -683,12 +683,12 @@ impl Leader {
     /// Like [`Leader::confirm`] without an RPC, if this term was confirmed before and a majority has just acknowledged
     /// Raft's heartbeats. Returns whether the leadership is confirmed.
     fn confirm_by_heartbeats(&self, term: u64) -> bool {
-        let is_answered = self.node.map_age().is_some_and(|age| age < ANSWER_AGE_MAX);
+        let is_responded = self.node.map_age().is_some_and(|age| age < QUORUM_ACK_AGE_MAX);
         let now = self.now();
         let mut state = self.state.lock();
         let is_current =
-            |state: &&mut LeaderState| state.term == term && now.saturating_sub(state.confirmed) < ANSWER_AGE_MAX;
-        let Some(state) = state.as_mut().filter(is_current).filter(|_| is_answered) else { return false };
+            |state: &&mut LeaderState| state.term == term && now.saturating_sub(state.confirmed) < QUORUM_ACK_AGE_MAX;
+        let Some(state) = state.as_mut().filter(is_current).filter(|_| is_responded) else { return false };
         state.confirmed = now;
         true
     }
@@ -708,7 +708,7 @@ impl Leader {
     /// Handles a request to join.
     pub(crate) async fn join(&self, joining: &JoiningNode) -> Result<(), DecisionError> {
         self.confirm().await?;
-        self.check_program(joining.node.as_str(), &joining.binary)?;
+        self.check_binary(joining.node.as_str(), &joining.binary)?;
         {
             let map = self.map();
             let now = self.now();
@@ -728,7 +728,7 @@ impl Leader {
         if let Some(state) = self.state.lock().as_mut() {
             state.leases.on_join(joining, self.now());
             let replica = Replica { node: joining.node.clone(), incarnation: joining.incarnation };
-            state.programs.on_report(&replica, &joining.binary);
+            state.binaries.on_report(&replica, &joining.binary);
         }
         Ok(())
     }
@@ -741,14 +741,14 @@ impl Leader {
         if !metrics.is_leader || self.node.map_age().is_none_or(|age| age >= self.times.lease) {
             return Err(DecisionError::NotLeader(metrics.leader.filter(|_| !metrics.is_leader)));
         }
-        self.check_program(replica.node.as_str(), program)?;
+        self.check_binary(replica.node.as_str(), program)?;
         let map = self.map();
         let now = self.now();
         match self.state.lock().as_mut() {
             Some(state) if state.term == metrics.term => {
                 let outcome = state.leases.on_heartbeat(&map, &replica.node, replica.incarnation, address, now);
                 if outcome == HeartbeatOutcome::Counted {
-                    state.programs.on_report(replica, program);
+                    state.binaries.on_report(replica, program);
                 }
                 Ok(outcome)
             }
@@ -774,11 +774,11 @@ fn check_outcome(command: &str, outcome: ClusterCommandOutcome) -> Result<Vec<Ru
         ClusterCommandOutcome::Committed { rejected } => return Ok(rejected),
         // A later attempt may succeed.
         ClusterCommandOutcome::Rejected(
-            refusal @ (CommandRejection::NotCreated | CommandRejection::MapChanged { .. }),
+            rejection @ (CommandRejection::NotCreated | CommandRejection::MapChanged { .. }),
         ) => {
-            return Err(DecisionError::Retry(refusal.to_string()));
+            return Err(DecisionError::Retry(rejection.to_string()));
         }
-        ClusterCommandOutcome::Rejected(refusal) => return Err(refusal.into()),
+        ClusterCommandOutcome::Rejected(rejection) => return Err(rejection.into()),
     }
     Ok(Vec::new())
 }

@@ -5,6 +5,7 @@
 //! the binaries of nodes. The rules that a ruler evaluates are the work of the crate `rule-runner`.
 
 mod admission;
+mod capacity;
 mod clocks;
 mod control;
 mod deletions;
@@ -24,7 +25,6 @@ mod redirects;
 mod replication;
 mod reset;
 mod restoration;
-mod room;
 pub mod single;
 mod stalled_voters;
 mod status;

@@ -11,9 +11,9 @@ use model::{DurationMs, TenantId, TimestampMs};
 use process::clock;
 use tracing::warn;
 
+use crate::capacity::GroupCapacityError;
 use crate::leader::{DecisionError, Leader};
 use crate::replication::ReplicationReports;
-use crate::room::GroupCapacityError;
 
 /// How long a rebalance waits for backlogs of `remote_write`. A destination that is gone or too slow must not keep the
 /// cluster from growing.
@@ -29,7 +29,7 @@ enum MovesWait {
     #[error(transparent)]
     Homes(#[from] HomesBlocked),
     #[error("partitions do not move: {0}")]
-    Room(#[from] GroupCapacityError),
+    Capacity(#[from] GroupCapacityError),
     #[error("partitions do not move to group {group}: {member} has not reported the newest cluster map")]
     OutdatedMap { group: GroupId, member: Replica },
     #[error(
@@ -65,18 +65,18 @@ impl Leader {
         }
         let map = self.map();
         let is_new = map.drains().all(|(draining, _)| draining != group);
-        let room = self.with_reports(|reports| {
+        let capacity = self.with_reports(|reports| {
             match how {
                 Some(Drain::Forced) => reports.forced_drains.extend(map.group(group).map(Group::id)),
                 Some(Drain::Safe) if is_new => {
                     reports.forced_drains.remove(&group);
-                    return reports.check_room(&map, Some(group));
+                    return reports.check_capacity(&map, Some(group));
                 }
                 Some(Drain::Safe) | None => {}
             }
             Ok(())
         })?;
-        if let Err(full @ GroupCapacityError::Full { .. }) = room {
+        if let Err(full @ GroupCapacityError::Full { .. }) = capacity {
             return Err(full.into());
         }
         self.propose(ClusterCommand::DrainGroup { group, drains: how.is_some() }).await.map(drop)
@@ -132,7 +132,7 @@ impl ReplicationReports {
     ) -> Result<Option<ClusterCommand>, MovesWait> {
         let command = next_move(map, now, lead, &|member| self.status_of(member).is_some())?;
         let Some(ClusterCommand::MovePartitions { owners, .. }) = &command else { return Ok(command) };
-        self.check_room(map, None)?;
+        self.check_capacity(map, None)?;
         let is_new = |id: &GroupId| map.groups_with_samples().all(|group| group.id() != *id);
         let mut members = map.groups_with_samples().flat_map(|group| &group.newest().members);
         if let Some(group) = owners.iter().map(|(_, group)| *group).find(is_new)
@@ -269,10 +269,10 @@ mod tests {
         let mut cluster = crate::test_cluster::TestCluster::new(2, [0, 0, 1, 1]);
         cluster.apply(&ClusterCommand::DrainGroup { group: GroupId(1), drains: true });
         cluster.report(1, [0, 0, 10, 10], 100);
-        for (mib, has_room) in [(10, true), (35, false)] {
+        for (mib, has_capacity) in [(10, true), (35, false)] {
             cluster.report(0, [mib, mib, 0, 0], 100);
             let next = cluster.reports.next_move(cluster.map(), TimestampMs(0), DurationMs::mins(2));
-            assert_eq!(matches!(next, Ok(Some(_))), has_room, "{next:?}");
+            assert_eq!(matches!(next, Ok(Some(_))), has_capacity, "{next:?}");
         }
     }
 

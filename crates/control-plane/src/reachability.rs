@@ -118,10 +118,10 @@ impl Reachability {
     /// The ruler that should lead instead of `own`, because more nodes reach it.
     pub(crate) fn take_better_leader(&mut self, own: &str, now: Duration) -> Option<NodeId> {
         self.forget_silent(now);
-        let heard = self.nodes.values().filter(|report| !report.roles.contains(Role::Ruler)).count();
+        let received = self.nodes.values().filter(|report| !report.roles.contains(Role::Ruler)).count();
         let others = self.nodes.iter().filter(|(id, _)| id.as_str() != own);
         let (ruler, report) = others.max_by_key(|(_, report)| report.redirected_nodes)?;
-        if now < self.no_handover_before || report.redirected_nodes as usize <= heard {
+        if now < self.no_handover_before || report.redirected_nodes as usize <= received {
             return None;
         }
         self.no_handover_before = now + HANDOVER_PAUSE;

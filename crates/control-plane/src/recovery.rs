@@ -81,7 +81,7 @@ impl Leader {
         let joining = match map.group(group).filter(|_| map.replication_factor() > 1) {
             Some(group) => match self.add_second_member(continue_from(&map, group, &replica, hole.range)?).await {
                 // A group of two repairs itself from one member, and that repair came first.
-                Err(DecisionError::Refused(CommandRejection::Group { change: ChangeError::Stale { .. }, .. })) => None,
+                Err(DecisionError::Rejected(CommandRejection::Group { change: ChangeError::Stale { .. }, .. })) => None,
                 added => added?,
             },
             None => None,

@@ -26,8 +26,8 @@ impl Redirects {
 
     /// The number of nodes that were redirected recently.
     pub(crate) fn count(&self) -> u32 {
-        let mut asked = self.0.lock();
-        asked.retain(|_, at| at.elapsed() < AGE_MAX);
-        u32::try_from(asked.len()).unwrap_or(u32::MAX)
+        let mut requested = self.0.lock();
+        requested.retain(|_, at| at.elapsed() < AGE_MAX);
+        u32::try_from(requested.len()).unwrap_or(u32::MAX)
     }
 }

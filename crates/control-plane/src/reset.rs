@@ -43,7 +43,7 @@ impl Reset {
         let voters =
             self.node.metrics().voters.into_iter().filter(|voter| voter.id != own.id).map(|voter| voter.address);
         let addresses = Vec::from_iter(BTreeSet::from_iter(self.listed.iter().cloned().chain(voters)));
-        let replies = founders::ask(&self.dialer, &self.cluster, &addresses).await;
+        let replies = founders::fetch_statuses(&self.dialer, &self.cluster, &addresses).await;
         for (address, reply) in addresses.iter().zip(replies) {
             let reply = reply.map_err(|reason| {
                 format!(

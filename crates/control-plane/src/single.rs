@@ -33,9 +33,9 @@ pub enum Error {
     #[error("the control plane does not settle")]
     Unsettled,
     #[error("the control plane refuses its own node: {0}")]
-    NodeRefused(CommandRejection),
+    NodeRejected(CommandRejection),
     #[error("{0}")]
-    Refused(CommandRejection),
+    Rejected(CommandRejection),
     #[error(transparent)]
     Propose(#[from] ProposeError),
 }
@@ -77,7 +77,7 @@ async fn settle(node: &RaftNode, single: &SingleNode) -> Result<(), Error> {
                 | ClusterCommandOutcome::Unchanged
                 | ClusterCommandOutcome::Committed { .. },
             ) => {}
-            Ok(ClusterCommandOutcome::Rejected(why)) => return Err(Error::NodeRefused(why)),
+            Ok(ClusterCommandOutcome::Rejected(why)) => return Err(Error::NodeRejected(why)),
             // A new leader accepts commands once it has confirmed its majority, which is soon with one voter.
             Err(ProposeError::NoMajority | ProposeError::NotLeader { .. } | ProposeError::Unknown { .. }) => {
                 tokio::time::sleep(RETRY_INTERVAL).await;
@@ -93,7 +93,7 @@ pub async fn propose(node: &RaftNode, command: ClusterCommand) -> Result<(), Err
         ClusterCommandOutcome::Changed(_)
         | ClusterCommandOutcome::Unchanged
         | ClusterCommandOutcome::Committed { .. } => Ok(()),
-        ClusterCommandOutcome::Rejected(why) => Err(Error::Refused(why)),
+        ClusterCommandOutcome::Rejected(why) => Err(Error::Rejected(why)),
     }
 }
 
@@ -133,7 +133,7 @@ pub async fn enable(node: &RaftNode, features: &[Feature]) -> Result<(), Error> 
             return Ok(());
         };
         match propose(node, ClusterCommand::EnableFeature { feature, seen: map.version() }).await {
-            Ok(()) | Err(Error::Refused(CommandRejection::MapChanged { .. })) => {}
+            Ok(()) | Err(Error::Rejected(CommandRejection::MapChanged { .. })) => {}
             Err(e) => return Err(e),
         }
     }

@@ -329,8 +329,8 @@ async fn a_leader_that_hears_no_node_hands_over_to_the_ruler_that_does() {
     // From now on the node reaches only one follower.
     let follower = (rulers.leader().await + 1) % 3;
     let mut client = ControlPlaneClient::new(Dialer::default().dial(&rulers.addresses[follower], PATIENCE).unwrap());
-    let program = Some(membership::wire::program_message(&NodeBinary::this()));
-    let node = Some(Node { name: "a".into(), incarnation: 1, address: "a:1".into(), program });
+    let binary = Some(membership::wire::program_message(&NodeBinary::this()));
+    let node = Some(Node { name: "a".into(), incarnation: 1, address: "a:1".into(), program: binary });
     let heartbeat = HeartbeatRequest { cluster: "c".into(), node, ..HeartbeatRequest::default() };
     let deadline = Instant::now() + PATIENCE;
     while client.heartbeat(heartbeat.clone()).await.is_err() {
@@ -414,7 +414,7 @@ async fn a_ruler_without_its_disk_waits_for_a_majority_until_an_operator_ends_th
         let request = || RestoreMapRequest { cluster: "c".into(), force };
         match caller.call(|mut client| async move { client.restore_map(request()).await }).await {
             Err(CallError::Unavailable(last)) => assert!(Instant::now() < deadline, "{last:?}"),
-            reply => break reply.map(|reply| reply.source).map_err(|refused| refused.to_string()),
+            reply => break reply.map(|reply| reply.source).map_err(|rejected| rejected.to_string()),
         }
         tokio::time::sleep(Duration::from_millis(20)).await;
     };

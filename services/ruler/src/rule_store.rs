@@ -61,7 +61,7 @@ pub(crate) fn propose_to(node: Arc<RaftNode>) -> Propose {
         let node = node.clone();
         async move {
             single::propose_with(&node, &[], command).await.map_err(|error| match error {
-                single::Error::Refused(_) | single::Error::Propose(ProposeError::TooLarge { .. }) => {
+                single::Error::Rejected(_) | single::Error::Propose(ProposeError::TooLarge { .. }) => {
                     StoreError::Refused(error.to_string())
                 }
                 _ => StoreError::Unavailable(error.to_string()),

@@ -169,8 +169,8 @@ async fn a_deposed_leader_decides_nothing_with_its_old_state() {
     let state = NodeState::Left;
     second.propose(ClusterCommand::SetNodeState { node, incarnation, state }).await.unwrap();
     assert!(first.node.metrics().is_leader);
-    let refused = first.join(&elsewhere).await;
-    assert!(matches!(refused, Err(DecisionError::NotLeader(_) | DecisionError::Retry(_))), "{refused:?}");
+    let rejected = first.join(&elsewhere).await;
+    assert!(matches!(rejected, Err(DecisionError::NotLeader(_) | DecisionError::Retry(_))), "{rejected:?}");
     second.join(&elsewhere).await.unwrap();
 
     for ruler in &rulers {
@@ -249,8 +249,8 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let version = BinaryVersion::new("2.0.0").unwrap();
     let record =
         ClusterCommand::RecordVersion { node: NodeId::new("x").unwrap(), incarnation: Incarnation(1), version };
-    let refused = first.node.propose(record).await;
-    assert!(matches!(refused, Err(ProposeError::NotEnabled(Feature::NodeVersions))), "{refused:?}");
+    let rejected = first.node.propose(record).await;
+    assert!(matches!(rejected, Err(ProposeError::NotEnabled(Feature::NodeVersions))), "{rejected:?}");
     join(&first, "c", NodeBinary::this()).await.unwrap();
     assert_eq!(missing(&first).await, ["y"]);
     assert!(first.map().features().is_empty());
@@ -274,11 +274,11 @@ async fn a_feature_waits_for_the_last_old_node_and_stays_enabled_under_each_lead
     let rest: Vec<_> = rulers.iter().filter(|ruler| !Arc::ptr_eq(ruler, &first)).cloned().collect();
     let second = wait_for_leader(&rest).await;
     assert_eq!(missing(&second).await, [""; 0]);
-    let refused = join(&second, "z", NodeBinary::default()).await.unwrap_err().to_string();
+    let rejected = join(&second, "z", NodeBinary::default()).await.unwrap_err().to_string();
     let used = Features::AUTOMATIC;
     let expected =
         format!("this cluster uses {used}, which the program of z does not read: run a newer version of Narthex there");
-    assert_eq!(refused, expected);
+    assert_eq!(rejected, expected);
     for ruler in &rulers {
         ruler.node.shutdown().await;
     }

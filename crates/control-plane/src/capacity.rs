@@ -26,7 +26,7 @@ pub(crate) enum GroupCapacityError {
 
 impl ReplicationReports {
     /// Checks all moves that are still to come, if `drained` is drained too.
-    pub(crate) fn check_room(&self, map: &ClusterMap, drained: Option<GroupId>) -> Result<(), GroupCapacityError> {
+    pub(crate) fn check_capacity(&self, map: &ClusterMap, drained: Option<GroupId>) -> Result<(), GroupCapacityError> {
         let gains = planned_gains(map, drained);
         let gain = |group: GroupId| gains.get(&group).copied().unwrap_or(0);
         let drains = map.drains().map(|(group, _)| group).chain(drained);
@@ -181,7 +181,7 @@ mod tests {
     use crate::test_cluster::TestCluster;
 
     fn check(cluster: &TestCluster, drained: Option<u32>, expected: &str) {
-        let checked = cluster.reports.check_room(cluster.map(), drained.map(GroupId));
+        let checked = cluster.reports.check_capacity(cluster.map(), drained.map(GroupId));
         let found = checked.map_or_else(|error| error.to_string(), |()| "fits".to_owned());
         assert!(found.contains(expected), "{found}");
     }
