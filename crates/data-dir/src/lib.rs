@@ -2,10 +2,10 @@
 //! its WAL can be trusted. This crate knows the names of an ingester's folders, but none of their formats.
 
 mod ballast;
+mod capacity;
 mod lock;
 mod owner;
 mod quarantine;
-mod room;
 mod settled_time;
 pub mod unsynced;
 
@@ -13,10 +13,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 pub use ballast::allocate_ballast;
+pub use capacity::scarce_capacity_bytes;
 pub use lock::DataDir;
 pub use owner::{NODE_FOLDER, claim_for_cluster, claim_for_node, claim_for_role};
 pub use quarantine::{quarantine, retire};
-pub use room::scarce_room_bytes;
 pub use settled_time::SettledTime;
 
 const INCARNATION_ADVICE: &str = "put back a copy of the file; `log-begun` beside it is one. Without a copy, the start needs \

@@ -79,7 +79,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_ignored_or_its_error_says_what_deleting_it_costs() {
+    fn a_corrupt_file_is_ignored_or_its_error_says_what_deleting_it_costs() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
         let check = |error: Option<Error>, advice: &str| {

@@ -95,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_directory_with_data_refuses_other_roles() {
+    fn a_directory_with_data_rejects_other_roles() {
         for (recorded, names, role, is_accepted) in [
             (None, "raft log", "all", true),
             (None, "raft log", "ingester", false),
@@ -118,20 +118,20 @@ mod tests {
 
     #[test]
     fn a_node_with_all_roles_shares_its_directory_with_nobody() {
-        for (name, refusal) in [("log", "belongs to `narthex all`,"), ("wal", "has the data of a Prometheus")] {
+        for (name, rejection) in [("log", "belongs to `narthex all`,"), ("wal", "has the data of a Prometheus")] {
             let dir = tempfile::tempdir().unwrap();
             std::fs::create_dir(dir.path().join(name)).unwrap();
-            assert!(claim_for_node(dir.path()).unwrap_err().to_string().contains(refusal), "{name}");
+            assert!(claim_for_node(dir.path()).unwrap_err().to_string().contains(rejection), "{name}");
         }
         let dir = tempfile::tempdir().unwrap();
         crate::DataDir::open(&claim_for_node(dir.path()).unwrap()).unwrap();
         crate::retire(&claim_for_node(dir.path()).unwrap()).unwrap();
-        let refused = claim_for_role(dir.path(), "all").unwrap_err().to_string();
-        assert!(refused.contains("belongs to `narthex all --cluster.control-plane`"), "{refused}");
+        let rejected = claim_for_role(dir.path(), "all").unwrap_err().to_string();
+        assert!(rejected.contains("belongs to `narthex all --cluster.control-plane`"), "{rejected}");
     }
 
     #[test]
-    fn a_directory_with_a_log_refuses_other_clusters() {
+    fn a_directory_with_a_log_rejects_other_clusters() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::create_dir(dir.path().join("log")).unwrap();
         for (cluster, is_accepted) in [(1, true), (2, false), (1, true)] {

@@ -39,7 +39,7 @@ impl SettledTime {
         };
         let last_known = match last_known {
             Some(time) => Some(time),
-            None => log_modified_at(&storage.join("log"))?,
+            None => wal_modified_at(&storage.join("log"))?,
         };
         Ok(SettledTime { clock: Arc::new(SettledClock::new(last_known)), file })
     }
@@ -129,7 +129,7 @@ impl SettledTime {
 
 /// The latest modification time of the WAL files. Data directories of earlier versions have no file with the settled
 /// time.
-fn log_modified_at(log: &Path) -> Result<Option<TimestampMs>, Error> {
+fn wal_modified_at(log: &Path) -> Result<Option<TimestampMs>, Error> {
     let entries = match std::fs::read_dir(log) {
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => return Ok(None),
         entries => entries.map_err(Error::io("read", log))?,
@@ -199,12 +199,12 @@ mod tests {
         std::fs::create_dir(dir.path().join("log")).unwrap();
         let segment = std::fs::File::create(dir.path().join("log/1")).unwrap();
         segment.set_modified(UNIX_EPOCH + (clock::now() - DAY - TimestampMs(0)).to_std()).unwrap();
-        for damaged in [None, Some("")] {
-            if let Some(text) = damaged {
+        for corrupt in [None, Some("")] {
+            if let Some(text) = corrupt {
                 std::fs::write(dir.path().join(FILE), text).unwrap();
             }
             let time = SettledTime::open(dir.path()).unwrap();
-            assert!(clock::now() - time.now() > DurationMs::hours(23), "{damaged:?}");
+            assert!(clock::now() - time.now() > DurationMs::hours(23), "{corrupt:?}");
         }
     }
 }

@@ -41,7 +41,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     // The WAL of a member is kept for its peers, and does not count against the retention.
     let is_alone = options.entry.newest().members.len() == 1;
     let retention_bytes = window.borrow().storage.retention_bytes(None);
-    let room_bytes = data_dir::scarce_room_bytes(options.storage);
+    let room_bytes = data_dir::scarce_capacity_bytes(options.storage);
     if let Some(bytes) = retention_bytes.into_iter().chain(room_bytes).min().filter(|_| is_alone) {
         defaults.fit_into(bytes);
     }

@@ -9,7 +9,7 @@ const AMPLE_BYTES: u64 = 2 << 30;
 
 /// Returns the directory's capacity: the free disk space plus the size of its files. `None` if the capacity is ample or
 /// unknown. Blocks the thread.
-pub fn scarce_room_bytes(storage: &Path) -> Option<u64> {
+pub fn scarce_capacity_bytes(storage: &Path) -> Option<u64> {
     let disk = rustix::fs::statvfs(storage).ok().filter(|disk| disk.f_blocks > 0)?;
     add_files(storage, disk.f_bavail.saturating_mul(disk.f_frsize))
 }
