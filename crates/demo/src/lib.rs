@@ -17,7 +17,7 @@ pub use session::run;
 
 pub struct Options {
     /// The binary that the nodes run.
-    pub program: PathBuf,
+    pub binary: PathBuf,
     /// Nodes serve HTTP on the free ports from this address on.
     pub address: SocketAddr,
     /// How long random faults are injected. `None` reads commands from standard input.
@@ -33,7 +33,7 @@ pub enum Error {
     Io(&'static str, io::Error),
     /// A command that cannot be carried out.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     #[error("{node} has ended: {last_log_line}")]
     Ended { node: String, last_log_line: String },
     #[error("the cluster is not repaired after {0:?}")]

@@ -28,7 +28,7 @@ const RULES: &str = "groups: [{name: demo, rules: [{alert: TargetDown, expr: up 
 pub(crate) struct DemoNodes {
     pub(crate) all: Vec<DemoNode>,
     pub(crate) sandbox: Sandbox,
-    program: PathBuf,
+    binary: PathBuf,
     first_address: SocketAddr,
     voters: Vec<SocketAddr>,
     /// Number of nodes added so far. Includes drained nodes, so that no name is used twice.
@@ -44,7 +44,7 @@ pub(crate) struct DemoNode {
 }
 
 impl DemoNodes {
-    pub(crate) fn start_cluster(program: PathBuf, first_address: SocketAddr) -> Result<DemoNodes, Error> {
+    pub(crate) fn start_cluster(binary: PathBuf, first_address: SocketAddr) -> Result<DemoNodes, Error> {
         let sandbox = Sandbox::new().map_err(failed("create a temporary folder and start /bin/sh"))?;
         for folder in ["bucket", "targets"] {
             fs::create_dir(sandbox.path(folder)).map_err(failed("create a folder"))?;
@@ -56,7 +56,7 @@ impl DemoNodes {
         for (name, text) in [("prometheus.yml", config.as_str()), ("rules.yml", RULES), ("bucket.yml", &bucket)] {
             fs::write(sandbox.path(name), text).map_err(failed("write the configuration"))?;
         }
-        let mut nodes = DemoNodes { all: Vec::new(), sandbox, program, first_address, voters: Vec::new(), added: 0 };
+        let mut nodes = DemoNodes { all: Vec::new(), sandbox, binary, first_address, voters: Vec::new(), added: 0 };
         for _ in 0..FIRST_NODES {
             nodes.add()?;
         }
@@ -68,13 +68,13 @@ impl DemoNodes {
     /// The index of `node-2`, or of `2`.
     pub(crate) fn find(&self, name: &str) -> Result<usize, Error> {
         let index = self.all.iter().position(|node| node.name == name || node.name == format!("node-{name}"));
-        index.ok_or_else(|| Error::Refused(format!("there is no node {name:?}; `status` lists the nodes")))
+        index.ok_or_else(|| Error::Rejected(format!("there is no node {name:?}; `status` lists the nodes")))
     }
 
     /// Adds a stopped node, and returns its index.
     pub(crate) fn add(&mut self) -> Result<usize, Error> {
         if self.all.len() == NODES_MAX {
-            return Err(Error::Refused(format!("the demo has at most {NODES_MAX} nodes")));
+            return Err(Error::Rejected(format!("the demo has at most {NODES_MAX} nodes")));
         }
         let http = self.free_address(0)?;
         let grpc = self.free_address(PORTS)?;
@@ -122,7 +122,7 @@ impl DemoNodes {
         let output = tokio::process::Command::from(command).kill_on_drop(true).output().await;
         let output = output.map_err(failed("run `narthex admin`"))?;
         if !output.status.success() {
-            return Err(Error::Refused(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
+            return Err(Error::Rejected(String::from_utf8_lossy(&output.stderr).trim().to_owned()));
         }
         if let Some(voter) = self.voters.iter_mut().find(|voter| **voter == self.all[index].grpc) {
             *voter = self.all[spare].grpc;
@@ -145,7 +145,7 @@ impl DemoNodes {
 
     fn command(&self, arguments: &[&str]) -> Command {
         let voters = Vec::from_iter(self.voters.iter().map(SocketAddr::to_string)).join(",");
-        let mut command = self.sandbox.command(&self.program);
+        let mut command = self.sandbox.command(&self.binary);
         command.args(arguments).arg(format!("--cluster.control-plane={voters}"));
         command.arg(format!("--cluster.name=demo-{}", std::process::id()));
         command
@@ -158,7 +158,7 @@ impl DemoNodes {
             !self.all.iter().any(|node| [node.http, node.grpc].contains(address)) && TcpListener::bind(address).is_ok()
         };
         let free = (first..first.saturating_add(PORTS)).map(|port| SocketAddr::new(ip, port)).find(is_free);
-        free.ok_or_else(|| Error::Refused(format!("{ip} has no free port near {first}: change --web.listen-address")))
+        free.ok_or_else(|| Error::Rejected(format!("{ip} has no free port near {first}: change --web.listen-address")))
     }
 
     pub(crate) fn write_targets(&self, except: Option<&str>) -> Result<(), Error> {
@@ -199,7 +199,7 @@ impl DemoNode {
     }
 
     fn signal(&mut self, signal: Signal) -> Result<(), Error> {
-        let child = self.child.as_ref().ok_or_else(|| Error::Refused(format!("{} is stopped", self.name)))?;
+        let child = self.child.as_ref().ok_or_else(|| Error::Rejected(format!("{} is stopped", self.name)))?;
         kill_process(Pid::from_child(child), signal).map_err(|error| Error::Io("signal a node", error.into()))?;
         self.is_paused = signal == Signal::STOP;
         Ok(())

@@ -169,8 +169,8 @@ impl Observer {
     }
 
     async fn get_api(&self, node: &DemoNode, path: &str) -> Option<Value> {
-        let answer: Value = serde_json::from_str(&self.get(node, &format!("/api/v1/{path}")).await?).ok()?;
-        answer.get("data").filter(|_| answer["warnings"].is_null()).cloned()
+        let response: Value = serde_json::from_str(&self.get(node, &format!("/api/v1/{path}")).await?).ok()?;
+        response.get("data").filter(|_| response["warnings"].is_null()).cloned()
     }
 
     async fn get(&self, node: &DemoNode, path: &str) -> Option<String> {
@@ -227,13 +227,13 @@ mod tests {
         let mut observer = observer();
         let rules = |health, alerts: Value| json!({"groups": [{"rules": [{"health": health, "alerts": alerts}]}]});
         let firing = json!([{"state": "firing", "labels": {"instance": "a"}}]);
-        for (answer, expected) in [
+        for (response, expected) in [
             (rules("ok", firing), "alert TargetDown for a fires"),
             (json!({"groups": []}), ""),
             (rules("unknown", json!([])), ""),
             (rules("ok", json!([])), "alert TargetDown for a is resolved"),
         ] {
-            assert_eq!(observer.observe_alerts(&answer).concat(), expected);
+            assert_eq!(observer.observe_alerts(&response).concat(), expected);
         }
     }
 

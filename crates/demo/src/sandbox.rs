@@ -37,8 +37,8 @@ impl Sandbox {
         self.folder.path().join(name)
     }
 
-    pub(crate) fn command(&self, program: &Path) -> Command {
-        let mut command = Command::new(program);
+    pub(crate) fn command(&self, binary: &Path) -> Command {
+        let mut command = Command::new(binary);
         command.current_dir(&self.folder).process_group(self.leader.id().cast_signed()).stdin(Stdio::null());
         command
     }

@@ -41,7 +41,7 @@ struct Session<'a> {
 pub async fn run(options: Options, stop: impl Future) -> Result<CanaryVerdict, Error> {
     let mut stop = std::pin::pin!(stop);
     let screen = Screen::new();
-    let mut nodes = DemoNodes::start_cluster(options.program, options.address)?;
+    let mut nodes = DemoNodes::start_cluster(options.binary, options.address)?;
     screen.event(&format!("starting {} nodes in {}", nodes.all.len(), nodes.sandbox.path("").display()));
     let mut observer = Observer::new(options.client);
     tokio::select! {
@@ -158,10 +158,10 @@ impl Session<'_> {
                 self.screen.text(&self.canary.verdict().counts.to_string());
             }
             [command @ ("kill" | "pause" | "wipe" | "start" | "drain"), ..] => {
-                return Err(Error::Refused(format!("name one node, as in `{command} 2`")));
+                return Err(Error::Rejected(format!("name one node, as in `{command} 2`")));
             }
             ["help"] => self.screen.text(HELP),
-            _ => return Err(Error::Refused(format!("unknown command; these exist:\n{HELP}"))),
+            _ => return Err(Error::Rejected(format!("unknown command; these exist:\n{HELP}"))),
         }
         self.update_servers();
         Ok(())
@@ -171,12 +171,12 @@ impl Session<'_> {
         self.watch(Duration::ZERO).await?;
         let name = &self.nodes.all[index].name;
         if self.observer.is_spare(name) {
-            return Err(Error::Refused(format!("{name} is a spare: drain a member of a group")));
+            return Err(Error::Rejected(format!("{name} is a spare: drain a member of a group")));
         }
-        let no_spare = || Error::Refused("no spare is up: `add` one, and wait until it is up".to_owned());
+        let no_spare = || Error::Rejected("no spare is up: `add` one, and wait until it is up".to_owned());
         let spare = self.nodes.all.iter().position(|node| self.observer.is_spare(&node.name)).ok_or_else(no_spare)?;
         let done = format!("{} has replaced {}", self.nodes.all[spare].name, self.nodes.all[index].name);
-        let unfinished = |_| Error::Refused("the drain is unfinished: start all nodes".to_owned());
+        let unfinished = |_| Error::Rejected("the drain is unfinished: start all nodes".to_owned());
         // The node exits during its drain, which is no reason for an alert.
         self.nodes.write_targets(Some(&self.nodes.all[index].name))?;
         let drained = timeout(PATIENCE, self.nodes.drain(index, spare)).await;

@@ -34,7 +34,7 @@ pub(crate) fn run(&DemoFlags { chaos, address }: &DemoFlags) -> anyhow::Result<E
         address.ip().is_loopback() && address.port() > 0,
         "--web.listen-address must be a loopback address with a port, because the demo has no passwords"
     );
-    let program = std::env::current_exe().context("find this program")?;
+    let binary = std::env::current_exe().context("find this program")?;
     startup::block_on(async {
         let config = HttpClientConfig::parse("follow_redirects: false", "").expect("a valid configuration");
         let client = || Client::new(&config, &EnvironmentProxy::default(), &environment::user_agent());
@@ -45,7 +45,7 @@ pub(crate) fn run(&DemoFlags { chaos, address }: &DemoFlags) -> anyhow::Result<E
             timeout: TIMEOUT,
             downtime_max: chaos.map(|_| CHAOS_DOWNTIME_MAX),
         };
-        let options = demo::Options { program, address, chaos, client: client()?, canary };
+        let options = demo::Options { binary, address, chaos, client: client()?, canary };
         Ok(demo::run(options, startup::stop_signal()).await?.exit_code().into())
     })
 }
