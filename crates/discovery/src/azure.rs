@@ -68,10 +68,10 @@ impl Azure {
     }
 
     /// Fetches all targets.
-    pub(crate) async fn ask(&mut self) -> Result<TargetListing, AzureError> {
+    pub(crate) async fn refresh(&mut self) -> Result<TargetListing, AzureError> {
         let api = self.api.as_ref().ok_or_else(|| AzureError::Environment(self.discovery.environment.clone()))?;
         let mut listing = TargetListing::default();
-        let machines = api.machines(&self.discovery, &mut listing).await?;
+        let machines = api.virtual_machines(&self.discovery, &mut listing).await?;
         let ids: BTreeSet<&str> = machines.iter().flat_map(interface_ids).collect();
         self.interfaces.retain(|id, cached| {
             cached.refreshes_left -= 1;
@@ -159,7 +159,7 @@ struct ResourceManager {
 }
 
 impl ResourceManager {
-    async fn machines(
+    async fn virtual_machines(
         &self,
         discovery: &AzureDiscovery,
         listing: &mut TargetListing,
@@ -207,7 +207,7 @@ impl ResourceManager {
         let url = self.url_of(id, &[("api-version", version), ("$expand", "IPConfigurations/PublicIPAddress")]);
         match self.client.get_json(&url).await {
             Err(RestError::Response {
-                fault: RestResponseError::Status { status: StatusCode::NOT_FOUND, .. }, ..
+                error: RestResponseError::Status { status: StatusCode::NOT_FOUND, .. }, ..
             }) => Ok(Interface::default()),
             result => result,
         }

@@ -31,7 +31,7 @@ const SUBJECT: &str = "consul_sd_configs";
 /// How long Consul waits for a change before it responds to a blocking query.
 const WAIT: Duration = Duration::from_secs(120);
 /// How long a response may take beyond [`WAIT`].
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(15);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum length of a response. Protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
@@ -187,7 +187,7 @@ impl Consul {
             value.set_sensitive(true);
             headers.insert(HeaderName::from_static("x-consul-token"), value);
         }
-        let asked = async {
+        let requested = async {
             let response = self.client.get(&url, &headers).await?;
             let index = response.header(&HeaderName::from_static("x-consul-index")).parse().unwrap_or(0);
             let status = response.status();
@@ -200,7 +200,7 @@ impl Consul {
             self.problem.clear();
             Ok(ConsulResponse { value, index })
         };
-        tokio::time::timeout(WAIT + ANSWER_TIMEOUT, asked).await.unwrap_or(Err(ConsulError::Timeout))
+        tokio::time::timeout(WAIT + RESPONSE_TIMEOUT, requested).await.unwrap_or(Err(ConsulError::Timeout))
     }
 
     fn failed(&self, what: &str, error: &ConsulError) {

@@ -65,7 +65,7 @@ impl Docker {
     }
 
     /// Fetches all targets.
-    pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, DockerError> {
+    pub(crate) async fn refresh(&self) -> Result<Vec<OriginTargets>, DockerError> {
         let limit = self.discovery.refresh_interval.to_std().max(Duration::from_secs(1));
         let targets = tokio::time::timeout(limit, self.targets()).await.unwrap_or(Err(DockerError::Timeout))?;
         let is_swarm = !matches!(self.discovery.role, DockerRole::Containers { .. });

@@ -1,6 +1,6 @@
 //! `ec2_sd_configs`: instances of Amazon EC2 become targets. Source: `discovery/aws/ec2.go` of Prometheus.
 
-pub(crate) mod answer;
+pub(crate) mod response;
 
 use std::collections::{HashMap, HashSet};
 use std::time::Duration;
@@ -18,11 +18,11 @@ use crate::Dependencies;
 use crate::group::OriginTargets;
 use crate::label_names::{enclosed, host_and_port, sanitized};
 use crate::query::query;
-use answer::{Instance, Instances, Interface, Problem, Zones};
+use response::{Instance, Instances, Interface, Problem, Zones};
 
 /// Maximum length of a response. Protects memory.
 const BODY_BYTES_MAX: usize = 256 << 20;
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum number of pages in a list. A page has up to a thousand instances.
 const PAGES_MAX: usize = 10_000;
 
@@ -39,7 +39,7 @@ pub(crate) enum Ec2Error {
     #[error("read the answer: {0}")]
     Xml(#[from] quick_xml::DeError),
     #[error("{action}: HTTP status {status}: {code}: {message}")]
-    Refused { action: String, status: String, code: String, message: String },
+    Rejected { action: String, status: String, code: String, message: String },
     #[error("no answer")]
     Timeout,
     #[error("the list has more than {PAGES_MAX} pages")]
@@ -65,7 +65,7 @@ impl Ec2 {
     }
 
     /// Fetches all targets.
-    pub(crate) async fn ask(&mut self) -> Result<Vec<OriginTargets>, Ec2Error> {
+    pub(crate) async fn refresh(&mut self) -> Result<Vec<OriginTargets>, Ec2Error> {
         let (environment, credentials) = self.aws.as_ref().ok_or(Ec2Error::NoAws)?;
         if self.discovery.region.is_empty() {
             self.discovery.region = credentials.region().await?;
@@ -238,21 +238,21 @@ impl Service<'_> {
         let headers =
             HeaderMap::from_iter([(CONTENT_TYPE, HeaderValue::from_static("application/x-www-form-urlencoded"))]);
         let headers = self.credentials.sign_post("ec2", self.region, &self.url, headers, body.as_bytes()).await?;
-        let asked = async {
+        let requested = async {
             let response = self.client.send(Method::POST, &self.url, &headers, Bytes::from(body.clone())).await?;
             let code = response.status().as_u16();
             let status = response.status_text();
             Ok::<_, Ec2Error>((code, status, response.read(BODY_BYTES_MAX, 0).await?))
         };
         let (code, status, body) =
-            tokio::time::timeout(ANSWER_TIMEOUT, asked).await.map_err(|_| Ec2Error::Timeout)??;
+            tokio::time::timeout(RESPONSE_TIMEOUT, requested).await.map_err(|_| Ec2Error::Timeout)??;
         let body = String::from_utf8_lossy(&body);
         if code == 200 {
             return Ok(quick_xml::de::from_str(&body)?);
         }
         let problem: Problem = quick_xml::de::from_str(&body).unwrap_or_default();
         let problem = problem.errors.error.unwrap_or_default();
-        Err(Ec2Error::Refused { action: action.to_owned(), status, code: problem.code, message: problem.message })
+        Err(Ec2Error::Rejected { action: action.to_owned(), status, code: problem.code, message: problem.message })
     }
 }
 

@@ -39,7 +39,7 @@ impl Eureka {
     }
 
     /// Fetches all targets. Eureka has no pagination.
-    pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, RestError> {
+    pub(crate) async fn refresh(&self) -> Result<Vec<OriginTargets>, RestError> {
         let body = self.client.get(&self.url, "application/xml").await?;
         let targets = targets_in(&body).map_err(|fault| fault.at(&self.url))?;
         Ok(vec![OriginTargets { origin: "eureka".to_owned(), targets }])

@@ -148,28 +148,28 @@ impl Feed {
             }
             ServiceDiscovery::Docker(docker) => {
                 let docker = Docker::new(*docker, &dependencies.environment, &dependencies.user_agent)?;
-                poller.run(async move || docker.ask().await).boxed()
+                poller.run(async move || docker.refresh().await).boxed()
             }
             ServiceDiscovery::Ec2(ec2) => {
                 let mut ec2 = Ec2::new(*ec2, dependencies)?;
-                poller.run(async move || ec2.ask().await).boxed()
+                poller.run(async move || ec2.refresh().await).boxed()
             }
             ServiceDiscovery::Gce(gce) => {
                 let gce = Gce::new(*gce, dependencies)?;
-                poller.run(async move || gce.ask().await).boxed()
+                poller.run(async move || gce.refresh().await).boxed()
             }
             ServiceDiscovery::Azure(azure) => {
                 let mut azure = Azure::new(*azure, dependencies)?;
-                poller.run(async move || azure.ask().await).boxed()
+                poller.run(async move || azure.refresh().await).boxed()
             }
             ServiceDiscovery::Nomad(nomad) => {
                 let nomad = Nomad::new(*nomad, dependencies)?;
-                poller.run(async move || nomad.ask().await).boxed()
+                poller.run(async move || nomad.refresh().await).boxed()
             }
             ServiceDiscovery::Provider(discovery) => providers::run(*discovery, dependencies, poller),
             ServiceDiscovery::Eureka(eureka) => {
                 let eureka = Eureka::new(&eureka, dependencies)?;
-                poller.run(async move || eureka.ask().await).boxed()
+                poller.run(async move || eureka.refresh().await).boxed()
             }
         })
     }

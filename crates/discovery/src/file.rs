@@ -36,7 +36,7 @@ pub(crate) enum ReadError {
     #[error(transparent)]
     Io(#[from] io::Error),
     #[error(transparent)]
-    Refused(#[from] TextError),
+    Rejected(#[from] TextError),
     #[error("the file has more than {FILE_BYTES_MAX} bytes")]
     TooLong,
     #[error("the name ends neither in .json nor in .yml nor in .yaml")]

@@ -5,7 +5,7 @@ use config::TargetFormat;
 use crate::{DiscoveredGroup, azure, consul, dns, docker, ec2, eureka, file, gce, http, kubernetes, monitors, nomad};
 
 /// The first line of the input is the content type, the rest the body of the response.
-pub fn fuzz_http_answer(bytes: &[u8]) {
+pub fn fuzz_http_response(bytes: &[u8]) {
     let mut parts = bytes.splitn(2, |b| *b == b'\n');
     let content_type = String::from_utf8_lossy(parts.next().unwrap_or_default());
     if !http::is_json(&content_type) {
@@ -35,7 +35,7 @@ pub fn fuzz_kubernetes(bytes: &[u8]) {
 }
 
 /// Parses the input as responses of service registries, Docker and the clouds.
-pub fn fuzz_server_answers(bytes: &[u8]) {
+pub fn fuzz_server_responses(bytes: &[u8]) {
     consul::parses(bytes);
     ec2::read(bytes);
     crate::providers::puppetdb::parameters_in(bytes);

@@ -67,7 +67,7 @@ impl Gce {
     }
 
     /// Fetches all targets.
-    pub(crate) async fn ask(&self) -> Result<Vec<OriginTargets>, RestError> {
+    pub(crate) async fn refresh(&self) -> Result<Vec<OriginTargets>, RestError> {
         let GceDiscovery { project, zone, filter, port, tag_separator, .. } = &self.discovery;
         let mut targets = Vec::new();
         let mut page_token = String::new();

@@ -23,7 +23,7 @@ pub(crate) enum HttpDiscoveryError {
     #[error(transparent)]
     Body(#[from] BodyError),
     #[error(transparent)]
-    Refused(#[from] TextError),
+    Rejected(#[from] TextError),
     #[error("server returned HTTP status {text}")]
     Status { text: String, retry_after: Option<Duration> },
     #[error("unsupported content type {0:?}")]
@@ -39,8 +39,8 @@ pub(crate) async fn run(config: HttpDiscovery, client: Client, poller: Poller) {
     let headers = headers(config.refresh_interval.as_secs_f64());
     let timeout = poller.interval;
     let refresh = async move || {
-        let answer = tokio::time::timeout(timeout, ask(&config.url, &client, &headers)).await;
-        match answer.unwrap_or(Err(HttpDiscoveryError::Timeout)) {
+        let response = tokio::time::timeout(timeout, fetch_groups(&config.url, &client, &headers)).await;
+        match response.unwrap_or(Err(HttpDiscoveryError::Timeout)) {
             Ok(groups) => Ok(vec![OriginGroups { origin: config.url.clone(), groups }]),
             Err(error @ HttpDiscoveryError::Fetch(_)) => Err(RefreshFailure::from(error)),
             Err(error) => Err(RefreshFailure {
@@ -66,7 +66,11 @@ fn headers(interval_seconds: f64) -> HeaderMap {
     headers
 }
 
-async fn ask(url: &str, client: &Client, headers: &HeaderMap) -> Result<Vec<DiscoveredGroup>, HttpDiscoveryError> {
+async fn fetch_groups(
+    url: &str,
+    client: &Client,
+    headers: &HeaderMap,
+) -> Result<Vec<DiscoveredGroup>, HttpDiscoveryError> {
     let response = client.get(url, headers).await?;
     if response.status().as_u16() != 200 {
         let is_busy = matches!(response.status().as_u16(), 429 | 503);

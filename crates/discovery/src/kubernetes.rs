@@ -182,7 +182,7 @@ impl Targets {
             // Check this before the targets are made, so that they are complete when completion is reported.
             let is_complete = self.scopes.iter().all(Scope::has_looked);
             self.update().await;
-            if self.publisher.flush() || self.publisher.has_refused() {
+            if self.publisher.flush() || self.publisher.has_rejected() {
                 next_change = Instant::now() + delays.change_interval_min;
             }
             if is_complete {
@@ -191,7 +191,7 @@ impl Targets {
             tokio::select! {
                 // Cancel-safe because a change that was not received stays in its channel.
                 _ = futures::future::select_all(changes.iter_mut().map(|change| Box::pin(change.changed()))) => {}
-                () = tokio::time::sleep(delays.kubernetes_retry_max), if self.publisher.has_refused() => {}
+                () = tokio::time::sleep(delays.kubernetes_retry_max), if self.publisher.has_rejected() => {}
             }
             tokio::time::sleep_until(next_change.max(Instant::now() + GATHER)).await;
         }

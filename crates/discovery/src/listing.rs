@@ -32,8 +32,8 @@ impl TargetListing {
         };
         match &error {
             RestError::Login(_) => return Err(error),
-            RestError::Response { fault, .. } if fault.is_rate_limit() => return Err(error),
-            RestError::Response { fault: RestResponseError::Status { status, .. }, .. }
+            RestError::Response { error: fault, .. } if fault.is_rate_limit() => return Err(error),
+            RestError::Response { error: RestResponseError::Status { status, .. }, .. }
                 if !status.is_server_error() => {}
             RestError::Response { .. } | RestError::Fetch(_) => self.outages += 1,
         }

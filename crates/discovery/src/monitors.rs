@@ -171,8 +171,8 @@ impl Follower {
                 self.monitors.iter().map(|(.., watch)| watch).chain(&self.namespaces).chain(self.assets.values());
             let (mut changes, has_looked): (Vec<_>, Vec<bool>) =
                 watches.map(|watch| (watch.progress(), watch.now().has_looked())).unzip();
-            let (objects, asked) = self.objects();
-            if self.follow_assets(asked) {
+            let (objects, requested) = self.objects();
+            if self.follow_assets(requested) {
                 continue;
             }
             if has_looked.iter().all(|has_looked| *has_looked) {
@@ -198,7 +198,7 @@ impl Follower {
         let known = self.assets.iter().map(|(asset, watch)| (asset.clone(), watch.objects())).collect();
         let unread = self.assets.iter().filter(|(_, watch)| !watch.now().is_synced);
         let unread = unread.map(|(asset, _)| asset.clone()).collect();
-        let mut assets = Assets { known, unread, asked: BTreeSet::new() };
+        let mut assets = Assets { known, unread, requested: BTreeSet::new() };
         let namespaces = self.namespaces.as_ref().map(|watch| watch.objects());
         let mut all = Vec::new();
         for (kind, kind_name, watch) in &self.monitors {
@@ -214,14 +214,14 @@ impl Follower {
             }
         }
         all.sort_by(|a, b| a.name.cmp(&b.name));
-        (all, assets.asked)
+        (all, assets.requested)
     }
 
     /// Watches these assets and no others. Returns whether there is a new one.
-    fn follow_assets(&mut self, asked: BTreeSet<Asset>) -> bool {
-        self.assets.retain(|asset, _| asked.contains(asset));
+    fn follow_assets(&mut self, requested: BTreeSet<Asset>) -> bool {
+        self.assets.retain(|asset, _| requested.contains(asset));
         let before = self.assets.len();
-        for asset in asked {
+        for asset in requested {
             let selection = ObjectSelection {
                 kind: asset.kind,
                 namespace: Some(asset.namespace.clone()),

@@ -56,7 +56,7 @@ impl Nomad {
     }
 
     /// Fetches all targets.
-    pub(crate) async fn ask(&self) -> Result<TargetListing, RestError> {
+    pub(crate) async fn refresh(&self) -> Result<TargetListing, RestError> {
         let namespaces: List<Namespace> =
             self.client.get_json(&self.url("services", &self.discovery.namespace)).await?;
         let mut listing = TargetListing::default();

@@ -73,15 +73,18 @@ pub(crate) struct Poller {
 
 impl Poller {
     /// Never returns.
-    pub(crate) async fn run<T: Refreshed, E: Into<RefreshFailure>>(self, mut ask: impl AsyncFnMut() -> Result<T, E>) {
+    pub(crate) async fn run<T: Refreshed, E: Into<RefreshFailure>>(
+        self,
+        mut request: impl AsyncFnMut() -> Result<T, E>,
+    ) {
         let mut retry_delay = self.retry_delay_min;
         loop {
             let mut next = Instant::now() + self.interval;
-            let answer = match task::survive("polled discovery", ask()).await {
-                Some(answer) => answer.map_err(Into::into),
+            let response = match task::survive("polled discovery", request()).await {
+                Some(response) => response.map_err(Into::into),
                 None => Err(RefreshFailure::from("the refresh has panicked")),
             };
-            match answer.and_then(|found| found.publish(&self.publisher)) {
+            match response.and_then(|found| found.publish(&self.publisher)) {
                 Ok(()) => {
                     self.problem.clear();
                     retry_delay = self.retry_delay_min;

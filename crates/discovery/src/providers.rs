@@ -36,11 +36,11 @@ use refresh::{Refresh, Result};
 pub(crate) fn run(discovery: ProviderDiscovery, dependencies: &Dependencies, poller: Poller) -> BoxFuture<'static, ()> {
     let error = match &discovery.provider {
         DiscoveryProvider::Ec2(ec2) => match Ec2::new((**ec2).clone(), dependencies) {
-            Ok(mut ec2) => return poller.run(async move || ec2.ask().await).boxed(),
+            Ok(mut ec2) => return poller.run(async move || ec2.refresh().await).boxed(),
             Err(error) => error,
         },
         _ => match ProviderClient::new(discovery, dependencies) {
-            Ok(client) => return poller.run(async move || client.ask().await).boxed(),
+            Ok(client) => return poller.run(async move || client.refresh().await).boxed(),
             Err(error) => error,
         },
     };
@@ -74,7 +74,7 @@ impl ProviderClient {
         })
     }
 
-    async fn ask(&self) -> Result<TargetListing> {
+    async fn refresh(&self) -> Result<TargetListing> {
         let refresh = &Refresh::new(&self.client, &self.budget, self.discovery.port);
         match &self.discovery.provider {
             DiscoveryProvider::DigitalOceanDatabases => digitalocean::databases(refresh).await?,

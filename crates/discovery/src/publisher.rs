@@ -29,7 +29,7 @@ struct State {
     by_origin: BTreeMap<String, Vec<Arc<DiscoveredGroup>>>,
     reservation: Reservation,
     /// Origins whose newest groups did not fit into the budget.
-    refused: BTreeSet<String>,
+    rejected: BTreeSet<String>,
     is_complete: bool,
     has_changed: bool,
 }
@@ -50,14 +50,14 @@ impl Publisher {
         if let Err(error) =
             state.reservation.resize(other_bytes + groups.iter().map(DiscoveredGroup::bytes).sum::<usize>())
         {
-            if state.refused.is_empty() {
+            if state.rejected.is_empty() {
                 warn!(%error, "new targets wait for memory");
             }
             self.problem.fail(error);
-            state.refused.insert(origin);
+            state.rejected.insert(origin);
             return false;
         }
-        if state.refused.remove(&origin) && state.refused.is_empty() {
+        if state.rejected.remove(&origin) && state.rejected.is_empty() {
             self.problem.clear();
         }
         let reused = |(index, group): (usize, DiscoveredGroup)| match old.get(index) {
@@ -77,11 +77,11 @@ impl Publisher {
     /// The origins that have groups, or wait for memory.
     pub(crate) fn origins(&self) -> Vec<String> {
         let state = self.state.lock();
-        state.by_origin.keys().chain(&state.refused).cloned().collect()
+        state.by_origin.keys().chain(&state.rejected).cloned().collect()
     }
 
-    pub(crate) fn has_refused(&self) -> bool {
-        !self.state.lock().refused.is_empty()
+    pub(crate) fn has_rejected(&self) -> bool {
+        !self.state.lock().rejected.is_empty()
     }
 
     /// Publishes the changes soon. Returns whether there are any.

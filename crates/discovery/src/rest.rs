@@ -51,8 +51,8 @@ pub(crate) enum RestError {
     Login(#[from] cloud_login::Error),
     #[error(transparent)]
     Fetch(#[from] FetchError),
-    #[error("{method} {url:?}: {fault}")]
-    Response { method: &'static str, url: String, fault: RestResponseError },
+    #[error("{method} {url:?}: {error}")]
+    Response { method: &'static str, url: String, error: RestResponseError },
 }
 
 /// What is wrong with a response.
@@ -109,7 +109,7 @@ impl RestRequest<'_> {
 
     pub(crate) fn error(&self, fault: RestResponseError) -> RestError {
         let method = if self.body.is_some() { "Post" } else { "Get" };
-        RestError::Response { method, url: without_password(self.url), fault }
+        RestError::Response { method, url: without_password(self.url), error: fault }
     }
 }
 
@@ -162,7 +162,7 @@ impl RestClient {
             let result = tokio::time::timeout(REQUEST_TIMEOUT, self.send_once(request)).await;
             let result = result.unwrap_or_else(|_| Err(request.error(RestResponseError::Timeout)));
             let Err(RestError::Response {
-                fault: fault @ RestResponseError::Status { status, retry_after, .. }, ..
+                error: fault @ RestResponseError::Status { status, retry_after, .. }, ..
             }) = &result
             else {
                 return result;

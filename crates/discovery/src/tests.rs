@@ -192,11 +192,11 @@ const INSTANCES: [&str; 2] = [
 
 #[tokio::test]
 async fn instances_of_ec2_become_targets() {
-    let answer = |action: &str, page: &str, body: &str| json!({"request": "POST /", "contains": [action, page], "status": 200, "headers": {}, "body": body});
+    let response = |action: &str, page: &str, body: &str| json!({"request": "POST /", "contains": [action, page], "status": 200, "headers": {}, "body": body});
     let server = Http::start(vec![
-        answer("DescribeAvailabilityZones", "", ZONES),
-        answer("DescribeInstances", "NextToken=page%202", INSTANCES[1]),
-        answer("DescribeInstances", "Filter.1.Name=tag%3Aa&Filter.1.Value.1=b", INSTANCES[0]),
+        response("DescribeAvailabilityZones", "", ZONES),
+        response("DescribeInstances", "NextToken=page%202", INSTANCES[1]),
+        response("DescribeInstances", "Filter.1.Name=tag%3Aa&Filter.1.Value.1=b", INSTANCES[0]),
     ])
     .await;
     let file = tempfile::NamedTempFile::new().unwrap();
@@ -261,10 +261,10 @@ async fn a_failed_refresh_is_counted_and_a_problem_while_its_job_exists() {
 
 #[tokio::test]
 async fn http_discovery_waits_as_long_as_the_server_asks() {
-    let refusal = json!({"request": "GET /", "status": 429, "headers": {"Retry-After": "2"}, "once": true});
+    let rejection = json!({"request": "GET /", "status": 429, "headers": {"Retry-After": "2"}, "once": true});
     let headers = json!({"Content-Type": "application/json"});
-    let answer = json!({"request": "GET /", "status": 200, "headers": headers, "body": [{"targets": ["a:1"]}]});
-    let server = Http::start(vec![refusal, answer]).await;
+    let response = json!({"request": "GET /", "status": 200, "headers": headers, "body": [{"targets": ["a:1"]}]});
+    let server = Http::start(vec![rejection, response]).await;
     let began = tokio::time::Instant::now();
     let discovery = start("http", &json!({"url": "http://{address}/"}), &server.address, &quick());
     wait_for(&mut discovery.known(), "targets", |known| !known.groups.is_empty()).await;

@@ -78,7 +78,7 @@ impl DnsQuery {
     }
 
     /// Decodes a response. Returns `None` if it is malformed or belongs to another query.
-    pub(crate) fn answer(&self, bytes: &[u8]) -> Option<DnsResponse> {
+    pub(crate) fn parse_response(&self, bytes: &[u8]) -> Option<DnsResponse> {
         let header = Header::from_bytes(bytes).ok()?.metadata;
         if (header.id, header.message_type, header.op_code) != (self.id, MessageType::Response, OpCode::Query) {
             return None;
@@ -90,8 +90,9 @@ impl DnsQuery {
         let message = Message::from_vec(bytes).ok()?;
         let code = message.metadata.response_code;
         // A server that rejects a query need not repeat the query in its response.
-        let is_refusal = message.queries.is_empty() && !matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
-        let is_ours = is_refusal || message.queries == [self.query.clone()];
+        let is_rejection =
+            message.queries.is_empty() && !matches!(code, ResponseCode::NoError | ResponseCode::NXDomain);
+        let is_ours = is_rejection || message.queries == [self.query.clone()];
         is_ours.then(|| DnsResponse { is_truncated: false, code, records: records(&message) })
     }
 }
@@ -112,7 +113,7 @@ fn records(message: &Message) -> Vec<DnsRecord> {
         RData::SRV(service) => DnsRecord::Service { target: text(&service.target), port: service.port },
         other => DnsRecord::Other(other.record_type().into()),
     };
-    message.answers.iter().map(|answer| record(&answer.data)).collect()
+    message.answers.iter().map(|response| record(&response.data)).collect()
 }
 
 /// A name as Prometheus prints it: special characters are escaped as in zone files.
@@ -146,11 +147,7 @@ mod tests {
         let expected = b"\x12\x34\x01\0\0\x01\0\0\0\0\0\x01\x01a\x02bc\0\0\x21\0\x01\0\0\x29\x10\0\0\0\0\0\0\0";
         assert_eq!(query, expected);
         for bad in ["a", "a..b.", &format!("{}.", "x".repeat(64)), &"abcdefghi.".repeat(26)] {
-            assert_eq!(
-                DnsQuery::new(1, bad, DnsRecordType::A).and_then(|question| question.encode(None)),
-                None,
-                "{bad}"
-            );
+            assert_eq!(DnsQuery::new(1, bad, DnsRecordType::A).and_then(|request| request.encode(None)), None, "{bad}");
         }
     }
 
@@ -163,24 +160,27 @@ mod tests {
             (1, "a.c.", DnsRecordType::Ns, false),
             (1, "a.b.", DnsRecordType::A, false),
         ] {
-            let answer = DnsQuery::new(id, name, record).unwrap().answer(message);
-            assert_eq!(answer.is_some(), expected, "{id} {name} {record:?}");
+            let response = DnsQuery::new(id, name, record).unwrap().parse_response(message);
+            assert_eq!(response.is_some(), expected, "{id} {name} {record:?}");
         }
     }
 
     #[test]
     fn names_may_go_on_elsewhere_but_not_for_ever() {
-        let answer = |name: &[u8]| {
+        let response = |name: &[u8]| {
             let mut message = b"\0\x01\x81\x80\0\x01\0\x01\0\0\0\0\x01a\x01b\0\0\x02\0\x01".to_vec();
             message.extend(b"\xc0\x0c\0\x02\0\x01\0\0\0\0");
             message.extend(u16::try_from(name.len()).unwrap().to_be_bytes());
             message.extend(name);
-            DnsQuery::new(1, "a.b.", DnsRecordType::Ns).unwrap().answer(&message).map(|answer| answer.records)
+            DnsQuery::new(1, "a.b.", DnsRecordType::Ns)
+                .unwrap()
+                .parse_response(&message)
+                .map(|response| response.records)
         };
-        assert_eq!(answer(b"\x03x.y\xc0\x0e"), Some(vec![DnsRecord::NameServer("x\\.y.b.".to_owned())]));
-        assert_eq!(answer(b"\0"), Some(vec![DnsRecord::NameServer(".".to_owned())]));
+        assert_eq!(response(b"\x03x.y\xc0\x0e"), Some(vec![DnsRecord::NameServer("x\\.y.b.".to_owned())]));
+        assert_eq!(response(b"\0"), Some(vec![DnsRecord::NameServer(".".to_owned())]));
         // It points to itself.
-        assert_eq!(answer(b"\x01x\xc0\x20"), None);
-        assert_eq!(answer(b"\x09x"), None);
+        assert_eq!(response(b"\x01x\xc0\x20"), None);
+        assert_eq!(response(b"\x09x"), None);
     }
 }

@@ -13,7 +13,7 @@ use tracing::warn;
 use super::message::{DnsQuery, DnsRecord, DnsResponse, UDP_BYTES_MAX};
 
 /// Timeout for the response of one server.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum LookupError {
@@ -21,14 +21,14 @@ pub(crate) enum LookupError {
     Io(#[from] io::Error),
     #[error("{0:?} cannot be a name")]
     Name(String),
-    #[error("no answer within {} seconds", ANSWER_TIMEOUT.as_secs())]
+    #[error("no answer within {} seconds", RESPONSE_TIMEOUT.as_secs())]
     Timeout,
     #[error("the answer is damaged")]
-    Damaged,
+    Corrupt,
     #[error("the server answers with the error \"{0}\"")]
     Code(ResponseCode),
     #[error("look up {0:?}: no server gives a good answer")]
-    NoGoodAnswer(String),
+    NoValidResponse(String),
 }
 
 /// The settings of `resolv.conf`.
@@ -78,24 +78,24 @@ impl Resolver {
     pub(crate) async fn look_up(&self, name: &str, record: DnsRecordType) -> Result<Vec<DnsRecord>, LookupError> {
         let mut is_known_missing = true;
         for full_name in self.names(name) {
-            match self.ask_any(&full_name, record).await {
+            match self.query_any(&full_name, record).await {
                 Some(DnsResponse { code: ResponseCode::NoError, records, .. }) => return Ok(records),
                 Some(_) => {}
                 None => is_known_missing = false,
             }
         }
-        if is_known_missing { Ok(Vec::new()) } else { Err(LookupError::NoGoodAnswer(name.to_owned())) }
+        if is_known_missing { Ok(Vec::new()) } else { Err(LookupError::NoValidResponse(name.to_owned())) }
     }
 
     /// Queries the servers in order. Returns the first response with the code NOERROR or NXDOMAIN.
-    async fn ask_any(&self, name: &str, record: DnsRecordType) -> Option<DnsResponse> {
+    async fn query_any(&self, name: &str, record: DnsRecordType) -> Option<DnsResponse> {
         for server in &self.servers {
             let server = SocketAddr::new(*server, self.port);
-            match ask(server, name, record).await {
-                Ok(answer) if matches!(answer.code, ResponseCode::NoError | ResponseCode::NXDomain) => {
-                    return Some(answer);
+            match query_server(server, name, record).await {
+                Ok(response) if matches!(response.code, ResponseCode::NoError | ResponseCode::NXDomain) => {
+                    return Some(response);
                 }
-                Ok(answer) => warn!(%server, name, error = %LookupError::Code(answer.code), "DNS lookup failed"),
+                Ok(response) => warn!(%server, name, error = %LookupError::Code(response.code), "DNS lookup failed"),
                 Err(error) => warn!(%server, name, %error, "DNS lookup failed"),
             }
         }
@@ -104,22 +104,22 @@ impl Resolver {
 }
 
 /// Queries one server, over TCP if the response is too long for UDP.
-async fn ask(server: SocketAddr, name: &str, record: DnsRecordType) -> Result<DnsResponse, LookupError> {
+async fn query_server(server: SocketAddr, name: &str, record: DnsRecordType) -> Result<DnsResponse, LookupError> {
     let no_name = || LookupError::Name(name.to_owned());
-    let question = DnsQuery::new(rand::random(), name, record).ok_or_else(no_name)?;
-    let query = question.encode(Some(UDP_BYTES_MAX)).ok_or_else(no_name)?;
-    let answer = tokio::time::timeout(ANSWER_TIMEOUT, by_udp(server, query, &question)).await;
-    let answer = answer.map_err(|_| LookupError::Timeout)??;
-    if !answer.is_truncated {
-        return Ok(answer);
+    let request = DnsQuery::new(rand::random(), name, record).ok_or_else(no_name)?;
+    let query = request.encode(Some(UDP_BYTES_MAX)).ok_or_else(no_name)?;
+    let response = tokio::time::timeout(RESPONSE_TIMEOUT, by_udp(server, query, &request)).await;
+    let response = response.map_err(|_| LookupError::Timeout)??;
+    if !response.is_truncated {
+        return Ok(response);
     }
     let message =
-        tokio::time::timeout(ANSWER_TIMEOUT, by_tcp(server, question.encode(None).ok_or_else(no_name)?)).await;
-    let answer = question.answer(&message.map_err(|_| LookupError::Timeout)??);
-    answer.filter(|answer| !answer.is_truncated).ok_or(LookupError::Damaged)
+        tokio::time::timeout(RESPONSE_TIMEOUT, by_tcp(server, request.encode(None).ok_or_else(no_name)?)).await;
+    let response = request.parse_response(&message.map_err(|_| LookupError::Timeout)??);
+    response.filter(|response| !response.is_truncated).ok_or(LookupError::Corrupt)
 }
 
-async fn by_udp(server: SocketAddr, query: Vec<u8>, question: &DnsQuery) -> Result<DnsResponse, LookupError> {
+async fn by_udp(server: SocketAddr, query: Vec<u8>, request: &DnsQuery) -> Result<DnsResponse, LookupError> {
     let local = if server.is_ipv4() { "0.0.0.0:0" } else { "[::]:0" };
     let socket = UdpSocket::bind(local).await?;
     socket.connect(server).await?;
@@ -128,8 +128,8 @@ async fn by_udp(server: SocketAddr, query: Vec<u8>, question: &DnsQuery) -> Resu
     loop {
         let length = socket.recv(&mut buffer).await?;
         // Other packets are late responses, or do not come from the server.
-        if let Some(answer) = question.answer(&buffer[..length]) {
-            return Ok(answer);
+        if let Some(response) = request.parse_response(&buffer[..length]) {
+            return Ok(response);
         }
     }
 }
@@ -138,9 +138,9 @@ async fn by_tcp(server: SocketAddr, query: Vec<u8>) -> io::Result<Vec<u8>> {
     let mut stream = TcpStream::connect(server).await?;
     let length = u16::try_from(query.len()).expect("a query has a few hundred bytes");
     stream.write_all(&[&length.to_be_bytes()[..], &query].concat()).await?;
-    let mut answer = vec![0; usize::from(stream.read_u16().await?)];
-    stream.read_exact(&mut answer).await?;
-    Ok(answer)
+    let mut response = vec![0; usize::from(stream.read_u16().await?)];
+    stream.read_exact(&mut response).await?;
+    Ok(response)
 }
 
 #[cfg(test)]

@@ -24,7 +24,7 @@ use crate::problems::Problems;
 use crate::query::query;
 
 /// How long the API server may take to begin a response. Large lists take several seconds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Maximum number of bytes that are read from an error response.
 const ERROR_BYTES_MAX: usize = 1 << 20;
@@ -140,7 +140,7 @@ pub(crate) enum KubernetesError {
     #[error("kubeconfig {file}: {source}")]
     Kubeconfig { file: String, source: Box<KubeconfigError> },
     #[error("kubeconfig {0}: its credential program does not end")]
-    ProgramTimeout(String),
+    CredentialPluginTimeout(String),
     #[error("{}", storage::chain(.0))]
     Kube(#[from] kube::Error),
     #[error("make a request: {0}")]
@@ -329,13 +329,13 @@ impl KubernetesApi {
         let connection = self.connection().await?;
         let request = hyper::Request::builder().method(method).uri(format!("{}{query}", selection.path()));
         let request = request.header(ACCEPT, "application/json").header(CONTENT_TYPE, "application/json").body(body)?;
-        let response = tokio::time::timeout(ANSWER_TIMEOUT, connection.send(request));
+        let response = tokio::time::timeout(RESPONSE_TIMEOUT, connection.send(request));
         let response = response.await.map_err(|_| KubernetesError::Timeout)??;
         let code = response.status();
         if code.is_success() {
             return Ok(response);
         }
-        let body = tokio::time::timeout(ANSWER_TIMEOUT, response.read(ERROR_BYTES_MAX));
+        let body = tokio::time::timeout(RESPONSE_TIMEOUT, response.read(ERROR_BYTES_MAX));
         let body = body.await.map_err(|_| KubernetesError::Timeout)??;
         // The error response of a proxy has a different format.
         let mut status = Status { code: code.as_u16(), ..serde_json::from_slice(&body).unwrap_or_default() };
@@ -381,8 +381,8 @@ impl KubernetesApi {
                 *state = ConnectionState::Pending(task);
                 continue;
             };
-            let ended = tokio::time::timeout(ANSWER_TIMEOUT, task).await;
-            let ended = ended.map_err(|_| KubernetesError::ProgramTimeout(file.to_owned()))?;
+            let ended = tokio::time::timeout(RESPONSE_TIMEOUT, task).await;
+            let ended = ended.map_err(|_| KubernetesError::CredentialPluginTimeout(file.to_owned()))?;
             *state = ConnectionState::Missing;
             let made = ended.unwrap_or(Err(KubeconfigError::Invalid("the credential")));
             return made

@@ -28,7 +28,7 @@ pub(crate) enum SplitError {
 #[derive(Default)]
 pub(crate) struct ListSplitter {
     /// The list without its items.
-    dependencies: Vec<u8>,
+    outside_items: Vec<u8>,
     /// The bytes of the current, incomplete item.
     item: Vec<u8>,
     depth: usize,
@@ -51,7 +51,7 @@ impl ListSplitter {
                     b'"' => {
                         self.is_in_text = false;
                         self.is_items_key =
-                            self.depth == 1 && self.dependencies.get(self.text_start..) == Some(b"items".as_slice());
+                            self.depth == 1 && self.outside_items.get(self.text_start..) == Some(b"items".as_slice());
                     }
                     _ => {}
                 }
@@ -62,7 +62,7 @@ impl ListSplitter {
                 b'"' => {
                     self.keep(byte)?;
                     self.is_in_text = true;
-                    self.text_start = self.dependencies.len();
+                    self.text_start = self.outside_items.len();
                 }
                 b'{' | b'[' => {
                     self.keep(byte)?;
@@ -87,7 +87,7 @@ impl ListSplitter {
     }
 
     fn keep(&mut self, byte: u8) -> Result<(), SplitError> {
-        let kept = if self.is_in_items { &mut self.item } else { &mut self.dependencies };
+        let kept = if self.is_in_items { &mut self.item } else { &mut self.outside_items };
         if kept.len() >= OBJECT_BYTES_MAX {
             return Err(SplitError::TooLong);
         }
@@ -101,7 +101,7 @@ impl ListSplitter {
         struct Rest {
             metadata: ListMetadata,
         }
-        let rest: Rest = serde_json::from_slice(&self.dependencies)?;
+        let rest: Rest = serde_json::from_slice(&self.outside_items)?;
         Ok(rest.metadata)
     }
 }

@@ -256,12 +256,12 @@ async fn the_targets_are_those_of_prometheus() {
     let service_account = ServiceAccount { folder: home.path().to_owned(), ..ServiceAccount::default() };
     let api = MockApi::start(objects_in(&folder.join("objects"))).await;
     for (name, case) in cases("kubernetes") {
-        let refused = case["requests"].as_array().into_iter().flatten().filter(|request| request["status"] == 403);
+        let rejected = case["requests"].as_array().into_iter().flatten().filter(|request| request["status"] == 403);
         let resource = |request: &Value| {
             let path = request["request"].as_str().unwrap().split('?').next().unwrap();
             path.split_once("/v1/").unwrap().1.to_owned()
         };
-        let forbidden = refused.map(resource).collect();
+        let forbidden = rejected.map(resource).collect();
         api.change(|served| served.forbidden = forbidden);
         let dependencies = Dependencies { service_account: service_account.clone(), ..quick() };
         let discovery = start(&case["sd_config"], &api.url(), &dependencies);

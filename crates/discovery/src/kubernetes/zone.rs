@@ -25,7 +25,7 @@ enum Problem {
     #[error(transparent)]
     Api(#[from] KubernetesError),
     #[error("the answer of the API server is no list of nodes: {0}")]
-    Answer(#[from] serde_json::Error),
+    InvalidResponse(#[from] serde_json::Error),
     #[error("Kubernetes has no node {0:?}")]
     NoNode(String),
     #[error("the Kubernetes node {0:?} has no label {ZONE_LABEL}: set it, or give --cluster.zone")]
@@ -52,19 +52,19 @@ async fn zone_of(access: KubernetesAccess, node: &str, dependencies: &Dependenci
     let until = Instant::now() + dependencies.delays.zone_timeout;
     let mut is_logged = false;
     loop {
-        match ask(&api, node).await {
+        match fetch_zone(&api, node).await {
             Err(Problem::Api(error)) if Instant::now() < until => {
                 if !std::mem::replace(&mut is_logged, true) {
                     warn!(%error, "read the zone of this node failed, trying again");
                 }
                 tokio::time::sleep(dependencies.delays.kubernetes_retry_min).await;
             }
-            answered => return answered,
+            responded => return responded,
         }
     }
 }
 
-async fn ask(api: &KubernetesApi, node: &str) -> Result<String, Problem> {
+async fn fetch_zone(api: &KubernetesApi, node: &str) -> Result<String, Problem> {
     let selector = KubernetesSelector { label: String::new(), field: format!("metadata.name={node}") };
     let selection = ObjectSelection { kind: ResourceKind::Nodes, namespace: None, selector };
     let response = api.get(Verb::List, &selection, &[("resourceVersion", "0")]).await?;

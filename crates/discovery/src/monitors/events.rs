@@ -35,9 +35,9 @@ impl Monitors {
     /// Creates an event on each of these objects that has none with this reason yet. The caller must repeat this,
     /// because Kubernetes deletes events after an hour. All processes that reject an object create the same event, so
     /// that there is only one.
-    pub async fn create_events(&self, refused: &[MonitorRejection], now: TimestampMs) -> Result<(), EventError> {
+    pub async fn create_events(&self, rejected: &[MonitorRejection], now: TimestampMs) -> Result<(), EventError> {
         let mut result = Ok(());
-        for MonitorRejection { object, reason } in refused.iter().take(EVENTS_MAX) {
+        for MonitorRejection { object, reason } in rejected.iter().take(EVENTS_MAX) {
             let Some((kind_name, name)) = object.split_once(' ') else { continue };
             let Some((kind, _, watch)) = self.kinds.iter().find(|(_, name, _)| *name == kind_name) else { continue };
             let objects = watch.objects();

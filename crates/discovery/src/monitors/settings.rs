@@ -42,7 +42,7 @@ pub(super) struct Assets {
     pub(super) known: BTreeMap<Asset, Arc<Objects>>,
     /// Assets for which the API server has not responded yet, or has returned an error.
     pub(super) unread: BTreeSet<Asset>,
-    pub(super) asked: BTreeSet<Asset>,
+    pub(super) requested: BTreeSet<Asset>,
 }
 
 /// Fields that make rules for relabelling, or are settings of another name.
@@ -146,7 +146,7 @@ impl MonitorReader<'_> {
             return Ok(None);
         }
         let asset = Asset { kind, namespace: self.namespace.to_owned(), name: name.to_owned() };
-        self.assets.asked.insert(asset.clone());
+        self.assets.requested.insert(asset.clone());
         let objects = self.assets.known.get(&asset);
         let object = objects.and_then(|objects| objects.get(&key(self.namespace, name)));
         let found = object.and_then(|object| match &object.object.body {
@@ -243,7 +243,7 @@ mod tests {
         let fields = json!({"basicAuth": {"password": {"name": "access", "key": "p"}}});
         let text = reader.settings_of_job(&fields).unwrap_err().to_string();
         assert!(text.contains("Secret \"access\" in namespace \"shop\""), "{text}");
-        assert_eq!(assets.asked.len(), 1);
+        assert_eq!(assets.requested.len(), 1);
         let mut reader = MonitorReader { namespace: "shop", assets: &mut assets };
         assert_eq!(reader.settings_of_job(&json!({"bearerTokenSecret": {"key": ""}})), Ok(Map::new()));
     }

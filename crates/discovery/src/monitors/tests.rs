@@ -204,23 +204,23 @@ async fn objects_and_their_secrets_are_followed() {
 }
 
 #[tokio::test]
-async fn a_refused_object_gets_one_event_with_the_reason() {
+async fn a_rejected_object_gets_one_event_with_the_reason() {
     let metadata = json!({"name": "web", "namespace": "shop", "uid": "1"});
     let monitor = json!({"kind": "ServiceMonitor", "metadata": metadata, "spec": {}});
     let objects = BTreeMap::from([("servicemonitors".to_owned(), vec![monitor])]);
     let api = MockApi::start(Served { objects, ..Served::default() }).await;
     let monitors = start(&api, MonitorSelection::default());
     wait_for(&mut monitors.objects(), "the object", |known| known.len() == 1).await;
-    let refused = |reason: &str| {
-        let refusal =
+    let rejected = |reason: &str| {
+        let rejection =
             |name: &str| MonitorRejection { object: format!("ServiceMonitor shop/{name}"), reason: reason.to_owned() };
-        [refusal("deleted"), refusal("web")]
+        [rejection("deleted"), rejection("web")]
     };
     // Several processes reject the object.
     for _ in 0..2 {
-        monitors.create_events(&refused("makes no job: a"), TimestampMs(0)).await.unwrap();
+        monitors.create_events(&rejected("makes no job: a"), TimestampMs(0)).await.unwrap();
     }
-    monitors.create_events(&refused("makes no job: b"), TimestampMs(0)).await.unwrap();
+    monitors.create_events(&rejected("makes no job: b"), TimestampMs(0)).await.unwrap();
     api.change(|served| {
         let messages: Vec<&Value> = served.created.iter().map(|event| &event["message"]).collect();
         assert_eq!(messages, ["makes no job: a", "makes no job: b"]);
@@ -234,7 +234,7 @@ async fn a_refused_object_gets_one_event_with_the_reason() {
         assert_eq!(served.created[0]["involvedObject"], involved);
         served.forbidden.push("namespaces/shop/events".to_owned());
     });
-    let error = monitors.create_events(&refused("makes no job: c"), TimestampMs(0)).await.unwrap_err().to_string();
+    let error = monitors.create_events(&rejected("makes no job: c"), TimestampMs(0)).await.unwrap_err().to_string();
     assert!(error.contains("no right to create \"events\" in namespace \"shop\""), "{error}");
 }
 

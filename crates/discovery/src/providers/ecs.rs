@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use super::aws::{Aws, AwsService};
 use super::fields::{Index, Meta, find, text};
 use super::refresh::Result;
-use crate::ec2::answer::{Instance, Instances, Interfaces};
+use crate::ec2::response::{Instance, Instances, Interfaces};
 
 const ECS: AwsService = AwsService {
     name: "ecs",
@@ -74,7 +74,7 @@ struct Api<'a> {
 struct Related {
     services: Index,
     container_instances: Index,
-    machines: HashMap<String, Instance>,
+    ec2_instances: HashMap<String, Instance>,
     /// Public IP addresses by the ID of their network interface.
     public_ips: HashMap<String, String>,
 }
@@ -108,7 +108,7 @@ impl Api<'_> {
         Ok(Related {
             services: Index::new(services, "/serviceName"),
             container_instances: Index::new(hosts, "/containerInstanceArn"),
-            machines: machines.map(|machine| (machine.instance_id.clone(), machine)).collect(),
+            ec2_instances: machines.map(|machine| (machine.instance_id.clone(), machine)).collect(),
             public_ips: interfaces.map(|one| (one.network_interface_id, one.association.public_ip)).collect(),
         })
     }
@@ -145,7 +145,7 @@ impl Related {
     fn add_network<'a>(&'a self, meta: &mut Meta, task: &'a Value) -> &'a str {
         let id = text(&self.container_instances.get(text(&task["containerInstanceArn"]))["ec2InstanceId"]);
         meta.set("ec2_instance_id", id);
-        if let Some(machine) = self.machines.get(id) {
+        if let Some(machine) = self.ec2_instances.get(id) {
             meta.set("ec2_instance_type", &machine.instance_type);
             meta.set("ec2_instance_private_ip", &machine.private_ip_address);
             meta.set("ec2_instance_public_ip", &machine.public_ip_address);

@@ -33,7 +33,7 @@ pub(super) enum RefreshError {
 
 impl RefreshError {
     pub(super) fn status(&self) -> Option<u16> {
-        let RefreshError::Request(RestError::Response { fault: RestResponseError::Status { status, .. }, .. }) = self
+        let RefreshError::Request(RestError::Response { error: RestResponseError::Status { status, .. }, .. }) = self
         else {
             return None;
         };

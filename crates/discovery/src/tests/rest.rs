@@ -91,13 +91,13 @@ async fn all_pages_become_targets_with_the_labels_of_prometheus() {
 
 #[tokio::test]
 async fn a_failed_page_keeps_the_targets_and_is_a_problem_until_it_succeeds() {
-    let refusal = json!({"status": 403, "body": {"error": {"message": "no right"}}});
+    let rejection = json!({"status": 403, "body": {"error": {"message": "no right"}}});
     for (mechanism, part, fields, expected) in [
-        ("gce", "pageToken=3", refusal.clone(), r#"pageToken=***": HTTP status 403 Forbidden: "no right""#),
+        ("gce", "pageToken=3", rejection.clone(), r#"pageToken=***": HTTP status 403 Forbidden: "no right""#),
         ("gce", "pageToken=3", json!({"body": "{\"items\": ["}), "invalid JSON"),
         ("gce", "pageToken=3", json!({"body": {"error": "of a proxy"}}), "missing field `kind`"),
         ("azure", "networkInterfaces/off", json!({"body": {}}), "missing field `properties`"),
-        ("azure", "skiptoken", refusal, "no right"),
+        ("azure", "skiptoken", rejection, "no right"),
         ("azure", "skiptoken", json!({"body": {}}), "missing field `value`"),
         ("azure", "set/virtualMachines?", json!({"status": 503}), "503"),
         ("nomad", "service/web", json!({"status": 500, "body": "No cluster leader\n"}), r#""No cluster leader""#),

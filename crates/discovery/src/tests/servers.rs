@@ -134,7 +134,7 @@ async fn serve(
         if target.contains("index=") {
             return std::future::pending().await;
         }
-        let is_asked = |exchange: &Value| {
+        let is_requested = |exchange: &Value| {
             let recorded = exchange["request"].as_str().unwrap().split_once(' ').unwrap().1;
             let mut texts = exchange["contains"].as_array().into_iter().flatten();
             let mut of_head = exchange["head"].as_array().into_iter().flatten();
@@ -144,7 +144,7 @@ async fn serve(
         };
         let exchange = {
             let mut exchanges = exchanges.lock();
-            let Some(at) = exchanges.iter().position(is_asked) else { panic!("not recorded: {target} {body}") };
+            let Some(at) = exchanges.iter().position(is_requested) else { panic!("not recorded: {target} {body}") };
             if exchanges[at]["once"] == true { exchanges.remove(at) } else { exchanges[at].clone() }
         };
         let headers = exchange["headers"].as_object().into_iter().flatten();
@@ -154,9 +154,9 @@ async fn serve(
         let body = body.replace("{address}", host);
         let status = &exchange["status"];
         let length = body.len();
-        let answer = format!("HTTP/1.1 {status} X\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
+        let response = format!("HTTP/1.1 {status} X\r\n{headers}Content-Length: {length}\r\n\r\n{body}");
         // The client may have gone away.
-        drop(stream.write_all(answer.as_bytes()).await);
+        drop(stream.write_all(response.as_bytes()).await);
     }
 }
 
@@ -167,12 +167,12 @@ pub(super) struct Dns {
 }
 
 /// Replays recorded DNS exchanges. Each has its protocol and whole messages.
-pub(super) async fn play_dns(questions: &[Value]) -> Dns {
-    let question = |question: &Value| {
-        let answer = base64(question["answer"].as_str().unwrap());
-        (question["protocol"].as_str().unwrap().to_owned(), answer)
+pub(super) async fn play_dns(requests: &[Value]) -> Dns {
+    let request = |request: &Value| {
+        let response = base64(request["answer"].as_str().unwrap());
+        (request["protocol"].as_str().unwrap().to_owned(), response)
     };
-    let questions: Arc<Vec<(String, Vec<u8>)>> = Arc::new(questions.iter().map(question).collect());
+    let requests: Arc<Vec<(String, Vec<u8>)>> = Arc::new(requests.iter().map(request).collect());
     let localhost = IpAddr::V4(Ipv4Addr::LOCALHOST);
     // The same port for both.
     let (udp, tcp) = loop {
@@ -183,12 +183,12 @@ pub(super) async fn play_dns(questions: &[Value]) -> Dns {
     };
     let port = udp.local_addr().unwrap().port();
     let mut task = JoinSet::new();
-    let by_tcp = questions.clone();
+    let by_tcp = requests.clone();
     task.spawn(async move {
         let mut query = vec![0; 65536];
         loop {
             let (length, from) = udp.recv_from(&mut query).await.unwrap();
-            udp.send_to(&answer(&questions, "udp", &query[..length]), from).await.unwrap();
+            udp.send_to(&recorded_response(&requests, "udp", &query[..length]), from).await.unwrap();
         }
     });
     task.spawn(async move {
@@ -196,21 +196,23 @@ pub(super) async fn play_dns(questions: &[Value]) -> Dns {
             let (mut stream, _) = tcp.accept().await.unwrap();
             let mut query = vec![0; usize::from(stream.read_u16().await.unwrap())];
             stream.read_exact(&mut query).await.unwrap();
-            let answer = answer(&by_tcp, "tcp", &query);
-            stream.write_u16(u16::try_from(answer.len()).unwrap()).await.unwrap();
-            stream.write_all(&answer).await.unwrap();
+            let response = recorded_response(&by_tcp, "tcp", &query);
+            stream.write_u16(u16::try_from(response.len()).unwrap()).await.unwrap();
+            stream.write_all(&response).await.unwrap();
         }
     });
     Dns { port, _task: task }
 }
 
 /// The recorded response to the same query, with this query's ID.
-fn answer(questions: &[(String, Vec<u8>)], protocol: &str, query: &[u8]) -> Vec<u8> {
+fn recorded_response(requests: &[(String, Vec<u8>)], protocol: &str, query: &[u8]) -> Vec<u8> {
     let end = 12 + query[12..].iter().position(|byte| *byte == 0).unwrap() + 5;
-    let is_same = |answer: &[u8]| answer.get(12..end).is_some_and(|other| other.eq_ignore_ascii_case(&query[12..end]));
-    let recorded = questions.iter().find(|(by, answer)| by == protocol && is_same(answer));
-    let (_, answer) = recorded.unwrap_or_else(|| panic!("not recorded: {protocol} {}", String::from_utf8_lossy(query)));
-    [&query[..2], &answer[2..]].concat()
+    let is_same =
+        |response: &[u8]| response.get(12..end).is_some_and(|other| other.eq_ignore_ascii_case(&query[12..end]));
+    let recorded = requests.iter().find(|(by, response)| by == protocol && is_same(response));
+    let (_, response) =
+        recorded.unwrap_or_else(|| panic!("not recorded: {protocol} {}", String::from_utf8_lossy(query)));
+    [&query[..2], &response[2..]].concat()
 }
 
 fn base64(text: &str) -> Vec<u8> {

@@ -137,12 +137,12 @@ async fn serve(mut stream: TcpStream, served: Arc<Mutex<Served>>, mut version: w
         served.lock().requests.push(target.clone());
         let request = Request::parse(&target);
         if served.lock().token.is_some_and(|token| !head.contains(&format!("Bearer {token}\r"))) {
-            answer(&mut stream, "401 Unauthorized", &json!({})).await;
+            respond(&mut stream, "401 Unauthorized", &json!({})).await;
             continue;
         }
         if served.lock().forbidden.contains(&request.resource) {
             let status = json!({"kind": "Status", "code": 403, "reason": "Forbidden", "message": "nobody may"});
-            answer(&mut stream, "403 Forbidden", &status).await;
+            respond(&mut stream, "403 Forbidden", &status).await;
             continue;
         }
         if head.starts_with("POST ") {
@@ -156,7 +156,7 @@ async fn serve(mut stream: TcpStream, served: Arc<Mutex<Served>>, mut version: w
                 is_new
             };
             let status = if is_new { "201 Created" } else { "409 Conflict" };
-            answer(&mut stream, status, &json!({})).await;
+            respond(&mut stream, status, &json!({})).await;
             continue;
         }
         let Some(mut seen) = request.watch_from else {
@@ -165,7 +165,7 @@ async fn serve(mut stream: TcpStream, served: Arc<Mutex<Served>>, mut version: w
                 let version = served.events.len();
                 json!({"metadata": {"resourceVersion": version.to_string()}, "items": request.objects(&served, version)})
             };
-            answer(&mut stream, "200 OK", &list).await;
+            respond(&mut stream, "200 OK", &list).await;
             continue;
         };
         // A watch ends with its connection.
@@ -186,7 +186,7 @@ async fn serve(mut stream: TcpStream, served: Arc<Mutex<Served>>, mut version: w
     }
 }
 
-async fn answer(stream: &mut TcpStream, status: &str, body: &Value) {
+async fn respond(stream: &mut TcpStream, status: &str, body: &Value) {
     let body = body.to_string();
     let length = body.len();
     let head = format!("HTTP/1.1 {status}\r\nContent-Type: application/json\r\nContent-Length: {length}\r\n\r\n");
