@@ -103,23 +103,23 @@ impl AcrossTenants {
     fn texts(
         &self,
         query: LabelQuery,
-        ask: impl Fn(&dyn Queryable, LabelQuery) -> LabelFuture + Send + Sync + 'static,
+        request: impl Fn(&dyn Queryable, LabelQuery) -> LabelFuture + Send + Sync + 'static,
         shown: fn(&NamedTenant, Vec<String>) -> Vec<String>,
     ) -> LabelFuture {
         let store = self.store.clone();
         let of_tenant = move |tenant: NamedTenant| {
             let matcher_sets = tenant.stored_sets(&query.matcher_sets)?;
-            let answer = ask(&*store, LabelQuery { tenant: tenant.id.clone(), matcher_sets, ..query });
-            Some(async move { Ok::<_, SelectError>((tenant, answer.await?)) }.boxed())
+            let response = request(&*store, LabelQuery { tenant: tenant.id.clone(), matcher_sets, ..query });
+            Some(async move { Ok::<_, SelectError>((tenant, response.await?)) }.boxed())
         };
         let tenants = self.tenants.to_vec();
-        let mut answers = stream::iter(tenants.into_iter().filter_map(of_tenant)).buffered(ROUND_TENANTS).boxed();
+        let mut responses = stream::iter(tenants.into_iter().filter_map(of_tenant)).buffered(ROUND_TENANTS).boxed();
         async move {
             let mut values = BTreeSet::new();
             let mut warnings = BTreeSet::new();
-            while let Some((tenant, answer)) = answers.try_next().await? {
-                values.extend(shown(&tenant, answer.values));
-                warnings.extend(answer.warnings);
+            while let Some((tenant, response)) = responses.try_next().await? {
+                values.extend(shown(&tenant, response.values));
+                warnings.extend(response.warnings);
             }
             Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
         }

@@ -145,9 +145,9 @@ impl Collector for MemoryMetrics {
             let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        let refusals = ConstCounter::new(self.0.refusals());
+        let rejections = ConstCounter::new(self.0.refusals());
         let name = "narthex_querier_memory_refusals";
         let help = "Times that a query was refused more memory";
-        refusals.encode(encoder.encode_descriptor(name, help, None, refusals.metric_type())?)
+        rejections.encode(encoder.encode_descriptor(name, help, None, rejections.metric_type())?)
     }
 }

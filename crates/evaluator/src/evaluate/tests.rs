@@ -184,12 +184,12 @@ async fn equal_selectors_are_read_once_and_again_after_a_failed_join() {
 
 #[tokio::test]
 async fn a_query_holds_its_slot_while_it_computes_and_not_while_a_store_is_silent() {
-    let answer = Arc::new(tokio::sync::Notify::new());
-    let answered = Arc::clone(&answer);
+    let response = Arc::new(tokio::sync::Notify::new());
+    let responded = Arc::clone(&response);
     let store = FakeStore(move || {
-        let answered = Arc::clone(&answered);
+        let responded = Arc::clone(&responded);
         let late = async move {
-            answered.notified().await;
+            responded.notified().await;
             Ok(batch(0, SAMPLES, || ()))
         };
         stream::once(late).boxed().into()
@@ -209,7 +209,7 @@ async fn a_query_holds_its_slot_while_it_computes_and_not_while_a_store_is_silen
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     let mut busy = Box::pin(pool.run(move || released.blocking_recv()));
     assert!(futures::FutureExt::now_or_never(&mut busy).is_none());
-    answer.notify_one();
+    response.notify_one();
     assert!(!evaluate("1", Duration::from_millis(500)).await.unwrap(), "the first one has its slot again");
     drop(release);
     assert!(waiting.await.unwrap());
@@ -243,14 +243,14 @@ async fn a_usual_panel_needs_no_thread_of_the_pool() {
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     let mut busy = Box::pin(pool.run(move || released.blocking_recv()));
     assert!(futures::FutureExt::now_or_never(&mut busy).is_none());
-    for (text, timeout, is_answered) in
+    for (text, timeout, is_responded) in
         [("sum(rate(x[1m]))", TIMEOUT, true), ("sum(mad_over_time(x[1m]))", Duration::from_millis(100), false)]
     {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = QueryParams::range(TimestampMs(0), TimestampMs(240_000), DurationMs::secs(1));
         assert_eq!(
             evaluator.evaluate(&TenantId::anonymous(), &expr, params, timeout).await.is_ok(),
-            is_answered,
+            is_responded,
             "{text}"
         );
     }

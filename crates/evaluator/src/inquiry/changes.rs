@@ -1,6 +1,6 @@
 //! What has changed in a range, compared with the time before it. Each metric costs one range query.
 
-mod judge;
+mod scoring;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -148,7 +148,7 @@ impl Inquiry {
             }
             let matchers = query.matchers.iter().filter(|matcher| matcher.name() != METRIC_NAME).cloned().collect();
             let measure = Measure::of(metric, &metrics, &query.metadata);
-            wanted.push(self.judge_metric(Curves { metric: metric.clone(), measure, matchers, steps }));
+            wanted.push(self.assess_metric(Curves { metric: metric.clone(), measure, matchers, steps }));
         }
         if !left_out.is_empty() {
             let text = format!("only {SERIES_MAX} series are compared; left out are {}", left_out.join(", "));
@@ -157,12 +157,12 @@ impl Inquiry {
         let mut has_baseline = false;
         let mut rows = Vec::new();
         let mut outcomes = stream::iter(wanted).buffer_unordered(CONCURRENT_QUERIES_MAX);
-        while let Some(judged) = outcomes.try_next().await? {
-            rows.extend(judged.change);
-            has_baseline |= judged.has_baseline;
-            changes.add_missing(judged.missing);
+        while let Some(checked) = outcomes.try_next().await? {
+            rows.extend(checked.change);
+            has_baseline |= checked.has_baseline;
+            changes.add_missing(checked.missing);
             if changes.warnings.len() < WARNINGS_MAX {
-                changes.warnings.extend(judged.failure);
+                changes.warnings.extend(checked.failure);
             }
         }
         if !has_baseline {
@@ -171,7 +171,7 @@ impl Inquiry {
                     .to_owned(),
             );
         }
-        changes.rows = self.compute(move || judge::rank(rows)).await?;
+        changes.rows = self.compute(move || scoring::rank(rows)).await?;
         Ok(changes)
     }
 
@@ -237,19 +237,19 @@ impl Inquiry {
     }
 
     /// Scores a metric, and again as a native histogram if it is one. Only the samples show that.
-    async fn judge_metric(&self, curves: Curves) -> Result<MetricAssessment, EvaluateError> {
-        let judged = self.judge_curves(curves.clone()).await?;
-        if !judged.has_histograms {
-            return Ok(judged);
+    async fn assess_metric(&self, curves: Curves) -> Result<MetricAssessment, EvaluateError> {
+        let checked = self.assess_curves(curves.clone()).await?;
+        if !checked.has_histograms {
+            return Ok(checked);
         }
-        let mut of_rate = self.judge_curves(Curves { measure: Measure::NativeRate, ..curves.clone() }).await?;
-        let of_mean = self.judge_curves(Curves { measure: Measure::NativeMean, ..curves }).await?;
+        let mut of_rate = self.assess_curves(Curves { measure: Measure::NativeRate, ..curves.clone() }).await?;
+        let of_mean = self.assess_curves(Curves { measure: Measure::NativeMean, ..curves }).await?;
         of_rate.missing.extend(of_mean.missing);
         let changes = of_rate.change.into_iter().chain(of_mean.change);
         Ok(MetricAssessment { change: changes.max_by(|a, b| a.score.total_cmp(&b.score)), ..of_rate })
     }
 
-    async fn judge_curves(&self, curves: Curves) -> Result<MetricAssessment, EvaluateError> {
+    async fn assess_curves(&self, curves: Curves) -> Result<MetricAssessment, EvaluateError> {
         let steps = curves.steps;
         let times = QueryParams::range(steps.first, steps.time(steps.count - 1), steps.step);
         let outcome = match self.query(&curves.expr(&curves.matchers), times).await {
@@ -264,7 +264,7 @@ impl Inquiry {
             // The whole outcome moves here, with its reservation.
             let outcome = outcome;
             let Value::Matrix(series) = &outcome.result.value else { unreachable!("a range query returns a matrix") };
-            MetricAssessment { missing: outcome.missing.clone(), ..judge::judge(&curves, series) }
+            MetricAssessment { missing: outcome.missing.clone(), ..scoring::assess(&curves, series) }
         })
         .await
     }

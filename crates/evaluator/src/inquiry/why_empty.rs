@@ -53,7 +53,7 @@ enum Verdict {
     Well,
     /// Series are missing. That is no problem in an alternative of `or`, or in a rule that may be empty.
     Absent,
-    Fault,
+    Defect,
     Unknown,
 }
 
@@ -94,7 +94,7 @@ impl Inquiry {
         let whole = Pos { start: 0, end: query.text.len() };
         let mut findings = search.whole().await.unwrap_or_else(|obstacle| vec![obstacle.at(whole)]);
         let rank = |finding: &Finding| match finding.verdict {
-            Verdict::Fault | Verdict::Absent => 2,
+            Verdict::Defect | Verdict::Absent => 2,
             Verdict::Unknown => 1,
             Verdict::Well => 0,
         };
@@ -222,7 +222,7 @@ impl Search<'_> {
             }
             Sum | Avg if operand.histogram_count() > 0 && !operand.has_only_histograms() => {
                 let text = format!("{op} cannot combine floats with histograms, and its operand has both.");
-                Ok(vec![Finding::new("wrongType", Verdict::Fault, part, text)])
+                Ok(vec![Finding::new("wrongType", Verdict::Defect, part, text)])
             }
             _ => Err(Obstacle::unexplained()),
         }
@@ -261,7 +261,7 @@ impl Search<'_> {
             true => format!("{name} needs native histograms or the label le, and its operand has neither."),
             false => format!("{name} needs native histograms, and its operand has only floats."),
         };
-        let mut finding = Finding::new("wrongType", Verdict::Fault, part, text);
+        let mut finding = Finding::new("wrongType", Verdict::Defect, part, text);
         if let Some(corrected) = keeping_buckets(part).filter(|_| takes_buckets) {
             finding.fixes.extend(self.replacing("Keep the label le".to_owned(), part, &corrected, at).await);
         }
@@ -397,12 +397,12 @@ fn literal(duration: &DurationExpr) -> Result<DurationMs, Obstacle> {
 
 fn needs_floats(part: &Expr, name: &str) -> Finding {
     let text = format!("{name} needs floats, and its operand has only native histograms.");
-    Finding::new("wrongType", Verdict::Fault, part, text)
+    Finding::new("wrongType", Verdict::Defect, part, text)
 }
 
 fn too_few_steps(subquery: &Expr, range: DurationMs, step: DurationMs) -> Finding {
     let text = format!("The steps of the subquery are {step} apart, so its window of {range} holds too few.");
-    Finding::new("tooFewSamples", Verdict::Fault, subquery, text)
+    Finding::new("tooFewSamples", Verdict::Defect, subquery, text)
 }
 
 /// The call with `le` added to the clause `by` of its operand.

@@ -242,7 +242,7 @@ impl CacheRun<'_> {
             Err(EvaluateError::Query(QueryError::TypesVary)) => return self.never_cached().await,
             outcome => outcome?,
         };
-        if !self.judge(&evaluated) {
+        if !self.assess_cacheability(&evaluated) {
             return Ok(Evaluated::without_reuse(evaluated, reason));
         }
         Ok(Evaluated::without_reuse(self.store(evaluated, &reads, revision, LimitUsage::default()).await?, reason))
@@ -269,7 +269,7 @@ impl CacheRun<'_> {
     async fn uncached(&self, reason: Reuse) -> Outcome {
         let evaluated = self.run(self.params.clone()).await?;
         if reason != Reuse::NotStepLocal {
-            self.judge(&evaluated);
+            self.assess_cacheability(&evaluated);
         }
         Ok(Evaluated::without_reuse(evaluated, reason))
     }
@@ -364,7 +364,7 @@ impl CacheRun<'_> {
     }
 
     /// Notes whether the query is worth caching next time. Returns whether this result of all steps can be stored.
-    fn judge(&self, evaluated: &QueryOutcome) -> bool {
+    fn assess_cacheability(&self, evaluated: &QueryOutcome) -> bool {
         if !evaluated.missing.is_empty() {
             return false;
         }

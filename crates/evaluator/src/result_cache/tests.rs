@@ -130,7 +130,7 @@ impl Dashboard {
     }
 
     /// Queries the cache for the 41 steps that end at `minute`.
-    async fn ask(&self, text: &str, minute: i64) -> (String, Option<Reuse>) {
+    async fn query(&self, text: &str, minute: i64) -> (String, Option<Reuse>) {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = self.params(text, minute);
         let query =
@@ -142,7 +142,7 @@ impl Dashboard {
 
     /// Compares the result with an uncached one. Returns `None` for an error.
     async fn refresh(&self, text: &str, minute: i64) -> Option<Reuse> {
-        let (found, reuse) = self.ask(text, minute).await;
+        let (found, reuse) = self.query(text, minute).await;
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = self.params(text, minute);
         let plain = self.evaluator.evaluate(&TenantId::anonymous(), &expr, params, Duration::from_secs(600)).await;
@@ -238,10 +238,10 @@ async fn a_query_without_new_or_changed_steps_selects_no_series() {
     let mut dashboard = Dashboard::new(ALL_QUERIES);
     dashboard.write("x", 0..100);
     for text in ["sum(x)", "rate(x[5m])"] {
-        let (first, _) = dashboard.ask(text, 99).await;
+        let (first, _) = dashboard.query(text, 99).await;
         dashboard.write("x", 100..102);
         dashboard.store.0.lock().selections = 0;
-        assert_eq!(dashboard.ask(text, 99).await, (first, Some(Reuse::Steps(41))));
+        assert_eq!(dashboard.query(text, 99).await, (first, Some(Reuse::Steps(41))));
         assert_eq!(dashboard.store.0.lock().selections, 0);
     }
     dashboard.store.0.lock().append("x", 99 * MINUTE, 0.5);
@@ -255,7 +255,7 @@ async fn a_part_of_a_cached_range_has_no_infos_of_other_steps() {
     let dashboard = Dashboard::new(ALL_QUERIES);
     dashboard.write("x", 58..62);
     let text = "rate(x[2m])";
-    assert!(dashboard.ask(text, 100).await.0.contains("PromQL"));
+    assert!(dashboard.query(text, 100).await.0.contains("PromQL"));
     let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
     let params = QueryParams { start: TimestampMs(65 * MINUTE), ..dashboard.params(text, 100) };
     let query = CacheQuery { tenant: &TenantId::anonymous(), expr: &expr, params, timeout: Duration::from_secs(600) };
@@ -268,7 +268,7 @@ async fn a_sample_that_arrives_during_the_read_is_in_the_next_answer() {
     let dashboard = Dashboard::new(ALL_QUERIES);
     dashboard.write("x", 0..100);
     dashboard.store.0.lock().racing = Some(("x", 90 * MINUTE));
-    dashboard.ask("x", 100).await;
+    dashboard.query("x", 100).await;
     assert_eq!(dashboard.refresh("x", 100).await, Some(Reuse::Steps(30)));
 }
 
@@ -311,7 +311,7 @@ async fn infos_come_and_go_with_their_steps() {
         let mut annotated = 0;
         for minute in (95..165).step_by(3) {
             dashboard.refresh(text, minute).await;
-            annotated += usize::from(dashboard.ask(text, minute).await.0.contains("PromQL"));
+            annotated += usize::from(dashboard.query(text, minute).await.0.contains("PromQL"));
         }
         assert!(annotated > 10, "{text}");
     }
@@ -385,9 +385,9 @@ async fn the_cache_stays_within_its_size() {
     let dashboard = Dashboard::new(Options { bytes_max: 16_000, ..ALL_QUERIES });
     (0..9).for_each(|n| dashboard.write(&format!("x{{a='{n}'}}"), 0..100));
     for n in 0..40 {
-        dashboard.ask(&format!("sum(x) + {n}"), 100).await;
+        dashboard.query(&format!("sum(x) + {n}"), 100).await;
     }
-    dashboard.ask("x", 100).await;
+    dashboard.query("x", 100).await;
     assert_eq!(dashboard.refresh("x", 100).await, Some(Reuse::TooLarge));
     let mut registry = Registry::default();
     let mut page = String::new();

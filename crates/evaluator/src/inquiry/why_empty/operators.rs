@@ -131,7 +131,7 @@ impl Search<'_> {
             Pairing::Pairs { nearest: None, .. } if !matches!(op, BinaryOp::Eql | BinaryOp::Neq) => {
                 let text =
                     format!("The operator {op} cannot combine these series, because of their native histograms.");
-                Finding::new("wrongType", Verdict::Fault, part, text)
+                Finding::new("wrongType", Verdict::Defect, part, text)
             }
             Pairing::Pairs { .. } => return Err(Obstacle::unexplained()),
             Pairing::NoPairs { .. } => self.broken_join(part, binary, at).await?.unwrap_or_else(|| {
@@ -176,7 +176,7 @@ impl Search<'_> {
         // The right side of `and` often lists some series, and may be without the wanted ones.
         let has_both = |label: &String| left.get(label).is_some() && right.get(label).is_some();
         let is_absence = binary.op == BinaryOp::And && differing.iter().all(has_both);
-        let verdict = if is_absence { self.absent() } else { Verdict::Fault };
+        let verdict = if is_absence { self.absent() } else { Verdict::Defect };
         let mut finding = Finding::new("noPartner", verdict, part, text);
         if verdict != Verdict::Well {
             let candidates = corrected_matchings(binary, &left, &differing);

@@ -219,7 +219,7 @@ impl Search<'_> {
                 label = format!("Use last_over_time with [{enough}]");
             }
             let fixes = Vec::from_iter(self.replacing(label, part, &corrected, at).await);
-            return Finding { fixes, ..Finding::new("tooFewSamples", Verdict::Fault, part, text) };
+            return Finding { fixes, ..Finding::new("tooFewSamples", Verdict::Defect, part, text) };
         }
         if used.range.is_some() && age < window && newest.interval.is_none_or(|interval| is_live(&interval)) {
             let text = format!("{name} has only one sample in the last {window} so far, and two are needed.");
@@ -227,7 +227,7 @@ impl Search<'_> {
         }
         if used.end > self.query.at && self.query.at - newest.at < window {
             let text = format!("{name} is read {} ahead, where it has no samples yet.", used.end - self.query.at);
-            return Finding::new("tooFewSamples", Verdict::Fault, part, text);
+            return Finding::new("tooFewSamples", Verdict::Defect, part, text);
         }
         let text = format!(
             "{name} has ended. Its newest sample is from {}, {} earlier.{}",
@@ -269,7 +269,7 @@ impl Search<'_> {
             && found.histogram_count() > 0
         {
             let text = format!("There is no metric {metric}, because {family} is a native histogram.");
-            return Finding::new("wrongType", Verdict::Fault, used.part, text);
+            return Finding::new("wrongType", Verdict::Defect, used.part, text);
         }
         let names = self.similar_metrics(used).await;
         let time = if used.end == used.at { "this time".to_owned() } else { date::format(used.end) };
@@ -386,15 +386,15 @@ impl Search<'_> {
             limit: None,
         };
         let store = self.inquiry.evaluator.store();
-        let answer = match label {
+        let response = match label {
             Some(label) => store.label_values(label, query),
             None => store.label_names(query),
         };
-        let answer = tokio::time::timeout_at(self.inquiry.deadline, answer).await;
-        let answer = answer.map_err(|_| Obstacle("the search timed out".to_owned()))?;
-        let answer = answer.map_err(|error| Obstacle(error.to_string()))?;
-        Obstacle::check_missing(&answer.warnings)?;
-        Ok(answer.values)
+        let response = tokio::time::timeout_at(self.inquiry.deadline, response).await;
+        let response = response.map_err(|_| Obstacle("the search timed out".to_owned()))?;
+        let response = response.map_err(|error| Obstacle(error.to_string()))?;
+        Obstacle::check_missing(&response.warnings)?;
+        Ok(response.values)
     }
 
     async fn similar(&self, word: &str, names: Vec<String>) -> Vec<String> {

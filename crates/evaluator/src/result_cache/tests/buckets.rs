@@ -35,7 +35,7 @@ async fn other_quantiles_of_the_same_buckets_read_no_series() {
         ] {
             let text = text.replace('B', buckets);
             dashboard.store.0.lock().selections = 0;
-            assert_eq!(dashboard.ask(&text, 100).await.1, Some(Reuse::Steps(41)), "{text}");
+            assert_eq!(dashboard.query(&text, 100).await.1, Some(Reuse::Steps(41)), "{text}");
             assert_eq!(dashboard.store.0.lock().selections, 0, "{text}");
             dashboard.refresh(&text, 100).await;
         }
@@ -46,7 +46,7 @@ async fn other_quantiles_of_the_same_buckets_read_no_series() {
 async fn a_refresh_reuses_steps_although_buckets_are_not_monotonic() {
     let dashboard = with_buckets(ALL_QUERIES);
     let text = "histogram_quantile(0.5, sum by (le) (x_bucket))";
-    assert!(dashboard.ask(text, 100).await.0.contains("monotonicity"));
+    assert!(dashboard.query(text, 100).await.0.contains("monotonicity"));
     for minute in 101..140 {
         assert_eq!(dashboard.refresh(text, minute).await, Some(Reuse::Steps(39)));
     }
@@ -105,7 +105,7 @@ async fn a_quantile_that_fits_its_limit_in_slices_succeeds_although_its_buckets_
             state.append(&format!("x_bucket{{le='{le}',pod='{pod}'}}"), pod * 45_000, 1.0);
         }
     }
-    let ask = async |text: &str| {
+    let request = async |text: &str| {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = QueryParams { start: TimestampMs(0), step: DurationMs::secs(1), ..dashboard.params(text, 80) };
         let query =
@@ -113,9 +113,9 @@ async fn a_quantile_that_fits_its_limit_in_slices_succeeds_although_its_buckets_
         dashboard.cache.evaluate(&dashboard.evaluator, query).await.map(|(_, reuse)| reuse).ok()
     };
     for expected in [Reuse::NotStored, Reuse::Steps(4801)] {
-        assert_eq!(ask("histogram_quantile(0.9, sum by (le, pod) (x_bucket))").await, Some(expected));
+        assert_eq!(request("histogram_quantile(0.9, sum by (le, pod) (x_bucket))").await, Some(expected));
     }
-    assert_eq!(ask("sum by (le, pod) (x_bucket)").await, None);
+    assert_eq!(request("sum by (le, pod) (x_bucket)").await, None);
 }
 
 #[tokio::test]
@@ -124,9 +124,9 @@ async fn simultaneous_quantiles_wait_for_one_evaluation_and_see_what_arrived_mea
     for racing in [None, Some(("y{le='1',pod='b'}", 95 * MINUTE))] {
         let dashboard = with_buckets(ALL_QUERIES);
         dashboard.store.0.lock().racing = racing;
-        let answers = futures::future::join_all(texts.iter().map(|text| dashboard.ask(text, 100))).await;
-        let misses = answers.iter().filter(|(_, reuse)| *reuse == Some(Reuse::NotStored)).count();
-        let with_late_sample = answers.iter().filter(|(answer, _)| answer.contains("monotonicity")).count();
+        let responses = futures::future::join_all(texts.iter().map(|text| dashboard.query(text, 100))).await;
+        let misses = responses.iter().filter(|(_, reuse)| *reuse == Some(Reuse::NotStored)).count();
+        let with_late_sample = responses.iter().filter(|(response, _)| response.contains("monotonicity")).count();
         assert_eq!((misses, with_late_sample), (1, if racing.is_some() { 2 } else { 0 }));
         assert!(racing.is_some() || dashboard.store.0.lock().selections == 1);
     }

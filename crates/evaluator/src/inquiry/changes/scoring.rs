@@ -34,7 +34,7 @@ struct Excess {
     step: usize,
 }
 
-pub(super) fn judge(curves: &Curves, series: &[RangeSeries]) -> MetricAssessment {
+pub(super) fn assess(curves: &Curves, series: &[RangeSeries]) -> MetricAssessment {
     let steps = curves.steps;
     let all: Vec<Curve> = series.iter().map(|series| Curve::of(series, steps)).collect();
     let lives: Vec<Curve> = series.iter().map(|series| Curve::of_life(series, steps)).collect();
@@ -252,7 +252,7 @@ fn of_presence(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
             || counts[oldest..steps.baseline].windows(2).any(|pair| pair[0] != pair[1]);
     let before = counts[steps.baseline - 1];
     let share = |changed: usize| 0.6 + (PRESENCE_SCORE_MAX - 0.6) * (changed as f64 / before.max(1.0)).min(1.0);
-    let (is_more, judged) = if has_churn {
+    let (is_more, checked) = if has_churn {
         let found = excess(&counts, steps, |median| 0.1 * median + 1.0)?;
         (found.after > found.before, Excess { score: found.score.min(PRESENCE_SCORE_MAX), ..found })
     } else if began.len() >= ended.len() {
@@ -270,7 +270,7 @@ fn of_presence(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
     let mut text = format!("{} series of {metric} {}.", changed.len(), kind.as_str());
     let mut matchers = curves.matchers.clone();
     let mut counted = Curve { labels: Labels::empty(), values: counts };
-    let mut after = judged.after;
+    let mut after = checked.after;
     if !has_churn
         && began.len() == ended.len()
         && let Some((label, old)) = ended.iter().find_map(|(old, _)| Some((replaced_label(metric, old, example)?, old)))
@@ -287,10 +287,10 @@ fn of_presence(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
         metric: metric.clone(),
         kind,
         of: "count",
-        score: judged.score,
-        before: judged.before,
+        score: checked.score,
+        before: checked.before,
         after,
-        at: steps.time(judged.step),
+        at: steps.time(checked.step),
         text,
         labels: example.labels.clone(),
         series: changed.len(),
