@@ -271,7 +271,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
 
     /// Calls `each` once for each series of the last scrape that has no staleness marker yet.
     pub fn for_each_live(&self, mut each: impl FnMut(&T)) {
-        self.tell_vanished(|value, _| each(value));
+        self.report_vanished(|value, _| each(value));
     }
 
     /// The value of each remembered series line. After a good scrape, these are the different lines of its body.
@@ -293,7 +293,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
     pub fn finish_with_text(&mut self, outcome: Outcome, vanished: impl FnMut(&T, &[u8])) {
         let good = outcome == Outcome::Good;
         if self.still_live_count < self.live_count {
-            self.tell_vanished(vanished);
+            self.report_vanished(vanished);
         }
         let flush = good || self.len() > self.good_count * 2 + FAILED_SLOTS_EXTRA;
         if flush && self.seen_count < self.len() {
@@ -439,7 +439,7 @@ impl<T: Hash + Eq> ScrapeCache<T> {
     }
 
     #[cold]
-    fn tell_vanished(&self, mut vanished: impl FnMut(&T, &[u8])) {
+    fn report_vanished(&self, mut vanished: impl FnMut(&T, &[u8])) {
         let series = || {
             self.slots.iter().filter_map(|slot| match &slot.kind {
                 Kind::Series(value) => Some((slot, value)),

@@ -365,11 +365,11 @@ fn exemplar<'a>(p: &mut Parser<'a>) -> Result<ExemplarText<'a>> {
 /// Parses seconds as a float. The current token is the timestamp.
 fn timestamp_value(p: &Parser<'_>, not_finite: fn(NotFinite) -> ParseErrorKind) -> Result<TimestampMs> {
     let seconds = p.float(&p.cursor.text()[1..])?;
-    let refused = match seconds {
+    let rejected = match seconds {
         s if s.is_nan() => NotFinite::Nan,
         f64::INFINITY => NotFinite::Plus,
         f64::NEG_INFINITY => NotFinite::Minus,
         s => return Ok(TimestampMs(go_int(s * 1000.0))),
     };
-    Err(Box::new(not_finite(refused)))
+    Err(Box::new(not_finite(rejected)))
 }
