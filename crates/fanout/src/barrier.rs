@@ -60,7 +60,7 @@ pub(crate) fn send_behind<Q: FanoutRequest>(
         let by_group = &mut scope.barriers.lock().by_group;
         let known =
             by_group.remove(&entry.id()).filter(|known| known.replica == *replica && serves(known, &entry, range));
-        let barrier = known.unwrap_or_else(|| ask(replica, member.clone(), entry.clone()));
+        let barrier = known.unwrap_or_else(|| request_barrier(replica, member.clone(), entry.clone()));
         by_group.entry(entry.id()).or_insert(barrier).vouched.clone()
     };
     async move {
@@ -76,12 +76,12 @@ pub(crate) fn send_behind<Q: FanoutRequest>(
     .boxed()
 }
 
-fn ask(replica: &ReplicaId, member: Arc<dyn Member>, entry: GroupEntry) -> Barrier {
+fn request_barrier(replica: &ReplicaId, member: Arc<dyn Member>, entry: GroupEntry) -> Barrier {
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-    let asked_at = entry.clone();
+    let requested_at = entry.clone();
     let vouched = async move {
         let request = ChangesRequest { tenant: TenantId::anonymous(), range, since: Vec::new() };
-        let changes = member.changes(asked_at, request).await.ok()??;
+        let changes = member.changes(requested_at, request).await.ok()??;
         matches!(changes.reply, ReadReply::Held { .. }).then_some(changes.vouched)
     };
     Barrier { replica: replica.clone(), entry, range, asked: Instant::now(), vouched: vouched.boxed().shared() }

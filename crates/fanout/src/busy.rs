@@ -22,7 +22,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct GroupWaits {
     count: usize,
     /// Start of the first read since the group last responded with a quorum.
-    unanswered_since: Option<Instant>,
+    pending_since: Option<Instant>,
 }
 
 /// One pending read. Cancelled reads do not mark the group as hung, unless it is hung already.
@@ -35,7 +35,7 @@ pub(crate) struct QuorumWait<'a> {
 
 impl GroupWaits {
     fn is_hung(&self) -> bool {
-        self.unanswered_since.is_some_and(|since| since.elapsed() >= HUNG_AFTER)
+        self.pending_since.is_some_and(|since| since.elapsed() >= HUNG_AFTER)
     }
 }
 
@@ -51,7 +51,7 @@ impl Drop for QuorumWait<'_> {
         let waits = by_group.get_mut(&self.group).expect("the wait has begun");
         waits.count -= 1;
         if self.has_quorum.unwrap_or_else(|| waits.count == 0 && !waits.is_hung()) {
-            waits.unanswered_since = None;
+            waits.pending_since = None;
         }
     }
 }
@@ -61,7 +61,7 @@ impl FanoutState {
         let mut by_group = self.group_waits.lock();
         let waits = by_group.entry(group).or_default();
         waits.count += 1;
-        waits.unanswered_since.get_or_insert(began);
+        waits.pending_since.get_or_insert(began);
         QuorumWait { shared: self, group, has_quorum: None }
     }
 

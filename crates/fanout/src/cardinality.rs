@@ -55,10 +55,10 @@ impl Cluster {
             }
         }
         let mut found = Vec::new();
-        let mut answers = stream::iter(requests).buffered(CONCURRENT_GROUPS_MAX);
-        while let Some((group, answer)) = answers.next().await {
-            match answer {
-                Some(answer) => found.push((group, answer)),
+        let mut responses = stream::iter(requests).buffered(CONCURRENT_GROUPS_MAX);
+        while let Some((group, response)) = responses.next().await {
+            match response {
+                Some(response) => found.push((group, response)),
                 None => warnings.push(format!("group {group}: its series are not counted: no replica answered")),
             }
         }
@@ -72,7 +72,7 @@ impl Cluster {
             let Some(member) = shared.reachable_member(&replica) else { continue };
             // Cancel-safe because counting changes nothing.
             match tokio::time::timeout(REPLICA_TIMEOUT, call(&*member)).await {
-                Ok(Ok(answer)) => return Some(answer),
+                Ok(Ok(response)) => return Some(response),
                 Ok(Err(_)) | Err(_) => shared.mark_unresponsive(&replica),
             }
         }

@@ -187,7 +187,7 @@ impl Cluster {
             let mut warnings: BTreeSet<String> = gathered.missing.iter().map(ToString::to_string).collect();
             warnings.extend(gathered.foreign.iter().map(ToString::to_string));
             let values: BTreeSet<String> = gathered.parts().flatten().collect();
-            shared.metrics.answered(!warnings.is_empty());
+            shared.metrics.record_response(!warnings.is_empty());
             Ok(LabelQueryResult { values: values.into_iter().collect(), warnings: warnings.into_iter().collect() })
         }
         .boxed()

@@ -84,10 +84,10 @@ impl FanoutRequest for Survey {
         entry: GroupEntry,
         _: ReplicaCall,
     ) -> RpcFuture<(ReplicaReplies, HeadReply)> {
-        let answer = member.partitions(entry, self.tenant.clone(), self.range);
+        let response = member.partitions(entry, self.tenant.clone(), self.range);
         let is_unknown = self.is_unknown.clone();
         async move {
-            let Some((reply, partitions)) = answer.await? else {
+            let Some((reply, partitions)) = response.await? else {
                 is_unknown.notify_one();
                 return std::future::pending().await;
             };
@@ -132,7 +132,7 @@ fn tasks_of(shared: &Arc<FanoutState>, request: &SelectRequest, gathered: Respon
         missing.mark_outage();
     }
     gathered.foreign.iter().for_each(|blocks| missing.add_permanent(blocks.to_string()));
-    shared.metrics.answered(!missing.to_vec().is_empty());
+    shared.metrics.record_response(!missing.to_vec().is_empty());
     let mut heads: BTreeMap<GroupId, (PartitionSet, DroppedRanges)> = BTreeMap::new();
     for (group, _, held) in &gathered.members {
         let Some((reply, partitions)) = held else { continue };

@@ -32,9 +32,9 @@ impl Cluster {
     /// Exemplars of series that match one of the sets of matchers: the union of all replicas that respond, at most
     /// 100,000.
     pub async fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> Vec<ExemplarSeries> {
-        let answers = self.query_all(&tenant, |member| member.exemplars(tenant.clone(), range, sets.clone())).await;
+        let responses = self.query_all(&tenant, |member| member.exemplars(tenant.clone(), range, sets.clone())).await;
         let mut by_series: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
-        for series in answers.into_iter().flatten() {
+        for series in responses.into_iter().flatten() {
             by_series.entry(series.labels).or_default().extend(series.exemplars);
         }
         let mut left = EXEMPLARS_MAX;
@@ -49,9 +49,9 @@ impl Cluster {
 
     /// Metadata of metric families by name, each from one of the replicas that respond.
     pub async fn metadata(&self, tenant: TenantId) -> BTreeMap<String, Metadata> {
-        let answers = self.query_all(&tenant, |member| member.metadata(tenant.clone())).await;
+        let responses = self.query_all(&tenant, |member| member.metadata(tenant.clone())).await;
         let mut all = BTreeMap::new();
-        for (family, metadata) in answers.into_iter().flatten() {
+        for (family, metadata) in responses.into_iter().flatten() {
             if all.len() < FAMILIES_MAX {
                 all.entry(family).or_insert(metadata);
             }
@@ -73,9 +73,9 @@ impl Cluster {
         for group in &groups {
             for (rank, replica) in live_members(group).into_iter().enumerate() {
                 let Some(member) = shared.reachable_member(&replica) else { continue };
-                let answer = call(&*member);
+                let response = call(&*member);
                 let place = (group.id(), rank);
-                calls.push(async move { (place, answer.await) });
+                calls.push(async move { (place, response.await) });
             }
         }
         let mut found: BTreeMap<(GroupId, usize), T> = BTreeMap::new();
@@ -85,7 +85,7 @@ impl Cluster {
             let each = groups.iter().all(|group| found.keys().any(|(of, _)| *of == group.id()));
             let until = if each { begun + shared.timing.hedge_after } else { end };
             match tokio::time::timeout_at(until, calls.next()).await {
-                Ok(Some((place, Ok(answer)))) => drop(found.insert(place, answer)),
+                Ok(Some((place, Ok(response)))) => drop(found.insert(place, response)),
                 Ok(Some((_, Err(_)))) => {}
                 Ok(None) | Err(_) => return found.into_values().collect(),
             }

@@ -93,10 +93,10 @@ impl FanoutRequest for Probe {
         entry: GroupEntry,
         call: ReplicaCall,
     ) -> RpcFuture<(ReplicaReplies, SeriesStream)> {
-        let answer = self.select.send_to_member(member, entry, call);
+        let response = self.select.send_to_member(member, entry, call);
         let has_many = self.has_many.clone();
         async move {
-            let (replies, series) = answer.await?;
+            let (replies, series) = response.await?;
             let mut series = series.peekable();
             let first = tokio::time::timeout(FIRST_BATCH_WAIT, Pin::new(&mut series).peek()).await;
             if matches!(first, Ok(Some(Err(SelectError::TooManySeries { .. })))) {

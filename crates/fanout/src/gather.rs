@@ -138,11 +138,11 @@ async fn query_groups<Q: FanoutRequest>(shared: &FanoutState, request: &Q, map: 
         pending.push(query_new_group(shared, Arc::new(group.clone()), request).right_future());
     }
     let groups = async {
-        let mut answered = Vec::new();
+        let mut responded = Vec::new();
         while let Some(group) = pending.next().await {
-            answered.push(group);
+            responded.push(group);
         }
-        answered
+        responded
     };
     let listed = list_blocks(shared, &clients, request.tenant(), range, open_since);
     let (groups, ImportListing { index, open_since, foreign }) = futures::future::join(groups, listed).await;
@@ -159,13 +159,13 @@ pub(crate) async fn gather_group<Q: FanoutRequest>(
     streaming: &BTreeSet<BlockName>,
 ) -> ResponseSources<Q::Part> {
     let map = shared.map();
-    let answered = match map.group(group) {
+    let responded = match map.group(group) {
         Some(entry) => vec![query_group(shared, Arc::new(entry.clone()), request, avoid).await],
         None => Vec::new(),
     };
     let clients = StoreClients::live(shared);
     let gathering = SourceCollector { shared, request, map: &map, clients, missing: Vec::new(), index };
-    gathering.finish(answered, ImportedBlocks::Exclude, streaming).await
+    gathering.finish(responded, ImportedBlocks::Exclude, streaming).await
 }
 
 async fn read_index<Q: FanoutRequest>(shared: &FanoutState, clients: &StoreClients, request: &Q) -> BlockList {
@@ -207,12 +207,12 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
             self.add_missing(range, MissingReason::Placement);
         } else if let Some(newer) = of_members.filter(|newest| newest.version > self.map.version()) {
             let tenant = self.request.tenant();
-            let asked = group_ids(self.map, tenant);
+            let requested = group_ids(self.map, tenant);
             let may_hold =
                 |group: GroupId| self.map.homes().may_hold(tenant, group) || newer.homes_widened > self.map.version();
             let mut left_out = BTreeSet::from_iter(groups_to_read(self.map).map(Group::id));
             left_out.extend(&newer.groups);
-            left_out.retain(|group| !asked.contains(group) && may_hold(*group));
+            left_out.retain(|group| !requested.contains(group) && may_hold(*group));
             self.missing.extend(left_out.iter().map(|group| MissingData {
                 group: Some(*group),
                 range,
@@ -310,8 +310,8 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
     async fn read_manifests(&self, readers: &mut [GroupReader]) {
         let mut wanted = Vec::new();
         for (at, reader) in readers.iter().enumerate() {
-            for ask in reader.blocks_wanted() {
-                if let ReaderRequest::Manifest { start, name } = ask {
+            for request in reader.blocks_wanted() {
+                if let ReaderRequest::Manifest { start, name } = request {
                     wanted.push((at, start, name));
                 }
             }
@@ -324,17 +324,17 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
         let mut found = self.clients.manifests(self.shared, tenant, names).await;
         let mut reading = FuturesUnordered::new();
         for (at, start, name) in wanted {
-            let mut answer = found.remove(&*name);
+            let mut response = found.remove(&*name);
             reading.push(async move {
-                if answer.is_none() {
-                    answer = self.clients.manifest(self.shared, tenant, &name).await;
+                if response.is_none() {
+                    response = self.clients.manifest(self.shared, tenant, &name).await;
                 }
-                (at, start, answer)
+                (at, start, response)
             });
         }
-        while let Some((at, start, answer)) = reading.next().await {
-            if let Some(answer) = answer.filter(|answer| answer.start == start) {
-                readers[at].on_manifest(start, &answer.blocks, answer.hole);
+        while let Some((at, start, response)) = reading.next().await {
+            if let Some(response) = response.filter(|response| response.start == start) {
+                readers[at].on_manifest(start, &response.blocks, response.hole);
             }
         }
     }
@@ -361,8 +361,10 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
         let mut wanted = BTreeSet::new();
         let mut contents = BlockContents::new();
         for reader in readers {
-            let asks = reader.blocks_wanted().into_iter();
-            for block in asks.filter_map(|ask| if let ReaderRequest::Block(block) = ask { Some(block) } else { None }) {
+            let requests = reader.blocks_wanted().into_iter();
+            for block in requests
+                .filter_map(|request| if let ReaderRequest::Block(block) = request { Some(block) } else { None })
+            {
                 wanted.insert(block);
                 let span = reader.span_of_block(block).map(|span| (Some(reader.entry().id()), span));
                 contents.entry(block).or_default().extend(span);

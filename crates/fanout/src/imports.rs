@@ -40,7 +40,7 @@ pub(crate) struct RecentImports {
     /// The end of the newest block that no group has written.
     pub(crate) imported_until: Option<TimestampMs>,
     pub(crate) foreign: Vec<ForeignBlocks>,
-    asked: Option<Instant>,
+    requested_at: Option<Instant>,
 }
 
 impl RecentBlocks {
@@ -53,7 +53,7 @@ impl RecentBlocks {
             all.entry(tenant.clone()).or_default().clone()
         };
         let mut recent = of_tenant.lock().await;
-        if recent.asked.is_none_or(|asked| asked.elapsed() >= VALID_FOR) {
+        if recent.requested_at.is_none_or(|requested| requested.elapsed() >= VALID_FOR) {
             let clients = StoreClients::only_up(shared);
             let listing = clients.index(shared, tenant, TimeRange::new(since, TimestampMs::MAX));
             if let Ok(Some(TenantBlockIndex { entries, foreign, .. })) = tokio::time::timeout(TIMEOUT, listing).await {
@@ -62,7 +62,7 @@ impl RecentBlocks {
                     entries.iter().filter(|entry| entry.origin.is_none() && entry.range.maxt < TimestampMs::MAX);
                 (recent.imported_until, recent.foreign) = (imported.map(|entry| entry.range.maxt).max(), foreign);
             }
-            recent.asked = Some(Instant::now());
+            recent.requested_at = Some(Instant::now());
         }
         recent.clone()
     }

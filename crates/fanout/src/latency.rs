@@ -18,18 +18,18 @@ struct Measurement {
     latencies: Arc<Mutex<PeerLatencies>>,
     node: NodeId,
     began: Instant,
-    is_answered: bool,
+    has_response: bool,
 }
 
 impl FanoutState {
     pub(crate) fn measured<T: Send + 'static>(&self, node: &NodeId, call: RpcFuture<T>) -> RpcFuture<T> {
         let latencies = self.latencies.clone();
-        let mut measurement = Measurement { latencies, node: node.clone(), began: Instant::now(), is_answered: false };
+        let mut measurement = Measurement { latencies, node: node.clone(), began: Instant::now(), has_response: false };
         Box::pin(async move {
-            let answer = call.await;
-            measurement.is_answered = answer.is_ok();
+            let response = call.await;
+            measurement.has_response = response.is_ok();
             drop(measurement);
-            answer
+            response
         })
     }
 
@@ -64,7 +64,7 @@ impl FanoutState {
 
 impl Drop for Measurement {
     fn drop(&mut self) {
-        let record = if self.is_answered { PeerLatencies::record } else { PeerLatencies::record_unanswered };
+        let record = if self.has_response { PeerLatencies::record } else { PeerLatencies::record_unanswered };
         record(&mut self.latencies.lock(), &self.node, self.began.into_std(), Instant::now().into_std());
     }
 }

@@ -43,18 +43,18 @@ struct Requests<'a, Q: FanoutRequest> {
     scope: Option<Arc<ReadScope>>,
     calls: FuturesUnordered<BoxFuture<'static, Reply<Q::Part>>>,
     /// The replicas that were queried at the current generation.
-    asked: Vec<ReplicaId>,
+    requested: Vec<ReplicaId>,
     /// The replica that was queried on behalf of its whole group.
-    asked_alone: Option<ReplicaId>,
+    requested_alone: Option<ReplicaId>,
 }
 
 impl<Q: FanoutRequest> Requests<'_, Q> {
-    fn send(&mut self, asks: Vec<ReaderRequest>) {
-        for ask in asks {
-            let ReaderRequest::Replica { to, entry, alone } = ask else { continue };
-            self.asked.push(to.clone());
+    fn send(&mut self, requests: Vec<ReaderRequest>) {
+        for request in requests {
+            let ReaderRequest::Replica { to, entry, alone } = request else { continue };
+            self.requested.push(to.clone());
             if alone {
-                self.asked_alone = Some(to.clone());
+                self.requested_alone = Some(to.clone());
             }
             let call = match self.shared.reachable_member(&to) {
                 Some(member) => {
@@ -65,7 +65,7 @@ impl<Q: FanoutRequest> Requests<'_, Q> {
                             barrier::send_behind(scope, (&to, member), entry, self.request.clone(), self.call)
                         }
                     };
-                    self.shared.measured(&to.node, call).map(move |answer| (to, answer)).boxed()
+                    self.shared.measured(&to.node, call).map(move |response| (to, response)).boxed()
                 }
                 None => {
                     let unknown = RpcError(format!("{to} is down, or its address is unknown"));
@@ -86,9 +86,9 @@ impl<Q: FanoutRequest> Requests<'_, Q> {
 
     /// Queries the replicas that were not queried yet.
     fn hedge(&mut self, reader: &mut GroupReader) {
-        let asks = reader.hedge();
-        self.shared.metrics.hedged.inc_by(asks.len() as u64);
-        self.send(asks);
+        let requests = reader.hedge();
+        self.shared.metrics.hedged.inc_by(requests.len() as u64);
+        self.send(requests);
     }
 }
 
@@ -120,9 +120,9 @@ pub(crate) async fn query_group<Q: FanoutRequest>(
     let is_alone = scope.is_some() || first_call == ReplicaCall::Alone;
     let call = if first_call == ReplicaCall::Small { ReplicaCall::Small } else { ReplicaCall::Plain };
     let calls = FuturesUnordered::new();
-    let mut requests = Requests { shared, request, call, scope, calls, asked: Vec::new(), asked_alone: None };
+    let mut requests = Requests { shared, request, call, scope, calls, requested: Vec::new(), requested_alone: None };
     requests.send(if is_alone { reader.begin_alone(&preferred) } else { reader.begin(&preferred) });
-    let hedge_after = requests.asked.iter().map(|to| shared.hedge_after(&to.node)).max().unwrap_or_default();
+    let hedge_after = requests.requested.iter().map(|to| shared.hedge_after(&to.node)).max().unwrap_or_default();
     let mut hedge_timer: Pin<Box<tokio::time::Sleep>> = Box::pin(tokio::time::sleep_until(began + hedge_after));
     let mut end_timer = Box::pin(tokio::time::sleep_until(began + shared.timing.give_up_after));
     let wait = shared.begin_wait(entry.id(), began);
@@ -138,25 +138,25 @@ pub(crate) async fn query_group<Q: FanoutRequest>(
         tokio::select! {
             // A reply from this process needs no timer.
             biased;
-            Some((from, answer)) = requests.calls.next() => match answer {
+            Some((from, response)) = requests.calls.next() => match response {
                 Ok(((ReadReply::Stale(newer), _), _)) => {
                     match reader.learn(&newer) {
-                        Some(asks) => {
+                        Some(queries) => {
                             // Replies of the previous generation do not count.
                             debug!(group = newer.id().0, generation = %newer.newest().number, "read begins again");
                             shared.metrics.restarted.inc();
                             parts.clear();
                             requests.calls = FuturesUnordered::new();
-                            requests.asked.clear();
-                            requests.asked_alone = None;
-                            requests.send(asks);
+                            requests.requested.clear();
+                            requests.requested_alone = None;
+                            requests.send(queries);
                         }
                         None => requests.hedge(&mut reader),
                     }
                 }
                 Ok(((reply, vouched), part)) => {
                     let counts = reader.on_reply(&from, &reply, &vouched);
-                    let is_short = requests.asked_alone.as_ref() == Some(&from) && !reader.replicas_done();
+                    let is_short = requests.requested_alone.as_ref() == Some(&from) && !reader.replicas_done();
                     if is_short {
                         // The replica's peers did not vouch for it: it is cut off or far behind. Avoid it for a while,
                         // since this costs a round trip.
@@ -182,8 +182,8 @@ pub(crate) async fn query_group<Q: FanoutRequest>(
                 }
                 if !is_alone && !parts.is_empty() {
                     // Avoid the slow replicas. Otherwise two of three quorum reads would wait for the same replica.
-                    let has_answered = |replica: &&ReplicaId| parts.iter().any(|(from, _)| from == *replica);
-                    requests.asked.iter().filter(|to| !has_answered(to)).for_each(|to| shared.mark_unresponsive(to));
+                    let has_responded = |replica: &&ReplicaId| parts.iter().any(|(from, _)| from == *replica);
+                    requests.requested.iter().filter(|to| !has_responded(to)).for_each(|to| shared.mark_unresponsive(to));
                 }
                 requests.hedge(&mut reader);
             }

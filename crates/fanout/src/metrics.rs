@@ -12,7 +12,7 @@ pub struct Metrics {
     pub restarted: Counter,
     /// Streams that broke and were replaced.
     pub replaced: Counter,
-    pub answers: Counter,
+    pub responses: Counter,
     /// Results with missing data.
     pub incomplete: Counter,
     /// Tasks that ingesters and stores have completed.
@@ -39,12 +39,12 @@ impl Metrics {
         add("narthex_querier_fanout_remote_tasks", "Tasks that ingesters and stores completed", &self.remote_tasks);
         add("narthex_querier_fanout_own_tasks", "Tasks that this process had to run itself", &self.own_tasks);
         add("narthex_querier_fanout_task_result_bytes", "Bytes of the results of tasks", &self.task_bytes);
-        add("narthex_querier_fanout_answers", "Selects and label queries answered", &self.answers);
+        add("narthex_querier_fanout_answers", "Selects and label queries answered", &self.responses);
         add("narthex_querier_fanout_incomplete_answers", "Answers that name something as missing", &self.incomplete);
     }
 
-    pub(crate) fn answered(&self, incomplete: bool) {
-        self.answers.inc();
+    pub(crate) fn record_response(&self, incomplete: bool) {
+        self.responses.inc();
         if incomplete {
             self.incomplete.inc();
         }

@@ -80,8 +80,8 @@ pub(crate) fn place(ring: &Ring<NodeId>, tenant: &TenantId, outlines: &Outlines)
         let mut taken: BTreeMap<&NodeId, usize> = BTreeMap::new();
         for (lowest, blocks) in by_lowest {
             let key = [tenant.as_str().as_bytes(), &lowest.to_le_bytes(), &day.to_le_bytes()].concat();
-            let has_room = |store: &&NodeId| taken.get(*store).is_none_or(|count| *count < share);
-            let Some(store) = ring.walk(xxh3_64(&key)).find(has_room) else { continue };
+            let has_capacity = |store: &&NodeId| taken.get(*store).is_none_or(|count| *count < share);
+            let Some(store) = ring.walk(xxh3_64(&key)).find(has_capacity) else { continue };
             *taken.entry(store).or_default() += 1;
             placement.extend(blocks.into_iter().map(|block| (block, store.clone())));
         }

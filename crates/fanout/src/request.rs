@@ -91,7 +91,7 @@ impl FanoutRequest for Select {
         call: ReplicaCall,
     ) -> RpcFuture<(ReplicaReplies, Self::Part)> {
         let request = self.0.clone();
-        let answer = match call {
+        let response = match call {
             ReplicaCall::Plain => member.select(entry, request),
             ReplicaCall::Small => member.select_small(entry, request),
             ReplicaCall::Alone => member.select_alone(entry, request),
@@ -101,7 +101,7 @@ impl FanoutRequest for Select {
             let series = without_dropped(series, &reply, samples);
             ((reply, vouched), series)
         };
-        answer.map_ok(split).boxed()
+        response.map_ok(split).boxed()
     }
 
     fn send_to_store(&self, store: &dyn Store, blocks: Vec<BlockName>) -> RpcFuture<(Vec<BlockName>, Self::Part)> {

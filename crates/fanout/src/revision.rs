@@ -134,10 +134,10 @@ impl FanoutRequest for Changes {
         entry: GroupEntry,
         _: ReplicaCall,
     ) -> RpcFuture<(ReplicaReplies, Self::Part)> {
-        let answer = member.changes(entry.clone(), self.request.clone());
+        let response = member.changes(entry.clone(), self.request.clone());
         let unsupported = self.unsupported.clone();
         async move {
-            let Some(reply) = answer.await? else {
+            let Some(reply) = response.await? else {
                 unsupported.notify_one();
                 return futures::future::pending().await;
             };

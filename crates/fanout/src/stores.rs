@@ -116,9 +116,9 @@ impl StoreClients {
                 None => {}
             }
             tokio::select! {
-                Some(answer) = calls.next() => match answer {
-                    Ok(answer) if is_good(&answer) => return Ok(answer),
-                    Ok(answer) => found = Some(answer),
+                Some(response) = calls.next() => match response {
+                    Ok(response) if is_good(&response) => return Ok(response),
+                    Ok(response) => found = Some(response),
                     Err(RpcError(reason)) => debug!(error = reason, "store did not answer"),
                 },
                 () = tokio::time::sleep(hedge_after) => {
@@ -139,8 +139,8 @@ impl StoreClients {
     ) -> BTreeMap<String, ManifestReply> {
         let store = self.order(tenant.as_str().as_bytes()).find_map(|node| self.stores.get_key_value(node));
         let Some((node, store)) = store.filter(|_| names.len() > 1) else { return BTreeMap::new() };
-        let answer = tokio::time::timeout(shared.hedge_after(node), store.manifests(tenant.clone(), names)).await;
-        answer.ok().and_then(Result::ok).into_iter().flatten().collect()
+        let response = tokio::time::timeout(shared.hedge_after(node), store.manifests(tenant.clone(), names)).await;
+        response.ok().and_then(Result::ok).into_iter().flatten().collect()
     }
 
     /// Reads a manifest.

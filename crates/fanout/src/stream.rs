@@ -131,7 +131,7 @@ fn series(start: State) -> SeriesStream {
                 if streaming.is_outage() {
                     streaming.missing.mark_outage();
                 }
-                streaming.shared.metrics.answered(!streaming.missing.to_vec().is_empty());
+                streaming.shared.metrics.record_response(!streaming.missing.to_vec().is_empty());
                 None
             }
             Ok(batch) => Some((Ok(batch), Some(State::Streaming(streaming)))),
@@ -194,19 +194,19 @@ impl ResponseStream {
             reason: MissingReason::OutdatedMap,
         }));
         // Bounded by the number of groups in the cluster.
-        let mut asked = FuturesUnordered::new();
+        let mut requested = FuturesUnordered::new();
         for group in known {
-            asked.push(gather_group(&shared, &request, group, &[], index.clone(), &blocks));
+            requested.push(gather_group(&shared, &request, group, &[], index.clone(), &blocks));
         }
-        let answers = async {
-            let mut answered = Vec::new();
-            while let Some(gathered) = asked.next().await {
-                answered.push(gathered);
+        let responses = async {
+            let mut responded = Vec::new();
+            while let Some(gathered) = requested.next().await {
+                responded.push(gathered);
             }
-            answered
+            responded
         };
-        let (answered, ()) = futures::future::join(answers, self.add_blocks(&blocks)).await;
-        answered.into_iter().for_each(|gathered| self.add_sources(gathered));
+        let (responded, ()) = futures::future::join(responses, self.add_blocks(&blocks)).await;
+        responded.into_iter().for_each(|gathered| self.add_sources(gathered));
     }
 
     fn add_sources(&mut self, gathered: ResponseSources<<Select as FanoutRequest>::Part>) {

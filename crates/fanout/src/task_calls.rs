@@ -28,7 +28,7 @@ type HasCapacity<'a> = &'a (dyn Fn(usize) -> bool + Send + Sync);
 
 /// Why a node has given no result.
 enum NoResult {
-    Refused(String),
+    Rejected(String),
     /// No other node would give one.
     Failed(String),
 }
@@ -38,7 +38,7 @@ pub(crate) async fn first_result(
     shared: &FanoutState,
     nodes: TaskNodes,
     request: &TaskRequest,
-    has_room: HasCapacity<'_>,
+    has_capacity: HasCapacity<'_>,
 ) -> Result<TaskResult, String> {
     let hedge_after = nodes.first().map_or(shared.timing.hedge_after, |(node, _)| shared.hedge_after(node));
     let timing = ReadTimeouts { hedge_after, ..shared.timing };
@@ -49,7 +49,7 @@ pub(crate) async fn first_result(
     loop {
         // Each further iteration means that a node has rejected the task or stalled.
         match untried.next() {
-            Some((id, node)) => calls.push(call(id, node.run(request.clone()), &timing, has_room, &stalled)),
+            Some((id, node)) => calls.push(call(id, node.run(request.clone()), &timing, has_capacity, &stalled)),
             None if !calls.is_empty() => {}
             None if reasons.is_empty() => return Err("no node that could run it is up".to_owned()),
             None => return Err(reasons.join("; ")),
@@ -59,7 +59,7 @@ pub(crate) async fn first_result(
             Some((node, outcome)) = calls.next() => match outcome {
                 Ok(result) => return Ok(result),
                 Err(NoResult::Failed(reason)) => return Err(format!("{node}: {reason}")),
-                Err(NoResult::Refused(reason)) => {
+                Err(NoResult::Rejected(reason)) => {
                     debug!(%node, error = reason, "node did not run a task");
                     reasons.push(format!("{node}: {reason}"));
                 }
@@ -75,10 +75,10 @@ async fn call(
     node: NodeId,
     messages: BoxStream<'static, TaskMessage>,
     timing: &ReadTimeouts,
-    has_room: HasCapacity<'_>,
+    has_capacity: HasCapacity<'_>,
     stalled: &Notify,
 ) -> (NodeId, Result<TaskResult, NoResult>) {
-    let outcome = read(&node, messages, timing, has_room, stalled).await;
+    let outcome = read(&node, messages, timing, has_capacity, stalled).await;
     (node, outcome)
 }
 
@@ -87,7 +87,7 @@ async fn read(
     node: &NodeId,
     mut messages: BoxStream<'static, TaskMessage>,
     timing: &ReadTimeouts,
-    has_room: HasCapacity<'_>,
+    has_capacity: HasCapacity<'_>,
     stalled: &Notify,
 ) -> Result<TaskResult, NoResult> {
     let mut state = Vec::new();
@@ -103,7 +103,7 @@ async fn read(
         };
         let Ok(message) = tokio::time::timeout_at(until, messages.next()).await else {
             if std::mem::replace(&mut has_stalled, true) {
-                return Err(NoResult::Refused("the task does not advance".to_owned()));
+                return Err(NoResult::Rejected("the task does not advance".to_owned()));
             }
             stalled.notify_one();
             continue;
@@ -114,7 +114,7 @@ async fn read(
                 (progress, advanced) = (Some(count), received)
             }
             Some(TaskMessage::Progress(_)) => {}
-            Some(TaskMessage::State(piece)) if has_room(state.len() + piece.len()) => {
+            Some(TaskMessage::State(piece)) if has_capacity(state.len() + piece.len()) => {
                 state.extend_from_slice(&piece);
                 advanced = received;
             }
@@ -124,8 +124,10 @@ async fn read(
             Some(TaskMessage::End { state_bytes, cost, lost }) if state_bytes == state.len() => {
                 return Ok(TaskResult { node: node.to_string(), state: state.into(), cost, lost });
             }
-            Some(TaskMessage::End { .. }) | None => return Err(NoResult::Refused("the response was cut short".into())),
-            Some(TaskMessage::Refused(reason)) => return Err(NoResult::Refused(reason)),
+            Some(TaskMessage::End { .. }) | None => {
+                return Err(NoResult::Rejected("the response was cut short".into()));
+            }
+            Some(TaskMessage::Refused(reason)) => return Err(NoResult::Rejected(reason)),
             Some(TaskMessage::Failed(reason)) => return Err(NoResult::Failed(reason)),
         }
     }
@@ -215,8 +217,8 @@ mod tests {
         let whole = result(0..1, "first");
         let without_end = whole[..2].to_vec();
         let without_state = vec![whole[0].clone(), whole[2].clone()];
-        let refused = [&without_end[..], &[TaskMessage::Refused("busy".to_owned())]].concat();
-        for messages in [without_end, without_state, refused] {
+        let rejected = [&without_end[..], &[TaskMessage::Refused("busy".to_owned())]].concat();
+        for messages in [without_end, without_state, rejected] {
             assert_eq!(check(Scripted(messages, false)).await, ("b second".to_owned(), 0));
         }
     }

@@ -184,7 +184,7 @@ fn add_foreign(fake_cluster: &mut FakeCluster, random: &mut Random) -> Held {
         foreign.entry(u128::from(random.below(400))).or_default().insert(ts);
     }
     let range = span(BASE, BASE + RANGE.0 * 3);
-    fake_cluster.add_block(BlockState { held: foreign.clone(), origin: None, range, sources: vec![], damaged: false });
+    fake_cluster.add_block(BlockState { held: foreign.clone(), origin: None, range, sources: vec![], corrupt: false });
     foreign
 }
 
@@ -221,7 +221,7 @@ fn add_any_faults(fake_cluster: &mut FakeCluster, random: &mut Random, map: &mut
         store.unreadable = blocks.iter().copied().filter(|_| random.one_in(20)).collect();
     }
     for block in fake_cluster.blocks.values_mut() {
-        block.damaged = random.one_in(10);
+        block.corrupt = random.one_in(10);
     }
     if random.one_in(3) {
         let mint = BASE + random.below(RANGE.0 as u64 * 4) as i64;
@@ -293,16 +293,16 @@ async fn check_labels(case: &Case, faults: Faults) -> usize {
     let (cluster, _, _sender) = cluster(&case.fake, case.map.clone());
     let expected = case.expected();
     let query = LabelQuery { tenant: TenantId::anonymous(), range: case.range, matcher_sets: vec![], limit: None };
-    let answer = cluster.label_values("n", query).await.unwrap();
-    assert!(answer.values.is_sorted_by(|a, b| a < b));
-    let values: BTreeSet<String> = answer.values.into_iter().collect();
+    let response = cluster.label_values("n", query).await.unwrap();
+    assert!(response.values.is_sorted_by(|a, b| a < b));
+    let values: BTreeSet<String> = response.values.into_iter().collect();
     let lacking: Vec<_> = expected.into_iter().filter(|(_, id, _)| !values.contains(&id.to_string())).collect();
-    case.check_named(&lacking, &answer.warnings);
+    case.check_named(&lacking, &response.warnings);
     if faults == Faults::Tolerable {
-        assert_eq!(answer.warnings, Vec::<String>::new(), "seed {}", case.seed);
+        assert_eq!(response.warnings, Vec::<String>::new(), "seed {}", case.seed);
     }
     assert_eq!(case.fake.live.load(Ordering::SeqCst), 0, "seed {}: a call is still in progress", case.seed);
-    answer.warnings.len()
+    response.warnings.len()
 }
 
 #[tokio::test(start_paused = true)]
@@ -355,9 +355,9 @@ async fn other_replicas_are_queried_only_if_the_first_is_slow_or_fails() {
         (None, Fault::None, (1, 0)),
         (Some(0), Fault::Slow(2_000), (3, 2)),
         (Some(0), Fault::Fails, (3, 2)),
-        (Some(0), Fault::NeverAnswers, (3, 2)),
+        (Some(0), Fault::NeverResponds, (3, 2)),
         // A faulty replica that is not queried does not matter.
-        (Some(2), Fault::NeverAnswers, (1, 0)),
+        (Some(2), Fault::NeverResponds, (1, 0)),
     ] {
         let fake = plain(|fake_cluster| number.into_iter().for_each(|n| fault(fake_cluster, n, trouble)));
         let map = fake.fake_cluster.lock().map();
@@ -376,7 +376,7 @@ async fn recent_queries_read_imported_blocks_and_do_not_depend_on_stores_otherwi
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map);
     let set_stores = |fault| fake.fake_cluster.lock().stores.values_mut().for_each(|store| store.fault = fault);
-    set_stores(Fault::NeverAnswers);
+    set_stores(Fault::NeverResponds);
     let began = tokio::time::Instant::now();
     let (before, warnings) = read(&cluster, request(RECENT)).await.unwrap();
     assert!(warnings.is_empty() && began.elapsed() < Duration::from_secs(2), "{warnings:?}");
@@ -384,7 +384,7 @@ async fn recent_queries_read_imported_blocks_and_do_not_depend_on_stores_otherwi
     set_stores(Fault::None);
     let held = [(u128::MAX, [NOW - HOUR].into())].into();
     let block =
-        BlockState { held, origin: None, range: span(NOW - HOUR, NOW - HOUR + 1), sources: vec![], damaged: false };
+        BlockState { held, origin: None, range: span(NOW - HOUR, NOW - HOUR + 1), sources: vec![], corrupt: false };
     let name = fake.fake_cluster.lock().add_block(block);
     tokio::time::sleep(Duration::from_secs(10)).await;
     assert_eq!(read(&cluster, request(RECENT)).await.unwrap().0.len(), before.len() + 1);
@@ -398,7 +398,7 @@ async fn recent_queries_read_imported_blocks_and_do_not_depend_on_stores_otherwi
 
 #[tokio::test(start_paused = true)]
 async fn a_failing_replica_is_queried_last_for_a_while() {
-    let fake = plain(|fake_cluster| fault(fake_cluster, 0, Fault::NeverAnswers));
+    let fake = plain(|fake_cluster| fault(fake_cluster, 0, Fault::NeverResponds));
     let map = fake.fake_cluster.lock().map();
     let (cluster, metrics, _sender) = cluster(&fake, map);
     fake.fake_cluster.lock().groups.get_mut(&GroupId(0)).unwrap().members.get_mut(&replica(0, 0)).unwrap().fault =
@@ -561,7 +561,7 @@ async fn without_stores_recent_samples_are_complete_and_older_ones_are_not() {
 #[tokio::test(start_paused = true)]
 async fn exemplars_and_metadata_are_merged_from_all_replicas_that_answer() {
     let mut fake_cluster = FakeCluster::new(1, 2, 0);
-    fault(&mut fake_cluster, 1, Fault::NeverAnswers);
+    fault(&mut fake_cluster, 1, Fault::NeverResponds);
     fault(&mut fake_cluster, 2, Fault::Fails);
     let fake = fake(fake_cluster);
     let map = fake.fake_cluster.lock().map();

@@ -18,10 +18,10 @@ fn set_store_down(fake_cluster: &mut FakeCluster, name: &str) {
 #[tokio::test(start_paused = true)]
 async fn recent_queries_wait_for_no_member_or_store_that_is_down() {
     let mut fake_cluster = FakeCluster::new(1, 1, 1);
-    fault(&mut fake_cluster, 0, Fault::NeverAnswers);
+    fault(&mut fake_cluster, 0, Fault::NeverResponds);
     let cluster::Replica { node, incarnation } = replica(0, 0);
     fake_cluster.decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
-    fake_cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverAnswers);
+    fake_cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverResponds);
     set_store_down(&mut fake_cluster, "s0");
     let map = fake_cluster.map();
     let (cluster, _, _sender) = cluster(&fake(fake_cluster), map);
@@ -38,7 +38,7 @@ async fn a_store_that_is_down_is_asked_only_if_no_other_answers() {
     let range = span(BASE - HOUR, BASE);
     for n in 1..=20 {
         let held = Held::from([(n, BTreeSet::from([range.mint.0]))]);
-        fake_cluster.add_block(BlockState { held, origin: None, range, sources: vec![], damaged: false });
+        fake_cluster.add_block(BlockState { held, origin: None, range, sources: vec![], corrupt: false });
     }
     set_store_down(&mut fake_cluster, "s0");
     let map = fake_cluster.map();
@@ -53,7 +53,7 @@ async fn a_store_that_is_down_is_asked_only_if_no_other_answers() {
 
 #[tokio::test(start_paused = true)]
 async fn a_query_that_waits_for_a_group_is_busy_until_the_group_loses_its_quorum() {
-    let fake = plain(|fake_cluster| (0..3).for_each(|number| fault(fake_cluster, number, Fault::NeverAnswers)));
+    let fake = plain(|fake_cluster| (0..3).for_each(|number| fault(fake_cluster, number, Fault::NeverResponds)));
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, maps) = cluster(&fake, map);
     let activity = limits::Activity::default();
@@ -70,7 +70,7 @@ async fn a_query_that_waits_for_a_group_is_busy_until_the_group_loses_its_quorum
 #[tokio::test(start_paused = true)]
 async fn a_query_that_waits_for_a_hung_store_is_not_busy() {
     let fake =
-        plain(|fake_cluster| fake_cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverAnswers));
+        plain(|fake_cluster| fake_cluster.stores.values_mut().for_each(|store| store.fault = Fault::NeverResponds));
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map);
     let activity = limits::Activity::default();
@@ -84,7 +84,7 @@ async fn a_hung_group_keeps_no_query_busy_although_the_map_shows_it_as_up() {
     let fake = plain(|_| {});
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map);
-    let hung = Fault::NeverAnswers;
+    let hung = Fault::NeverResponds;
     for (trouble, seconds, is_busy) in [(hung, 7, false), (hung, 1, false), (Fault::None, 5, false), (hung, 1, true)] {
         (0..3).for_each(|number| fault(&mut fake.fake_cluster.lock(), number, trouble));
         let activity = limits::Activity::default();

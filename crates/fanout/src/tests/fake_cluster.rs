@@ -49,7 +49,7 @@ pub(crate) enum Fault {
     None,
     Unknown,
     Fails,
-    NeverAnswers,
+    NeverResponds,
     Slow(u64),
     /// The stream fails after this many batches.
     BreaksOff(usize),
@@ -62,7 +62,7 @@ impl Fault {
         match random.below(6) {
             0 => Fault::Unknown,
             1 => Fault::Fails,
-            2 => Fault::NeverAnswers,
+            2 => Fault::NeverResponds,
             3 => Fault::Slow(100 + random.below(2_000)),
             4 => Fault::BreaksOff(random.below(4) as usize),
             _ => Fault::Silent(random.below(4) as usize),
@@ -103,7 +103,7 @@ pub(crate) struct BlockState {
     pub(crate) range: TimeRange,
     pub(crate) sources: Vec<BlockName>,
     /// Reading it fails after some series; the store then marks it as unreadable.
-    pub(crate) damaged: bool,
+    pub(crate) corrupt: bool,
 }
 
 #[derive(Debug)]
@@ -287,7 +287,7 @@ impl FakeCluster {
             if !held.is_empty() {
                 let range = span_of(start);
                 let origin = Some((id, start));
-                names.push(self.add_block(BlockState { held, origin, range, sources: vec![], damaged: false }));
+                names.push(self.add_block(BlockState { held, origin, range, sources: vec![], corrupt: false }));
             }
         }
         let group = self.groups.get_mut(&id).unwrap();
@@ -304,7 +304,7 @@ impl FakeCluster {
         }
         let mint = a_block.range.mint.min(b_block.range.mint);
         let range = TimeRange::new(mint, a_block.range.maxt.max(b_block.range.maxt));
-        self.add_block(BlockState { held, origin: None, range, sources: vec![a, b], damaged: false });
+        self.add_block(BlockState { held, origin: None, range, sources: vec![a, b], corrupt: false });
     }
 
     /// Replaces the last member by a new one, which is not filled.
@@ -423,12 +423,12 @@ fn values(batches: &[SeriesBatch]) -> Vec<String> {
 type Item = Result<SeriesBatch, SelectError>;
 
 /// A stream of the batches with its fault.
-fn streamed(batches: Vec<SeriesBatch>, fault: Fault, damaged: bool, live: Live) -> BoxStream<'static, Item> {
+fn streamed(batches: Vec<SeriesBatch>, fault: Fault, corrupt: bool, live: Live) -> BoxStream<'static, Item> {
     let unreadable = || SelectError::Unreadable { what: "it".to_owned(), reason: "broken".to_owned() };
     let (kept, end): (usize, BoxStream<'static, Item>) = match fault {
         Fault::BreaksOff(after) => (after, futures::stream::iter([Err(unreadable())]).boxed()),
         Fault::Silent(after) => (after, futures::stream::pending().boxed()),
-        _ if damaged => (1, futures::stream::iter([Err(unreadable())]).boxed()),
+        _ if corrupt => (1, futures::stream::iter([Err(unreadable())]).boxed()),
         _ => (usize::MAX, futures::stream::empty().boxed()),
     };
     let given = futures::stream::iter(batches.into_iter().take(kept).map(Ok)).chain(end);
@@ -436,11 +436,11 @@ fn streamed(batches: Vec<SeriesBatch>, fault: Fault, damaged: bool, live: Live) 
 }
 
 /// Returns `answer`, delayed or failed according to the fault.
-fn answered<T: Send + 'static>(fault: Fault, live: Live, answer: impl FnOnce() -> T + Send + 'static) -> RpcFuture<T> {
+fn respond<T: Send + 'static>(fault: Fault, live: Live, response: impl FnOnce() -> T + Send + 'static) -> RpcFuture<T> {
     async move {
         let _live = live;
         match fault {
-            Fault::NeverAnswers => futures::future::pending().await,
+            Fault::NeverResponds => futures::future::pending().await,
             Fault::Unknown | Fault::Fails => {
                 tokio::time::sleep(Duration::from_millis(3)).await;
                 return Err(RpcError("refused".to_owned()));
@@ -450,7 +450,7 @@ fn answered<T: Send + 'static>(fault: Fault, live: Live, answer: impl FnOnce() -
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         }
-        Ok(answer())
+        Ok(response())
     }
     .boxed()
 }
@@ -507,11 +507,11 @@ fn vouched(
 ) -> Vec<(ReplicaId, ReadReply)> {
     let others: Vec<ReplicaId> = {
         let fake_cluster = &mut *fake.fake_cluster.lock();
-        let answers =
+        let responses =
             |member: &MemberState| matches!(member.fault, Fault::None | Fault::BreaksOff(_) | Fault::Silent(_));
         let members = fake_cluster.groups[&id].members.iter();
         let others =
-            members.filter(|(other, member)| *other != replica && answers(member)).map(|(other, _)| other.clone());
+            members.filter(|(other, member)| *other != replica && responses(member)).map(|(other, _)| other.clone());
         if fake_cluster.moves && fake_cluster.random.one_in(5) { Vec::new() } else { others.collect() }
     };
     let mut replies = Vec::new();
@@ -546,7 +546,7 @@ impl Member for FakeMember {
         let fake = self.fake.clone();
         let group = self.group;
         let id = self.id.clone();
-        answered(fault, Live::new(&self.fake.live), move || {
+        respond(fault, Live::new(&self.fake.live), move || {
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.range);
             SelectReply { reply, vouched: Vec::new(), series: streamed(batches, fault, false, Live::new(&fake.live)) }
         })
@@ -557,7 +557,7 @@ impl Member for FakeMember {
         let fake = self.fake.clone();
         let group = self.group;
         let id = self.id.clone();
-        answered(fault, Live::new(&self.fake.live), move || {
+        respond(fault, Live::new(&self.fake.live), move || {
             *fake.fake_cluster.lock().calls.entry("vouch".to_owned()).or_default() += 1;
             let vouched = vouched(&fake, group, &id, &entry, request.range);
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.range);
@@ -569,7 +569,7 @@ impl Member for FakeMember {
         let fake = self.fake.clone();
         let group = self.group;
         let id = self.id.clone();
-        answered(self.fault("changes"), Live::new(&self.fake.live), move || {
+        respond(self.fault("changes"), Live::new(&self.fake.live), move || {
             let vouched = vouched(&fake, group, &id, &entry, request.range);
             let (reply, _) = current_reply(&fake, group, &id, &entry, request.range);
             let fake_cluster = fake.fake_cluster.lock();
@@ -595,7 +595,7 @@ impl Member for FakeMember {
         let fake = self.fake.clone();
         let group = self.group;
         let id = self.id.clone();
-        answered(fault, Live::new(&self.fake.live), move || {
+        respond(fault, Live::new(&self.fake.live), move || {
             let (reply, batches) = current_reply(&fake, group, &id, &entry, request.query.range);
             LabelReply { reply, values: values(&batches) }
         })
@@ -604,7 +604,7 @@ impl Member for FakeMember {
     fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         let fault = self.fault("exemplars");
         let id = self.id.clone();
-        answered(fault, Live::new(&self.fake.live), move || {
+        respond(fault, Live::new(&self.fake.live), move || {
             let exemplar = |value: f64| Exemplar { labels: Labels::empty(), value, timestamp: Some(TimestampMs(1)) };
             let labels = Labels::from_pairs([("group", &id.node.as_str()[..2])]).unwrap();
             let own = f64::from(id.node.as_str().as_bytes()[3]);
@@ -615,7 +615,7 @@ impl Member for FakeMember {
     fn metadata(&self, _: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
         let fault = self.fault("metadata");
         let id = self.id.clone();
-        answered(fault, Live::new(&self.fake.live), move || {
+        respond(fault, Live::new(&self.fake.live), move || {
             [(id.node.as_str()[..2].to_owned(), Metadata::default())].into()
         })
     }
@@ -623,7 +623,7 @@ impl Member for FakeMember {
     fn cardinality(&self, _: TenantId) -> RpcFuture<HeadCardinality> {
         let fault = self.fault("cardinality");
         let id = self.id.clone();
-        answered(fault, Live::new(&self.fake.live), move || {
+        respond(fault, Live::new(&self.fake.live), move || {
             let labels = vec![("group".to_owned(), vec![(id.node.as_str()[..2].to_owned(), 1)])];
             HeadCardinality { labels, ..HeadCardinality::default() }
         })
@@ -642,7 +642,7 @@ impl Members for Fake {
     fn is_dead(&self, replica: &ReplicaId) -> bool {
         let fake_cluster = self.fake_cluster.lock();
         let member = fake_cluster.groups.values().find_map(|group| group.members.get(replica));
-        member.is_some_and(|member| member.fault == Fault::NeverAnswers)
+        member.is_some_and(|member| member.fault == Fault::NeverResponds)
             && !cluster::is_up(fake_cluster.control.map(), replica)
     }
 
@@ -690,23 +690,23 @@ fn serve_blocks(
     let state = fake_cluster.stores.get_mut(store).unwrap();
     let mut served = Vec::new();
     let mut held = Held::new();
-    let mut damaged = false;
+    let mut corrupt = false;
     for name in blocks {
         let compacted = || fake_cluster.blocks.iter().find(|(_, block)| block.sources.contains(name));
         let Some((name_found, block)) = fake_cluster.blocks.get_key_value(name).or_else(compacted) else { continue };
         if state.lacks.contains(name_found) || state.unreadable.contains(name_found) {
             continue;
         }
-        if block.damaged {
+        if block.corrupt {
             state.unreadable.insert(*name_found);
-            damaged = true;
+            corrupt = true;
         }
         served.push(*name);
         for (series, samples) in &block.held {
             held.entry(*series).or_default().extend(samples);
         }
     }
-    (served, batches(&held, range, |_| true), damaged)
+    (served, batches(&held, range, |_| true), corrupt)
 }
 
 impl Store for FakeStore {
@@ -715,9 +715,9 @@ impl Store for FakeStore {
         let fake = self.fake.clone();
         let id = self.id.clone();
         *fake.fake_cluster.lock().calls.entry(format!("blocks {id}")).or_default() += blocks.len();
-        answered(fault, Live::new(&self.fake.live), move || {
-            let (served, batches, damaged) = serve_blocks(&fake, &id, &blocks, request.range);
-            StoreSeries { served, series: streamed(batches, fault, damaged, Live::new(&fake.live)) }
+        respond(fault, Live::new(&self.fake.live), move || {
+            let (served, batches, corrupt) = serve_blocks(&fake, &id, &blocks, request.range);
+            StoreSeries { served, series: streamed(batches, fault, corrupt, Live::new(&fake.live)) }
         })
     }
 
@@ -725,7 +725,7 @@ impl Store for FakeStore {
         let fault = self.fault("labels");
         let fake = self.fake.clone();
         let id = self.id.clone();
-        answered(fault, Live::new(&self.fake.live), move || {
+        respond(fault, Live::new(&self.fake.live), move || {
             let (served, batches, _) = serve_blocks(&fake, &id, &blocks, request.query.range);
             StoreLabels { served, values: values(&batches) }
         })
@@ -733,7 +733,7 @@ impl Store for FakeStore {
 
     fn manifests(&self, _: TenantId, names: Vec<String>) -> RpcFuture<Vec<(String, ManifestReply)>> {
         let fake = self.fake.clone();
-        answered(self.fault("manifests"), Live::new(&self.fake.live), move || {
+        respond(self.fault("manifests"), Live::new(&self.fake.live), move || {
             names.into_iter().filter_map(|name| Some((name.clone(), manifest(&fake, &name).ok()?))).collect()
         })
     }
@@ -741,7 +741,7 @@ impl Store for FakeStore {
     fn manifest(&self, _: TenantId, name: String) -> RpcFuture<ManifestReply> {
         let fake = self.fake.clone();
         let found = async move { manifest(&fake, &name) };
-        let late = answered(self.fault("manifest"), Live::new(&self.fake.live), || ());
+        let late = respond(self.fault("manifest"), Live::new(&self.fake.live), || ());
         async move {
             late.await?;
             found.await
@@ -752,7 +752,7 @@ impl Store for FakeStore {
     fn index(&self, _: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
         let fake = self.fake.clone();
         let id = self.id.clone();
-        answered(self.fault("index"), Live::new(&self.fake.live), move || {
+        respond(self.fault("index"), Live::new(&self.fake.live), move || {
             let fake_cluster = fake.fake_cluster.lock();
             let state = &fake_cluster.stores[&id];
             let listed = fake_cluster.blocks.iter().filter(|(_, block)| block.range.overlaps(&range));

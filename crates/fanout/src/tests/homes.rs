@@ -23,7 +23,7 @@ fn with_home() -> Fake {
     state.members.values_mut().for_each(|member| member.fault = Fault::Fails);
     let held = state.acked.clone();
     let origin = Some((group, start_of(0)));
-    fake_cluster.add_block(BlockState { held, origin, range: span(BASE, NOW), sources: vec![], damaged: false });
+    fake_cluster.add_block(BlockState { held, origin, range: span(BASE, NOW), sources: vec![], corrupt: false });
     for step in [
         HomeStep::Announce(vec![(tenant(), vec![GroupId(0)])]),
         HomeStep::Begin(TimestampMs(0)),

@@ -25,8 +25,8 @@ async fn a_slow_replica_delays_few_queries_and_gets_its_share_when_it_has_recove
     assert!(slow <= 6, "{slow} of 300");
     fault(&mut fake.fake_cluster.lock(), 2, Fault::None);
     assert_eq!(slow_queries(&cluster, RECENT, 300).await, 0);
-    let asked = calls(&fake, &format!("select {}", replica(0, 2).node));
-    assert!(asked > 50, "{asked}");
+    let requested = calls(&fake, &format!("select {}", replica(0, 2).node));
+    assert!(requested > 50, "{requested}");
 }
 
 #[tokio::test(start_paused = true)]

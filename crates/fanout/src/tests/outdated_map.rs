@@ -25,8 +25,8 @@ async fn a_query_waits_for_the_map_and_asks_the_new_group() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         sender.send_replace(fake.fake_cluster.lock().map());
     };
-    let (answer, ()) = tokio::join!(read(&cluster, request(RECENT)), arrives);
-    let (found, warnings) = answer.unwrap();
+    let (response, ()) = tokio::join!(read(&cluster, request(RECENT)), arrives);
+    let (found, warnings) = response.unwrap();
     assert_eq!((found.len(), warnings), (40, vec![]));
 }
 
@@ -85,7 +85,7 @@ async fn a_new_group_has_time_to_start_and_is_named_if_it_does_not() {
         tokio::time::sleep(Duration::from_secs(1)).await;
         set_fault_of_new_group(&fake, Fault::None);
     };
-    let (answer, ()) = tokio::join!(read(&cluster, request(RECENT)), starts);
-    let (found, warnings) = answer.unwrap();
+    let (response, ()) = tokio::join!(read(&cluster, request(RECENT)), starts);
+    let (found, warnings) = response.unwrap();
     assert_eq!((found.len(), warnings), (40, vec![]));
 }

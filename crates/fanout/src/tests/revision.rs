@@ -79,7 +79,7 @@ async fn an_import_that_a_recent_read_did_not_know_yet_counts_as_a_change() {
     read().await;
     let held = [(1, [NOW - 1].into())].into();
     let range = span(NOW - HOUR, NOW);
-    fake.fake_cluster.lock().add_block(BlockState { held, origin: None, range, sources: vec![], damaged: false });
+    fake.fake_cluster.lock().add_block(BlockState { held, origin: None, range, sources: vec![], corrupt: false });
     let mut known = revision(&cluster, None).await.unwrap();
     assert_eq!(read().await, 0, "recent reads learn of imports only every few seconds");
     assert_eq!(unchanged_before(&cluster, &mut known).await, NOW - HOUR);
@@ -106,7 +106,7 @@ async fn there_is_no_revision_with_missing_data_or_released_ingesters() {
 #[tokio::test(start_paused = true)]
 async fn validation_does_not_wait_long_for_a_silent_group() {
     let (fake, cluster, _map) = start();
-    let silence = |member: &mut fake_cluster::MemberState| member.fault = Fault::NeverAnswers;
+    let silence = |member: &mut fake_cluster::MemberState| member.fault = Fault::NeverResponds;
     fake.fake_cluster.lock().groups.get_mut(&GROUP).unwrap().members.values_mut().for_each(silence);
     let began = tokio::time::Instant::now();
     assert_eq!((revision(&cluster, None).await, began.elapsed().as_secs()), (None, 2));

@@ -49,7 +49,7 @@ async fn only_one_small_selection_waits_for_a_silent_replica() {
     let map = fake.fake_cluster.lock().map();
     let (cluster, metrics, _sender) = cluster(&fake, map);
     read(&cluster, request(RECENT)).await.unwrap();
-    fault(&mut fake.fake_cluster.lock(), 0, Fault::NeverAnswers);
+    fault(&mut fake.fake_cluster.lock(), 0, Fault::NeverResponds);
     for _ in 0..9 {
         assert_eq!(read(&cluster, request(RECENT)).await.unwrap().1, Vec::<String>::new());
     }
@@ -76,14 +76,14 @@ async fn with_several_groups_the_reads_of_one_second_ask_the_same_replicas() {
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map.clone());
     let first = |group: usize| cluster.shared().preferred(&map.groups()[group], &[]).remove(0);
-    let mut asked = BTreeSet::new();
+    let mut requested = BTreeSet::new();
     for _ in 0..3 {
         let of_second = BTreeSet::from([0, 0, 0, 1, 1, 1].map(first));
         assert_eq!(of_second.len(), 2);
-        asked.extend(of_second);
+        requested.extend(of_second);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    assert_eq!(asked.len(), 6);
+    assert_eq!(requested.len(), 6);
 }
 
 #[tokio::test(start_paused = true)]

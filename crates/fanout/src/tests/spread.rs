@@ -3,10 +3,10 @@
 use super::*;
 
 /// Number of blocks requested from each store since the last call.
-fn blocks_asked(fake: &Fake) -> Vec<(String, usize)> {
+fn blocks_requested(fake: &Fake) -> Vec<(String, usize)> {
     let mut fake_cluster = fake.fake_cluster.lock();
-    let asked = std::mem::take(&mut fake_cluster.calls);
-    asked.into_iter().filter_map(|(call, count)| Some((call.strip_prefix("blocks ")?.to_owned(), count))).collect()
+    let requested = std::mem::take(&mut fake_cluster.calls);
+    requested.into_iter().filter_map(|(call, count)| Some((call.strip_prefix("blocks ")?.to_owned(), count))).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -16,7 +16,7 @@ async fn blocks_are_spread_over_the_live_stores() {
     let range = span(BASE - HOUR, BASE);
     for n in 0..BLOCKS {
         let held = Held::from([(n as u128 + 1, BTreeSet::from([range.mint.0 + n as i64]))]);
-        fake_cluster.add_block(BlockState { held, origin: None, range, sources: vec![], damaged: false });
+        fake_cluster.add_block(BlockState { held, origin: None, range, sources: vec![], corrupt: false });
     }
     let fake = fake(fake_cluster);
     let map = fake.fake_cluster.lock().map();
@@ -24,12 +24,12 @@ async fn blocks_are_spread_over_the_live_stores() {
     for up in [3, 2] {
         let (found, warnings) = read(&cluster, request(range)).await.unwrap();
         assert_eq!((found.len(), warnings), (BLOCKS, vec![]), "{up} stores");
-        let asked = blocks_asked(&fake);
-        assert_eq!(asked.iter().map(|(_, count)| count).sum::<usize>(), BLOCKS, "each block once: {asked:?}");
+        let requested = blocks_requested(&fake);
+        assert_eq!(requested.iter().map(|(_, count)| count).sum::<usize>(), BLOCKS, "each block once: {requested:?}");
         // The ring has few points, so the shares differ by about ten percent.
-        let least = asked.iter().map(|(_, count)| *count).min().unwrap();
+        let least = requested.iter().map(|(_, count)| *count).min().unwrap();
         let share = BLOCKS / up;
-        assert!(asked.len() == up && least * 2 > share, "{asked:?}");
+        assert!(requested.len() == up && least * 2 > share, "{requested:?}");
         fake.fake_cluster.lock().stores.pop_last();
     }
 }
@@ -37,7 +37,7 @@ async fn blocks_are_spread_over_the_live_stores() {
 #[tokio::test(start_paused = true)]
 async fn one_replica_of_each_group_counts_its_series_and_silent_groups_are_reported() {
     let mut fake_cluster = FakeCluster::new(1, 2, 0);
-    fault(&mut fake_cluster, 1, Fault::NeverAnswers);
+    fault(&mut fake_cluster, 1, Fault::NeverResponds);
     let fake = fake(fake_cluster);
     let map = fake.fake_cluster.lock().map();
     let (cluster, _, _sender) = cluster(&fake, map);

@@ -16,7 +16,7 @@ fn with_dead(dead: usize) -> FakeCluster {
         (0..CLOSED_RANGES).for_each(|_| fake_cluster.close(group));
     }
     for number in 0..dead {
-        fault(&mut fake_cluster, number, Fault::NeverAnswers);
+        fault(&mut fake_cluster, number, Fault::NeverResponds);
         let cluster::Replica { node, incarnation } = replica(0, number);
         fake_cluster.decide(&ClusterCommand::SetNodeState { node, incarnation, state: NodeState::Down });
     }

@@ -56,7 +56,7 @@ async fn a_cached_query_reads_from_the_own_zone_whichever_replicas_have_its_mark
 
 #[tokio::test(start_paused = true)]
 async fn health_and_speed_rank_before_the_zone() {
-    for failure in [Fault::Slow(250), Fault::Fails, Fault::NeverAnswers] {
+    for failure in [Fault::Slow(250), Fault::Fails, Fault::NeverResponds] {
         let (fake, cluster, _map) = start_in_zone(2);
         fault(&mut fake.fake_cluster.lock(), 2, failure);
         for _ in 0..20 {
