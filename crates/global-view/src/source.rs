@@ -89,16 +89,16 @@ impl ViewMemory {
                 "a selector of a rule collects more than {mib} MiB of --memory.limit"
             )));
         }
-        self.reservation.keep(bytes as u64).map_err(refused)
+        self.reservation.keep(bytes as u64).map_err(limit_error)
     }
 
     /// Reserves this many bytes besides those that are kept.
     pub(crate) fn grow_to(&self, bytes: usize) -> Result<(), SelectError> {
-        self.reservation.grow_to(bytes as u64).map_err(refused)
+        self.reservation.grow_to(bytes as u64).map_err(limit_error)
     }
 }
 
-fn refused(error: Exceeded) -> SelectError {
+fn limit_error(error: Exceeded) -> SelectError {
     SelectError::Limit(QueryError::from(error).to_string())
 }
 

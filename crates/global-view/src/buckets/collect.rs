@@ -100,7 +100,7 @@ impl ForeignBuckets {
     ) -> Result<(), SelectError> {
         let unreadable = self.reader.clone().read_all(plan.blocks, read).await;
         if matches!(unreadable, Err(SelectError::Limit(_))) {
-            self.metrics.refused.inc();
+            self.metrics.rejected.inc();
         }
         plan.warnings.into_iter().chain(unreadable?).for_each(|warning| context.missing.add_permanent(warning));
         Ok(())

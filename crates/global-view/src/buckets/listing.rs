@@ -19,7 +19,7 @@ pub(crate) struct ForeignBlock {
     /// Held while the block is opened, so that only one thread does it.
     pub(crate) opening: Mutex<()>,
     /// Why the block's last read failed, if its content is the cause.
-    pub(crate) damage: Mutex<Option<String>>,
+    pub(crate) corruption: Mutex<Option<String>>,
 }
 
 #[derive(Default)]
@@ -40,7 +40,7 @@ impl ForeignBlock {
             meta: Arc::new(meta),
             labels,
             opening: Mutex::default(),
-            damage: Mutex::default(),
+            corruption: Mutex::default(),
         }))
     }
 

@@ -14,16 +14,16 @@ pub struct BucketMetrics {
     pub(crate) blocks: Family<OfBucket, Gauge>,
     pub(crate) failed_listings: Family<OfBucket, Counter>,
     pub(crate) failed_reads: Family<OfBucket, Counter>,
-    pub(crate) refused: Counter,
+    pub(crate) rejected: Counter,
 }
 
 impl BucketMetrics {
     pub fn register(&self, registry: &mut Registry) {
-        let BucketMetrics { blocks, failed_listings, failed_reads, refused } = self.clone();
+        let BucketMetrics { blocks, failed_listings, failed_reads, rejected } = self.clone();
         registry.register("narthex_foreign_blocks", "Blocks of a foreign bucket that queries read", blocks);
         registry.register("narthex_foreign_listings_failed", "Failed listings of a foreign bucket", failed_listings);
         registry.register("narthex_foreign_reads_failed", "Failed reads of blocks of a foreign bucket", failed_reads);
         let help = "Selectors that found no memory for the series of foreign buckets";
-        registry.register("narthex_foreign_selects_refused", help, refused);
+        registry.register("narthex_foreign_selects_refused", help, rejected);
     }
 }

@@ -104,7 +104,7 @@ impl ForeignBlockReader {
                         }
                     };
                 if matches!(failed, Ok(None)) {
-                    *located.block.damage.lock() = None;
+                    *located.block.corruption.lock() = None;
                 }
                 (located, failed)
             })
@@ -142,7 +142,7 @@ impl ForeignBlockReader {
         source.outdated.notify_one();
         if !is_transient(error) {
             self.open.lock().remove(&(source.name.clone(), ulid));
-            if block.damage.lock().replace(cause.clone()).is_none() {
+            if block.corruption.lock().replace(cause.clone()).is_none() {
                 warn!(bucket = source.name, block_ulid = %ulid, error = cause, "foreign block cannot be read");
             }
         }

@@ -172,7 +172,7 @@ impl BucketSource {
 
     pub(crate) fn problem(&self) -> Option<Problem> {
         let state = self.state.lock();
-        let listed = || fault_of(&state.listed.as_ref()?.0);
+        let listed = || listing_problem(&state.listed.as_ref()?.0);
         let (fault, advice) = match &state.error {
             Some(error) => {
                 (format!("cannot be listed: {error}"), "Check the object store, its credentials and the network.")
@@ -185,10 +185,10 @@ impl BucketSource {
 }
 
 /// What is wrong with the blocks, and what to do about it.
-fn fault_of(listing: &ForeignListing) -> Option<(String, &'static str)> {
+fn listing_problem(listing: &ForeignListing) -> Option<(String, &'static str)> {
     let unknown = listing.unknown.iter().map(|(ulid, reason)| (*ulid, reason.clone()));
-    let damaged = listing.read.iter().filter_map(|block| Some((block.meta.ulid, block.damage.lock().clone()?)));
-    if let Some((ulid, reason)) = unknown.chain(damaged).next() {
+    let corrupt = listing.read.iter().filter_map(|block| Some((block.meta.ulid, block.corruption.lock().clone()?)));
+    if let Some((ulid, reason)) = unknown.chain(corrupt).next() {
         let advice = "Restore the block, or delete it with the tools of the system that wrote it.";
         return Some((format!("has a block that cannot be read, {ulid}: {reason}"), advice));
     }

@@ -205,8 +205,9 @@ async fn external_labels_are_added_matched_and_listed() {
     ] {
         let matcher_sets = selectors.iter().map(|selector| request(selector).matchers).collect();
         let query = LabelQuery { tenant: TenantId::anonymous(), range: HOUR, matcher_sets, limit: None };
-        let answer = if name.is_empty() { store.view.label_names(query) } else { store.view.label_values(name, query) };
-        assert_eq!(answer.await.unwrap().values.join(" "), expected, "{name} {selectors:?}");
+        let response =
+            if name.is_empty() { store.view.label_names(query) } else { store.view.label_values(name, query) };
+        assert_eq!(response.await.unwrap().values.join(" "), expected, "{name} {selectors:?}");
     }
     assert_eq!(problems(&store), "");
 }
@@ -238,8 +239,8 @@ async fn many_own_and_foreign_series_come_in_the_order_of_their_ids() {
     check(&store, "m", &expected.collect::<Vec<_>>()).await;
     let half = |index| run(&store, SelectRequest { shard: Shard { index, count: 2 }, ..request("m") });
     assert_eq!(half(0).await.unwrap().0.len() + half(1).await.unwrap().0.len(), 3000);
-    let refused = run(&store, SelectRequest { series_max: 2999, ..request("m") }).await;
-    assert!(matches!(refused, Err(SelectError::TooManySeries { limit: 2999 })));
+    let rejected = run(&store, SelectRequest { series_max: 2999, ..request("m") }).await;
+    assert!(matches!(rejected, Err(SelectError::TooManySeries { limit: 2999 })));
 }
 
 #[tokio::test]
@@ -311,17 +312,17 @@ async fn downsampled_history_is_served_with_a_warning_but_not_to_a_client_that_r
 }
 
 #[tokio::test]
-async fn damaged_blocks_are_named_until_they_are_restored() {
+async fn corrupt_blocks_are_named_until_they_are_restored() {
     let setup = Setup::new();
-    let [_, damaged] = [1, 2].map(|second| setup.block("old", "", &[("", &[second])], &[]));
+    let [_, corrupt] = [1, 2].map(|second| setup.block("old", "", &[("", &[second])], &[]));
     for file in ["meta.json", "index", "chunks/000001"] {
-        let path = setup.0.path().join(format!("old/{damaged}/{file}"));
+        let path = setup.0.path().join(format!("old/{corrupt}/{file}"));
         let intact = std::fs::read(&path).unwrap();
         std::fs::write(&path, &intact[..intact.len() - 3]).unwrap();
         let store = setup.open("layout: thanos").await;
         let warnings = check_incomplete(&store, "m", &[("", &[1])]).await;
-        assert!(warnings.contains(&format!("cannot be read, such as {damaged}")), "{warnings}");
-        assert!(problems(&store).contains(&damaged.to_string()), "{file}");
+        assert!(warnings.contains(&format!("cannot be read, such as {corrupt}")), "{warnings}");
+        assert!(problems(&store).contains(&corrupt.to_string()), "{file}");
         std::fs::write(&path, intact).unwrap();
         refresh(&store).await;
         check(&store, "m", &[("", &[1, 2])]).await;
@@ -406,8 +407,8 @@ async fn cached_results_count_until_a_matching_block_changes_and_never_with_a_wa
         refresh(&store).await;
         assert_eq!(store.view.revision(&request).await.unwrap().unchanged_before(&first, HOUR), unchanged_before);
     }
-    let damaged = setup.block("old", "", &[("", &[1])], &[]);
-    setup.write(&format!("old/{damaged}/meta.json"), "{");
+    let corrupt = setup.block("old", "", &[("", &[1])], &[]);
+    setup.write(&format!("old/{corrupt}/meta.json"), "{");
     refresh(&store).await;
     assert_eq!(store.view.revision(&request).await, None);
 }

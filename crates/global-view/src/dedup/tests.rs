@@ -117,8 +117,8 @@ fn overlapping_chunks_are_joined_within_the_memory_of_the_query() {
         ..100_000 => Ok(()),
         _ => Err(SelectError::Limit("full".to_owned())),
     };
-    let refused = storage::chunks::disjoint((0..100).map(constant).collect(), &charge);
-    assert!(matches!(refused, Err(SelectError::Limit(_))) && charged.get() < 110_000);
+    let rejected = storage::chunks::disjoint((0..100).map(constant).collect(), &charge);
+    assert!(matches!(rejected, Err(SelectError::Limit(_))) && charged.get() < 110_000);
 }
 
 /// Replicas are written as `second=value`. So is the result for a counter.

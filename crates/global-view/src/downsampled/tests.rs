@@ -115,7 +115,7 @@ fn a_downsampled_replica_only_adds_windows_that_a_raw_one_lacks() {
 }
 
 #[test]
-fn a_chunk_whose_time_runs_backwards_is_refused() {
+fn a_chunk_whose_time_runs_backwards_is_rejected() {
     let all = Aggregates { sum: Some(xor("9=1 14=1 4=1")), ..Aggregates::default() };
     let chunk = CoarseChunk::new(all, RESOLUTIONS[0], Some(SampleUse::Sum)).unwrap();
     assert!(join(Vec::new(), vec![chunk], &[], &[], Some(SampleUse::Sum), &|_| Ok(())).is_err());

@@ -26,7 +26,7 @@ pub(crate) enum CallError {
     Broken(String),
     /// The endpoint returned an error.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     #[error("no answer for {}", DurationMs(.0.as_millis() as i64))]
     Silent(Duration),
     #[error("invalid response: {}", clipped(&.0.to_string()))]
@@ -84,7 +84,7 @@ impl EndpointReply {
         read: impl FnOnce(&mut EndpointReply) -> Result<(), CallError> + Send + 'static,
     ) -> Result<EndpointReply, CallError> {
         let decoded = tokio::task::spawn_blocking(move || read(&mut self).map(|()| self)).await;
-        decoded.map_err(|e| CallError::Refused(format!("decode the response: {e}")))?
+        decoded.map_err(|e| CallError::Rejected(format!("decode the response: {e}")))?
     }
 
     /// The bytes of chunks are not charged: they are a part of the body.
@@ -193,7 +193,7 @@ impl CallTracker {
                 self.metrics.bytes.inc_by(reply.bytes as u64);
             }
             Err(CallError::NoMemory(_)) => {
-                self.metrics.refusals.inc();
+                self.metrics.rejections.inc();
             }
             Err(error) => {
                 totals.failures += 1;
@@ -214,14 +214,14 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn after_a_silence_only_one_call_waits_until_the_endpoint_answers() {
         let calls = CallTracker::new(CallMetrics::default());
-        let answer = || async { Ok(EndpointReply::new(ViewMemory::new(promql_engine::Reservation::default()))) };
+        let response = || async { Ok(EndpointReply::new(ViewMemory::new(promql_engine::Reservation::default()))) };
         let hang = || calls.run(std::future::pending).boxed();
         calls.run(|| async { Err(CallError::Silent(Duration::from_secs(30))) }).now_or_never();
         let mut waiting = hang();
         assert!((&mut waiting).now_or_never().is_none());
         assert!(matches!(hang().await, Err(CallError::Silent(_))));
         drop(waiting);
-        assert!(matches!(calls.run(answer).now_or_never(), Some(Ok(_))));
+        assert!(matches!(calls.run(response).now_or_never(), Some(Ok(_))));
         let mut both = [hang(), hang()];
         assert!(both.iter_mut().all(|call| call.now_or_never().is_none()));
     }

@@ -42,7 +42,7 @@ impl ExternalSource for Endpoints {
             let request = StoreApiRequest::new(StoreApiMethod::Series, range, request.matchers.clone());
             let request = StoreApiRequest { skip_chunks, batch_size: RESPONSE_BATCH_SERIES, ..request };
             let call = Call { request, needed, used: *used, context };
-            let (of_stores, of_remotes) = try_join(call.ask_stores(&targets), call.ask_remotes(&targets)).await?;
+            let (of_stores, of_remotes) = try_join(call.query_stores(&targets), call.query_remotes(&targets)).await?;
             let collector = collector.clone();
             blocking(move || {
                 for (endpoint, (reply, coarse)) in of_stores {
@@ -77,7 +77,7 @@ impl ExternalSource for Endpoints {
                 let label = name.unwrap_or_default().to_owned();
                 let request = StoreApiRequest { label, ..StoreApiRequest::new(method, query.range, matchers.clone()) };
                 let call = Call { request, needed: query.range, used: None, context };
-                texts.extend(call.ask_stores(&targets).await?.into_iter().flat_map(|(_, (reply, _))| reply.texts));
+                texts.extend(call.query_stores(&targets).await?.into_iter().flat_map(|(_, (reply, _))| reply.texts));
             }
             Ok(texts)
         }
@@ -109,33 +109,33 @@ struct Call<'a> {
 }
 
 enum Outcome {
-    Answered(Arc<Endpoint>, DownsampledReply),
+    Responded(Arc<Endpoint>, DownsampledReply),
     /// All members of a group have failed, or a single endpoint.
     Failed(Vec<(Arc<Endpoint>, CallError)>),
 }
 
 impl Call<'_> {
-    async fn ask_stores(
+    async fn query_stores(
         &self,
         targets: &EndpointTargets,
     ) -> Result<Vec<(Arc<Endpoint>, DownsampledReply)>, SelectError> {
         let ViewContext { missing, infos, replica_labels, .. } = self.context;
         let matchers = &self.request.matchers;
         targets.unlisted.iter().for_each(|warning| missing.add(warning.clone()));
-        let calls: Vec<_> = targets.stores.iter().map(|members| self.ask_one_of(members).boxed()).collect();
+        let calls: Vec<_> = targets.stores.iter().map(|members| self.query_one_of(members).boxed()).collect();
         let outcomes: Vec<Outcome> = stream::iter(calls).buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await?;
         let mut coverage =
             Coverage { complete: Vec::new(), incomplete: Vec::new(), range: self.needed, matchers, replica_labels };
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         let mut failed = Vec::new();
         for outcome in outcomes {
             match outcome {
-                Outcome::Answered(endpoint, history) => {
+                Outcome::Responded(endpoint, history) => {
                     let warnings = &history.0.warnings;
                     warnings.iter().for_each(|text| missing.add(format!("endpoint {}: {text}", endpoint.address)));
                     let list = if warnings.is_empty() { &mut coverage.complete } else { &mut coverage.incomplete };
                     list.push(endpoint.clone());
-                    answers.push((endpoint, history));
+                    responses.push((endpoint, history));
                 }
                 // A failure in the margin loses nothing.
                 Outcome::Failed(members) if !members.iter().any(|(one, _)| one.could_match(self.needed, matchers)) => {}
@@ -146,7 +146,7 @@ impl Call<'_> {
             }
         }
         let has_failure = !failed.is_empty() || !targets.unlisted.is_empty();
-        if has_failure && !answers.iter().any(|(endpoint, _)| endpoint.could_match(self.needed, matchers)) {
+        if has_failure && !responses.iter().any(|(endpoint, _)| endpoint.could_match(self.needed, matchers)) {
             missing.mark_outage();
         }
         for members in failed {
@@ -162,16 +162,16 @@ impl Call<'_> {
                 }
             }
         }
-        Ok(answers)
+        Ok(responses)
     }
 
-    async fn ask_one_of(&self, members: &[Arc<Endpoint>]) -> Result<Outcome, SelectError> {
+    async fn query_one_of(&self, members: &[Arc<Endpoint>]) -> Result<Outcome, SelectError> {
         let mut failures = Vec::new();
         for member in members {
             match member.read(&self.request, self.used, &self.context.memory).await {
                 Ok(history) => {
                     self.count(&member.address, &history.0);
-                    return Ok(Outcome::Answered(member.clone(), history));
+                    return Ok(Outcome::Responded(member.clone(), history));
                 }
                 Err(CallError::NoMemory(error)) => return Err(error),
                 Err(error) => failures.push((member.clone(), error)),
@@ -180,18 +180,18 @@ impl Call<'_> {
         Ok(Outcome::Failed(failures))
     }
 
-    async fn ask_remotes(&self, targets: &EndpointTargets) -> Result<Vec<EndpointReply>, SelectError> {
+    async fn query_remotes(&self, targets: &EndpointTargets) -> Result<Vec<EndpointReply>, SelectError> {
         let request = &self.request;
         let query =
             |range| RemoteReadQuery { range, matchers: request.matchers.clone(), is_labels_only: request.skip_chunks };
         let calls: Vec<_> =
-            targets.remotes.iter().map(|(remote, range)| self.ask_remote(remote, query(*range)).boxed()).collect();
+            targets.remotes.iter().map(|(remote, range)| self.query_remote(remote, query(*range)).boxed()).collect();
         let replies: Vec<Option<EndpointReply>> =
             stream::iter(calls).buffer_unordered(CONCURRENT_CALLS_MAX).try_collect().await?;
         Ok(replies.into_iter().flatten().collect())
     }
 
-    async fn ask_remote(
+    async fn query_remote(
         &self,
         remote: &RemoteReadEndpoint,
         query: RemoteReadQuery,

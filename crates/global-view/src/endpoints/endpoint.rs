@@ -85,7 +85,7 @@ impl EndpointScope {
 
     /// While a Thanos receiver opens its databases, only `Info` fails, and other calls lack series. Narthex has the same
     /// component, but announces all time.
-    fn answers_before_it_is_ready(&self) -> bool {
+    fn responds_before_ready(&self) -> bool {
         self.component == "receive" && self.range.mint > TimestampMs::MIN
     }
 
@@ -126,18 +126,19 @@ impl Endpoint {
     pub(crate) async fn follow(self: Arc<Endpoint>) {
         let mut targets_due = Instant::now();
         loop {
-            let answer = within(self.limits.silence_max, self.ask_for_announcement()).await.and_then(|answer| answer);
-            let scope = answer.as_ref().ok().filter(|_| Instant::now() >= targets_due).cloned();
-            self.note(answer);
+            let response =
+                within(self.limits.silence_max, self.fetch_announcement()).await.and_then(|response| response);
+            let scope = response.as_ref().ok().filter(|_| Instant::now() >= targets_due).cloned();
+            self.note(response);
             if let Some(scope) = scope {
-                let pause = self.ask_for_targets(&scope).await;
+                let pause = self.refresh_targets(&scope).await;
                 targets_due = Instant::now() + pause;
             }
             tokio::time::sleep(self.limits.info_interval).await;
         }
     }
 
-    async fn ask_for_announcement(&self) -> Result<EndpointScope, CallError> {
+    async fn fetch_announcement(&self) -> Result<EndpointScope, CallError> {
         let mut reply = EndpointReply::new(memory_of(INFO_BYTES_MAX));
         let body = match self.post(&mut reply, INFO_PATH, &[]).await {
             Err(CallError::Broken(_)) => self.post(&mut reply, INFO_PATH, &[]).await?,
@@ -147,7 +148,7 @@ impl Endpoint {
         // A stateless ruler has no samples. Other components may lack the range while they are not ready.
         let of_ruler = (component == "rule").then(|| TimeRange::new(TimestampMs(0), TimestampMs(0)));
         let mut range =
-            range.or(of_ruler).ok_or_else(|| CallError::Refused("it does not serve StoreAPI".to_owned()))?;
+            range.or(of_ruler).ok_or_else(|| CallError::Rejected("it does not serve StoreAPI".to_owned()))?;
         if range.maxt >= process::clock::now() - OPEN_END {
             range.maxt = TimestampMs::MAX;
         }
@@ -160,7 +161,7 @@ impl Endpoint {
     }
 
     /// Records the endpoint's `up` series, if it announces a replica label. Returns the time until that is due again.
-    async fn ask_for_targets(&self, scope: &EndpointScope) -> Duration {
+    async fn refresh_targets(&self, scope: &EndpointScope) -> Duration {
         let names = self.replica_labels.of(&TenantId::anonymous());
         let is_replica = scope.label_sets.iter().any(|labels| names.iter().any(|name| labels.get(name).is_some()));
         // A store gateway would read its bucket for each of these calls.
@@ -198,9 +199,9 @@ impl Endpoint {
         }
     }
 
-    fn note(&self, answer: Result<EndpointScope, CallError>) {
+    fn note(&self, response: Result<EndpointScope, CallError>) {
         let mut state = self.state.lock();
-        match answer {
+        match response {
             Ok(announced) => {
                 if state.error.take().is_some() || state.announced.is_none() {
                     info!(endpoint = self.address, component = announced.component, "endpoint answers");
@@ -222,15 +223,15 @@ impl Endpoint {
         memory: &ViewMemory,
     ) -> Result<EndpointReply, CallError> {
         if let Some(failure) = self.state().failure() {
-            return Err(CallError::Refused(failure));
+            return Err(CallError::Rejected(failure));
         }
         let adapted = self.announced().and_then(|announced| announced.adapted(request));
         let method = request.method;
         let is_raw = request.downsampling.is_none() || request.skip_chunks;
         let message = &adapted.as_ref().unwrap_or(request).encode();
         let attempt = || async move {
-            if self.announced().is_some_and(|announced| announced.answers_before_it_is_ready()) {
-                self.ask_for_announcement().await?;
+            if self.announced().is_some_and(|announced| announced.responds_before_ready()) {
+                self.fetch_announcement().await?;
             }
             let mut reply = EndpointReply::new(memory.clone());
             let body = self.post(&mut reply, method.path(), message).await?;
@@ -258,7 +259,7 @@ impl Endpoint {
         let (response, body) =
             reply.post(&self.client, &url, &headers, request.into(), self.limits.silence_max).await?;
         if !response.status().is_success() {
-            return Err(CallError::Refused(format!("HTTP status {}", response.status_text())));
+            return Err(CallError::Rejected(format!("HTTP status {}", response.status_text())));
         }
         let Ok(code) = response.header(&HeaderName::from_static("grpc-status")).parse::<u32>() else {
             return Err(CallError::Broken("the response ends without a gRPC status".to_owned()));
@@ -268,7 +269,7 @@ impl Endpoint {
         }
         let text = clipped(&grpc::unescape(response.header(&HeaderName::from_static("grpc-message"))));
         let text = format!("gRPC status {code}: {text}");
-        Err(if code == GrpcCode::Unavailable as u32 { CallError::Broken(text) } else { CallError::Refused(text) })
+        Err(if code == GrpcCode::Unavailable as u32 { CallError::Broken(text) } else { CallError::Rejected(text) })
     }
 }
 

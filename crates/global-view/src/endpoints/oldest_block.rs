@@ -22,9 +22,9 @@ where
 {
     let known = Arc::new(Mutex::new((None::<TimestampMs>, None::<Instant>)));
     Arc::new(move || {
-        let (oldest, asked) = &mut *known.lock();
-        if asked.is_none_or(|asked| asked.elapsed() >= REFRESH_INTERVAL) {
-            *asked = Some(Instant::now());
+        let (oldest, requested) = &mut *known.lock();
+        if requested.is_none_or(|requested| requested.elapsed() >= REFRESH_INTERVAL) {
+            *requested = Some(Instant::now());
             let blocks = list();
             let known = known.clone();
             drop(task::spawn_short(async move {

@@ -103,7 +103,7 @@ impl RemoteReadEndpoint {
         if !response.status().is_success() {
             let status = response.status_text();
             let text = clipped(&String::from_utf8_lossy(&body[..body.len().min(4096)]));
-            return Err(CallError::Refused(format!(
+            return Err(CallError::Rejected(format!(
                 "remote server {} returned http status {status}: {text}",
                 self.name
             )));
@@ -111,7 +111,7 @@ impl RemoteReadEndpoint {
         let has_chunks = response.content_type().starts_with(CHUNKS_TYPE);
         let has_samples = response.content_type().starts_with(SAMPLES_TYPE);
         if !has_chunks && !has_samples {
-            return Err(CallError::Refused(format!("unsupported content type: {}", clipped(response.content_type()))));
+            return Err(CallError::Rejected(format!("unsupported content type: {}", clipped(response.content_type()))));
         }
         let frame_bytes_max = usize::try_from(self.config.frame_bytes_max).unwrap_or(usize::MAX);
         let read = move |reply: &mut EndpointReply| {
@@ -133,7 +133,7 @@ impl RemoteReadEndpoint {
 
     pub(crate) fn warning(&self, error: &CallError) -> String {
         self.mask.apply(&match error {
-            CallError::Refused(text) => format!("remote_read: {text}"),
+            CallError::Rejected(text) => format!("remote_read: {text}"),
             other => format!("remote_read: remote server {}: {other}", self.name),
         })
     }
