@@ -134,7 +134,7 @@ impl NodeLink {
         request
     }
 
-    fn unanswered(&self, reason: &dyn fmt::Display) -> RpcError {
+    fn rpc_error(&self, reason: &dyn fmt::Display) -> RpcError {
         RpcError(format!("{}: {reason}", self.name))
     }
 
@@ -161,7 +161,7 @@ impl NodeLink {
             let payload = proto::open(frame, MESSAGE_BYTES_MAX)?;
             Ok::<_, ReadError>((decode::<R>(&payload)?, fields.unwrap_or_default()))
         };
-        read.await.map_err(|error| self.unanswered(&error))
+        read.await.map_err(|error| self.rpc_error(&error))
     }
 
     /// Like [`Link::unary`], for a method that earlier versions lack. Returns `None` for these.
@@ -230,7 +230,7 @@ impl NodeLink {
             self.newest_map.record_header(response.metadata());
             Ok(Messages::Stream { stream: Box::new(response.into_inner()), deadline })
         };
-        let messages = opened.await.map_err(|error: ReadError| self.unanswered(&error))?;
+        let messages = opened.await.map_err(|error: ReadError| self.rpc_error(&error))?;
         self.read_head(messages).await
     }
 
@@ -256,7 +256,7 @@ impl NodeLink {
                     fields.unwrap_or_default();
                 Ok((head, ResponseReader { link: self, messages, held_alerts, loaded_rule_groups, source_tenants }))
             }
-            Err(error) => Err(self.unanswered(&error)),
+            Err(error) => Err(self.rpc_error(&error)),
         }
     }
 }
@@ -316,7 +316,7 @@ impl ResponseReader {
                 }
             }
         };
-        read.await.map_err(|error| self.link.unanswered(&error))
+        read.await.map_err(|error| self.link.rpc_error(&error))
     }
 
     /// Returns series as they arrive.

@@ -195,8 +195,8 @@ impl Members for Connections {
     fn is_dead(&self, replica: &Replica) -> bool {
         let map = self.map.borrow().clone();
         let Some(node) = map.node(&replica.node).filter(|node| node.state != NodeState::Up) else { return false };
-        let answered = self.dialer.contact(node.address.as_str()).answered;
-        answered.is_none_or(|at| at.elapsed() > SILENCE_MAX) && self.pool.lock().own(replica).is_none()
+        let responded = self.dialer.contact(node.address.as_str()).answered;
+        responded.is_none_or(|at| at.elapsed() > SILENCE_MAX) && self.pool.lock().own(replica).is_none()
     }
 
     fn own(&self) -> Option<Replica> {

@@ -24,7 +24,7 @@ const _: () = assert!(MARK != VERSION);
 /// A kind, an Alertmanager and an error. Readers ignore kinds that they do not know.
 pub(crate) type Deliveries = Vec<(u8, Arc<str>, Arc<str>)>;
 
-pub(crate) fn asking<M>(mut request: Request<M>) -> Request<M> {
+pub(crate) fn with_header<M>(mut request: Request<M>) -> Request<M> {
     request.metadata_mut().insert(HEADER, MetadataValue::from_static("1"));
     request
 }

@@ -28,7 +28,7 @@ pub(crate) enum Extras {
     Diagnoses,
 }
 
-pub(crate) fn asking<M>(mut request: Request<M>) -> Request<M> {
+pub(crate) fn with_header<M>(mut request: Request<M>) -> Request<M> {
     request.metadata_mut().insert(HEADER, MetadataValue::from_static("2"));
     request
 }

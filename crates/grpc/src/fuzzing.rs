@@ -17,7 +17,7 @@ use storage::{SelectError, SelectRequest, WantedLabels};
 use crate::message_stream::{SeriesMessages, SeriesReader, StreamMessage, finished, items, read};
 use crate::record::{PushResponse, ReadReplies, WireRecord, decode, encode};
 
-pub use seeds::{answers, questions, streams};
+pub use seeds::{requests, responses, streams};
 
 /// A decoded value must be encoded to the same bytes.
 fn one_encoding<R: WireRecord>(bytes: &Bytes) {
@@ -28,7 +28,7 @@ fn one_encoding<R: WireRecord>(bytes: &Bytes) {
 
 /// Decodes the bytes as every type of request.
 #[doc(hidden)]
-pub fn fuzz_questions(bytes: &[u8]) {
+pub fn fuzz_requests(bytes: &[u8]) {
     let bytes = &Bytes::copy_from_slice(bytes);
     one_encoding::<(Replica, GroupEntry, u64)>(bytes);
     one_encoding::<(GroupEntry, TimestampMs)>(bytes);
@@ -51,7 +51,7 @@ pub fn fuzz_questions(bytes: &[u8]) {
 
 /// Decodes the bytes as every response of a single message.
 #[doc(hidden)]
-pub fn fuzz_answers(bytes: &[u8]) {
+pub fn fuzz_responses(bytes: &[u8]) {
     let bytes = &Bytes::copy_from_slice(bytes);
     one_encoding::<PushResponse>(bytes);
     one_encoding::<(GroupEntry, Vec<Bytes>)>(bytes);

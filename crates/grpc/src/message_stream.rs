@@ -117,15 +117,15 @@ impl SeriesMessages {
     /// Starts a fragment with enough capacity, because growing would copy it several times.
     fn begin(&self) -> Encoder {
         let chunk_bytes = |chunk: &Chunk| CHUNK_BYTES + chunk.data.len();
-        let mut room = CONTINUES_OFFSET + 1;
+        let mut capacity = CONTINUES_OFFSET + 1;
         for series in &self.batch[self.next.0..] {
-            room += SERIES_BYTES + series.labels.as_packed().len();
-            room += series.chunks.iter().map(chunk_bytes).sum::<usize>();
-            if room >= FRAGMENT_BYTES {
+            capacity += SERIES_BYTES + series.labels.as_packed().len();
+            capacity += series.chunks.iter().map(chunk_bytes).sum::<usize>();
+            if capacity >= FRAGMENT_BYTES {
                 break;
             }
         }
-        let mut out = Encoder::with_capacity(VERSION, room.min(FRAGMENT_BYTES + FRAGMENT_BYTES / 8));
+        let mut out = Encoder::with_capacity(VERSION, capacity.min(FRAGMENT_BYTES + FRAGMENT_BYTES / 8));
         out.u8(kind::SERIES);
         out.bool(false);
         out
@@ -171,11 +171,11 @@ impl Iterator for SeriesMessages {
 }
 
 /// Number of chunks that fit into `room` bytes.
-fn fitting(chunks: &[Chunk], room: usize) -> usize {
+fn fitting(chunks: &[Chunk], capacity: usize) -> usize {
     let mut bytes = 0usize;
     let fits = |chunk: &&Chunk| {
         bytes += CHUNK_BYTES + chunk.data.len();
-        bytes <= room
+        bytes <= capacity
     };
     chunks.iter().take_while(fits).count()
 }

@@ -44,9 +44,9 @@ impl Collector for Traffic {
 
 impl Collector for RejectedBatches {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let refused = ConstCounter::new(self.get());
+        let rejected = ConstCounter::new(self.get());
         let help = "Batches refused unread: malformed, or with a definition whose labels are not those of its id";
         let name = "narthex_ingester_refused_batches";
-        refused.encode(encoder.encode_descriptor(name, help, None, refused.metric_type())?)
+        rejected.encode(encoder.encode_descriptor(name, help, None, rejected.metric_type())?)
     }
 }

@@ -11,7 +11,7 @@ use crate::service::AdmittedCall;
 /// Longer matchers are left out, so that they never make a request too large.
 const BYTES_MAX: usize = 64 << 10;
 
-pub(crate) fn fields(requests: &[SelectRequest]) -> RequestFields {
+pub(crate) fn encode_request_fields(requests: &[SelectRequest]) -> RequestFields {
     if requests.iter().all(|request| request.narrowed_by.is_empty()) {
         return RequestFields::default();
     }

@@ -47,12 +47,12 @@ pub(crate) struct RecordSource<'a> {
     pub(crate) decoder: Decoder<'a>,
     whole: &'a Bytes,
     /// Whether decoding fails for patterns that may be slow to compile.
-    refuses_slow_patterns: bool,
+    rejects_slow_patterns: bool,
 }
 
 impl<'a> RecordSource<'a> {
     pub(crate) fn new(whole: &'a Bytes) -> Result<RecordSource<'a>, DecodeError> {
-        Ok(RecordSource { decoder: Decoder::new(whole, "message", VERSION)?, whole, refuses_slow_patterns: false })
+        Ok(RecordSource { decoder: Decoder::new(whole, "message", VERSION)?, whole, rejects_slow_patterns: false })
     }
 
     pub(crate) fn text(&mut self, field: &'static str) -> Result<&'a str, DecodeError> {
@@ -81,7 +81,7 @@ pub(crate) fn decode<R: WireRecord>(bytes: &Bytes) -> Result<R, DecodeError> {
 /// Like [`decode`], if that takes less time than waking another thread. `None` otherwise, and after an error.
 pub(crate) fn decode_if_quick<R: WireRecord>(bytes: &Bytes) -> Option<R> {
     let from = RecordSource::new(bytes).ok().filter(|_| bytes.len() <= QUICK_BYTES_MAX)?;
-    finished(RecordSource { refuses_slow_patterns: true, ..from }).ok()
+    finished(RecordSource { rejects_slow_patterns: true, ..from }).ok()
 }
 
 /// An error for an invalid value.

@@ -137,18 +137,18 @@ impl AdmittedCall {
     }
 
     /// Waits for the response, until the caller's timeout.
-    pub(crate) async fn wait<T>(&self, answer: RpcFuture<T>) -> Result<T, Status> {
-        within(self.deadline, answer).await
+    pub(crate) async fn wait<T>(&self, response: RpcFuture<T>) -> Result<T, Status> {
+        within(self.deadline, response).await
     }
 
     /// Returns a single message.
-    pub(crate) async fn unary<R: WireRecord>(self, answer: RpcFuture<R>) -> Result<Response<PeerReply>, Status> {
-        let answer = self.wait(answer).await?;
-        self.respond(&answer)
+    pub(crate) async fn unary<R: WireRecord>(self, response: RpcFuture<R>) -> Result<Response<PeerReply>, Status> {
+        let response = self.wait(response).await?;
+        self.respond(&response)
     }
 
-    pub(crate) fn respond<R: WireRecord>(self, answer: &R) -> Result<Response<PeerReply>, Status> {
-        let payload = encode(answer);
+    pub(crate) fn respond<R: WireRecord>(self, response: &R) -> Result<Response<PeerReply>, Status> {
+        let payload = encode(response);
         Ok(Response::from_parts(self.reply_headers, reply(payload, self.reply_fields)?, Extensions::new()))
     }
 
@@ -193,8 +193,8 @@ pub(crate) fn unreadable(error: DecodeError) -> Status {
     }
 }
 
-pub(crate) async fn within<T>(deadline: Option<Instant>, answer: RpcFuture<T>) -> Result<T, Status> {
-    until(deadline, answer).await?.map_err(|RpcError(reason)| Status::unavailable(reason))
+pub(crate) async fn within<T>(deadline: Option<Instant>, response: RpcFuture<T>) -> Result<T, Status> {
+    until(deadline, response).await?.map_err(|RpcError(reason)| Status::unavailable(reason))
 }
 
 async fn until<T>(deadline: Option<Instant>, work: impl Future<Output = T>) -> Result<T, Status> {

@@ -4,6 +4,6 @@ mod calls;
 mod compact;
 mod connections;
 mod layout;
-mod refusals;
+mod rejections;
 mod streams;
 mod support;

@@ -542,10 +542,10 @@ fn messages() -> anyhow::Result<()> {
     for (name, message) in proto::fuzzing::messages() {
         put_with_damage("proto_messages", name, &message)?;
     }
-    for (name, message) in grpc::fuzzing::questions() {
+    for (name, message) in grpc::fuzzing::requests() {
         put_with_damage("grpc_questions", name, &message)?;
     }
-    for (name, message) in grpc::fuzzing::answers() {
+    for (name, message) in grpc::fuzzing::responses() {
         put_with_damage("grpc_answers", name, &message)?;
     }
     for (answer, bodies) in grpc::fuzzing::streams().iter().enumerate() {

@@ -121,11 +121,9 @@ impl Remote {
         match response {
             PushResponse::Replied(reply) => Ok(reply),
             PushResponse::SendEntry => {
-                Err(self.replication_link.unanswered(&"the node requests an entry that it has just received"))
+                Err(self.replication_link.rpc_error(&"the node requests an entry that it has just received"))
             }
-            PushResponse::SendFullIds => {
-                Err(self.replication_link.unanswered(&"the batch does not match its checksum"))
-            }
+            PushResponse::SendFullIds => Err(self.replication_link.rpc_error(&"the batch does not match its checksum")),
         }
     }
 
@@ -167,7 +165,7 @@ impl Remote {
             self.traffic.id_misses.inc();
             reply = self.fetch_once(&fetch, None).await?;
         }
-        reply.map_err(|error| self.replication_link.unanswered(&format_args!("read answer: {error}")))
+        reply.map_err(|error| self.replication_link.rpc_error(&format_args!("read answer: {error}")))
     }
 
     async fn fetch_once(
@@ -186,11 +184,11 @@ impl Remote {
         self.traffic.fetched_bytes.inc_by(messages.iter().map(|message| message.len() as u64).sum());
         let Some(batch_count) = batch_count else { return Ok(Ok(None)) };
         if batch_count > messages.len() {
-            return Err(link.unanswered(&"the reply has fewer batches than it announced"));
+            return Err(link.rpc_error(&"the reply has fewer batches than it announced"));
         }
         let bytes_max = link.limits.collected_bytes_max;
         if messages.iter().map(|message| Batch::plain_len(message)).sum::<usize>() > bytes_max {
-            return Err(link.unanswered(&ReadError::TooLarge { bytes_max }));
+            return Err(link.rpc_error(&ReadError::TooLarge { bytes_max }));
         }
         // Decodes on a blocking thread, because the series index takes the locks of the head.
         let read = move || {
@@ -199,7 +197,7 @@ impl Remote {
             let definitions = batches.split_off(batch_count);
             Ok(Some(FetchReply { batches, definitions }))
         };
-        tokio::task::spawn_blocking(read).await.map_err(|panicked| link.unanswered(&panicked))
+        tokio::task::spawn_blocking(read).await.map_err(|panicked| link.rpc_error(&panicked))
     }
 }
 
@@ -257,7 +255,7 @@ impl Member for RemoteMember {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
-            let fields = narrowed_by::fields(std::slice::from_ref(&request));
+            let fields = narrowed_by::encode_request_fields(std::slice::from_ref(&request));
             let request = link.framed_with(&(entry, request), fields, timeout);
             let mut client = client(&link);
             let (reply, reading) = link.stream::<ReadReply>(timeout, client.select(request)).await?;
@@ -282,7 +280,7 @@ impl Member for RemoteMember {
         let link = self.link();
         Box::pin(async move {
             let timeout = link.time_for(&request);
-            let fields = narrowed_by::fields(std::slice::from_ref(&request));
+            let fields = narrowed_by::encode_request_fields(std::slice::from_ref(&request));
             let request = link.framed_with(&(entry, request), fields, timeout);
             let mut client = client(&link);
             let (replies, reading) = link.stream::<ReadReplies>(timeout, client.select_alone(request)).await?;

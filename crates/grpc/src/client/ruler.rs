@@ -11,7 +11,7 @@ use role_api::{EvaluatingNode, RpcError, RpcFuture, RulerStatus, RulesApiRequest
 
 use super::NodeLink;
 use crate::MESSAGE_BYTES_MAX;
-use crate::empty_selectors::{asking, decode_extended};
+use crate::empty_selectors::{decode_extended, with_header};
 use crate::record::{WireRecord, decode};
 use crate::{deliveries, held_alerts, source_tenants};
 
@@ -32,20 +32,24 @@ impl EvaluatingNode for RemoteRuler {
             let is_anonymous = tenants == [TenantId::anonymous()];
             let (is_plain, mut reading) = if is_anonymous {
                 link.clone()
-                    .stream::<bool>(timeout, client.status(asking(deliveries::asking(link.framed(&true, timeout)))))
+                    .stream::<bool>(
+                        timeout,
+                        client.status(with_header(deliveries::with_header(link.framed(&true, timeout)))),
+                    )
                     .await?
             } else {
-                let call = client.status_of_tenants(asking(deliveries::asking(link.framed(&tenants, timeout))));
+                let call =
+                    client.status_of_tenants(with_header(deliveries::with_header(link.framed(&tenants, timeout))));
                 link.clone().stream::<bool>(timeout, call).await?
             };
             let held = std::mem::take(&mut reading.held_alerts);
             let loaded = std::mem::take(&mut reading.loaded_rule_groups);
             let sources = std::mem::take(&mut reading.source_tenants);
             let (sent, reply) =
-                deliveries::unwrap(&reading.collect().await?).map_err(|error| link.unanswered(&error))?;
+                deliveries::unwrap(&reading.collect().await?).map_err(|error| link.rpc_error(&error))?;
             let pieces = [reply];
             let mut status: Vec<RulerStatus> = match (is_plain, is_anonymous) {
-                (false, _) => decode_extended(&pieces[0]).map_err(|error| link.unanswered(&error)),
+                (false, _) => decode_extended(&pieces[0]).map_err(|error| link.rpc_error(&error)),
                 (true, true) => Ok(vec![decode_pieces(&link, &pieces)?]),
                 (true, false) => decode_pieces(&link, &pieces),
             }?;
@@ -86,5 +90,5 @@ impl EvaluatingNode for RemoteRuler {
 }
 
 fn decode_pieces<R: WireRecord>(link: &NodeLink, pieces: &[Bytes]) -> Result<R, RpcError> {
-    decode(&Bytes::from(pieces.concat())).map_err(|error| link.unanswered(&error))
+    decode(&Bytes::from(pieces.concat())).map_err(|error| link.rpc_error(&error))
 }

@@ -26,22 +26,22 @@ fn client(link: &NodeLink) -> ScraperClient<Channel> {
 
 impl RemoteScraper {
     /// Sends a request. The response is JSON, which `read` decodes.
-    fn ask<T: Send + 'static>(
+    fn send_request<T: Send + 'static>(
         &self,
         tenants: &[TenantId],
-        question: ScraperRequest,
+        send: ScraperRequest,
         read: fn(&str) -> Result<T, ReadError>,
     ) -> RpcFuture<T> {
         let link = self.0.clone();
-        let query = with_tenants(&question.query(), tenants);
+        let query = with_tenants(&send.query(), tenants);
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let request = link.framed(&(question.path().to_owned(), query), timeout);
+            let request = link.framed(&(send.path().to_owned(), query), timeout);
             let mut client = client(&link);
             let (_, reading) = link.clone().stream::<bool>(timeout, client.ask(request)).await?;
             let pieces: Vec<Bytes> = reading.collect().await?;
             let text =
-                String::from_utf8(pieces.concat()).map_err(|_| link.unanswered(&"the answer is not valid UTF-8"))?;
+                String::from_utf8(pieces.concat()).map_err(|_| link.rpc_error(&"the answer is not valid UTF-8"))?;
             read(&text).map_err(|error| RpcError(error.to_string()))
         })
     }
@@ -49,15 +49,15 @@ impl RemoteScraper {
 
 impl ScrapingNode for RemoteScraper {
     fn targets(&self, tenants: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
-        self.ask(tenants, ScraperRequest::Targets(wanted), read::targets)
+        self.send_request(tenants, ScraperRequest::Targets(wanted), read::targets)
     }
 
     fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>> {
-        self.ask(tenants, ScraperRequest::ScrapePools, read::scrape_pools)
+        self.send_request(tenants, ScraperRequest::ScrapePools, read::scrape_pools)
     }
 
     fn relabel_rules(&self, tenants: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
-        self.ask(tenants, ScraperRequest::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
+        self.send_request(tenants, ScraperRequest::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
             Ok(rules) => Ok(Some(rules)),
             // The scraper has no such pool.
             Err(ReadError::Refused(_)) => Ok(None),
@@ -66,10 +66,10 @@ impl ScrapingNode for RemoteScraper {
     }
 
     fn metadata(&self, tenants: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
-        self.ask(tenants, ScraperRequest::Metadata(family), read::metadata)
+        self.send_request(tenants, ScraperRequest::Metadata(family), read::metadata)
     }
 
     fn next_scrape(&self, tenants: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
-        self.ask(tenants, ScraperRequest::NextScrape(request), read::next_scrape)
+        self.send_request(tenants, ScraperRequest::NextScrape(request), read::next_scrape)
     }
 }

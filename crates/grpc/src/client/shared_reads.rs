@@ -83,7 +83,7 @@ impl SharedReads {
 
 async fn select_many(link: Arc<NodeLink>, entry: GroupEntry, requests: Vec<SelectRequest>) -> Responses<Vec<Bytes>> {
     let timeout = requests.iter().map(|request| link.time_for(request)).max().unwrap_or_default();
-    let fields = narrowed_by::fields(&requests);
+    let fields = narrowed_by::encode_request_fields(&requests);
     let request = link.framed_with(&(entry, requests), fields, timeout);
     link.many("SelectMany", timeout, client(&link).select_many(request)).await.map(Arc::new)
 }

@@ -33,7 +33,7 @@ impl Store for RemoteStore {
         Box::pin(async move {
             let timeout = link.time_for(&request);
             let samples = request.samples;
-            let fields = narrowed_by::fields(std::slice::from_ref(&request));
+            let fields = narrowed_by::encode_request_fields(std::slice::from_ref(&request));
             let mut request = link.framed_with(&(blocks, request), fields, timeout);
             windows_header::write(samples, request.metadata_mut());
             let mut client = client(&link);
@@ -68,7 +68,7 @@ impl Store for RemoteStore {
             let request = ManifestsRequest { to: Some(link.to.clone()), tenant: tenant.as_str().to_owned(), names };
             let request = link.request(request, link.limits.short_timeout);
             let response = link.channel.unknown_methods.call("Manifests", client(&link).manifests(request)).await;
-            let reply = response.map_err(|status| link.unanswered(&status))?.into_inner();
+            let reply = response.map_err(|status| link.rpc_error(&status))?.into_inner();
             Ok(reply.manifests.into_iter().filter_map(decode_manifest).collect())
         })
     }
@@ -90,14 +90,14 @@ impl Store for RemoteStore {
         let link = self.0.clone();
         Box::pin(async move {
             let timeout = link.limits.stream_timeout;
-            let asked = (tenant, range);
+            let requested = (tenant, range);
             let mut client = client(&link);
             let mut is_older = false;
-            let call = client.full_index(link.framed(&asked, timeout));
+            let call = client.full_index(link.framed(&requested, timeout));
             let call = call.inspect_err(|status| is_older = status.code() == Code::Unimplemented);
             let full = link.clone().stream(timeout, call).await;
             if is_older {
-                let request = link.framed(&asked, timeout);
+                let request = link.framed(&requested, timeout);
                 let (age, reading) = link.stream::<Duration>(timeout, client.index(request)).await?;
                 return Ok(TenantBlockIndex { entries: reading.collect().await?, age, ..TenantBlockIndex::default() });
             }

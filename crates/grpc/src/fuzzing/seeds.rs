@@ -118,7 +118,7 @@ fn task() -> TaskRequest {
 }
 
 /// Requests of every type.
-pub fn questions() -> Vec<Seed> {
+pub fn requests() -> Vec<Seed> {
     let entry = entry();
     let query =
         LabelQuery { tenant: tenant(), range: range(), matcher_sets: vec![matchers(), Vec::new()], limit: None };
@@ -145,7 +145,7 @@ pub fn questions() -> Vec<Seed> {
 }
 
 /// Responses of a single message, of every type.
-pub fn answers() -> Vec<Seed> {
+pub fn responses() -> Vec<Seed> {
     let push = |reply| encode(&PushResponse::Replied(reply));
     let flags = ReplicaFlags { generation: GenerationNumber(4), filled: false };
     let key = BatchKey { writer: 1, seq: 2 };

@@ -69,7 +69,7 @@ fn get_matcher(from: &mut RecordSource<'_>) -> Result<Matcher, DecodeError> {
     let value = from.text("a matcher's value")?;
     // Classes, flags and counted repetitions can make a short pattern large.
     let may_be_slow = || matches!(op, MatchOp::Regex | MatchOp::NotRegex) && value.contains(['[', '\\', '(', '{']);
-    if from.refuses_slow_patterns && may_be_slow() {
+    if from.rejects_slow_patterns && may_be_slow() {
         return Err(DecodeError::Rule { rule: "a pattern is quick to compile" });
     }
     Matcher::stored(name, op, value).map_err(|_| INVALID_PATTERN)

@@ -167,7 +167,7 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::fuzzing::{answers, questions};
+    use crate::fuzzing::{requests, responses};
     use crate::record::{decode, encode};
 
     fn check<R: WireRecord>(seeds: Vec<(&str, Bytes)>, name: &str, expected: &'static [u8]) {
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn tasks_and_their_ends_keep_their_layout() {
-        check::<TaskRequest>(questions(), "task", include_bytes!("../../../../fuzz/corpus/grpc_questions/task"));
-        check::<TaskMessage>(answers(), "task_end", include_bytes!("../../../../fuzz/corpus/grpc_answers/task_end"));
+        check::<TaskRequest>(requests(), "task", include_bytes!("../../../../fuzz/corpus/grpc_questions/task"));
+        check::<TaskMessage>(responses(), "task_end", include_bytes!("../../../../fuzz/corpus/grpc_answers/task_end"));
     }
 }

@@ -49,7 +49,7 @@ pub struct IngesterService {
     known: ReceivedEntries,
     map: Option<watch::Receiver<Arc<ClusterMap>>>,
     push_bytes: Semaphore,
-    refused: RejectedBatches,
+    rejected: RejectedBatches,
 }
 
 /// Counts batches that were rejected before they reached the member: incomplete, of another version, or with a
@@ -71,7 +71,7 @@ impl IngesterService {
         own: ServingNode,
         member: Arc<dyn Member>,
         map: Option<watch::Receiver<Arc<ClusterMap>>>,
-        refused: RejectedBatches,
+        rejected: RejectedBatches,
     ) -> IngesterServer<IngesterService> {
         let push_bytes = Semaphore::new(PUSH_BYTES_MAX);
         IngesterServer::new(IngesterService {
@@ -82,7 +82,7 @@ impl IngesterService {
             known: ReceivedEntries::new(map.clone()),
             map,
             push_bytes,
-            refused,
+            rejected,
         })
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
@@ -115,7 +115,7 @@ impl IngesterService {
             Ok(batch) => batch,
             Err(ParseError::UnknownIds) => return Ok(PushResponse::SendFullIds),
             Err(e) => {
-                self.refused.0.fetch_add(1, Ordering::Relaxed);
+                self.rejected.0.fetch_add(1, Ordering::Relaxed);
                 return Err(Status::invalid_argument(format!("read batch: {e}")));
             }
         };
@@ -253,8 +253,8 @@ impl Ingester for IngesterService {
             }
             Ok(responses)
         });
-        let answer = call.wait(responses).await?;
-        self.with_map(call).respond(&answer)
+        let response = call.wait(responses).await?;
+        self.with_map(call).respond(&response)
     }
 
     async fn select_alone(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
@@ -290,9 +290,9 @@ impl Ingester for IngesterService {
         let (call, (entry, requests)) = self.gate.admit::<(GroupEntry, Vec<ChangesRequest>)>(request)?;
         check_round(&requests)?;
         // Runs the requests concurrently, so that a peer vouches once for all of them.
-        let answers =
+        let responses =
             FuturesOrdered::from_iter(requests.into_iter().map(|one| self.member.changes(entry.clone(), one)));
-        let replies = answers.map(Result::unwrap_or_default).collect::<Vec<_>>();
+        let replies = responses.map(Result::unwrap_or_default).collect::<Vec<_>>();
         let replies = call.wait(replies.map(Ok).boxed()).await?;
         self.with_map(call).respond(&replies)
     }

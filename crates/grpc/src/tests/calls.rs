@@ -234,7 +234,7 @@ async fn entries_are_sent_until_the_receiver_knows_them() {
     let address = node.address.clone();
     node.kill();
     let _again = TestNode::start(&replica("a", 1), &fake, Some(&address), None, None);
-    super::support::until_answered(&*member, &entry).await;
+    super::support::push_until_response(&*member, &entry).await;
     assert!(fake.pushed.lock().iter().all(|(came, _)| *came == entry));
     let (_, another) = group_of_a("elsewhere:1");
     assert_eq!(another, entry, "an equal entry that is another allocation");

@@ -66,7 +66,7 @@ async fn bytes_per_sample(known: impl Iterator<Item = SeriesId>) -> Vec<Vec<u64>
         all.push(bytes);
         map.send_replace(cluster.map());
     }
-    assert_eq!(node.refused.get(), 0);
+    assert_eq!(node.rejected.get(), 0);
     all
 }
 

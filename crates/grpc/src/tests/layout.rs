@@ -16,7 +16,7 @@ use storage::{SeriesBatch, WantedLabels};
 use super::support::{
     batch, comparable, exemplars, group_of_a, held, label_request, metadata, replica, select_request, series,
 };
-use crate::fuzzing::{fuzz_answers, fuzz_messages, fuzz_questions};
+use crate::fuzzing::{fuzz_messages, fuzz_requests, fuzz_responses};
 use crate::message_stream::{SeriesMessages, SeriesReader, StreamMessage, messages, read, series_messages};
 use crate::record::{PushResponse, encode};
 
@@ -73,7 +73,7 @@ fn seeds() -> Vec<Bytes> {
 }
 
 #[test]
-fn decoding_damaged_messages_never_panics() {
+fn decoding_corrupt_messages_never_panics() {
     let seeds = seeds();
     let mut random = Random::new(1);
     for round in 0..20_000 {
@@ -88,8 +88,8 @@ fn decoding_damaged_messages_never_panics() {
                 _ => bytes.truncate(at.max(1)),
             }
         }
-        fuzz_questions(&bytes);
-        fuzz_answers(&bytes);
+        fuzz_requests(&bytes);
+        fuzz_responses(&bytes);
         fuzz_messages(&bytes);
     }
 }

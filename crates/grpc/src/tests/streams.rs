@@ -114,7 +114,7 @@ async fn killed_servers_are_detected_at_once() {
 }
 
 #[tokio::test]
-async fn calls_beyond_the_limit_of_a_node_are_refused() {
+async fn calls_beyond_the_limit_of_a_node_are_rejected() {
     let fake = Arc::new(Fake { hangs: true, ..Fake::default() });
     let node = TestNode::plain(&fake);
     let limits = || Limits { stream_timeout: Duration::from_secs(3600), ..Limits::default() };
@@ -122,7 +122,7 @@ async fn calls_beyond_the_limit_of_a_node_are_refused() {
     let members: Vec<_> = (0..8).map(|_| member_at(&node.address, limits())).collect();
     let calls = members.iter().cycle().take(513).map(|(far, entry)| far.select(entry.clone(), select_request()));
     let (first, _, waiting) = futures::future::select_all(calls).await;
-    let refused = first.err().unwrap().to_string();
-    assert!(refused.contains("too many calls at once"), "{refused}");
+    let rejected = first.err().unwrap().to_string();
+    assert!(rejected.contains("too many calls at once"), "{rejected}");
     drop(waiting);
 }

@@ -223,7 +223,7 @@ impl Drop for Active {
 }
 
 impl Fake {
-    fn answer<T: Send + 'static>(&self, request: String, value: T) -> RpcFuture<T> {
+    fn respond<T: Send + 'static>(&self, request: String, value: T) -> RpcFuture<T> {
         self.requests.lock().push(request);
         let work = Active::begin(&self.active);
         let hangs = self.hangs;
@@ -260,12 +260,12 @@ impl Member for Fake {
         if reply == (PushReply::Full { limit_bytes: 0 }) {
             return Box::pin(async { Err(RpcError("the log is closed".into())) });
         }
-        self.answer("push".into(), reply)
+        self.respond("push".into(), reply)
     }
 
     fn push_many(&self, _: GroupEntry, batches: Vec<Batch>) -> RpcFuture<Vec<Option<PushReply>>> {
         let replies = batches.iter().map(|batch| Some(PushReply::Ok(GenerationNumber(batch.header().seq))));
-        self.answer("push many".into(), replies.collect())
+        self.respond("push many".into(), replies.collect())
     }
 
     fn changes(&self, _: GroupEntry, request: role_api::ChangesRequest) -> RpcFuture<Option<role_api::ChangesReply>> {
@@ -273,7 +273,7 @@ impl Member for Fake {
             let head = storage::HeadChanges { mark: *mark, held_from: TimestampMs(0), appended_from: None };
             role_api::ChangesReply { reply: held(), vouched: Vec::new(), head }
         };
-        self.answer("changes".into(), request.since.first().map(reply))
+        self.respond("changes".into(), request.since.first().map(reply))
     }
 
     fn series_index(&self) -> Option<Arc<dyn SeriesIndex>> {
@@ -281,7 +281,7 @@ impl Member for Fake {
     }
 
     fn sending(&self, status: role_api::SendingStatus) -> RpcFuture<Option<role_api::SendingStatus>> {
-        self.answer("sending".into(), Some(status))
+        self.respond("sending".into(), Some(status))
     }
 
     fn list(&self, puller: Replica, entry: GroupEntry, after: Position) -> RpcFuture<ListReply> {
@@ -295,7 +295,7 @@ impl Member for Fake {
             0 => ListReply::Truncated,
             _ => ListReply::Listed { to: after + 3, items: vec![(1, batch), (2, merged), (3, unbounded)] },
         };
-        self.answer(format!("list {puller} {entry:?} {after}"), reply)
+        self.respond(format!("list {puller} {entry:?} {after}"), reply)
     }
 
     fn fetch(&self, fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
@@ -307,7 +307,7 @@ impl Member for Fake {
             },
             definitions: vec![batch(100, 0)],
         });
-        self.answer(format!("fetch {fetch:?}"), fetched)
+        self.respond(format!("fetch {fetch:?}"), fetched)
     }
 
     fn snapshot(&self, entry: GroupEntry) -> RpcFuture<SnapshotReply> {
@@ -321,7 +321,7 @@ impl Member for Fake {
             watermark: TimestampMs::MIN,
         };
         let tenants = vec![TenantId::anonymous(), TenantId::new("some-tenant").unwrap()];
-        self.answer(format!("snapshot {entry:?}"), SnapshotReply { reply: Ok(head), tenants })
+        self.respond(format!("snapshot {entry:?}"), SnapshotReply { reply: Ok(head), tenants })
     }
 
     fn seal(&self, entry: GroupEntry, start: TimestampMs) -> RpcFuture<SealReply> {
@@ -333,17 +333,17 @@ impl Member for Fake {
                 position: 77,
             },
         };
-        self.answer(format!("seal {entry:?} {start}"), reply)
+        self.respond(format!("seal {entry:?} {start}"), reply)
     }
 
     fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let selected = SelectReply { reply: held(), vouched: Vec::new(), series: self.stream() };
-        self.answer(format!("select {entry:?} {request:?}"), selected)
+        self.respond(format!("select {entry:?} {request:?}"), selected)
     }
 
     fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         let selected = SelectReply { reply: held(), vouched: vouched(&entry), series: self.stream() };
-        self.answer(format!("select alone {entry:?} {request:?}"), selected)
+        self.respond(format!("select alone {entry:?} {request:?}"), selected)
     }
 
     fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher> {
@@ -353,27 +353,27 @@ impl Member for Fake {
             holds: (after > 0).then(|| vec![listed]),
             page: Some(VoucherExtent { to: after + 1, end: 9 }),
         };
-        self.answer(format!("vouch {entry:?} {range:?} {after}"), voucher)
+        self.respond(format!("vouch {entry:?} {range:?} {after}"), voucher)
     }
 
     fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply> {
         let reply = ReadReply::Stale(entry.clone());
-        self.answer(format!("labels {entry:?} {request:?}"), LabelReply { reply, values: self.values.clone() })
+        self.respond(format!("labels {entry:?} {request:?}"), LabelReply { reply, values: self.values.clone() })
     }
 
     fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
-        self.answer(format!("exemplars {tenant} {range:?} {sets:?}"), self.exemplars.clone())
+        self.respond(format!("exemplars {tenant} {range:?} {sets:?}"), self.exemplars.clone())
     }
 
     fn metadata(&self, tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
-        self.answer(format!("metadata {tenant}"), metadata())
+        self.respond(format!("metadata {tenant}"), metadata())
     }
 
     fn cardinality(&self, tenant: TenantId) -> RpcFuture<HeadCardinality> {
         let mut whole = cardinality();
         let others = whole.labels.drain(1..3).flat_map(|(_, values)| values).collect::<Vec<_>>();
         whole.labels[0].1.extend(others);
-        self.answer(format!("cardinality {tenant}"), whole)
+        self.respond(format!("cardinality {tenant}"), whole)
     }
 }
 
@@ -411,20 +411,20 @@ pub(super) fn exemplars(count: i64) -> ExemplarSeries {
 impl Store for Fake {
     fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries> {
         let selected = StoreSeries { served: blocks.clone(), series: self.stream() };
-        self.answer(format!("select {blocks:?} {request:?}"), selected)
+        self.respond(format!("select {blocks:?} {request:?}"), selected)
     }
 
     fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> RpcFuture<StoreLabels> {
         let labels = StoreLabels { served: blocks.clone(), values: self.values.clone() };
-        self.answer(format!("labels {blocks:?} {request:?}"), labels)
+        self.respond(format!("labels {blocks:?} {request:?}"), labels)
     }
 
     fn manifest(&self, tenant: TenantId, name: String) -> RpcFuture<ManifestReply> {
-        let answer = ManifestReply { start: TimestampMs(7), blocks: vec![u128::MAX, 3], hole: true };
+        let response = ManifestReply { start: TimestampMs(7), blocks: vec![u128::MAX, 3], hole: true };
         if name == "none" {
             return Box::pin(async { Err(RpcError("there is no such manifest".into())) });
         }
-        self.answer(format!("manifest {tenant} {name}"), answer)
+        self.respond(format!("manifest {tenant} {name}"), response)
     }
 
     fn index(&self, tenant: TenantId, range: TimeRange) -> RpcFuture<TenantBlockIndex> {
@@ -437,39 +437,39 @@ impl Store for Fake {
         let age = Duration::from_millis(1234);
         let foreign = vec![storage::ForeignBlocks { cause, range, block: 3, path: "a/b".into() }];
         let index = TenantBlockIndex { entries, age, imported, foreign };
-        self.answer(format!("index {tenant} {range:?}"), index)
+        self.respond(format!("index {tenant} {range:?}"), index)
     }
 }
 
 impl ScrapingNode for Fake {
     fn targets(&self, _: &[TenantId], wanted: TargetFilter) -> RpcFuture<TargetsSnapshot> {
-        self.answer(format!("targets {wanted:?}"), self.targets.clone())
+        self.respond(format!("targets {wanted:?}"), self.targets.clone())
     }
 
     fn scrape_pools(&self, tenants: &[TenantId]) -> RpcFuture<Vec<String>> {
-        self.answer(format!("scrape pools of {}", tenants[0]), self.values.clone())
+        self.respond(format!("scrape pools of {}", tenants[0]), self.values.clone())
     }
 
     fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
         let rules = self.values.contains(&scrape_pool).then(Vec::new);
-        self.answer(format!("relabel rules {scrape_pool}"), rules)
+        self.respond(format!("relabel rules {scrape_pool}"), rules)
     }
 
     fn metadata(&self, _: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
         let all =
             metadata().into_iter().map(|(family, metadata)| TargetMetadata { target: labels("m"), family, metadata });
-        self.answer(format!("metadata of targets {family:?}"), all.collect())
+        self.respond(format!("metadata of targets {family:?}"), all.collect())
     }
 
     fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
-        self.answer("next scrape".to_owned(), Some(NextScrape { labels: request.labels, ..NextScrape::default() }))
+        self.respond("next scrape".to_owned(), Some(NextScrape { labels: request.labels, ..NextScrape::default() }))
     }
 }
 
 /// A node with its own threads, which can be killed.
 pub(super) struct TestNode {
     pub(super) address: String,
-    pub(super) refused: RejectedBatches,
+    pub(super) rejected: RejectedBatches,
     /// The methods that were called.
     pub(super) calls: Arc<Mutex<Vec<String>>>,
     /// Methods that it does not know, like an older version.
@@ -490,8 +490,8 @@ impl TestNode {
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap();
         let own = ServingNode { cluster: "c".into(), replica: replica.clone() };
         let mut routes = Routes::builder();
-        let refused = RejectedBatches::default();
-        routes.add_service(IngesterService::server(own.clone(), fake.clone(), map, refused.clone()));
+        let rejected = RejectedBatches::default();
+        routes.add_service(IngesterService::server(own.clone(), fake.clone(), map, rejected.clone()));
         routes.add_service(StoreService::server(own.clone(), fake.clone()));
         routes.add_service(ScraperService::server(own, fake.clone()));
         let calls = Arc::<Mutex<Vec<String>>>::default();
@@ -503,8 +503,8 @@ impl TestNode {
                 let method = request.uri().path().rsplit('/').next().unwrap().to_owned();
                 let is_unknown = unknown.lock().contains(&&*method);
                 calls.lock().push(method);
-                let refusal = || tonic::Status::unimplemented("").into_http::<axum::body::Body>();
-                std::future::ready(if is_unknown { Err(refusal()) } else { Ok(request) })
+                let rejection = || tonic::Status::unimplemented("").into_http::<axum::body::Body>();
+                std::future::ready(if is_unknown { Err(rejection()) } else { Ok(request) })
             }
         };
         let router = routes.routes().into_axum_router().layer(axum::middleware::map_request(record));
@@ -523,7 +523,7 @@ impl TestNode {
             server.serve(router, stopped).await;
         });
         let address = receiver.recv_timeout(TIMEOUT).unwrap();
-        TestNode { address, refused, calls, unknown, runtime: Some(runtime), _stop: stop }
+        TestNode { address, rejected, calls, unknown, runtime: Some(runtime), _stop: stop }
     }
 
     pub(super) fn plain(fake: &Arc<Fake>) -> TestNode {
@@ -567,7 +567,7 @@ pub(super) async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 }
 
 /// Pushes until there is a response, because the first call on an interrupted connection may fail.
-pub(super) async fn until_answered(member: &dyn Member, entry: &GroupEntry) {
+pub(super) async fn push_until_response(member: &dyn Member, entry: &GroupEntry) {
     let deadline = std::time::Instant::now() + TIMEOUT;
     while let Err(error) = member.push(entry.clone(), batch(50, 3)).await {
         assert!(std::time::Instant::now() < deadline, "{error}");

@@ -114,10 +114,10 @@ async fn invalid_pushes_have_no_effect() {
     let at = forged.windows(packed.len()).position(|window| window == packed).unwrap();
     forged[at + packed.len() - 1] ^= 1;
     push.batch = Some(proto::seal(forged.into()));
-    let before = node.refused.get();
-    let refused = client.push(push).await.unwrap_err();
-    assert_eq!(refused.message(), "read batch: malformed batch: a definition's labels have another id");
-    assert_eq!((refused.code(), node.refused.get()), (Code::InvalidArgument, before + 1), "it is counted");
+    let before = node.rejected.get();
+    let rejected = client.push(push).await.unwrap_err();
+    assert_eq!(rejected.message(), "read batch: malformed batch: a definition's labels have another id");
+    assert_eq!((rejected.code(), node.rejected.get()), (Code::InvalidArgument, before + 1), "it is counted");
     // A batch for another group than that of the entry.
     let mut push = good();
     let mut bytes = bytes.to_vec();
@@ -159,24 +159,24 @@ async fn invalid_requests_do_not_reach_the_member() {
     let node = TestNode::plain(&fake);
     let mut client = raw(&node).await;
     let (_, entry) = group_of_a("x:1");
-    let question = encode(&(entry, select_request()));
+    let request = encode(&(entry, select_request()));
     let sealed = |bytes: Bytes| Some(proto::seal(bytes));
-    let other_version = [&[9], &question[1..]].concat();
-    let longer = [&question[..], &[0]].concat();
+    let other_version = [&[9], &request[1..]].concat();
+    let longer = [&request[..], &[0]].concat();
     let spoiled: [(&str, Code, Option<Frame>); 6] = [
         ("none", Code::InvalidArgument, None),
-        ("cut short", Code::InvalidArgument, sealed(question.slice(..question.len() - 1))),
+        ("cut short", Code::InvalidArgument, sealed(request.slice(..request.len() - 1))),
         ("too long", Code::InvalidArgument, sealed(longer.into())),
         ("another version", Code::Unimplemented, sealed(other_version.into())),
-        ("one bit", Code::DataLoss, sealed(question.clone()).map(|f| Frame { crc32c: f.crc32c ^ 1, ..f })),
-        ("unknown frame", Code::Unimplemented, sealed(question.clone()).map(|f| Frame { version: 7, ..f })),
+        ("one bit", Code::DataLoss, sealed(request.clone()).map(|f| Frame { crc32c: f.crc32c ^ 1, ..f })),
+        ("unknown frame", Code::Unimplemented, sealed(request.clone()).map(|f| Frame { version: 7, ..f })),
     ];
     for (what, code, frame) in spoiled {
         let status = client.select(PeerRequest { to: to_a(), frame, fields: None }).await.expect_err(what);
         assert_eq!(status.code(), code, "{what}: {}", status.message());
     }
     assert!(fake.requests.lock().is_empty());
-    client.select(PeerRequest { to: to_a(), frame: sealed(question), fields: None }).await.unwrap();
+    client.select(PeerRequest { to: to_a(), frame: sealed(request), fields: None }).await.unwrap();
     assert_eq!(fake.requests.lock().len(), 1);
 }
 
