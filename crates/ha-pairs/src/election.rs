@@ -136,8 +136,8 @@ impl Election {
 
     fn on_new_pair(&mut self, pairs: &HaPairs, report: PairReport) {
         let furthest = report.replicas.into_iter().map(|replica| (replica.progress, replica.name)).max();
-        let has_room = pairs.has_capacity(&report.key.tenant) && self.new_pairs.len() < HaPairs::PAIRS_MAX;
-        if let Some(furthest) = furthest.filter(|_| has_room) {
+        let has_capacity = pairs.has_capacity(&report.key.tenant) && self.new_pairs.len() < HaPairs::PAIRS_MAX;
+        if let Some(furthest) = furthest.filter(|_| has_capacity) {
             let known = self.new_pairs.entry(report.key).or_insert_with(|| furthest.clone());
             *known = furthest.max(known.clone());
         }

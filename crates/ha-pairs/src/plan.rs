@@ -49,7 +49,7 @@ pub(crate) enum SenderRule {
         after: TimestampMs,
     },
     /// Rejects the series, because the pair is new and its tenant may have no more pairs.
-    NoRoom,
+    PairLimit,
 }
 
 impl SenderIndex {
@@ -115,7 +115,7 @@ impl<A> Filter<'_, A> {
                 ranges.iter().any(|range| range.contains(at)) && !(is_marker && at > *newest_marker)
             }
             Some(SenderRule::Markers { after }) => is_marker && at > *after,
-            Some(SenderRule::Drop | SenderRule::NoRoom) => false,
+            Some(SenderRule::Drop | SenderRule::PairLimit) => false,
         }
     }
 
@@ -165,7 +165,9 @@ impl<A: Appender> Appender for Filter<'_, A> {
                 let write = |out: &mut Vec<u8>| [before, after].iter().for_each(|part| out.extend_from_slice(part));
                 return self.appender.packed_series(write, check, count);
             }
-            Some(SenderRule::NoRoom) => self.appender.reject(RejectReason::HaPair, count, || no_room(&found)),
+            Some(SenderRule::PairLimit) => {
+                self.appender.reject(RejectReason::HaPair, count, || pair_limit_message(&found))
+            }
             None if is_first => self.appender.reject(RejectReason::HaPair, count, || unusable(senders, &found)),
             Some(SenderRule::Drop) | None => {}
         }
@@ -211,7 +213,7 @@ impl<A: Appender> Appender for Filter<'_, A> {
     }
 }
 
-fn no_room(found: &PairLabelMatch<'_>) -> String {
+fn pair_limit_message(found: &PairLabelMatch<'_>) -> String {
     format!(
         "too many HA pairs: there is no room for {:?}. All tenants share {}, and a pair is forgotten after an idle hour",
         found.cluster_name().as_ref().map_or("", PairName::as_str),

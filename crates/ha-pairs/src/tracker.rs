@@ -71,7 +71,7 @@ pub enum Wait {
     #[error("the HA pair {:?} may lack samples of its owner {:?} before these: waiting for a standby that has them", cluster.as_str(), owner.as_str())]
     Gap { cluster: PairName, owner: PairName },
     #[error("no memory is left to hold the samples of a standby until the owner of its HA pair has sent its own")]
-    Full,
+    MemoryLimit,
 }
 
 /// A held request that has to be written. It stays held until [`Tracker::on_written`].
@@ -155,8 +155,8 @@ impl<R: Clone> Tracker<R> {
         for place in order {
             progress[place] = self.observe(&keys[place], &survey.senders[place], survey);
         }
-        let judge = |((key, sender), progress)| self.judge(key, sender, progress, survey);
-        let verdicts: Result<Vec<Verdict>, Wait> = senders().zip(progress).map(judge).collect();
+        let check = |((key, sender), progress)| self.evaluate(key, sender, progress, survey);
+        let verdicts: Result<Vec<Verdict>, Wait> = senders().zip(progress).map(check).collect();
 
         let bytes = bytes + SENDER_BYTES * keys.len();
         // A standby can wait, but the owner should not. So the last quarter of the budget is reserved for the owner's
@@ -165,11 +165,11 @@ impl<R: Clone> Tracker<R> {
             verdicts.iter().flatten().any(|verdict| matches!(verdict.hold, Some(HeldContent::Markers { .. })));
         let spare_bytes = if has_markers { 0 } else { self.budget.bytes_max().unwrap_or(0).div_ceil(4) };
         let mut memory = self.budget.reservation();
-        let has_room = memory.resize_leaving(bytes, spare_bytes).is_ok();
+        let has_capacity = memory.resize_leaving(bytes, spare_bytes).is_ok();
         let must_hold =
             |verdict: &Verdict| matches!(verdict.hold, Some(HeldContent::Standby { oldest_sample: Some(_), .. }));
-        let verdicts =
-            verdicts.and_then(|all| if has_room || !all.iter().any(must_hold) { Ok(all) } else { Err(Wait::Full) });
+        let verdicts = verdicts
+            .and_then(|all| if has_capacity || !all.iter().any(must_hold) { Ok(all) } else { Err(Wait::MemoryLimit) });
         let verdicts = verdicts.inspect_err(|wait| senders().for_each(|sender| self.on_wait(sender, wait, now)))?;
 
         let mut rules = Vec::new();
@@ -180,7 +180,7 @@ impl<R: Clone> Tracker<R> {
                 seen.sites.record(&sender.sites, &sender.replica, &pair.owner, now);
             }
             match (hold, &mut rule) {
-                (Some(content), _) if has_room => {
+                (Some(content), _) if has_capacity => {
                     parts.push(HeldPart { place, key: key.clone(), replica: sender.replica.clone(), content });
                 }
                 (Some(HeldContent::Markers { newest, .. }), SenderRule::Keep { newest_marker, .. }) => {
@@ -189,7 +189,7 @@ impl<R: Clone> Tracker<R> {
                 }
                 _ => {}
             }
-            drops |= rule != SenderRule::NoRoom && !keeps_all(&rule, sender);
+            drops |= rule != SenderRule::PairLimit && !keeps_all(&rule, sender);
             rules.push(rule);
         }
         let senders = SenderIndex::of(survey);
@@ -256,7 +256,7 @@ impl<R: Clone> Tracker<R> {
         (survey.now - began).0.abs() < survey.settings.timeout.0
     }
 
-    fn judge(
+    fn evaluate(
         &self,
         key: &PairKey,
         sender: &SurveyedSender,
@@ -269,7 +269,7 @@ impl<R: Clone> Tracker<R> {
             return match sender.oldest_sample() {
                 None => Ok(Verdict { rule: keep(Vec::new(), sender), hold: None }),
                 Some(_) if !self.pairs.has_capacity(&key.tenant) => {
-                    Ok(Verdict { rule: SenderRule::NoRoom, hold: None })
+                    Ok(Verdict { rule: SenderRule::PairLimit, hold: None })
                 }
                 Some(_) => {
                     let since = seen.map_or(TimestampMs::MIN, |seen| seen.first_request);
@@ -321,7 +321,7 @@ impl<R: Clone> Tracker<R> {
         };
         let owner_progress = seen.progress_of(&pair.owner);
         if let Some(replica) = seen.replica(&sender.replica) {
-            replica.on_wait(oldest, owner_progress, *wait == Wait::Full, now);
+            replica.on_wait(oldest, owner_progress, *wait == Wait::MemoryLimit, now);
         }
     }
 

@@ -172,7 +172,7 @@ fn a_request_may_mix_replicas_and_series_without_a_pair() {
 fn a_standby_waits_when_its_samples_cannot_be_held_and_still_takes_over() {
     let mut world = World::new(1);
     assert_eq!(world.send_at(105, &[of("b", 105)]), Ok(202));
-    assert_eq!(world.send_at(110, &[of("b", 110)]), Err(Wait::Full));
+    assert_eq!(world.send_at(110, &[of("b", 110)]), Err(Wait::MemoryLimit));
     let stored_at = (111..200).find(|second| world.send_at(*second, &[of("b", 110)]).is_ok());
     assert_eq!((stored_at, world.stored), (Some(132), vec!["b@105".to_owned(), "b@110".to_owned()]));
 }
@@ -440,8 +440,11 @@ fn pairs_beyond_their_limits_are_rejected_and_others_are_stored() {
     world.tracker.follow(world.state.map());
     let named = |cluster: &str| labelled(&[("cluster", cluster), ("__replica__", "a")], 100);
     assert_eq!(world.send(&[named("more"), named(&"x".repeat(129)), of("a", 100)]), Ok(204));
-    let [no_room, too_long, stored] = &world.stored[..] else { panic!("{:?}", world.stored) };
-    assert!(no_room.contains("no room for \"more\"") && too_long.contains("at most 128 bytes"), "{no_room} {too_long}");
+    let [no_capacity, too_long, stored] = &world.stored[..] else { panic!("{:?}", world.stored) };
+    assert!(
+        no_capacity.contains("no room for \"more\"") && too_long.contains("at most 128 bytes"),
+        "{no_capacity} {too_long}"
+    );
     assert!(too_long.contains("label cluster of") && too_long.contains("129 bytes and begins with \"xx"), "{too_long}");
     assert_eq!(stored, "a@100");
 }

@@ -43,7 +43,7 @@ impl PairMetrics {
             Wait::Failover { .. } => "failover",
             Wait::OwnerBehind { .. } => "owner_behind",
             Wait::Gap { .. } => "gap",
-            Wait::Full => "memory",
+            Wait::MemoryLimit => "memory",
         };
         self.waits.get_or_create(&Reason { reason }).inc();
     }
