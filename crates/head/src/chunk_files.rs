@@ -239,8 +239,8 @@ impl ChunkFiles {
                 let offset = u64::from(chunk.offset());
                 if inner.current == Some(chunk.file()) && offset >= written {
                     let at = usize::try_from(offset - written).expect("the buffer is in memory");
-                    let record = record_at(&inner.buffer, at).ok_or_else(|| self.damaged(*chunk, "length"))?;
-                    places.push(take_record(record, out).map_err(|what| self.damaged(*chunk, what))?);
+                    let record = record_at(&inner.buffer, at).ok_or_else(|| self.corruption_error(*chunk, "length"))?;
+                    places.push(take_record(record, out).map_err(|what| self.corruption_error(*chunk, what))?);
                     continue;
                 }
                 places.push((ChunkEncoding::Xor, ChunkData::Copied(0..0)));
@@ -249,7 +249,7 @@ impl ChunkFiles {
                 let file = known.unwrap_or(files.len());
                 if known.is_none() {
                     let open = inner.files.get(&chunk.file());
-                    let open = open.ok_or_else(|| self.damaged(*chunk, "the file is missing"))?;
+                    let open = open.ok_or_else(|| self.corruption_error(*chunk, "the file is missing"))?;
                     files.push((chunk.file(), open.file.clone()));
                 }
                 unread.push((number, file));
@@ -272,28 +272,28 @@ impl ChunkFiles {
         std::hint::black_box(unread.iter().filter_map(fetch).sum::<usize>());
         for (number, file) in unread {
             let chunk = chunks[number];
-            let damaged = |what| self.damaged(chunk, what);
+            let corrupt = |what| self.corruption_error(chunk, what);
             places[number] = match &mapped[file] {
                 Some(all) => {
-                    let at = usize::try_from(chunk.offset()).map_err(|_| damaged("offset"))?;
-                    let record = record_at(all, at).ok_or_else(|| damaged("the file is too short"))?;
+                    let at = usize::try_from(chunk.offset()).map_err(|_| corrupt("offset"))?;
+                    let record = record_at(all, at).ok_or_else(|| corrupt("the file is too short"))?;
                     check_record(record).map(|encoding| {
                         (encoding, ChunkData::Mapped(all.slice(at + RECORD_HEADER_BYTES..at + record.len())))
                     })
                 }
                 None => take_record(
-                    &read_record(&*files[file].1, chunk.offset()).map_err(|_| damaged("the file is too short"))?,
+                    &read_record(&*files[file].1, chunk.offset()).map_err(|_| corrupt("the file is too short"))?,
                     out,
                 ),
             }
-            .map_err(damaged)?;
+            .map_err(corrupt)?;
         }
         Ok(places)
     }
 
     #[cold]
-    fn damaged(&self, chunk: SealedChunk, what: &'static str) -> Error {
-        Error::DamagedChunk { file: path(&self.folder, chunk.file()), offset: u64::from(chunk.offset()), what }
+    fn corruption_error(&self, chunk: SealedChunk, what: &'static str) -> Error {
+        Error::CorruptChunk { file: path(&self.folder, chunk.file()), offset: u64::from(chunk.offset()), what }
     }
 
     /// Writes and syncs all chunks, so that chunks stored before survive power loss. After a failed sync, all later
@@ -462,7 +462,7 @@ mod tests {
             let again = ChunkFiles::open(disk, &dir, &files.files()).unwrap();
             assert_eq!(read(&again, refs[2999]).unwrap().1, data(2999));
             again.remove_before(TimestampMs(i64::MAX)).unwrap();
-            assert!(matches!(read(&again, refs[0]), Err(Error::DamagedChunk { .. })));
+            assert!(matches!(read(&again, refs[0]), Err(Error::CorruptChunk { .. })));
         }
         std::fs::remove_dir_all(&dir).unwrap();
     }

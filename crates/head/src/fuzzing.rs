@@ -34,7 +34,7 @@ fn load(bytes: &[u8]) {
     put(&disk, "/head/chunks/snapshots/00000000000000000007", bytes);
     put(&disk, "/head/chunks/00000001", &chunk_file());
     let (head, recovered) = open(&disk, folder);
-    if recovered.damaged.is_empty() {
+    if recovered.corrupt_snapshots.is_empty() {
         assert_eq!(head.applied(), 7, "the position of a snapshot is in its name");
     }
     let results = everything(&head);
@@ -53,7 +53,7 @@ fn load(bytes: &[u8]) {
         }
         head.write_snapshot(format, 0, Vec::new).expect("the disk works");
         let (again, recovered) = open(&disk, folder);
-        assert_eq!(recovered.damaged, [] as [String; 0]);
+        assert_eq!(recovered.corrupt_snapshots, [] as [String; 0]);
         assert_eq!(everything(&again), appended, "a snapshot has the same content as the head");
         assert_eq!(again.size().series, head.size().series);
         assert!(format == SnapshotFormat::Plain || again.size() == head.size(), "the same indexes have the same size");

@@ -51,7 +51,7 @@ pub struct Head {
     /// Size of the snapshot that was last written or loaded.
     pub(crate) snapshot_bytes: AtomicU64,
     /// Snapshots that could not be read. They do not count as kept snapshots.
-    pub(crate) damaged_snapshots: Mutex<Vec<PathBuf>>,
+    pub(crate) corrupt_snapshots: Mutex<Vec<PathBuf>>,
     /// See [`Head::skipped_range`]. No other lock is taken while this is held.
     pub(crate) skipped_range: Mutex<Option<TimeRange>>,
     pub(crate) tenants: RwLock<BTreeMap<TenantId, Arc<Tenant>>>,
@@ -71,7 +71,7 @@ pub struct Head {
     pub(crate) metadata_budget: std::sync::OnceLock<Budget>,
     /// How often metadata was not stored because its tenant has too much.
     pub(crate) dropped_metadata: AtomicU64,
-    pub(crate) has_room: std::sync::OnceLock<crate::select::HeadCapacityCheck>,
+    pub(crate) has_capacity: std::sync::OnceLock<crate::select::HeadCapacityCheck>,
     pub(crate) matches: crate::matches::MatchCache,
     pub(crate) recent_reads: storage::RecentReads,
 }

@@ -17,7 +17,7 @@ const RANGES_MAX: i64 = 1024;
 #[derive(Default)]
 pub(crate) struct HeldRanges {
     /// The `from` and `length` of the last result.
-    asked: Option<(TimestampMs, DurationMs)>,
+    last_query: Option<(TimestampMs, DurationMs)>,
     starts: BTreeSet<TimestampMs>,
     appended_mint: i64,
     appended_maxt: i64,
@@ -41,8 +41,9 @@ impl HeldRanges {
     ) -> btree_set::Range<'_, TimestampMs> {
         let first_wanted = TimestampMs(from.0.div_euclid(length.0).saturating_mul(length.0));
         // A result for an earlier `from` includes the result for this one.
-        let earlier = self.asked.filter(|asked| asked.0 <= from && asked.1 == length && first_wanted == from);
-        let from = earlier.map_or(from, |asked| asked.0);
+        let earlier =
+            self.last_query.filter(|requested| requested.0 <= from && requested.1 == length && first_wanted == from);
+        let from = earlier.map_or(from, |requested| requested.0);
         let ranges = |mint: i64, maxt: i64| {
             let first = mint.max(from.0).div_euclid(length.0).saturating_mul(length.0);
             (0..).map(move |n| first.saturating_add(n * length.0)).take_while(move |t| *t <= maxt).map(TimestampMs)
@@ -50,7 +51,7 @@ impl HeldRanges {
         let (mint, maxt) = (self.appended_mint, self.appended_maxt);
         let is_short = maxt.saturating_sub(mint) / length.0 < RANGES_MAX;
         let are_known = || ranges(mint, maxt).take(RANGES_MAX as usize + 1).all(|start| self.starts.contains(&start));
-        if self.asked != Some((from, length)) || mint <= maxt && !(is_short && are_known()) {
+        if self.last_query != Some((from, length)) || mint <= maxt && !(is_short && are_known()) {
             work::note(|work| work.visits += series.len());
             self.starts.clear();
             let mut last = 0..0;
@@ -64,7 +65,7 @@ impl HeldRanges {
                 }
             }
         }
-        self.asked = Some((from, length));
+        self.last_query = Some((from, length));
         self.appended_mint = i64::MAX;
         self.appended_maxt = i64::MIN;
         self.starts.range(first_wanted..)
@@ -72,7 +73,7 @@ impl HeldRanges {
 
     /// Forgets the samples before `t`. No chunk crosses the start of a range, so the other ranges stay known.
     pub(crate) fn drop_before(&mut self, t: TimestampMs) {
-        self.asked = self.asked.filter(|(_, length)| t.0 % length.0 == 0);
+        self.last_query = self.last_query.filter(|(_, length)| t.0 % length.0 == 0);
         self.starts.retain(|start| *start >= t);
         self.chunk_counts = self.chunk_counts.take().and_then(|counts| counts.without_before(t));
     }

@@ -59,7 +59,7 @@ pub enum Error {
     #[error("{path} was written by another version of Narthex; start that version again (no files were changed)")]
     Version { path: PathBuf },
     #[error("chunk at {offset} of {file} is damaged: {what}")]
-    DamagedChunk { file: PathBuf, offset: u64, what: &'static str },
+    CorruptChunk { file: PathBuf, offset: u64, what: &'static str },
     #[error("decode a chunk")]
     Decode(#[from] chunkenc::DecodeError),
 }

@@ -54,10 +54,10 @@ impl Head {
             let partition_count = tenant.index_count();
             // Visit the partitions backwards, as `Tenant::walk` does.
             for number in rotated(partition_count as usize, seed).rev() {
-                let room = SERIES_PER_PARTITION_MAX.min(SERIES_MAX - candidates.len());
+                let capacity = SERIES_PER_PARTITION_MAX.min(SERIES_MAX - candidates.len());
                 let partition = tenant.lock(number as u32);
                 let refs = rotated(partition.series().len(), seed / partition_count).map(|r| r as SeriesRef);
-                let found = refs.filter_map(|r| Candidate::of(&partition, r, since)).take(room);
+                let found = refs.filter_map(|r| Candidate::of(&partition, r, since)).take(capacity);
                 candidates.extend(found.map(|candidate| (id, candidate)));
             }
         }

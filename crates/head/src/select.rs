@@ -124,8 +124,8 @@ impl Head {
 
     /// Lets `has_room` reject long lists of labels, and large selections for queries: each holds a list of its series
     /// until it is read. `has_room` is called for one selection at a time. Only the first call has an effect.
-    pub fn limit_selections(&self, has_room: impl Fn(usize) -> bool + Send + Sync + 'static) {
-        self.has_room.get_or_init(|| Box::new(has_room));
+    pub fn limit_selections(&self, has_capacity: impl Fn(usize) -> bool + Send + Sync + 'static) {
+        self.has_capacity.get_or_init(|| Box::new(has_capacity));
     }
 
     /// Whether at most `few` series can match, estimated from the index only.
@@ -230,7 +230,7 @@ impl Head {
         // Large selections run one at a time, because `has_room` sees the memory of a list only once it is filled.
         let reader = (count > LOCKED_SERIES_MAX).then(|| self.isolation.reader());
         let bytes = count * size_of::<(u32, SelectedSeries)>();
-        if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_room.get().is_some_and(|has| !has(bytes)) {
+        if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_capacity.get().is_some_and(|has| !has(bytes)) {
             return Err(SelectError::Unavailable(format!("memory for {count} series (--memory.limit)")));
         }
         let guard = reader.is_none().then(|| self.apply_lock.lock());
@@ -350,7 +350,7 @@ impl Head {
             limit: query.limit.unwrap_or(usize::MAX),
             cutoff: None,
             unchecked_bytes: 0,
-            has_room: self.has_room.get(),
+            has_capacity: self.has_capacity.get(),
         };
         let all_series = [Vec::new()];
         let sets = if query.matcher_sets.is_empty() { &all_series[..] } else { &query.matcher_sets };
@@ -386,7 +386,7 @@ struct Texts<'a> {
     /// `found` has `limit` texts before this one, so it needs no later ones.
     cutoff: Option<String>,
     unchecked_bytes: usize,
-    has_room: Option<&'a HeadCapacityCheck>,
+    has_capacity: Option<&'a HeadCapacityCheck>,
 }
 
 impl ValueSet for Texts<'_> {
@@ -410,7 +410,7 @@ impl ValueSet for Texts<'_> {
         if self.unchecked_bytes > LIST_BYTES_FREE {
             self.unchecked_bytes = 0;
             let count = self.found.len();
-            if self.has_room.is_some_and(|has| !has(LIST_BYTES_FREE + 3 * count * size_of::<String>())) {
+            if self.has_capacity.is_some_and(|has| !has(LIST_BYTES_FREE + 3 * count * size_of::<String>())) {
                 return Err(SelectError::Unavailable(format!("memory for over {count} labels (--memory.limit)")));
             }
         }
@@ -456,7 +456,7 @@ enum Place {
 
 impl Selection {
     /// Skips corrupt chunks instead of returning an error.
-    pub fn without_damaged(self) -> Selection {
+    pub fn without_corrupt(self) -> Selection {
         Selection { skipped_chunks: Some(0), ..self }
     }
 
@@ -565,7 +565,7 @@ impl Selection {
         let (Err(_), Some(skipped_chunks)) = (&read, &mut self.skipped_chunks) else {
             return Ok(gathered.resolve(read?, &mut self.batch_bytes));
         };
-        for chunk in gathered.skip_damaged(files) {
+        for chunk in gathered.skip_corrupt(files) {
             *skipped_chunks += 1;
             widen(&mut self.skipped_range, chunk);
             widen(&mut self.head.skipped_range.lock(), chunk);
@@ -680,8 +680,8 @@ fn newest_in_open_chunk(s: &MemSeries, visible: Visible) -> Option<i64> {
 
 impl BatchBuffer {
     /// Removes sealed chunks that cannot be read, and returns them.
-    fn skip_damaged(&mut self, files: &ChunkFiles) -> Vec<SealedChunk> {
-        let mut damaged = Vec::new();
+    fn skip_corrupt(&mut self, files: &ChunkFiles) -> Vec<SealedChunk> {
+        let mut corrupt = Vec::new();
         let mut data = Vec::new();
         let mut good = Vec::with_capacity(self.sealed.len());
         // The new index of each chunk.
@@ -693,7 +693,7 @@ impl BatchBuffer {
             if is_good {
                 good.push(*chunk);
             } else {
-                damaged.push(*chunk);
+                corrupt.push(*chunk);
             }
         }
         self.parts.retain_mut(|(_, part)| match &mut part.place {
@@ -704,7 +704,7 @@ impl BatchBuffer {
             Place::Copied(_) => true,
         });
         self.sealed = good;
-        damaged
+        corrupt
     }
 
     /// `read` has the content of the sealed chunks.

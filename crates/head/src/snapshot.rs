@@ -92,7 +92,7 @@ pub struct RecoveredState {
     /// The owner's peers need no WAL record up to this position; 0 if that is not known.
     pub covered: u64,
     /// Corrupt snapshots that were skipped, with the reason.
-    pub damaged: Vec<String>,
+    pub corrupt_snapshots: Vec<String>,
 }
 
 /// Whether a file starts like a snapshot of another version.

@@ -29,11 +29,11 @@ impl Symbols {
     /// The reverse of [`Symbols::all_bytes`]. `None` unless `bytes` are `count` valid and distinct labels.
     pub(crate) fn restore(count: usize, bytes: &[u8]) -> Option<Symbols> {
         // A label takes at least four bytes.
-        let room = count.min(bytes.len() / 4);
+        let capacity = count.min(bytes.len() / 4);
         let mut symbols = Symbols {
             bytes: Vec::with_capacity(bytes.len()),
-            ends: Vec::with_capacity(room),
-            by_bytes: HashTable::with_capacity(room),
+            ends: Vec::with_capacity(capacity),
+            by_bytes: HashTable::with_capacity(capacity),
         };
         let mut cursor = Cursor::new(bytes);
         for number in 0..count {

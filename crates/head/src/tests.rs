@@ -35,7 +35,7 @@ fn labels(name: &str, instance: u32) -> Labels {
 
 fn open(disk: &SimDisk) -> (Arc<Head>, u64) {
     let (head, recovered) = Head::open(Arc::new(disk.clone()), Path::new("/data"), Limits::default()).unwrap();
-    assert_eq!(recovered.damaged, Vec::<String>::new());
+    assert_eq!(recovered.corrupt_snapshots, Vec::<String>::new());
     (Arc::new(head), recovered.position)
 }
 
@@ -230,13 +230,13 @@ fn series_without_samples_are_removed_by_the_second_collection() {
 }
 
 #[test]
-fn damaged_snapshots_are_skipped() {
-    check_damage(Plain, Plain);
-    check_damage(Plain, Compact);
-    check_damage(Compact, Compact);
+fn corrupt_snapshots_are_skipped() {
+    check_corruption(Plain, Plain);
+    check_corruption(Plain, Compact);
+    check_corruption(Compact, Compact);
 }
 
-fn check_damage(older: SnapshotFormat, newer: SnapshotFormat) {
+fn check_corruption(older: SnapshotFormat, newer: SnapshotFormat) {
     let disk = SimDisk::new();
     let (head, _) = open(&disk);
     let l = labels("up", 1);
@@ -257,7 +257,7 @@ fn check_damage(older: SnapshotFormat, newer: SnapshotFormat) {
         file.write_at(&[was[0] ^ 0x10], at).unwrap();
         let (_, recovered) = Head::open(Arc::new(disk.clone()), Path::new("/data"), Limits::default()).unwrap();
         assert_eq!((recovered.position, recovered.extra.as_slice()), (1, &b"one"[..]), "byte {at}");
-        assert_eq!(recovered.damaged.len(), 1);
+        assert_eq!(recovered.corrupt_snapshots.len(), 1);
         file.write_at(&was, at).unwrap();
     }
     let (_, recovered) = Head::open(Arc::new(disk), Path::new("/data"), Limits::default()).unwrap();
@@ -372,14 +372,14 @@ proptest! {
 }
 
 #[test]
-fn only_long_lists_are_refused_when_the_process_has_no_room() {
+fn only_long_lists_are_rejected_when_the_process_has_no_room() {
     let (head, _) = open(&SimDisk::new());
     for position in 0..8 {
         let all: Vec<Labels> = (0..5000).map(|n| labels("up", position * 5000 + n)).collect();
         apply(&head, u64::from(position) + 1, &batch_of(&all.iter().map(|l| (l, 10, 1.0)).collect::<Vec<_>>()));
     }
-    let has_room = Arc::new(AtomicBool::new(true));
-    let seen = has_room.clone();
+    let has_capacity = Arc::new(AtomicBool::new(true));
+    let seen = has_capacity.clone();
     head.limit_selections(move |_| seen.load(Ordering::Relaxed));
     let query = LabelQuery { tenant: tenant(), range: ALL_TIME, matcher_sets: Vec::new(), limit: None };
     let selects = |matchers| {
@@ -404,7 +404,7 @@ fn only_long_lists_are_refused_when_the_process_has_no_room() {
         head.select(&request, Order::Id).is_ok()
     };
     assert!(selects(up()) && head.label_values("instance", &query).unwrap().len() == 40_000);
-    has_room.store(false, Ordering::Relaxed);
+    has_capacity.store(false, Ordering::Relaxed);
     assert!(!selects(up()) && head.label_values("instance", &query).is_err());
     assert!(selects(vec![Matcher::equal("instance", "1")]) && head.label_names(&query).is_ok());
 }

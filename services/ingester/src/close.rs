@@ -381,7 +381,7 @@ impl RangeCloser {
         // If no other member could cut the range either, corrupt chunks are skipped, unless a restart can restore them
         // from the WAL.
         let skip_damaged = closing.core.is_damaged(start);
-        if skip_damaged && self.ingester.head().needs_log() {
+        if skip_damaged && self.ingester.head().needs_wal() {
             return Err(CloseError::NeedsRestart { start });
         }
         let cut = self.cut_all(TimeRange::new(start, end_of(start)), skip_damaged, purpose).await;

@@ -175,7 +175,7 @@ impl BlockCut<'_> {
             narrowed_by: Vec::new(),
         };
         let selection = self.head.select(&request, order)?;
-        Ok(if self.skip_damaged { selection.without_damaged() } else { selection })
+        Ok(if self.skip_damaged { selection.without_corrupt() } else { selection })
     }
 }
 

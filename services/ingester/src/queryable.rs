@@ -79,7 +79,7 @@ fn batches(
     found: Result<head::Selection, SelectError>,
     holes: Option<Missing>,
 ) -> impl Iterator<Item = Result<SeriesBatch, SelectError>> {
-    let mut rest = Some(if holes.is_some() { found.map(head::Selection::without_damaged) } else { found });
+    let mut rest = Some(if holes.is_some() { found.map(head::Selection::without_corrupt) } else { found });
     std::iter::from_fn(move || {
         let mut selection = match rest.take()? {
             Ok(selection) => selection,
@@ -129,7 +129,7 @@ impl Ingester {
         request.range.mint = request.range.mint.max(since);
         let is_empty = request.range.mint >= request.range.maxt;
         // Samples that only the WAL has are not lost: a restart restores them.
-        let holes = (!self.head().needs_log()).then(|| missing.clone());
+        let holes = (!self.head().needs_wal()).then(|| missing.clone());
         let series = if is_empty {
             futures::stream::empty().boxed()
         } else {

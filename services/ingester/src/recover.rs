@@ -111,8 +111,11 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &SeriesShares) -> Re
     let (head, from) = Head::open(config.disk.clone(), folder, head_limits)?;
     shares.limit(&head);
     head.limit_memory(config.memory.budget(MemoryPurpose::Metadata));
-    let mut recovery =
-        RecoveryReport { snapshot: from.position, damaged_snapshots: from.damaged, ..RecoveryReport::default() };
+    let mut recovery = RecoveryReport {
+        snapshot: from.position,
+        damaged_snapshots: from.corrupt_snapshots,
+        ..RecoveryReport::default()
+    };
     let base = match &from.extra[..] {
         [] => None,
         extra => Some(Base { position: from.position, state: records::decode_state(extra)? }),

@@ -73,7 +73,7 @@ impl Writer {
 /// Replaces `out` by the compressed body. Returns whether the frame should use the compressed form.
 fn compress(body: &[u8], out: &mut Vec<u8>) -> bool {
     // zstd fails if the result exceeds the capacity.
-    make_room(out, body.len());
+    ensure_capacity(out, body.len());
     let useful = body.len().div_ceil(COMPRESSION_RATIO_MAX)..body.len();
     zstd_safe::compress(out, body, ZSTD_LEVEL).is_ok_and(|bytes| useful.contains(&bytes))
 }
@@ -84,13 +84,13 @@ fn decompress(compressed: &[u8], out: &mut Vec<u8>) -> Option<()> {
     if bytes.div_ceil(COMPRESSION_RATIO_MAX) > compressed.len() {
         return None;
     }
-    make_room(out, bytes);
+    ensure_capacity(out, bytes);
     (zstd_safe::decompress(out, compressed) == Ok(bytes)).then_some(())
 }
 
 /// Gives a buffer this capacity, and may drop its content. The frames of partitions have nearly the same size, so with
 /// some headroom the buffer is allocated once. New pages cost more than decompressing into them.
-fn make_room(buffer: &mut Vec<u8>, bytes: usize) {
+fn ensure_capacity(buffer: &mut Vec<u8>, bytes: usize) {
     if buffer.capacity() < bytes {
         *buffer = Vec::with_capacity(bytes + bytes / 8);
     }
@@ -168,7 +168,7 @@ pub(super) fn frame_at<'a>(
         return Err("it ends too early");
     }
     let buffer = &mut buffers.stored;
-    make_room(buffer, len as usize);
+    ensure_capacity(buffer, len as usize);
     buffer.resize(len as usize, 0);
     file.read_at(buffer, start + 8).map_err(|_| "it cannot be read")?;
     if crc32c::crc32c(buffer) != crc {

@@ -34,25 +34,25 @@ pub(crate) fn open(disk: Arc<dyn Disk>, folder: &Path, limits: Limits) -> Result
             return Err(Error::Version { path });
         }
     }
-    let mut damaged = Vec::new();
-    let mut damaged_paths = Vec::new();
+    let mut corrupt_snapshots = Vec::new();
+    let mut corrupt_paths = Vec::new();
     snapshots.prepare()?;
     for (position, path) in snapshots.list()?.into_iter().rev() {
         match load(&disk, &path, position, &chunks, &snapshots, limits)? {
             Ok((head, recovered)) => {
-                *head.damaged_snapshots.lock() = damaged_paths;
-                return Ok((head, RecoveredState { damaged, ..recovered }));
+                *head.corrupt_snapshots.lock() = corrupt_paths;
+                return Ok((head, RecoveredState { corrupt_snapshots, ..recovered }));
             }
             Err(what) => {
-                damaged.push(format!("{}: {what}", path.display()));
-                damaged_paths.push(path);
+                corrupt_snapshots.push(format!("{}: {what}", path.display()));
+                corrupt_paths.push(path);
             }
         }
     }
     let files = ChunkFiles::open(disk.clone(), &chunks, &BTreeMap::new())?;
     let head = empty_head(disk, snapshots, limits, files, 0);
-    *head.damaged_snapshots.lock() = damaged_paths;
-    Ok((head, RecoveredState { damaged, ..RecoveredState::default() }))
+    *head.corrupt_snapshots.lock() = corrupt_paths;
+    Ok((head, RecoveredState { corrupt_snapshots, ..RecoveredState::default() }))
 }
 
 fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, files: ChunkFiles, position: u64) -> Head {
@@ -61,7 +61,7 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         disk,
         snapshots,
         snapshot_bytes: AtomicU64::new(0),
-        damaged_snapshots: Mutex::default(),
+        corrupt_snapshots: Mutex::default(),
         skipped_range: Mutex::default(),
         tenants: RwLock::default(),
         files,
@@ -75,7 +75,7 @@ fn empty_head(disk: Arc<dyn Disk>, snapshots: SnapshotFiles, limits: Limits, fil
         limits_of: std::sync::OnceLock::new(),
         metadata_budget: std::sync::OnceLock::new(),
         dropped_metadata: AtomicU64::new(0),
-        has_room: std::sync::OnceLock::new(),
+        has_capacity: std::sync::OnceLock::new(),
         matches: crate::matches::MatchCache::default(),
         recent_reads: storage::RecentReads::default(),
     }
@@ -122,7 +122,8 @@ fn load(
     head.snapshot_bytes.store(file.len().map_err(Error::io("read", path))?, Ordering::Relaxed);
     head.mint.store(begin.mint, Ordering::Relaxed);
     head.maxt.store(begin.maxt, Ordering::Relaxed);
-    let recovered = RecoveredState { position, extra: begin.extra, covered: begin.covered, damaged: Vec::new() };
+    let recovered =
+        RecoveredState { position, extra: begin.extra, covered: begin.covered, corrupt_snapshots: Vec::new() };
     Ok(load_frames(&head, &*file, &contents.starts[1..], begin.read_open).map(|()| (head, recovered)))
 }
 

@@ -26,12 +26,12 @@ impl Head {
         };
         // A snapshot is worthless without the chunks that it refers to, so these are synced first.
         self.files.sync()?;
-        let mut damaged = self.damaged_snapshots.lock();
-        while let Some(path) = damaged.last() {
+        let mut corrupt = self.corrupt_snapshots.lock();
+        while let Some(path) = corrupt.last() {
             self.disk.remove(path).map_err(Error::io("remove", path))?;
-            damaged.pop();
+            corrupt.pop();
         }
-        drop(damaged);
+        drop(corrupt);
         let path = self.snapshots.path(position);
         let unfinished = path.with_extension("tmp");
         let file = self.disk.create(&unfinished).map_err(Error::io("create", &unfinished))?;
@@ -86,7 +86,7 @@ impl Head {
     }
 
     /// Whether only the WAL has some of the samples, because syncing sealed chunks failed.
-    pub fn needs_log(&self) -> bool {
+    pub fn needs_wal(&self) -> bool {
         self.files.has_failed()
     }
 

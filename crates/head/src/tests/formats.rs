@@ -16,7 +16,7 @@ const LIMITS: Limits = Limits { partition_count: 4, exemplars_max: 8, metadata_f
 
 fn try_open(disk: &SimDisk) -> (Head, Vec<String>) {
     let (head, recovered) = Head::open(Arc::new(disk.clone()), Path::new("/data"), LIMITS).unwrap();
-    (head, recovered.damaged)
+    (head, recovered.corrupt_snapshots)
 }
 
 /// Applies a batch that defines these series, and has what `add` adds for each.
@@ -114,8 +114,8 @@ fn either_format_restores_indexes_usage_and_positions() {
         let head = full_head(&disk, 300);
         let expected = snapshot(&head, &disk, Plain);
         snapshot(&head, &disk, format);
-        let (again, damaged) = try_open(&disk);
-        assert_eq!(damaged, [] as [String; 0]);
+        let (again, corrupt) = try_open(&disk);
+        assert_eq!(corrupt, [] as [String; 0]);
         check_indexes(&again);
         for tenant in head.tenants() {
             assert_eq!(again.usage_of(&tenant, &[PartitionId(1)]), head.usage_of(&tenant, &[PartitionId(1)]));
@@ -167,17 +167,17 @@ fn a_frame_that_would_shrink_beyond_the_limit_of_readers_is_not_compressed() {
 }
 
 #[test]
-fn a_frame_that_grows_beyond_the_limit_is_refused() {
+fn a_frame_that_grows_beyond_the_limit_is_rejected() {
     let disk = SimDisk::new();
     let body = zstd::bulk::compress(&vec![0; 1 << 20], 1).unwrap();
     let magic = &snapshot(&full_head(&disk, 1), &disk, Compact)[..8];
     let bytes = [magic, &(body.len() as u32 + 1).to_le_bytes(), &[0, 0, 0, 0, 128], &body].concat();
-    let (_, damaged) = open_bytes(&with_valid_checksums(bytes));
-    assert!(damaged[0].ends_with("a frame cannot be decompressed"), "{damaged:?}");
+    let (_, corrupt) = open_bytes(&with_valid_checksums(bytes));
+    assert!(corrupt[0].ends_with("a frame cannot be decompressed"), "{corrupt:?}");
 }
 
 #[test]
-fn indexes_that_contradict_themselves_are_refused() {
+fn indexes_that_contradict_themselves_are_rejected() {
     let disk = SimDisk::new();
     let (head, _) = try_open(&disk);
     let small = TenantId::new("small").unwrap();
@@ -186,18 +186,18 @@ fn indexes_that_contradict_themselves_are_refused() {
     head.replayed(7);
     snapshot(&head, &disk, Compact);
     let valid = decompressed_snapshot(&*disk.open(Path::new(PATH)).unwrap());
-    let damage = |from: &[u8], to: &[u8]| {
+    let corruption = |from: &[u8], to: &[u8]| {
         let at = valid.windows(from.len()).position(|bytes| bytes == from).unwrap();
         open_bytes(&with_valid_checksums([&valid[..at], to, &valid[at + from.len()..]].concat())).1
     };
     let check = |what: &str, from: &[u8], to: &[u8]| {
-        let damaged = damage(from, to);
-        assert!(damaged.len() == 1 && damaged[0].ends_with("a frame is malformed"), "{what}: {damaged:?}");
+        let corrupt = corruption(from, to);
+        assert!(corrupt.len() == 1 && corrupt[0].ends_with("a frame is malformed"), "{what}: {corrupt:?}");
     };
     // The numbers of labels of both series, and their symbols.
     let symbols = |numbers: [u32; 6]| numbers.map(u32::to_le_bytes).concat();
     let written = symbols([2, 2, 0, 1, 0, 2]);
-    assert_eq!(damage(&written, &symbols([2, 2, 0, 2, 0, 1])), [] as [String; 0]);
+    assert_eq!(corruption(&written, &symbols([2, 2, 0, 2, 0, 1])), [] as [String; 0]);
     check("an unknown symbol", &written, &symbols([2, 2, 0, 1, 3, 2]));
     check("an unused symbol", &written, &symbols([2, 2, 0, 1, 0, 1]));
     check("names out of order", &written, &symbols([2, 2, 1, 0, 0, 2]));
@@ -216,17 +216,17 @@ fn a_changed_byte_with_a_valid_checksum_gives_an_error_or_a_working_head() {
     let fields = decompressed_snapshot(&*disk.open(Path::new(PATH)).unwrap());
     assert!(compressed.len() < fields.len());
     for valid in [compressed, fields] {
-        let mut refused = 0;
+        let mut rejected = 0;
         for at in 8..valid.len() {
             let mut bytes = valid.clone();
             bytes[at] ^= [1, 2, 0x80][at % 3];
-            let (head, damaged) = open_bytes(&with_valid_checksums(bytes.clone()));
+            let (head, corrupt) = open_bytes(&with_valid_checksums(bytes.clone()));
             check_indexes(&head);
-            refused += damaged.len();
-            if damaged.is_empty() && at % 5 == 0 {
+            rejected += corrupt.len();
+            if corrupt.is_empty() && at % 5 == 0 {
                 fuzz_snapshot(&bytes);
             }
         }
-        assert!((100..valid.len() - 100).contains(&refused), "{refused} of {}", valid.len());
+        assert!((100..valid.len() - 100).contains(&rejected), "{rejected} of {}", valid.len());
     }
 }

@@ -160,7 +160,7 @@ proptest! {
     ) {
         let (head, _) = open(&SimDisk::new());
         let mut samples: Vec<(u32, i64)> = Vec::new();
-        for (position, (kind, instance, half_hours, asked)) in (1..).zip(steps) {
+        for (position, (kind, instance, half_hours, requested)) in (1..).zip(steps) {
             let t = half_hours * HOUR.0 / 2;
             match kind {
                 0 => {
@@ -176,7 +176,7 @@ proptest! {
                     samples.push((instance, t));
                 }
             }
-            if let Some(from) = asked.map(|asked| [i64::MIN, i64::MIN, i64::MIN, HOUR.0][asked]) {
+            if let Some(from) = requested.map(|requested| [i64::MIN, i64::MIN, i64::MIN, HOUR.0][requested]) {
                 let times = samples.iter().map(|sample| sample.1).filter(|t| *t >= from);
                 let expected: BTreeSet<_> = times.map(|t| TimestampMs(t - t.rem_euclid(HOUR.0))).collect();
                 prop_assert_eq!(head.range_starts(TimestampMs(from), HOUR), expected);
