@@ -28,7 +28,7 @@ struct Store {
     fails_from: Option<i64>,
     gap: Option<&'static str>,
     is_prometheus: bool,
-    asked: Vec<TimeRange>,
+    requested: Vec<TimeRange>,
 }
 
 struct Harness {
@@ -40,10 +40,10 @@ struct Harness {
 }
 
 impl Store {
-    fn answer(&mut self, parameters: &BTreeMap<String, String>, body: &[u8]) -> Response {
+    fn respond(&mut self, parameters: &BTreeMap<String, String>, body: &[u8]) -> Response {
         let query = RemoteReadRequest::decode(body).unwrap().queries.unwrap().remove(0);
         let [shard, shards] = ["shard", "shards"].map(|name| parameters[name].parse::<usize>().unwrap());
-        self.asked.push(query.range);
+        self.requested.push(query.range);
         let mut out = Vec::new();
         let mut count = 0;
         for (number, (labels, samples)) in self.series.iter().enumerate() {
@@ -76,7 +76,7 @@ impl Harness {
         let store = Arc::new(Mutex::new(Store { series, ..Store::default() }));
         let served = store.clone();
         let router = axum::Router::new().fallback(async move |parameters: Parameters<_>, body: Bytes| {
-            served.lock().unwrap().answer(&parameters.0, &body)
+            served.lock().unwrap().respond(&parameters.0, &body)
         });
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let listener = runtime.block_on(tokio::net::TcpListener::bind("127.0.0.1:0")).unwrap();
@@ -100,7 +100,7 @@ impl Harness {
     }
 
     fn run(&self) -> Result<ExportSummary, String> {
-        self.store.lock().unwrap().asked.clear();
+        self.store.lock().unwrap().requested.clear();
         self.export.run(&self.connection, &mut Ulid::generate).map_err(|e| e.to_string())
     }
 
@@ -235,7 +235,7 @@ fn a_source_that_fails_midway_leaves_whole_days_and_the_next_run_continues() {
     rig.store.lock().unwrap().fails_from = None;
     let summary = rig.run().unwrap();
     assert_eq!((summary.days, summary.days_from_before, summary.counts.samples), (3, 1, 6));
-    assert_eq!(rig.store.lock().unwrap().asked[0].mint.0, DAY.0);
+    assert_eq!(rig.store.lock().unwrap().requested[0].mint.0, DAY.0);
 }
 
 #[test]
@@ -286,7 +286,7 @@ fn lost_data_fails_unless_it_is_allowed() {
 }
 
 #[test]
-fn other_files_other_exports_and_other_servers_are_refused() {
+fn other_files_other_exports_and_other_servers_are_rejected() {
     let mut rig = Harness::new(ExportFormat::Csv, three_days());
     let own = rig.export.folder.join("1970-01-01.csv");
     fs::write(&own, "mine").unwrap();

@@ -10,7 +10,7 @@ pub enum Error {
     #[error(transparent)]
     Transfer(#[from] transfer::Error),
     #[error("{url} does not answer as a Narthex does; check the URL")]
-    Answer {
+    InvalidResponse {
         url: String,
         #[source]
         source: serde_json::Error,
@@ -56,7 +56,7 @@ pub enum Error {
     #[error("block {block} has the version {version}, which this program does not know; use a newer Narthex")]
     NewerBlock { block: Ulid, version: u32 },
     #[error("the server's block {block} is damaged, or was damaged on its way; repair it, or delete its folder there")]
-    DamagedOnServer {
+    CorruptOnServer {
         block: Ulid,
         #[source]
         source: Box<BackupCorruption>,
@@ -64,7 +64,7 @@ pub enum Error {
     #[error(
         "block {block} of the backup is damaged; delete its folder, and the next backup copies what the server has"
     )]
-    Damaged {
+    Corrupt {
         block: Ulid,
         #[source]
         source: Box<BackupCorruption>,

@@ -72,7 +72,7 @@ pub fn restore(
         }
     };
     for (from, to) in pairs {
-        let refusal = if !saved.contains(&from) {
+        let rejection = if !saved.contains(&from) {
             Some(Error::NotSaved(from.clone()))
         } else if !server.tenants.contains(&to) {
             Some(Error::NoTarget(to))
@@ -81,7 +81,7 @@ pub fn restore(
             None
         };
         let mut run = Run { server, options, restored: Restored::default(), report: BackupReport::new(from) };
-        let error = refusal.or_else(|| run.run(backup).err());
+        let error = rejection.or_else(|| run.run(backup).err());
         let Run { restored, mut report, .. } = run;
         report.errors.extend(error);
         report.warnings.extend(restored.account.reasons());
@@ -271,7 +271,7 @@ impl<'a> Run<'a> {
             }
             match self.server.set_rule_group(group) {
                 Ok(()) => sent.push(group),
-                Err(error) if is_refused_group(&error) => {
+                Err(error) if is_rejected_group(&error) => {
                     self.report.errors.push(error);
                 }
                 Err(error) => return Err(error),
@@ -368,7 +368,7 @@ fn find_group<'a>(contents: &'a TenantContents, group: &StoredRuleGroup) -> Opti
     contents.rule_groups.iter().find(|own| (&own.namespace, &own.name) == (&group.namespace, &group.name))
 }
 
-fn is_refused_group(error: &Error) -> bool {
+fn is_rejected_group(error: &Error) -> bool {
     matches!(error, Error::RuleGroup { source, .. } if matches!(**source, transfer::Error::Refused { status: 400, .. }))
 }
 

@@ -102,7 +102,7 @@ fn verify_tenant(store: &TenantBackup<'_>, manifest: &BackupManifest, report: &m
     for meta in metas {
         match store.fetch(meta) {
             Ok(_) => intact += 1,
-            Err(error @ Error::Damaged { .. }) => report.errors.push(error),
+            Err(error @ Error::Corrupt { .. }) => report.errors.push(error),
             Err(error) => {
                 report.errors.push(error);
                 break;
@@ -121,7 +121,7 @@ impl Run<'_> {
         self.expected = with_files.map(|block| (block.meta.ulid, block.files.clone())).collect();
         let contents = self.copy_blocks(contents, &last)?;
         // List the blocks before the run is checked, so that no block of a later run is removed.
-        let mut unneeded = self.store.names()?;
+        let mut unneeded = self.store.block_ids()?;
         self.adopt_leftovers(&mut last, &contents, &mut unneeded);
         let recent = self.copy_recent(&contents)?;
         // Older blocks may have the samples of a corrupt one.
@@ -177,7 +177,7 @@ impl Run<'_> {
             let listed = listing.remove(&block);
             let expected = self.expected.remove(&block).unwrap_or_else(|| files::of_meta(&saved.meta));
             if let Some(name) = files::first_missing(&expected, listed.as_ref()) {
-                let error = Error::Damaged { block, source: Box::new(BackupCorruption::File(name.to_owned())) };
+                let error = Error::Corrupt { block, source: Box::new(BackupCorruption::File(name.to_owned())) };
                 if saved.kind != BackupBlockKind::Kept {
                     return Err(error);
                 }
@@ -229,7 +229,7 @@ impl Run<'_> {
         match self.store.manifest()? {
             Some(last) if contents.continues(&last.cluster) => Ok(last),
             Some(last) => Err(Error::OtherCluster { saved: last.cluster, server: contents.cluster.clone() }),
-            None if !self.store.names()?.is_empty() => Err(Error::ForeignBlocks),
+            None if !self.store.block_ids()?.is_empty() => Err(Error::ForeignBlocks),
             None => {
                 let empty = BackupManifest::empty(contents);
                 self.store.set_manifest(&empty).map(|()| empty)
@@ -283,17 +283,17 @@ impl Run<'_> {
             self.expected.insert(block, expected);
         }
         let mut progress = TransferProgress::new(&self.what, samples(missing.iter().copied()), "bytes");
-        let mut damaged = BTreeSet::new();
+        let mut corrupt = BTreeSet::new();
         for meta in missing {
             match self.copy_block(meta, &mut progress) {
-                Err(error @ Error::DamagedOnServer { .. }) => {
-                    damaged.insert(meta.ulid);
+                Err(error @ Error::CorruptOnServer { .. }) => {
+                    corrupt.insert(meta.ulid);
                     self.report.errors.push(error);
                 }
                 copied => copied?,
             }
         }
-        contents.blocks.retain(|block| !damaged.contains(&block.meta.ulid));
+        contents.blocks.retain(|block| !corrupt.contains(&block.meta.ulid));
         Ok(())
     }
 
@@ -312,7 +312,7 @@ impl Run<'_> {
         if let Err(source) = files::check(&folder, meta, &files) {
             // A block that was being deleted may have lacked files. In that case, this request does not find it.
             self.server.files(block)?;
-            return Err(Error::DamagedOnServer { block, source: Box::new(source) });
+            return Err(Error::CorruptOnServer { block, source: Box::new(source) });
         }
         // The tombstones of an earlier block with this name would hide samples.
         if self.expected.get(&block).is_some_and(|old| old.keys().any(|name| !files.contains_key(name))) {

@@ -15,7 +15,7 @@ use crate::backup::Error;
 use crate::backup::files::{BackupFileWriter, BlockFileSizes};
 
 /// Maximum size of a response: enough for the `meta.json` of 100,000 blocks.
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// `narthex all` or a cluster.
 pub struct BackupServer {
@@ -91,7 +91,7 @@ impl BackupServer {
     pub(crate) fn contents(&self) -> Result<TenantContents, Error> {
         match self.get("/api/v1/backup") {
             Err(error @ transfer::Error::Refused { status: 404, .. }) => Err(Error::NoRoute(error)),
-            answered => parse(answered?),
+            responded => parse(responded?),
         }
     }
 
@@ -107,7 +107,7 @@ impl BackupServer {
         match self.is_whole.then(|| self.blocks.get("/api/v1/status/tenants/unlisted")) {
             // An earlier version has no such route.
             None | Some(Err(transfer::Error::Refused { status: 404, .. })) => Ok(Vec::new()),
-            Some(answered) => parse(answered?),
+            Some(responded) => parse(responded?),
         }
     }
 
@@ -116,7 +116,7 @@ impl BackupServer {
         match self.get(&format!("/api/v1/backup/emptied/{block}")) {
             // An earlier version has no such route.
             Err(transfer::Error::Refused { status: 404, .. }) => Ok(false),
-            answered => parse(answered?),
+            responded => parse(responded?),
         }
     }
 
@@ -158,7 +158,7 @@ impl BackupServer {
         transfer::with_retries(&TransferProgress::new("", 0, ""), || match self.blocks.get(path) {
             // Unlike in an upload, a 404 is not transient here.
             Err(error @ transfer::Error::Refused { status: 404, .. }) => Ok(Err(error)),
-            answered => answered.map(Ok),
+            responded => responded.map(Ok),
         })?
     }
 }
@@ -170,6 +170,6 @@ fn cluster_id(connection: &Connection) -> Result<serde_json::Value, Error> {
 
 fn parse<T: DeserializeOwned>(response: Response<'_>) -> Result<T, Error> {
     let url = response.url().to_owned();
-    let answer = serde_json::from_slice::<BackupApiResponse<T>>(&response.read(ANSWER_BYTES_MAX)?);
-    answer.map(|answer| answer.data).map_err(|source| Error::Answer { url, source })
+    let reply = serde_json::from_slice::<BackupApiResponse<T>>(&response.read(RESPONSE_BYTES_MAX)?);
+    reply.map(|reply| reply.data).map_err(|source| Error::InvalidResponse { url, source })
 }

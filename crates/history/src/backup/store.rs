@@ -44,7 +44,7 @@ pub(crate) struct FetchedBlock {
 impl Backup {
     /// `place` is a folder, which is created, or a file that describes a bucket. `variable` reads the environment.
     pub fn create(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Backup, Error> {
-        refuse_url(place)?;
+        reject_url(place)?;
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(Error::Runtime)?;
         let is_yaml = place.extension().is_some_and(|extension| extension == "yml" || extension == "yaml");
@@ -76,7 +76,7 @@ impl Backup {
 
     /// Like [`Backup::create`], for a backup that exists.
     pub fn open(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Backup, Error> {
-        refuse_url(place)?;
+        reject_url(place)?;
         let no_backup = || Error::NoBackup(place.to_owned());
         match place.exists().then(|| Backup::create(place, variable)) {
             None | Some(Err(Error::ForeignBlocks)) => Err(no_backup()),
@@ -96,7 +96,7 @@ impl Backup {
         let mut tenants = Vec::new();
         for tenant in self.runtime.block_on(self.bucket.backup_tenants())? {
             let own = self.of(&tenant)?;
-            if !matches!(own.manifest(), Ok(None)) || !own.names()?.is_empty() {
+            if !matches!(own.manifest(), Ok(None)) || !own.block_ids()?.is_empty() {
                 tenants.push(tenant);
             }
         }
@@ -117,7 +117,7 @@ impl Backup {
 }
 
 /// Rejects a URL. `s3://bucket` would otherwise be used as a local folder.
-fn refuse_url(place: &Path) -> Result<(), Error> {
+fn reject_url(place: &Path) -> Result<(), Error> {
     if place.to_string_lossy().contains("://") { Err(Error::Url) } else { Ok(()) }
 }
 
@@ -153,7 +153,7 @@ impl TenantBackup<'_> {
     }
 
     /// Lists all blocks, including incomplete ones.
-    pub(crate) fn names(&self) -> Result<BTreeSet<Ulid>, Error> {
+    pub(crate) fn block_ids(&self) -> Result<BTreeSet<Ulid>, Error> {
         Ok(self.runtime.block_on(self.bucket.block_ids())?)
     }
 
@@ -198,7 +198,7 @@ impl TenantBackup<'_> {
             }
         };
         files::check(&fetched.folder, meta, &files)
-            .map_err(|source| Error::Damaged { block, source: Box::new(source) })?;
+            .map_err(|source| Error::Corrupt { block, source: Box::new(source) })?;
         Ok(fetched)
     }
 

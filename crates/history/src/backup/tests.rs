@@ -44,7 +44,7 @@ struct Place {
 }
 
 impl Mock {
-    fn answer(&mut self, stream: &mut TcpStream) -> std::io::Result<()> {
+    fn respond(&mut self, stream: &mut TcpStream) -> std::io::Result<()> {
         let mut reader = BufReader::new(&*stream);
         let head: Vec<String> = reader.by_ref().lines().map_while(Result::ok).take_while(|l| !l.is_empty()).collect();
         let length = head.iter().find_map(|line| line.strip_prefix("content-length: ")?.parse().ok());
@@ -98,7 +98,7 @@ impl Place {
         let served = mock.clone();
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
-                served.lock().unwrap().answer(&mut stream).unwrap();
+                served.lock().unwrap().respond(&mut stream).unwrap();
             }
         });
         let place = Place { folder, address, mock };
@@ -165,7 +165,7 @@ impl Place {
     }
 
     fn names(&self) -> Vec<u128> {
-        self.backup().of(&TenantId::anonymous()).unwrap().names().unwrap().iter().map(|name| name.0).collect()
+        self.backup().of(&TenantId::anonymous()).unwrap().block_ids().unwrap().iter().map(|name| name.0).collect()
     }
 }
 
@@ -270,7 +270,7 @@ fn a_check_finds_damage_in_each_file_and_the_next_run_replaces_the_block() {
 }
 
 #[test]
-fn a_block_of_a_later_version_is_not_called_damaged() {
+fn a_block_of_a_later_version_is_not_called_corrupt() {
     let place = Place::new();
     let file = place.saved().join("backup.json");
     let mut manifest: serde_json::Value = serde_json::from_slice(&fs::read(&file).unwrap()).unwrap();

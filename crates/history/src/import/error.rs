@@ -41,8 +41,8 @@ pub enum Error {
     },
     #[error("{} does not have the columns and labels that `narthex tool export` writes", .0.display())]
     NoExport(PathBuf),
-    #[error("{}, line {line}: {fault}", .path.display())]
-    Text { path: PathBuf, line: usize, fault: TextDefect },
+    #[error("{}, line {line}: {defect}", .path.display())]
+    Text { path: PathBuf, line: usize, defect: TextDefect },
     #[error(
         "the blocks have different external labels, without which their series would mix: {0}, {1}. Import each with its \
          own --label=NAME=VALUE. If they are replicas, give --fill-gaps"

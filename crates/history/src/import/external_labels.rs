@@ -9,7 +9,7 @@ use serde_json::Value;
 use transfer::{Connection, RawSeries, api_data};
 
 use crate::import::Error;
-use crate::import::run::say;
+use crate::import::run::print_line;
 
 /// Maximum number of `write_relabel_configs` lists that are tried. Each takes memory for every series of a day.
 const RULE_LISTS_MAX: usize = 8;
@@ -30,7 +30,7 @@ pub(crate) fn write_rules(connection: &Connection) -> Vec<Vec<Rule>> {
         match leading_rules(rest) {
             Ok(rules) if rules.is_empty() || lists.len() == RULE_LISTS_MAX => {}
             Ok(rules) => lists.push(rules),
-            Err(error) => say(&format!("WARNING: write_relabel_configs of the source are not applied: {error}")),
+            Err(error) => print_line(&format!("WARNING: write_relabel_configs of the source are not applied: {error}")),
         }
     }
     lists

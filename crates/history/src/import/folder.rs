@@ -12,7 +12,7 @@ use transfer::TransferProgress;
 
 use crate::import::Error;
 use crate::import::naming::Unmatched;
-use crate::import::run::{ImportOrigin, Loaded, OriginSamples, length, say};
+use crate::import::run::{ImportOrigin, Loaded, OriginSamples, length, print_line};
 use crate::intake::{
     DestinationRetention, Indexed, IntakeAccount, IntakeBatch, IntakeBlock, SkipReason, block_bytes, overlapping,
 };
@@ -32,7 +32,7 @@ pub(crate) fn open(
     let found = Rc::new(find(from, scratch)?);
     for problem in &found.problems {
         account.failures += 1;
-        say(&format!("FAILED: {problem}"));
+        print_line(&format!("FAILED: {problem}"));
     }
     let mut origins: BTreeMap<Labels, Vec<IntakeBlock>> = BTreeMap::new();
     for folder in &found.folders {
@@ -40,7 +40,7 @@ pub(crate) fn open(
         let is_marked = folder != from && folder.join("deletion-mark.json").exists();
         if is_marked || bucket::is_downsampled(&meta) {
             let why = if is_marked { "marked for deletion" } else { "downsampled" };
-            say(&format!("WARNING: the block {} is {why}, and left out", meta.ulid));
+            print_line(&format!("WARNING: the block {} is {why}, and left out", meta.ulid));
             continue;
         }
         let mut external = LabelsBuilder::default();

@@ -65,7 +65,11 @@ pub(crate) fn read(path: &Path, into: &mut BlockSorter, progress: &mut TransferP
                 let mut samples = Vec::with_capacity(run.len());
                 for (at, value) in floats.by_ref().take(run.len()) {
                     line += 1;
-                    into.admit(TimestampMs(*at)).map_err(|fault| Error::Text { path: path.to_owned(), line, fault })?;
+                    into.admit(TimestampMs(*at)).map_err(|defect| Error::Text {
+                        path: path.to_owned(),
+                        line,
+                        defect,
+                    })?;
                     samples.push((*at, SampleValue::Float(*value)));
                 }
                 let (name, (keys, texts)) = run[0];

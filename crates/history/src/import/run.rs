@@ -102,7 +102,7 @@ impl HistoryImport<'_> {
         let scratch = scratch.path();
         let origins = match source {
             ImportSource::Server(source) => vec![SourceServer::open(source, scratch)?],
-            ImportSource::Path(path) => match &files::of(path, say)[..] {
+            ImportSource::Path(path) => match &files::of(path, print_line)[..] {
                 [] => folder::open(path, scratch, retention, &mut summary.account)?,
                 paths => vec![files::open(paths, scratch, self.now)?],
             },
@@ -156,13 +156,13 @@ impl Run<'_> {
         let ranges = Vec::from_iter(origins.iter().flat_map(|origin| &origin.ranges).copied());
         let whole = span(ranges.iter().copied()).ok_or(Error::NoSamples)?;
         let preview = self.retention.preview(&ranges, origins.iter().map(|origin| origin.bytes).sum());
-        say(&format!("to import: the samples {whole}\n{}", preview.text));
+        print_line(&format!("to import: the samples {whole}\n{}", preview.text));
         let Options { is_dry_run, accepts_retention, .. } = self.import.options;
         if preview.deletes && !accepts_retention && !is_dry_run {
             return Err(intake::Error::Retention.into());
         }
         if !is_dry_run && ranges.iter().any(|range| self.retention.expires(*range)) {
-            say("WARNING: the samples that have expired are left out");
+            print_line("WARNING: the samples that have expired are left out");
         }
         for origin in origins {
             for range in origin.ranges.extract_if(.., |range| self.retention.expires(*range)) {
@@ -178,7 +178,7 @@ impl Run<'_> {
     fn plan(&mut self, origin: &mut ImportOrigin<'_>) -> Result<Naming, Error> {
         let (naming, continued) = self.choose_naming(origin)?;
         if let Some(line) = naming.describe() {
-            say(&line);
+            print_line(&line);
         }
         let options = self.options_for(&naming);
         let mut plan = IntakePlan::default();
@@ -280,7 +280,7 @@ impl fmt::Display for ImportTotals {
 }
 
 /// Prints a line while there is no progress bar.
-pub(crate) fn say(line: &str) {
+pub(crate) fn print_line(line: &str) {
     // A failed write to standard error must not fail the import.
     writeln!(stderr(), "{line}").ok();
 }

@@ -6,7 +6,7 @@ use model::{Labels, TimeRange, TimestampMs};
 use transfer::{Connection, RawSeries, Reader, SeriesView, TransferProgress};
 
 use crate::import::naming::Unmatched;
-use crate::import::run::{ImportOrigin, Loaded, OriginSamples, say};
+use crate::import::run::{ImportOrigin, Loaded, OriginSamples, print_line};
 use crate::import::{Error, external_labels};
 use crate::intake::{IntakeBatch, IntakeBlockBuilder, SkipReason, nothing, probe};
 
@@ -47,7 +47,7 @@ impl<'a> SourceServer<'a> {
         let also_stored = external_labels::also_stored(connection, &removed);
         let may_collide = !also_stored.is_empty();
         for name in also_stored {
-            say(&format!(
+            print_line(&format!(
                 "WARNING: some series have the external label {name} themselves, and lose it if it is removed"
             ));
         }

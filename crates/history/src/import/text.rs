@@ -39,7 +39,7 @@ fn read_in_pieces(
     progress: &mut TransferProgress,
 ) -> Result<(), Error> {
     let mut file = open(path).map_err(transfer::Error::file("read", path))?;
-    let at_line = |line, fault| Error::Text { path: path.to_owned(), line, fault };
+    let at_line = |line, defect| Error::Text { path: path.to_owned(), line, defect };
     let mut piece = Piece::default();
     let mut buffer = Vec::new();
     // The type decides how `le` and `quantile` are spelled, so each piece begins with the last one.
@@ -67,7 +67,7 @@ fn read_in_pieces(
                 piece.push(END, number);
             }
             let number_of = |line: usize| piece.numbers.get(line.saturating_sub(1)).copied().unwrap_or(number);
-            let parsed = parse(&piece.text, into).map_err(|(line, fault)| at_line(number_of(line), fault))?;
+            let parsed = parse(&piece.text, into).map_err(|(line, defect)| at_line(number_of(line), defect))?;
             for (labels, samples) in parsed {
                 into.add(labels, samples)?;
             }

@@ -130,14 +130,14 @@ impl StoredSeries {
         let around = first.filter(|_| second.is_some()).and_then(|at| self.foreign.get(at.checked_sub(1)?..at + 3));
         let local = around.map(|times| (times[1] - times[0]).min(times[3] - times[2]));
         let distance_max = self.interval.max(local).map_or(LOOKBACK.0, |interval| interval + interval / 2);
-        is_foreign && !value.is_stale() && until - from <= distance_max && !self.has_room(*from, *until)
+        is_foreign && !value.is_stale() && until - from <= distance_max && !self.fits_between(*from, *until)
     }
 
     /// Whether the source's samples between two times keep their usual distance from both, apart from jitter.
-    fn has_room(&self, from: i64, until: i64) -> bool {
+    fn fits_between(&self, from: i64, until: i64) -> bool {
         let between = &self.own[self.own.partition_point(|at| *at <= from)..self.own.partition_point(|at| *at < until)];
-        let room = between.first().zip(between.last()).map(|(first, last)| (first - from).min(until - last));
-        room.zip(self.own_interval).is_some_and(|(room, interval)| room >= interval - interval / 10)
+        let capacity = between.first().zip(between.last()).map(|(first, last)| (first - from).min(until - last));
+        capacity.zip(self.own_interval).is_some_and(|(capacity, interval)| capacity >= interval - interval / 10)
     }
 }
 

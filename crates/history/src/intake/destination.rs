@@ -281,7 +281,7 @@ impl<'a> IntakeDestination<'a> {
             short.other_value += counts.other_value;
             if counts.held + counts.other_value == 0
                 && self.retention.removes_series(range)
-                && !self.by_series.keeps(&labels, self.retention.now - range.maxt)
+                && !self.by_series.retains(&labels, self.retention.now - range.maxt)
             {
                 short.expired += absent;
             } else if absent > 0 && short.example.is_empty() {

@@ -35,7 +35,7 @@ impl DestinationSeriesRetentions {
     }
 
     /// Whether a series is known to stay in a block of this age.
-    pub(super) fn keeps(&self, labels: &Labels, age: DurationMs) -> bool {
+    pub(super) fn retains(&self, labels: &Labels, age: DurationMs) -> bool {
         let entry = self.0.iter().find(|(matchers, _)| matchers.iter().all(|matcher| matcher.matches_labels(labels)));
         entry.is_some_and(|(_, retention)| retention.is_none_or(|retention| age < retention))
     }
