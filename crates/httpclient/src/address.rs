@@ -9,7 +9,7 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use crate::connect::ConnectError;
 
 /// The host that Go dials for a URL with a port and no host.
-const THIS_MACHINE: &str = "127.0.0.1";
+const LOCALHOST: &str = "127.0.0.1";
 
 /// Prefix of an IPv6 zone in the user part of a [`Uri`].
 const ZONE: &str = "zone=";
@@ -29,7 +29,7 @@ pub(crate) fn uri_of(url: &Url) -> Result<Uri, String> {
     };
     let host = match (host, url.port()) {
         ("", None) => return Err("http: no Host in request URL".to_owned()),
-        ("", Some(_)) => Cow::Borrowed(THIS_MACHINE),
+        ("", Some(_)) => Cow::Borrowed(LOCALHOST),
         (address, _) if address.contains(':') => Cow::Owned(format!("[{address}]")),
         (name, _) if name.is_ascii() => Cow::Borrowed(name),
         (name, _) => Cow::Owned(idna::domain_to_ascii(name).map_err(|_| format!("{name:?} is not a valid host name"))?),

@@ -206,7 +206,7 @@ impl Client {
         environment: &EnvironmentProxy,
         user_agent: &str,
     ) -> Result<Client, UnsupportedOption> {
-        refuse_unsupported(config)?;
+        reject_unsupported(config)?;
         let proxy = ProxyRule::new(&config.proxy, environment)?;
         let awaited = AwaitedNames::default();
         let connector = Connector { proxy: proxy.clone(), tls: None, socket: None, awaited: awaited.clone() };
@@ -305,7 +305,7 @@ impl Client {
                     why: format!("failed to parse Location header {:?}: {e}", without_password(&location)),
                 })?;
                 // The headers stay removed, even if a later redirect returns to the first host.
-                if !redirect::stays_home(&first, &next) {
+                if !redirect::is_same_or_subdomain(&first, &next) {
                     for name in SECRET_HEADERS {
                         head.remove(name);
                     }
@@ -527,7 +527,7 @@ fn hyper_client(connector: Connector, protocol: Protocol) -> HyperClient {
         .build(BoxCloneSyncService::new(service))
 }
 
-fn refuse_unsupported(config: &HttpClientConfig) -> Result<(), UnsupportedOption> {
+fn reject_unsupported(config: &HttpClientConfig) -> Result<(), UnsupportedOption> {
     fn reference<T>(source: &Option<ValueSource<T>>) -> Result<(), UnsupportedOption> {
         match source {
             Some(ValueSource::Reference(name)) => Err(UnsupportedOption::Reference(name.clone())),
@@ -641,8 +641,8 @@ mod tests {
         let http_client = &parsed.scrape_configs[0].http_client;
         let client = Client::new(http_client, &EnvironmentProxy::default(), "x").unwrap();
         for _ in 0..5 {
-            let answer = client.get(&url, &HeaderMap::new()).await.unwrap();
-            assert_eq!(answer.read(100, 1).await.unwrap(), b"x");
+            let response = client.get(&url, &HeaderMap::new()).await.unwrap();
+            assert_eq!(response.read(100, 1).await.unwrap(), b"x");
         }
     }
 

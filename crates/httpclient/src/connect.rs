@@ -38,7 +38,7 @@ const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 const KEEP_ALIVE_PROBES: u32 = 9;
 
 /// Maximum length of a response to `CONNECT`.
-const CONNECT_ANSWER_BYTES_MAX: usize = 16 << 10;
+const CONNECT_RESPONSE_BYTES_MAX: usize = 16 << 10;
 
 /// Why a connection could not be opened. Most texts are Go's.
 #[derive(Debug, thiserror::Error)]
@@ -68,7 +68,7 @@ pub(crate) enum ConnectError {
     #[error("socks connect: {0}")]
     Socks(#[source] io::Error),
     #[error("proxy answered: {0}")]
-    ProxyRefused(String),
+    ProxyRejected(String),
     #[error("a header for the proxy cannot be")]
     ProxyHeader,
 }
@@ -85,7 +85,7 @@ impl ConnectError {
             ConnectError::DialProxy(_)
             | ConnectError::Proxy(_)
             | ConnectError::Socks(_)
-            | ConnectError::ProxyRefused(_)
+            | ConnectError::ProxyRejected(_)
             | ConnectError::ProxyHeader => FetchCause::Proxy,
             ConnectError::NoHost
             | ConnectError::Port(_)
@@ -197,18 +197,18 @@ impl Connector {
         }
         stream.write_all((head + "\r\n").as_bytes()).await.map_err(ConnectError::Proxy)?;
         // Read byte by byte, because the bytes after the head belong to the target. This happens once per connection.
-        let mut answer = Vec::new();
-        while !answer.ends_with(b"\r\n\r\n") {
-            if answer.len() >= CONNECT_ANSWER_BYTES_MAX {
-                return Err(ConnectError::ProxyRefused("a head that is too long".to_owned()));
+        let mut response = Vec::new();
+        while !response.ends_with(b"\r\n\r\n") {
+            if response.len() >= CONNECT_RESPONSE_BYTES_MAX {
+                return Err(ConnectError::ProxyRejected("a head that is too long".to_owned()));
             }
-            answer.push(stream.read_u8().await.map_err(ConnectError::Proxy)?);
+            response.push(stream.read_u8().await.map_err(ConnectError::Proxy)?);
         }
-        let answer = String::from_utf8_lossy(&answer);
-        let status = answer.lines().next().unwrap_or("");
+        let response = String::from_utf8_lossy(&response);
+        let status = response.lines().next().unwrap_or("");
         match status.split_once(' ') {
             Some((_, code)) if code.trim_start().starts_with("200") => Ok(()),
-            _ => Err(ConnectError::ProxyRefused(status.to_owned())),
+            _ => Err(ConnectError::ProxyRejected(status.to_owned())),
         }
     }
 }

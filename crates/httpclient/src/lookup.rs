@@ -60,38 +60,38 @@ impl Resolver {
             return Ok(vec![SocketAddr::new(ip, 0)]);
         }
         loop {
-            let mut answer = match self.join(host) {
-                Some(answer) => answer,
+            let mut response = match self.join(host) {
+                Some(response) => response,
                 None => self.start(host).await,
             };
             // There is no result if the runtime that started the look-up has shut down.
-            if let Ok(answer) = answer.wait_for(Option::is_some).await {
-                return answer.clone().expect("it was awaited");
+            if let Ok(response) = response.wait_for(Option::is_some).await {
+                return response.clone().expect("it was awaited");
             }
             tokio::task::yield_now().await;
         }
     }
 
     fn join(&self, host: &str) -> Option<watch::Receiver<Option<LookupResult>>> {
-        self.pending.lock().get(host).filter(|answer| answer.has_changed().is_ok()).cloned()
+        self.pending.lock().get(host).filter(|response| response.has_changed().is_ok()).cloned()
     }
 
     async fn start(&'static self, host: &str) -> watch::Receiver<Option<LookupResult>> {
         let thread = self.threads.acquire().await.expect("it is never closed");
         // Another request may have started the look-up in the meantime.
-        if let Some(answer) = self.join(host) {
-            return answer;
+        if let Some(response) = self.join(host) {
+            return response;
         }
-        let (sender, answer) = watch::channel(None);
+        let (sender, response) = watch::channel(None);
         let host = host.to_owned();
-        self.pending.lock().insert(host.clone(), answer.clone());
+        self.pending.lock().insert(host.clone(), response.clone());
         tokio::task::spawn_blocking(move || {
             let found = (self.resolve)(&host).map_err(Arc::new);
             self.pending.lock().remove(&host);
             drop(thread);
             sender.send_replace(Some(found));
         });
-        answer
+        response
     }
 }
 

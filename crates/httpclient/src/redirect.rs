@@ -5,7 +5,7 @@ use hyper::{Method, StatusCode};
 
 /// Whether `next` is on the host of `first` or on a subdomain of it. Scheme and port do not matter. Source:
 /// `isCrossHostRedirect` of `prometheus/common`.
-pub(crate) fn stays_home(first: &Url, next: &Url) -> bool {
+pub(crate) fn is_same_or_subdomain(first: &Url, next: &Url) -> bool {
     let first = first.hostname().to_ascii_lowercase();
     let next = next.hostname().to_ascii_lowercase();
     next.strip_suffix(&first).is_some_and(|before| before.is_empty() || before.ends_with('.'))
@@ -38,7 +38,7 @@ mod tests {
             ("/no/host", false),
         ] {
             let [first, next] = ["http://A.b/", next].map(|url| Url::parse(url).unwrap());
-            assert_eq!(stays_home(&first, &next), expected, "{next}");
+            assert_eq!(is_same_or_subdomain(&first, &next), expected, "{next}");
         }
     }
 }

@@ -27,11 +27,11 @@ async fn site(tls: Option<TlsAcceptor>) -> u16 {
             let tls = tls.clone();
             tokio::spawn(async move {
                 match tls {
-                    None => answer(stream).await,
+                    None => respond(stream).await,
                     Some(tls) => {
                         // Some clients reject the certificate.
                         if let Ok(stream) = tls.accept(stream).await {
-                            answer(stream).await;
+                            respond(stream).await;
                         }
                     }
                 }
@@ -52,7 +52,7 @@ fn tls(certificate: CertificateDer<'static>, key: &KeyPair) -> TlsAcceptor {
     TlsAcceptor::from(Arc::new(config))
 }
 
-async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
+async fn respond(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
     let mut head = Vec::new();
     while !head.ends_with(b"\r\n\r\n") {
         if stream.read_buf(&mut head).await.unwrap_or(0) == 0 {
@@ -60,11 +60,11 @@ async fn answer(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
         }
     }
     let head = String::from_utf8(head).unwrap();
-    let answer = match head.lines().next().unwrap().split(' ').nth(1).unwrap().split_once('?') {
+    let response = match head.lines().next().unwrap().split(' ').nth(1).unwrap().split_once('?') {
         Some((_, next)) => format!("HTTP/1.1 302 Found\r\nLocation: {next}\r\n\r\n"),
         None => format!("HTTP/1.1 200 OK\r\n\r\n{head}"),
     };
-    stream.write_all(answer.as_bytes()).await.unwrap();
+    stream.write_all(response.as_bytes()).await.unwrap();
     stream.flush().await.unwrap();
 }
 
@@ -89,8 +89,8 @@ fn client(settings: &str) -> Client {
 
 /// Returns the body or the error.
 async fn get(client: &Client, url: &str) -> Result<String, String> {
-    let answer = client.get(url, &HeaderMap::new()).await.map_err(|e| e.to_string())?;
-    let body = answer.read(1 << 20, 0).await.map_err(|e| e.to_string())?;
+    let response = client.get(url, &HeaderMap::new()).await.map_err(|e| e.to_string())?;
+    let body = response.read(1 << 20, 0).await.map_err(|e| e.to_string())?;
     Ok(String::from_utf8(body).unwrap())
 }
 
@@ -127,8 +127,8 @@ async fn a_user_in_the_url_is_sent_and_its_password_not_shown() {
     for (url, shown) in
         [(format!("http://user:pass@{closed}/"), "http://user:***@127"), ("ftp://u:pass@a".to_owned(), "ftp://u:***@a")]
     {
-        let refused = get(&client, &url).await.unwrap_err();
-        assert!(refused.contains(shown) && !refused.contains("pass"), "{refused}");
+        let rejected = get(&client, &url).await.unwrap_err();
+        assert!(rejected.contains(shown) && !rejected.contains("pass"), "{rejected}");
     }
 }
 
@@ -172,10 +172,10 @@ async fn a_certificate_in_ca_file_is_trusted_itself() {
         for certificate in [params.self_signed(&key).unwrap(), params.signed_by(&key, &stranger).unwrap()] {
             let client = client(&format!("tls_config: {{ca: {:?}}}", certificate.pem()));
             let port = site(Some(tls(certificate.der().clone(), &key))).await;
-            let refused = get(&client, &format!("https://127.0.0.1:{port}/")).await.err().unwrap_or_default();
+            let rejected = get(&client, &format!("https://127.0.0.1:{port}/")).await.err().unwrap_or_default();
             assert!(
-                refused.contains(expected) && refused.is_empty() == expected.is_empty(),
-                "{refused}, not {expected}"
+                rejected.contains(expected) && rejected.is_empty() == expected.is_empty(),
+                "{rejected}, not {expected}"
             );
         }
     }
@@ -197,18 +197,18 @@ async fn a_client_may_show_an_old_certificate_but_none_of_another_key() {
 }
 
 /// Starts a server that responds to every request with these bytes. It handles one connection at a time.
-async fn saying(answer: impl Into<Vec<u8>>) -> u16 {
+async fn saying(response: impl Into<Vec<u8>>) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let answer = answer.into();
+    let response = response.into();
     tokio::spawn(async move {
         loop {
             let (mut stream, _) = listener.accept().await.unwrap();
-            let answer = answer.clone();
+            let response = response.clone();
             tokio::spawn(async move {
                 let mut request = [0; 4096];
                 while stream.read(&mut request).await.unwrap_or(0) > 0 {
-                    stream.write_all(&answer).await.unwrap();
+                    stream.write_all(&response).await.unwrap();
                 }
             });
         }
@@ -243,8 +243,8 @@ async fn a_port_that_does_not_exist_is_an_error_and_never_port_80() {
         (&by_proxy, "http://a/", r#"Get "http://a/": proxyconnect tcp: dial tcp: address 91000: invalid port"#),
         (&by_proxy, "https://a/", r#"Get "https://a/": proxyconnect tcp: dial tcp: address 91000: invalid port"#),
     ] {
-        let refused = get(client, url).await.unwrap_err();
-        assert!(refused.contains(expected), "{url}: {refused}");
+        let rejected = get(client, url).await.unwrap_err();
+        assert!(rejected.contains(expected), "{url}: {rejected}");
     }
     let environment = EnvironmentProxy { http: "127.0.0.1:x".to_owned(), ..EnvironmentProxy::default() };
     let settings = config::parse(
@@ -328,8 +328,8 @@ async fn keys_on_p521_are_taken() {
     for version in ["TLS12", "TLS13"] {
         for trust in ["insecure_skip_verify: true".to_owned(), format!("ca: {authority:?}")] {
             let settings = format!("tls_config: {{{trust}, min_version: {version}, max_version: {version}}}");
-            let answer = get(&client(&settings), &format!("https://127.0.0.1:{port}/")).await;
-            assert!(answer.is_ok(), "{version}, {trust}: {answer:?}");
+            let response = get(&client(&settings), &format!("https://127.0.0.1:{port}/")).await;
+            assert!(response.is_ok(), "{version}, {trust}: {response:?}");
         }
     }
     let stranger = CertificateParams::new(Vec::new()).unwrap().self_signed(&KeyPair::generate().unwrap()).unwrap();
@@ -375,8 +375,8 @@ async fn oauth_site(accepts_header: bool, expires_in: u32) -> u16 {
                 false => ("200 OK", request),
             };
             let length = body.len();
-            let answer = format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}");
-            stream.write_all(answer.as_bytes()).await.unwrap();
+            let response = format!("HTTP/1.1 {status}\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n{body}");
+            stream.write_all(response.as_bytes()).await.unwrap();
         }
     });
     port
@@ -396,8 +396,8 @@ async fn tokens_of_an_oauth_server_are_sent_until_they_expire() {
             let head = get(&client, &url).await.unwrap();
             assert!(head.contains(&format!("Authorization: Bearer {token}\r\n")), "{head}");
         }
-        let refused = get(&self::client(&oauth("wrong")), &url).await.unwrap_err();
-        assert_eq!(refused, "oauth2: cannot fetch token: 401 Unauthorized\nResponse: who?");
+        let rejected = get(&self::client(&oauth("wrong")), &url).await.unwrap_err();
+        assert_eq!(rejected, "oauth2: cannot fetch token: 401 Unauthorized\nResponse: who?");
     }
 }
 
@@ -451,7 +451,7 @@ async fn a_dial_outlives_its_request_and_serves_the_next() {
     };
     // The first request has timed out, and the server serves no other connection.
     let stream = tls(certificate.der().clone(), &key).accept(stream).await.unwrap();
-    tokio::spawn(answer(stream));
+    tokio::spawn(respond(stream));
     assert!(get(&client, &format!("{url}second")).await.unwrap().starts_with("GET /second "));
 }
 
@@ -469,8 +469,8 @@ async fn socks_proxy(messages: Vec<(&'static [u8], &'static [u8])>, tls: Option<
             stream.write_all(reply).await.unwrap();
         }
         match tls {
-            Some(tls) => answer(tls.accept(stream).await.unwrap()).await,
-            None => answer(stream).await,
+            Some(tls) => respond(tls.accept(stream).await.unwrap()).await,
+            None => respond(stream).await,
         }
     });
     port

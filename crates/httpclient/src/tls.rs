@@ -216,8 +216,8 @@ impl ServerCertVerifier for CaFileVerifier {
 
 /// Whether webpki rejected a certificate only because of its issuer, or because it belongs to an authority. Webpki
 /// checks the dates before that and the name after it.
-fn lacks_only_an_authority(refused: &rustls::Error) -> bool {
-    match refused {
+fn lacks_only_an_authority(rejected: &rustls::Error) -> bool {
+    match rejected {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => true,
         rustls::Error::InvalidCertificate(CertificateError::Other(e)) => e.to_string() == "CaUsedAsEndEntity",
         _ => false,
