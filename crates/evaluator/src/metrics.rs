@@ -145,7 +145,7 @@ impl Collector for MemoryMetrics {
             let gauge = ConstGauge::new(i64::try_from(bytes).unwrap_or(i64::MAX));
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
         }
-        let rejections = ConstCounter::new(self.0.refusals());
+        let rejections = ConstCounter::new(self.0.rejections());
         let name = "narthex_querier_memory_refusals";
         let help = "Times that a query was refused more memory";
         rejections.encode(encoder.encode_descriptor(name, help, None, rejections.metric_type())?)

@@ -88,8 +88,8 @@ impl Budget {
     }
 
     /// How many reservations of the purpose were rejected since startup, for all tenants.
-    pub fn refusals(&self) -> u64 {
-        self.memory.0.ledger.lock().accounts[self.purpose as usize].refusals
+    pub fn rejections(&self) -> u64 {
+        self.memory.0.ledger.lock().accounts[self.purpose as usize].rejections
     }
 
     /// An empty reservation.
@@ -115,25 +115,29 @@ impl Budget {
         let part = plan.part(purpose);
         let more = after - before;
         let own_part = |bytes| if tenant.is_some() { share(bytes, part.share_factor) } else { bytes };
-        let is_past_mark =
-            after / STEP_BYTES > before / STEP_BYTES && part.mark.is_some_and(|mark| !self.memory.has_room(mark, 0));
+        let is_past_mark = after / STEP_BYTES > before / STEP_BYTES
+            && part.mark.is_some_and(|mark| !self.memory.has_capacity(mark, 0));
 
         let mut ledger = self.memory.0.ledger.lock();
         let account = &ledger.accounts[purpose as usize];
-        let fits = |room: usize| {
-            let room = room.saturating_sub(spare_bytes);
+        let fits = |capacity: usize| {
+            let capacity = capacity.saturating_sub(spare_bytes);
             match tenant {
                 Some(tenant) => {
-                    more <= account.share_for(tenant, room, part.share_factor).saturating_sub(account.used_by(tenant))
+                    more <= account
+                        .share_for(tenant, capacity, part.share_factor)
+                        .saturating_sub(account.used_by(tenant))
                 }
-                None => more <= room.saturating_sub(account.used_bytes),
+                None => more <= capacity.saturating_sub(account.used_bytes),
             }
         };
         let error = if after > own_part(part.reservation_bytes_max) {
             Exceeded::TooLarge { purpose, limit_bytes: own_part(part.reservation_bytes_max) }
         } else if !fits(part.bytes_max) {
             Exceeded::InUse { purpose, limit_bytes: own_part(part.bytes_max) }
-        } else if !fits(ledger.room(plan, purpose)) || is_past_mark && account.used_bytes + more > part.kept_bytes {
+        } else if !fits(ledger.capacity_bytes(plan, purpose))
+            || is_past_mark && account.used_bytes + more > part.kept_bytes
+        {
             Exceeded::Process { purpose }
         } else {
             ledger.book(purpose, self.tenant.as_ref(), before, after);
@@ -142,8 +146,8 @@ impl Budget {
         Err(error)
     }
 
-    fn count_refusal(&self) {
-        self.memory.0.ledger.lock().accounts[self.purpose as usize].refusals += 1;
+    fn count_rejection(&self) {
+        self.memory.0.ledger.lock().accounts[self.purpose as usize].rejections += 1;
     }
 }
 
@@ -189,7 +193,7 @@ impl Reservation {
 
     /// Like [`Reservation::resize`], but growth leaves `spare_bytes` of the budget free for what is more urgent.
     pub fn resize_leaving(&mut self, bytes: usize, spare_bytes: usize) -> Result<(), Exceeded> {
-        self.try_resize_leaving(bytes, spare_bytes).inspect_err(|_| self.budget.count_refusal())
+        self.try_resize_leaving(bytes, spare_bytes).inspect_err(|_| self.budget.count_rejection())
     }
 
     /// Like [`Reservation::resize_leaving`], for a caller that can work with less, so a failure does not count as a
@@ -223,7 +227,9 @@ impl Reservation {
 
     /// Grows without checking the tenant's share, for a caller that has checked it.
     pub(crate) fn grow_in_turn(&mut self, more_bytes: usize) -> Result<(), Exceeded> {
-        self.budget.grow(self.bytes, self.bytes + more_bytes, 0, None).inspect_err(|_| self.budget.count_refusal())?;
+        self.budget
+            .grow(self.bytes, self.bytes + more_bytes, 0, None)
+            .inspect_err(|_| self.budget.count_rejection())?;
         self.bytes += more_bytes;
         Ok(())
     }
@@ -251,14 +257,14 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_whether_waiting_helps_and_changes_nothing() {
+    fn a_rejection_says_whether_waiting_helps_and_changes_nothing() {
         let purpose = MemoryPurpose::Alerts;
         let budget = Budget::new(purpose, 100);
         let mut held = budget.reserve(60).unwrap();
         assert_eq!(held.grow(41), Err(Exceeded::TooLarge { purpose, limit_bytes: 100 }));
         assert_eq!(budget.reserve(41).err(), Some(Exceeded::InUse { purpose, limit_bytes: 100 }));
         assert!(held.resize_leaving(76, 25).is_err() && held.resize_leaving(75, 25).is_ok());
-        assert_eq!((held.bytes(), budget.used_bytes(), budget.refusals()), (75, 75, 3));
+        assert_eq!((held.bytes(), budget.used_bytes(), budget.rejections()), (75, 75, 3));
         held.force(500);
         assert!(budget.reserve(1).is_err() && held.resize(400).is_ok());
         drop(held);

@@ -42,7 +42,7 @@ pub(crate) struct BudgetAccount {
     pub(crate) used_bytes: usize,
     /// Reserved bytes by tenant. Tenants without a reservation have no entry.
     by_tenant: HashMap<TenantId, usize>,
-    pub(crate) refusals: u64,
+    pub(crate) rejections: u64,
 }
 
 impl Default for Memory {
@@ -96,7 +96,7 @@ impl Memory {
     }
 
     /// Whether the usage that the kernel reports, plus `more_bytes`, stays within the mark.
-    pub fn has_room(&self, mark: Mark, more_bytes: usize) -> bool {
+    pub fn has_capacity(&self, mark: Mark, more_bytes: usize) -> bool {
         self.0.plan.mark_bytes(mark).is_none_or(|max| self.measured_bytes().saturating_add(more_bytes) <= max)
     }
 
@@ -140,7 +140,7 @@ impl Memory {
 
 impl MemoryLedger {
     /// The total that a purpose may hold, given the current usage of the other purposes.
-    pub(crate) fn room(&self, plan: &MemoryPlan, purpose: MemoryPurpose) -> usize {
+    pub(crate) fn capacity_bytes(&self, plan: &MemoryPlan, purpose: MemoryPurpose) -> usize {
         let part = plan.part(purpose);
         let Some(limit_bytes) = plan.limit_bytes().filter(|_| !part.is_guaranteed) else { return usize::MAX };
         let others = MemoryPurpose::ALL.into_iter().filter(|other| *other != purpose);
@@ -172,7 +172,7 @@ impl BudgetAccount {
     }
 
     /// The most that a tenant may hold if all tenants together may hold `room`.
-    pub(crate) fn share_for(&self, tenant: &TenantId, room: usize, factor: usize) -> usize {
-        share(room.saturating_sub(self.used_bytes - self.used_by(tenant)), factor)
+    pub(crate) fn share_for(&self, tenant: &TenantId, capacity: usize, factor: usize) -> usize {
+        share(capacity.saturating_sub(self.used_bytes - self.used_by(tenant)), factor)
     }
 }

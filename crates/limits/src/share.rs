@@ -10,8 +10,8 @@ pub const SHARE_FACTOR: usize = 3;
 ///
 /// If requests do not queue, `room` is the capacity that other tenants leave. So the largest tenant is rejected first,
 /// and a new one finds free capacity. Raft applies this function, so its results must never change.
-pub fn share(room: usize, factor: usize) -> usize {
-    room - room.div_ceil(factor + 1)
+pub fn share(capacity: usize, factor: usize) -> usize {
+    capacity - capacity.div_ceil(factor + 1)
 }
 
 /// Whether a tenant may hold `own` if `free` is then left.
@@ -33,8 +33,8 @@ impl Sharing {
     }
 
     /// The usual [`share`] of `room`, or all of it while multi-tenancy is off.
-    pub fn share_of(&self, room: usize) -> usize {
-        if self.is_on() { share(room, SHARE_FACTOR) } else { room }
+    pub fn share_of(&self, capacity: usize) -> usize {
+        if self.is_on() { share(capacity, SHARE_FACTOR) } else { capacity }
     }
 }
 
@@ -56,7 +56,7 @@ mod tests {
 
     #[test]
     fn a_share_is_at_most_the_factor_times_what_stays_free() {
-        assert_eq!([0, 1, 4, 20].map(|room| share(room, 3)), [0, 0, 3, 15]);
+        assert_eq!([0, 1, 4, 20].map(|capacity| share(capacity, 3)), [0, 0, 3, 15]);
         for factor in [3, 4, 8, 32] {
             for own in 0..200 {
                 for free in 0..70 {

@@ -68,7 +68,7 @@ mod tests {
     use crate::MemoryPurpose;
 
     #[test]
-    fn a_full_budget_refuses_large_queries_but_no_small_ones() {
+    fn a_full_budget_rejects_large_queries_but_no_small_ones() {
         let budget = Budget::new(MemoryPurpose::Queries, 10 << 20);
         let waiting_result = StepwiseReservation::new(&budget);
         waiting_result.keep(4 * STEP_BYTES).unwrap();

@@ -70,7 +70,7 @@ impl Turns {
     /// Fails if another profile is running or memory is short. A profile must not make the process reject writes.
     fn take(self) -> Result<OwnedMutexGuard<()>, Error> {
         let turn = self.running.try_lock_owned().map_err(|_| Error::Busy)?;
-        if self.memory.has_room(Mark::High, self.needed_bytes) {
+        if self.memory.has_capacity(Mark::High, self.needed_bytes) {
             Ok(turn)
         } else {
             Err(Error::NoRoom(self.needed_bytes))

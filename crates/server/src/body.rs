@@ -101,8 +101,8 @@ pub fn reserved_body(bytes: Vec<u8>, budget: &Budget) -> Result<Bytes, Exceeded>
 /// Resolves once the budget has rejected a request after `from`.
 async fn shortage(budget: &Budget, from: Instant) {
     sleep_until(from).await;
-    let refusals = budget.refusals();
-    while budget.refusals() == refusals {
+    let refusals = budget.rejections();
+    while budget.rejections() == refusals {
         sleep(SHORTAGE_INTERVAL).await;
     }
 }

@@ -63,7 +63,7 @@ impl Ingester {
         // Ended series are only freed with their ranges, and must not use up the capacity for new series.
         let used = self.limit_status();
         let is_near = |used: u64, max: u64| max > 0 && used >= max - max / 10;
-        self.outages.lock().lacks_memory = !memory.has_room(Mark::High, 0)
+        self.outages.lock().lacks_memory = !memory.has_capacity(Mark::High, 0)
             || is_near(used.bytes, used.bytes_max)
             || is_near(used.series, used.series_max);
         // If only this member was down, the group has had no outage, and senders have no backlog.

@@ -143,9 +143,9 @@ impl ScrapeBuffer {
     /// Measures the memory of the process.
     fn growth(&self) -> Growth {
         let headroom = self.memory.plan().limit_bytes().unwrap_or(0) / HEADROOM_ONE_IN;
-        if self.memory.has_room(Mark::High, headroom) {
+        if self.memory.has_capacity(Mark::High, headroom) {
             Growth::Allowed
-        } else if self.memory.has_room(Mark::High, 0) {
+        } else if self.memory.has_capacity(Mark::High, 0) {
             Growth::Stopped
         } else {
             Growth::Halving

@@ -46,8 +46,8 @@ impl BodyMemoryLimiter {
     pub(crate) fn check(&self, body_bytes: usize, admitted_bytes: usize) -> Result<(), BodyMemoryError> {
         let fits = body_bytes <= SMALL_BYTES_MAX
             || match body_bytes.saturating_sub(admitted_bytes) {
-                0..=SMALL_BYTES_MAX => self.memory.has_room(Mark::Full, 0),
-                growth => self.memory.has_room(Mark::High, growth * GROWTH_FACTOR),
+                0..=SMALL_BYTES_MAX => self.memory.has_capacity(Mark::Full, 0),
+                growth => self.memory.has_capacity(Mark::High, growth * GROWTH_FACTOR),
             };
         if fits { Ok(()) } else { Err(BodyMemoryError::Memory { body_bytes }) }
     }
@@ -60,7 +60,7 @@ impl BodyMemoryLimiter {
         deadline: Instant,
     ) -> Result<Option<FairReservation>, BodyMemoryError> {
         let _place = if body_bytes > SMALL_BYTES_MAX { Some(self.covered_queue.lock().await) } else { None };
-        if !self.memory.has_room(Mark::High, body_bytes) {
+        if !self.memory.has_capacity(Mark::High, body_bytes) {
             return Err(BodyMemoryError::Memory { body_bytes });
         }
         self.admit(body_bytes, admitted_bytes, deadline).await

@@ -165,7 +165,7 @@ async fn a_query_that_is_larger_than_memory_streams_even_while_others_fill_the_b
             assert_eq!(samples.unwrap(), 200 * HOURS * SAMPLES_PER_HOUR);
             let own_bytes = budget.memory().take_peak_bytes() - others_bytes;
             assert!(own_bytes <= own_bytes_max && counts.unreserved_bytes < MIB, "{format}: {own_bytes}, {counts:?}");
-            assert_eq!((budget.used_bytes(), budget.refusals()), (others_bytes, 0));
+            assert_eq!((budget.used_bytes(), budget.rejections()), (others_bytes, 0));
         }
     }
 }

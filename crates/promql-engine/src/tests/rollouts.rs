@@ -135,7 +135,7 @@ fn shared_rows_take_at_most_half_of_the_memory_and_return_it() {
         let workers = push_all(&planned, &storage).unwrap();
         assert_eq!(budget.used_bytes(), expected_mib << 20);
         planned.finish(workers).unwrap();
-        assert_eq!((budget.used_bytes(), budget.refusals()), (0, 0));
+        assert_eq!((budget.used_bytes(), budget.rejections()), (0, 0));
     }
 }
 

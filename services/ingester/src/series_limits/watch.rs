@@ -23,7 +23,7 @@ const HIGH_MEMORY_TIME: Duration = Duration::from_mins(5);
 
 /// The memory that the process uses, if that is close to its limit.
 fn exhausted(memory: &Memory) -> Option<usize> {
-    (!memory.has_room(Mark::Full, 0)).then(|| memory.measured_bytes())
+    (!memory.has_capacity(Mark::Full, 0)).then(|| memory.measured_bytes())
 }
 
 /// Returns freed memory to the kernel. Closing and compacting a backlog frees memory so fast that it would otherwise stop
@@ -85,7 +85,7 @@ impl Ingester {
         let needed: u64 = new.map(|series| series.size.bytes).sum();
         let is_beyond_limit = needed > 0 && self.head().size().bytes + needed > bytes_max + bytes_max / 10;
         // Another peer may send as many at the same time.
-        if is_beyond_limit && !self.admission.memory.has_room(Mark::High, 2 * needed as usize) {
+        if is_beyond_limit && !self.admission.memory.has_capacity(Mark::High, 2 * needed as usize) {
             self.admission.stopped_pulls.fetch_add(1, Ordering::Relaxed);
             return Err(PullError::OutOfMemory);
         }
@@ -96,7 +96,7 @@ impl Ingester {
         let memory = &self.admission.memory;
         if memory.plan().limit_bytes().is_some() {
             let memory = memory.clone();
-            self.head().limit_selections(move |bytes| memory.has_room(Mark::High, bytes));
+            self.head().limit_selections(move |bytes| memory.has_capacity(Mark::High, bytes));
         }
         // Series are admitted by the rules of this module. Their budget only shows other purposes how much memory they
         // hold.
@@ -107,10 +107,10 @@ impl Ingester {
         loop {
             let position = self.shared.lock().core.appended_position();
             series.force(self.head().size().bytes as usize);
-            let mut has_room = memory.has_room(Mark::High, 0);
+            let mut has_room = memory.has_capacity(Mark::High, 0);
             if !has_room {
                 purge(memory, &mut running_purge).await;
-                has_room = memory.has_room(Mark::High, 0);
+                has_room = memory.has_capacity(Mark::High, 0);
             }
             if has_room {
                 had_room = Instant::now();
