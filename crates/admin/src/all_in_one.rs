@@ -23,19 +23,19 @@ impl AdminClient {
             if !is_raft_intact {
                 // The leader rejects the restore if its map has groups already.
                 match self.restore_map(Safety::Force).await {
-                    Err(Error::Call(CallError::Refused(_))) => {}
+                    Err(Error::Call(CallError::Rejected(_))) => {}
                     restored => has_begun = restored.map(|()| true)?,
                 }
             }
             match self.recover_group(survivor, safety).await {
-                Err(Error::Call(CallError::Refused(status))) => {
+                Err(Error::Call(CallError::Rejected(status))) => {
                     let snapshot = self.snapshot().await?;
                     let group = snapshot.map.group_of(survivor).map(Group::id);
                     if let Some(id) = group.filter(|id| progress(&snapshot, *id).is_none()) {
                         return print(&format!("group {id} of {survivor} takes writes: nothing is left to recover"));
                     }
                     if !has_begun {
-                        return Err(CallError::Refused(status).into());
+                        return Err(CallError::Rejected(status).into());
                     }
                     // The empty nodes take a moment to join the restored cluster.
                     self.wait_to_retry(started, Some(status)).await?

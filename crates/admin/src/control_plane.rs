@@ -123,7 +123,7 @@ impl AdminClient {
         loop {
             match self.caller.call(&mut call).await {
                 Ok(reply) => return Ok(Ok(reply)),
-                Err(rejected @ CallError::Refused(_)) => return Ok(Err(rejected)),
+                Err(rejected @ CallError::Rejected(_)) => return Ok(Err(rejected)),
                 Err(CallError::Unavailable(last)) => self.wait_to_retry(started, last).await?,
             }
         }

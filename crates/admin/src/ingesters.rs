@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use cluster::{BinaryVersion, ClusterMap, Feature, Group, Node, NodeId, NodeState, Replica, Role, Roles};
 use membership::{
-    AllInOneNode, MapFollower, MapSource as _, add_compactors, add_machines, add_replication, decode_problems,
-    machines, map_as_json, problems_as_json,
+    AllInOneNode, MapFollower, MapSource as _, add_all_in_one_nodes, add_compactors, add_replication, all_in_one_nodes,
+    decode_problems, map_as_json, problems_as_json,
 };
 use process::clock;
 use proto::v1::{CompactorReport, MemberStatus, NodeSummary, Replication};
@@ -81,7 +81,7 @@ pub(crate) fn as_json(snapshot: &ClusterSnapshot) -> serde_json::Value {
     let mut data = map_as_json(map, *age, None);
     add_replication(&mut data, map, Some(replication));
     add_compactors(&mut data, compactors);
-    add_machines(&mut data, map, summaries);
+    add_all_in_one_nodes(&mut data, map, summaries);
     let members = replication.members.iter().map(|member| {
         let status = member.status.clone().unwrap_or_default();
         json!({
@@ -104,7 +104,7 @@ pub(crate) fn as_table(snapshot: &ClusterSnapshot) -> String {
     let noun = if map.has_only_all_in_one_nodes() { "NODE" } else { "INGESTER" };
     let mut rows = vec![["GROUP", noun, "ZONE", "STATE", "SAMPLES"].map(str::to_owned)];
     let row = |group: String, id: &NodeId, node: &Node, samples: String| {
-        let machine = machines(map, &[]).find(|machine| machine.name == id);
+        let machine = all_in_one_nodes(map, &[]).find(|machine| machine.name == id);
         let state = machine.map_or(node.state.as_str(), |machine| machine.state);
         let samples = if snapshot.probes.is_some() { "unknown".to_owned() } else { samples };
         [group, id.to_string(), node.zone.to_string(), snapshot.state(id, state).to_owned(), samples]
@@ -182,7 +182,7 @@ fn equal_nodes(snapshot: &ClusterSnapshot) -> String {
     };
     let heads = ["NODE", "STATE", "VERSION", "CONFIGURATION", "TARGETS", "RULE GROUPS", "DISK", "ADDRESS"];
     let mut rows = vec![heads.map(str::to_owned)];
-    rows.extend(machines(&snapshot.map, &snapshot.summaries).map(row));
+    rows.extend(all_in_one_nodes(&snapshot.map, &snapshot.summaries).map(row));
     if rows.len() > 1 { format!("\n{}", aligned(&rows)) } else { String::new() }
 }
 

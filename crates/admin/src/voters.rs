@@ -53,7 +53,7 @@ impl AdminClient {
             });
             match response.await {
                 Ok(_) => break,
-                Err(rejected @ CallError::Refused(_)) => return Err(rejected.into()),
+                Err(rejected @ CallError::Rejected(_)) => return Err(rejected.into()),
                 // The removal can succeed although the response was lost, for instance if the removed voter was the
                 // leader.
                 Err(CallError::Unavailable(last)) => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::NodeBinary;
-use membership::wire::program_message;
+use membership::wire::binary_message;
 use membership::{CallError, LeaderCaller};
 use model::DurationMs;
 use proto::Dialer;
@@ -168,7 +168,7 @@ impl VoterAdmission {
 
     async fn admit(&self) -> Result<(), String> {
         let voter = Some(self.node.peer().into());
-        let binary = Some(program_message(&NodeBinary::this()));
+        let binary = Some(binary_message(&NodeBinary::this()));
         let request = AdmitVoterRequest { cluster: self.cluster.clone(), voter, by_operator: false, program: binary };
         let reply = self.caller.call(|mut client| {
             let request = request.clone();
@@ -176,7 +176,7 @@ impl VoterAdmission {
         });
         match reply.await {
             Ok(_) => Ok(()),
-            Err(CallError::Refused(status)) => Err(format!("not admitted: {}", status.message())),
+            Err(CallError::Rejected(status)) => Err(format!("not admitted: {}", status.message())),
             Err(CallError::Unavailable(last)) => {
                 let last = last.map(|status| status.message().to_owned()).unwrap_or_default();
                 Err(format!("waiting to be admitted as a voter: {last}"))

@@ -197,13 +197,8 @@ impl ControlPlane for Control {
         let _permit = self.start_request(&request.cluster)?;
         let sender = wire::sender(request.node)?;
         let is_ingester = request.ingester.is_some();
-        let checked = self.leader.check_held_map(
-            &sender.replica,
-            &sender.address,
-            &sender.program,
-            request.held_map,
-            is_ingester,
-        );
+        let checked =
+            self.leader.check_held_map(&sender.replica, &sender.address, &sender.binary, request.held_map, is_ingester);
         checked.map_err(|why| status(&why))?;
         let outcome = self.leader.on_heartbeat(&sender);
         if let Err(DecisionError::NotLeader(Some(_))) = outcome {
@@ -305,7 +300,7 @@ impl ControlPlane for Control {
         let request = request.into_inner();
         let _permit = self.start_request(&request.cluster)?;
         let peer = peer(request.voter)?;
-        let binary = wire::program(request.program);
+        let binary = wire::binary(request.program);
         let admitting = self.leader.admit_voters().map_err(|why| status(&why))?;
         self.leader.confirm().await.map_err(|why| status(&why))?;
         self.leader.check_binary(&peer.name, &binary).map_err(|why| rejection_status(&peer.name, &why))?;
@@ -419,7 +414,7 @@ impl ControlPlane for Control {
             last_applied: metrics.last_applied.unwrap_or(0),
             snapshot: metrics.snapshot.unwrap_or(0),
             map_version: self.map_version(),
-            program: Some(wire::program_message(&NodeBinary::this())),
+            program: Some(wire::binary_message(&NodeBinary::this())),
             replication: self.leader.replication(),
             compactors: self.leader.compactors(),
             listed: self.listed.clone(),

@@ -735,20 +735,20 @@ impl Leader {
 
     /// Handles a heartbeat.
     pub(crate) fn on_heartbeat(&self, sender: &RequestSender) -> Result<HeartbeatOutcome, DecisionError> {
-        let RequestSender { replica, address, program } = sender;
+        let RequestSender { replica, address, binary } = sender;
         let metrics = self.node.metrics();
         // A node without a majority is no leader. The next leader would not know the heartbeats that it receives.
         if !metrics.is_leader || self.node.map_age().is_none_or(|age| age >= self.times.lease) {
             return Err(DecisionError::NotLeader(metrics.leader.filter(|_| !metrics.is_leader)));
         }
-        self.check_binary(replica.node.as_str(), program)?;
+        self.check_binary(replica.node.as_str(), binary)?;
         let map = self.map();
         let now = self.now();
         match self.state.lock().as_mut() {
             Some(state) if state.term == metrics.term => {
                 let outcome = state.leases.on_heartbeat(&map, &replica.node, replica.incarnation, address, now);
                 if outcome == HeartbeatOutcome::Counted {
-                    state.binaries.on_report(replica, program);
+                    state.binaries.on_report(replica, binary);
                 }
                 Ok(outcome)
             }

@@ -221,14 +221,14 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
 
     // The nodes learn why they are rejected.
     let stranger = member(&rulers, "another", "x", "z0", "x:1", 1).await;
-    stranger.wait_for_standing(&JoinState::Refused("this is cluster \"c\", not \"another\"".into())).await;
+    stranger.wait_for_standing(&JoinState::Rejected("this is cluster \"c\", not \"another\"".into())).await;
     let reused = member(&rulers, "c", "a", "z0", "elsewhere:1", 2).await;
     let in_use = "node id a is in use by the node at a:1 with directory 0000000000000001";
-    reused.wait_for_standing(&JoinState::Refused(in_use.into())).await;
+    reused.wait_for_standing(&JoinState::Rejected(in_use.into())).await;
     drop((stranger, reused));
     let moved = member(&rulers, "c", "b", "z9", "b:1", 1).await;
     let other_zone = "node b with directory 0000000000000001 is in zone z1, not z9; start it with --cluster.zone=z1";
-    moved.wait_for_standing(&JoinState::Refused(other_zone.into())).await;
+    moved.wait_for_standing(&JoinState::Rejected(other_zone.into())).await;
     drop(moved);
 
     // A member whose zone label has changed joins with its recorded zone.
@@ -264,7 +264,7 @@ async fn three_rulers_create_a_cluster_that_survives_its_leader() {
     for i in (0..3).filter(|i| *i != second) {
         rulers.stop(i).await;
     }
-    members[0].wait_for_standing(&JoinState::Unanswered).await;
+    members[0].wait_for_standing(&JoinState::Unreachable).await;
     rulers.wait_for_leader_metric(second, 0).await;
     rulers.stop_all().await;
 }
@@ -329,7 +329,7 @@ async fn a_leader_that_hears_no_node_hands_over_to_the_ruler_that_does() {
     // From now on the node reaches only one follower.
     let follower = (rulers.leader().await + 1) % 3;
     let mut client = ControlPlaneClient::new(Dialer::default().dial(&rulers.addresses[follower], PATIENCE).unwrap());
-    let binary = Some(membership::wire::program_message(&NodeBinary::this()));
+    let binary = Some(membership::wire::binary_message(&NodeBinary::this()));
     let node = Some(Node { name: "a".into(), incarnation: 1, address: "a:1".into(), program: binary });
     let heartbeat = HeartbeatRequest { cluster: "c".into(), node, ..HeartbeatRequest::default() };
     let deadline = Instant::now() + PATIENCE;

@@ -29,7 +29,7 @@ const REUSE_TIME: Duration = Duration::from_secs(10);
 pub enum CallError {
     /// The control plane rejected the request. Another attempt would be rejected, too.
     #[error("the control plane refuses: {}", .0.message())]
-    Refused(Status),
+    Rejected(Status),
     /// No leading ruler responded. The request may still have been processed, unless the whole control plane is down.
     #[error("no leading ruler of the control plane answered{}", as_cause(.0.as_ref()))]
     Unavailable(Option<Status>),
@@ -140,7 +140,7 @@ impl LeaderCaller {
                     self.candidates.lock().clear();
                     return Ok(reply.into_inner());
                 }
-                Err(status) if is_refusal(&status) => return Err(CallError::Refused(status)),
+                Err(status) if is_rejection(&status) => return Err(CallError::Rejected(status)),
                 Err(status) => {
                     self.leader.lock().take_if(|(known, _)| *known == address);
                     let named = status.metadata().get(LEADER_HEADER).and_then(|value| value.to_str().ok());
@@ -209,7 +209,7 @@ impl LeaderCaller {
 }
 
 /// Whether another attempt, here or at another ruler, would fail in the same way.
-fn is_refusal(status: &Status) -> bool {
+fn is_rejection(status: &Status) -> bool {
     match status.code() {
         // Without a message, the transport has sent this status: there is no ruler at this address.
         Code::Unimplemented => !status.message().is_empty(),
@@ -253,13 +253,13 @@ mod tests {
         for (hanging, leader, expected) in
             [(1, "b:1", ["b:1", "c:1", "a:1"]), (1, "c:1", ["c:1", "a:1", "b:1"]), (2, "b:1", ["b:1", "a:1", "c:1"])]
         {
-            let mut asked = 0;
-            let answer = caller.call_within(Duration::from_millis(5), SlowLeader::Skip, |_| {
-                asked += 1;
-                let hangs = asked <= hanging;
+            let mut requested = 0;
+            let response = caller.call_within(Duration::from_millis(5), SlowLeader::Skip, |_| {
+                requested += 1;
+                let hangs = requested <= hanging;
                 async move { if hangs { std::future::pending().await } else { Ok(tonic::Response::new(())) } }
             });
-            answer.await.unwrap();
+            response.await.unwrap();
             assert_eq!(caller.leader.lock().as_ref().unwrap().0, leader);
             assert_eq!(caller.addresses(), expected);
         }
@@ -273,11 +273,11 @@ mod tests {
 
     #[tokio::test]
     async fn a_slow_leader_is_asked_again_if_others_name_it() {
-        for (slow_leader, asked) in [(SlowLeader::Skip, 3), (SlowLeader::RetryLast, 4)] {
+        for (slow_leader, requested) in [(SlowLeader::Skip, 3), (SlowLeader::RetryLast, 4)] {
             let (_, map) = watch::channel(Arc::default());
             let caller = LeaderCaller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
             let mut calls = 0;
-            let answer = caller.call_within(Duration::from_millis(5), slow_leader, |_| {
+            let response = caller.call_within(Duration::from_millis(5), slow_leader, |_| {
                 calls += 1;
                 let is_leader = calls == 1 || calls == 4;
                 async move {
@@ -290,8 +290,8 @@ mod tests {
                     Err(follower)
                 }
             });
-            assert_eq!(answer.await.is_ok(), slow_leader == SlowLeader::RetryLast);
-            assert_eq!(calls, asked);
+            assert_eq!(response.await.is_ok(), slow_leader == SlowLeader::RetryLast);
+            assert_eq!(calls, requested);
         }
     }
 
@@ -299,9 +299,9 @@ mod tests {
     async fn the_late_answer_of_the_leader_counts() {
         let (_, map) = watch::channel(Arc::default());
         let caller = LeaderCaller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
-        for (seconds, is_answered) in [(1, true), (3, true), (3, true), (5, false), (3, true)] {
+        for (seconds, is_responded) in [(1, true), (3, true), (3, true), (5, false), (3, true)] {
             let mut calls = 0;
-            let answer = caller.call_within(Duration::from_secs(2), SlowLeader::KeepOpen, |_| {
+            let response = caller.call_within(Duration::from_secs(2), SlowLeader::KeepOpen, |_| {
                 calls += 1;
                 let is_leader = calls == 1;
                 async move {
@@ -312,7 +312,7 @@ mod tests {
                     Ok(tonic::Response::new(()))
                 }
             });
-            assert_eq!(answer.await.is_ok(), is_answered, "{seconds} s");
+            assert_eq!(response.await.is_ok(), is_responded, "{seconds} s");
         }
     }
 
@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn an_error_that_each_ruler_would_return_is_a_refusal() {
+    fn an_error_that_each_ruler_would_return_is_a_rejection() {
         for (status, expected) in [
             (Status::permission_denied("another cluster"), true),
             (Status::unimplemented("frame of version 9"), true),
@@ -351,7 +351,7 @@ mod tests {
             (Status::unimplemented(""), false),
             (Status::unavailable("follower"), false),
         ] {
-            assert_eq!(is_refusal(&status), expected, "{status}");
+            assert_eq!(is_rejection(&status), expected, "{status}");
         }
     }
 }

@@ -204,13 +204,13 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn another_clusters_map_is_refused_by_a_node_of_a_cluster_with_groups() {
+    fn another_clusters_map_is_rejected_by_a_node_of_a_cluster_with_groups() {
         let held = HeldMap::default();
         // New rulers have an empty cluster, until they restore the one that was there before.
         held.adopt(other_cluster(), Duration::ZERO).unwrap();
         assert_eq!(held.adopt(map_with_group(), Duration::ZERO), Ok(true));
-        let refused = held.adopt(other_cluster(), Duration::ZERO);
-        assert_eq!(refused, Err(AdoptError::OtherCluster { found: ClusterId(2), own: ClusterId(1) }));
+        let rejected = held.adopt(other_cluster(), Duration::ZERO);
+        assert_eq!(rejected, Err(AdoptError::OtherCluster { found: ClusterId(2), own: ClusterId(1) }));
         assert_eq!(*held.map().borrow(), Arc::new(map_with_group()));
     }
 

@@ -6,6 +6,7 @@
 //! clock only for the time of a map on disk and the age of problems, and to compare it with the clocks of other nodes.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
+mod all_in_one;
 mod caller;
 mod changes;
 mod clock;
@@ -13,7 +14,6 @@ mod follow;
 #[doc(hidden)]
 pub mod fuzzing;
 mod held;
-mod machines;
 mod map_file;
 mod pairs;
 mod presence;
@@ -26,12 +26,12 @@ mod upgrade;
 pub mod wire;
 mod zone;
 
+pub use all_in_one::{AllInOneNode, add_all_in_one_nodes, all_in_one_nodes};
 pub use caller::{CallError, LeaderCaller, RETRY_INTERVAL};
 pub use changes::{ShortcomingTimes, log_changes};
 pub use clock::{CLOCK_OFFSET_MAX, ClusterClock};
 pub use follow::{MapFollower, ReadMapError, read_map};
 pub use held::{AdoptError, HeldMap, MapSource};
-pub use machines::{AllInOneNode, add_machines, machines};
 pub use map_file::{MapFile, MapFileError};
 pub use pairs::{decode_pair_reports, encode_pairs_reply};
 pub use presence::{

@@ -32,7 +32,7 @@ pub enum MapFileError {
     },
     /// The content is not what was written. The file is only a copy, so it can be deleted.
     #[error("cluster map {path} is damaged")]
-    Damaged {
+    Corrupt {
         path: PathBuf,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -66,7 +66,7 @@ impl MapFile {
         file.take(bytes_max).read_to_end(&mut bytes).map_err(io)?;
         match decode(&bytes) {
             Ok(read) => Ok(Some(read)),
-            Err(source) => Err(MapFileError::Damaged { path: self.0.clone(), source }),
+            Err(source) => Err(MapFileError::Corrupt { path: self.0.clone(), source }),
         }
     }
 
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_an_error() {
+    fn a_corrupt_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let file = MapFile::of(dir.path());
         file.save(&map(3), TimestampMs(77)).unwrap();
@@ -131,9 +131,9 @@ mod tests {
             let mut bad = good.clone();
             bad[at] ^= 1;
             fs::write(dir.path().join("map"), &bad).unwrap();
-            assert!(matches!(file.load(), Err(MapFileError::Damaged { .. })), "byte {at}");
+            assert!(matches!(file.load(), Err(MapFileError::Corrupt { .. })), "byte {at}");
             fs::write(dir.path().join("map"), &good[..at]).unwrap();
-            assert!(matches!(file.load(), Err(MapFileError::Damaged { .. })), "truncated at {at}");
+            assert!(matches!(file.load(), Err(MapFileError::Corrupt { .. })), "truncated at {at}");
         }
     }
 }

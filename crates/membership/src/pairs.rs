@@ -10,7 +10,7 @@ use proto::{SMALL_BYTES_MAX, v1};
 use tonic::Status;
 
 use crate::caller::{CallError, SlowLeader};
-use crate::presence::{ANSWER_TIMEOUT, Reporter};
+use crate::presence::{RESPONSE_TIMEOUT, Reporter};
 use crate::wire;
 
 /// Maximum size of the reports in one call. The rest of the message identifies the node.
@@ -33,7 +33,7 @@ impl Reporter {
                     node: Some(wire::node_message(&self.identity.sender())),
                     pairs: reports.iter().map(encode_report).collect(),
                 };
-                let reply = self.caller.call_within(ANSWER_TIMEOUT, SlowLeader::Skip, |mut client| {
+                let reply = self.caller.call_within(RESPONSE_TIMEOUT, SlowLeader::Skip, |mut client| {
                     let request = request.clone();
                     async move { client.report_pairs(request).await }
                 });

@@ -27,13 +27,14 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Timeout of one call. The next attempt follows anyway.
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout for one ruler within a call. A ruler that hangs must not keep the node from the others.
-pub(crate) const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
+pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Time for one ruler to commit a report, or to reply that it has no majority.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Like [`REPORT_TIMEOUT`], for reports about rules. Alerts wait for these reports.
 const RULES_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-const _: () = assert!(3 * ANSWER_TIMEOUT.as_millis() < CALL_TIMEOUT.as_millis(), "three rulers are asked in one call");
+const _: () =
+    assert!(3 * RESPONSE_TIMEOUT.as_millis() < CALL_TIMEOUT.as_millis(), "three rulers are asked in one call");
 
 /// Identifies a node and its cluster.
 #[derive(Clone, Debug)]
@@ -48,8 +49,8 @@ pub struct NodeIdentity {
 
 impl NodeIdentity {
     pub(crate) fn sender(&self) -> RequestSender {
-        let JoiningNode { node, incarnation, address, binary: program, .. } = self.joining.clone();
-        RequestSender { replica: Replica { node, incarnation }, address, program }
+        let JoiningNode { node, incarnation, address, binary, .. } = self.joining.clone();
+        RequestSender { replica: Replica { node, incarnation }, address, binary }
     }
 }
 
@@ -60,9 +61,9 @@ pub enum JoinState {
     Joining,
     Joined,
     /// The control plane rejects the node, for this reason. The node keeps trying.
-    Refused(String),
+    Rejected(String),
     /// The node has joined, but no ruler responds now. The node continues with the map that it has.
-    Unanswered,
+    Unreachable,
 }
 
 /// Sends the reports that only this node can make.
@@ -298,7 +299,7 @@ impl Presence {
             drop(self.task);
             let NodeIdentity { cluster, .. } = self.reporter.identity.clone();
             let request = LeaveRequest { cluster, node: Some(wire::node_message(&self.reporter.identity.sender())) };
-            let left = self.reporter.caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
+            let left = self.reporter.caller.call_within(RESPONSE_TIMEOUT, SlowLeader::RetryLast, |mut client| {
                 let request = request.clone();
                 async move { client.leave(request).await }
             });
@@ -370,15 +371,15 @@ async fn join(
                 publish.send_replace(JoinState::Joined);
                 return;
             }
-            Ok(Err(CallError::Refused(status))) => {
+            Ok(Err(CallError::Rejected(status))) => {
                 if let Some(problems) = news.problems.get() {
                     problems.on_rejection(&status);
                 }
-                let refused = JoinState::Refused(status.message().to_owned());
-                if *publish.borrow() != refused {
+                let rejected = JoinState::Rejected(status.message().to_owned());
+                if *publish.borrow() != rejected {
                     tracing::error!(node = %identity.joining.node, reason = status.message(), "the cluster refuses this node");
                 }
-                publish.send_replace(refused);
+                publish.send_replace(rejected);
             }
             Ok(Err(CallError::Unavailable(error))) => {
                 tracing::debug!(error = error.map(|e| e.to_string()), "no ruler accepted the request to join");
@@ -401,7 +402,7 @@ async fn try_join(
     let request =
         JoinRequest { ingester, held_map, is_repeated, ..wire::join_request(&identity.cluster, &identity.joining) };
     let reply = send_join(caller, &request).await;
-    let Some(zone) = identity.fallback_zone.as_ref().filter(|_| matches!(reply, Err(CallError::Refused(_)))) else {
+    let Some(zone) = identity.fallback_zone.as_ref().filter(|_| matches!(reply, Err(CallError::Rejected(_)))) else {
         return reply;
     };
     let reply = send_join(caller, &JoinRequest { zone: zone.as_str().to_owned(), ..request }).await?;
@@ -410,7 +411,7 @@ async fn try_join(
 }
 
 async fn send_join(caller: &LeaderCaller, request: &JoinRequest) -> Result<JoinReply, CallError> {
-    let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::RetryLast, |mut client| {
+    let reply = caller.call_within(RESPONSE_TIMEOUT, SlowLeader::RetryLast, |mut client| {
         let request = request.clone();
         async move { client.join(request).await }
     });
@@ -469,7 +470,7 @@ async fn heartbeat(
             work: Some(problems::work::clipped(work)),
             load: load.into_iter().map(|(limit, share)| (limit.as_str().to_owned(), share)).collect(),
         };
-        let reply = caller.call_within(ANSWER_TIMEOUT, SlowLeader::KeepOpen, |mut client| {
+        let reply = caller.call_within(RESPONSE_TIMEOUT, SlowLeader::KeepOpen, |mut client| {
             let request = request.clone();
             async move { client.heartbeat(request).await }
         });
@@ -497,21 +498,21 @@ async fn heartbeat(
                 }
                 JoinState::Joined
             }
-            Ok(Err(CallError::Refused(status))) => {
+            Ok(Err(CallError::Rejected(status))) => {
                 if let Some(problems) = news.problems.get() {
                     problems.on_rejection(&status);
                 }
-                JoinState::Refused(status.message().to_owned())
+                JoinState::Rejected(status.message().to_owned())
             }
-            Ok(Err(CallError::Unavailable(_))) | Err(_) => JoinState::Unanswered,
+            Ok(Err(CallError::Unavailable(_))) | Err(_) => JoinState::Unreachable,
         };
         let before = publish.send_replace(join_state.clone());
         if before != join_state {
             match &join_state {
-                JoinState::Refused(reason) => {
+                JoinState::Rejected(reason) => {
                     tracing::error!(node = %identity.joining.node, reason, "the cluster refuses this node's heartbeat");
                 }
-                JoinState::Unanswered => tracing::warn!("no ruler answers; continuing with the last cluster map"),
+                JoinState::Unreachable => tracing::warn!("no ruler answers; continuing with the last cluster map"),
                 JoinState::Joined => tracing::info!("the control plane answers again"),
                 JoinState::Joining => {}
             }

@@ -3,8 +3,8 @@
 //! all nodes.
 
 mod flags;
-mod judge;
 mod legacy;
+mod map_checks;
 mod reports;
 pub(crate) mod work;
 
@@ -23,7 +23,7 @@ use tokio::time::Instant;
 use crate::ClusterClock;
 
 pub use flags::{flags_notice, flags_problem};
-pub use judge::{groups_without_quorum, problems_of, promise_in_force, scraper_missing};
+pub use map_checks::{groups_without_quorum, problems_of, promise_in_force, scraper_missing};
 pub use reports::ProblemReports;
 
 /// A report of the leader counts for this long. An election and the next heartbeat take less.
@@ -52,7 +52,7 @@ struct View {
 
 struct State {
     /// When a leader last responded, or the node started.
-    answered: Instant,
+    last_response_at: Instant,
     of_others: Vec<ListedProblem>,
     onsets: Onsets,
     /// Whether the last report of this node had `NarthexRaftLogSlow`.
@@ -67,8 +67,12 @@ impl ClusterProblems {
         map: watch::Receiver<Arc<ClusterMap>>,
         clock: ClusterClock,
     ) -> ClusterProblems {
-        let state =
-            State { answered: Instant::now(), of_others: Vec::new(), onsets: Onsets::default(), has_slow_disk: false };
+        let state = State {
+            last_response_at: Instant::now(),
+            of_others: Vec::new(),
+            onsets: Onsets::default(),
+            has_slow_disk: false,
+        };
         let view = Arc::new(View { own: own.clone(), map, state: Mutex::new(state) });
         let listed = view.clone();
         registry.join(own.as_str(), move |now| listed.problems(now));
@@ -97,7 +101,7 @@ impl ClusterProblems {
     /// Takes the leader's reply to a heartbeat. Older rulers reply without problems.
     pub(crate) fn on_reply(&self, problems: Vec<v1::Problem>) {
         let mut state = self.view.state.lock();
-        state.answered = Instant::now();
+        state.last_response_at = Instant::now();
         let all = decode_problems(problems, self.clock.wall()).into_iter();
         state.of_others = all.filter_map(|listed| listed.without_reporter(self.view.own.as_str())).collect();
     }
@@ -106,15 +110,15 @@ impl ClusterProblems {
 impl View {
     fn problems(&self, now: TimestampMs) -> Vec<ListedProblem> {
         let map = self.map.borrow().clone();
-        let judged = judge::problems_of(&map);
+        let checked = map_checks::problems_of(&map);
         let mut state = self.state.lock();
-        let is_alone = state.answered.elapsed() > REPORT_AGE_MAX;
+        let is_alone = state.last_response_at.elapsed() > REPORT_AGE_MAX;
         if is_alone {
             state.of_others.clear();
         }
         let leaderless =
             is_alone.then(|| if state.has_slow_disk { no_leader_with_slow_disk() } else { no_leader(&map) });
-        let mut list = state.onsets.update(judged.into_iter().chain(leaderless), now);
+        let mut list = state.onsets.update(checked.into_iter().chain(leaderless), now);
         list.extend(state.of_others.iter().cloned());
         list
     }

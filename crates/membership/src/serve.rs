@@ -89,8 +89,8 @@ impl ClusterMapRpc for MapService {
     async fn watch(&self, request: Request<WatchRequest>) -> Result<Response<Self::WatchStream>, Status> {
         let WatchRequest { cluster, known_version } = request.into_inner();
         crate::wire::check_cluster(&self.cluster, &cluster)?;
-        let refused = |_| Status::resource_exhausted("too many nodes follow the map here");
-        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(refused)?;
+        let rejected = |_| Status::resource_exhausted("too many nodes follow the map here");
+        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(rejected)?;
         let stream = MapStream {
             source: Arc::clone(&self.source),
             map: self.source.map(),

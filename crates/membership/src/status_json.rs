@@ -112,7 +112,7 @@ pub fn add_compactors(data: &mut Value, reports: &[CompactorReport]) {
         let merge = status.merge.map(
             |merge| json!({ "mint": merge.mint, "maxt": merge.maxt, "blocks": merge.blocks, "series": merge.series }),
         );
-        let damaged = status.damaged.iter().map(|block| json!({ "block": block.ulid, "problem": block.problem }));
+        let corrupt = status.damaged.iter().map(|block| json!({ "block": block.ulid, "problem": block.problem }));
         let formats = status.formats.map(|formats| {
             json!({
                 "wanted": Some(formats.wanted).filter(|format| !format.is_empty()),
@@ -126,7 +126,7 @@ pub fn add_compactors(data: &mut Value, reports: &[CompactorReport]) {
             "formats": formats,
             "pendingMerges": status.pending_merges,
             "merge": merge,
-            "damagedBlocks": damaged.collect::<Vec<_>>(),
+            "damagedBlocks": corrupt.collect::<Vec<_>>(),
             "lastRound": Some(status.last_round_ms).filter(|at| *at > 0).map(|at| at as f64 / 1000.0),
         })
     };
@@ -283,14 +283,14 @@ mod tests {
     #[test]
     fn compactors_are_shown_with_their_merge() {
         let merge = v1::MergeStatus { mint: 1, maxt: 2, blocks: 3, series: 4 };
-        let damaged = vec![v1::DamagedBlock { ulid: "01".into(), problem: "no index".into() }];
+        let corrupt = vec![v1::DamagedBlock { ulid: "01".into(), problem: "no index".into() }];
         let formats =
             v1::FormatStatus { wanted: "parquet".into(), parquet_blocks: 6, pending_conversions: 7, saved_bytes: 8 };
         let status = v1::CompactorStatus {
             pending_merges: 5,
             merge: Some(merge),
             formats: Some(formats),
-            damaged,
+            damaged: corrupt,
             last_round_ms: 1500,
             retention: None,
         };

@@ -8,12 +8,12 @@ use proto::v1;
 use tonic::Status;
 
 /// Rejects requests for another cluster.
-pub fn check_cluster(own: &str, asked: &str) -> Result<(), Status> {
-    if own == asked {
+pub fn check_cluster(own: &str, requested: &str) -> Result<(), Status> {
+    if own == requested {
         return Ok(());
     }
-    tracing::warn!(asked, own, "a node of another cluster was refused");
-    Err(Status::permission_denied(format!("this is cluster {own:?}, not {asked:?}")))
+    tracing::warn!(asked = requested, own, "a node of another cluster was refused");
+    Err(Status::permission_denied(format!("this is cluster {own:?}, not {requested:?}")))
 }
 
 /// The node that sent a request.
@@ -22,7 +22,7 @@ pub struct RequestSender {
     /// The node with its data directory.
     pub replica: Replica,
     pub address: Address,
-    pub program: NodeBinary,
+    pub binary: NodeBinary,
 }
 
 fn invalid(what: &str) -> Status {
@@ -34,11 +34,11 @@ pub fn sender(node: Option<v1::Node>) -> Result<RequestSender, Status> {
     let id = NodeId::new(&node.name).ok_or_else(|| invalid("the node id"))?;
     let address = Address::new(&node.address).ok_or_else(|| invalid("the node's address"))?;
     let replica = Replica { node: id, incarnation: Incarnation(node.incarnation) };
-    Ok(RequestSender { replica, address, program: program(node.program) })
+    Ok(RequestSender { replica, address, binary: binary(node.program) })
 }
 
 /// Decodes the description of a node's or voter's binary. Older binaries send none.
-pub fn program(message: Option<v1::Program>) -> NodeBinary {
+pub fn binary(message: Option<v1::Program>) -> NodeBinary {
     let decode = |message: v1::Program| NodeBinary {
         version: BinaryVersion::new(&message.version),
         reads: Features::from_bits(message.features),
@@ -46,9 +46,9 @@ pub fn program(message: Option<v1::Program>) -> NodeBinary {
     message.map(decode).unwrap_or_default()
 }
 
-pub fn program_message(program: &NodeBinary) -> v1::Program {
-    let version = program.version.as_ref().map(|version| version.as_str().to_owned()).unwrap_or_default();
-    v1::Program { version, features: program.reads.bits() }
+pub fn binary_message(binary: &NodeBinary) -> v1::Program {
+    let version = binary.version.as_ref().map(|version| version.as_str().to_owned()).unwrap_or_default();
+    v1::Program { version, features: binary.reads.bits() }
 }
 
 pub fn node_message(sender: &RequestSender) -> v1::Node {
@@ -56,17 +56,17 @@ pub fn node_message(sender: &RequestSender) -> v1::Node {
         name: sender.replica.node.as_str().to_owned(),
         incarnation: sender.replica.incarnation.0,
         address: sender.address.as_str().to_owned(),
-        program: Some(program_message(&sender.program)),
+        program: Some(binary_message(&sender.binary)),
     }
 }
 
 /// Decodes a request to join. The caller has checked the cluster's name.
 pub fn joining(request: v1::JoinRequest) -> Result<JoiningNode, Status> {
-    let RequestSender { replica, address, program } = sender(request.node)?;
+    let RequestSender { replica, address, binary } = sender(request.node)?;
     let zone = Zone::new(&request.zone).ok_or_else(|| invalid("the zone"))?;
     let roles = request.roles.iter().map(|name| Role::from_name(name).ok_or_else(|| invalid("a role")));
     let roles = Roles::of(roles.collect::<Result<Vec<_>, _>>()?).ok_or_else(|| invalid("the list of roles"))?;
-    Ok(JoiningNode { node: replica.node, roles, zone, address, incarnation: replica.incarnation, binary: program })
+    Ok(JoiningNode { node: replica.node, roles, zone, address, incarnation: replica.incarnation, binary })
 }
 
 pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
@@ -76,7 +76,7 @@ pub fn join_request(cluster: &str, joining: &JoiningNode) -> v1::JoinRequest {
         node: Some(node_message(&RequestSender {
             replica,
             address: joining.address.clone(),
-            program: joining.binary.clone(),
+            binary: joining.binary.clone(),
         })),
         zone: joining.zone.as_str().to_owned(),
         roles: joining.roles.iter().map(|role| role.as_str().to_owned()).collect(),
@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn a_request_to_join_reads_back() {
-        let asked = JoiningNode {
+        let requested = JoiningNode {
             node: NodeId::new("a").unwrap(),
             roles: Roles::one(Role::Ingester).with(Role::Ruler),
             zone: Zone::new("z").unwrap(),
@@ -121,12 +121,12 @@ mod tests {
             incarnation: Incarnation(7),
             binary: NodeBinary::this(),
         };
-        let request = join_request("c", &asked);
-        assert_eq!(joining(request.clone()).unwrap(), asked);
+        let request = join_request("c", &requested);
+        assert_eq!(joining(request.clone()).unwrap(), requested);
         let mut released = request.clone();
         released.node.as_mut().unwrap().program = None;
-        assert_eq!(joining(released).unwrap(), JoiningNode { binary: NodeBinary::default(), ..asked });
-        for damage in [
+        assert_eq!(joining(released).unwrap(), JoiningNode { binary: NodeBinary::default(), ..requested });
+        for corruption in [
             |r: &mut v1::JoinRequest| r.node = None,
             |r: &mut v1::JoinRequest| r.zone = String::new(),
             |r: &mut v1::JoinRequest| r.roles.clear(),
@@ -135,7 +135,7 @@ mod tests {
             |r: &mut v1::JoinRequest| r.node.as_mut().unwrap().address = String::new(),
         ] {
             let mut bad = request.clone();
-            damage(&mut bad);
+            corruption(&mut bad);
             assert_eq!(joining(bad.clone()).unwrap_err().code(), tonic::Code::InvalidArgument, "{bad:?}");
         }
     }

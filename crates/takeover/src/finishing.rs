@@ -170,7 +170,7 @@ async fn add_rule_groups(groups: impl Iterator<Item = NewRuleGroup>, node: &Take
         let key = (&group.tenant, &group.namespace, &group.name);
         if existing.iter().all(|own| (&own.tenant, &own.namespace, &own.name) != key) {
             match node.reporter.report(&ClusterCommand::SetRuleGroup(group)).await {
-                Err(CallError::Refused(_)) => has_all = false,
+                Err(CallError::Rejected(_)) => has_all = false,
                 added => added?,
             }
         }

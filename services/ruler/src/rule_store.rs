@@ -77,7 +77,7 @@ pub(crate) fn propose_by(reporter: Reporter) -> Propose {
         let reporter = reporter.clone();
         async move {
             reporter.report_rules(&command).await.map(drop).map_err(|error| match error {
-                CallError::Refused(status) => StoreError::Refused(status.message().to_owned()),
+                CallError::Rejected(status) => StoreError::Refused(status.message().to_owned()),
                 CallError::Unavailable(last) => {
                     let reason = last.map(|status| format!(": {}", status.message())).unwrap_or_default();
                     StoreError::Unavailable(format!("no ruler leads the cluster{reason}"))

@@ -172,7 +172,7 @@ fn propose(reporter: Reporter) -> Propose {
         let reporter = reporter.clone();
         async move {
             reporter.report_rules(&command).await.map_err(|error| match error {
-                CallError::Refused(status) => ProposeError::Refused(status.message().to_owned()),
+                CallError::Rejected(status) => ProposeError::Refused(status.message().to_owned()),
                 CallError::Unavailable(last) => {
                     ProposeError::NoLeader(last.map(|status| status.message().to_owned()).unwrap_or_default())
                 }

@@ -207,13 +207,13 @@ async fn maps_of_another_cluster_are_neither_served_nor_accepted() {
     };
     assert!(matches!(state.apply(8, &create), ClusterCommandOutcome::Changed(_)));
     let frame = Some(proto::seal(state.map().encode().into()));
-    let refused = follow_task.apply_update(MapUpdate { map: frame, version: 8, age_ms: 0 }).await;
-    assert!(matches!(refused, Err(WatchError::Adopt(_))), "{refused:?}");
+    let rejected = follow_task.apply_update(MapUpdate { map: frame, version: 8, age_ms: 0 }).await;
+    assert!(matches!(rejected, Err(WatchError::Adopt(_))), "{rejected:?}");
     assert_eq!(**follow_task.held.map().borrow(), map_with_group());
 }
 
 #[tokio::test]
-async fn damaged_maps_change_nothing() {
+async fn corrupt_maps_change_nothing() {
     let follow_task = FollowTask {
         cluster: "c".into(),
         own: NodeId::new("me").unwrap(),
@@ -227,7 +227,7 @@ async fn damaged_maps_change_nothing() {
     let good = proto::seal(map(5).encode().into());
     let mut of_version = map(5).encode();
     of_version[0] = 9;
-    let damaged = [
+    let corrupt = [
         proto::v1::Frame { version: 7, ..good.clone() },
         proto::v1::Frame { crc32c: 0, ..good.clone() },
         proto::v1::Frame { payload: good.payload.slice(..good.payload.len() - 1), ..good.clone() },
@@ -235,7 +235,7 @@ async fn damaged_maps_change_nothing() {
         proto::seal(good.payload.slice(..good.payload.len() - 1)),
         proto::seal(vec![1; MAP_BYTES_MAX + 1].into()),
     ];
-    for frame in damaged {
+    for frame in corrupt {
         let update = MapUpdate { map: Some(frame), version: 5, age_ms: 0 };
         assert!(follow_task.apply_update(update).await.is_err());
         assert_eq!(follow_task.held.map().borrow().version(), MapVersion(2));

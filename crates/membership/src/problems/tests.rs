@@ -53,7 +53,7 @@ impl Cluster {
     }
 
     fn problems(&self) -> Vec<String> {
-        judge::problems_of(self.0.map()).iter().map(brief).collect()
+        map_checks::problems_of(self.0.map()).iter().map(brief).collect()
     }
 
     fn node(&self, name: &str, clock: fn() -> TimestampMs) -> ClusterProblems {
@@ -107,7 +107,7 @@ fn a_role_without_a_living_node_is_worse_than_a_node_that_is_down() {
     ] {
         let cluster = Cluster::whole().with(node, state);
         assert_eq!(cluster.problems(), [expected]);
-        assert_eq!(judge::problems_of(cluster.0.map())[0].advice.contains("remove-voter"), node == "ruler1");
+        assert_eq!(map_checks::problems_of(cluster.0.map())[0].advice.contains("remove-voter"), node == "ruler1");
         let has_left = (node, state) == ("scraper1", NodeState::Left);
         assert_eq!(scraper_missing(cluster.0.map()).is_some(), has_left, "{expected}");
     }
@@ -201,7 +201,7 @@ fn problems_of_all_in_one_nodes_name_no_role() {
     assert_eq!(cluster.problems(), ["warning NarthexGroupNotRepaired group 0", "info NarthexNodeDown d"]);
     let cluster = cluster.with("b", NodeState::Down).with("c", NodeState::Down);
     assert_eq!(cluster.problems(), ["critical NarthexGroupWithoutQuorum group 0", "info NarthexNodeDown d"]);
-    let texts = format!("{:?}", judge::problems_of(cluster.0.map()));
+    let texts = format!("{:?}", map_checks::problems_of(cluster.0.map()));
     assert!(Role::ALL.iter().all(|role| !texts.contains(role.as_str())), "{texts}");
 }
 

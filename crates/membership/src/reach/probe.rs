@@ -70,8 +70,8 @@ pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
         }
         let results: Vec<_> = futures::stream::iter(probes).buffer_unordered(ClusterMap::NODES_MAX).collect().await;
         let mut failed = Vec::new();
-        for (id, address, answered) in results {
-            match answered {
+        for (id, address, responded) in results {
+            match responded {
                 Some(channel) => drop(channels.insert(address, channel)),
                 None => failed.push(id),
             }
@@ -108,7 +108,7 @@ impl NodeReachability {
             return Next::WaitUntil(first_deadline);
         }
         let new_failures = state.failures.values().filter(|failures| failures.count == 1).count();
-        quiet.sort_by_key(|(answered, ..)| *answered);
+        quiet.sort_by_key(|(responded, ..)| *responded);
         due.extend(quiet.into_iter().take(QUIET_PROBES_MAX * (1 + new_failures)).map(|(_, id, node)| (id, node)));
         Next::Probe(due)
     }

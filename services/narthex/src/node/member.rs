@@ -402,7 +402,7 @@ async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String
             // The node has stopped sending heartbeats.
             return std::future::pending().await;
         }
-        let JoinState::Refused(reason) = join_state.borrow_and_update().clone() else {
+        let JoinState::Rejected(reason) = join_state.borrow_and_update().clone() else {
             since = None;
             continue;
         };

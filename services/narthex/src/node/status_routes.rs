@@ -10,8 +10,8 @@ use axum::routing::get;
 use cluster::{ClusterMap, Replica, Role, Roles};
 use control_plane::VoterStatus;
 use membership::{
-    JoinState, LocalNode, MapSource, NodeReachability, ShortcomingTimes, add_compactors, add_machines, add_replication,
-    add_status, map_as_json, promise_in_force,
+    JoinState, LocalNode, MapSource, NodeReachability, ShortcomingTimes, add_all_in_one_nodes, add_compactors,
+    add_replication, add_status, map_as_json, promise_in_force,
 };
 use overview::{AdminFlags, Observation, Overview};
 use process::{Process, clock};
@@ -60,7 +60,7 @@ impl StatusRoutes {
 
     fn overview(&self, map: &ClusterMap) -> Overview {
         let problems = self.process.health.all(clock::now());
-        let has_leader = !matches!(*self.join_state.borrow(), JoinState::Refused(_));
+        let has_leader = !matches!(*self.join_state.borrow(), JoinState::Rejected(_));
         let mut probes = self.reach.probe_results();
         probes.insert(self.own.node.clone(), true);
         let voters = self.voter.as_ref().and_then(VoterStatus::voter_names);
@@ -90,14 +90,14 @@ impl StatusRoutes {
         let mut reasons = Vec::from_iter(self.not_ready_reasons.iter().flat_map(|reasons| reasons()));
         match &*self.join_state.borrow() {
             // While no ruler responds, a node continues with the map that it has.
-            JoinState::Joined | JoinState::Unanswered => {}
+            JoinState::Joined | JoinState::Unreachable => {}
             JoinState::Joining if self.is_found() => {}
             JoinState::Joining => {
                 reasons.push(
                     "waiting for the control plane to accept this node: is a majority of the rulers up?".to_owned(),
                 );
             }
-            JoinState::Refused(reason) => reasons.push(format!("the cluster refuses this node: {reason}")),
+            JoinState::Rejected(reason) => reasons.push(format!("the cluster refuses this node: {reason}")),
         }
         // A ruler has the map of its voter, which gives its own reasons.
         if self.roles != super::RULER && self.held.map().borrow().cluster().is_none() {
@@ -141,7 +141,7 @@ async fn cluster(State(node): State<Arc<StatusRoutes>>) -> Response {
     add_status(&mut data, &map, &node.noticed, clock::now(), &own);
     add_replication(&mut data, &map, node.replication.borrow().as_ref());
     add_compactors(&mut data, &node.compactors.borrow());
-    add_machines(&mut data, &map, &node.summaries.borrow());
+    add_all_in_one_nodes(&mut data, &map, &node.summaries.borrow());
     if let Some(voter) = &node.voter {
         voter.add_to_json(&mut data);
     }

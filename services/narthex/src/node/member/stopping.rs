@@ -89,7 +89,7 @@ async fn give_up_roles(
 ) -> Result<Option<Presence>, membership::CallError> {
     let Some(presence) = presence else { return Ok(None) };
     // Keeping roles is a request to join, which could take the place of a node with the same name.
-    let is_outside = !matches!(*presence.join_state().borrow(), JoinState::Joined | JoinState::Unanswered);
+    let is_outside = !matches!(*presence.join_state().borrow(), JoinState::Joined | JoinState::Unreachable);
     match kept {
         Some(kept) if kept == roles || is_outside => Ok(None),
         Some(kept) => {

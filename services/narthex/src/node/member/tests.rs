@@ -317,10 +317,10 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
 async fn a_node_ends_only_if_the_rulers_repeat_their_refusal() {
     let (publish, join_state) = watch::channel(JoinState::Joining);
     let refuse = async {
-        publish.send_replace(JoinState::Refused("before an outage".into()));
+        publish.send_replace(JoinState::Rejected("before an outage".into()));
         tokio::time::sleep(2 * REFUSAL_TIMEOUT).await;
         for second in 0..40 {
-            publish.send_replace(JoinState::Refused(format!("second {second}")));
+            publish.send_replace(JoinState::Rejected(format!("second {second}")));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
@@ -334,7 +334,7 @@ async fn a_refused_node_outlasts_a_lease_that_a_new_leader_renews() {
     let refuse = async {
         for _leader in 0..2 {
             for _ in 0..=cluster::LeaseTimes::default().lease.as_secs() {
-                publish.send_replace(JoinState::Refused("the name is in use".into()));
+                publish.send_replace(JoinState::Rejected("the name is in use".into()));
                 tokio::time::sleep(Duration::from_secs(1)).await;
             }
             tokio::time::sleep(Duration::from_secs(8)).await;

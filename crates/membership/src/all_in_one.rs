@@ -37,7 +37,10 @@ impl AllInOneNode<'_> {
 }
 
 /// The all-in-one nodes that have not left, by name.
-pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl Iterator<Item = AllInOneNode<'a>> {
+pub fn all_in_one_nodes<'a>(
+    map: &'a ClusterMap,
+    summaries: &'a [NodeSummary],
+) -> impl Iterator<Item = AllInOneNode<'a>> {
     let equal = map.nodes().filter(|(_, node)| node.is_all_in_one() && node.state != NodeState::Left);
     equal.map(|(name, node)| {
         let state = match node.state {
@@ -52,6 +55,6 @@ pub fn machines<'a>(map: &'a ClusterMap, summaries: &'a [NodeSummary]) -> impl I
 }
 
 /// Adds the all-in-one nodes to the data of `/api/v1/status/cluster`.
-pub fn add_machines(data: &mut Value, map: &ClusterMap, summaries: &[NodeSummary]) {
-    data["machines"] = machines(map, summaries).map(|machine| machine.as_json()).collect();
+pub fn add_all_in_one_nodes(data: &mut Value, map: &ClusterMap, summaries: &[NodeSummary]) {
+    data["machines"] = all_in_one_nodes(map, summaries).map(|machine| machine.as_json()).collect();
 }
