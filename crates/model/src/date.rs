@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_date_is_refused() {
+    fn what_is_no_date_is_rejected() {
         for text in
             ["", "Z", "2023-11-14T22:20:00", "2023-13-14T22:20:00Z", "2023-11-14T22:20:00.Z", "2023-11-14 22:20:00Z"]
         {
