@@ -237,12 +237,12 @@ impl Notifier {
         config: &AlertmanagerConfig,
         entry: usize,
     ) -> Result<NewEntry, AlertingRejection> {
-        let refused = |source| AlertingRejection::Client { entry, source };
-        let post = self.transport.open(config).map_err(refused)?;
+        let rejected = |source| AlertingRejection::Client { entry, source };
+        let post = self.transport.open(config).map_err(rejected)?;
         // The name matches the one in Prometheus' metrics.
         let name = format!("{}config-{}", owner.map(|owner| format!("{owner}/")).unwrap_or_default(), entry - 1);
         let dependencies = discovery::Dependencies { config: name, ..self.discovery.clone() };
-        let discovery = Discovery::start(&config.service_discoveries, &dependencies).map_err(refused)?;
+        let discovery = Discovery::start(&config.service_discoveries, &dependencies).map_err(rejected)?;
         let following = DiscoveryFollower {
             config: config.clone(),
             rules: relabel::compile(&config.relabel_configs).map_err(AlertingRejection::Relabel)?,
@@ -274,19 +274,19 @@ impl Notifier {
     /// whose `alertmanagers` are rejected. They keep their previous ones, and never get those of `prometheus.yml`.
     pub fn set_tenants(&self, tenants: Arc<TenantsFile>) -> Vec<(TenantId, AlertingRejection)> {
         let before = self.state.lock().tenant_sets.clone();
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         let mut tenant_sets = BTreeMap::new();
         for (id, tenant) in tenants.tenants.iter().filter(|(_, of)| tenants.enabled && !of.alertmanagers.is_empty()) {
             let old = before.get(id).cloned().unwrap_or_default();
             let sets = self.prepare_entries(Some(id), &tenant.alertmanagers, old.clone()).map(start);
-            tenant_sets.insert(id.clone(), sets.map_err(|error| refused.push((id.clone(), error))).unwrap_or(old));
+            tenant_sets.insert(id.clone(), sets.map_err(|error| rejected.push((id.clone(), error))).unwrap_or(old));
         }
         let mut state = self.state.lock();
         (state.tenants, state.tenant_sets) = (tenants, tenant_sets);
         for (id, sets) in &before {
             end_removed(sets, state.tenant_sets.get(id).map_or(&[], Vec::as_slice));
         }
-        refused
+        rejected
     }
 
     /// Relabels the operator's alerts and queues them for the Alertmanagers of `prometheus.yml`, without waiting.

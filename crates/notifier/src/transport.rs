@@ -19,7 +19,7 @@ const BAD_STATUS: &str = "bad response status";
 
 /// Maximum length of a response that is read. Alertmanager's responses are empty, and reading them to the end keeps the
 /// connection open.
-const ANSWER_BYTES_MAX: usize = 64 << 10;
+const RESPONSE_BYTES_MAX: usize = 64 << 10;
 
 /// Maximum length of a list of active alerts, about 20,000 of them. Protects memory.
 const LIST_BYTES_MAX: usize = 16 << 20;
@@ -76,12 +76,12 @@ impl AlertmanagerClient for HttpPost {
             let response = self.client.send(Method::POST, &url, &headers, body).await.map_err(|e| e.to_string())?;
             let status = response.status();
             let text = response.status_text();
-            let answer = response.read(ANSWER_BYTES_MAX, 0).await.unwrap_or_default();
+            let reply = response.read(RESPONSE_BYTES_MAX, 0).await.unwrap_or_default();
             if status.is_success() {
                 return Ok(());
             }
-            let answer = String::from_utf8_lossy(&answer);
-            Err(format!("{BAD_STATUS} {text}: {}", answer.lines().next().unwrap_or("")))
+            let reply = String::from_utf8_lossy(&reply);
+            Err(format!("{BAD_STATUS} {text}: {}", reply.lines().next().unwrap_or("")))
         }
         .boxed()
     }

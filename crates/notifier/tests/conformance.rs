@@ -24,7 +24,7 @@ const START_SECONDS: i64 = 1_704_067_200;
 
 /// Alertmanagers that respond as the case specifies, by host.
 struct Fake {
-    answers: Value,
+    responses: Value,
     began: Instant,
     /// Seconds since the start, URL and body of each request.
     posts: Mutex<Vec<(u64, String, Value)>>,
@@ -44,11 +44,11 @@ impl AlertmanagerClient for Fake {
             let host = url.split('/').nth(2).unwrap().to_owned();
             let body = serde_json::from_slice(&body).unwrap();
             self.posts.lock().unwrap().push((self.began.elapsed().as_secs(), url, body));
-            let answer = &self.answers[&host];
-            if let Some(delay) = answer["delay"].as_str() {
+            let response = &self.responses[&host];
+            if let Some(delay) = response["delay"].as_str() {
                 tokio::time::sleep(DurationMs::parse(delay).unwrap().to_std()).await;
             }
-            match answer["status"].as_u64().unwrap_or(200) {
+            match response["status"].as_u64().unwrap_or(200) {
                 200..300 => Ok(()),
                 status => Err(format!("bad response status {status}")),
             }
@@ -124,7 +124,7 @@ fn expected_post(post: &Value) -> String {
 
 async fn run(case: &Value) -> Result<(), String> {
     let began = Instant::now();
-    let fake = Arc::new(Fake { answers: case["answers"].clone(), began, posts: Mutex::default() });
+    let fake = Arc::new(Fake { responses: case["answers"].clone(), began, posts: Mutex::default() });
     let number = |key: &str, default: usize| case[key].as_u64().map_or(default, |n| usize::try_from(n).unwrap());
     let options = Options {
         queue_capacity: number("queue_capacity", 10_000),
