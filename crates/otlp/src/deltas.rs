@@ -63,12 +63,12 @@ impl DeltaTotals {
         tenant: &TenantId,
         accepted: TimeRange,
         now: TimestampMs,
-        room: &mut TranslationMemory<'_>,
+        capacity: &mut TranslationMemory<'_>,
     ) -> Result<(), RequestError> {
         samples.deltas.reverse();
         while !samples.deltas.is_empty() {
             // `take` may wait for memory, so it is called without the lock.
-            room.take(self.add_within(samples, tenant, accepted, now, room.left_bytes()))?;
+            capacity.take(self.add_within(samples, tenant, accepted, now, capacity.left_bytes()))?;
         }
         Ok(())
     }
@@ -80,7 +80,7 @@ impl DeltaTotals {
         tenant: &TenantId,
         accepted: TimeRange,
         now: TimestampMs,
-        room_bytes: usize,
+        capacity_bytes: usize,
     ) -> usize {
         let OtlpSamples { text, rows, deltas, report, .. } = samples;
         let mut grown_bytes = 0;
@@ -92,7 +92,7 @@ impl DeltaTotals {
         let empty =
             || TenantDeltaTotals { totals: HashMap::default(), memory: self.budget.of_tenant(tenant).reservation() };
         let own = state.by_tenant.entry(tenant.clone()).or_insert_with(empty);
-        while grown_bytes <= room_bytes
+        while grown_bytes <= capacity_bytes
             && let Some((index, layout)) = deltas.pop()
         {
             let row = &mut rows[index];

@@ -18,7 +18,7 @@ pub enum RequestError {
     Json(#[from] serde_json::Error),
     /// The request's [`Room`](crate::Room) was not granted more memory.
     #[error("the request needs too much memory")]
-    NoRoom,
+    MemoryLimit,
 }
 
 /// Why a resource, scope, metric or point is left out.

@@ -17,7 +17,7 @@ pub fn fuzz_json(bytes: &[u8]) {
     let Some((first, json)) = bytes.split_first() else { return };
     if let Ok(message) = from_json(json, &mut TranslationMemory::new(&mut grow)) {
         let checked = check(*first, &message, true);
-        assert!(matches!(checked, Ok(()) | Err(RequestError::NoRoom)), "{checked:?}");
+        assert!(matches!(checked, Ok(()) | Err(RequestError::MemoryLimit)), "{checked:?}");
     }
 }
 

@@ -20,14 +20,14 @@ const FIELD_BYTES: usize = 8;
 /// The copies of a text while it is decoded: two parsers unescape it into buffers that double, and one is returned.
 const TEXT_COPIES: usize = 5;
 
-pub fn from_json(json: &[u8], room: &mut TranslationMemory<'_>) -> Result<Vec<u8>, RequestError> {
-    room.take(parser_bytes(json))?;
+pub fn from_json(json: &[u8], memory: &mut TranslationMemory<'_>) -> Result<Vec<u8>, RequestError> {
+    memory.take(parser_bytes(json))?;
     let mut out = Vec::new();
     let mut parser = serde_json::Deserializer::from_slice(json);
-    let parsed = parser.deserialize_any(Object { message: Message::Request, out: &mut out, room });
+    let parsed = parser.deserialize_any(Object { message: Message::Request, out: &mut out, memory });
     match parsed.and_then(|()| parser.end()) {
         Ok(()) => Ok(out),
-        Err(_) if room.is_exceeded() => Err(RequestError::NoRoom),
+        Err(_) if memory.is_exceeded() => Err(RequestError::MemoryLimit),
         Err(error) => Err(error.into()),
     }
 }
@@ -255,7 +255,7 @@ impl Visitor<'_> for Key {
 struct Object<'a, 'r> {
     message: Message,
     out: &'a mut Vec<u8>,
-    room: &'a mut TranslationMemory<'r>,
+    memory: &'a mut TranslationMemory<'r>,
 }
 
 impl<'de> Visitor<'de> for Object<'_, '_> {
@@ -276,7 +276,9 @@ impl<'de> Visitor<'de> for Object<'_, '_> {
     fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
         while let Some(field) = map.next_key_seed(Key(self.message))? {
             match field {
-                Some(field) => map.next_value_seed(Value { field, is_item: false, out: self.out, room: self.room })?,
+                Some(field) => {
+                    map.next_value_seed(Value { field, is_item: false, out: self.out, memory: self.memory })?
+                }
                 None => map.next_value::<IgnoredAny>().map(drop)?,
             }
         }
@@ -290,7 +292,7 @@ struct Value<'a, 'r> {
     /// Whether it is an item of a list.
     is_item: bool,
     out: &'a mut Vec<u8>,
-    room: &'a mut TranslationMemory<'r>,
+    memory: &'a mut TranslationMemory<'r>,
 }
 
 impl<'de> DeserializeSeed<'de> for Value<'_, '_> {
@@ -299,12 +301,12 @@ impl<'de> DeserializeSeed<'de> for Value<'_, '_> {
     fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
         let Field(key, number, field_type, is_list) = self.field;
         if is_list || matches!(field_type, Of(_)) {
-            self.room.take(FIELD_BYTES).map_err(de::Error::custom)?;
+            self.memory.take(FIELD_BYTES).map_err(de::Error::custom)?;
             return parser.deserialize_any(self);
         }
         // The parser itself rounds floats wrongly in the last digit.
         let json = <&RawValue as de::Deserialize>::deserialize(parser)?.get();
-        self.room.take(2 * FIELD_BYTES + json.len()).map_err(de::Error::custom)?;
+        self.memory.take(2 * FIELD_BYTES + json.len()).map_err(de::Error::custom)?;
         // `null` stands for a missing field. In a list, the counts after it would move to other buckets.
         if json == "null" && !self.is_item {
             return Ok(());
@@ -334,7 +336,7 @@ impl<'de> Visitor<'de> for Value<'_, '_> {
             return Err(de::Error::invalid_type(de::Unexpected::Seq, &self));
         };
         let field = Field(key, number, field_type, ONE);
-        while list.next_element_seed(Value { field, is_item: true, out: self.out, room: self.room })?.is_some() {}
+        while list.next_element_seed(Value { field, is_item: true, out: self.out, memory: self.memory })?.is_some() {}
         Ok(())
     }
 
@@ -342,7 +344,7 @@ impl<'de> Visitor<'de> for Value<'_, '_> {
         let Field(_, number, Of(message), ONE) = self.field else {
             return Err(de::Error::invalid_type(de::Unexpected::Map, &self));
         };
-        put_message(self.out, number, |out| Object { message, out, room: self.room }.visit_map(map))
+        put_message(self.out, number, |out| Object { message, out, memory: self.memory }.visit_map(map))
     }
 }
 
@@ -389,8 +391,8 @@ fn from_hex(text: &str) -> Option<Vec<u8>> {
 mod tests {
     use super::*;
 
-    fn error_of(json: &str, room_bytes: usize) -> String {
-        let mut grow = |bytes| (bytes <= room_bytes).then_some(bytes);
+    fn error_of(json: &str, capacity_bytes: usize) -> String {
+        let mut grow = |bytes| (bytes <= capacity_bytes).then_some(bytes);
         from_json(json.as_bytes(), &mut TranslationMemory::new(&mut grow))
             .err()
             .map(|error| error.to_string())

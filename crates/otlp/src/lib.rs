@@ -18,13 +18,13 @@ mod json;
 mod labels;
 mod message;
 mod names;
-mod room;
 mod samples;
 mod translate;
+mod translation_memory;
 
 pub use deltas::DeltaTotals;
 pub use error::RequestError;
 pub use json::from_json;
-pub use room::TranslationMemory;
 pub use samples::{FamilyMetadata, OtlpSamples, TranslationReport};
 pub use translate::{Deltas, TranslationSettings, translate};
+pub use translation_memory::TranslationMemory;

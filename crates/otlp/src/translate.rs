@@ -28,7 +28,7 @@ const TARGET_INFO: &str = "target_info";
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Deltas {
     #[default]
-    Refused,
+    Rejected,
     /// They are stored as they are (`otlp-native-delta-ingestion`).
     Stored,
     /// [`Totals`](crate::Totals) adds them up (`otlp-deltatocumulative`).
@@ -51,11 +51,11 @@ pub struct TranslationSettings<'a> {
 pub fn translate<'a>(
     message: &'a [u8],
     settings: TranslationSettings<'_>,
-    room: &mut TranslationMemory<'_>,
+    memory: &mut TranslationMemory<'_>,
 ) -> Result<OtlpSamples<'a>, RequestError> {
     let mut translation = Translation {
         settings,
-        room,
+        memory,
         samples: OtlpSamples::default(),
         names: MetricNaming::default(),
         own: OwnLabels::default(),
@@ -73,7 +73,7 @@ pub fn translate<'a>(
 
 struct Translation<'a, 's, 'r> {
     settings: TranslationSettings<'s>,
-    room: &'s mut TranslationMemory<'r>,
+    memory: &'s mut TranslationMemory<'r>,
     samples: OtlpSamples<'a>,
     names: MetricNaming,
     own: OwnLabels<'a>,
@@ -128,7 +128,7 @@ impl<'a> Translation<'a, '_, '_> {
         if self.settings.config.promotes_scope {
             let scope = message::field(message, 1)?;
             if !message::field(scope, 1)?.is_empty() {
-                self.room.take(shared.bytes())?;
+                self.memory.take(shared.bytes())?;
                 with_scope = Some(shared.with_scope(scope, message::field(message, 3)?, self.settings.config)?);
             }
         }
@@ -183,7 +183,7 @@ impl<'a> Translation<'a, '_, '_> {
         let kind = metric.kind.ok_or_else(|| Invalid::NoType(name()))?;
         match (metric.temporality, self.settings.deltas) {
             (Temporality::Cumulative, _) | (Temporality::Delta, Deltas::Stored | Deltas::Summed) => {}
-            (Temporality::Unspecified, _) | (Temporality::Delta, Deltas::Refused) => {
+            (Temporality::Unspecified, _) | (Temporality::Delta, Deltas::Rejected) => {
                 return Err(Invalid::Temporality(name()).into());
             }
         }
@@ -224,7 +224,7 @@ impl<'a> Translation<'a, '_, '_> {
         let part =
             TextSpan::appended(&mut self.samples.text, |out| put_label(out, METRIC_NAME.as_bytes(), name.as_bytes()));
         name.truncate(name.len() - len);
-        self.room.take(part.len()).map(|()| part)
+        self.memory.take(part.len()).map(|()| part)
     }
 
     /// Adds metadata with the current name and unit.
@@ -232,7 +232,7 @@ impl<'a> Translation<'a, '_, '_> {
         let [name, unit] = [&self.names.name, &self.names.unit]
             .map(|text| TextSpan::appended(&mut self.samples.text, |out| out.extend_from_slice(text.as_bytes())));
         self.samples.families.push(FamilyParts { name, metric_type, help, unit });
-        self.room.take(ITEM_BYTES + 2 * (name.len() + unit.len()) + help.len())
+        self.memory.take(ITEM_BYTES + 2 * (name.len() + unit.len()) + help.len())
     }
 
     fn point(&mut self, stream: Stream, point: &Point<'a>, shared: &SharedLabels) -> Result<(), TranslationError> {
@@ -277,14 +277,14 @@ impl<'a> Translation<'a, '_, '_> {
     fn pack(&mut self, shared: &SharedLabels, bound: Option<&[u8]>) -> Result<PointLabels, RequestError> {
         let labels = self.own.pack(shared, bound, &mut self.samples.text);
         // Empty labels take no memory, but time.
-        self.room.take((labels.end - labels.start) as usize + shared.len()).map(|()| labels)
+        self.memory.take((labels.end - labels.start) as usize + shared.len()).map(|()| labels)
     }
 
     fn exemplars(&mut self, point: &Point<'a>) -> Result<Vec<Exemplar>, TranslationError> {
         let mut exemplars = Vec::new();
         for message in &point.exemplars {
             let exemplar = labels::exemplar(message)?;
-            self.room.take(ITEM_BYTES + 2 * exemplar.labels.as_packed().len())?;
+            self.memory.take(ITEM_BYTES + 2 * exemplar.labels.as_packed().len())?;
             exemplars.push(exemplar);
         }
         Ok(exemplars)
@@ -304,7 +304,7 @@ impl<'a> Translation<'a, '_, '_> {
         }
         histogram.normalize().map_err(Invalid::from)?;
         self.samples.report.sums_without_count += u64::from(histogram.count == 0 && histogram.sum != 0.0);
-        self.room.take(2 * buckets::bytes(&histogram))?;
+        self.memory.take(2 * buckets::bytes(&histogram))?;
         Ok(SampleValue::Histogram(Box::new(histogram)))
     }
 
@@ -382,7 +382,7 @@ impl<'a> Translation<'a, '_, '_> {
         value: SampleValue,
     ) -> Result<(), RequestError> {
         // If the series is new, a batch has its labels.
-        self.room.take(SAMPLE_BYTES + (labels.end - labels.start) as usize + name.len() + 2 * bound.len())?;
+        self.memory.take(SAMPLE_BYTES + (labels.end - labels.start) as usize + name.len() + 2 * bound.len())?;
         let start_ms = point.values.start_ms;
         let at_ms = point.values.at_ms;
         self.samples.rows.push(OtlpSampleRow { labels, name, bound, start_ms, at_ms, value: Some(value) });

@@ -103,7 +103,7 @@ impl Server {
         let deltas = match (flags.contains("otlp-deltatocumulative"), flags.contains("otlp-native-delta")) {
             (true, _) => Deltas::Summed,
             (_, true) => Deltas::Stored,
-            _ => Deltas::Refused,
+            _ => Deltas::Rejected,
         };
         let options = Options {
             otlp: Some(OtlpOptions { deltas, lookback: DurationMs::mins(5) }),

@@ -46,7 +46,7 @@ impl ReceiverFlags {
             (true, true) => bail!("cannot enable {SUMMED_DELTAS} and {STORED_DELTAS} features at the same time"),
             (true, false) => Deltas::Summed,
             (false, true) => Deltas::Stored,
-            (false, false) => Deltas::Refused,
+            (false, false) => Deltas::Rejected,
         };
         let ScrapeFeatures { start_zeros, type_and_unit_labels, .. } = scrape_features(features);
         let otlp = self.enable_otlp_receiver.then_some(OtlpOptions { deltas, lookback });

@@ -23,7 +23,7 @@ impl<'a> TranslationMemory<'a> {
         self.used_bytes = self.used_bytes.saturating_add(bytes);
         if self.used_bytes > self.granted_bytes {
             let granted = (self.grow)(self.used_bytes).filter(|_| self.used_bytes <= BYTES_MAX);
-            self.granted_bytes = granted.ok_or(RequestError::NoRoom)?.min(BYTES_MAX);
+            self.granted_bytes = granted.ok_or(RequestError::MemoryLimit)?.min(BYTES_MAX);
         }
         Ok(())
     }
