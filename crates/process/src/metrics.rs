@@ -1,8 +1,8 @@
 //! The metrics of the process itself.
 
 mod budgets;
+mod host;
 mod load;
-mod machine;
 mod process;
 mod readiness;
 mod summary;

@@ -66,7 +66,7 @@ pub struct ComputePool {
 struct QueueSender {
     queue: Arc<Queue>,
     /// One permit for each free place in the queue.
-    room: Arc<Semaphore>,
+    free_slots: Arc<Semaphore>,
 }
 
 impl Drop for QueueSender {
@@ -103,7 +103,7 @@ impl ComputePool {
         for priority in Priority::ALL {
             let queue =
                 Arc::new(Queue { priority, concurrency: threads, state: Mutex::default(), ready: Condvar::new() });
-            queues.push(QueueSender { queue: queue.clone(), room: Arc::new(Semaphore::new(queue_max)) });
+            queues.push(QueueSender { queue: queue.clone(), free_slots: Arc::new(Semaphore::new(queue_max)) });
             for number in 0..threads {
                 queue.start_thread(number)?;
             }
@@ -139,8 +139,8 @@ impl ComputePool {
     /// queue, `f` does not run.
     pub async fn run<T: Send + 'static>(&self, f: impl FnOnce() -> T + Send + 'static) -> Option<T> {
         let _busy = limits::Busy::begin();
-        let QueueSender { queue, room } = &self.queues[self.priority as usize];
-        let permit = room.clone().acquire_owned().await.ok()?;
+        let QueueSender { queue, free_slots } = &self.queues[self.priority as usize];
+        let permit = free_slots.clone().acquire_owned().await.ok()?;
         let (sender, result) = oneshot::channel();
         let job: Job = Box::new(move || {
             drop(permit);

@@ -56,7 +56,7 @@ struct BuildLabels {
 /// Registers the metrics of the host, and the build information for dashboards that list servers by it. `storage` is
 /// the data directory, if the role has one.
 pub(crate) fn register_process(metrics: &Metrics, storage: Option<&Path>) {
-    metrics.register_machine(storage);
+    metrics.register_host(storage);
     let BuildInfo { version, revision, branch, compiler_version, .. } = build_info();
     let goarch = std::env::consts::ARCH;
     let goos = std::env::consts::OS;

@@ -18,7 +18,7 @@ struct HostMetrics {
 
 impl Metrics {
     /// Registers the metrics of the host. `storage` is the data directory, if the role has one.
-    pub fn register_machine(&self, storage: Option<&Path>) {
+    pub fn register_host(&self, storage: Option<&Path>) {
         let collector = HostMetrics { storage: storage.map(Path::to_owned) };
         self.register(|r| r.register_collector(Box::new(collector)));
     }
@@ -56,8 +56,8 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let metrics = Metrics::default();
         let without_disk = Metrics::default();
-        metrics.register_machine(Some(folder.path()));
-        without_disk.register_machine(None);
+        metrics.register_host(Some(folder.path()));
+        without_disk.register_host(None);
         let body = metrics.encode();
         let free = value(&body, "narthex_storage_free_bytes");
         let size = value(&body, "narthex_storage_size_bytes");
