@@ -39,7 +39,7 @@ enum Error {
     #[error("another such profile is being taken")]
     Busy,
     #[error("the profile needs {} MiB, for which --memory.limit has no room", .0 >> 20)]
-    NoRoom(usize),
+    MemoryLimit(usize),
     #[error("the CPU profiler fails: {0}. It needs a temporary file; TMPDIR names its folder")]
     Cpu(#[from] pprof::Error),
     #[error("jemalloc writes no profile: {0}. It does not sample with prof:false in _RJEM_MALLOC_CONF")]
@@ -73,7 +73,7 @@ impl Turns {
         if self.memory.has_capacity(Mark::High, self.needed_bytes) {
             Ok(turn)
         } else {
-            Err(Error::NoRoom(self.needed_bytes))
+            Err(Error::MemoryLimit(self.needed_bytes))
         }
     }
 }
@@ -126,7 +126,7 @@ impl IntoResponse for Error {
         let status = match self {
             Error::Seconds => StatusCode::BAD_REQUEST,
             Error::Busy => StatusCode::CONFLICT,
-            Error::NoRoom(_) => StatusCode::SERVICE_UNAVAILABLE,
+            Error::MemoryLimit(_) => StatusCode::SERVICE_UNAVAILABLE,
             Error::Cpu(_) | Error::Jemalloc(_) | Error::File(_) | Error::Task(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         // `go tool pprof` prints the text of a response with this header.
