@@ -29,7 +29,8 @@ pub(crate) fn data_below(storage: &Path) -> Option<PathBuf> {
             block::Block::read_meta(&source).is_ok_and(|meta| meta.thanos.is_none_or(|thanos| thanos.labels.is_empty()))
         };
         let has_data = DirectoryContents::find(folder).is_ok_and(|contents| !contents.names().is_empty());
-        has_data && (folder.join("wal").is_dir() || blocks::names(folder).is_ok_and(|names| names.iter().all(is_plain)))
+        has_data
+            && (folder.join("wal").is_dir() || blocks::block_ids(folder).is_ok_and(|names| names.iter().all(is_plain)))
     };
     let entries = std::fs::read_dir(storage).ok()?.flatten();
     let others = entries.filter(|entry| !OWN_FOLDERS.iter().any(|own| entry.file_name() == *own));

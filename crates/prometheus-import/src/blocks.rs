@@ -26,7 +26,7 @@ pub(crate) struct SourceBlocks {
 }
 
 /// The names of the blocks in `folder`. Folders without `meta.json` are being written or deleted, and are left out.
-pub(crate) fn names(folder: &Path) -> Result<BTreeSet<Ulid>, Error> {
+pub(crate) fn block_ids(folder: &Path) -> Result<BTreeSet<Ulid>, Error> {
     let mut names = BTreeSet::new();
     for entry in fs::read_dir(folder).map_err(Error::read(folder))? {
         let path = entry.map_err(Error::read(folder))?.path();

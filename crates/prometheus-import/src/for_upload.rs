@@ -32,7 +32,7 @@ impl BlocksForUpload {
             return Ok(BlocksForUpload { folders: vec![from.to_owned()], problems: Vec::new(), _lock: None });
         }
         let lock = lock_source(from)?;
-        let names = blocks::names(from)?;
+        let names = blocks::block_ids(from)?;
         let mut folders = Vec::from_iter(SourceBlocks::open(from, &names).blocks.into_iter().map(|(folder, _)| folder));
         let logs = PrometheusImport {
             from: from.to_owned(),

@@ -11,7 +11,7 @@ use model::{Exemplar, Labels, Metadata, TimestampMs};
 use ulid::Ulid;
 
 use crate::blocks::{self, SourceBlocks, salted, sources};
-use crate::log::FOLDERS;
+use crate::prometheus_wal::FOLDERS;
 use crate::segment::{self, Checksums};
 use crate::unwritten::{LostCounts, Unwritten};
 use crate::{Error, PrometheusWal, chunk_files};
@@ -23,7 +23,7 @@ const PROGRESS_BYTES: usize = 4 << 20;
 #[derive(Debug)]
 pub struct DirectoryContents {
     pub(crate) blocks: BTreeSet<Ulid>,
-    pub(crate) log: Option<PrometheusWal>,
+    pub(crate) wal: Option<PrometheusWal>,
     /// Folders with samples outside of blocks.
     pub(crate) folders: Vec<&'static str>,
 }
@@ -33,17 +33,17 @@ impl DirectoryContents {
     pub fn find(folder: &Path) -> Result<DirectoryContents, Error> {
         let is_there = |name: &&str| folder.join(name).is_dir();
         let folders = FOLDERS.iter().copied().filter(is_there).collect();
-        Ok(DirectoryContents { blocks: blocks::names(folder)?, log: PrometheusWal::find(folder)?, folders })
+        Ok(DirectoryContents { blocks: blocks::block_ids(folder)?, wal: PrometheusWal::find(folder)?, folders })
     }
 
     /// Names the blocks and the state of the WALs.
     pub fn names(&self) -> BTreeSet<String> {
-        self.blocks.iter().map(Ulid::to_string).chain(self.log.as_ref().map(PrometheusWal::name)).collect()
+        self.blocks.iter().map(Ulid::to_string).chain(self.wal.as_ref().map(PrometheusWal::name)).collect()
     }
 
     /// Whether a Prometheus has written to the WALs since the imports that have `finished`.
-    pub(crate) fn has_new_log(&self, finished: &BTreeSet<String>) -> bool {
-        self.log.as_ref().is_some_and(|log| !finished.contains(&log.name()))
+    pub(crate) fn has_new_wal(&self, finished: &BTreeSet<String>) -> bool {
+        self.wal.as_ref().is_some_and(|wal| !finished.contains(&wal.name()))
     }
 }
 
@@ -122,7 +122,7 @@ pub enum ImportProgress {
     /// Number of blocks.
     Blocks { done: usize, total: usize },
     /// Bytes of the write-ahead logs.
-    Log { done: u64, total: u64 },
+    Wal { done: u64, total: u64 },
 }
 
 /// The result of an import.
@@ -144,7 +144,7 @@ pub struct ImportSummary {
     /// Number of stored blocks that have another name now.
     pub renamed: usize,
     /// The blocks with the samples of the WALs, if these were read.
-    pub log_blocks: Option<BTreeSet<Ulid>>,
+    pub wal_blocks: Option<BTreeSet<Ulid>>,
     /// The cluster that merges and expires the blocks, if [`crate::into_bucket`] has found one.
     pub cluster: Option<String>,
     /// Messages for the operator about missing data.
@@ -196,8 +196,8 @@ impl PrometheusImport {
             imported.renamed += usize::from(salt != 0);
         }
         progress(ImportProgress::Blocks { done: total, total });
-        if let Some(log) = contents.log.filter(|log| !self.finished.contains(&log.name())) {
-            self.import_log(&log, found.complete_until(), &held, &mut imported, store, progress)?;
+        if let Some(wal) = contents.wal.filter(|wal| !self.finished.contains(&wal.name())) {
+            self.import_wal(&wal, found.complete_until(), &held, &mut imported, store, progress)?;
         }
         blocks::remove(&self.scratch)?;
         Ok(imported)
@@ -222,17 +222,17 @@ impl PrometheusImport {
         blocks::remove(block)
     }
 
-    fn import_log(
+    fn import_wal(
         &self,
-        log: &PrometheusWal,
+        wal: &PrometheusWal,
         since: Option<TimestampMs>,
         held: &BTreeSet<Ulid>,
         imported: &mut ImportSummary,
         store: &mut StoreBlockFn<'_>,
         progress: &mut dyn FnMut(ImportProgress),
     ) -> Result<(), Error> {
-        let mut unwritten = read_log(log, since, &mut imported.problems, progress)?;
-        if PrometheusWal::find(&self.from)?.as_ref() != Some(log) {
+        let mut unwritten = read_wal(wal, since, &mut imported.problems, progress)?;
+        if PrometheusWal::find(&self.from)?.as_ref() != Some(wal) {
             return Err(Error::InUse { path: self.from.clone() });
         }
         imported.exemplars = std::mem::take(&mut unwritten.exemplars);
@@ -240,17 +240,17 @@ impl PrometheusImport {
         // The range of the newest block has not ended. A Prometheus that gets this block back would accept no sample
         // before that end, unless it takes the block for one of late samples.
         let origin = Origin { hints: vec![blocks::LATE_HINT.to_owned()], ..self.origin.clone() };
-        let log_blocks = imported.log_blocks.insert(BTreeSet::new());
+        let wal_blocks = imported.wal_blocks.insert(BTreeSet::new());
         for range in unwritten.ranges() {
-            let salt = *self.salts.of_sources.get(&log.block(range)).unwrap_or(&self.salts.rest);
-            let name = salted(log.block(range), salt);
+            let salt = *self.salts.of_sources.get(&wal.block(range)).unwrap_or(&self.salts.rest);
+            let name = salted(wal.block(range), salt);
             if held.contains(&name) {
                 imported.held += 1;
-                log_blocks.insert(name);
+                wal_blocks.insert(name);
                 continue;
             }
             if let Some(meta) = unwritten.write(range, &self.scratch, name, origin.clone())? {
-                log_blocks.insert(name);
+                wal_blocks.insert(name);
                 imported.renamed += usize::from(salt != 0);
                 imported.samples += meta.stats.num_samples;
                 imported.blocks += 1;
@@ -270,41 +270,41 @@ impl PrometheusImport {
 }
 
 /// Reads everything that is in no block. Adds corruption to `problems`.
-fn read_log(
-    log: &PrometheusWal,
+fn read_wal(
+    wal: &PrometheusWal,
     since: Option<TimestampMs>,
     problems: &mut Vec<String>,
     progress: &mut dyn FnMut(ImportProgress),
 ) -> Result<Unwritten, Error> {
     let mut unwritten = Unwritten::after(since);
-    for path in &log.chunk_files {
+    for path in &wal.chunk_files {
         // After a crash, the last chunks may be unfinished. The WALs have their samples as well.
         chunk_files::read(&map(path)?, Checksums::Compared, |chunk| unwritten.add_chunk(chunk));
     }
     let mut done = 0;
-    let total = log.bytes();
-    for (segments, is_late) in [(&log.segments, false), (&log.late_segments, true)] {
+    let total = wal.bytes();
+    for (segments, is_late) in [(&wal.segments, false), (&wal.late_segments, true)] {
         for path in segments {
-            progress(ImportProgress::Log { done, total });
+            progress(ImportProgress::Wal { done, total });
             let segment = map(path)?;
             let mut reported = 0;
-            let damage = segment::read(&segment, Checksums::Compared, |record, at| {
+            let corruption = segment::read(&segment, Checksums::Compared, |record, at| {
                 if at - reported >= PROGRESS_BYTES {
                     reported = at;
-                    progress(ImportProgress::Log { done: done + at as u64, total });
+                    progress(ImportProgress::Wal { done: done + at as u64, total });
                 }
                 if is_late { unwritten.add_late_record(record) } else { unwritten.add_record(record) }
             });
             // A killed Prometheus leaves an unfinished record at the end.
-            let is_torn = damage.is_at_end && Some(path) == segments.last();
-            let places = damage.places - u64::from(is_torn);
+            let is_torn = corruption.is_at_end && Some(path) == segments.last();
+            let places = corruption.places - u64::from(is_torn);
             if places > 0 {
                 problems.push(format!("{} is damaged (places: {places}); records there are lost", path.display()));
             }
             done += segment.len() as u64;
         }
     }
-    progress(ImportProgress::Log { done, total });
+    progress(ImportProgress::Wal { done, total });
     unwritten.finish();
     Ok(unwritten)
 }

@@ -70,13 +70,13 @@ pub async fn at_start(
     writer: &Writer,
     cluster: ClusterId,
     map: &ClusterMap,
-    on_log_read: impl Fn(u64, u64) + Send + 'static,
+    on_wal_read: impl Fn(u64, u64) + Send + 'static,
 ) -> Result<Option<Arc<Blocks>>, ImportError> {
     let started = Instant::now();
     let deleted_since = map.deletions().filter_map(|deletion| deletion.requested).min();
     let format_max = bucket::format_max(map.features());
     let (waiting, imported) =
-        import_new(storage, blocks, cluster, deleted_since, format_max, log_progress(on_log_read)).await?;
+        import_new(storage, blocks, cluster, deleted_since, format_max, log_progress(on_wal_read)).await?;
     if let Some(mut imported) = imported {
         imported.problems.iter().for_each(|problem| warn!("import: {problem}"));
         write_annotations(imported.exemplars.make_contiguous(), &imported.metadata, writer).await;
@@ -101,15 +101,15 @@ pub(crate) async fn import_new(
     if is_written(&storage.join("wal")) {
         return Err(DirError::InUse(storage.into()).into());
     }
-    let last_segment = crate::log::last_segment(storage)?;
-    let is_empty_log_new = contents.log.is_none() && last_segment.is_some() && last_segment != record.last_segment;
+    let last_segment = crate::prometheus_wal::last_segment(storage)?;
+    let is_empty_wal_new = contents.wal.is_none() && last_segment.is_some() && last_segment != record.last_segment;
     let is_listed = !blocks.bucket().is_remote() && !blocks.bucket().is_rejected();
     let arrivals = Arrivals {
         storage,
         blocks,
         cluster: &cluster.to_string(),
         is_listed,
-        has_prometheus_run: contents.has_new_log(&record.finished) || is_empty_log_new,
+        has_prometheus_run: contents.has_new_wal(&record.finished) || is_empty_wal_new,
         now: process::clock::now(),
     };
     record.forget_removed(storage);
@@ -133,8 +133,8 @@ pub(crate) async fn import_new(
         // A finished block stays finished, even if it cannot be read at the moment.
         record.finished.retain(|name| name.parse::<Ulid>().is_ok());
         record.finished.extend(imported.names.iter().cloned());
-        if let Some((log, blocks)) = contents.log.as_ref().zip(imported.log_blocks.clone()) {
-            record.log = Some((log.name(), blocks));
+        if let Some((wal, blocks)) = contents.wal.as_ref().zip(imported.wal_blocks.clone()) {
+            record.wal = Some((wal.name(), blocks));
         }
         summary = Some(imported);
     }
@@ -424,12 +424,12 @@ fn origin(tenant: &TenantId, owner: &ImportOwner, imported_at: TimestampMs) -> O
 }
 
 /// Passes on the progress, and logs it from time to time.
-fn log_progress(on_log_read: impl Fn(u64, u64)) -> impl FnMut(ImportProgress) {
+fn log_progress(on_wal_read: impl Fn(u64, u64)) -> impl FnMut(ImportProgress) {
     const MIB: u64 = 1 << 20;
     let mut logged = Instant::now();
     move |progress| {
-        if let ImportProgress::Log { done, total } = progress {
-            on_log_read(done, total);
+        if let ImportProgress::Wal { done, total } = progress {
+            on_wal_read(done, total);
         }
         if logged.elapsed() < LOG_INTERVAL {
             return;
@@ -437,7 +437,7 @@ fn log_progress(on_log_read: impl Fn(u64, u64)) -> impl FnMut(ImportProgress) {
         logged = Instant::now();
         match progress {
             ImportProgress::Blocks { done, total } => info!(done, total, "importing blocks"),
-            ImportProgress::Log { done, total } => {
+            ImportProgress::Wal { done, total } => {
                 info!(done_mib = done / MIB, total_mib = total / MIB, "importing the write-ahead log");
             }
         }

@@ -13,8 +13,8 @@ mod for_upload;
 pub mod fuzzing;
 mod import;
 mod into_bucket;
-mod log;
 mod moved_in;
+mod prometheus_wal;
 mod put_back;
 mod record;
 mod removable;
@@ -35,7 +35,7 @@ pub use removable::{CompactorRetention, RetentionOfTenant};
 
 use std::path::{Path, PathBuf};
 
-use log::PrometheusWal;
+use prometheus_wal::PrometheusWal;
 
 /// Why an import ended early. It can be started again, and skips what is stored already.
 #[derive(Debug, thiserror::Error)]

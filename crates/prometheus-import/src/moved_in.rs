@@ -91,7 +91,7 @@ impl MovedIn {
         let blocks = self.blocks.clone();
         let cluster = self.cluster.to_string();
         let check = move || removable::fates(&storage, &blocks, &cluster, &retention, process::clock::now());
-        removable::log(&self.storage, &tokio::task::spawn_blocking(check).await??);
+        removable::log_fates(&self.storage, &tokio::task::spawn_blocking(check).await??);
         Ok(())
     }
 
@@ -100,7 +100,7 @@ impl MovedIn {
         let storage = &self.storage;
         let mut record = ImportRecord::read(storage)?;
         // List the blocks first, so that nothing is forgotten if the whole directory is unavailable.
-        let names = blocks::names(storage)?;
+        let names = blocks::block_ids(storage)?;
         record.forget_removed(storage);
         record.write(storage)?;
         let new = names.into_iter().filter(|name| !record.is_imported(storage, *name));

@@ -57,8 +57,8 @@ pub(crate) fn fates(
         return Ok(fates);
     }
     let mut holders = Holders::new(blocks, cluster, retention, now);
-    if let Some(log) = contents.log.as_ref().filter(|log| record.finished.contains(&log.name())) {
-        let written = record.log.as_ref().filter(|(name, _)| *name == log.name());
+    if let Some(wal) = contents.wal.as_ref().filter(|wal| record.finished.contains(&wal.name())) {
+        let written = record.wal.as_ref().filter(|(name, _)| *name == wal.name());
         let fate = written.map_or(FolderFate::Unknown, |(_, names)| {
             // The ULID of a block that was written from the WALs holds the end of its range.
             let end = |name: &Ulid| i64::try_from(name.timestamp_ms()).unwrap_or(i64::MAX);
@@ -80,7 +80,7 @@ pub(crate) fn fates(
     Ok(fates)
 }
 
-pub(crate) fn log(storage: &Path, fates: &FolderFates) {
+pub(crate) fn log_fates(storage: &Path, fates: &FolderFates) {
     let folder = storage.display();
     for (fate, names) in fates {
         let names = names.join(" ");

@@ -22,7 +22,7 @@ pub(crate) struct ImportRecord {
     /// continues with the same names.
     pub(crate) blocks: BTreeMap<Ulid, SeenBlock>,
     /// The name of the imported WALs, and the blocks that have their samples.
-    pub(crate) log: Option<(String, BTreeSet<Ulid>)>,
+    pub(crate) wal: Option<(String, BTreeSet<Ulid>)>,
     /// See [`crate::log::last_segment`].
     pub(crate) last_segment: Option<u64>,
 }
@@ -52,7 +52,7 @@ impl ImportRecord {
                 }
                 ["log", name, ref blocks @ ..] => {
                     let blocks: Result<_, _> = blocks.iter().map(|block| block.parse::<Ulid>()).collect();
-                    record.log = blocks.ok().map(|blocks| (name.to_owned(), blocks));
+                    record.wal = blocks.ok().map(|blocks| (name.to_owned(), blocks));
                 }
                 ["segment", number] => record.last_segment = number.parse().ok(),
                 _ => {}
@@ -68,7 +68,7 @@ impl ImportRecord {
         }
         let mut lines: Vec<String> = self.finished.iter().cloned().collect();
         lines.extend(self.blocks.iter().map(|(name, seen)| format!("block {name} {} {}", seen.fingerprint, seen.salt)));
-        if let Some((name, blocks)) = &self.log {
+        if let Some((name, blocks)) = &self.wal {
             lines.push(blocks.iter().fold(format!("log {name}"), |line, block| format!("{line} {block}")));
         }
         if let Some(number) = self.last_segment {

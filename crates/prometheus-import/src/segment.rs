@@ -87,7 +87,7 @@ impl Decompressor {
 /// Passes each record of a segment to `f`, and the position after it. After corruption, continues with the next page.
 /// `f` returns whether it could read the record.
 pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8], usize) -> bool) -> SegmentCorruption {
-    let mut damage = SegmentCorruption::default();
+    let mut corruption = SegmentCorruption::default();
     let mut decompressor = Decompressor::default();
     // The parts of an unfinished record.
     let mut parts: Option<Vec<u8>> = None;
@@ -102,7 +102,7 @@ pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8]
             continue;
         }
         let Some((kind, data)) = fragment(rest_of_page, checksums) else {
-            damage.add();
+            corruption.add();
             (parts, is_skipping) = (None, true);
             at = page_end;
             continue;
@@ -111,7 +111,7 @@ pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8]
         let is_first = matches!(kind & KIND_MASK, WHOLE | FIRST);
         if is_first == parts.is_some() && !is_skipping {
             // A record begins within another one, or continues without a beginning.
-            damage.add();
+            corruption.add();
         }
         if is_first {
             (parts, is_skipping) = (Some(Vec::new()), false);
@@ -131,16 +131,16 @@ pub(crate) fn read(segment: &[u8], checksums: Checksums, mut f: impl FnMut(&[u8]
             so_far.as_slice()
         };
         if decompressor.decompress(kind, whole).is_some_and(|record| f(record, at)) {
-            damage.is_at_end = false;
+            corruption.is_at_end = false;
         } else {
-            damage.add();
+            corruption.add();
         }
         parts = None;
     }
     if parts.is_some() {
-        damage.add();
+        corruption.add();
     }
-    damage
+    corruption
 }
 
 /// Reads the fragment at the beginning of `bytes`, which end with the page. `None` if it is corrupt.
@@ -159,11 +159,11 @@ mod tests {
 
     fn records(segment: &[u8]) -> (Vec<Vec<u8>>, SegmentCorruption) {
         let mut found = Vec::new();
-        let damage = read(segment, Checksums::Compared, |record, _| {
+        let corruption = read(segment, Checksums::Compared, |record, _| {
             found.push(record.to_vec());
             true
         });
-        (found, damage)
+        (found, corruption)
     }
 
     /// Records of several sizes; some are longer than a page.
@@ -173,8 +173,8 @@ mod tests {
 
     #[test]
     fn records_are_read_across_pages() {
-        let (read, damage) = records(&segment_of(&written()));
-        assert_eq!((read, damage), (written(), SegmentCorruption::default()));
+        let (read, corruption) = records(&segment_of(&written()));
+        assert_eq!((read, corruption), (written(), SegmentCorruption::default()));
     }
 
     #[test]
@@ -196,9 +196,9 @@ mod tests {
         let written = written();
         let segment = segment_of(&written);
         for cut in [1, 6, 8, 30_000] {
-            let (read, damage) = records(&segment[..segment.len() - cut]);
+            let (read, corruption) = records(&segment[..segment.len() - cut]);
             assert!(written.starts_with(&read) && read.len() < written.len());
-            assert_eq!(damage, SegmentCorruption { places: 1, is_at_end: true }, "{cut}");
+            assert_eq!(corruption, SegmentCorruption { places: 1, is_at_end: true }, "{cut}");
         }
     }
 
@@ -208,8 +208,8 @@ mod tests {
         let mut segment = segment_of(&written);
         // Within the third record, which ends on the second page.
         segment[PAGE_BYTES - 100] ^= 1;
-        let (read, damage) = records(&segment);
+        let (read, corruption) = records(&segment);
         assert_eq!(read, [&written[..2], &written[3..]].concat());
-        assert_eq!(damage, SegmentCorruption { places: 1, is_at_end: false });
+        assert_eq!(corruption, SegmentCorruption { places: 1, is_at_end: false });
     }
 }

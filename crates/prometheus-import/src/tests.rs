@@ -179,7 +179,7 @@ fn chunks_and_logs_become_one_block_per_range() {
     assert_eq!(folders.floats(), expected(&[("a", &of_a), ("b", &[(t - 1, 7.0), (t + 1, 8.0)])]));
     assert_eq!((imported.blocks, imported.samples), (2, 10));
     assert_eq!(imported.problems, ["1 samples in the write-ahead log belong to series that it does not define"]);
-    assert_eq!(imported.log_blocks, Some(folders.stored().iter().map(|block| block.meta().ulid).collect()));
+    assert_eq!(imported.wal_blocks, Some(folders.stored().iter().map(|block| block.meta().ulid).collect()));
     let mut ranges: Vec<_> = folders.stored().iter().map(|block| block.meta().min_time).collect();
     ranges.sort_unstable();
     assert_eq!(ranges, [t - BLOCK_MS, t]);
@@ -281,9 +281,9 @@ fn damage_is_named_and_the_rest_is_imported() {
     torn.pop();
     folders.put("wal/00000001", &torn);
     let imported = folders.import(BTreeSet::new()).unwrap();
-    let [block, log] = &imported.problems[..] else { panic!("{:?}", imported.problems) };
+    let [block, wal] = &imported.problems[..] else { panic!("{:?}", imported.problems) };
     assert!(block.starts_with("block 00000000000000000000000001 cannot be read: "), "{block}");
-    assert!(log.ends_with("wal/00000000 is damaged (places: 1); records there are lost"), "{log}");
+    assert!(wal.ends_with("wal/00000000 is damaged (places: 1); records there are lost"), "{wal}");
     assert_eq!(folders.floats()["a"].first(), Some(&(t, 1.0)));
     assert_eq!(folders.floats()["a"].last(), Some(&(t + 2, 3.0)));
     assert_eq!(imported.names.len(), 1, "the damaged block is tried again");
@@ -304,14 +304,14 @@ fn names_and_lengths(folder: &Path) -> BTreeMap<PathBuf, u64> {
 }
 
 #[test]
-fn damaged_logs_and_chunk_files_never_panic() {
+fn corrupt_logs_and_chunk_files_never_panic() {
     type Target = fn(&[u8]);
     let targets: [(&str, Target); 2] = [("takeover_log", fuzz_log), ("takeover_chunk_file", fuzz_chunk_file)];
     for (target, run) in targets {
         let seeds = fs::read_dir(format!("../../fuzz/corpus/{target}")).unwrap();
         let seeds: Vec<Vec<u8>> = seeds.map(|seed| fs::read(seed.unwrap().path()).unwrap()).collect();
         seeds.iter().for_each(|seed| run(seed));
-        harness::damaged(&seeds, 1).take(5000).for_each(|damaged| run(&damaged));
+        harness::damaged(&seeds, 1).take(5000).for_each(|corrupt| run(&corrupt));
     }
 }
 

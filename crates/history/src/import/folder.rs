@@ -65,7 +65,7 @@ fn find(from: &Path, scratch: &Path) -> Result<BlocksForUpload, Error> {
     let mut shown_percent = 0;
     let mut shown_bytes = 0;
     Ok(BlocksForUpload::find(from, scratch, &mut |step| {
-        if let prometheus_import::ImportProgress::Log { done, total } = step {
+        if let prometheus_import::ImportProgress::Wal { done, total } = step {
             let percent = done * 100 / total.max(1);
             progress.advance(percent.saturating_sub(shown_percent), done.saturating_sub(shown_bytes));
             shown_percent = percent;

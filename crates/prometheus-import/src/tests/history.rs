@@ -115,8 +115,8 @@ async fn only_folders_whose_samples_stay_in_the_bucket_can_be_removed() {
     let folders = Folders::new();
     folders.put_block(Ulid(1), (0, BLOCK_MS), "a", 1, Origin::default());
     folders.put_block(Ulid(2), (8 * BLOCK_MS, 9 * BLOCK_MS), "a", 8 * BLOCK_MS, Origin::default());
-    let log = [series_record(&[(1, &named("a"))]), float_record(&[(1, 10 * BLOCK_MS, 1.0)])];
-    folders.put("wal/00000000", &segment_of(&log));
+    let wal = [series_record(&[(1, &named("a"))]), float_record(&[(1, 10 * BLOCK_MS, 1.0)])];
+    folders.put("wal/00000000", &segment_of(&wal));
     folders.start().await;
     let time =
         |blocks| CompactorRetention { time_min: Some(DurationMs(blocks * BLOCK_MS)), ..CompactorRetention::default() };

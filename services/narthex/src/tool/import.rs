@@ -263,7 +263,7 @@ fn print_progress() -> impl FnMut(ImportProgress) {
         printed = Instant::now();
         let line = match progress {
             ImportProgress::Blocks { done, total } => format!("blocks: {done} of {total}"),
-            ImportProgress::Log { done, total } => format!("write-ahead log: {} %", done * 100 / total.max(1)),
+            ImportProgress::Wal { done, total } => format!("write-ahead log: {} %", done * 100 / total.max(1)),
         };
         // Ignore write errors: the import goes on even if nobody reads the output.
         writeln!(io::stderr(), "{line}").ok();

@@ -120,10 +120,10 @@ mod tests {
         unused.iter().for_each(|name| drop(put(name, "x")));
         let used = ["wal/checkpoint.00000003/00000000", "wal/00000004", "wal/00000010"].map(|name| put(name, "x"));
         let late = put("wbl/00000000", "");
-        let log = PrometheusWal::find(folder.path()).unwrap().unwrap();
-        assert_eq!((&log.segments[..], &log.late_segments[..]), (&used[..], &[late][..]));
-        assert_eq!(log.bytes(), 3);
+        let wal = PrometheusWal::find(folder.path()).unwrap().unwrap();
+        assert_eq!((&wal.segments[..], &wal.late_segments[..]), (&used[..], &[late][..]));
+        assert_eq!(wal.bytes(), 3);
         put("wbl/00000000", "y");
-        assert_ne!(PrometheusWal::find(folder.path()).unwrap().unwrap().name(), log.name());
+        assert_ne!(PrometheusWal::find(folder.path()).unwrap().unwrap().name(), wal.name());
     }
 }
