@@ -19,7 +19,7 @@ pub(super) fn check(parser: &mut Parser<'_>, expr: &mut Expr) -> ValueType {
         ExprKind::Binary(binary) => check_binary(parser, binary, pos),
         ExprKind::Call(call) => check_call(parser, call, pos),
         ExprKind::Matrix(matrix) => {
-            check_vector(parser, &matrix.selector, matrix.selector_pos, EmptyMatchers::Refused);
+            check_vector(parser, &matrix.selector, matrix.selector_pos, EmptyMatchers::Rejected);
             ValueType::Matrix
         }
         ExprKind::Subquery(subquery) => {
@@ -41,7 +41,7 @@ pub(super) fn check(parser: &mut Parser<'_>, expr: &mut Expr) -> ValueType {
             of
         }
         ExprKind::Vector(vector) => {
-            check_vector(parser, vector, pos, EmptyMatchers::Refused);
+            check_vector(parser, vector, pos, EmptyMatchers::Rejected);
             ValueType::Vector
         }
     }
@@ -54,13 +54,13 @@ fn is_vector_or_scalar(t: ValueType) -> bool {
 /// Whether a selector may match all series.
 #[derive(PartialEq)]
 enum EmptyMatchers {
-    Refused,
+    Rejected,
     Allowed,
 }
 
 fn check_vector(parser: &mut Parser<'_>, vector: &VectorSelector, pos: Pos, empty: EmptyMatchers) {
     if vector.name.is_empty() {
-        if empty == EmptyMatchers::Refused && vector.matchers.iter().all(|m| m.matches_empty()) {
+        if empty == EmptyMatchers::Rejected && vector.matchers.iter().all(|m| m.matches_empty()) {
             parser.error(pos, "vector selector must contain at least one non-empty matcher");
         }
         return;
@@ -177,7 +177,7 @@ fn operator_pos(parser: &Parser<'_>, binary: &Binary) -> Pos {
 fn check_call(parser: &mut Parser<'_>, call: &mut Call, pos: Pos) -> ValueType {
     let Some(function) = functions::function(call.function) else { return ValueType::None };
     check_arg_count(parser, function, call.args.len(), pos);
-    let mut empty = EmptyMatchers::Refused;
+    let mut empty = EmptyMatchers::Rejected;
     if function.name == "info"
         && let Some(second) = call.args.get(1)
     {
@@ -235,7 +235,7 @@ fn check_info_selector(parser: &mut Parser<'_>, arg: &Expr, call: Pos) -> EmptyM
         ExprKind::Vector(_) => parser.error(arg.pos, "expected label selectors only, got vector selector instead"),
         _ => parser.error(arg.pos, "expected label selectors only"),
     }
-    EmptyMatchers::Refused
+    EmptyMatchers::Rejected
 }
 
 impl BinaryOp {

@@ -240,8 +240,8 @@ fn mutated_inputs_never_panic() {
 fn the_selectors_of_a_request_share_the_memory_for_regular_expressions() {
     let large = r#"{a=~"\\pL{100}"}"#;
     assert_eq!(super::parse_selectors([large, "b"]).unwrap().len(), 2);
-    let refused = super::parse_selectors([large; 500]).unwrap_err().to_string();
-    assert!(refused.contains("take more than 64 MiB"), "{refused}");
+    let rejected = super::parse_selectors([large; 500]).unwrap_err().to_string();
+    assert!(rejected.contains("take more than 64 MiB"), "{rejected}");
 }
 
 #[test]
@@ -261,7 +261,7 @@ fn no_limit_applies_to_the_sum_of_the_patterns_of_a_stored_selector() {
 }
 
 #[test]
-fn parsing_ends_where_its_memory_is_refused() {
+fn parsing_ends_where_its_memory_is_rejected() {
     let first_error = |text: &str| {
         let left = std::cell::Cell::new(100_000_usize);
         let reserve = |bytes: usize| left.get().checked_sub(bytes).map(|rest| left.set(rest)).is_some();
