@@ -40,7 +40,7 @@ pub(crate) struct Pipelines {
     /// Number of samples that Prometheus would hold for them.
     pub(crate) loads: Vec<Load>,
     /// Errors in their samples.
-    pub(crate) faults: Vec<Option<QueryError>>,
+    pub(crate) errors: Vec<Option<QueryError>>,
     /// Rows of the partitioned parts of the tree.
     pub(crate) partitioned: Vec<(Vec<Row>, Load)>,
 }
@@ -50,7 +50,7 @@ impl Pipelines {
     pub(crate) fn push(&mut self, output: Option<SinkOutput>, load: Load, fault: Option<QueryError>) {
         self.outputs.push(output);
         self.loads.push(load);
-        self.faults.push(fault);
+        self.errors.push(fault);
     }
 }
 

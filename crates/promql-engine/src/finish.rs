@@ -143,7 +143,7 @@ fn finish_sinks(
             SinkOutput::Raw(_) | SinkOutput::Points(_) => Count::default(),
         };
         let load = load.sink(&pipeline.sink, out, pipeline.out_grid().count);
-        pipelines.push(Some(output), load, state.fault.map(|fault| fault.error));
+        pipelines.push(Some(output), load, state.first_error.map(|fault| fault.error));
     }
     Ok(pipelines)
 }
@@ -204,7 +204,7 @@ fn divide(
     }
     let mut partitioner = Partitioner::new(&part.key);
     for (index, pipeline) in part.pipelines.iter().enumerate() {
-        if pipelines.faults[*pipeline].is_some() {
+        if pipelines.errors[*pipeline].is_some() {
             return Err(QueryError::NeedsWholeInput);
         }
         // The cost of the pipeline must be counted once only.

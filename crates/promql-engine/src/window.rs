@@ -251,8 +251,8 @@ impl Windows {
     /// stride.
     pub(crate) fn same_shape(&self, i: usize) -> (usize, usize) {
         let (lo, hi) = self.at(i);
-        let Some(room) = (self.sample_count - hi).checked_div(self.stride) else { return (1, 0) };
-        let last = (i + room).min(self.lo.len() - 1);
+        let Some(capacity) = (self.sample_count - hi).checked_div(self.stride) else { return (1, 0) };
+        let last = (i + capacity).min(self.lo.len() - 1);
         // No window advances by more than `stride`. If the last one has advanced by the maximum, so have all.
         let moved = (last - i) * self.stride;
         let is_alike = self.at(last) == (lo + moved, hi + moved);

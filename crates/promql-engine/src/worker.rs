@@ -76,7 +76,7 @@ pub(crate) struct PipelineState {
     /// Like `source_count`, for each operation.
     pub(crate) step_counts: Vec<Count>,
     /// The first error in Prometheus' order.
-    pub(crate) fault: Option<PipelineError>,
+    pub(crate) first_error: Option<PipelineError>,
 }
 
 impl PipelineState {
@@ -91,7 +91,7 @@ impl PipelineState {
             step_seen,
             source_count: Count::default(),
             step_counts,
-            fault: None,
+            first_error: None,
         }
     }
 
@@ -101,13 +101,13 @@ impl PipelineState {
             return Err(error);
         }
         let labels = (!matches!(error, QueryError::DuplicateLabelset)).then(|| labels.clone());
-        self.note_fault(PipelineError { stage, labels, error });
+        self.record_error(PipelineError { stage, labels, error });
         Ok(())
     }
 
-    fn note_fault(&mut self, fault: PipelineError) {
-        if self.fault.as_ref().is_none_or(|known| fault.is_before(known)) {
-            self.fault = Some(fault);
+    fn record_error(&mut self, fault: PipelineError) {
+        if self.first_error.as_ref().is_none_or(|known| fault.is_before(known)) {
+            self.first_error = Some(fault);
         }
     }
 
@@ -123,8 +123,8 @@ impl PipelineState {
         for (stage, merged) in merged.into_iter().enumerate() {
             merged.or_else(|error| self.note(stage, &Labels::empty(), error))?;
         }
-        if let Some(fault) = other.fault {
-            self.note_fault(fault);
+        if let Some(fault) = other.first_error {
+            self.record_error(fault);
         }
         self.source_count.add(other.source_count);
         for (mine, theirs) in self.step_counts.iter_mut().zip(other.step_counts) {
@@ -315,8 +315,8 @@ impl LeafWorker {
             return Ok(());
         }
         let params = &self.plan.params;
-        let room = params.memory.budget().bytes_max().unwrap_or(0) as u64 / SAMPLE_BYTES;
-        let held_max = SPARSE_HELD_MAX.min(room.min(params.limits.samples_max) / SPARSE_SHARE);
+        let capacity = params.memory.budget().bytes_max().unwrap_or(0) as u64 / SAMPLE_BYTES;
+        let held_max = SPARSE_HELD_MAX.min(capacity.min(params.limits.samples_max) / SPARSE_SHARE);
         if held > held_max { Err(QueryError::Sparse) } else { Ok(()) }
     }
 

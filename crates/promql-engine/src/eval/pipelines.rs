@@ -18,7 +18,7 @@ impl Evaluator<'_> {
     /// Returns the output of a pipeline, or the error in its samples.
     pub(super) fn take_output(&mut self, pipeline: usize) -> Result<Option<SinkOutput>, QueryError> {
         self.load = self.pipelines.loads[pipeline];
-        if let Some(fault) = self.pipelines.faults[pipeline].take() {
+        if let Some(fault) = self.pipelines.errors[pipeline].take() {
             return Err(fault);
         }
         self.pipelines.uses[pipeline] = self.pipelines.uses[pipeline].saturating_sub(1);

@@ -196,7 +196,7 @@ fn difference(case: &Json, query: &str, result: Result<QueryResult, QueryError>)
 fn conformance_cases_of_the_api_pass() {
     let Some(folder) = harness::conformance::path("api") else { return };
     let storage = load(&folder);
-    let mut answered = 0;
+    let mut responded = 0;
     let mut wrong = Vec::new();
     for line in std::fs::read_to_string(folder.join("requests.jsonl")).unwrap().lines() {
         let case: Json = serde_json::from_str(line).unwrap();
@@ -211,11 +211,11 @@ fn conformance_cases_of_the_api_pass() {
         }
         let Some((query, params)) = params(&case) else { continue };
         let Ok(expr) = parse_expr(&query, &ParseOptions::STABLE) else { continue };
-        answered += 1;
+        responded += 1;
         if let Some(difference) = difference(&case, &query, evaluate(&expr, params, &storage)) {
             wrong.push(format!("{} {query}\n    {difference}", case["id"]));
         }
     }
     assert!(wrong.is_empty(), "{} wrong\n{}", wrong.len(), wrong.join("\n"));
-    assert_eq!(answered, 212);
+    assert_eq!(responded, 212);
 }

@@ -454,7 +454,7 @@ fn range_queries_with_one_step_are_no_instant_queries() {
 }
 
 #[test]
-fn damaged_chunks_are_an_error_that_names_the_series() {
+fn corrupt_chunks_are_an_error_that_names_the_series() {
     let mut storage = counters();
     storage.series[3].chunks[1].data = Bytes::from_static(&[0, 5, 1]);
     let e = evaluate(&parse("sum(x_total)"), two_hours(), &storage).unwrap_err();

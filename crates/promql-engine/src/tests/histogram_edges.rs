@@ -142,7 +142,7 @@ fn storage_of(chunks: Vec<Chunk>) -> FakeStorage {
 }
 
 /// Corrupts the bytes of a chunk, or hides from the engine that chunks overlap.
-fn damage(chunks: &mut [Chunk], random: &mut Random) {
+fn corrupt(chunks: &mut [Chunk], random: &mut Random) {
     if !chunks.is_sorted_by(|a, b| a.maxt < b.mint) {
         for (at, chunk) in (HOUR..).zip(chunks) {
             (chunk.mint, chunk.maxt) = (TimestampMs(at), TimestampMs(at));
@@ -164,7 +164,7 @@ fn damage(chunks: &mut [Chunk], random: &mut Random) {
 }
 
 /// All that a user gets of a query.
-fn answer(result: &Result<QueryResult, QueryError>, text: &str) -> String {
+fn visible_result(result: &Result<QueryResult, QueryError>, text: &str) -> String {
     let result = match result {
         Ok(result) => result,
         Err(error) => return error.to_string(),
@@ -196,12 +196,12 @@ fn omitted_histograms_change_no_answer() {
     let mut random = Random::new(harness::seed("omitted histograms"));
     for _ in 0..500 {
         let mut chunks = random_chunks(&mut random);
-        let is_damaged = random.one_in(3);
-        if is_damaged {
-            damage(&mut chunks, &mut random);
+        let is_corrupt = random.one_in(3);
+        if is_corrupt {
+            corrupt(&mut chunks, &mut random);
         }
         // Chunks of floats between windows are skipped by their times, so long steps need true times.
-        let steps = [20 * SECOND, 3 * MINUTE, 5 * MINUTE, 433 * SECOND, if is_damaged { 19 * MINUTE } else { HOUR }];
+        let steps = [20 * SECOND, 3 * MINUTE, 5 * MINUTE, 433 * SECOND, if is_corrupt { 19 * MINUTE } else { HOUR }];
         let storage = storage_of(chunks);
         for _ in 0..6 {
             let mut text = random_text(&["20s", "1m", "5m", "317s", "30m", "1h"], &mut random);
@@ -222,7 +222,11 @@ fn omitted_histograms_change_no_answer() {
             let expr = parse_expr(&*text, &ParseOptions::ALL).unwrap();
             let expected = plain(&expr, &params, &storage);
             let found = evaluate(&expr, params, &storage);
-            assert_eq!(answer(&found, &text), answer(&expected, &text), "{text} from {start:?} by {step:?}");
+            assert_eq!(
+                visible_result(&found, &text),
+                visible_result(&expected, &text),
+                "{text} from {start:?} by {step:?}"
+            );
         }
     }
 }
@@ -252,7 +256,11 @@ fn summaries_of_histograms_change_no_answer() {
                 Some(summaries) => planned.reuse_summaries(0, summaries).unwrap(),
             };
             let found = push_all(&planned, &storage).and_then(|workers| planned.finish(workers));
-            assert_eq!(answer(&found, &text), answer(&plain(&expr, &params, &storage), &text), "{text} at {at}");
+            assert_eq!(
+                visible_result(&found, &text),
+                visible_result(&plain(&expr, &params, &storage), &text),
+                "{text} at {at}"
+            );
             with_omitted += usize::from(found.unwrap().stats.omitted_samples > 50);
             kept.get_or_insert_with(|| Arc::new(planned.take_summaries(0).unwrap()));
             at += random.pick(&[MINUTE, MINUTE + 1, 67 * SECOND, 2 * MINUTE]);

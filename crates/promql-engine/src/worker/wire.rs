@@ -54,7 +54,7 @@ impl LeafWorker {
 
 impl PipelineState {
     fn put(self, out: &mut Writer, ticker: &mut Ticker) -> Result<(), TaskError> {
-        match &self.fault {
+        match &self.first_error {
             None => out.index(0),
             Some(PipelineError { stage, error: QueryError::DuplicateLabelset, .. }) => out.index(stage + 1),
             // The other faults come from invalid arguments. The querier finds them when it runs the task.
@@ -69,7 +69,8 @@ impl PipelineState {
 
     fn get(&mut self, from: &mut Reader<'_>, pipeline: &Pipeline, budget: &Budget) -> Result<(), TaskError> {
         let stage = from.index(pipeline.steps.len() + 2)?.checked_sub(1);
-        self.fault = stage.map(|stage| PipelineError { stage, labels: None, error: QueryError::DuplicateLabelset });
+        self.first_error =
+            stage.map(|stage| PipelineError { stage, labels: None, error: QueryError::DuplicateLabelset });
         [&mut self.source_seen].into_iter().chain(&mut self.step_seen).try_for_each(|seen| seen.get(from, budget))?;
         for count in [&mut self.source_count].into_iter().chain(&mut self.step_counts) {
             *count = Count { points: from.count()?, last: from.count()?, window: from.count()? };

@@ -222,13 +222,14 @@ fn planned(text: &str) -> (Expr, Plan) {
 }
 
 #[test]
-fn a_node_refuses_a_task_of_another_version_or_expression() {
+fn a_node_rejects_a_task_of_another_version_or_expression() {
     let (expr, querier) = planned("sum(a)");
-    let refusal = |task: &[u8]| plan_task(task, Reservation::default(), Interrupt::default()).unwrap_err().to_string();
+    let rejection =
+        |task: &[u8]| plan_task(task, Reservation::default(), Interrupt::default()).unwrap_err().to_string();
     let mut task = querier.encode_task(&expr, 0);
     task[4] ^= 1;
-    assert_eq!(refusal(&task), "it runs another version");
-    assert_eq!(refusal(&querier.encode_task(&planned("max(a)").0, 0)), "the expression is not the text of the query");
+    assert_eq!(rejection(&task), "it runs another version");
+    assert_eq!(rejection(&querier.encode_task(&planned("max(a)").0, 0)), "the expression is not the text of the query");
 }
 
 #[test]
@@ -246,7 +247,7 @@ fn leaves_are_tasks_if_their_results_are_smaller_than_their_samples() {
 }
 
 #[test]
-fn a_result_that_is_cut_or_too_large_is_refused() {
+fn a_result_that_is_cut_or_too_large_is_rejected() {
     let store = load("load 1m\n  x{a=\"b\"} 1+1x60\n").unwrap();
     let (_, node) = planned("sum by (a) (x)");
     let mut worker = node.worker(0);
