@@ -146,10 +146,10 @@ impl VoterAdmission {
             Ok(Bootstrap::AlreadyMember) => Ok(AdmissionState::Member),
             Ok(Bootstrap::NeedsAdmission) => self.request_vote().await,
             Ok(Bootstrap::WaitFor(id)) => Err(format!("waiting for ruler {id} to initialise the control plane")),
-            Ok(Bootstrap::Unknown { address, reason, refused: false }) => {
+            Ok(Bootstrap::Unknown { address, reason, rejected: false }) => {
                 Err(format!("waiting for the ruler at {address}: {reason}"))
             }
-            Ok(Bootstrap::Unknown { address, reason, refused: true }) => {
+            Ok(Bootstrap::Unknown { address, reason, rejected: true }) => {
                 let reason = format!("the ruler at {address} refuses: {reason}");
                 tracing::error!(reason, "the control plane cannot be initialised");
                 Err(reason)

@@ -32,7 +32,7 @@ pub enum Bootstrap {
         address: String,
         reason: String,
         /// Whether the voter rejected the request. Then a flag is wrong. Otherwise the voter may not have started yet.
-        refused: bool,
+        rejected: bool,
     },
     /// The list of first voters does not contain this node, or contains one twice.
     WrongList(&'static str),
@@ -68,9 +68,9 @@ impl RaftNode {
                     Ok(voter) if voter.initialized => return Ok(Bootstrap::NeedsAdmission),
                     Ok(voter) => described.push(voter),
                     Err(status) => {
-                        let refused = matches!(status.code(), Code::PermissionDenied | Code::AlreadyExists);
+                        let rejected = matches!(status.code(), Code::PermissionDenied | Code::AlreadyExists);
                         let reason = status.message().to_owned();
-                        unknown = unknown.or(Some(Bootstrap::Unknown { address: address.clone(), reason, refused }));
+                        unknown = unknown.or(Some(Bootstrap::Unknown { address: address.clone(), reason, rejected }));
                     }
                 }
             }

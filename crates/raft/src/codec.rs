@@ -228,7 +228,7 @@ pub(crate) fn get_snapshot_request(d: &mut Decoder<'_>) -> Result<(Vote, StoredS
     let meta = get_snapshot_meta(d)?;
     let snapshot = StoredSnapshot { meta, data: Bytes::copy_from_slice(d.rest()) };
     // Reject a snapshot that cannot be installed here. In the state machine, an error would stop the node.
-    crate::machine::decode_state(&snapshot.meta, &snapshot.data)?;
+    crate::state_machine::decode_state(&snapshot.meta, &snapshot.data)?;
     Ok((vote, snapshot))
 }
 

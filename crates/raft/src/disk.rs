@@ -53,7 +53,7 @@ const WAL_BYTES_MAX: u64 = 32 << 20;
 
 /// Disk space that must be free before RocksDB is opened. It then writes some 40 KiB to its file `LOG`, and a build
 /// with assertions, such as Debian's, aborts the process if that fails.
-const OPEN_ROOM_BYTES: usize = 256 << 10;
+const OPEN_FREE_BYTES: usize = 256 << 10;
 
 /// Why a Raft directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -72,7 +72,7 @@ pub enum OpenError {
         "open raft directory {dir} (the start needs 1 MiB that this user may write, also beyond what ext4 reserves for \
          root: delete another program's files, or move the oldest block out of the data directory)"
     )]
-    NoRoom {
+    NoFreeSpace {
         dir: PathBuf,
         #[source]
         source: io::Error,
@@ -84,7 +84,7 @@ pub enum OpenError {
          and the file `owner` beside it. Samples stay; stored rule groups and the deletions of the last \
          minutes are lost)"
     )]
-    Damaged {
+    Corrupt {
         dir: PathBuf,
         #[source]
         source: Box<dyn std::error::Error + Send + Sync>,
@@ -138,7 +138,7 @@ impl Db {
 
     pub(crate) fn open_existing(directory: Arc<Directory>) -> Result<Db, OpenError> {
         let dir = &directory.path;
-        check_room(dir)?;
+        check_free_space(dir)?;
         let rocks = open_rocks(&dir.join("db"), Existence::Must).map_err(|e| classify(dir, e))?;
         let id = identify(dir, &rocks)?;
         Ok(Db { rocks, id, directory })
@@ -265,11 +265,11 @@ enum Existence {
 
 /// Checks for free space by writing a file and deleting it. Unlike the free space of the file system, this also finds
 /// quotas.
-fn check_room(dir: &Path) -> Result<(), OpenError> {
+fn check_free_space(dir: &Path) -> Result<(), OpenError> {
     let path = dir.join("probe");
-    let written = File::create(&path).and_then(|mut file| file.write_all(&vec![0; OPEN_ROOM_BYTES]));
+    let written = File::create(&path).and_then(|mut file| file.write_all(&vec![0; OPEN_FREE_BYTES]));
     written.and(fs::remove_file(&path)).map_err(|source| match source.kind() {
-        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => OpenError::NoRoom { dir: dir.into(), source },
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => OpenError::NoFreeSpace { dir: dir.into(), source },
         _ => OpenError::Io { dir: dir.into(), source },
     })
 }
@@ -313,7 +313,7 @@ fn create(dir: &Path, path: &Path, id: VoterId) -> Result<(), OpenError> {
     if unfinished.try_exists().map_err(fail)? {
         fs::remove_dir_all(&unfinished).map_err(fail)?;
     }
-    check_room(dir)?;
+    check_free_space(dir)?;
     let rocks = open_rocks(&unfinished, Existence::MustNot).map_err(|e| classify(dir, e))?;
     let mut batch = WriteBatch::default();
     batch.put_cf(meta(&rocks), KEY_FORMAT, [FORMAT]);
@@ -330,16 +330,16 @@ fn create(dir: &Path, path: &Path, id: VoterId) -> Result<(), OpenError> {
 }
 
 fn identify(dir: &Path, rocks: &DB) -> Result<VoterId, OpenError> {
-    let damaged = |what: &str| OpenError::Damaged { dir: dir.into(), source: what.into() };
+    let corrupt = |what: &str| OpenError::Corrupt { dir: dir.into(), source: what.into() };
     let format = rocks.get_cf(meta(rocks), KEY_FORMAT).map_err(|e| classify(dir, e))?;
     match format.as_deref() {
         Some(&[FORMAT]) => {}
         Some(&[found]) => return Err(OpenError::Format { dir: dir.into(), found }),
-        _ => return Err(damaged("the format number is missing")),
+        _ => return Err(corrupt("the format number is missing")),
     }
     let id = rocks.get_cf(meta(rocks), KEY_ID).map_err(|e| classify(dir, e))?;
     let id = id.and_then(|bytes| Some(u64::from_le_bytes(bytes.try_into().ok()?)));
-    id.map(VoterId).ok_or_else(|| damaged("the voter's id is missing"))
+    id.map(VoterId).ok_or_else(|| corrupt("the voter's id is missing"))
 }
 
 fn classify(dir: &Path, error: rocksdb::Error) -> OpenError {
@@ -348,7 +348,7 @@ fn classify(dir: &Path, error: rocksdb::Error) -> OpenError {
         ErrorKind::IOError if !error.as_ref().contains("No such file") => {
             OpenError::Io { dir: dir.into(), source: io::Error::other(error) }
         }
-        _ => OpenError::Damaged { dir: dir.into(), source: error.into() },
+        _ => OpenError::Corrupt { dir: dir.into(), source: error.into() },
     }
 }
 

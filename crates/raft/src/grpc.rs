@@ -102,7 +102,7 @@ impl RaftTransport for GrpcRaftTransport {
                 RaftCallKind::FullSnapshot => (&connections.snapshots, SMALL_BYTES_MAX),
             };
             let Ok(_permit) = Arc::clone(&connection.permits).try_acquire_owned() else {
-                return Err(TransportError::Refused("too many calls to the peer are under way".into()));
+                return Err(TransportError::Rejected("too many calls to the peer are under way".into()));
             };
             let client = RaftClient::new(connection.channel.clone())
                 .max_decoding_message_size(reply_max)
@@ -114,7 +114,7 @@ impl RaftTransport for GrpcRaftTransport {
                 Ok(Err(status)) => return Err(transport_error(status, timeout, unreachable)),
                 Err(_) => return Err(TransportError::TimedOut { timeout }),
             };
-            proto::open(reply.frame, reply_max).map_err(|e| TransportError::Refused(e.into()))
+            proto::open(reply.frame, reply_max).map_err(|e| TransportError::Rejected(e.into()))
         })
     }
 }
@@ -164,6 +164,6 @@ fn transport_error(
         Code::DeadlineExceeded | Code::Cancelled => TransportError::TimedOut { timeout },
         // Errors of the connection itself have these codes.
         Code::Unavailable | Code::Unknown | Code::Internal => unreachable(status.into()),
-        _ => TransportError::Refused(status.into()),
+        _ => TransportError::Rejected(status.into()),
     }
 }

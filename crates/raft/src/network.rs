@@ -120,7 +120,7 @@ impl PeerLink {
         match error {
             TransportError::TimedOut { timeout } => RPCError::Timeout(Timeout { action, id, target, timeout }),
             // openraft waits a while before it tries again.
-            TransportError::Unreachable { .. } | TransportError::Refused(_) => {
+            TransportError::Unreachable { .. } | TransportError::Rejected(_) => {
                 RPCError::Unreachable(Unreachable::new(&error))
             }
         }

@@ -26,9 +26,9 @@ use crate::disk::{Db, OpenError};
 use crate::disk_delay::DiskDelay;
 use crate::flusher::Flusher;
 use crate::log::RaftLog;
-use crate::machine::{self, ClusterStateMachine, StateWatches};
 use crate::moved::MovedVoters;
 use crate::network::{self, Network};
+use crate::state_machine::{self, ClusterStateMachine, StateWatches};
 use crate::store::{DiskError, DiskStatus, RaftStore};
 use crate::transport::{RaftCallKind, RaftPeer, RaftTransport, VoterId};
 use crate::types::{Raft, TypeConfig, VoterRecord};
@@ -260,7 +260,7 @@ impl RaftNode {
             let raft = match raft.await.map_err(|e| start(e.into()))? {
                 Ok(raft) => raft,
                 Err(error) => {
-                    let newer = store.db().await.ok().and_then(|db| machine::newer_record(&db));
+                    let newer = store.db().await.ok().and_then(|db| state_machine::newer_record(&db));
                     store.stop_waiting();
                     drop(store);
                     close(runtime, flush_thread).await;
@@ -269,7 +269,7 @@ impl RaftNode {
                             OpenError::Newer { dir: options.dir, source }
                         }
                         (RaftError::Fatal(Fatal::StorageError(e)), None) => {
-                            OpenError::Damaged { dir: options.dir, source: e.into() }
+                            OpenError::Corrupt { dir: options.dir, source: e.into() }
                         }
                         (other, _) => start(other.into()),
                     });

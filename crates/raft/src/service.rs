@@ -129,8 +129,8 @@ impl RaftRpc for RaftService {
     }
 
     async fn install_snapshot(&self, request: Request<Streaming<RaftRequest>>) -> Result<Response<RaftReply>, Status> {
-        let refused = |_| Status::resource_exhausted("another snapshot is being received");
-        let _snapshot = self.snapshot.try_acquire().map_err(refused)?;
+        let rejected = |_| Status::resource_exhausted("another snapshot is being received");
+        let _snapshot = self.snapshot.try_acquire().map_err(rejected)?;
         let whole = self.collect(request.into_inner()).await?;
         self.handle(RaftCallKind::FullSnapshot, whole).await
     }

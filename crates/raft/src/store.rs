@@ -142,8 +142,8 @@ impl RaftStore {
     /// repeating all of them gives the same result.
     fn reopen(&self, unsynced: &DiskBatch) -> io::Result<()> {
         let db = Db::open_existing(Arc::clone(&self.directory)).map_err(|error| match error {
-            OpenError::Io { source, .. } | OpenError::NoRoom { source, .. } => source,
-            OpenError::Damaged { source, .. } => io::Error::other(format!("its directory is damaged: {source}")),
+            OpenError::Io { source, .. } | OpenError::NoFreeSpace { source, .. } => source,
+            OpenError::Corrupt { source, .. } => io::Error::other(format!("its directory is damaged: {source}")),
             other => io::Error::other(other),
         })?;
         db.apply(unsynced)?;

@@ -81,7 +81,7 @@ pub enum TransportError {
     TimedOut { timeout: Duration },
     /// The peer rejected the request. It is for another voter or cannot be decoded, or the peer is stopping.
     #[error("the peer refused the request")]
-    Refused(#[source] Box<dyn std::error::Error + Send + Sync>),
+    Rejected(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
 
 /// Carries requests to peers.

@@ -30,7 +30,7 @@ pub(crate) type StoredMembership = openraft::alias::StoredMembershipOf<TypeConfi
 pub(crate) type SnapshotMeta = openraft::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Snapshot = openraft::alias::SnapshotOf<TypeConfig, bytes::Bytes>;
 pub(crate) type IoFlushed = openraft::storage::IOFlushed<TypeConfig>;
-pub(crate) type Raft = openraft::Raft<TypeConfig, crate::machine::ClusterStateMachine>;
+pub(crate) type Raft = openraft::Raft<TypeConfig, crate::state_machine::ClusterStateMachine>;
 
 pub(crate) type AppendRequest = openraft::raft::AppendEntriesRequest<TypeConfig>;
 pub(crate) type AppendResult = openraft::raft::AppendResult<TypeConfig>;

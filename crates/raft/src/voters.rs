@@ -117,8 +117,9 @@ impl RaftNode {
                 .map(|(id, _)| *id)
                 .collect();
             for id in namesakes.intersection(&voters) {
-                let last_answer = metrics.heartbeat.as_ref().and_then(|answers| answers.get(id).copied().flatten());
-                let silence = last_answer.map(|at| at.elapsed());
+                let last_response =
+                    metrics.heartbeat.as_ref().and_then(|responses| responses.get(id).copied().flatten());
+                let silence = last_response.map(|at| at.elapsed());
                 // If the voter has never responded to this leader, it was gone before the election.
                 if let Some(silence) = silence.filter(|silence| *silence < in_use_for) {
                     return Err(ChangeVotersError::InUse { name: peer.name.clone(), id: VoterId(*id), silence });
@@ -233,7 +234,7 @@ impl RaftNode {
             return Ok(());
         }
         let metrics = self.raft.metrics().borrow_watched().clone();
-        if metrics.heartbeat.is_none_or(|answers| answers.get(&id).is_some_and(Option::is_some)) {
+        if metrics.heartbeat.is_none_or(|responses| responses.get(&id).is_some_and(Option::is_some)) {
             return Err(ChangeVotersError::Lagging { peer: peer.name.clone(), timeout });
         }
         // A learner that stayed would keep its wrong address, and features would wait for it.

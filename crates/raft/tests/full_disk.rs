@@ -63,7 +63,7 @@ async fn child() {
     limit_file_size("1");
     acknowledged.extend(commit_until_full(&node, &mut numbers).await);
     node.shutdown().await;
-    assert!(matches!(open(dir.path()).await, Err(OpenError::Io { .. } | OpenError::NoRoom { .. })));
+    assert!(matches!(open(dir.path()).await, Err(OpenError::Io { .. } | OpenError::NoFreeSpace { .. })));
     limit_file_size("unlimited");
     let node = open(dir.path()).await.unwrap();
     node.wait_for_recovery(PATIENCE).await.unwrap();

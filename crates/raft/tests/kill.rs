@@ -104,7 +104,7 @@ async fn what_was_acknowledged_survives_kill_9() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_directory_held_by_another_process_is_refused_by_name() {
+async fn a_directory_held_by_another_process_is_rejected_by_name() {
     let dir = tempfile::tempdir().unwrap();
     let mut child = spawn(dir.path());
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);

@@ -45,7 +45,7 @@ impl RaftTransport for FakeTransport {
             let source = "cut".into();
             let unreachable = TransportError::Unreachable { peer: peer.name, address: peer.address, source };
             let node = node.ok_or(unreachable)?;
-            node.handle(call, request).await.map_err(|e| TransportError::Refused(e.into()))
+            node.handle(call, request).await.map_err(|e| TransportError::Rejected(e.into()))
         })
     }
 }

@@ -4,7 +4,7 @@ use tempfile::TempDir;
 
 use super::*;
 
-const DAMAGED: &str = "raft directory DIR/raft is damaged (in a cluster, replace this ruler. One process starts after you delete this folder \
+const CORRUPT: &str = "raft directory DIR/raft is damaged (in a cluster, replace this ruler. One process starts after you delete this folder \
          and the file `owner` beside it. Samples stay; stored rule groups and the deletions of the last \
          minutes are lost)";
 
@@ -18,7 +18,7 @@ fn open(dir: &TempDir, id: u64) -> Result<Db, OpenError> {
     Db::open(&dir.path().join("raft"), VoterId(id))
 }
 
-fn check_refused(dir: &TempDir, expected: &str) {
+fn check_rejected(dir: &TempDir, expected: &str) {
     let error = open(dir, 9).err().expect("must be refused");
     let message = error.to_string().replace(&dir.path().display().to_string(), "DIR");
     assert_eq!(message, expected, "{error:?}");
@@ -58,10 +58,10 @@ fn tables_have_a_format_and_checksum_that_rocksdb_7_8_reads() {
 }
 
 #[test]
-fn a_directory_in_use_is_refused_and_given_back() {
+fn a_directory_in_use_is_rejected_and_given_back() {
     let dir = TempDir::new().unwrap();
     let db = open(&dir, 1).unwrap();
-    check_refused(&dir, "raft directory DIR/raft is in use by another process");
+    check_rejected(&dir, "raft directory DIR/raft is in use by another process");
     drop(db);
     open(&dir, 1).unwrap();
 }
@@ -83,18 +83,18 @@ fn a_directory_without_its_files_is_damage_and_no_fresh_start() {
         let items = fs::read_dir(dir.path().join("raft/db")).unwrap().map(|item| item.unwrap().path());
         let gone: Vec<_> = items.filter(|path| path.to_string_lossy().contains(missing)).collect();
         gone.iter().for_each(|path| fs::remove_file(path).unwrap());
-        check_refused(&dir, DAMAGED);
+        check_rejected(&dir, CORRUPT);
     }
     let dir = TempDir::new().unwrap();
     fs::create_dir_all(dir.path().join("raft/db")).unwrap();
-    check_refused(&dir, DAMAGED);
+    check_rejected(&dir, CORRUPT);
 }
 
 #[test]
-fn another_format_is_refused() {
+fn another_format_is_rejected() {
     let dir = TempDir::new().unwrap();
     open(&dir, 1).unwrap().write(|batch| batch.put(KEY_FORMAT, &[2])).unwrap();
-    check_refused(&dir, "raft directory DIR/raft has format 2, this program reads 1");
+    check_rejected(&dir, "raft directory DIR/raft has format 2, this program reads 1");
 }
 
 #[test]
@@ -129,7 +129,7 @@ fn a_flipped_bit_before_the_end_is_damage_and_a_torn_end_is_not() {
     let mut flipped = fs::read(wal).unwrap();
     flipped[5000] ^= 1;
     fs::write(wal, flipped).unwrap();
-    check_refused(&dir, DAMAGED);
+    check_rejected(&dir, CORRUPT);
 }
 
 #[test]

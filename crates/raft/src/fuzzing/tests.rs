@@ -49,7 +49,7 @@ fn a_handover_is_one_byte_and_counts_only_for_the_leader_of_the_term_before() {
 }
 
 #[test]
-fn entries_with_a_gap_are_refused() {
+fn entries_with_a_gap_are_rejected() {
     let mut request = AppendRequest {
         vote: Vote::new_committed(3, 7),
         prev_log_id: Some(log_id(4)),

@@ -12,7 +12,7 @@ use tokio::sync::watch;
 
 use super::*;
 use crate::disk::Db;
-use crate::machine::{ClusterStateMachine, StateWatches};
+use crate::state_machine::{ClusterStateMachine, StateWatches};
 use crate::transport::VoterId;
 use crate::types::{LeaderId, Payload};
 

@@ -60,7 +60,7 @@ impl RaftTransport for FakeTransport {
                 let source = "cut".into();
                 return Err(TransportError::Unreachable { peer: peer.name, address: peer.address, source });
             };
-            node.handle(call, request).await.map_err(|e| TransportError::Refused(e.into()))
+            node.handle(call, request).await.map_err(|e| TransportError::Rejected(e.into()))
         })
     }
 }
@@ -130,8 +130,8 @@ impl ThreeNodes {
         let name = node.metrics().leader.unwrap().name;
         // The leader accepts proposals once a majority has acknowledged it.
         let raft = self.node(&name).raft.clone();
-        let answered = |m: &openraft::RaftMetrics<TypeConfig>| m.state.is_leader() && m.last_quorum_acked.is_some();
-        let wait = async move { raft.wait(Some(PATIENCE)).metrics(answered, "an answer").await.unwrap() };
+        let responded = |m: &openraft::RaftMetrics<TypeConfig>| m.state.is_leader() && m.last_quorum_acked.is_some();
+        let wait = async move { raft.wait(Some(PATIENCE)).metrics(responded, "an answer").await.unwrap() };
         node.on_own_threads(wait).await.unwrap();
         name
     }
@@ -235,7 +235,7 @@ async fn a_group_of_one_commits_restarts_and_has_the_same_state() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn a_second_node_on_the_directory_is_refused() {
+async fn a_second_node_on_the_directory_is_rejected() {
     let dir = TempDir::new().unwrap();
     let node = open_single(&dir).await;
     let error = RaftNode::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
@@ -252,7 +252,7 @@ async fn unreadable_records_are_damage_and_not_a_panic() {
         db.write(|batch| batch.put(key, b"\x01nonsense")).unwrap();
         drop(db);
         let error = RaftNode::open(options(&dir, "one"), Arc::new(NoPeers)).await.err().unwrap();
-        assert!(matches!(error, OpenError::Damaged { .. }), "{key}: {error:?}");
+        assert!(matches!(error, OpenError::Corrupt { .. }), "{key}: {error:?}");
         assert!(Db::open(&dir.path().join("raft"), VoterId(1)).is_ok(), "{key}: the database is still open");
     }
 }
@@ -396,8 +396,8 @@ async fn a_voter_that_was_cut_off_raises_no_term_and_catches_up() {
     three.cut(&disconnected.peer().name);
     // The disconnected voter starts an election. It gets no pre-vote, so it keeps its term.
     let raft = disconnected.raft.clone();
-    let asked = async move { raft.trigger().elect(true).await };
-    disconnected.on_own_threads(asked).await.unwrap().unwrap();
+    let requested = async move { raft.trigger().elect(true).await };
+    disconnected.on_own_threads(requested).await.unwrap().unwrap();
     three.wait_for_call(&disconnected, RaftCallKind::PreVote).await;
     // Meanwhile the others commit so much that they have it only in a snapshot.
     let snapshot = leader.raft.clone();
@@ -442,8 +442,8 @@ async fn a_wiped_voter_is_another_voter_and_does_not_count() {
     assert_ne!(new.peer().id, old);
     // A request for the old voter is rejected. The two others continue.
     let request = codec_request(old);
-    let refused = new.handle(RaftCallKind::Vote, request).await;
-    assert!(matches!(refused, Err(HandleError::OtherVoter { meant, .. }) if meant == old), "{refused:?}");
+    let rejected = new.handle(RaftCallKind::Vote, request).await;
+    assert!(matches!(rejected, Err(HandleError::OtherVoter { meant, .. }) if meant == old), "{rejected:?}");
     propose_change(&leader, join("two-of-three")).await;
     assert!(!new.metrics().initialized && !has(&new, "two-of-three"));
     // If the third is disconnected, too, there is no majority, although two processes run.
@@ -458,7 +458,7 @@ fn codec_request(target: VoterId) -> Bytes {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn nonsense_from_a_peer_is_refused() {
+async fn nonsense_from_a_peer_is_rejected() {
     let dir = TempDir::new().unwrap();
     let node = open_single(&dir).await;
     let calls = [
@@ -471,9 +471,9 @@ async fn nonsense_from_a_peer_is_refused() {
     ];
     for call in calls {
         for request in [Bytes::new(), Bytes::from_static(b"\x01nonsense"), codec_request(node.peer().id)] {
-            let answer = node.handle(call, request).await;
-            let refused = matches!(answer, Err(HandleError::Malformed(_) | HandleError::OtherVoter { .. }));
-            assert!(refused, "{call:?}: {answer:?}");
+            let response = node.handle(call, request).await;
+            let rejected = matches!(response, Err(HandleError::Malformed(_) | HandleError::OtherVoter { .. }));
+            assert!(rejected, "{call:?}: {response:?}");
         }
     }
     node.shutdown().await;

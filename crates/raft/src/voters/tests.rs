@@ -308,9 +308,9 @@ async fn one_voter_initialises_the_group_and_only_if_all_are_empty() {
     let absent = [listed.clone(), vec![free_address().unwrap()]].concat();
     for name in THREE {
         let outcome = group.node(name).try_bootstrap("c", &dialer, &absent).await.unwrap();
-        assert!(matches!(outcome, Bootstrap::Unknown { refused: false, .. }), "{outcome:?}");
+        assert!(matches!(outcome, Bootstrap::Unknown { rejected: false, .. }), "{outcome:?}");
         let outcome = group.node(name).try_bootstrap("another", &dialer, &listed).await.unwrap();
-        assert!(matches!(outcome, Bootstrap::Unknown { refused: true, .. }), "{outcome:?}");
+        assert!(matches!(outcome, Bootstrap::Unknown { rejected: true, .. }), "{outcome:?}");
     }
     let lowest = THREE.into_iter().min_by_key(|name| group.node(name).peer().id).unwrap();
     let others = group.others(lowest);
@@ -334,7 +334,7 @@ async fn one_voter_initialises_the_group_and_only_if_all_are_empty() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_majority_continues_a_minority_refuses_and_a_returning_voter_disturbs_no_one() {
+async fn a_majority_continues_a_minority_rejects_and_a_returning_voter_disturbs_no_one() {
     let group = Group::initialized(&THREE, &THREE).await;
     group.commit(&THREE, create_cluster()).await;
     let first = group.leader(&THREE).await;
@@ -478,8 +478,8 @@ async fn voters_come_and_go_while_the_group_runs() {
     let leader = group.leader(&five).await;
     let used = group.others(&leader)[0];
     let thief = RaftPeer { id: VoterId(1), ..group.node(used).peer() };
-    let refused = group.node(&leader).admit_voter(&thief, Duration::from_secs(30)).await;
-    assert!(matches!(refused, Err(ChangeVotersError::InUse { .. })), "{refused:?}");
+    let rejected = group.node(&leader).admit_voter(&thief, Duration::from_secs(30)).await;
+    assert!(matches!(rejected, Err(ChangeVotersError::InUse { .. })), "{rejected:?}");
     let unknown = group.node(&leader).remove_voter(VoterId(1)).await;
     assert!(matches!(unknown, Err(ChangeVotersError::Unknown(_))), "{unknown:?}");
 
@@ -538,13 +538,13 @@ async fn spoiled_messages_end_the_call_and_change_nothing() {
         (request(Some(large)), Code::OutOfRange),
     ];
     for (request, code) in cases {
-        for refused in [
+        for rejected in [
             client.append_entries(request.clone()).await,
             client.vote(request.clone()).await,
             client.pre_vote(request.clone()).await,
             client.transfer_leader(request.clone()).await,
         ] {
-            let status = refused.unwrap_err();
+            let status = rejected.unwrap_err();
             assert_eq!(status.code(), code, "{status:?}");
         }
     }
