@@ -49,16 +49,16 @@ impl<'a> MatcherReader<'a> {
         at_most(self.count, MATCHERS_MAX, "matchers")?;
         let (name, op, value) = read_fields(message)?;
         let is_regex = matches!(op, MatchOp::Regex | MatchOp::NotRegex);
-        self.make_room(message.len() + if is_regex { regexp::compiling_bytes(value.as_bytes()) } else { 0 })?;
+        self.ensure_capacity(message.len() + if is_regex { regexp::compiling_bytes(value.as_bytes()) } else { 0 })?;
         let matcher = Matcher::new(name, op, value)?;
-        self.make_room(matcher.memory())?;
+        self.ensure_capacity(matcher.memory())?;
         self.spare_bytes -= matcher.memory();
         self.pattern_bytes += matcher.regexp().map_or(0, regexp::Regexp::memory);
         at_most(self.pattern_bytes, PATTERN_BYTES_MAX, "bytes of compiled regular expressions")?;
         Ok(matcher)
     }
 
-    fn make_room(&mut self, bytes: usize) -> Result<(), DecodeError> {
+    fn ensure_capacity(&mut self, bytes: usize) -> Result<(), DecodeError> {
         self.reserve(bytes.saturating_sub(self.spare_bytes))?;
         self.spare_bytes = self.spare_bytes.max(bytes);
         Ok(())

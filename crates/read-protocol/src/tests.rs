@@ -143,24 +143,26 @@ fn chunks_are_checked_and_their_time_is_that_of_their_samples() {
 }
 
 #[test]
-fn messages_beyond_the_limits_of_decoders_are_refused() {
-    let refusal = |result: Result<(), DecodeError>| result.unwrap_err().to_string();
+fn messages_beyond_the_limits_of_decoders_are_rejected() {
+    let rejection = |result: Result<(), DecodeError>| result.unwrap_err().to_string();
     let read = |message: Vec<u8>| remote_read::RemoteReadRequest::decode(&remote_write::compress(&message)).map(drop);
-    assert_eq!(refusal(read([10, 0].repeat(1001))), "more than 1000 queries");
+    assert_eq!(rejection(read([10, 0].repeat(1001))), "more than 1000 queries");
     let mut query = Vec::new();
     put_bytes(&mut query, 1, &[26, 0].repeat(6000));
-    assert_eq!(refusal(read(query.repeat(2))), "more than 10000 matchers");
-    assert_eq!(refusal(read(vec![0; 33 << 20])), "more than 33554432 bytes in a request");
-    assert!(refusal(read(vec![16, 7])).starts_with("server does not support any of the requested response types: [7]"));
+    assert_eq!(rejection(read(query.repeat(2))), "more than 10000 matchers");
+    assert_eq!(rejection(read(vec![0; 33 << 20])), "more than 33554432 bytes in a request");
+    assert!(
+        rejection(read(vec![16, 7])).starts_with("server does not support any of the requested response types: [7]")
+    );
     assert_eq!(
-        refusal(store_api::StoreApiRequest::decode(StoreApiMethod::Series, &[26, 0].repeat(10_001)).map(drop)),
+        rejection(store_api::StoreApiRequest::decode(StoreApiMethod::Series, &[26, 0].repeat(10_001)).map(drop)),
         "more than 10000 matchers"
     );
 
     let mut body = Vec::new();
     grpc::put_frame(&mut body, &vec![0; 5 << 20], GrpcCompression::Snappy);
     assert_eq!(
-        refusal(grpc::read_request(&body, GrpcCompression::Snappy).map(drop)),
+        rejection(grpc::read_request(&body, GrpcCompression::Snappy).map(drop)),
         "more than 4194304 bytes in a request"
     );
 
@@ -169,12 +171,12 @@ fn messages_beyond_the_limits_of_decoders_are_refused() {
         put_bytes(&mut message, 1, labels);
         items(StoreApiMethod::Series, &framed(&message)).map(drop)
     };
-    assert_eq!(refusal(with_labels(&[10, 0].repeat(4097))), "more than 4096 labels in a series");
+    assert_eq!(rejection(with_labels(&[10, 0].repeat(4097))), "more than 4096 labels in a series");
     assert_eq!(
-        refusal(with_labels(&[10, 6, 10, 1, b'a', 18, 1, b'b'].repeat(2))),
+        rejection(with_labels(&[10, 6, 10, 1, b'a', 18, 1, b'b'].repeat(2))),
         "a label name is empty or occurs twice"
     );
-    assert_eq!(refusal(with_labels(&[10, 3, 10, 1, 0xff])), "a text is not UTF-8");
+    assert_eq!(rejection(with_labels(&[10, 3, 10, 1, 0xff])), "a text is not UTF-8");
 }
 
 #[test]
@@ -207,7 +209,7 @@ fn messages_of_remote_read_survive_encoding() {
 }
 
 #[test]
-fn damaged_messages_cause_no_panic() {
+fn corrupt_messages_cause_no_panic() {
     let mut of_thanos = Vec::new();
     let mut of_prometheus = Vec::new();
     store_api::put_series(&mut of_thanos, &series());
