@@ -36,8 +36,8 @@ pub struct WriteConnection {
     pub idle: DurationMs,
     pub samples_per_second: f64,
     /// Requests by reason.
-    pub refusals: BTreeMap<String, u64>,
-    pub last_refusal: Option<LastRefusal>,
+    pub rejections: BTreeMap<String, u64>,
+    pub last_rejection: Option<LastRefusal>,
     pub nodes: Vec<NodeId>,
 }
 
@@ -45,7 +45,7 @@ pub struct WriteConnection {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum WriteConnectionState {
     /// Samples are lost.
-    Refused,
+    Rejected,
     /// The sender gave up before the response. Its samples may or may not be stored.
     Unknown,
     /// The sender has to retry.
@@ -80,10 +80,10 @@ impl TenantConnections {
             sum.idle = sum.idle.min(idle);
             sum.samples_per_second += row.samples_per_second;
             for (reason, count) in row.refusals {
-                *sum.refusals.entry(reason).or_default() += count;
+                *sum.rejections.entry(reason).or_default() += count;
             }
-            let refusals = [sum.last_refusal.take(), row.last_refusal];
-            sum.last_refusal = refusals.into_iter().flatten().min_by_key(|refusal| refusal.age_ms);
+            let rejections = [sum.last_rejection.take(), row.last_refusal];
+            sum.last_rejection = rejections.into_iter().flatten().min_by_key(|rejection| rejection.age_ms);
             if sum.nodes.last() != Some(node) {
                 sum.nodes.push(node.clone());
             }
@@ -93,10 +93,10 @@ impl TenantConnections {
 
 impl WriteConnection {
     pub fn state(&self) -> WriteConnectionState {
-        match self.last_refusal.as_ref().filter(|refusal| refusal.age_ms < RECENT.0) {
-            Some(refusal) if RETRIED.contains(&refusal.reason.as_str()) => WriteConnectionState::Delayed,
-            Some(refusal) if refusal.reason == TIMED_OUT => WriteConnectionState::Unknown,
-            Some(_) => WriteConnectionState::Refused,
+        match self.last_rejection.as_ref().filter(|rejection| rejection.age_ms < RECENT.0) {
+            Some(rejection) if RETRIED.contains(&rejection.reason.as_str()) => WriteConnectionState::Delayed,
+            Some(rejection) if rejection.reason == TIMED_OUT => WriteConnectionState::Unknown,
+            Some(_) => WriteConnectionState::Rejected,
             None if self.idle < RECENT => WriteConnectionState::Writing,
             None => WriteConnectionState::Idle,
         }
@@ -106,7 +106,7 @@ impl WriteConnection {
 impl WriteConnectionState {
     pub fn as_str(self) -> &'static str {
         match self {
-            WriteConnectionState::Refused => "refused",
+            WriteConnectionState::Rejected => "refused",
             WriteConnectionState::Unknown => "unknown",
             WriteConnectionState::Delayed => "delayed",
             WriteConnectionState::Writing => "writing",
@@ -138,7 +138,7 @@ mod tests {
         all.add(&b, Err(ReceiverFetchError::OldVersion));
         all.add(&c, Ok(vec![row("y", 20.0, 500_000), row("z", 2.0, 500_000)]));
         let sorted = all.worst_first();
-        let found = sorted.iter().map(|c| (&*c.address, c.samples_per_second, c.refusals["memory"], c.nodes.len()));
+        let found = sorted.iter().map(|c| (&*c.address, c.samples_per_second, c.rejections["memory"], c.nodes.len()));
         assert_eq!(Vec::from_iter(found), [("z", 3.0, 4, 2), ("y", 20.0, 2, 1), ("x", 10.0, 2, 1)]);
         assert_eq!(sorted[0].idle, DurationMs(7));
         assert_eq!(all.warnings, ["the connections of b are missing: it runs an older version"]);
@@ -147,8 +147,8 @@ mod tests {
     #[test]
     fn a_sender_that_timed_out_lately_is_unknown() {
         for (age_ms, expected) in [(119_000, "unknown"), (120_000, "writing")] {
-            let last_refusal = Some(LastRefusal { reason: TIMED_OUT.to_owned(), age_ms, ..LastRefusal::default() });
-            assert_eq!(WriteConnection { last_refusal, ..WriteConnection::default() }.state().as_str(), expected);
+            let last_rejection = Some(LastRefusal { reason: TIMED_OUT.to_owned(), age_ms, ..LastRefusal::default() });
+            assert_eq!(WriteConnection { last_rejection, ..WriteConnection::default() }.state().as_str(), expected);
         }
     }
 }

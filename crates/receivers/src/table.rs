@@ -77,8 +77,8 @@ struct Row {
     requested_at: Instant,
     samples: PeriodWindow<u64, 120>,
     /// Requests by reason.
-    refusals: BTreeMap<&'static str, u64>,
-    last_refusal: Option<RecordedRejection>,
+    rejections: BTreeMap<&'static str, u64>,
+    last_rejection: Option<RecordedRejection>,
 }
 
 struct RecordedRejection {
@@ -105,13 +105,13 @@ impl WriteTable {
     }
 
     /// Records a request that was rejected in whole or in part.
-    pub fn record_refused(&self, tenant: &TenantId, client: &RequestClient, reason: &'static str, message: &str) {
+    pub fn record_rejected(&self, tenant: &TenantId, client: &RequestClient, reason: &'static str, message: &str) {
         let now = Instant::now();
         let message = message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)].to_owned();
         let mut table = self.lock(now);
         let tenant = table.update_row(tenant, client, now, |row| {
-            *row.refusals.entry(reason).or_default() += 1;
-            row.last_refusal = Some(RecordedRejection { at: now, reason, message });
+            *row.rejections.entry(reason).or_default() += 1;
+            row.last_rejection = Some(RecordedRejection { at: now, reason, message });
         });
         if reason == THROTTLED {
             let first = tenant.throttling(now).map_or(now, |throttling| throttling.first);
@@ -179,11 +179,17 @@ impl Table {
             lag: PeriodWindow::new(now),
             throttling: None,
         });
-        let has_room = self.row_count < ROWS_MAX || tenant.rows.len() < ROWS_PER_TENANT_MIN;
-        let key = if has_room || tenant.rows.contains_key(client) { client.clone() } else { RequestClient::default() };
+        let has_capacity = self.row_count < ROWS_MAX || tenant.rows.len() < ROWS_PER_TENANT_MIN;
+        let key =
+            if has_capacity || tenant.rows.contains_key(client) { client.clone() } else { RequestClient::default() };
         let row = tenant.rows.entry(key).or_insert_with(|| {
             self.row_count += 1;
-            Row { requested_at: now, samples: PeriodWindow::new(now), refusals: BTreeMap::new(), last_refusal: None }
+            Row {
+                requested_at: now,
+                samples: PeriodWindow::new(now),
+                rejections: BTreeMap::new(),
+                last_rejection: None,
+            }
         });
         row.requested_at = now;
         update(row);
@@ -202,7 +208,8 @@ impl Tenant {
             return None;
         }
         let is_throttled = |row: &Row| {
-            row.refusals.contains_key(THROTTLED) && row.last_refusal.as_ref().is_some_and(|refusal| refusal.at >= first)
+            row.rejections.contains_key(THROTTLED)
+                && row.last_rejection.as_ref().is_some_and(|rejection| rejection.at >= first)
         };
         let throttled = self.rows.iter().filter(|(_, row)| is_throttled(row));
         let mut rates = Vec::from_iter(throttled.map(|(client, row)| (client, row.samples.per_second(now))));
@@ -229,11 +236,11 @@ impl Row {
             user_agent: client.user_agent.clone().unwrap_or_default(),
             idle_ms: age_ms(self.requested_at, now),
             samples_per_second: self.samples.per_second(now),
-            refusals: self.refusals.iter().map(|(reason, count)| ((*reason).to_owned(), *count)).collect(),
-            last_refusal: self.last_refusal.as_ref().map(|refusal| LastRefusal {
-                age_ms: age_ms(refusal.at, now),
-                reason: refusal.reason.to_owned(),
-                message: refusal.message.clone(),
+            refusals: self.rejections.iter().map(|(reason, count)| ((*reason).to_owned(), *count)).collect(),
+            last_refusal: self.last_rejection.as_ref().map(|rejection| LastRefusal {
+                age_ms: age_ms(rejection.at, now),
+                reason: rejection.reason.to_owned(),
+                message: rejection.message.clone(),
             }),
         }
     }

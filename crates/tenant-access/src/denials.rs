@@ -49,7 +49,7 @@ impl Access {
         };
         if let Some((tenant, token)) = known {
             client.token = Some(token.name);
-            self.writes().record_refused(&tenant, client, reason, &message);
+            self.writes().record_rejected(&tenant, client, reason, &message);
         }
     }
 }

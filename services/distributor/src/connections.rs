@@ -51,7 +51,7 @@ impl Drop for PendingRequest {
             Outcome::Served => return,
         };
         if let Ok(tenant) = self.caller.tenant() {
-            self.writes.record_refused(tenant, &self.client, reason, message);
+            self.writes.record_rejected(tenant, &self.client, reason, message);
         }
     }
 }

@@ -134,7 +134,7 @@ impl OtlpReceiver {
         };
         self.count(&distributor, &tenant.id, &outcome, &report);
         if let Some(error) = report.errors.first() {
-            distributor.tenancy.writes.record_refused(&tenant.id, &client, "untranslatable", error);
+            distributor.tenancy.writes.record_rejected(&tenant.id, &client, "untranslatable", error);
         }
         let mut lines = report.errors;
         let status = match rejections_text(WriteMessage::V2, &outcome) {

@@ -444,7 +444,7 @@ impl Distributor {
         let writes = &self.tenancy.writes;
         writes.record_stored(&tenant.id, client, stored.outcome.stored_samples);
         for rejection in stored.outcome.rejections.iter().filter(|rejection| rejection.sample_count > 0) {
-            writes.record_refused(&tenant.id, client, rejection.reason.as_str(), &rejection.example);
+            writes.record_rejected(&tenant.id, client, rejection.reason.as_str(), &rejection.example);
         }
         Ok(stored)
     }

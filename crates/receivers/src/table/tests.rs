@@ -19,7 +19,7 @@ async fn a_report_has_the_recent_rate_and_lag() {
         table.record_lag(&a, DurationMs::secs(300 - second));
         advance(Duration::from_secs(1)).await;
     }
-    table.record_refused(&tenant("b"), &client("x"), "removed_token", "");
+    table.record_rejected(&tenant("b"), &client("x"), "removed_token", "");
     let lag = Some(DurationMs::secs(5));
     let writes = TenantWrites { idle: DurationMs::secs(1), lag, is_throttled: false, samples_per_second: 10.0 };
     assert_eq!(table.report(), WriteReport::from([(a.clone(), writes)]));
@@ -55,7 +55,7 @@ async fn throttling_that_lasts_is_a_problem_which_names_the_connections() {
             table.record_stored(&a, &client("unhindered"), 1000);
             for samples in 1..=4 {
                 table.record_stored(&a, &client(samples), samples);
-                table.record_refused(&a, &client(samples), THROTTLED, "");
+                table.record_rejected(&a, &client(samples), THROTTLED, "");
             }
             advance(Duration::from_secs(60)).await;
         }

@@ -28,7 +28,7 @@ pub(crate) async fn senders(api: &Api, form: &Form) -> ApiResult {
 }
 
 fn as_json(connection: &WriteConnection) -> Value {
-    let last_refusal = connection.last_refusal.as_ref().map(|refusal| {
+    let last_refusal = connection.last_rejection.as_ref().map(|refusal| {
         let age = DurationMs(refusal.age_ms);
         json!({ "reason": refusal.reason, "message": refusal.message, "ageSeconds": age.as_secs_f64() })
     });
@@ -39,7 +39,7 @@ fn as_json(connection: &WriteConnection) -> Value {
         "token": connection.token,
         "idleSeconds": connection.idle.as_secs_f64(),
         "samplesPerSecond": (connection.samples_per_second * 100.0).round() / 100.0,
-        "refusals": connection.refusals,
+        "refusals": connection.rejections,
         "lastRefusal": last_refusal,
         "nodes": Vec::from_iter(connection.nodes.iter().map(|node| node.as_str())),
     })
