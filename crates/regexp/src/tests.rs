@@ -172,10 +172,10 @@ fn templates_expand_as_in_go() {
 fn wrapped_patterns_are_parsed_with_their_anchors() {
     let halves = Regexp::wrapped("a)|(b").unwrap();
     assert!(halves.is_match("ax") && halves.is_match("xb") && !halves.is_match("xa"));
-    let refused = |pattern: &str| Regexp::wrapped(pattern).unwrap_err().to_string();
-    assert_eq!(refused(r"\Qa.b"), r"error parsing regexp: missing closing ): `^(?s:\Qa.b)$`");
-    assert_eq!(refused("a)b"), "error parsing regexp: unexpected ): `^(?s:a)b)$`");
-    assert_eq!(refused("[a"), "error parsing regexp: missing closing ]: `[a)$`");
+    let rejected = |pattern: &str| Regexp::wrapped(pattern).unwrap_err().to_string();
+    assert_eq!(rejected(r"\Qa.b"), r"error parsing regexp: missing closing ): `^(?s:\Qa.b)$`");
+    assert_eq!(rejected("a)b"), "error parsing regexp: unexpected ): `^(?s:a)b)$`");
+    assert_eq!(rejected("[a"), "error parsing regexp: missing closing ]: `[a)$`");
     assert!(Regexp::matcher(r"\Qa.b").is_ok());
     for pattern in ["", "|", ")|(", ")|(?:^", "a)|^(?:b", "a)$|^(?:b", ")(?:", "a)?(b"] {
         let regexp = Regexp::wrapped(pattern).unwrap();

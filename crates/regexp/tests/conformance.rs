@@ -37,7 +37,7 @@ fn as_go_sees(bytes: &[u8]) -> String {
 #[test]
 fn matchers_have_the_results_of_prometheus() {
     let Some(cases) = harness::conformance::cases("regexp/cases.jsonl") else { return };
-    let mut refused = 0;
+    let mut rejected = 0;
     let mut matched = 0;
     let mut unmatched = 0;
     let mut either = 0;
@@ -47,7 +47,7 @@ fn matchers_have_the_results_of_prometheus() {
         let pattern = bytes(case, "pattern").unwrap();
         let compiled = Regexp::matcher_of_bytes(&pattern);
         if case["ok"] == false {
-            refused += 1;
+            rejected += 1;
             let error = compiled.err().map(|e| e.to_string());
             if error.as_deref() != case["error"].as_str() {
                 wrong.push(format!("{case}: {error:?}"));
@@ -67,5 +67,5 @@ fn matchers_have_the_results_of_prometheus() {
         }
     }
     assert!(wrong.is_empty(), "{} wrong:\n{}", wrong.len(), wrong.join("\n"));
-    assert_eq!((cases.len(), refused, matched, unmatched, either, not_utf8), (2830, 138, 1404, 1276, 12, 118));
+    assert_eq!((cases.len(), rejected, matched, unmatched, either, not_utf8), (2830, 138, 1404, 1276, 12, 118));
 }

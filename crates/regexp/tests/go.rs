@@ -50,7 +50,7 @@ fn expanded(regexp: &Regexp, text: &str) -> String {
 #[derive(Debug, Default, PartialEq, Eq)]
 struct Counts {
     rows: usize,
-    refused: usize,
+    rejected: usize,
     matched: usize,
     with_groups: usize,
 }
@@ -63,7 +63,7 @@ fn check(table: &str) -> Counts {
         let columns: Vec<String> = line.split('\t').map(unescape).collect();
         let [pattern, text, matcher, wrapped, unanchored] = &columns[..] else { panic!("{line}") };
         counts.rows += 1;
-        counts.refused += usize::from(matcher.starts_with('!'));
+        counts.rejected += usize::from(matcher.starts_with('!'));
         counts.matched += usize::from(matcher == "+");
         let found = outcome(Regexp::matcher(pattern).map(|r| if r.is_match(text) { "+" } else { "-" }.to_owned()));
         if found != *matcher {
@@ -100,11 +100,11 @@ fn check(table: &str) -> Counts {
 
 #[test]
 fn recorded_patterns_have_the_results_of_go() {
-    assert_eq!(check(TABLE), Counts { rows: 3000, refused: 511, matched: 1002, with_groups: 932 });
+    assert_eq!(check(TABLE), Counts { rows: 3000, rejected: 511, matched: 1002, with_groups: 932 });
 }
 
 /// Runs Go for `input`, which consists of lines with a pattern and a text. Returns `None` if Go is not installed.
-fn ask_go(input: &str) -> Option<String> {
+fn run_go(input: &str) -> Option<String> {
     // Cargo runs tests in the folder of their package. The folder in which they were built may be missing, because
     // clones share build results.
     let mut command = Command::new("go");
@@ -117,9 +117,9 @@ fn ask_go(input: &str) -> Option<String> {
     std::thread::scope(|scope| {
         // Write and read at the same time, because the pipes are too small for all data.
         scope.spawn(move || stdin.write_all(input.as_bytes()).expect("go reads all"));
-        let answer = go.wait_with_output().expect("go ends");
-        assert!(answer.status.success(), "go: {}", answer.status);
-        Some(String::from_utf8(answer.stdout).expect("all that goes in is UTF-8"))
+        let response = go.wait_with_output().expect("go ends");
+        assert!(response.status.success(), "go: {}", response.status);
+        Some(String::from_utf8(response.stdout).expect("all that goes in is UTF-8"))
     })
 }
 
@@ -130,12 +130,12 @@ fn random_patterns_have_the_results_of_go() {
     let escape = |text: &str| text.replace('\\', "\\\\").replace('\n', "\\n").replace('\t', "\\t");
     let lines = (0..PATTERNS).map(|_| patterns::pair(&mut random));
     let input: String = lines.map(|(pattern, text)| format!("{}\t{}\n", escape(&pattern), escape(&text))).collect();
-    let Some(table) = ask_go(&input) else {
+    let Some(table) = run_go(&input) else {
         harness::skip("Go");
         return;
     };
     let counts = check(&table);
     println!("{counts:?}");
     assert_eq!(counts.rows, PATTERNS);
-    assert!(counts.refused > PATTERNS / 50 && counts.matched > PATTERNS / 10 && counts.with_groups > PATTERNS / 10);
+    assert!(counts.rejected > PATTERNS / 50 && counts.matched > PATTERNS / 10 && counts.with_groups > PATTERNS / 10);
 }

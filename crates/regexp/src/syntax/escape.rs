@@ -22,9 +22,9 @@ pub(super) fn escape(text: &[u8]) -> Result<(u32, &[u8]), Error> {
         return Err(Error::new(ErrorKind::TrailingBackslash, b""));
     }
     let (c, rest) = take_char(after_backslash)?;
-    let refused = |rest: &[u8]| Err(Error::new(ErrorKind::InvalidEscape, &text[..text.len() - rest.len()]));
+    let rejected = |rest: &[u8]| Err(Error::new(ErrorKind::InvalidEscape, &text[..text.len() - rest.len()]));
     let code = match c {
-        '1'..='7' if !rest.first().is_some_and(|b| matches!(b, b'0'..=b'7')) => return refused(rest), // a back reference
+        '1'..='7' if !rest.first().is_some_and(|b| matches!(b, b'0'..=b'7')) => return rejected(rest), // a back reference
         '0'..='7' => return Ok(octal(after_backslash)),
         'x' => return hexadecimal(text, rest),
         'a' => 0x07,
@@ -34,7 +34,7 @@ pub(super) fn escape(text: &[u8]) -> Result<(u32, &[u8]), Error> {
         't' => 0x09,
         'v' => 0x0b,
         c if c.is_ascii() && !c.is_ascii_alphanumeric() => u32::from(c),
-        _ => return refused(rest),
+        _ => return rejected(rest),
     };
     Ok((code, rest))
 }
@@ -49,21 +49,21 @@ fn octal(digits: &[u8]) -> (u32, &[u8]) {
 /// Parses `\x7F` or `\x{10FFFF}`. `rest` is the part of `text` after the `x`.
 fn hexadecimal<'p>(text: &[u8], mut rest: &'p [u8]) -> Result<(u32, &'p [u8]), Error> {
     // Go's error contains everything up to the last character that it read.
-    let refused = |rest: &[u8]| Err(Error::new(ErrorKind::InvalidEscape, &text[..text.len() - rest.len()]));
+    let rejected = |rest: &[u8]| Err(Error::new(ErrorKind::InvalidEscape, &text[..text.len() - rest.len()]));
     if rest.is_empty() {
-        return refused(rest);
+        return rejected(rest);
     }
     let (first, after_first) = take_char(rest)?;
     rest = after_first;
     if first != '{' {
         if rest.is_empty() {
-            return refused(rest);
+            return rejected(rest);
         }
         let high = first.to_digit(16);
         let (second, rest) = take_char(rest)?;
         return match (high, second.to_digit(16)) {
             (Some(high), Some(low)) => Ok((high * 16 + low, rest)),
-            _ => refused(rest),
+            _ => rejected(rest),
         };
     }
     let mut code = None;
@@ -71,14 +71,14 @@ fn hexadecimal<'p>(text: &[u8], mut rest: &'p [u8]) -> Result<(u32, &'p [u8]), E
         let (c, after) = take_char(rest)?;
         rest = after;
         if c == '}' {
-            return code.map_or_else(|| refused(rest), |code| Ok((code, rest)));
+            return code.map_or_else(|| rejected(rest), |code| Ok((code, rest)));
         }
-        let Some(digit) = c.to_digit(16) else { return refused(rest) };
+        let Some(digit) = c.to_digit(16) else { return rejected(rest) };
         let larger = code.unwrap_or(0) * 16 + digit;
         if larger > u32::from(char::MAX) {
-            return refused(rest);
+            return rejected(rest);
         }
         code = Some(larger);
     }
-    refused(rest)
+    rejected(rest)
 }

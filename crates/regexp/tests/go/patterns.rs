@@ -53,15 +53,15 @@ pub(crate) fn pair(random: &mut Random) -> (String, String) {
     // Corrupts a fifth of the patterns and a third of the texts. Names of classes stay unchanged, because Go accepts
     // more spellings since 1.25 than the package that Prometheus uses.
     if random.below(5) == 0 && !pattern.contains("\\p") && !pattern.contains("\\P") {
-        damage(random, &mut pattern, &['(', ')', '[', ']', '{', '}', '*', '+', '?', '\\', '|', '-', '^', 'Q', 'x']);
+        corrupt(random, &mut pattern, &['(', ')', '[', ']', '{', '}', '*', '+', '?', '\\', '|', '-', '^', 'Q', 'x']);
     }
     if random.below(3) == 0 {
-        damage(random, &mut text, CHARS);
+        corrupt(random, &mut text, CHARS);
     }
     (pattern, text)
 }
 
-fn damage(random: &mut Random, text: &mut String, with: &[char]) {
+fn corrupt(random: &mut Random, text: &mut String, with: &[char]) {
     let mut chars: Vec<char> = text.chars().collect();
     let at = random.index(chars.len() + 1);
     match random.below(3) {
