@@ -87,13 +87,13 @@ impl<'de> Deserialize<'de> for Modulus {
 /// The result of a case, as named in the file.
 #[derive(Debug, PartialEq, Eq)]
 enum Outcome {
-    Refused(&'static str, String),
+    Rejected(&'static str, String),
     Dropped,
     Kept(BTreeMap<String, String>),
 }
 
 fn rules(case: &Case) -> Result<Vec<Rule>, Outcome> {
-    let yaml = |e: String| Outcome::Refused("yaml", e);
+    let yaml = |e: String| Outcome::Rejected("yaml", e);
     // Two cases in which this YAML library differs from Go's: indentation by a tab, and binary data that is not text.
     if case.config.lines().any(|line| line.starts_with('\t')) {
         return Err(yaml("a tab indents".to_owned()));
@@ -126,9 +126,10 @@ fn rules(case: &Case) -> Result<Vec<Rule>, Outcome> {
     }
     let mut rules = Vec::new();
     for draft in drafts {
-        let null = || Outcome::Refused("null rule", "empty or null target relabeling rule in scrape config".to_owned());
+        let null =
+            || Outcome::Rejected("null rule", "empty or null target relabeling rule in scrape config".to_owned());
         let rule = draft.ok_or_else(null)?.validate(scheme);
-        rules.push(rule.map_err(|e| Outcome::Refused("validate", e.to_string()))?);
+        rules.push(rule.map_err(|e| Outcome::Rejected("validate", e.to_string()))?);
     }
     Ok(rules)
 }
@@ -136,7 +137,7 @@ fn rules(case: &Case) -> Result<Vec<Rule>, Outcome> {
 fn run(case: &Case) -> Outcome {
     let rules = match rules(case) {
         Ok(rules) => rules,
-        Err(refused) => return refused,
+        Err(rejected) => return rejected,
     };
     let mut builder = LabelsBuilder::default();
     for (name, value) in &case.labels {
@@ -163,14 +164,14 @@ fn rules_have_the_results_of_prometheus() {
         let case: Case = serde_json::from_str(line).unwrap();
         let found = run(&case);
         let right = match (&found, case.error_stage.as_deref()) {
-            (Outcome::Refused("yaml", text), Some("yaml")) => {
+            (Outcome::Rejected("yaml", text), Some("yaml")) => {
                 // The texts of the YAML library differ. Those of this crate must be equal.
                 let expected = case.error.as_deref().unwrap_or_default();
                 let is_ours = !expected.starts_with("yaml: ");
                 *(if is_ours { &mut read } else { &mut yaml }) += 1;
                 !is_ours || text == expected
             }
-            (Outcome::Refused(stage, text), Some(expected)) => {
+            (Outcome::Rejected(stage, text), Some(expected)) => {
                 *(if *stage == "null rule" { &mut null } else { &mut validate }) += 1;
                 *stage == expected && Some(text) == case.error.as_ref()
             }
