@@ -27,7 +27,7 @@ pub struct Receiver {
 }
 
 impl Receiver {
-    pub(crate) async fn answer(self, relayed: Request) -> Response {
+    pub(crate) async fn respond(self, relayed: Request) -> Response {
         match self.unwrap(relayed) {
             Ok(request) => self.routes.oneshot(request).await.into_response(),
             Err(error) => error.into_response(),
@@ -66,6 +66,6 @@ impl Service<Request<tonic::body::Body>> for Receiver {
 
     fn call(&mut self, request: Request<tonic::body::Body>) -> Self::Future {
         let receiver = self.clone();
-        Box::pin(async move { Ok(receiver.answer(request.map(Body::new)).await) })
+        Box::pin(async move { Ok(receiver.respond(request.map(Body::new)).await) })
     }
 }

@@ -104,13 +104,13 @@ impl Relay {
         request: Request,
     ) -> Result<Response, Error> {
         let destination = (self.destination)();
-        let can_answer = |local: &Receiver| match answerer {
+        let can_response = |local: &Receiver| match answerer {
             Answerer::Any => true,
             Answerer::Destination => destination.as_ref().is_some_and(|to| to.replica == local.own),
         };
-        if let Some(local) = self.local.clone().filter(can_answer) {
+        if let Some(local) = self.local.clone().filter(can_response) {
             let relayed = wrap(request, &local.own, tenant)?;
-            return Ok(local.answer(relayed).await);
+            return Ok(local.respond(relayed).await);
         }
         let RelayDestination { replica, address } = destination.ok_or(Error::NoCompactor)?;
         let permit = permits.try_acquire(tenant, 1).ok_or(Error::Busy)?;
