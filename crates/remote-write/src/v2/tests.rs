@@ -34,12 +34,12 @@ fn write(request: &[u8]) -> (Stored, Result<AppendOutcome, AppendError>) {
 }
 
 /// Checks what is stored of a request, and the errors for the rest.
-fn check(request: &[u8], stored: &[&str], refused: &[&str]) {
+fn check(request: &[u8], stored: &[&str], rejected: &[&str]) {
     let (Stored { lines, .. }, outcome) = write(request);
     assert_eq!(lines, stored);
     let outcome = outcome.unwrap();
     let got: Vec<String> = outcome.rejections.iter().map(|r| format!("{} {}", r.sample_count, r.example)).collect();
-    assert_eq!(got, refused);
+    assert_eq!(got, rejected);
 }
 
 #[test]
