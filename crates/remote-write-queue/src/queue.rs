@@ -47,7 +47,7 @@ pub enum DeliveryVerdict {
     /// The samples are sent again in another form: as remote write 2.0, or in parts.
     Pending,
     /// The destination has rejected samples, which are not sent again.
-    Refused(DeliveryRejection),
+    Rejected(DeliveryRejection),
 }
 
 /// The queue's counts since the last report.
@@ -159,7 +159,7 @@ impl Queue {
     }
 
     /// Whether the queue has capacity for another read from the WAL. One read can exceed the capacity.
-    pub fn has_room(&self) -> bool {
+    pub fn has_capacity(&self) -> bool {
         let capacity = self.config.capacity.saturating_mul(self.shards.len());
         self.waiting + self.sorter.len() < capacity.saturating_add(self.sorter.capacity())
     }
@@ -244,17 +244,17 @@ impl Queue {
     }
 
     /// Handles the response to a shard's request. `response` is `None` if there was none.
-    pub fn answered(&mut self, now: Now, shard: usize, response: Option<&DestinationResponse>) -> DeliveryVerdict {
+    pub fn on_response(&mut self, now: Now, shard: usize, response: Option<&DestinationResponse>) -> DeliveryVerdict {
         let open = self.shards[shard].requests.front_mut().expect("a request is open");
-        let refusal = match open.answered(now, response, &self.config, self.inherited_until) {
+        let rejection = match open.on_response(now, response, &self.config, self.inherited_until) {
             RequestStep::Retry => return DeliveryVerdict::Retried,
             RequestStep::SendAsVersion2 => return DeliveryVerdict::Pending,
             RequestStep::Delivered => None,
-            RequestStep::Refused(refusal) => Some(refusal),
+            RequestStep::Rejected(rejection) => Some(rejection),
         };
         let (closed, took) = self.shards[shard].close(now.elapsed);
         self.finished_at = Some(now.elapsed);
-        let divided = refusal.as_ref().map_or(Ok(None), |refusal| self.divide(now.elapsed, &closed, refusal));
+        let divided = rejection.as_ref().map_or(Ok(None), |rejection| self.divide(now.elapsed, &closed, rejection));
         let is_halving_exhausted = divided.is_err();
         if let Ok(Some(parts)) = divided {
             for part in parts.into_iter().rev() {
@@ -266,13 +266,13 @@ impl Queue {
         self.load.sent(closed.items.len(), took);
         self.report.newest_sent = self.report.newest_sent.max(closed.items.iter().map(|item| item.timestamp).max());
         self.finish(ItemCounts::of_all(&closed.items), &closed.tags);
-        let Some(refusal) = refusal else { return DeliveryVerdict::Delivered };
-        if refusal.is_unconfirmed {
-            self.report.unconfirmed += refusal.counts;
+        let Some(rejection) = rejection else { return DeliveryVerdict::Delivered };
+        if rejection.is_unconfirmed {
+            self.report.unconfirmed += rejection.counts;
         } else {
-            self.report.failed += refusal.counts;
+            self.report.failed += rejection.counts;
         }
-        DeliveryVerdict::Refused(DeliveryRejection { is_halving_exhausted, ..refusal })
+        DeliveryVerdict::Rejected(DeliveryRejection { is_halving_exhausted, ..rejection })
     }
 
     /// Calculates the number of shards every 10 seconds. `delay` says how far the newest sample that was sent is behind
@@ -347,11 +347,11 @@ impl Queue {
         &mut self,
         now: Duration,
         request: &OpenRequest,
-        refusal: &DeliveryRejection,
+        rejection: &DeliveryRejection,
     ) -> Result<Option<RequestParts>, Exhausted> {
-        if !refusal.lacks_version_2 || request.tags.iter().all(|tag| tag.is_late) {
+        if !rejection.lacks_version_2 || request.tags.iter().all(|tag| tag.is_late) {
             Ok(None)
-        } else if refusal.is_unconfirmed {
+        } else if rejection.is_unconfirmed {
             divide_repeat(&request.samples(), &mut self.repeat_budget, now)
         } else {
             divide_new(&request.samples(), &mut self.budget, now)

@@ -34,7 +34,7 @@ pub(crate) enum RequestStep {
     Retry,
     SendAsVersion2,
     Delivered,
-    Refused(DeliveryRejection),
+    Rejected(DeliveryRejection),
 }
 
 pub(crate) struct OpenRequest {
@@ -104,7 +104,7 @@ impl OpenRequest {
     }
 
     /// Decides the next step after a response. An earlier sender may have sent the WAL up to `inherited_until`.
-    pub(crate) fn answered(
+    pub(crate) fn on_response(
         &mut self,
         now: Now,
         response: Option<&DestinationResponse>,
@@ -128,7 +128,8 @@ impl OpenRequest {
                 return RequestStep::Retry;
             }
             let last = first.filter(|_| self.second_requests >= SECOND_REQUESTS_MAX);
-            return last.map_or(RequestStep::Retry, |first| RequestStep::Refused(self.refusal(first, inherited_until)));
+            return last
+                .map_or(RequestStep::Retry, |first| RequestStep::Rejected(self.rejection(first, inherited_until)));
         }
         let response = response.expect("a request without a response is retried");
         let is_accepted = outcome == ResponseOutcome::Delivered;
@@ -137,14 +138,17 @@ impl OpenRequest {
             && (response.status == 415 || is_accepted && response.written().is_none())
         {
             let lacks_version_2 = first.allows_splitting();
-            return RequestStep::Refused(DeliveryRejection { lacks_version_2, ..self.refusal(first, inherited_until) });
+            return RequestStep::Rejected(DeliveryRejection {
+                lacks_version_2,
+                ..self.rejection(first, inherited_until)
+            });
         }
         if response.status == 400 && message == RemoteWriteMessage::V1 && !response.has_kept_valid_samples() {
             if self.is_part {
-                let refusal = self.refusal(response.clone(), inherited_until);
-                return RequestStep::Refused(DeliveryRejection {
+                let rejection = self.rejection(response.clone(), inherited_until);
+                return RequestStep::Rejected(DeliveryRejection {
                     lacks_version_2: response.allows_splitting(),
-                    ..refusal
+                    ..rejection
                 });
             }
             self.first_response = Some(response.clone());
@@ -157,11 +161,11 @@ impl OpenRequest {
         if is_accepted && is_complete {
             RequestStep::Delivered
         } else {
-            RequestStep::Refused(self.refusal(response.clone(), inherited_until))
+            RequestStep::Rejected(self.rejection(response.clone(), inherited_until))
         }
     }
 
-    fn refusal(&self, response: DestinationResponse, inherited_until: Position) -> DeliveryRejection {
+    fn rejection(&self, response: DestinationResponse, inherited_until: Position) -> DeliveryRejection {
         // The status wins over the headers: Mimir counts samples before it validates them.
         let named = self.unwritten(&response).filter(|left| left.total() > 0);
         let may_be_repeat = self.has_failed

@@ -337,7 +337,7 @@ impl SendState {
             }
             let is_reading = self.reading.is_some();
             let is_flushing = self.flush_until.is_some();
-            let will_read = !is_reading && !is_flushing && self.queue.next() <= last && self.queue.has_room();
+            let will_read = !is_reading && !is_flushing && self.queue.next() <= last && self.queue.has_capacity();
             let wake = self.queue.wake_at().map(|elapsed| self.started + elapsed);
             let wake = wake.into_iter().chain(will_read.then_some(self.next_read)).chain(self.flush_until).min();
             tokio::select! {
@@ -399,7 +399,8 @@ impl SendState {
         let is_flushing = self.flush_until.is_some();
         let is_behind = first <= last;
         let checks_limit = is_behind && !is_flushing && self.next_limit <= now;
-        let reads = is_behind && self.queue.has_room() && self.next_read <= now && (!is_flushing || self.has_last_read);
+        let reads =
+            is_behind && self.queue.has_capacity() && self.next_read <= now && (!is_flushing || self.has_last_read);
         if !checks_limit && !reads {
             return;
         }
@@ -453,7 +454,7 @@ impl SendState {
                 if next > last {
                     self.queue.read_all(began);
                 }
-                if !self.queue.has_room() {
+                if !self.queue.has_capacity() {
                     metrics.enqueue_retries.inc();
                 }
             }
@@ -472,11 +473,11 @@ impl SendState {
     fn answered(&mut self, shard: usize, posted: &Result<DestinationResponse, PostError>) {
         let now = self.now();
         let failures = &self.entry.failures;
-        match self.queue.answered(now, shard, posted.as_ref().ok()) {
+        match self.queue.on_response(now, shard, posted.as_ref().ok()) {
             DeliveryVerdict::Delivered => failures.succeeded(),
             DeliveryVerdict::Retried => failures.retried(&describe(posted)),
             DeliveryVerdict::Pending => {}
-            DeliveryVerdict::Refused(refusal) => failures.refused(refusal),
+            DeliveryVerdict::Rejected(refusal) => failures.refused(refusal),
         }
         // Update the position at once, because another member would send everything after it again.
         self.remember();
@@ -489,7 +490,7 @@ impl SendState {
         self.shared.metrics.highest_timestamp_in.set(newest);
         if self.queue.next() > last {
             metrics.backlog_bytes.set(0);
-        } else if !self.queue.has_room() {
+        } else if !self.queue.has_capacity() {
             // The newest samples wait in the WAL.
             metrics.highest_timestamp.set(newest.max(metrics.highest_timestamp.get()));
         }

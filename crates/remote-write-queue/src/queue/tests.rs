@@ -1,4 +1,4 @@
-mod refusals;
+mod rejections;
 mod store;
 mod stories;
 
@@ -46,12 +46,12 @@ fn full_requests_leave_at_once_and_the_rest_at_the_deadline() {
     push(&mut queue, at(5000), 1, (0..5).map(|time| item(0, time)).collect());
     assert_eq!(times(queue.next_request(at(5000))), [0, 1, 2]);
     assert_eq!(queue.next_request(at(5000)).map(|r| r.attempt), None, "one request at a time");
-    assert_eq!(queue.answered(at(5100), 0, Some(&response(204))), DeliveryVerdict::Delivered);
+    assert_eq!(queue.on_response(at(5100), 0, Some(&response(204))), DeliveryVerdict::Delivered);
     assert_eq!(queue.needed_from(), 1);
     assert_eq!(queue.wake_at(), Some(Duration::from_millis(7100)));
     assert!(queue.next_request(at(7099)).is_none());
     assert_eq!(times(queue.next_request(at(7100))), [3, 4]);
-    queue.answered(at(7200), 0, Some(&response(403)));
+    queue.on_response(at(7200), 0, Some(&response(403)));
     assert_eq!((queue.needed_from(), queue.is_empty(), queue.pending()), (2, true, ItemCounts::default()));
     let report = queue.take_report();
     assert_eq!((report.sent.samples, report.failed.samples, report.newest_sent), (5, 2, Some(4)));
@@ -68,15 +68,15 @@ fn a_failing_request_is_repeated_without_samples_that_became_too_old() {
     push(&mut queue, at(0), 1, vec![item(0, 0)]);
     push(&mut queue, at(0), 2, vec![item(0, 900)]);
     assert_eq!(times(queue.next_request(at(1000))), [0, 900]);
-    queue.answered(at(1000), 0, None);
+    queue.on_response(at(1000), 0, None);
     assert_eq!(queue.wake_at(), Some(Duration::from_millis(1500)));
     let second = queue.next_request(at(1500)).unwrap();
     assert_eq!(second.attempt, 1);
     assert_eq!(times(Some(second)), [0, 900]);
-    queue.answered(at(1500), 0, Some(&response(503)));
+    queue.on_response(at(1500), 0, Some(&response(503)));
     assert_eq!(times(queue.next_request(at(2300))), [900]);
     assert_eq!(queue.needed_from(), 2);
-    queue.answered(at(2300), 0, Some(&response(503)));
+    queue.on_response(at(2300), 0, Some(&response(503)));
     assert!(queue.next_request(at(3100)).is_none(), "nothing is left of the request");
     assert_eq!((queue.needed_from(), queue.is_empty()), (3, true));
     let report = queue.take_report();
@@ -104,7 +104,7 @@ fn the_store_says_what_it_has_written() {
         let mut queue = Queue::new(config(""), message, 1, at(0));
         push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 2)]);
         queue.next_request(at(9000)).unwrap();
-        queue.answered(at(9000), 0, Some(&response));
+        queue.on_response(at(9000), 0, Some(&response));
         assert_eq!(queue.take_report().failed.samples, failed, "{message:?} {response:?}");
         assert!(queue.is_empty(), "a request with a final response is not repeated");
     }
@@ -120,7 +120,7 @@ fn an_exemplar_stays_with_its_sample() {
     };
     push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 2), exemplar(0, 2)]);
     assert_eq!(times(queue.next_request(at(0))), [1]);
-    queue.answered(at(0), 0, Some(&response(204)));
+    queue.on_response(at(0), 0, Some(&response(204)));
     assert_eq!(times(queue.next_request(at(0))), [2, 2]);
 }
 
@@ -132,9 +132,9 @@ fn a_queue_reads_no_more_than_its_capacity() {
         let items =
             (1..capacity).map(|timestamp| QueuedItem { key: 0, item: SentItem { timestamp, ..first.item.clone() } });
         push(&mut queue, at(0), 1, items.collect());
-        assert!(queue.has_room());
+        assert!(queue.has_capacity());
         push(&mut queue, at(0), 2, vec![item(0, capacity)]);
-        assert!(!queue.has_room());
+        assert!(!queue.has_capacity());
     }
 }
 
@@ -152,7 +152,7 @@ fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
         let mut shard_counts = std::collections::BTreeSet::new();
         for ms in (0..400_000).step_by(50) {
             let now = at(ms);
-            if queue.has_room() && ms < 300_000 {
+            if queue.has_capacity() && ms < 300_000 {
                 let items: Vec<QueuedItem> = (0..random.below(20)).map(|key| item(key, next.cast_signed())).collect();
                 push(&mut queue, now, next, items);
                 next += 1;
@@ -174,7 +174,7 @@ fn samples_of_a_series_stay_in_order_whatever_the_store_answers() {
                         delivered += 1;
                     }
                 }
-                queue.answered(now, request.shard, Some(&response(status)));
+                queue.on_response(now, request.shard, Some(&response(status)));
             }
             let delay = if ms < 200_000 { 20 } else { 0 };
             queue.adapt(now, Duration::from_secs(delay));

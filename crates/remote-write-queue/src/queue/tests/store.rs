@@ -41,7 +41,7 @@ impl Store {
     /// Responds to all requests that are due.
     pub(super) fn serve(&mut self, queue: &mut Queue, now: Now) {
         while let Some(request) = queue.next_request(now) {
-            queue.answered(now, request.shard, Some(&self.post(&request)));
+            queue.on_response(now, request.shard, Some(&self.post(&request)));
         }
     }
 

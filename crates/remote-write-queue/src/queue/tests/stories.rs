@@ -110,13 +110,13 @@ impl Story {
                 if self.random.one_in(5) {
                     sender.open.push(request);
                 } else if has_faults && outage.contains(&step) {
-                    self.answer(&mut sender.queue, step, &request, None);
+                    self.respond(&mut sender.queue, step, &request, None);
                 } else if has_faults && self.random.one_in(25) {
-                    self.answer(&mut sender.queue, step, &request, None);
+                    self.respond(&mut sender.queue, step, &request, None);
                     self.lose(step, request);
                 } else {
                     let response = self.store.post(&request);
-                    self.answer(&mut sender.queue, step, &request, Some(&response));
+                    self.respond(&mut sender.queue, step, &request, Some(&response));
                 }
             }
             sender.open.extend(std::iter::from_fn(|| sender.queue.next_request(at(step * 1000))));
@@ -160,8 +160,14 @@ impl Story {
         self.strays.push((step.saturating_add(self.random.pick(&[1, 1, 9, u64::MAX])), request));
     }
 
-    fn answer(&mut self, queue: &mut Queue, step: u64, request: &ShardRequest, response: Option<&DestinationResponse>) {
-        queue.answered(at(step * 1000), request.shard, response);
+    fn respond(
+        &mut self,
+        queue: &mut Queue,
+        step: u64,
+        request: &ShardRequest,
+        response: Option<&DestinationResponse>,
+    ) {
+        queue.on_response(at(step * 1000), request.shard, response);
         let QueueReport { failed, unconfirmed, .. } = queue.take_report();
         let samples = samples_of(request);
         if samples.iter().all(|sample| self.store.has.contains(sample)) {

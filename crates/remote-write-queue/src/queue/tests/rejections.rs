@@ -11,7 +11,7 @@ fn push_rounds(queue: &mut Queue, series: u64, rounds: i64) {
 }
 
 /// The failed and the unconfirmed samples.
-fn refused(queue: &mut Queue) -> [u64; 2] {
+fn rejected(queue: &mut Queue) -> [u64; 2] {
     assert!(queue.is_empty() && queue.pending() == ItemCounts::default());
     let report = queue.take_report();
     [report.failed.samples, report.unconfirmed.samples]
@@ -56,9 +56,9 @@ fn responses_decide_about_the_next_request_and_the_counter() {
             let request = queue.next_request(at(ms)).unwrap();
             let version = if request.message == RemoteWriteMessage::V1 { 1 } else { 2 };
             sent.push(format!("{version}:{}", request.items.len()));
-            queue.answered(at(ms), 0, Some(response));
+            queue.on_response(at(ms), 0, Some(response));
         }
-        assert_eq!((sent.join(" ").as_str(), refused(&mut queue)), (requests, expected), "{responses:?}");
+        assert_eq!((sent.join(" ").as_str(), rejected(&mut queue)), (requests, expected), "{responses:?}");
     }
 }
 
@@ -72,7 +72,7 @@ fn only_what_is_logged_within_the_sorting_delay_of_a_takeover_may_be_a_repeat() 
     let mut store = Store::new(Kind::Prometheus);
     store.newest.insert(0, 9);
     store.serve(&mut queue, at(4000));
-    assert_eq!(refused(&mut queue), [1, 2]);
+    assert_eq!(rejected(&mut queue), [1, 2]);
 }
 
 #[test]
@@ -82,9 +82,9 @@ fn a_lost_response_costs_a_bounded_number_of_requests_and_counts_no_failure() {
         push_rounds(&mut queue, 200, 15);
         let mut store = Store::new(kind);
         store.post(&queue.next_request(at(0)).unwrap());
-        queue.answered(at(0), 0, Some(&response(502)));
+        queue.on_response(at(0), 0, Some(&response(502)));
         store.serve(&mut queue, at(1000));
-        assert_eq!((store.has.len(), store.requests.len(), refused(&mut queue)), (3000, requests, [0, 1800]));
+        assert_eq!((store.has.len(), store.requests.len(), rejected(&mut queue)), (3000, requests, [0, 1800]));
     }
 }
 
@@ -93,11 +93,11 @@ fn a_second_sample_for_a_timestamp_is_a_repeat() {
     let mut queue = queue("");
     push(&mut queue, at(0), 1, vec![item(0, 1), item(0, 1), item(0, 2)]);
     Store::new(Kind::Prometheus).serve(&mut queue, at(9000));
-    assert_eq!(refused(&mut queue), [0, 1]);
+    assert_eq!(rejected(&mut queue), [0, 1]);
 }
 
 #[test]
-fn late_samples_get_requests_of_their_own_and_so_do_old_ones_of_a_refused_request() {
+fn late_samples_get_requests_of_their_own_and_so_do_old_ones_of_a_rejected_request() {
     const HOUR: i64 = 3_600_000;
     let mut queue = queue("");
     let mut store = Store::new(Kind::OldPrometheus);
@@ -107,7 +107,7 @@ fn late_samples_get_requests_of_their_own_and_so_do_old_ones_of_a_refused_reques
     store.serve(&mut queue, at(9000));
     let whole = vec![HOUR, HOUR, 7];
     assert_eq!(store.requests, [whole.clone(), whole, vec![7], vec![HOUR, HOUR], vec![3, 4], vec![3, 4]]);
-    assert_eq!(refused(&mut queue), [3, 0]);
+    assert_eq!(rejected(&mut queue), [3, 0]);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn a_possible_repeat_is_divided_by_batch_and_timestamp_and_then_halved() {
     push(&mut queue, at(0), 2, vec![item(2, 1)]);
     store.serve(&mut queue, at(9000));
     assert_eq!(store.requests[2..], [vec![1, 2, 1, 2], vec![1, 1], vec![1], vec![1], vec![2, 2], vec![1]]);
-    assert_eq!(refused(&mut queue), [0, 1]);
+    assert_eq!(rejected(&mut queue), [0, 1]);
 }
 
 #[test]
@@ -134,7 +134,7 @@ fn halving_isolates_a_bad_sample_as_long_as_its_budget_lasts() {
         store.invalid.extend((0..bad).map(|key| (key, time)));
         push(&mut queue, at(ms), position, (0..1024).map(|key| item(key, time)).collect());
         store.serve(&mut queue, at(ms));
-        assert_eq!((store.requests.len(), refused(&mut queue)), (2 + 2 * splits, [failed, 0]), "{position}");
+        assert_eq!((store.requests.len(), rejected(&mut queue)), (2 + 2 * splits, [failed, 0]), "{position}");
         assert_eq!(store.has.len() as u64, 1024 - failed);
     }
 }
@@ -158,10 +158,10 @@ fn only_known_rejections_of_a_whole_request_split_it() {
         let mut requests = 0;
         while let Some(request) = queue.next_request(at(0)) {
             let status = if request.message == RemoteWriteMessage::V1 { 400 } else { 200 };
-            queue.answered(at(0), 0, Some(&DestinationResponse { message: message.to_owned(), ..response(status) }));
+            queue.on_response(at(0), 0, Some(&DestinationResponse { message: message.to_owned(), ..response(status) }));
             requests += 1;
         }
-        assert_eq!((requests, refused(&mut queue)), (if is_split { 8 } else { 2 }, [4, 0]), "{message}");
+        assert_eq!((requests, rejected(&mut queue)), (if is_split { 8 } else { 2 }, [4, 0]), "{message}");
     }
 }
 
@@ -172,7 +172,7 @@ fn a_bad_series_in_an_inherited_backlog_costs_no_valid_sample() {
     store.newest.insert(500, 99);
     push_rounds(&mut queue, 501, 10);
     store.serve(&mut queue, at(0));
-    assert_eq!((store.has.len(), refused(&mut queue)), (5000, [0, 10]));
+    assert_eq!((store.has.len(), rejected(&mut queue)), (5000, [0, 10]));
 }
 
 #[test]
@@ -184,5 +184,5 @@ fn repeats_do_not_use_up_the_halvings_of_new_samples() {
     push_rounds(&mut queue, 500, 1);
     push(&mut queue, at(0), 2, (0..500).map(|key| item(key, 3)).collect());
     store.serve(&mut queue, at(0));
-    assert_eq!(refused(&mut queue), [1, 500]);
+    assert_eq!(rejected(&mut queue), [1, 500]);
 }
