@@ -30,7 +30,7 @@ pub(crate) enum DeliveryLoss {
     /// Counts no samples.
     UnknownPosition,
     UnknownSeries,
-    Refused,
+    Rejected,
     TooOld,
     CustomBuckets,
     /// Rejected samples that may be repeats, but whose age or duration speaks against that, or that halving could not
@@ -49,7 +49,7 @@ impl DeliveryLoss {
                 "remote_write.json was damaged, so a backlog from before the start is skipped"
             }
             DeliveryLoss::UnknownSeries => "the labels of their series are no longer known",
-            DeliveryLoss::Refused => "the destination refuses them",
+            DeliveryLoss::Rejected => "the destination refuses them",
             DeliveryLoss::TooOld => "they are older than sample_age_limit",
             DeliveryLoss::CustomBuckets => "remote write 1.0 cannot express histograms with custom buckets",
             DeliveryLoss::Unconfirmed => "the destination refuses them, and may not have them from an earlier request",
@@ -63,7 +63,7 @@ impl DeliveryLoss {
             | DeliveryLoss::Unreadable
             | DeliveryLoss::UnknownPosition
             | DeliveryLoss::UnknownSeries => Severity::Critical,
-            DeliveryLoss::Refused | DeliveryLoss::TooOld | DeliveryLoss::CustomBuckets | DeliveryLoss::Unconfirmed => {
+            DeliveryLoss::Rejected | DeliveryLoss::TooOld | DeliveryLoss::CustomBuckets | DeliveryLoss::Unconfirmed => {
                 Severity::Warning
             }
             DeliveryLoss::Repeated => Severity::Info,
@@ -96,7 +96,7 @@ struct Drops {
     last: Instant,
     unlogged: u64,
     next_log: Instant,
-    refusal: Option<DeliveryRejection>,
+    rejection: Option<DeliveryRejection>,
 }
 
 impl FailureLog {
@@ -124,25 +124,26 @@ impl FailureLog {
         }
     }
 
-    pub(crate) fn refused(&self, refusal: DeliveryRejection) {
+    pub(crate) fn record_rejection(&self, rejection: DeliveryRejection) {
         let mut state = self.state.lock();
         state.failing = None;
-        let loss = if refusal.is_unconfirmed {
+        let loss = if rejection.is_unconfirmed {
             let now = Instant::now();
             let ongoing = state.unconfirmed.take().filter(|times| now - times.end < DROP_SHOWN_FOR);
             let since = ongoing.map_or(now, |times| times.start);
             state.unconfirmed = Some(since..now);
-            let is_problem =
-                now - since >= UNCONFIRMED_FOR_MAX || refusal.response.is_about_age() || refusal.is_halving_exhausted;
+            let is_problem = now - since >= UNCONFIRMED_FOR_MAX
+                || rejection.response.is_about_age()
+                || rejection.is_halving_exhausted;
             if is_problem { DeliveryLoss::Unconfirmed } else { DeliveryLoss::Repeated }
         } else {
-            DeliveryLoss::Refused
+            DeliveryLoss::Rejected
         };
-        self.record(&mut state, loss, refusal.counts.total(), Some(refusal));
+        self.record(&mut state, loss, rejection.counts.total(), Some(rejection));
     }
 
     /// Records that the destination has rejected a request with metadata.
-    pub(crate) fn refused_metadata(&self, error: &str) {
+    pub(crate) fn record_metadata_rejection(&self, error: &str) {
         self.state.lock().failing = None;
         warn!(remote_name = self.remote_name, url = self.url, error, "the destination refused metadata");
     }
@@ -179,9 +180,9 @@ impl FailureLog {
         });
         let worst = state.drops.iter().find(|(_, drops)| drops.last.elapsed() < DROP_SHOWN_FOR);
         let dropping = worst.filter(|(loss, _)| **loss != DeliveryLoss::Repeated).map(|(loss, drops)| {
-            let refusal = drops.refusal.as_ref();
-            let response = refusal.map_or(".".to_owned(), |one| format!(": {}", describe_response(&one.response)));
-            let advice = if refusal.is_some_and(|one| one.lacks_version_2) {
+            let rejection = drops.rejection.as_ref();
+            let response = rejection.map_or(".".to_owned(), |one| format!(": {}", describe_response(&one.response)));
+            let advice = if rejection.is_some_and(|one| one.lacks_version_2) {
                 "The destination does not support remote write 2.0, so one bad sample can cause others to be dropped. \
                  If it is a Prometheus, set out_of_order_time_window there, or upgrade it."
             } else {
@@ -199,12 +200,12 @@ impl FailureLog {
         failing.into_iter().chain(dropping).collect()
     }
 
-    fn record(&self, state: &mut State, loss: DeliveryLoss, count: u64, refusal: Option<DeliveryRejection>) {
+    fn record(&self, state: &mut State, loss: DeliveryLoss, count: u64, rejection: Option<DeliveryRejection>) {
         let now = Instant::now();
-        let drops = state.drops.entry(loss).or_insert(Drops { last: now, unlogged: 0, next_log: now, refusal: None });
+        let drops = state.drops.entry(loss).or_insert(Drops { last: now, unlogged: 0, next_log: now, rejection: None });
         drops.last = now;
         drops.unlogged += count;
-        drops.refusal = refusal;
+        drops.rejection = rejection;
         self.log_drops(state, now);
     }
 
@@ -214,7 +215,7 @@ impl FailureLog {
             let count = std::mem::take(&mut drops.unlogged);
             let reason = loss.reason();
             drops.next_log = Instant::now() + REPEAT_INTERVAL;
-            let error = drops.refusal.as_ref().map(|refusal| describe_response(&refusal.response));
+            let error = drops.rejection.as_ref().map(|rejection| describe_response(&rejection.response));
             if *loss == DeliveryLoss::Repeated {
                 info!(remote_name, url, count, reason, error, "samples of remote write are unconfirmed");
             } else {

@@ -38,7 +38,7 @@ const SETTLING_TIME: DurationMs = DurationMs::secs(10);
 /// Timeout of a status exchange. A peer that responds later still gets this member's status.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping member tries to send its final status to its peers.
-const FAREWELL_TIMEOUT: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// A sender of an earlier version is assumed to be at most this far behind.
 const ASSUMED_DELAY: Duration = Duration::from_secs(120);
 /// How long a member whose position is still in its copy leaves the backlog to absent members. By default, they are
@@ -47,7 +47,7 @@ const ABSENCE_MAX: Duration = Duration::from_secs(300);
 /// A destination has a backlog if a sample has waited this much longer than the largest `batch_send_deadline`.
 const BACKLOG_AFTER: Duration = Duration::from_secs(15);
 /// Maximum number of members whose status is kept. A group has far fewer.
-const HEARD_MAX: usize = 64;
+const PEER_STATUSES_MAX: usize = 64;
 
 /// The parts of an ingester group that remote write needs.
 pub trait SenderGroup: Send + Sync + 'static {
@@ -85,14 +85,14 @@ pub struct SenderMembership {
 #[derive(Default)]
 pub struct Statuses {
     own: Mutex<Option<SendingStatus>>,
-    heard: Mutex<BTreeMap<Replica, (Instant, SendingStatus)>>,
+    received: Mutex<BTreeMap<Replica, (Instant, SendingStatus)>>,
     destination_with_backlog: Mutex<Option<String>>,
 }
 
 impl Statuses {
     /// Handles the call of a peer. Returns this member's status, or `None` while it has none.
     pub fn exchange(&self, theirs: SendingStatus) -> Option<SendingStatus> {
-        self.hear(theirs);
+        self.record_status(theirs);
         self.own.lock().clone()
     }
 
@@ -108,17 +108,17 @@ impl Statuses {
         self.destination_with_backlog.lock().clone()
     }
 
-    fn hear(&self, status: SendingStatus) {
-        let mut heard = self.heard.lock();
-        if heard.len() < HEARD_MAX || heard.contains_key(&status.member) {
-            heard.insert(status.member.clone(), (Instant::now(), status));
+    fn record_status(&self, status: SendingStatus) {
+        let mut received = self.received.lock();
+        if received.len() < PEER_STATUSES_MAX || received.contains_key(&status.member) {
+            received.insert(status.member.clone(), (Instant::now(), status));
         }
     }
 
     fn recent(&self, peers: &[Replica]) -> Vec<SendingStatus> {
-        let mut heard = self.heard.lock();
-        heard.retain(|member, (at, _)| peers.contains(member) && at.elapsed() < SILENCE_MAX);
-        heard.values().map(|(_, status)| status.clone()).collect()
+        let mut received = self.received.lock();
+        received.retain(|member, (at, _)| peers.contains(member) && at.elapsed() < SILENCE_MAX);
+        received.values().map(|(_, status)| status.clone()).collect()
     }
 }
 
@@ -230,20 +230,20 @@ impl State {
         if was_paused {
             self.listens_until = now + SILENCE_MAX;
         }
-        let heard = self.member.statuses.recent(&membership.peers);
+        let received = self.member.statuses.recent(&membership.peers);
         self.earlier_versions
-            .retain(|peer| membership.peers.contains(peer) && heard.iter().all(|status| status.member != *peer));
-        let answering = heard.len() + self.earlier_versions.len();
-        if answering == membership.peers.len() {
+            .retain(|peer| membership.peers.contains(peer) && received.iter().all(|status| status.member != *peer));
+        let responding = received.len() + self.earlier_versions.len();
+        if responding == membership.peers.len() {
             self.listens_until = now;
         }
-        let is_complete = answering == membership.peers.len() && heard.iter().all(|peer| !peer.abstains);
+        let is_complete = responding == membership.peers.len() && received.iter().all(|peer| !peer.abstains);
         self.incomplete_since = (!is_complete).then(|| self.incomplete_since.unwrap_or(now));
         let is_copying = membership.is_filling && membership.pulled.is_none();
         if std::mem::replace(&mut self.was_copying, is_copying) || is_copying {
             self.copy_end = membership.pulled.as_ref().unwrap_or(&membership.coverage).end;
         }
-        if answering == 0 {
+        if responding == 0 {
             self.alone_at = now;
         }
         // Peers that return respond a moment before pulls work. If they took over, they would send all samples of their
@@ -251,13 +251,13 @@ impl State {
         membership.is_receiving &= !membership.pulls_fail || now - self.alone_at < SILENCE_MAX;
         if was_paused || membership.is_filling || !membership.is_receiving {
             self.steady_since = self.sender.now() + SETTLING_TIME;
-        } else if answering == 0 || membership.pulls_fail {
+        } else if responding == 0 || membership.pulls_fail {
             // The member may be cut off.
             self.steady_since = self.steady_since.max(self.sender.now());
         }
         let own = self.status(&membership, membership.is_filling || now < self.listens_until);
         self.record_backlog(membership.coverage.end);
-        self.decide(&own, &heard, &membership);
+        self.decide(&own, &received, &membership);
         if !own.entries.is_empty() {
             for peer in membership.peers {
                 if self.called.insert(peer.clone()) {
@@ -296,11 +296,11 @@ impl State {
         own
     }
 
-    fn decide(&mut self, own: &SendingStatus, heard: &[SendingStatus], membership: &SenderMembership) {
+    fn decide(&mut self, own: &SendingStatus, received: &[SendingStatus], membership: &SenderMembership) {
         let assumed = self.assumed_progress();
         let positions = self.sender.positions();
         let mut sending = BTreeSet::new();
-        for (id, mut turn) in turns(own, heard, &self.pulled) {
+        for (id, mut turn) in turns(own, received, &self.pulled) {
             turn.has_peers = !membership.peers.is_empty();
             turn.gained_at = membership.gained_at;
             turn.copy_end = self.copy_end;
@@ -355,9 +355,9 @@ impl State {
     }
 
     fn call(&self, peer: Replica, own: SendingStatus, limit: Duration) -> BoxFuture<'static, (Replica, Reply)> {
-        let answer = timeout(limit, self.member.group.exchange(&peer, own));
+        let response = timeout(limit, self.member.group.exchange(&peer, own));
         async move {
-            let reply = match answer.await {
+            let reply = match response.await {
                 Ok(Ok(Some(status))) if status.member == peer => Reply::Status(status),
                 Ok(Ok(None)) => Reply::EarlierVersion,
                 _ => Reply::Silence,
@@ -370,9 +370,9 @@ impl State {
     fn on_reply(&mut self, peer: Replica, reply: Reply) {
         self.called.remove(&peer);
         match reply {
-            Reply::Status(status) => self.member.statuses.hear(status),
+            Reply::Status(status) => self.member.statuses.record_status(status),
             Reply::EarlierVersion => {
-                self.member.statuses.heard.lock().remove(&peer);
+                self.member.statuses.received.lock().remove(&peer);
                 self.earlier_versions.insert(peer);
             }
             Reply::Silence => {}
@@ -389,7 +389,7 @@ impl State {
         let membership = self.member.group.membership();
         let own = self.status(&membership, true);
         if !own.entries.is_empty() {
-            let calls = membership.peers.into_iter().map(|peer| self.call(peer, own.clone(), FAREWELL_TIMEOUT));
+            let calls = membership.peers.into_iter().map(|peer| self.call(peer, own.clone(), SHUTDOWN_TIMEOUT));
             calls.collect::<FuturesUnordered<_>>().count().await;
         }
     }

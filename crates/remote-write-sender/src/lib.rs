@@ -12,7 +12,7 @@ mod metrics;
 mod positions;
 mod queue_task;
 mod reader;
-mod sample_log;
+mod sample_wal;
 mod sender;
 mod standby;
 mod transport;
@@ -20,7 +20,7 @@ mod turn;
 
 pub use group_sender::{GroupMember, SenderGroup, SenderMembership, Statuses, first_member_up, send_for_group};
 pub use metrics::SenderMetrics;
-pub use sample_log::{BatchName, PeerPosition, SampleWal, WalBatches};
+pub use sample_wal::{BatchName, PeerPosition, SampleWal, WalBatches};
 pub use sender::{Dependencies, EntryRejection, Options, RemoteWriteSender};
 pub use transport::{DestinationClient, DestinationTransport, HttpDestinationTransport, PostError};
 pub use turn::WalCoverage;

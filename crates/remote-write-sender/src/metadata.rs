@@ -25,7 +25,7 @@ pub(crate) async fn send_metadata(entry: &EntryContext) {
         sleep_until(next).await;
         // If a request took longer, the next interval starts late.
         next = Instant::now().max(next + interval);
-        let log = entry.log.clone();
+        let log = entry.wal.clone();
         let Ok(families) = tokio::task::spawn_blocking(move || log.metadata()).await else { continue };
         send_all(entry, config, &families).await;
     }
@@ -56,7 +56,7 @@ async fn send(entry: &EntryContext, families: u64, body: Bytes) {
                 entry.metrics.metadata_retried.inc_by(families);
             }
             ResponseOutcome::Rejected => {
-                entry.failures.refused_metadata(&describe(&posted));
+                entry.failures.record_metadata_rejection(&describe(&posted));
                 entry.metrics.metadata_failed.inc_by(families);
                 return;
             }

@@ -25,7 +25,7 @@ use crate::metadata::send_metadata;
 use crate::metrics::{EntryMetrics, SenderMetrics, UnsentReason};
 use crate::positions::{EntryId, Positions, SavedPosition};
 use crate::reader::{EntryRead, EntryReader, limit};
-use crate::sample_log::{PeerPosition, SampleWal};
+use crate::sample_wal::{PeerPosition, SampleWal};
 use crate::sender::Options;
 use crate::standby::{SkippedSamples, stand_by};
 use crate::transport::{DestinationClient, PostError, describe};
@@ -71,7 +71,7 @@ pub(crate) enum EntryCommand {
 /// The resources that all tasks share.
 #[derive(Clone)]
 pub(crate) struct SenderShared {
-    pub(crate) log: Arc<dyn SampleWal>,
+    pub(crate) wal: Arc<dyn SampleWal>,
     pub(crate) positions: Arc<Positions>,
     pub(crate) metrics: SenderMetrics,
     pub(crate) clock: Clock,
@@ -81,7 +81,7 @@ pub(crate) struct SenderShared {
 /// An entry while its settings stay the same.
 pub(crate) struct EntryContext {
     pub(crate) config: RemoteWriteConfig,
-    pub(crate) log: Arc<dyn SampleWal>,
+    pub(crate) wal: Arc<dyn SampleWal>,
     pub(crate) metrics: EntryMetrics,
     pub(crate) failures: Arc<FailureLog>,
     pub(crate) clock: Clock,
@@ -91,13 +91,13 @@ pub(crate) struct EntryContext {
 impl SenderShared {
     /// Records up to where an entry is done, and releases the WAL before that position.
     pub(crate) fn remember(&self, saved: &SavedPosition) {
-        self.log.hold(&holder(&saved.id), Some(saved.next));
+        self.wal.hold(&holder(&saved.id), Some(saved.next));
         self.positions.set(saved.clone());
     }
 
     pub(crate) fn forget(&self, id: &EntryId) {
         self.positions.remove(id);
-        self.log.hold(&holder(id), None);
+        self.wal.hold(&holder(id), None);
     }
 }
 
@@ -121,7 +121,7 @@ pub(crate) async fn run(
             EntryCommand::Send(settings) => settings,
             EntryCommand::Stop => return,
             EntryCommand::Remove => {
-                if turns.borrow().sends && remembered.next <= *shared.log.end().borrow() {
+                if turns.borrow().sends && remembered.next <= *shared.wal.end().borrow() {
                     warn!(
                         url = remembered.id.url,
                         "the entry of remote_write is gone: what it has not sent is dropped"
@@ -198,7 +198,7 @@ impl EntryContext {
         let message = request.message;
         // Under 2.0, Prometheus can turn metadata into labels, which the same series would lack under 1.0.
         let has_metadata = self.config.metadata.is_some() && message == self.config.message;
-        let log = has_metadata.then(|| self.log.clone());
+        let log = has_metadata.then(|| self.wal.clone());
         let encode = move || {
             compress(&match message {
                 RemoteWriteMessage::V1 => encode_v1(&items),
@@ -256,7 +256,7 @@ impl SendState {
         metrics.samples_per_send_max.set(number(config.queue.samples_per_send_max));
         let entry = EntryContext {
             config: config.clone(),
-            log: shared.log.clone(),
+            wal: shared.wal.clone(),
             metrics,
             failures: settings.failures.clone(),
             clock: shared.clock.clone(),
@@ -274,12 +274,12 @@ impl SendState {
                 "no running member knows which of the samples that this one has copied were sent: it sends them all"
             );
         }
-        let first_end = *shared.log.end().borrow();
+        let first_end = *shared.wal.end().borrow();
         let queue = Queue::new(config.queue.clone(), config.message, remembered.next, now);
         SendState {
             queue: queue.with_sorting_delay(delay).resuming(remembered.shards as usize, first_end),
             covers: VecDeque::new(),
-            reader: Some(EntryReader { log: shared.log.clone(), selector, sent: remembered.reported.clone() }),
+            reader: Some(EntryReader { wal: shared.wal.clone(), selector, sent: remembered.reported.clone() }),
             shared: shared.clone(),
             entry: Arc::new(entry),
             remembered,
@@ -317,7 +317,7 @@ impl SendState {
 
     async fn send_samples(&mut self, orders: &mut watch::Receiver<EntryCommand>, turns: watch::Receiver<SendingTurn>) {
         let mut requests = Requests::new();
-        let mut end = self.shared.log.end();
+        let mut end = self.shared.wal.end();
         let mut upkeep = tokio::time::interval(UPKEEP_INTERVAL);
         loop {
             let now = self.now();
@@ -342,7 +342,7 @@ impl SendState {
             let wake = wake.into_iter().chain(will_read.then_some(self.next_read)).chain(self.flush_until).min();
             tokio::select! {
                 // Cancel-safe because nothing is taken out of a future before it is ready.
-                Some((shard, posted)) = requests.next() => self.answered(shard, &posted),
+                Some((shard, posted)) = requests.next() => self.on_response(shard, &posted),
                 read = async { self.reading.as_mut().expect("there is a read").await }, if is_reading => {
                     self.reading = None;
                     match read {
@@ -379,7 +379,7 @@ impl SendState {
 
     /// How much longer than usual samples are held back, because a pull may still bring older ones.
     fn pulls_overdue(&self) -> Duration {
-        self.shared.log.pull_age().unwrap_or_default().min(SORTING_DELAY_MAX).saturating_sub(SORTING_DELAY)
+        self.shared.wal.pull_age().unwrap_or_default().min(SORTING_DELAY_MAX).saturating_sub(SORTING_DELAY)
     }
 
     /// Delays reading while the earlier owner of a partition still sends its last samples. A destination that needs
@@ -415,7 +415,7 @@ impl SendState {
         }
         self.reading = Some(tokio::task::spawn_blocking(move || {
             if checks_limit {
-                let (backlog, read) = limit(&*reader.log, first, backlog_bytes_max);
+                let (backlog, read) = limit(&*reader.wal, first, backlog_bytes_max);
                 return (reader, Some(backlog), read);
             }
             let read = reader.read(first);
@@ -470,21 +470,21 @@ impl SendState {
         }
     }
 
-    fn answered(&mut self, shard: usize, posted: &Result<DestinationResponse, PostError>) {
+    fn on_response(&mut self, shard: usize, posted: &Result<DestinationResponse, PostError>) {
         let now = self.now();
         let failures = &self.entry.failures;
         match self.queue.on_response(now, shard, posted.as_ref().ok()) {
             DeliveryVerdict::Delivered => failures.succeeded(),
             DeliveryVerdict::Retried => failures.retried(&describe(posted)),
             DeliveryVerdict::Pending => {}
-            DeliveryVerdict::Rejected(refusal) => failures.refused(refusal),
+            DeliveryVerdict::Rejected(rejection) => failures.record_rejection(rejection),
         }
         // Update the position at once, because another member would send everything after it again.
         self.remember();
     }
 
     fn upkeep(&mut self, last: Position) {
-        let newest = self.shared.log.newest();
+        let newest = self.shared.wal.newest();
         let metrics = &self.entry.metrics;
         let newest = newest.map_or(0.0, |newest| (newest.0 / 1000) as f64);
         self.shared.metrics.highest_timestamp_in.set(newest);

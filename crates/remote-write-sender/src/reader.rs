@@ -6,7 +6,7 @@ use std::sync::Arc;
 use cluster::Replica;
 use remote_write_queue::{ItemCounts, Position, SampleSelector, SelectedItems};
 
-use crate::sample_log::{BatchName, PeerPosition, SampleWal};
+use crate::sample_wal::{BatchName, PeerPosition, SampleWal};
 
 /// Maximum size of the batches that are read at once. A single batch is no longer than that.
 const READ_BYTES_MAX: usize = 1 << 20;
@@ -14,7 +14,7 @@ const READ_BYTES_MAX: usize = 1 << 20;
 const SKIP_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) struct EntryReader {
-    pub(crate) log: Arc<dyn SampleWal>,
+    pub(crate) wal: Arc<dyn SampleWal>,
     pub(crate) selector: SampleSelector,
     /// How far earlier senders have sent the WALs of other members. Batches that were pulled from there are skipped.
     pub(crate) sent: BTreeMap<Replica, Position>,
@@ -41,7 +41,7 @@ pub(crate) enum EntryRead {
 impl EntryReader {
     /// Reads the next samples.
     pub(crate) fn read(&mut self, first: Position) -> EntryRead {
-        let read = match self.log.read(first, READ_BYTES_MAX) {
+        let read = match self.wal.read(first, READ_BYTES_MAX) {
             Ok(read) => read,
             Err(error) => return EntryRead::Failed(error),
         };
@@ -49,8 +49,8 @@ impl EntryReader {
         for (position, batch) in read.batches {
             let name = BatchName::of(&batch);
             let is_sent = |from: PeerPosition| self.sent.get(&from.peer).is_some_and(|sent| *sent >= from.position);
-            if !self.log.pulled_from(name).is_some_and(is_sent) {
-                batches.push((position, self.selector.select(&batch, |ids| self.log.definitions(ids))));
+            if !self.wal.pulled_from(name).is_some_and(is_sent) {
+                batches.push((position, self.selector.select(&batch, |ids| self.wal.definitions(ids))));
             }
         }
         EntryRead::Samples { batches, covers: read.covers, next: read.next, lost_records: read.lost_records }

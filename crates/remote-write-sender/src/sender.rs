@@ -21,7 +21,7 @@ use crate::failure_log::{DeliveryLoss, FailureLog};
 use crate::metrics::SenderMetrics;
 use crate::positions::{EntryId, Positions, SavedPosition, continued};
 use crate::queue_task::{self, EntryCommand, EntrySettings, SenderShared, holder};
-use crate::sample_log::SampleWal;
+use crate::sample_wal::SampleWal;
 use crate::transport::DestinationTransport;
 use crate::turn::SendingTurn;
 
@@ -45,7 +45,7 @@ impl Default for Options {
 }
 
 pub struct Dependencies {
-    pub log: Arc<dyn SampleWal>,
+    pub wal: Arc<dyn SampleWal>,
     pub transport: Arc<dyn DestinationTransport>,
     pub clock: Clock,
     pub disk: Arc<dyn Disk>,
@@ -108,7 +108,7 @@ struct Task {
 impl RemoteWriteSender {
     /// Reads the saved positions, and holds the WAL from there on. [`Sender::apply`] starts sending. Blocks the thread.
     pub fn open(options: Options, parts: Dependencies) -> RemoteWriteSender {
-        let Dependencies { log, transport, clock, disk, folder, metrics } = parts;
+        let Dependencies { wal, transport, clock, disk, folder, metrics } = parts;
         let opened = Positions::open(disk.clone(), &folder);
         let has_lost_positions = opened.is_err();
         let positions = match opened {
@@ -120,10 +120,10 @@ impl RemoteWriteSender {
             }
         };
         for remembered in positions.all() {
-            log.hold(&holder(&remembered.id), Some(remembered.next));
+            wal.hold(&holder(&remembered.id), Some(remembered.next));
         }
-        let first_position = *log.end().borrow() + 1;
-        let shared = SenderShared { log, positions: Arc::new(positions), metrics, clock, options };
+        let first_position = *wal.end().borrow() + 1;
+        let shared = SenderShared { wal, positions: Arc::new(positions), metrics, clock, options };
         RemoteWriteSender { shared, transport, first_position, has_lost_positions, state: Mutex::default() }
     }
 
@@ -161,20 +161,20 @@ impl RemoteWriteSender {
 
     fn apply_with(&self, config: &Config, turn: &SendingTurn, origin: SampleOrigin) -> Vec<EntryRejection> {
         let mut wanted = Vec::<Arc<EntrySettings>>::new();
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for entry in &config.remote_write {
             match self.settings(entry, &config.global.external_labels, &wanted) {
                 Ok(settings) => wanted.push(Arc::new(settings)),
-                Err(e) => refused.push(e),
+                Err(e) => rejected.push(e),
             }
         }
         self.set_entries(wanted, turn, origin);
-        refused
+        rejected
     }
 
     fn set_entries(&self, wanted: Vec<Arc<EntrySettings>>, turn: &SendingTurn, origin: SampleOrigin) {
         let mut state = self.state.lock();
-        let mut next = *self.shared.log.end().borrow() + 1;
+        let mut next = *self.shared.wal.end().borrow() + 1;
         if state.saving.is_none() {
             next = self.first_position;
             let saving = save_positions(self.shared.positions.clone(), self.shared.options.save_interval);
@@ -227,7 +227,7 @@ impl RemoteWriteSender {
     /// Waits until every entry has sent the whole WAL, which must not grow any more. Fails with the URL of one that has
     /// not, if no entry advances for [`Options::flush_deadline`].
     pub async fn send_backlog(&self) -> Result<(), String> {
-        let end = *self.shared.log.end().borrow();
+        let end = *self.shared.wal.end().borrow();
         let mut before = Vec::new();
         let mut advanced = Instant::now();
         loop {
@@ -272,7 +272,7 @@ impl RemoteWriteSender {
 
     fn start(&self, settings: Arc<EntrySettings>, mut saved: SavedPosition, turn: &SendingTurn) -> Task {
         // After a power failure, the WAL may have lost its end.
-        saved.next = saved.next.min(*self.shared.log.end().borrow() + 1);
+        saved.next = saved.next.min(*self.shared.wal.end().borrow() + 1);
         self.shared.remember(&saved);
         let (orders, ordered) = watch::channel(EntryCommand::Send(settings.clone()));
         let (turns, turned) = watch::channel(turn.clone());

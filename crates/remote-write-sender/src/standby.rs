@@ -50,7 +50,7 @@ pub(crate) async fn stand_by(
             Ok(()) = turns.changed() => {}
             _ = orders.changed() => return false,
             _ = limit_checks.tick() => {
-                let log = shared.log.clone();
+                let log = shared.wal.clone();
                 let first = own.next;
                 let bytes_max = shared.options.backlog_bytes_max;
                 let limited = tokio::task::spawn_blocking(move || limit(&*log, first, bytes_max)).await;

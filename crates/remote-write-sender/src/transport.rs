@@ -77,9 +77,9 @@ impl DestinationTransport for HttpDestinationTransport {
     fn open(&self, config: &RemoteWriteConfig) -> Result<Arc<dyn DestinationClient>, UnsupportedOption> {
         let mut headers = HeaderMap::new();
         for (name, value) in &config.headers {
-            let refused = || UnsupportedOption::Header(name.clone());
-            let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| refused())?;
-            headers.insert(header, HeaderValue::from_str(value).map_err(|_| refused())?);
+            let rejected = || UnsupportedOption::Header(name.clone());
+            let header = HeaderName::from_bytes(name.as_bytes()).map_err(|_| rejected())?;
+            headers.insert(header, HeaderValue::from_str(value).map_err(|_| rejected())?);
         }
         let client = Client::new(&config.http_client, &self.environment, &self.user_agent)?;
         let login = config.login.as_ref().map(|login| Login::new(login, &self.logins)).transpose()?;

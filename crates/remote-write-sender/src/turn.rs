@@ -91,13 +91,13 @@ impl SendingTurn {
 /// The member that has the oldest obligation sends, and of those the one that is past its copy and has been steady for
 /// longest. So a member that comes back, with a gap in its WAL, does not take over. `pulled` are the marks of the time
 /// in which this member was a learner.
-pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks) -> Vec<(EntryId, SendingTurn)> {
+pub(crate) fn turns(own: &SendingStatus, received: &[SendingStatus], pulled: &Marks) -> Vec<(EntryId, SendingTurn)> {
     let rank = |status: &SendingStatus, entry: &SentProgress| {
         (status.steady_since.is_none(), entry.since, entry.is_in_copy, status.steady_since, status.member.clone())
     };
     let own_ids = ids(own);
     let mut turns = vec![SendingTurn { sends: !own.abstains, ..SendingTurn::default() }; own_ids.len()];
-    for peer in heard {
+    for peer in received {
         for (at, same) in continued(&ids(peer), &own_ids).into_iter().enumerate() {
             let Some(theirs) = same.map(|same| &peer.entries[same]) else { continue };
             turns[at].sends &= peer.abstains || rank(own, &own.entries[at]) < rank(peer, theirs);
@@ -120,12 +120,12 @@ pub(crate) fn turns(own: &SendingStatus, heard: &[SendingStatus], pulled: &Marks
 /// to, unless the replacement does not make them fewer.
 pub(crate) fn awaited_store(
     own: &SendingStatus,
-    heard: &[SendingStatus],
+    received: &[SendingStatus],
     leaving: &Replica,
     member_count: usize,
 ) -> Option<String> {
     let own_ids = ids(own);
-    let same: Vec<_> = heard.iter().map(|peer| (peer, continued(&ids(peer), &own_ids))).collect();
+    let same: Vec<_> = received.iter().map(|peer| (peer, continued(&ids(peer), &own_ids))).collect();
     let is_awaited = |(at, entry): &(usize, &SentProgress)| {
         let theirs = || same.iter().filter_map(|(peer, same)| Some((&peer.member, &peer.entries[same[*at]?])));
         let oldest = theirs().map(|(_, theirs)| theirs.since).fold(entry.since, TimestampMs::min);
@@ -133,7 +133,7 @@ pub(crate) fn awaited_store(
         let (left, staying): (Vec<_>, Vec<_>) =
             theirs().filter(|(_, theirs)| can_send(theirs)).partition(|(member, _)| *member == leaving);
         // A member that restarts comes back with its WAL.
-        let is_needed = !left.is_empty() || heard.iter().all(|peer| peer.member != *leaving);
+        let is_needed = !left.is_empty() || received.iter().all(|peer| peer.member != *leaving);
         is_needed && !can_send(entry) && staying.len() < member_count.div_ceil(2)
     };
     own.entries.iter().enumerate().find(is_awaited).map(|(_, entry)| entry.url.clone())
@@ -227,7 +227,7 @@ mod tests {
         let old = |name| status(name, 5, None);
         let new = |name| in_copy(status(name, 5, None));
         let without_entry = SendingStatus { entries: Vec::new(), ..old("a") };
-        for (own, heard, member_count, waits) in [
+        for (own, received, member_count, waits) in [
             (new("d"), vec![old("a"), old("b"), old("c")], 3, false),
             (new("d"), vec![old("a"), old("b"), new("c")], 3, true),
             (new("d"), vec![old("b"), new("c")], 3, true),
@@ -238,8 +238,8 @@ mod tests {
             (new("d"), vec![old("a"), old("b")], 2, false),
             (new("d"), vec![old("a")], 1, true),
         ] {
-            let awaited = awaited_store(&own, &heard, &replica("a"), member_count);
-            assert_eq!(awaited.is_some(), waits, "{own:?} {heard:?}");
+            let awaited = awaited_store(&own, &received, &replica("a"), member_count);
+            assert_eq!(awaited.is_some(), waits, "{own:?} {received:?}");
         }
     }
 
@@ -275,9 +275,9 @@ mod tests {
     #[test]
     fn a_member_takes_the_number_of_shards_from_the_sender() {
         for (shards, expected) in [(3, 3), (0, 7)] {
-            let mut heard = [status("b", 5, None), status("c", 5, None)];
-            heard[0].entries[0].shards = shards;
-            let (id, turn) = turns(&status("a", 5, None), &heard, &Marks::default()).remove(0);
+            let mut received = [status("b", 5, None), status("c", 5, None)];
+            received[0].entries[0].shards = shards;
+            let (id, turn) = turns(&status("a", 5, None), &received, &Marks::default()).remove(0);
             let mut own = SavedPosition { shards: 7, ..SavedPosition::new(id, 1, 5, false) };
             turn.follow(&mut own);
             assert_eq!(own.shards, expected);

@@ -29,7 +29,7 @@ pub async fn open_sender(
     let sender_metrics = SenderMetrics::default();
     process.metrics.register(|r| sender_metrics.register(r));
     let dependencies = Dependencies {
-        log: Arc::new(LocalWal(ingester.clone())),
+        wal: Arc::new(LocalWal(ingester.clone())),
         transport,
         clock: process.clock.clone(),
         disk: Arc::new(RealDisk),

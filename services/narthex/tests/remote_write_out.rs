@@ -175,7 +175,7 @@ async fn requests(case: &Value) -> Vec<Seen> {
     let sender = RemoteWriteSender::open(
         Options::default(),
         Dependencies {
-            log: Arc::new(LocalWal(ingester.clone())),
+            wal: Arc::new(LocalWal(ingester.clone())),
             transport: Arc::new(HttpDestinationTransport {
                 user_agent: "Narthex/1".to_owned(),
                 ..HttpDestinationTransport::default()

@@ -18,7 +18,7 @@ use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
 use crate::decode::Sample;
-use crate::fake_log::{FakeWal, Series};
+use crate::fake_wal::{FakeWal, Series};
 use crate::store::{FakeTransport, MockResponse, Seen, Store};
 
 const START: TimestampMs = TimestampMs(1_700_000_000_000);
@@ -129,13 +129,13 @@ fn http_date(text: &str, now: TimestampMs) -> String {
     format!("Tue, {day} Nov {year} {} GMT", time.trim_end_matches('Z'))
 }
 
-fn answer(answer: &Value) -> MockResponse {
+fn parse_response(reply: &Value) -> MockResponse {
     let header = |name: &str| {
-        let mut headers = answer["headers"].as_array().into_iter().flatten();
+        let mut headers = reply["headers"].as_array().into_iter().flatten();
         let found = headers.rfind(|header| header[0].as_str().unwrap().eq_ignore_ascii_case(name));
         found.map_or(String::new(), |header| http_date(header[1].as_str().unwrap(), START + DurationMs(600)))
     };
-    let response = answer["status"].as_u64().map(|status| DestinationResponse {
+    let response = reply["status"].as_u64().map(|status| DestinationResponse {
         status: u16::try_from(status).unwrap(),
         retry_after: header("Retry-After"),
         samples_written: header("X-Prometheus-Remote-Write-Samples-Written"),
@@ -143,7 +143,7 @@ fn answer(answer: &Value) -> MockResponse {
         exemplars_written: header("X-Prometheus-Remote-Write-Exemplars-Written"),
         ..DestinationResponse::default()
     });
-    MockResponse { response, delay: duration(&answer["delay_s"]), confirms: answer["no_written_headers"].is_null() }
+    MockResponse { response, delay: duration(&reply["delay_s"]), confirms: reply["no_written_headers"].is_null() }
 }
 
 /// A process with its disk and its WAL, which outlive a restart.
@@ -165,7 +165,7 @@ impl Process {
         self.metrics = SenderMetrics::default();
         let began = self.began;
         let parts = Dependencies {
-            log: self.log.clone(),
+            wal: self.log.clone(),
             transport: Arc::new(FakeTransport(self.store.clone())),
             clock: Arc::new(move || START + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap())),
             disk: Arc::new(self.disk.clone()),
@@ -245,12 +245,12 @@ async fn run(case: &Value) -> Result<(), String> {
     let flush_deadline = deadline.map_or(Duration::from_secs(60), |text| DurationMs::parse(text).unwrap().to_std());
     let disk = SimDisk::new();
     disk.create_dir_all(Path::new("/data")).unwrap();
-    let answers = case["answers"].as_array().into_iter().flatten().map(answer).collect();
+    let responses = case["answers"].as_array().into_iter().flatten().map(parse_response).collect();
     let mut process = Process {
         began: Instant::now(),
         disk,
         log: Arc::new(FakeWal::new()),
-        store: Arc::new(Store::new(answers)),
+        store: Arc::new(Store::new(responses)),
         options: Options { flush_deadline, ..Options::default() },
         metrics: SenderMetrics::default(),
     };

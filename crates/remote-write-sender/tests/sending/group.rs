@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::fake_log::{FakeWal, Series};
+use crate::fake_wal::{FakeWal, Series};
 use crate::store::{FakeTransport, Store};
 
 const START: i64 = 1_700_000_000_000;
@@ -36,7 +36,7 @@ struct Member {
     process: Option<Process>,
     is_live: bool,
     is_learner: bool,
-    has_room: bool,
+    has_capacity: bool,
     is_cut_off: bool,
     pulls_fail: bool,
     is_earlier_version: bool,
@@ -83,7 +83,7 @@ impl SenderGroup for View {
             peers: (0..members.len()).filter(|n| *n != self.1 && members[*n].is_live).map(replica).collect(),
             is_filling: own.is_learner,
             has_left: !own.is_live && !own.is_learner,
-            is_receiving: own.has_room,
+            is_receiving: own.has_capacity,
             pulls_fail: own.pulls_fail,
             gained_at: own.gained_at,
             pulled: own.is_learner.then(|| coverage.clone()),
@@ -172,7 +172,7 @@ impl Cluster {
             process: None,
             is_live: true,
             is_learner: false,
-            has_room: true,
+            has_capacity: true,
             is_cut_off: false,
             pulls_fail: false,
             is_earlier_version: false,
@@ -187,7 +187,7 @@ impl Cluster {
     fn start(&self, n: usize) {
         let began = self.began;
         let parts = self.with(n, |member| Dependencies {
-            log: member.log.clone(),
+            wal: member.log.clone(),
             transport: Arc::new(FakeTransport(self.store.clone())),
             clock: Arc::new(move || TimestampMs(START + i64::try_from(began.elapsed().as_millis()).unwrap())),
             disk: Arc::new(member.disk.clone()),
@@ -291,7 +291,7 @@ impl Cluster {
         let newest = self.written.batches().pop().unwrap();
         let has_peers = members.iter().filter(|member| member.is_reachable()).count() > 1;
         let is_working = |(n, member): &(usize, &Member)| {
-            member.is_reachable() && member.has_room && !(has_peers && (member.pulls_fail || Some(*n) == missing))
+            member.is_reachable() && member.has_capacity && !(has_peers && (member.pulls_fail || Some(*n) == missing))
         };
         let working: Vec<usize> = members.iter().enumerate().filter(is_working).map(|(n, _)| n).collect();
         let sources: Vec<usize> = working.iter().copied().filter(|n| !members[*n].is_learner).collect();
@@ -318,7 +318,8 @@ impl Cluster {
         let stored = self.store.in_order.as_ref().unwrap().lock().unwrap();
         assert_eq!(stored.len(), SERIES, "{case}");
         stored.values().for_each(|times| assert_eq!(*times, self.times, "{case}"));
-        for member in self.members.lock().unwrap().iter().filter(|member| member.is_reachable() && member.has_room) {
+        for member in self.members.lock().unwrap().iter().filter(|member| member.is_reachable() && member.has_capacity)
+        {
             assert_eq!(member.log.held_from(), Some(member.end() + 1), "{case}");
         }
         let seen = self.store.seen.lock().unwrap();
@@ -395,7 +396,7 @@ async fn no_fault_of_the_sender_loses_samples_or_its_backlog() {
                 "loss" | "kill" => cluster.kill(0).await,
                 "restart" => cluster.stop(0).await,
                 "cut" => cluster.with(0, |member| member.is_cut_off = true),
-                _ => cluster.with(0, |member| member.has_room = false),
+                _ => cluster.with(0, |member| member.has_capacity = false),
             }
             cluster.run(if fault == "kill" { 3 } else { 20 }).await;
             match fault {

@@ -4,7 +4,7 @@
 
 mod conformance;
 mod decode;
-mod fake_log;
+mod fake_wal;
 mod group;
 mod outage;
 mod store;

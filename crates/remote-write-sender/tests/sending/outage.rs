@@ -11,7 +11,7 @@ use remote_write_queue::DestinationResponse;
 use remote_write_sender::{Dependencies, Options, RemoteWriteSender, SenderMetrics};
 use tokio::time::{Instant, sleep};
 
-use crate::fake_log::FakeWal;
+use crate::fake_wal::FakeWal;
 use crate::store::{FakeTransport, MockResponse, Store};
 
 const START: i64 = 1_700_000_000_000;
@@ -40,7 +40,7 @@ impl Process {
         let began = self.began;
         let now = move || TimestampMs(START + i64::try_from(began.elapsed().as_millis()).unwrap());
         let parts = Dependencies {
-            log: self.log.clone(),
+            wal: self.log.clone(),
             transport: Arc::new(FakeTransport(self.store.clone())),
             clock: Arc::new(now),
             disk: Arc::new(self.disk.clone()),
@@ -107,7 +107,7 @@ async fn what_was_not_delivered_is_sent_after_a_restart() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn damaged_positions_are_a_problem() {
+async fn corrupt_positions_are_a_problem() {
     let process = Process::new(FakeWal::new());
     process.disk.replace(Path::new("/data/remote_write.json"), b"{").unwrap();
     let problems = process.start(ENTRY).problems();
@@ -213,13 +213,13 @@ async fn metadata_is_sent_at_intervals_until_it_arrives() {
 #[tokio::test(start_paused = true)]
 async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising() {
     for (message, quiet_minutes) in [("out of order sample", 5), ("out of bounds", 0)] {
-        let answer = |status| {
+        let reply = |status| {
             let response =
                 DestinationResponse { status, message: message.to_owned(), ..DestinationResponse::default() };
             MockResponse { response: Some(response), ..MockResponse::default() }
         };
         let mut process = Process::new(FakeWal::new());
-        process.store = Arc::new(Store::new([502, 400, 415].repeat(6).into_iter().map(answer).collect()));
+        process.store = Arc::new(Store::new([502, 400, 415].repeat(6).into_iter().map(reply).collect()));
         let sender = process.start("{url: 'http://store', metadata_config: {send: false}}");
         seconds(1).await;
         for minute in 0..=quiet_minutes {
@@ -238,12 +238,12 @@ async fn unconfirmed_samples_are_a_problem_if_they_are_too_old_or_keep_arising()
 #[tokio::test(start_paused = true)]
 async fn a_possible_repeat_is_a_problem_only_if_halving_gives_up_and_then_too_briefly_for_an_alert() {
     for (series, problems) in [(100, 0), (500, 1)] {
-        let answer = |status| MockResponse {
+        let reply = |status| MockResponse {
             response: Some(DestinationResponse { status, ..DestinationResponse::default() }),
             ..MockResponse::default()
         };
         let mut process = Process::new(FakeWal::new());
-        process.store = Arc::new(Store::new([502, 400, 415, 400].map(answer).into()));
+        process.store = Arc::new(Store::new([502, 400, 415, 400].map(reply).into()));
         let sender = process.start("{url: 'http://store', metadata_config: {send: false}}");
         seconds(1).await;
         let now = process.now();

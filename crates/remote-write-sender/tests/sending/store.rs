@@ -37,7 +37,7 @@ pub(crate) struct Seen {
 
 pub(crate) struct Store {
     /// The last response is repeated for all further requests.
-    answers: Vec<MockResponse>,
+    responses: Vec<MockResponse>,
     pub(crate) is_open: AtomicBool,
     /// How long it takes to respond, if there are no `answers`. It stores the samples first.
     pub(crate) delay: Duration,
@@ -55,8 +55,14 @@ impl DestinationTransport for FakeTransport {
 }
 
 impl Store {
-    pub(crate) fn new(answers: Vec<MockResponse>) -> Store {
-        Store { answers, is_open: AtomicBool::new(true), delay: Duration::ZERO, seen: Mutex::default(), in_order: None }
+    pub(crate) fn new(responses: Vec<MockResponse>) -> Store {
+        Store {
+            responses,
+            is_open: AtomicBool::new(true),
+            delay: Duration::ZERO,
+            seen: Mutex::default(),
+            in_order: None,
+        }
     }
 
     /// Returns the number of stored samples. Under 1.0, one that is out of order costs the whole request.
@@ -97,11 +103,11 @@ impl DestinationClient for Store {
             let is_second = headers["x-prometheus-remote-write-version"] == "2.0.0";
             let (samples, families) = decode(&body, is_second);
             let families = families.into_iter().map(|[name, ..]| name).collect();
-            let answer = {
+            let reply = {
                 let mut seen = self.seen.lock().unwrap();
-                let answer = self.answers.get(seen.len()).or(self.answers.last()).cloned();
+                let reply = self.responses.get(seen.len()).or(self.responses.last()).cloned();
                 seen.push(Seen { at: Instant::now(), headers, samples: samples.clone(), families });
-                answer
+                reply
             };
             let written = self.take(&samples, is_second);
             let accepted = DestinationResponse {
@@ -109,10 +115,10 @@ impl DestinationClient for Store {
                 samples_written: if is_second { written.to_string() } else { String::new() },
                 ..DestinationResponse::default()
             };
-            let answer = answer.unwrap_or(MockResponse { response: Some(accepted), confirms: true, delay: self.delay });
-            tokio::time::sleep(answer.delay).await;
-            let mut response = answer.response.ok_or_else(|| PostError("connection reset".to_owned()))?;
-            if is_second && answer.confirms && response.status < 300 {
+            let reply = reply.unwrap_or(MockResponse { response: Some(accepted), confirms: true, delay: self.delay });
+            tokio::time::sleep(reply.delay).await;
+            let mut response = reply.response.ok_or_else(|| PostError("connection reset".to_owned()))?;
+            if is_second && reply.confirms && response.status < 300 {
                 let histograms = samples.iter().filter(|sample| sample.value.contains("{{")).count();
                 response.samples_written = (samples.len() - histograms).to_string();
                 response.histograms_written = histograms.to_string();
