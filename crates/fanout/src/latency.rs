@@ -64,7 +64,7 @@ impl FanoutState {
 
 impl Drop for Measurement {
     fn drop(&mut self) {
-        let record = if self.has_response { PeerLatencies::record } else { PeerLatencies::record_unanswered };
+        let record = if self.has_response { PeerLatencies::record } else { PeerLatencies::record_no_response };
         record(&mut self.latencies.lock(), &self.node, self.began.into_std(), Instant::now().into_std());
     }
 }

@@ -70,7 +70,7 @@ pub struct QuorumRead {
     rules: ProtocolRules,
     replies: QuorumReplies,
     vouched: Vec<(ReplicaId, ReadReply)>,
-    to_ask: std::vec::IntoIter<ReplicaId>,
+    to_request: std::vec::IntoIter<ReplicaId>,
     /// The member that has more pages, and the end of its WAL at the first page. Later batches arrived after the
     /// reader's request.
     unfinished: Option<(ReplicaId, Position)>,
@@ -93,7 +93,7 @@ impl QuorumRead {
             rules,
             replies,
             vouched: Vec::new(),
-            to_ask: peers.into_iter(),
+            to_request: peers.into_iter(),
             unfinished: None,
             until: 0,
         }
@@ -102,7 +102,11 @@ impl QuorumRead {
     /// The next member to request a voucher from. `None` if the members that have vouched are a quorum, or no member is
     /// left.
     pub fn next_peer(&mut self) -> Option<ReplicaId> {
-        if has_quorum(&self.entry, QuorumPurpose::Read, &self.replies, self.rules) { None } else { self.to_ask.next() }
+        if has_quorum(&self.entry, QuorumPurpose::Read, &self.replies, self.rules) {
+            None
+        } else {
+            self.to_request.next()
+        }
     }
 
     /// The member whose voucher has another page to request. The caller may give up on this member and continue with

@@ -106,7 +106,7 @@ pub struct Closer {
     /// because `Creating` is repeated until it succeeds.
     uploaded: BTreeSet<BlockName>,
     /// Ranges with corrupt samples on this replica, and when the corruption was detected.
-    damaged: BTreeMap<TimestampMs, TimestampMs>,
+    corrupt_ranges: BTreeMap<TimestampMs, TimestampMs>,
     foreign: Option<ForeignManifest>,
 }
 
@@ -114,7 +114,7 @@ pub struct Closer {
 #[derive(Debug)]
 pub struct CloserStep<P> {
     /// Requests for the caller.
-    pub asks: Vec<CloserRequest>,
+    pub requests: Vec<CloserRequest>,
     /// The caller returns this number with the outcome of each request.
     pub attempt: u64,
     /// Changes of the replica.
@@ -125,8 +125,8 @@ impl Closer {
     pub fn new(identity: CloserIdentity, rules: ProtocolRules) -> Closer {
         let since = TimestampMs::MIN;
         let uploaded = BTreeSet::new();
-        let damaged = BTreeMap::new();
-        Closer { rules, identity, phase: Phase::Idle, attempt: 0, since, uploaded, damaged, foreign: None }
+        let corrupt_ranges = BTreeMap::new();
+        Closer { rules, identity, phase: Phase::Idle, attempt: 0, since, uploaded, corrupt_ranges, foreign: None }
     }
 
     /// Changes how far back writers accept samples.
@@ -171,14 +171,14 @@ impl Closer {
     /// Records that this replica cannot read some samples of a range that it had to cut. The other members have these
     /// samples too, and get time to close the range. If the closer requests another cut after that time, no member can
     /// read the whole range.
-    pub fn damaged(&mut self, start: TimestampMs, now: TimestampMs) {
-        self.damaged.entry(start).or_insert(now);
+    pub fn on_corruption(&mut self, start: TimestampMs, now: TimestampMs) {
+        self.corrupt_ranges.entry(start).or_insert(now);
         self.failed();
     }
 
     /// Whether this replica cannot read some samples of the range.
-    pub fn is_damaged(&self, start: TimestampMs) -> bool {
-        self.damaged.contains_key(&start)
+    pub fn is_corrupt(&self, start: TimestampMs) -> bool {
+        self.corrupt_ranges.contains_key(&start)
     }
 
     /// The manifest that has stopped the closer, if any.
@@ -203,13 +203,13 @@ impl Closer {
         match &self.phase {
             Phase::Idle => self.look(oldest, now),
             Phase::Sealing { start, entry, replies, .. } => {
-                let asks = seals_to_ask_for(replica, *start, entry, replies, self.rules);
-                self.step(asks)
+                let requests = seals_to_request(replica, *start, entry, replies, self.rules);
+                self.step(requests)
             }
             Phase::Pulling { .. } => self.pull_or_cut(replica, oldest, now),
             Phase::Creating { manifest } => {
-                let asks = vec![CloserRequest::Create(manifest.clone())];
-                self.step(asks)
+                let requests = vec![CloserRequest::Create(manifest.clone())];
+                self.step(requests)
             }
             Phase::Looking { .. } | Phase::Cutting { .. } | Phase::Checking { .. } => self.step(Vec::new()),
         }
@@ -250,7 +250,7 @@ impl Closer {
         // Twice the time in which all other members get their turn.
         let others = i64::try_from(live_members(&entry).len()).unwrap_or(i64::MAX).saturating_sub(1);
         let patience = DurationMs(RANK_DELAY.0.saturating_mul(2 * others));
-        let leaves_it = self.damaged.get(&start).is_some_and(|since| !are_apart(*since, now, patience));
+        let leaves_it = self.corrupt_ranges.get(&start).is_some_and(|since| !are_apart(*since, now, patience));
         if !turn || leaves_it || !state.filled {
             self.phase = Phase::Idle;
             return self.step(Vec::new());
@@ -259,9 +259,9 @@ impl Closer {
             self.enter(Phase::Cutting { start, entry, positions: Vec::new() }, now);
             return self.step(vec![CloserRequest::Cut { start }]);
         }
-        let asks = seals_to_ask_for(replica, start, &entry, &QuorumReplies::new(), self.rules);
+        let requests = seals_to_request(replica, start, &entry, &QuorumReplies::new(), self.rules);
         self.enter(Phase::Sealing { start, entry, replies: QuorumReplies::new(), positions: Vec::new() }, now);
-        self.step(asks)
+        self.step(requests)
     }
 
     /// Handles the reply to a seal request, from a peer or from this replica.
@@ -291,19 +291,19 @@ impl Closer {
                 }
                 let one = !rules.enforces(ProtocolRule::SealedByAQuorum);
                 if !one && !has_quorum(entry, QuorumPurpose::Seal, replies, rules) {
-                    let mut asks = seals_to_ask_for(replica, *start, entry, replies, rules);
+                    let mut requests = seals_to_request(replica, *start, entry, replies, rules);
                     // The other members have received their requests already.
-                    asks.retain(|ask| matches!(ask, CloserRequest::Seal { to, .. } if to == replica.id()));
-                    return self.step(asks);
+                    requests.retain(|request| matches!(request, CloserRequest::Seal { to, .. } if to == replica.id()));
+                    return self.step(requests);
                 }
                 let start = *start;
                 let entry = entry.clone();
                 let positions = std::mem::take(positions);
                 let behind = positions.iter().map(|(of, _)| of).filter(|of| *of != replica.id());
-                let asks = behind.map(|of| CloserRequest::Pull { from: of.clone() }).collect();
+                let requests = behind.map(|of| CloserRequest::Pull { from: of.clone() }).collect();
                 // Seals that arrive after this are ignored.
                 self.enter(Phase::Pulling { start, entry, positions }, now);
-                self.step(asks)
+                self.step(requests)
             }
         }
     }
@@ -318,9 +318,9 @@ impl Closer {
         let Phase::Pulling { start, entry, positions } = &self.phase else { return self.step(Vec::new()) };
         let covered = |of: &ReplicaId, position: Position| of == replica.id() || replica.cover_of(of) >= position;
         let behind = positions.iter().filter(|(of, position)| !covered(of, *position));
-        let asks: Vec<CloserRequest> = behind.map(|(of, _)| CloserRequest::Pull { from: of.clone() }).collect();
-        if !asks.is_empty() && self.rules.enforces(ProtocolRule::PulledBeforeCut) {
-            return self.step(asks);
+        let requests: Vec<CloserRequest> = behind.map(|(of, _)| CloserRequest::Pull { from: of.clone() }).collect();
+        if !requests.is_empty() && self.rules.enforces(ProtocolRule::PulledBeforeCut) {
+            return self.step(requests);
         }
         let start = *start;
         let entry = entry.clone();
@@ -399,12 +399,12 @@ impl Closer {
         }
         let unlisted: Vec<BlockName> =
             std::mem::take(&mut self.uploaded).into_iter().filter(|block| !manifest.blocks.contains(block)).collect();
-        let mut asks = vec![CloserRequest::FindMetas(manifest.blocks.clone())];
+        let mut requests = vec![CloserRequest::FindMetas(manifest.blocks.clone())];
         if !unlisted.is_empty() && !self.rules.enforces(ProtocolRule::LeftOversKept) {
-            asks.push(CloserRequest::Delete(unlisted));
+            requests.push(CloserRequest::Delete(unlisted));
         }
         self.enter(Phase::Checking { manifest }, now);
-        self.step(asks)
+        self.step(requests)
     }
 
     /// Finishes the range, and drops it if each `meta.json` exists (`all`).
@@ -423,7 +423,7 @@ impl Closer {
         self.phase = Phase::Idle;
         let mut step = self.step(Vec::new());
         if all {
-            self.damaged.remove(&start);
+            self.corrupt_ranges.remove(&start);
             step.effects = replica.drop_range(start, manifest_name(self.identity.cluster, replica, start), now);
         }
         step
@@ -469,14 +469,14 @@ impl Closer {
         self.phase = phase;
     }
 
-    fn step<P>(&self, asks: Vec<CloserRequest>) -> CloserStep<P> {
-        CloserStep { asks, attempt: self.attempt, effects: ReplicaEffects::default() }
+    fn step<P>(&self, requests: Vec<CloserRequest>) -> CloserStep<P> {
+        CloserStep { requests, attempt: self.attempt, effects: ReplicaEffects::default() }
     }
 }
 
 /// Requests for the missing seals: those of the other members, and this member's own only if it completes a quorum. A
 /// seal is irreversible, and this member's clock may be the only one that is ahead.
-fn seals_to_ask_for<P: Payload>(
+fn seals_to_request<P: Payload>(
     replica: &Replica<P>,
     start: TimestampMs,
     entry: &GroupEntry,
@@ -488,8 +488,8 @@ fn seals_to_ask_for<P: Payload>(
     with_own.entry(replica.id().clone()).or_insert(own);
     let completes = has_quorum(entry, QuorumPurpose::Seal, &with_own, rules);
     let missing = live_members(entry).into_iter().filter(|to| !replies.contains_key(to));
-    let asked = missing.filter(|to| completes || to != replica.id());
-    asked.map(|to| CloserRequest::Seal { to, entry: entry.clone(), start }).collect()
+    let requested = missing.filter(|to| completes || to != replica.id());
+    requested.map(|to| CloserRequest::Seal { to, entry: entry.clone(), start }).collect()
 }
 
 /// Whether `noted` and `now` are at least `d` apart, in either direction. A clock that was ahead for a while has noted

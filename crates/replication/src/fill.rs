@@ -55,7 +55,7 @@ impl Filler {
 
     /// The members to request a snapshot from: those that have not sent one at this generation. The leaving member
     /// comes last.
-    pub fn peers_to_ask<P: Payload>(&mut self, replica: &Replica<P>) -> Vec<ReplicaId> {
+    pub fn snapshot_sources<P: Payload>(&mut self, replica: &Replica<P>) -> Vec<ReplicaId> {
         if let Some(learner) = replica.durable().entry.learner().filter(|_| Filler::is_empty_learner(replica)) {
             let mut peers = Puller::peers(replica);
             peers.sort_by_key(|peer| *peer == learner.leaving);

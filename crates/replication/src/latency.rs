@@ -49,7 +49,7 @@ impl PeerLatencies {
 
     /// Records a call that failed or was abandoned. Its duration is a lower bound of the latency, so it counts only if
     /// it exceeds the estimate.
-    pub fn record_unanswered(&mut self, node: &NodeId, began: Instant, now: Instant) {
+    pub fn record_no_response(&mut self, node: &NodeId, began: Instant, now: Instant) {
         if Some(now - began) > self.estimate(node) {
             self.record(node, began, now);
         }

@@ -133,7 +133,7 @@ impl Puller {
             return PullStep::nothing();
         };
         let (to, items) = match reply {
-            ListReply::Truncated => return pull.ask_for_snapshot(next),
+            ListReply::Truncated => return pull.request_snapshot(next),
             ListReply::Listed { to, items } => (to, items),
         };
         pull.listed_to = pull.listed_to.max(to);
@@ -146,7 +146,7 @@ impl Puller {
                 PositionContent::Merged { of, position: merged } if !replica.has_merged(&of, merged) => {
                     let alive = live_members(&replica.durable().entry).contains(&of);
                     if !alive || pull.deferred >= DEFERRALS_MAX {
-                        return pull.ask_for_snapshot(next);
+                        return pull.request_snapshot(next);
                     }
                     pull.deferred += 1;
                     whole_to = position - 1;
@@ -217,8 +217,8 @@ impl Puller {
         head: SnapshotHead,
         at: TimestampMs,
     ) -> PullStep<P> {
-        let asked = self.pulls.get_mut(peer).filter(|p| p.id == id && p.phase == Phase::Snapshotting);
-        let Some(pull) = asked else { return PullStep::nothing() };
+        let requested = self.pulls.get_mut(peer).filter(|p| p.id == id && p.phase == Phase::Snapshotting);
+        let Some(pull) = requested else { return PullStep::nothing() };
         pull.phase = Phase::Idle;
         pull.deferred = 0;
         if replica.has_merged(peer, head.position) {
@@ -242,7 +242,7 @@ impl Puller {
 }
 
 impl Pull {
-    fn ask_for_snapshot<P>(&mut self, id: u64) -> PullStep<P> {
+    fn request_snapshot<P>(&mut self, id: u64) -> PullStep<P> {
         self.id = id;
         self.phase = Phase::Snapshotting;
         PullStep { request: Some((id, PullRequest::Snapshot)), ..PullStep::nothing() }

@@ -92,7 +92,7 @@ pub struct GroupReader {
     range: TimeRange,
     /// Start of the query. A complete result contains everything that was acknowledged before.
     began: TimestampMs,
-    asked: BTreeSet<ReplicaId>,
+    queried: BTreeSet<ReplicaId>,
     hedged: bool,
     /// Whether the query began with one replica that responds on behalf of a quorum.
     alone: bool,
@@ -122,7 +122,7 @@ impl GroupReader {
             entry,
             range,
             began: now,
-            asked: BTreeSet::new(),
+            queried: BTreeSet::new(),
             hedged: false,
             alone: false,
             replies: QuorumReplies::new(),
@@ -147,7 +147,7 @@ impl GroupReader {
         let mut order = live_members(&self.entry);
         order.sort_by_key(|id| preferred.iter().position(|p| p == id).unwrap_or(preferred.len()));
         let mut expected = QuorumReplies::new();
-        let mut asks = Vec::new();
+        let mut requests = Vec::new();
         for to in order {
             if self.expects_quorum(&expected) {
                 break;
@@ -157,9 +157,9 @@ impl GroupReader {
                 to.clone(),
                 crate::quorum::ReplicaFlags { generation, filled: filled_by_map(&self.entry, &to) },
             );
-            asks.push(self.ask(to, false));
+            requests.push(self.request(to, false));
         }
-        asks
+        requests
     }
 
     /// Returns the first request if one replica should respond on behalf of a quorum. It goes to the first live member
@@ -168,18 +168,18 @@ impl GroupReader {
         self.alone = true;
         let live = live_members(&self.entry);
         let first = preferred.iter().find(|id| live.contains(id)).or(live.first()).cloned();
-        first.into_iter().map(|to| self.ask(to, true)).collect()
+        first.into_iter().map(|to| self.request(to, true)).collect()
     }
 
     /// Returns requests to all replicas that were not queried yet.
     pub fn hedge(&mut self) -> Vec<ReaderRequest> {
         self.hedged = true;
-        let others = live_members(&self.entry).into_iter().filter(|to| !self.asked.contains(to));
-        others.collect::<Vec<_>>().into_iter().map(|to| self.ask(to, false)).collect()
+        let others = live_members(&self.entry).into_iter().filter(|to| !self.queried.contains(to));
+        others.collect::<Vec<_>>().into_iter().map(|to| self.request(to, false)).collect()
     }
 
-    fn ask(&mut self, to: ReplicaId, alone: bool) -> ReaderRequest {
-        self.asked.insert(to.clone());
+    fn request(&mut self, to: ReplicaId, alone: bool) -> ReaderRequest {
+        self.queried.insert(to.clone());
         ReaderRequest::Replica { to, entry: self.entry.clone(), alone }
     }
 
@@ -200,7 +200,7 @@ impl GroupReader {
             self.check_replicas();
             return None;
         }
-        self.asked.clear();
+        self.queried.clear();
         self.replies.clear();
         self.named.clear();
         self.watermark = TimestampMs::MIN;
@@ -214,7 +214,7 @@ impl GroupReader {
     /// Handles the reply of a replica, and the vouched replies that it forwards. Returns whether the replica's samples
     /// belong to the result.
     pub fn on_reply(&mut self, from: &ReplicaId, reply: &ReadReply, vouched: &[(ReplicaId, ReadReply)]) -> bool {
-        if self.replicas_done || !self.asked.contains(from) || !self.count(from, reply) {
+        if self.replicas_done || !self.queried.contains(from) || !self.count(from, reply) {
             return false;
         }
         for (member, reply) in vouched {
@@ -259,15 +259,15 @@ impl GroupReader {
     /// request until it has a response.
     pub fn blocks_wanted(&self) -> Vec<ReaderRequest> {
         let manifests = self.named.iter().filter(|(start, _)| self.manifests.get(*start).is_none_or(Option::is_none));
-        let mut asks: Vec<ReaderRequest> =
+        let mut requests: Vec<ReaderRequest> =
             manifests.map(|(start, name)| ReaderRequest::Manifest { start: *start, name: name.clone() }).collect();
-        asks.extend(
-            self.blocks.iter().filter(|(_, (_, answered))| !answered).map(|(block, _)| ReaderRequest::Block(*block)),
+        requests.extend(
+            self.blocks.iter().filter(|(_, (_, responded))| !responded).map(|(block, _)| ReaderRequest::Block(*block)),
         );
         if self.lacks_index() {
-            asks.push(ReaderRequest::Index);
+            requests.push(ReaderRequest::Index);
         }
-        asks
+        requests
     }
 
     fn lacks_index(&self) -> bool {
@@ -301,8 +301,8 @@ impl GroupReader {
 
     /// Records that a store served this block, or a block that lists it in `sources`.
     pub fn block_read(&mut self, block: BlockName) {
-        if let Some((_, answered)) = self.blocks.get_mut(&block) {
-            *answered = true;
+        if let Some((_, responded)) = self.blocks.get_mut(&block) {
+            *responded = true;
         }
     }
 
@@ -343,8 +343,8 @@ impl GroupReader {
                 missing.push(part(span_of(*start), MissingCause::Manifest));
             }
         }
-        for (block, (start, answered)) in &self.blocks {
-            if !answered {
+        for (block, (start, responded)) in &self.blocks {
+            if !responded {
                 missing.push(part(span_of(*start), MissingCause::Block(*block)));
             }
         }

@@ -86,7 +86,7 @@ struct PendingReply {
 #[derive(Debug)]
 enum Request {
     Push { generation: GenerationNumber },
-    RefusedPush(PushReply),
+    RejectedPush(PushReply),
     Seal { start: TimestampMs, generation: GenerationNumber, early: bool },
     Read { generation: GenerationNumber, mint: TimestampMs, maxt: TimestampMs },
     Vouch { generation: GenerationNumber, mint: TimestampMs, maxt: TimestampMs, after: Position },
@@ -217,13 +217,13 @@ impl<P: Payload> Replica<P> {
     ) -> ReplicaEffects<P> {
         let Some(mut effects) = self.begin_request(entry) else {
             let mut effects = ReplicaEffects::default();
-            let refusal = PushReply::NotNow(NotNow::NoMember);
-            self.reply_when_durable(token, Request::RefusedPush(refusal), &mut effects);
+            let rejection = PushReply::NotNow(NotNow::NoMember);
+            self.reply_when_durable(token, Request::RejectedPush(rejection), &mut effects);
             return effects;
         };
         let generation = entry.newest().number;
-        if let Some(refusal) = self.refusal(generation, &batch, unknown) {
-            self.reply_when_durable(token, Request::RefusedPush(refusal), &mut effects);
+        if let Some(rejection) = self.rejection(generation, &batch, unknown) {
+            self.reply_when_durable(token, Request::RejectedPush(rejection), &mut effects);
             return effects;
         }
         let position = match self.recent.get(&batch.key()) {
@@ -238,7 +238,7 @@ impl<P: Payload> Replica<P> {
     }
 
     /// Why a batch that was sent at `generation` is not accepted. The order of the checks is that of *Write*, step 2.
-    fn refusal(&self, generation: GenerationNumber, batch: &P, unknown: Vec<SeriesId>) -> Option<PushReply> {
+    fn rejection(&self, generation: GenerationNumber, batch: &P, unknown: Vec<SeriesId>) -> Option<PushReply> {
         if !self.serves(generation) {
             return Some(PushReply::Stale(self.state.entry.clone()));
         }

@@ -119,7 +119,7 @@ impl<P: Payload> Writer<P> {
 
     /// Reserves bytes for a batch that is submitted later. They count towards the limit on bytes in flight.
     pub fn reserve(&mut self, bytes: usize) -> Result<Vec<Effect<P>>, SubmitError> {
-        let effects = self.make_room(bytes)?;
+        let effects = self.free_capacity(bytes)?;
         self.reserved += bytes;
         Ok(effects)
     }
@@ -176,7 +176,7 @@ impl<P: Payload> Writer<P> {
             return Err(SubmitError::UnknownGroup(*group));
         }
         let bytes: usize = parts.iter().map(|(_, batch)| batch.bytes()).sum();
-        let mut effects = self.make_room(bytes)?;
+        let mut effects = self.free_capacity(bytes)?;
         let deadline = now + self.limits.deadline;
         self.requests
             .insert(request, Request { open_parts: parts.len(), sealed_before: None, failure: None, deadline });
@@ -190,7 +190,7 @@ impl<P: Payload> Writer<P> {
     }
 
     /// Drops background flights, oldest first, until `bytes` fit. Drops none if that cannot be enough.
-    fn make_room(&mut self, bytes: usize) -> Result<Vec<Effect<P>>, SubmitError> {
+    fn free_capacity(&mut self, bytes: usize) -> Result<Vec<Effect<P>>, SubmitError> {
         let mut effects = Vec::new();
         let max = self.limits.in_flight_bytes_max;
         if self.in_flight_bytes() + bytes <= max {
@@ -273,7 +273,7 @@ impl<P: Payload> Writer<P> {
             PushReply::Need(ids) => match flight.request {
                 // The request has ended, and with it the labels are gone. The replica gets the definitions when it
                 // pulls the batch.
-                None => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Unavailable)),
+                None => flight.set_response(from, ReplicaResponse::Failed(FailureReason::Unavailable)),
                 Some(request) => {
                     if flight.on_need(from) {
                         let to = from.clone();
@@ -292,12 +292,14 @@ impl<P: Payload> Writer<P> {
                     effects.push(Effect::Split { request, group, batch, sealed_before: before });
                     return effects;
                 }
-                flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Unavailable));
+                flight.set_response(from, ReplicaResponse::Failed(FailureReason::Unavailable));
             }
-            PushReply::Full { .. } => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Overload)),
-            PushReply::NotNow(NotNow::Moved) => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Moved)),
-            PushReply::NotNow(_) => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Unavailable)),
-            PushReply::Refused(_) => flight.set_answer(from, ReplicaResponse::Failed(FailureReason::Refused)),
+            PushReply::Full { .. } => flight.set_response(from, ReplicaResponse::Failed(FailureReason::Overload)),
+            PushReply::NotNow(NotNow::Moved) => {
+                flight.set_response(from, ReplicaResponse::Failed(FailureReason::Moved))
+            }
+            PushReply::NotNow(_) => flight.set_response(from, ReplicaResponse::Failed(FailureReason::Unavailable)),
+            PushReply::Rejected(_) => flight.set_response(from, ReplicaResponse::Failed(FailureReason::Rejected)),
             PushReply::Stale(_) => {}
         }
         if was_outstanding && !flight.is_outstanding(from) {
@@ -437,7 +439,7 @@ impl<P: Payload> Writer<P> {
         let Some(open) = self.requests.get_mut(&request) else { return };
         open.open_parts -= 1;
         // Report retryable failures before permanent ones.
-        let retryable = open.failure.filter(|reason| *reason != FailureReason::Refused);
+        let retryable = open.failure.filter(|reason| *reason != FailureReason::Rejected);
         open.failure = retryable.or(failure).or(open.failure);
         self.end_if_done(request, effects);
     }
@@ -446,9 +448,9 @@ impl<P: Payload> Writer<P> {
     fn end_if_done(&mut self, request: WriteRequestId, effects: &mut Vec<Effect<P>>) {
         let Some(open) = self.requests.get(&request).filter(|open| open.open_parts == 0) else { return };
         let outcome = match (open.failure, open.sealed_before) {
-            (Some(FailureReason::Refused), _) => QuorumWriteOutcome::Invalid,
+            (Some(FailureReason::Rejected), _) => QuorumWriteOutcome::Invalid,
             (Some(reason), _) => QuorumWriteOutcome::Retry(reason),
-            (None, Some(sealed_before)) => QuorumWriteOutcome::Refused { sealed_before },
+            (None, Some(sealed_before)) => QuorumWriteOutcome::Rejected { sealed_before },
             (None, None) => QuorumWriteOutcome::Acked,
         };
         self.requests.remove(&request);

@@ -258,7 +258,7 @@ impl<'a> WriteDelivery<'a> {
     fn on_part_ended(&mut self, outcome: QuorumWriteOutcome) {
         self.open_parts -= 1;
         match outcome {
-            QuorumWriteOutcome::Acked | QuorumWriteOutcome::Refused { .. } => {}
+            QuorumWriteOutcome::Acked | QuorumWriteOutcome::Rejected { .. } => {}
             QuorumWriteOutcome::Retry(why) => self.retry = self.retry.or(Some(why)),
             QuorumWriteOutcome::Invalid => self.is_invalid = true,
         }
@@ -305,7 +305,7 @@ impl<'a> WriteDelivery<'a> {
                 let deadline = limits.in_flight.deadline;
                 AppendError::Unavailable(format!("not enough replicas have answered within {deadline}{why}"))
             }
-            Some(FailureReason::Unavailable | FailureReason::Refused) => AppendError::Unavailable(
+            Some(FailureReason::Unavailable | FailureReason::Rejected) => AppendError::Unavailable(
                 replies.unavailable.unwrap_or_else(|| "not enough replicas accept samples".to_owned()),
             ),
         };

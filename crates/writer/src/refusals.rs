@@ -81,7 +81,7 @@ impl PushRejection {
             Ok(PushReply::Sealed(_)) => Some(PushRejection::Sealed),
             Ok(PushReply::Need(_)) => Some(PushRejection::Need),
             Ok(PushReply::Full { .. }) => Some(PushRejection::Full),
-            Ok(PushReply::Refused(_)) => Some(PushRejection::Refused),
+            Ok(PushReply::Rejected(_)) => Some(PushRejection::Refused),
             Ok(PushReply::Limited { .. }) => Some(PushRejection::Limited),
         }
     }

@@ -317,7 +317,7 @@ async fn temporary_rejections_are_returned_to_the_caller() {
     reply_with(PushReply::NotNow(NotNow::Unavailable));
     let refused = write(&writer, one()).await.unwrap_err().to_string();
     assert!(refused.ends_with("accepts no samples now: unavailable"), "{refused}");
-    reply_with(PushReply::Refused("series m{} is held with other labels".to_owned()));
+    reply_with(PushReply::Rejected("series m{} is held with other labels".to_owned()));
     let AppendError::Malformed(refused) = write(&writer, one()).await.unwrap_err() else {
         panic!("the error must be permanent")
     };

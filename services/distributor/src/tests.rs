@@ -162,7 +162,7 @@ async fn the_status_says_whether_to_retry() {
         ),
         // The sender must not retry these.
         (
-            PushReply::Refused("m{} is held with other labels".to_owned()),
+            PushReply::Rejected("m{} is held with other labels".to_owned()),
             400,
             None,
             "n0/0000000000000001: m{} is held with other labels\n",

@@ -380,13 +380,13 @@ impl RangeCloser {
         self.ingester.change(|_| ReplicaEffects::default()).await?;
         // If no other member could cut the range either, corrupt chunks are skipped, unless a restart can restore them
         // from the WAL.
-        let skip_damaged = closing.core.is_damaged(start);
+        let skip_damaged = closing.core.is_corrupt(start);
         if skip_damaged && self.ingester.head().needs_wal() {
             return Err(CloseError::NeedsRestart { start });
         }
         let cut = self.cut_all(TimeRange::new(start, end_of(start)), skip_damaged, purpose).await;
         if matches!(&cut, Err(CloseError::Cut { source, .. }) if source.is_damage()) {
-            closing.core.damaged(start, self.now());
+            closing.core.on_corruption(start, self.now());
         }
         cut
     }
@@ -400,7 +400,7 @@ impl RangeCloser {
             let step = step(&mut group.core);
             let is_logged = !step.effects.append.is_empty();
             group.log(step.effects);
-            (step.asks, step.attempt, is_logged.then(|| group.settled()))
+            (step.requests, step.attempt, is_logged.then(|| group.settled()))
         };
         if let Some(settled) = settled {
             shared.wake.notify_one();

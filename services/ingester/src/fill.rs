@@ -84,7 +84,7 @@ impl Ingester {
     fn peers_to_copy(&self) -> Vec<ReplicaId> {
         let mut group = self.shared.lock();
         let group = &mut *group;
-        group.filler.peers_to_ask(&group.core)
+        group.filler.snapshot_sources(&group.core)
     }
 
     async fn fill_from(&self, members: &dyn Members, peer: &ReplicaId) -> Result<(), PullError> {

@@ -618,7 +618,7 @@ impl Ingester {
     /// Like [`Ingester::submit_batch`], but the caller wakes the WAL thread.
     pub(crate) fn queue_batch(&self, entry: &GroupEntry, batch: Batch) -> PushResponse {
         if batch.time_bounds().is_some_and(|(mint, maxt)| mint < -TIME_MAX || maxt > TIME_MAX) {
-            return PushResponse::Ready(PushReply::Refused("a timestamp is beyond the year 4000".to_owned()));
+            return PushResponse::Ready(PushReply::Rejected("a timestamp is beyond the year 4000".to_owned()));
         }
         let bytes = batch.bytes().len();
         if self.shared.refuses.load(Ordering::Acquire) {
@@ -648,7 +648,7 @@ impl Ingester {
         };
         if let Some(id) = self.shared.head.conflicting_definition(&batch) {
             self.conflicts.fetch_add(1, Ordering::Relaxed);
-            return PushResponse::Ready(PushReply::Refused(format!("{id:?} is held with other labels")));
+            return PushResponse::Ready(PushReply::Rejected(format!("{id:?} is held with other labels")));
         }
         if unknown.is_empty() {
             match self.admit(&batch, owners.as_ref()) {

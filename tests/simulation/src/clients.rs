@@ -191,7 +191,7 @@ impl Simulation {
         let writing = &mut self.writers[w];
         let Some(samples) = writing.requests.remove(&request) else { return Ok(()) };
         match outcome {
-            QuorumWriteOutcome::Acked | QuorumWriteOutcome::Refused { .. } => {
+            QuorumWriteOutcome::Acked | QuorumWriteOutcome::Rejected { .. } => {
                 for (group, sample) in samples {
                     let writing = &mut self.writers[w];
                     writing.known |= 1 << sample.key.0;

@@ -299,7 +299,7 @@ impl Simulation {
     pub(crate) fn continue_fill(&mut self, index: usize) -> Checked {
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
         let effects = process.filler.finish(&mut process.replica);
-        let ask = process.filler.peers_to_ask(&process.replica);
+        let ask = process.filler.snapshot_sources(&process.replica);
         let entry = process.replica.durable().entry.clone();
         let here = Endpoint::Process(index, self.nodes[index].epoch);
         for to in ask {
@@ -317,9 +317,9 @@ impl Simulation {
     }
 
     fn carry_out_close(&mut self, index: usize, step: closer::CloserStep<SimBatch>) -> Checked {
-        let closer::CloserStep { asks, attempt, effects } = step;
+        let closer::CloserStep { requests, attempt, effects } = step;
         self.carry_out(index, effects, None)?;
-        for ask in asks {
+        for ask in requests {
             let here = Endpoint::Process(index, self.nodes[index].epoch);
             let Some(process) = &self.nodes[index].process else { return Ok(()) };
             let group = process.replica.durable().entry.id();

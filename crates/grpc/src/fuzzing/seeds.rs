@@ -172,7 +172,7 @@ pub fn responses() -> Vec<Seed> {
         ("push_sealed", push(PushReply::Sealed(TimestampMs(-1)))),
         ("push_need", push(PushReply::Need(vec![SeriesId(1), SeriesId(u128::MAX)]))),
         ("push_full", push(PushReply::Full { limit_bytes: 64 << 20 })),
-        ("push_refused", push(PushReply::Refused("why".into()))),
+        ("push_refused", push(PushReply::Rejected("why".into()))),
         (
             "voucher",
             encode(&Voucher { reply: ReadReply::Stale(entry()), holds: Some(vec![items[0].1.clone()]), page: None }),

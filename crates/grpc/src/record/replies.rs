@@ -66,7 +66,7 @@ variants!(PushReply, "a reply to a push", {
     3 => PushReply::Sealed(before),
     4 => PushReply::Need(ids),
     5 => PushReply::Full { limit_bytes },
-    6 => PushReply::Refused(why),
+    6 => PushReply::Rejected(why),
     // Only if the feature `series-limits` is enabled.
     7 => PushReply::Limited { ids, why },
 });

@@ -22,8 +22,8 @@ fn plain(generation: u64) -> ReadReply {
     held(generation, true, &[], TimestampMs::MIN)
 }
 
-fn asked(asks: &[ReaderRequest]) -> Vec<String> {
-    let text = |ask: &ReaderRequest| match ask {
+fn requested(requests: &[ReaderRequest]) -> Vec<String> {
+    let text = |request: &ReaderRequest| match request {
         ReaderRequest::Replica { to, entry, alone } => {
             format!("{} at {}{}", to.node, entry.newest().number, if *alone { ", alone" } else { "" })
         }
@@ -31,16 +31,16 @@ fn asked(asks: &[ReaderRequest]) -> Vec<String> {
         ReaderRequest::Block(block) => format!("block {block}"),
         ReaderRequest::Index => "index".to_owned(),
     };
-    asks.iter().map(text).collect()
+    requests.iter().map(text).collect()
 }
 
 #[test]
 fn a_majority_is_asked_and_the_rest_when_it_is_slow() {
     let mut reader = reader(0);
-    assert_eq!(asked(&reader.begin(&[id(3)])), ["n3 at 1", "n1 at 1"]);
+    assert_eq!(requested(&reader.begin(&[id(3)])), ["n3 at 1", "n1 at 1"]);
     assert_eq!(reader.tick(at(0)), (vec![], false));
-    let (asks, give_up) = reader.tick(at(0) + DurationMs::secs(1));
-    assert_eq!((asked(&asks), give_up), (vec!["n2 at 1".to_owned()], false));
+    let (requests, give_up) = reader.tick(at(0) + DurationMs::secs(1));
+    assert_eq!((requested(&requests), give_up), (vec!["n2 at 1".to_owned()], false));
     assert!(reader.on_reply(&id(2), &plain(1), &[]));
     assert!(!reader.is_done());
     assert!(reader.on_reply(&id(3), &plain(1), &[]));
@@ -51,11 +51,11 @@ fn a_majority_is_asked_and_the_rest_when_it_is_slow() {
 #[test]
 fn one_replica_answers_for_those_that_vouch() {
     let mut reader = reader(0);
-    assert_eq!(asked(&reader.begin_alone(&[id(2), id(1)])), ["n2 at 1, alone"]);
+    assert_eq!(requested(&reader.begin_alone(&[id(2), id(1)])), ["n2 at 1, alone"]);
     let vouched = [(id(3), held(1, true, &[(120, "m2")], TimestampMs::MIN))];
     assert!(reader.on_reply(&id(2), &plain(1), &vouched));
     assert!(reader.replicas_done());
-    assert_eq!(asked(&reader.blocks_wanted()), ["manifest m2"], "what one that vouched has dropped counts, too");
+    assert_eq!(requested(&reader.blocks_wanted()), ["manifest m2"], "what one that vouched has dropped counts, too");
 }
 
 #[test]
@@ -64,7 +64,7 @@ fn the_others_are_asked_when_no_member_vouches() {
     reader.begin_alone(&[id(2)]);
     assert!(reader.on_reply(&id(2), &plain(1), &[(id(3), ReadReply::Stale(entry(3, 1)))]));
     assert!(!reader.replicas_done());
-    assert_eq!(asked(&reader.hedge()), ["n1 at 1", "n3 at 1"]);
+    assert_eq!(requested(&reader.hedge()), ["n1 at 1", "n3 at 1"]);
     assert!(reader.on_reply(&id(1), &plain(1), &[]));
     assert!(reader.is_done());
 }
@@ -93,9 +93,9 @@ fn a_new_generation_restarts_the_query() {
     let mut reader = reader(0);
     reader.begin(&[]);
     reader.on_reply(&id(1), &plain(1), &[]);
-    let asks = reader.learn(&entry(3, 1)).unwrap();
+    let requests = reader.learn(&entry(3, 1)).unwrap();
     // Majorities of both generations: two members that belong to both.
-    assert_eq!(asked(&asks), ["n1 at 2", "n2 at 2"]);
+    assert_eq!(requested(&requests), ["n1 at 2", "n2 at 2"]);
     assert!(!reader.on_reply(&id(2), &plain(1), &[]), "of the generation before");
     reader.on_reply(&id(1), &plain(2), &[]);
     assert!(!reader.replicas_done());
@@ -127,7 +127,7 @@ fn dropped_ranges_are_answered_by_the_blocks_of_their_manifests() {
     reader.begin(&[]);
     reader.on_reply(&id(1), &held(1, true, &[(120, "m2")], TimestampMs::MIN), &[]);
     reader.on_reply(&id(2), &held(1, true, &[(120, "m2"), (240, "m4")], TimestampMs::MIN), &[]);
-    assert_eq!(asked(&reader.blocks_wanted()), ["manifest m2", "manifest m4"]);
+    assert_eq!(requested(&reader.blocks_wanted()), ["manifest m2", "manifest m4"]);
     let manifest = |minute, blocks: &[BlockName], holes| Manifest {
         cluster: ClusterId(1),
         group: GroupId(0),
@@ -140,7 +140,7 @@ fn dropped_ranges_are_answered_by_the_blocks_of_their_manifests() {
     reader.manifest_read(&manifest(120, &[7, 8], vec![]));
     reader.manifest_read(&manifest(360, &[6], vec![]));
     reader.block_read(8);
-    assert_eq!(asked(&reader.blocks_wanted()), ["manifest m4", "block 7"]);
+    assert_eq!(requested(&reader.blocks_wanted()), ["manifest m4", "block 7"]);
     let missing =
         |start, cause| MissingRange { group: GroupId(0), range: TimeRange::new(at(start), at(start + 120)), cause };
     assert_eq!(reader.missing(&[]), [missing(240, MissingCause::Manifest), missing(120, MissingCause::Block(7))]);
@@ -161,11 +161,11 @@ fn ranges_before_the_watermark_need_the_index() {
     reader.on_reply(&id(2), &plain(1), &[]);
     let missing = MissingRange { group: GroupId(0), range: TimeRange::new(at(0), at(120)), cause: MissingCause::Index };
     assert_eq!(reader.missing(&[]), std::slice::from_ref(&missing));
-    assert_eq!(asked(&reader.blocks_wanted()), ["index"]);
+    assert_eq!(requested(&reader.blocks_wanted()), ["index"]);
     reader.index_read(GroupBlockIndex { blocks: vec![(at(0), 5), (at(120), 6)], is_young: false });
     assert_eq!(reader.missing(&[]).last(), Some(&missing), "too old");
     reader.index_read(GroupBlockIndex { blocks: vec![(at(0), 5)], is_young: true });
-    assert_eq!(asked(&reader.blocks_wanted()), ["block 5"]);
+    assert_eq!(requested(&reader.blocks_wanted()), ["block 5"]);
     reader.block_read(5);
     assert!(reader.is_done());
 }

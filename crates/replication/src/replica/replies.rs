@@ -43,7 +43,7 @@ pub enum PushReply {
     Full { limit_bytes: usize },
     /// The replica rejects the batch permanently, for the given reason. An example is a definition whose labels differ
     /// from those stored under the same id.
-    Refused(String),
+    Rejected(String),
     /// The replica has no capacity for these new series, for the reason in `why`.
     Limited { ids: Vec<SeriesId>, why: String },
 }
@@ -108,7 +108,7 @@ pub enum ReplicaReply {
 impl<P: Payload> Replica<P> {
     pub(super) fn reply_to(&self, request: Request) -> ReplicaReply {
         match request {
-            Request::RefusedPush(reply) => ReplicaReply::Push(reply),
+            Request::RejectedPush(reply) => ReplicaReply::Push(reply),
             Request::Push { generation } => ReplicaReply::Push(self.push_reply(generation)),
             Request::Seal { start, generation, early } => ReplicaReply::Seal(self.seal_reply(start, generation, early)),
             Request::Read { generation, mint, maxt } => ReplicaReply::Read(self.read_reply(generation, mint, maxt)),

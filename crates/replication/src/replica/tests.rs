@@ -52,7 +52,7 @@ fn a_batch_is_acknowledged_after_the_sync_and_its_repeat_too() {
 }
 
 #[test]
-fn refusals_follow_the_order_of_the_protocol() {
+fn rejections_follow_the_order_of_the_protocol() {
     let unknown = vec![SeriesId(7)];
     let mut replica = founding();
     replica.seal(RequestToken(1), &entry(3, 0), at(0), WINDOW, at(10_000));
@@ -119,7 +119,7 @@ fn a_batch_that_was_logged_before_a_new_generation_is_not_acknowledged_at_the_ol
 }
 
 #[test]
-fn a_seal_names_the_last_batch_and_later_ones_are_refused() {
+fn a_seal_names_the_last_batch_and_later_ones_are_rejected() {
     let mut replica = founding();
     let group = entry(3, 0);
     replica.push(RequestToken(1), &group, batch(1, &[10]), Vec::new());
@@ -235,7 +235,7 @@ fn only_samples_in_a_dropped_range_are_discarded() {
 }
 
 #[test]
-fn requests_for_another_group_are_refused() {
+fn requests_for_another_group_are_rejected() {
     let mut replica = founding();
     let other = crate::tests_support::second_group();
     assert_eq!(push(&mut replica, &other, batch(1, &[1])), ReplicaReply::Push(PushReply::NotNow(NotNow::NoMember)));

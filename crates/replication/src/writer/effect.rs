@@ -14,7 +14,7 @@ pub enum QuorumWriteOutcome {
     /// Everything is durable.
     Acked,
     /// Samples before `sealed_before` were rejected permanently. Everything else is durable.
-    Refused { sealed_before: TimestampMs },
+    Rejected { sealed_before: TimestampMs },
     /// It is unknown whether everything is durable. The caller tries again, which does no harm.
     Retry(FailureReason),
     /// Enough replicas rejected a part of the request permanently. The rest is durable.
@@ -33,7 +33,7 @@ pub enum FailureReason {
     /// Another group owns some of the samples.
     Moved,
     /// Enough replicas rejected the batch permanently.
-    Refused,
+    Rejected,
 }
 
 /// Why a request was not started.

@@ -37,7 +37,7 @@ pub(super) struct Flight<P> {
     pub(super) request: Option<WriteRequestId>,
     pub(super) batch: P,
     generation: GenerationNumber,
-    answers: BTreeMap<ReplicaId, ReplicaResponse>,
+    responses: BTreeMap<ReplicaId, ReplicaResponse>,
     pub(super) resend_at: TimestampMs,
     pub(super) forget_at: Option<TimestampMs>,
 }
@@ -45,45 +45,45 @@ pub(super) struct Flight<P> {
 impl<P> Flight<P> {
     pub(super) fn new(request: WriteRequestId, batch: P) -> Flight<P> {
         let generation = GenerationNumber(0);
-        let answers = BTreeMap::new();
-        Flight { request: Some(request), batch, generation, answers, resend_at: TimestampMs::MIN, forget_at: None }
+        let responses = BTreeMap::new();
+        Flight { request: Some(request), batch, generation, responses, resend_at: TimestampMs::MIN, forget_at: None }
     }
 
     /// *Write*, step 3: at a new generation, acknowledgements are counted from zero.
     pub(super) fn begin(&mut self, entry: &GroupEntry, rules: ProtocolRules, resend_at: TimestampMs) {
-        let before = std::mem::take(&mut self.answers);
+        let before = std::mem::take(&mut self.responses);
         self.generation = entry.newest().number;
         self.resend_at = resend_at;
-        self.answers =
+        self.responses =
             entry.newest().members.iter().map(|m| (m.replica.clone(), ReplicaResponse::Outstanding)).collect();
         if !rules.enforces(ProtocolRule::AcksOfOneGeneration) {
-            self.answers.extend(before.into_iter().filter(|(_, answer)| *answer == ReplicaResponse::Ok));
+            self.responses.extend(before.into_iter().filter(|(_, response)| *response == ReplicaResponse::Ok));
         }
     }
 
     pub(super) fn skip(&mut self, to: &ReplicaId) {
-        self.answers.insert(to.clone(), ReplicaResponse::Skipped);
+        self.responses.insert(to.clone(), ReplicaResponse::Skipped);
     }
 
     pub(super) fn outstanding(&self) -> impl Iterator<Item = &ReplicaId> {
-        self.answers.iter().filter(|(_, answer)| **answer == ReplicaResponse::Outstanding).map(|(to, _)| to)
+        self.responses.iter().filter(|(_, response)| **response == ReplicaResponse::Outstanding).map(|(to, _)| to)
     }
 
     pub(super) fn is_outstanding(&self, to: &ReplicaId) -> bool {
-        self.answers.get(to) == Some(&ReplicaResponse::Outstanding)
+        self.responses.get(to) == Some(&ReplicaResponse::Outstanding)
     }
 
     /// [`Rule::AcksOfOneGeneration`]: only members of this generation count, and only what they acknowledged at it.
     pub(super) fn on_ack(&mut self, from: &ReplicaId, generation: GenerationNumber, rules: ProtocolRules) {
-        let counts = generation == self.generation && self.answers.contains_key(from);
+        let counts = generation == self.generation && self.responses.contains_key(from);
         if rules.allows(ProtocolRule::AcksOfOneGeneration, counts) {
-            self.answers.insert(from.clone(), ReplicaResponse::Ok);
+            self.responses.insert(from.clone(), ReplicaResponse::Ok);
         }
     }
 
-    pub(super) fn set_answer(&mut self, from: &ReplicaId, answer: ReplicaResponse) {
-        if let Some(held) = self.answers.get_mut(from).filter(|held| **held != ReplicaResponse::Ok) {
-            *held = answer;
+    pub(super) fn set_response(&mut self, from: &ReplicaId, response: ReplicaResponse) {
+        if let Some(held) = self.responses.get_mut(from).filter(|held| **held != ReplicaResponse::Ok) {
+            *held = response;
         }
     }
 
@@ -91,55 +91,60 @@ impl<P> Flight<P> {
     pub(super) fn on_need(&mut self, from: &ReplicaId) -> bool {
         let first = self.is_outstanding(from);
         if first {
-            self.answers.insert(from.clone(), ReplicaResponse::Need);
+            self.responses.insert(from.clone(), ReplicaResponse::Need);
         }
         first
     }
 
     /// Records that the replica has its definitions. Returns false if it did not wait for any.
     pub(super) fn on_defined(&mut self, to: &ReplicaId) -> bool {
-        let waiting = self.answers.get_mut(to).filter(|answer| **answer == ReplicaResponse::Need);
-        waiting.map(|answer| *answer = ReplicaResponse::Outstanding).is_some()
+        let waiting = self.responses.get_mut(to).filter(|response| **response == ReplicaResponse::Need);
+        waiting.map(|response| *response = ReplicaResponse::Outstanding).is_some()
     }
 
     /// Replicas that did not accept the batch, but may do so now.
     pub(super) fn to_retry(&self) -> Vec<ReplicaId> {
-        let failed = |answer: &ReplicaResponse| {
-            matches!(answer, ReplicaResponse::Failed(reason) if *reason != FailureReason::Refused)
-                || *answer == ReplicaResponse::Skipped
+        let failed = |response: &ReplicaResponse| {
+            matches!(response, ReplicaResponse::Failed(reason) if *reason != FailureReason::Rejected)
+                || *response == ReplicaResponse::Skipped
         };
-        self.answers.iter().filter(|(_, answer)| failed(answer)).map(|(to, _)| to.clone()).collect()
+        self.responses.iter().filter(|(_, response)| failed(response)).map(|(to, _)| to.clone()).collect()
     }
 
     pub(super) fn set_outstanding(&mut self, to: &ReplicaId) {
-        self.answers.insert(to.clone(), ReplicaResponse::Outstanding);
+        self.responses.insert(to.clone(), ReplicaResponse::Outstanding);
     }
 
     /// Whether the writer no longer waits for any replica.
     pub(super) fn is_delivered(&self) -> bool {
-        !self.answers.values().any(|answer| matches!(answer, ReplicaResponse::Outstanding | ReplicaResponse::Need))
+        !self
+            .responses
+            .values()
+            .any(|response| matches!(response, ReplicaResponse::Outstanding | ReplicaResponse::Need))
     }
 
     pub(super) fn verdict(&self, entry: &GroupEntry) -> FlightVerdict {
         let needed = acks_needed(entry);
         let count =
-            |wanted: fn(&ReplicaResponse) -> bool| self.answers.values().filter(|answer| wanted(answer)).count();
-        let ok = count(|answer| *answer == ReplicaResponse::Ok);
+            |wanted: fn(&ReplicaResponse) -> bool| self.responses.values().filter(|response| wanted(response)).count();
+        let ok = count(|response| *response == ReplicaResponse::Ok);
         if ok >= needed {
             return FlightVerdict::Acked;
         }
-        let undecided = count(|answer| matches!(answer, ReplicaResponse::Outstanding | ReplicaResponse::Need));
+        let undecided = count(|response| matches!(response, ReplicaResponse::Outstanding | ReplicaResponse::Need));
         if ok + undecided >= needed {
             return FlightVerdict::Open;
         }
-        if self.answers.len() - count(|answer| *answer == ReplicaResponse::Failed(FailureReason::Refused)) < needed {
-            return FlightVerdict::Failed(FailureReason::Refused);
+        if self.responses.len() - count(|response| *response == ReplicaResponse::Failed(FailureReason::Rejected))
+            < needed
+        {
+            return FlightVerdict::Failed(FailureReason::Rejected);
         }
-        if count(|answer| *answer == ReplicaResponse::Failed(FailureReason::Moved)) > 0 {
+        if count(|response| *response == ReplicaResponse::Failed(FailureReason::Moved)) > 0 {
             return FlightVerdict::Failed(FailureReason::Moved);
         }
-        let overloaded = |answer: &ReplicaResponse| {
-            matches!(answer, ReplicaResponse::Failed(FailureReason::Overload) | ReplicaResponse::Skipped)
+        let overloaded = |response: &ReplicaResponse| {
+            matches!(response, ReplicaResponse::Failed(FailureReason::Overload) | ReplicaResponse::Skipped)
         };
         let is_overload = count(overloaded) > 0;
         FlightVerdict::Failed(if is_overload { FailureReason::Overload } else { FailureReason::Unavailable })

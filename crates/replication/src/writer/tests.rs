@@ -154,7 +154,7 @@ fn a_silent_replica_limits_only_what_is_sent_to_it() {
 }
 
 #[test]
-fn at_the_limit_background_flights_are_dropped_and_then_requests_refused() {
+fn at_the_limit_background_flights_are_dropped_and_then_requests_rejected() {
     let limits = Limits { in_flight_bytes_max: 250, ..Limits::default() };
     let mut writer = writer(limits, 3);
     submit(&mut writer, 1, &[5]);
@@ -187,7 +187,7 @@ fn each_replica_gets_its_own_definitions() {
 
 #[test]
 fn a_rejected_batch_is_not_retried_forever() {
-    let no = || PushReply::Refused("other labels".to_owned());
+    let no = || PushReply::Rejected("other labels".to_owned());
     let mut three = writer(Limits::default(), 3);
     submit(&mut three, 1, &[5]);
     assert_eq!(reply(&mut three, 1, 1, no()), NOTHING);

@@ -66,7 +66,7 @@ impl EventQueue {
                 *unavailable = Some(format!("{from} accepts no samples now: {reason}"));
             }
             Ok(PushReply::Full { limit_bytes: limit }) => *limit_bytes = Some(*limit),
-            Ok(PushReply::Refused(reason)) => *rejected = Some(format!("{from}: {reason}")),
+            Ok(PushReply::Rejected(reason)) => *rejected = Some(format!("{from}: {reason}")),
             Ok(PushReply::Limited { why, .. }) => *unavailable = Some(format!("{from}: {why}")),
             Ok(PushReply::Ok(_)) => acknowledged.push((group, from.clone())),
             Ok(PushReply::Stale(_) | PushReply::Sealed(_) | PushReply::Need(_)) => {}

@@ -312,7 +312,7 @@ async fn an_invalid_request_fails_alone() {
         async move {
             tokio::time::sleep(2 * MS).await;
             let is_invalid = samples_of(&batch).iter().any(|(series, _)| *series == id(5));
-            let refused = PushReply::Refused("other labels".to_owned());
+            let refused = PushReply::Rejected("other labels".to_owned());
             Ok(if is_invalid { refused } else { PushReply::Ok(GenerationNumber::FIRST) })
         }
         .boxed()

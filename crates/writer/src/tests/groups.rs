@@ -250,7 +250,7 @@ async fn rejections_by_two_members_are_returned_at_once() {
     fixture.nodes.set(0, not_now());
     fixture.nodes.set(1, not_now());
     assert!(matches!(fixture.write(&one(1, 2)).await, Err(AppendError::Unavailable(_))));
-    let never = || Mode::Says(PushReply::Refused("held with other labels".to_owned()));
+    let never = || Mode::Says(PushReply::Rejected("held with other labels".to_owned()));
     fixture.nodes.set(0, never());
     fixture.nodes.set(1, never());
     let refused = fixture.write(&one(1, 3)).await.unwrap_err();
