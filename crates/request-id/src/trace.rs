@@ -46,7 +46,7 @@ pub fn is_traced(span: &Span) -> bool {
 }
 
 /// Records the status of a response.
-pub fn answered(span: &Span, status: u16) {
+pub fn record_status(span: &Span, status: u16) {
     if is_traced(span) {
         span.set_attribute("http.response.status_code", i64::from(status));
         if status >= 500 {

@@ -400,7 +400,7 @@ impl Connection {
         }
         // Streamed bodies, such as the series of a query, are produced within the span, too.
         let is_complete = response.body().size_hint().exact().is_some();
-        trace::answered(&span, response.status().as_u16());
+        trace::record_status(&span, response.status().as_u16());
         if is_complete {
             trace::end(&span);
         }
