@@ -30,7 +30,7 @@ pub(crate) fn replica_behind_barrier(scope: &ReadScope, entry: &Group, range: Ti
 
 fn serves(barrier: &Barrier, entry: &Group, range: TimeRange) -> bool {
     let covers = barrier.range.mint <= range.mint && range.maxt <= barrier.range.maxt;
-    covers && *barrier.entry == *entry && barrier.asked.elapsed() < AGE_MAX
+    covers && *barrier.entry == *entry && barrier.requested_at.elapsed() < AGE_MAX
 }
 
 /// Whether to read from this replica behind a barrier. A barrier on another node takes one more round trip, which only
@@ -84,13 +84,13 @@ fn request_barrier(replica: &ReplicaId, member: Arc<dyn Member>, entry: GroupEnt
         let changes = member.changes(requested_at, request).await.ok()??;
         matches!(changes.reply, ReadReply::Held { .. }).then_some(changes.vouched)
     };
-    Barrier { replica: replica.clone(), entry, range, asked: Instant::now(), vouched: vouched.boxed().shared() }
+    Barrier { replica: replica.clone(), entry, range, requested_at: Instant::now(), vouched: vouched.boxed().shared() }
 }
 
 /// The barrier that a replica has passed for a revision.
 pub(crate) fn passed(replica: &ReplicaId, entry: &GroupEntry, range: TimeRange, vouched: Vouched) -> Barrier {
     let vouched = futures::future::ready(Some(vouched)).boxed().shared();
-    Barrier { replica: replica.clone(), entry: entry.clone(), range, asked: Instant::now(), vouched }
+    Barrier { replica: replica.clone(), entry: entry.clone(), range, requested_at: Instant::now(), vouched }
 }
 
 /// Drops a group's barrier. Called when the replica is late, has failed, or too few peers have vouched for it.

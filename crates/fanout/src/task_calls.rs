@@ -127,7 +127,7 @@ async fn read(
             Some(TaskMessage::End { .. }) | None => {
                 return Err(NoResult::Rejected("the response was cut short".into()));
             }
-            Some(TaskMessage::Refused(reason)) => return Err(NoResult::Rejected(reason)),
+            Some(TaskMessage::Rejected(reason)) => return Err(NoResult::Rejected(reason)),
             Some(TaskMessage::Failed(reason)) => return Err(NoResult::Failed(reason)),
         }
     }
@@ -217,7 +217,7 @@ mod tests {
         let whole = result(0..1, "first");
         let without_end = whole[..2].to_vec();
         let without_state = vec![whole[0].clone(), whole[2].clone()];
-        let rejected = [&without_end[..], &[TaskMessage::Refused("busy".to_owned())]].concat();
+        let rejected = [&without_end[..], &[TaskMessage::Rejected("busy".to_owned())]].concat();
         for messages in [without_end, without_state, rejected] {
             assert_eq!(check(Scripted(messages, false)).await, ("b second".to_owned(), 0));
         }

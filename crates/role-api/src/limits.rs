@@ -14,7 +14,7 @@ pub struct LimitStatus {
     /// The memory that its series may take.
     pub bytes_max: u64,
     /// Metrics with rejected series, the most rejected first.
-    pub refused: Vec<RejectedMetric>,
+    pub rejected: Vec<RejectedMetric>,
 }
 
 /// What an ingester holds of one tenant.
@@ -29,7 +29,7 @@ pub struct TenantStatus {
     /// Metric families with metadata.
     pub metadata: u64,
     /// Metrics with rejected series, the most rejected first.
-    pub refused: Vec<RejectedMetric>,
+    pub rejected: Vec<RejectedMetric>,
 }
 
 /// A metric of a job whose new series were rejected recently.
@@ -44,9 +44,9 @@ pub struct RejectedMetric {
     /// Number of the metric's series that the ingester holds.
     pub series: u64,
     /// How often one of the metric's series was rejected.
-    pub refusals: u64,
+    pub rejections: u64,
     /// When a series was last rejected.
-    pub last_refused: TimestampMs,
+    pub last_rejected: TimestampMs,
     /// The message that senders get.
     pub why: String,
 }

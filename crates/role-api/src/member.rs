@@ -182,7 +182,7 @@ pub trait Member: Send + Sync + 'static {
     }
 
     /// Returns label names or label values.
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply>;
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply>;
 
     /// Returns the partitions of which the head may have samples in the range. `None` if the member's version does not
     /// report them.

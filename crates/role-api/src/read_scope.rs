@@ -59,7 +59,7 @@ pub struct Barrier {
     /// The time range for which the peers name their dropped ranges.
     pub range: TimeRange,
     /// When the request was sent.
-    pub asked: Instant,
+    pub requested_at: Instant,
     /// Resolves to `None` if the replica has not responded.
     pub vouched: Shared<BoxFuture<'static, Option<Vouched>>>,
 }

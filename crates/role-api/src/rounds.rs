@@ -22,7 +22,7 @@ pub struct RoundLimits {
 }
 
 struct Round<K, Q, A> {
-    answer: WeakShared<BoxFuture<'static, A>>,
+    response: WeakShared<BoxFuture<'static, A>>,
     /// Taken when the round is sent. Locked after the newest round.
     unsent: Arc<Mutex<Option<(K, Vec<Q>)>>>,
 }
@@ -43,10 +43,10 @@ impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 
         limits: RoundLimits,
         send: impl FnOnce(K, Vec<Q>) -> BoxFuture<'static, A> + Send + 'static,
     ) -> (A, usize) {
-        let (answer, position) = self.add(key, request, limits, send);
+        let (response, position) = self.add(key, request, limits, send);
         // Meanwhile the task begins its other reads. The first poll of the response starts the round.
         tokio::task::yield_now().await;
-        (answer.await, position)
+        (response.await, position)
     }
 
     fn add(
@@ -59,16 +59,16 @@ impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 
         let mut newest = self.0.lock();
         let mut open = None;
         if let Some(round) = &*newest
-            && let Some(answer) = round.answer.upgrade()
+            && let Some(response) = round.response.upgrade()
         {
             match &mut *round.unsent.lock() {
                 Some((known, requests)) if *known == key && requests.len() < limits.requests_max => {
                     requests.push(request);
-                    return (answer, requests.len() - 1);
+                    return (response, requests.len() - 1);
                 }
                 // A round behind an unsent one would wait for two responses.
                 Some(_) => {}
-                None => open = (!limits.wait_max.is_zero()).then_some(answer),
+                None => open = (!limits.wait_max.is_zero()).then_some(response),
             }
         }
         let unsent = Arc::new(Mutex::new(Some((key, vec![request]))));
@@ -81,9 +81,9 @@ impl<K: PartialEq + Send + 'static, Q: Send + 'static, A: Clone + Send + Sync + 
             let (key, requests) = own.lock().take().expect("a round is sent once");
             send(key, requests).await
         };
-        let answer = round.boxed().shared();
-        *newest = answer.downgrade().map(|answer| Round { answer, unsent });
-        (answer, 0)
+        let response = round.boxed().shared();
+        *newest = response.downgrade().map(|response| Round { response, unsent });
+        (response, 0)
     }
 }
 
@@ -95,19 +95,19 @@ mod tests {
     use super::*;
 
     /// Each read has a key and a time of arrival. `expected` has the time at which its round is sent, and its position.
-    async fn check(answer_ms: u64, reads: &[(u8, u64)], expected: &[(u128, usize)]) {
+    async fn check(response_ms: u64, reads: &[(u8, u64)], expected: &[(u128, usize)]) {
         let rounds = RequestRounds::default();
         let began = Instant::now();
         let send = move |_, _| {
             let sent_ms = began.elapsed().as_millis();
-            sleep(Duration::from_millis(answer_ms)).map(move |()| sent_ms).boxed()
+            sleep(Duration::from_millis(response_ms)).map(move |()| sent_ms).boxed()
         };
         let read = async |(key, arrival_ms)| {
             sleep(Duration::from_millis(arrival_ms)).await;
             rounds.join(key, (), RoundLimits { wait_max: Duration::from_millis(50), requests_max: 2 }, send).await
         };
-        let answers: Vec<_> = futures::stream::iter(reads.iter().copied()).map(read).buffered(9).collect().await;
-        assert_eq!(answers, expected, "{reads:?}");
+        let responses: Vec<_> = futures::stream::iter(reads.iter().copied()).map(read).buffered(9).collect().await;
+        assert_eq!(responses, expected, "{reads:?}");
     }
 
     #[tokio::test(start_paused = true)]

@@ -90,7 +90,7 @@ pub trait Store: Send + Sync + 'static {
     fn select(&self, blocks: Vec<BlockName>, request: SelectRequest) -> RpcFuture<StoreSeries>;
 
     /// Returns label names or values of these blocks.
-    fn labels(&self, blocks: Vec<BlockName>, question: LabelRequest) -> RpcFuture<StoreLabels>;
+    fn labels(&self, blocks: Vec<BlockName>, request: LabelRequest) -> RpcFuture<StoreLabels>;
 
     /// Returns a manifest by its name. Fails if it does not exist.
     fn manifest(&self, tenant: TenantId, name: String) -> RpcFuture<ManifestReply>;

@@ -73,7 +73,7 @@ pub enum TaskMessage {
         lost: Vec<String>,
     },
     /// This node does not complete the task, for this reason. Another may.
-    Refused(String),
+    Rejected(String),
     /// No node would complete the task, for this reason.
     Failed(String),
 }

@@ -146,8 +146,8 @@ impl Shared {
                 let pieces = (0..state_bytes).step_by(PIECE_BYTES).map(piece);
                 return stream::iter(pieces.chain([TaskMessage::End { state_bytes, cost, lost }])).boxed();
             }
-            Err(TaskRejection::Busy) => (&self.metrics.busy, TaskMessage::Refused("busy".to_owned())),
-            Err(TaskRejection::Here(reason)) => (&self.metrics.declined, TaskMessage::Refused(reason)),
+            Err(TaskRejection::Busy) => (&self.metrics.busy, TaskMessage::Rejected("busy".to_owned())),
+            Err(TaskRejection::Here(reason)) => (&self.metrics.declined, TaskMessage::Rejected(reason)),
             Err(TaskRejection::Everywhere(reason)) => (&self.metrics.declined, TaskMessage::Failed(reason)),
         };
         counter.inc();

@@ -288,7 +288,7 @@ impl Ingester {
             series_max: self.admission.series_max.map_or(0, |max| shares.shown_of_cluster(head, max)),
             bytes: head.size().bytes,
             bytes_max: self.admission.bytes_max().unwrap_or(0),
-            refused: Vec::new(),
+            rejected: Vec::new(),
         }
     }
 
@@ -305,8 +305,8 @@ impl Ingester {
     }
 
     pub fn limit_status(&self) -> LimitStatus {
-        let refused = self.admission.culprits.lock().most_refused(self.head(), self.now());
-        LimitStatus { refused, ..self.usage() }
+        let rejected = self.admission.culprits.lock().most_refused(self.head(), self.now());
+        LimitStatus { rejected, ..self.usage() }
     }
 
     /// What this ingester holds of these tenants, or of all if the list is empty.
@@ -323,7 +323,7 @@ impl Ingester {
                 series: usage.series_in_partitions,
                 exemplars: usage.exemplars,
                 metadata: usage.metadata_families,
-                refused: self.admission.culprits.lock().most_refused_of(self.head(), &tenant, now),
+                rejected: self.admission.culprits.lock().most_refused_of(self.head(), &tenant, now),
                 tenant,
             }
         };

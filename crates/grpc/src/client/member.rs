@@ -413,7 +413,7 @@ impl Member for RemoteMember {
             let mut client = client(&link);
             let (((series, series_max), (bytes, bytes_max)), reading) =
                 link.stream::<((u64, u64), (u64, u64))>(timeout, client.limits(request)).await?;
-            Ok(LimitStatus { series, series_max, bytes, bytes_max, refused: reading.collect().await? })
+            Ok(LimitStatus { series, series_max, bytes, bytes_max, rejected: reading.collect().await? })
         })
     }
 

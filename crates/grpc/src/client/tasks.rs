@@ -30,7 +30,7 @@ impl TaskNode for RemoteTaskNode {
                 Err(status) if status.code() == Code::Unimplemented => "its version runs no tasks".to_owned(),
                 Err(status) => ReadError::from(status).to_string(),
             };
-            futures::stream::iter([TaskMessage::Refused(reason)]).boxed()
+            futures::stream::iter([TaskMessage::Rejected(reason)]).boxed()
         };
         response.flatten_stream().boxed()
     }
@@ -41,7 +41,7 @@ fn task_messages(messages: Messages) -> BoxStream<'static, TaskMessage> {
     let next = |messages: Option<Messages>| async move {
         let mut messages = messages?;
         let read = messages.next().await.and_then(|bytes| Ok(decode::<TaskMessage>(&bytes)?));
-        let message = read.unwrap_or_else(|error| TaskMessage::Refused(error.to_string()));
+        let message = read.unwrap_or_else(|error| TaskMessage::Rejected(error.to_string()));
         let continues = matches!(message, TaskMessage::Progress(_) | TaskMessage::State(_));
         Some((message, continues.then_some(messages)))
     };

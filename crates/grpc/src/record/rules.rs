@@ -36,10 +36,10 @@ fields! {
     RulesApiRequest { method: String, path: String, origin: Option<String>, body: String }
     RulesApiResponse { status: u32, content_type: String, body: String }
     role_api::TenantStatus {
-        tenant: model::TenantId, series: u64, exemplars: u64, metadata: u64, refused: Vec<role_api::RejectedMetric>,
+        tenant: model::TenantId, series: u64, exemplars: u64, metadata: u64, rejected: Vec<role_api::RejectedMetric>,
     }
     role_api::RejectedMetric {
-        job: String, metric: String, label: String, series: u64, refusals: u64, last_refused: model::TimestampMs, why: String,
+        job: String, metric: String, label: String, series: u64, rejections: u64, last_rejected: model::TimestampMs, why: String,
     }
     RulerStatus { groups: Vec<Arc<GroupStatus>>, alertmanagers: AlertmanagerUrls; loaded_groups }
     AlertmanagerUrls { active: Vec<String>, dropped: Vec<String> }

@@ -145,7 +145,7 @@ impl WireRecord for TaskMessage {
             TaskMessage::Progress(count) => (0u8, *count).put(out),
             TaskMessage::State(piece) => (1u8, piece.clone()).put(out),
             TaskMessage::End { state_bytes, cost, lost } => (2u8, (*state_bytes, *cost, lost.clone())).put(out),
-            TaskMessage::Refused(reason) => (3u8, reason.clone()).put(out),
+            TaskMessage::Rejected(reason) => (3u8, reason.clone()).put(out),
             TaskMessage::Failed(reason) => (4u8, reason.clone()).put(out),
         }
     }
@@ -155,7 +155,7 @@ impl WireRecord for TaskMessage {
             0 => WireRecord::get(from).map(TaskMessage::Progress),
             1 => WireRecord::get(from).map(TaskMessage::State),
             2 => WireRecord::get(from).map(|(state_bytes, cost, lost)| TaskMessage::End { state_bytes, cost, lost }),
-            3 => WireRecord::get(from).map(TaskMessage::Refused),
+            3 => WireRecord::get(from).map(TaskMessage::Rejected),
             4 => WireRecord::get(from).map(TaskMessage::Failed),
             found => Err(impossible("a message of a task", found)),
         }

@@ -335,7 +335,7 @@ impl Ingester for IngesterService {
     async fn limits(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
         let (call, _tenant) = self.gate.admit::<TenantId>(request)?;
         let found = call.wait(self.member.limits()).await?;
-        Ok(call.stream(messages(&((found.series, found.series_max), (found.bytes, found.bytes_max)), found.refused)))
+        Ok(call.stream(messages(&((found.series, found.series_max), (found.bytes, found.bytes_max)), found.rejected)))
     }
 
     async fn tenant_limits(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {

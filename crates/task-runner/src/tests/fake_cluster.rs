@@ -336,7 +336,7 @@ impl TaskNode for FakeNode {
     fn run(&self, request: TaskRequest) -> BoxStream<'static, TaskMessage> {
         let mut world = self.fake.call("run");
         if let Some(reason) = world.refusal {
-            return stream::iter([TaskMessage::Refused(reason.to_owned())]).boxed();
+            return stream::iter([TaskMessage::Rejected(reason.to_owned())]).boxed();
         }
         let breaks = world.breaks();
         let is_lost = move |message: &TaskMessage| breaks && matches!(message, TaskMessage::End { .. });

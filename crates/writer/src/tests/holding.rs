@@ -80,7 +80,8 @@ async fn a_barrier_outlives_a_write_only_if_its_replica_has_acknowledged_it() {
             let entry = fixture.plane.entry(group);
             let replica = entry.newest().members[0].replica.clone();
             let vouched = std::future::ready(None).boxed().shared();
-            let barrier = Barrier { replica, entry, range: TimeRange::new(NOW, NOW), asked: Instant::now(), vouched };
+            let barrier =
+                Barrier { replica, entry, range: TimeRange::new(NOW, NOW), requested_at: Instant::now(), vouched };
             scope.barriers.lock().by_group.insert(group, barrier);
         }
         write(&fixture, (0, "a", 200, Urgent)).await;

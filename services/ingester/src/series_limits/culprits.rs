@@ -109,10 +109,10 @@ fn listed<'a>(
 ) -> Vec<RejectedMetric> {
     let all = tenants.flat_map(|(id, of)| of.by_metric.iter().map(move |(key, culprit)| (id, key, culprit)));
     let mut recent: Vec<_> = all
-        .filter(|(_, _, culprit)| now - culprit.status.last_refused < LISTED_FOR && is_wanted(culprit.limit))
+        .filter(|(_, _, culprit)| now - culprit.status.last_rejected < LISTED_FOR && is_wanted(culprit.limit))
         .map(|(id, key, culprit)| (id, key, &culprit.status))
         .collect();
-    recent.sort_by(|(_, _, a), (_, _, b)| (b.refusals, &a.job, &a.metric).cmp(&(a.refusals, &b.job, &b.metric)));
+    recent.sort_by(|(_, _, a), (_, _, b)| (b.rejections, &a.job, &a.metric).cmp(&(a.rejections, &b.job, &b.metric)));
     let most = recent.into_iter().take(LISTED_MAX);
     most.map(|(id, key, status)| RejectedMetric { series: head.size_of(id, *key).series, ..status.clone() }).collect()
 }
@@ -127,7 +127,7 @@ impl TenantCulprits {
             return String::new();
         };
         let earlier = self.by_metric.remove(key);
-        let refusals = earlier.as_ref().map_or(0, |earlier| earlier.status.refusals) + series.len() as u64;
+        let refusals = earlier.as_ref().map_or(0, |earlier| earlier.status.rejections) + series.len() as u64;
         let mut culprit = earlier.filter(|earlier| now - earlier.examined < EXAMINE_INTERVAL).unwrap_or_else(|| {
             // If no metric has two series, the names differ.
             let like =
@@ -140,10 +140,10 @@ impl TenantCulprits {
             warn!(why = culprit.status.why, "new series refused");
             self.logged = Some(now);
         }
-        (culprit.status.refusals, culprit.status.last_refused) = (refusals, now);
-        self.by_metric.retain(|_, culprit| now - culprit.status.last_refused < LISTED_FOR);
+        (culprit.status.rejections, culprit.status.last_rejected) = (refusals, now);
+        self.by_metric.retain(|_, culprit| now - culprit.status.last_rejected < LISTED_FOR);
         if self.by_metric.len() >= REMEMBERED_MAX {
-            let least = self.by_metric.iter().min_by_key(|(_, culprit)| culprit.status.refusals).map(|(key, _)| *key);
+            let least = self.by_metric.iter().min_by_key(|(_, culprit)| culprit.status.rejections).map(|(key, _)| *key);
             self.by_metric.retain(|key, _| Some(*key) != least);
         }
         let why = culprit.status.why.clone();

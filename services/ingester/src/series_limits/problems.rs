@@ -21,7 +21,7 @@ impl Ingester {
         let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage();
         let now = self.now();
         let refused = self.admission.culprits.lock().most_refused_for_lack_of_room(self.head(), now);
-        let refused: Vec<_> = refused.iter().filter(|metric| now - metric.last_refused < REFUSAL_LASTS).collect();
+        let refused: Vec<_> = refused.iter().filter(|metric| now - metric.last_rejected < REFUSAL_LASTS).collect();
         let mut problems = Vec::from_iter(of_refused(&refused));
         if self.is_full_substitute() {
             problems.push(Problem::critical(

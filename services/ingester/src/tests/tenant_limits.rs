@@ -71,8 +71,8 @@ async fn max_series_stops_the_largest_metric_of_its_tenant_and_follows_reloads()
     assert_eq!(write(&ingester, "anonymous", "api", 0..1000).await, (100, why.to_owned()));
     assert_eq!(write(&ingester, "anonymous", "node", 0..10).await.0, 10);
     let status = ingester.tenant_status(Vec::new());
-    let shown: Vec<_> = status.iter().map(|of| (of.tenant.as_str(), of.series, of.refused.len())).collect();
-    assert_eq!((shown, status[0].refused[0].series), (vec![("anonymous", 110, 1), ("other", 1000, 0)], 100));
+    let shown: Vec<_> = status.iter().map(|of| (of.tenant.as_str(), of.series, of.rejected.len())).collect();
+    assert_eq!((shown, status[0].rejected[0].series), (vec![("anonymous", 110, 1), ("other", 1000, 0)], 100));
     assert_eq!(ingester.admission.refusals(), [(TenantId::anonymous(), "max_series", 900)]);
     let problems: Vec<_> = ingester.limit_problems().into_iter().map(|problem| problem.description).collect();
     assert_eq!(problems, ["Tenant \"main\" uses 110 % of its max_series of 100. Its new series are rejected."]);
@@ -94,7 +94,7 @@ async fn the_largest_tenant_leaves_memory_to_others_however_many_jobs_it_has() {
     assert_eq!(write(&ingester, "other", "new", 0..50).await.0, 50);
     let (_, why) = write(&ingester, "other", "ids", 0..500).await;
     assert!(why.contains("job \"ids\" of tenant \"other\"") && why.contains("--memory.limit"), "{why}");
-    let refused = ingester.tenant_status(vec![named("other")]).remove(0).refused;
+    let refused = ingester.tenant_status(vec![named("other")]).remove(0).rejected;
     assert_eq!(refused.iter().map(|metric| metric.job.as_str()).collect::<Vec<_>>(), ["ids"]);
 }
 

@@ -42,7 +42,7 @@ pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
             number(out, ",\"bytes\":", status.bytes);
             number(out, ",\"bytesLimit\":", status.bytes_max);
             out.extend_from_slice(b",\"refused\":");
-            put_list(out, b"[]", &status.refused, put_refused);
+            put_list(out, b"[]", &status.rejected, put_refused);
             out.push(b'}');
         });
         number(out, ",\"queries\":{\"bytes\":", queries.map_or(0, |budget| budget.used_bytes() as u64));
@@ -60,27 +60,27 @@ pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
 
 /// One status for each tenant that is `listed` or `held`.
 fn sum_of_groups(listed: Vec<TenantId>, held: Vec<TenantStatus>) -> Vec<TenantStatus> {
-    let empty = |tenant| TenantStatus { tenant, series: 0, exemplars: 0, metadata: 0, refused: Vec::new() };
+    let empty = |tenant| TenantStatus { tenant, series: 0, exemplars: 0, metadata: 0, rejected: Vec::new() };
     let mut sums = BTreeMap::new();
     for part in listed.into_iter().map(empty).chain(held) {
         let sum = sums.entry(part.tenant.clone()).or_insert_with(|| empty(part.tenant));
         sum.series += part.series;
         sum.exemplars += part.exemplars;
         sum.metadata += part.metadata;
-        for refused in part.refused {
-            match sum.refused.iter_mut().find(|known| known.job == refused.job && known.metric == refused.metric) {
+        for refused in part.rejected {
+            match sum.rejected.iter_mut().find(|known| known.job == refused.job && known.metric == refused.metric) {
                 Some(known) => {
                     known.series += refused.series;
-                    known.refusals += refused.refusals;
-                    known.last_refused = known.last_refused.max(refused.last_refused);
+                    known.rejections += refused.rejections;
+                    known.last_rejected = known.last_rejected.max(refused.last_rejected);
                 }
-                None => sum.refused.push(refused),
+                None => sum.rejected.push(refused),
             }
         }
     }
     for sum in sums.values_mut() {
-        sum.refused.sort_by_key(|refused| std::cmp::Reverse(refused.refusals));
-        sum.refused.truncate(REFUSED_MAX);
+        sum.rejected.sort_by_key(|refused| std::cmp::Reverse(refused.rejections));
+        sum.rejected.truncate(REFUSED_MAX);
     }
     sums.into_values().collect()
 }
@@ -105,7 +105,7 @@ fn put_tenant(out: &mut Vec<u8>, status: &TenantStatus, file: &TenantsFile, memo
     out.extend_from_slice(b",\"retention\":");
     put_text(out, &limits.retention.map(|retention| retention.to_string()).unwrap_or_default());
     out.extend_from_slice(b",\"refused\":");
-    put_list(out, b"[]", &status.refused, put_refused);
+    put_list(out, b"[]", &status.rejected, put_refused);
     put_budgets(out, &memory.usage_of(&status.tenant));
     out.push(b'}');
 }
@@ -127,19 +127,19 @@ fn number(out: &mut Vec<u8>, before: &str, number: u64) {
 }
 
 fn put_refused(out: &mut Vec<u8>, refused: &RejectedMetric) {
-    let RejectedMetric { job, metric, label, series, refusals, last_refused, why } = refused;
+    let RejectedMetric { job, metric, label, series, rejections, last_rejected, why } = refused;
     for (before, text) in [
         ("{\"job\":", job),
         (",\"metric\":", metric),
         (",\"label\":", label),
-        (",\"lastRefused\":", &date::format(*last_refused)),
+        (",\"lastRefused\":", &date::format(*last_rejected)),
         (",\"message\":", why),
     ] {
         out.extend_from_slice(before.as_bytes());
         put_text(out, text);
     }
     number(out, ",\"series\":", *series);
-    number(out, ",\"refusals\":", *refusals);
+    number(out, ",\"refusals\":", *rejections);
     out.push(b'}');
 }
 
@@ -153,7 +153,7 @@ mod tests {
         let refused = |(metric, n): &(&str, u64)| RejectedMetric {
             metric: (*metric).to_owned(),
             series: *n,
-            refusals: *n,
+            rejections: *n,
             ..RejectedMetric::default()
         };
         let status = |tenant: &TenantId, n: u64, metrics: &[(&str, u64)]| TenantStatus {
@@ -161,7 +161,7 @@ mod tests {
             series: n,
             exemplars: 2 * n,
             metadata: 3 * n,
-            refused: metrics.iter().map(refused).collect(),
+            rejected: metrics.iter().map(refused).collect(),
         };
         let held = vec![status(&a, 1, &[("x", 4), ("y", 3)]), status(&a, 2, &[("y", 2)])];
         let expected = [status(&a, 3, &[("y", 5), ("x", 4)]), status(&idle, 0, &[])];
