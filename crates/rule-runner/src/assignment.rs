@@ -21,10 +21,10 @@ use tracing::{debug, warn};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::commits::{CommitOutcome, Commits, EvaluationCommit, Propose};
-use crate::gaps::Recorders;
 use crate::grid::{EvaluationGrid, GRID_KEY};
 use crate::group_loop::{FAILOVER_MAX, MISSED_ALERTS_MAX, OwnershipTerm};
-use crate::outages::OutageDetector;
+use crate::outage_detector::OutageDetector;
+use crate::outage_tracker::Recorders;
 use crate::runner::{AssignedGroup, GroupKey, Runner, key_of};
 
 /// How often the ruler checks whether it still follows the control plane, and whether its clock is right.
@@ -39,7 +39,7 @@ pub trait ControlPlaneView: Send + Sync {
     fn is_current(&self) -> bool;
 
     /// Whether the ruler had contact with the leader within less than two seconds, so that it is not cut off.
-    fn hears_leader(&self) -> bool;
+    fn has_leader_contact(&self) -> bool;
 
     /// What the owner of a group has last committed under `key`.
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
@@ -130,7 +130,7 @@ impl ClusterGroups {
         let mut assigned: Option<(Arc<GroupDefinitions>, (u64, bool))> = None;
         let mut connected_at = runner.now();
         let mut was_losing_scrapes = false;
-        runner.gaps().connect(Arc::clone(&self.ruler.control_plane));
+        runner.outages().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
             let groups = rule_groups.borrow_and_update().clone();
@@ -149,7 +149,7 @@ impl ClusterGroups {
             was_losing_scrapes = loses_scrapes;
             // The groups of a failed node start after this, so that their first evaluation finds the outage.
             outages.observe_failures(&observed, &*self.ruler.scrapers, runner).await;
-            outages.observe(&observed, is_current, loses_scrapes, runner.now(), runner.gaps());
+            outages.observe(&observed, is_current, loses_scrapes, runner.now(), runner.outages());
             if is_current {
                 let map = map.borrow().clone();
                 for group in membership::groups_without_quorum(&map) {
@@ -173,7 +173,7 @@ impl ClusterGroups {
                 let state = (groups.version(), is_up);
                 let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
                 if !assigned.as_ref().is_some_and(is_same) {
-                    runner.gaps().set_recorders(Arc::clone(&defined.recorders));
+                    runner.outages().set_recorders(Arc::clone(&defined.recorders));
                     let mut own = self.assigned(runner, &defined, &groups, connected_at);
                     // An all-in-one node that is cut off from the leader gets the map from others. It must not continue
                     // beside the next owner: it is slower, skips other evaluations, and gives alerts a second start.

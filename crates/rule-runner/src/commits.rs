@@ -244,7 +244,7 @@ impl Committer {
             let command =
                 ClusterCommand::CommitRuleGroups { ruler, sequence, tenant: owner.clone(), commits: commits.clone() };
             match (self.propose)(command).await {
-                Ok(refused) => self.on_committed(&commits, &refused),
+                Ok(rejected) => self.on_committed(&commits, &rejected),
                 Err(ProposeError::NoLeader(_)) => return false,
                 Err(ProposeError::Refused(reason)) => {
                     warn!(
@@ -295,15 +295,15 @@ impl Committer {
         (tenant, commits)
     }
 
-    fn on_committed(&mut self, commits: &[RuleGroupCommit], refused: &[RuleGroupId]) {
+    fn on_committed(&mut self, commits: &[RuleGroupCommit], rejected: &[RuleGroupId]) {
         for RuleGroupCommit { group, changes, .. } in commits {
             let Some(pending) = self.pending.get_mut(group) else { continue };
-            let is_refused = refused.contains(group);
-            if !is_refused {
+            let is_rejected = rejected.contains(group);
+            if !is_rejected {
                 changes.iter().for_each(|(key, _)| drop(pending.changes.remove(key)));
             }
-            if is_refused || pending.changes.is_empty() {
-                let committed = if is_refused { CommitOutcome::Superseded } else { CommitOutcome::Yes };
+            if is_rejected || pending.changes.is_empty() {
+                let committed = if is_rejected { CommitOutcome::Superseded } else { CommitOutcome::Yes };
                 self.pending.remove(group).into_iter().for_each(|pending| pending.finish(committed));
             }
         }

@@ -34,11 +34,11 @@ use crate::blind::BlindGroup;
 use crate::commits::{CommitOutcome, Commits, EvaluationCommit};
 use crate::diagnoses::GroupDiagnoses;
 use crate::empty_selectors::EmptySelectorSeries;
-use crate::gaps::GroupOutages;
 use crate::grant_alert::GrantAlert;
 use crate::grid::EvaluationGrid;
 use crate::keep_firing::KeepFiring;
 use crate::metrics::GroupMetrics;
+use crate::outage_tracker::GroupOutages;
 use crate::pace::Pace;
 use crate::problems::named;
 use crate::retries::EvaluationRetries;
@@ -141,7 +141,7 @@ pub(crate) struct GroupLoop {
     is_repeating: bool,
     pace: Pace,
     blind: BlindGroup,
-    gaps: GroupOutages,
+    outages: GroupOutages,
     /// The holds of the current evaluation.
     holds: Option<InputHolds>,
     announcement: HoldAnnouncement,
@@ -202,7 +202,7 @@ impl GroupLoop {
             diagnoses: Arc::new(GroupDiagnoses::new(Arc::clone(&definition))),
             pace: shared.late.group(Arc::clone(&definition)),
             blind: shared.blind.group(Arc::clone(&definition)),
-            gaps: shared.gaps.group(&definition),
+            outages: shared.outages.group(&definition),
             host_reads: host_outages::HostReads::new(),
             keep_firing: KeepFiring::new(
                 Arc::clone(&shared),
@@ -214,7 +214,7 @@ impl GroupLoop {
             is_small: vec![false; definition.rules.len()],
             shared_reads: Arc::new(SharedReads::new(shared_selectors.iter().map(|s| s.matchers.clone()))),
             shared_selectors,
-            retries: Arc::new(EvaluationRetries::none(stop.clone(), Arc::clone(&shared.gaps))),
+            retries: Arc::new(EvaluationRetries::none(stop.clone(), Arc::clone(&shared.outages))),
             group,
             shared,
             status,
@@ -236,7 +236,7 @@ impl GroupLoop {
         if self.term.is_none() {
             self.set_back(self.shared.now());
         }
-        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
+        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.publish_outage(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         let usage = keep_usage_recorded(Arc::clone(&self.storage), Arc::clone(self.group.definition()));
         let diagnose = self.keep_diagnosing();
@@ -294,7 +294,7 @@ impl GroupLoop {
         while self.wait_until(slot.at, interval).await {
             let began = self.schedule_now();
             if self.term.is_none() && slot.at.is_past(began, AHEAD_MAX) {
-                self.shared.gaps.set_back(self.shared.now());
+                self.shared.outages.set_back(self.shared.now());
                 self.set_back(self.shared.now());
                 slot = schedule.first(began);
                 continue;
@@ -499,20 +499,20 @@ impl GroupLoop {
         let started = Instant::now();
         // If the storage has failed for long, waiting for it would only delay the rules that do not need it.
         self.retries = Arc::new(match self.term.is_some() && !self.retries.has_given_up() {
-            true => EvaluationRetries::new(self.stop.clone(), Arc::clone(&self.shared.gaps)),
-            false => EvaluationRetries::none(self.stop.clone(), Arc::clone(&self.shared.gaps)),
+            true => EvaluationRetries::new(self.stop.clone(), Arc::clone(&self.shared.outages)),
+            false => EvaluationRetries::none(self.stop.clone(), Arc::clone(&self.shared.outages)),
         });
         let definition = Arc::clone(self.group.definition());
         self.template_steps_left = EVALUATION_STEPS_MAX;
         let mut of_rules = 0.0;
         let is_in_scope = |rule: &usize| scope.alerts || definition.rules[*rule].alerting().is_none();
-        let mut gaps_stored = started;
+        let mut outages_stored = started;
         for mut batch in self.joined_batches() {
             batch.retain(is_in_scope);
             of_rules += self.evaluate_batch(&batch, slot.at).await;
-            if gaps_stored.elapsed() > CONFIRM_AFTER.to_std() {
-                self.commit_gaps().await;
-                gaps_stored = Instant::now();
+            if outages_stored.elapsed() > CONFIRM_AFTER.to_std() {
+                self.commit_outages().await;
+                outages_stored = Instant::now();
             }
         }
         self.shared_reads.clear();
@@ -524,7 +524,7 @@ impl GroupLoop {
         let confirmed = Instant::now();
         self.write(slot.at).await;
         self.end_removed(slot.at).await;
-        self.close_gaps(slot.at).await;
+        self.close_outages(slot.at).await;
         if self.retries.has_given_up() {
             self.delay = 0;
         } else if self.retries.has_failed() {
@@ -638,14 +638,14 @@ impl GroupLoop {
                 let Some(rule) = waiting.next() else { break };
                 let query = self.query(rule, at);
                 running.push_back(async move {
-                    let answered = query.await;
+                    let responded = query.await;
                     drop(permit);
-                    answered
+                    responded
                 });
             }
-            let Some(answered) = running.next().await else { return of_rules };
-            self.record_size(&answered);
-            of_rules += self.act_on_answer(answered, at).await;
+            let Some(responded) = running.next().await else { return of_rules };
+            self.record_size(&responded);
+            of_rules += self.process_result(responded, at).await;
         }
     }
 
@@ -660,7 +660,7 @@ impl GroupLoop {
         let shared = Arc::clone(&self.shared);
         let definition = Arc::clone(self.group.definition());
         let reads = Arc::clone(&self.shared_reads);
-        let asked_at = self.group.query_time(at, shared.query_offset());
+        let requested_at = self.group.query_time(at, shared.query_offset());
         let retries = Arc::clone(&self.retries);
         let storage = Arc::clone(&self.input);
         async move {
@@ -687,7 +687,7 @@ impl GroupLoop {
                 reads.clear();
                 ReadScope::renew();
             };
-            let attempt = || storage.query_shared(expr, query, asked_at, &reads, &trace);
+            let attempt = || storage.query_shared(expr, query, requested_at, &reads, &trace);
             let result = retries.run_query(&shared.scrape_buffers, &tenants, forget_reads, attempt).await;
             if let Err(error) = &result {
                 warn!(
@@ -704,8 +704,8 @@ impl GroupLoop {
     }
 
     /// Processes the result of a rule's query. Returns the duration of the rule's evaluation in seconds.
-    async fn act_on_answer(&mut self, answered: RuleQueryResult, at: TimeNs) -> f64 {
-        let RuleQueryResult { rule, result, trace, started_at, seconds } = answered;
+    async fn process_result(&mut self, responded: RuleQueryResult, at: TimeNs) -> f64 {
+        let RuleQueryResult { rule, result, trace, started_at, seconds } = responded;
         let started = Instant::now();
         self.metrics.evaluations.inc();
         let has_queries = self.has_queries(rule);
@@ -714,7 +714,7 @@ impl GroupLoop {
         }
         match &result {
             Ok(value) => {
-                self.find_gaps(rule, at).await;
+                self.find_outages(rule, at).await;
                 self.record_selectors(rule, at, value, &trace);
             }
             Err(error) => {
@@ -793,12 +793,12 @@ impl GroupLoop {
             Err(_) => ReadScope::renew(),
         }
         match written {
-            Ok(refused) => {
-                for (write, refused) in writes.into_iter().zip(refused) {
-                    if let Some(last) = refused.last() {
+            Ok(rejected) => {
+                for (write, rejected) in writes.into_iter().zip(rejected) {
+                    if let Some(last) = rejected.last() {
                         debug!(error = last.error, "storage refused samples of a rule");
                     }
-                    self.group.written(write, refused);
+                    self.group.written(write, rejected);
                 }
             }
             Err(error) => {

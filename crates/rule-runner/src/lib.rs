@@ -22,14 +22,14 @@ mod diagnoses;
 mod empty_selectors;
 #[doc(hidden)]
 pub mod fuzzing;
-mod gaps;
 mod grant_alert;
 mod grid;
 mod group_loop;
 mod keep_firing;
 mod manager;
 mod metrics;
-mod outages;
+mod outage_detector;
+mod outage_tracker;
 mod pace;
 mod problem_alerts;
 mod problems;

@@ -234,7 +234,7 @@ impl Manager {
             (sources.merge(&stored, &loaded), sources)
         };
         // After a panic, which is logged, the previous groups stay.
-        let Some(((mut groups, refused), sources)) = self.pool.run(merge).await else { return Vec::new() };
+        let Some(((mut groups, rejected), sources)) = self.pool.run(merge).await else { return Vec::new() };
         let tenants = Arc::clone(&sources.tenants);
         let mut not_loaded = sources.files.problems.clone();
         not_loaded.extend(groups.iter().filter_map(problems::holds_ignored));
@@ -263,7 +263,7 @@ impl Manager {
             }
         }
         *self.not_loaded.lock() = not_loaded;
-        refused
+        rejected
     }
 
     /// Gives the cluster the alerts of a single process, once this ruler has the stored groups of `rules_version`. Returns

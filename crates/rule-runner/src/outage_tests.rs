@@ -29,7 +29,7 @@ enum QueryBehaviour {
 struct Outside {
     began: Instant,
     /// By the text of the query. Other queries return an element.
-    answers: Mutex<BTreeMap<&'static str, QueryBehaviour>>,
+    behaviours: Mutex<BTreeMap<&'static str, QueryBehaviour>>,
     takes_writes: Mutex<bool>,
     /// When the Alertmanager ends each alert, by its name.
     ends: Mutex<BTreeMap<String, TimeNs>>,
@@ -41,8 +41,8 @@ impl Outside {
         TimeNs(i64::try_from(self.began.elapsed().as_nanos()).unwrap())
     }
 
-    fn answer(&self, query: &'static str, answer: QueryBehaviour) {
-        self.answers.lock().insert(query, answer);
+    fn set_behaviour(&self, query: &'static str, response: QueryBehaviour) {
+        self.behaviours.lock().insert(query, response);
     }
 
     fn fires(&self) -> bool {
@@ -76,7 +76,7 @@ impl Storage for Outside {
         _: Option<DurationMs>,
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
         *self.last_query_at.lock() = at;
-        match self.answers.lock().get(&**text).cloned().unwrap_or(QueryBehaviour::Element) {
+        match self.behaviours.lock().get(&**text).cloned().unwrap_or(QueryBehaviour::Element) {
             QueryBehaviour::Element => ready(Ok(Value::Scalar { at, value: 1.0 })).boxed(),
             QueryBehaviour::Nothing => ready(Ok(Value::Vector { at, samples: Vec::new() })).boxed(),
             QueryBehaviour::Error(seconds, error) => sleep(Duration::from_secs(seconds)).map(|()| Err(error)).boxed(),
@@ -100,7 +100,7 @@ fn no_quorum() -> StorageError {
 async fn start(groups: &str) -> (Arc<Outside>, Runner, Process) {
     let outside = Arc::new(Outside {
         began: Instant::now(),
-        answers: Mutex::default(),
+        behaviours: Mutex::default(),
         takes_writes: Mutex::new(true),
         ends: Mutex::default(),
         last_query_at: Mutex::default(),
@@ -138,10 +138,10 @@ fn problems(process: &Process) -> Vec<String> {
 async fn an_alert_fires_on_while_data_is_missing_and_until_targets_are_scraped_again() {
     for error in [no_quorum(), StorageError::Aborted("timed out".to_owned())] {
         let (outside, _runner, metrics) = start(ONE_ALERT).await;
-        outside.answer("x", QueryBehaviour::Error(0, error));
+        outside.set_behaviour("x", QueryBehaviour::Error(0, error));
         outside.keeps_firing(1200).await;
         assert_eq!(problems(&metrics), ["NarthexRulesLackData"]);
-        outside.answer("x", QueryBehaviour::Nothing);
+        outside.set_behaviour("x", QueryBehaviour::Nothing);
         outside.keeps_firing(120).await;
         outside.ends_within(45).await;
         assert_eq!(problems(&metrics), [""; 0]);
@@ -151,7 +151,7 @@ async fn an_alert_fires_on_while_data_is_missing_and_until_targets_are_scraped_a
 #[tokio::test(start_paused = true)]
 async fn an_alert_fires_on_after_the_process_has_stood_still() {
     let (outside, _runner, _) = start(ONE_ALERT).await;
-    outside.answer("x", QueryBehaviour::Nothing);
+    outside.set_behaviour("x", QueryBehaviour::Nothing);
     tokio::time::advance(Duration::from_secs(40)).await;
     outside.keeps_firing(110).await;
     outside.ends_within(45).await;
@@ -160,7 +160,7 @@ async fn an_alert_fires_on_after_the_process_has_stood_still() {
 #[tokio::test(start_paused = true)]
 async fn the_alert_of_a_wrong_expression_expires_as_in_prometheus() {
     let (outside, _runner, metrics) = start(ONE_ALERT).await;
-    outside.answer("x", QueryBehaviour::Error(0, StorageError::Failed("duplicate series".to_owned())));
+    outside.set_behaviour("x", QueryBehaviour::Error(0, StorageError::Failed("duplicate series".to_owned())));
     outside.ends_within(241).await;
     assert_eq!(problems(&metrics), [""; 0]);
 }
@@ -169,14 +169,14 @@ async fn the_alert_of_a_wrong_expression_expires_as_in_prometheus() {
 async fn an_alert_fires_on_while_each_rule_of_its_group_waits_for_a_timeout() {
     let others = ["{alert: B, expr: x}"; 10].join(",");
     let (outside, _runner, _) = start(&format!("{{name: g, rules: [{{alert: A, expr: x}}, {others}]}}")).await;
-    outside.answer("x", QueryBehaviour::Error(120, no_quorum()));
+    outside.set_behaviour("x", QueryBehaviour::Error(120, no_quorum()));
     outside.keeps_firing(3600).await;
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_group_that_fails_slowly_does_not_fall_behind() {
     let (outside, _runner, _) = start(ONE_ALERT).await;
-    outside.answer("x", QueryBehaviour::Error(40, no_quorum()));
+    outside.set_behaviour("x", QueryBehaviour::Error(40, no_quorum()));
     outside.keeps_firing(1200).await;
     let behind = outside.now().to_ms() - *outside.last_query_at.lock();
     assert!(behind <= DurationMs::secs(40 + 15), "{behind:?}");
@@ -187,11 +187,11 @@ async fn an_alert_fires_on_while_a_recording_rule_that_it_depends_on_fails() {
     let groups = "{name: f, rules: [{record: first, expr: x}]}, \
                   {name: g, rules: [{record: second, expr: first + second}, {alert: A, expr: second}]}";
     let (outside, _runner, _) = start(groups).await;
-    outside.answer("x", QueryBehaviour::Error(0, no_quorum()));
+    outside.set_behaviour("x", QueryBehaviour::Error(0, no_quorum()));
     outside.keeps_firing(60).await;
-    outside.answer("second", QueryBehaviour::Nothing);
+    outside.set_behaviour("second", QueryBehaviour::Nothing);
     outside.keeps_firing(1200).await;
-    outside.answer("x", QueryBehaviour::Element);
+    outside.set_behaviour("x", QueryBehaviour::Element);
     outside.ends_within(200).await;
 }
 
@@ -200,13 +200,15 @@ async fn an_alert_fires_on_while_no_samples_are_written_or_scraped() {
     for lacks_scrapers in [false, true] {
         let (outside, runner, _) = start(ONE_ALERT).await;
         let fail = |fails: bool| match lacks_scrapers {
-            true if fails => runner.gaps().add_outage(Outage::open(outside.now())),
-            true => runner.gaps().set_failed_groups(&cluster::ClusterMap::default(), &[], outside.now(), outside.now()),
+            true if fails => runner.outages().add_outage(Outage::open(outside.now())),
+            true => {
+                runner.outages().set_failed_groups(&cluster::ClusterMap::default(), &[], outside.now(), outside.now())
+            }
             false => *outside.takes_writes.lock() = !fails,
         };
         fail(true);
         outside.keeps_firing(60).await;
-        outside.answer("x", QueryBehaviour::Nothing);
+        outside.set_behaviour("x", QueryBehaviour::Nothing);
         outside.keeps_firing(1200).await;
         fail(false);
         outside.ends_within(200).await;
@@ -221,7 +223,7 @@ async fn a_write_that_fails_after_its_group_was_stopped_holds_no_alerts() {
         let backlogs = &runner.shared.senders.backlogs;
         // Only tenants with senders have outages.
         backlogs.lock().record_stop(&tenant, TimeNs(0));
-        outside.answer("slow", QueryBehaviour::Error(2, StorageError::Failed("late".to_owned())));
+        outside.set_behaviour("slow", QueryBehaviour::Error(2, StorageError::Failed("late".to_owned())));
         let previous = *outside.last_query_at.lock();
         while *outside.last_query_at.lock() == previous {
             sleep(Duration::from_millis(100)).await;

@@ -14,7 +14,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::StorageError;
-use crate::gaps::OutageTracker;
+use crate::outage_tracker::OutageTracker;
 use crate::scrape_buffers::ScrapeBuffers;
 
 /// How long an evaluation retries. Another ruler takes over within this time, if it is this ruler that has failed.
@@ -43,20 +43,20 @@ pub(crate) struct EvaluationRetries {
     has_given_up: AtomicBool,
     query_failed_at: Mutex<Option<Instant>>,
     overcome: Mutex<Option<Overcome>>,
-    gaps: Arc<OutageTracker>,
+    outages: Arc<OutageTracker>,
 }
 
 impl EvaluationRetries {
     /// Allows retries for some time, or until `stop` is true.
-    pub(crate) fn new(stop: watch::Receiver<bool>, gaps: Arc<OutageTracker>) -> EvaluationRetries {
+    pub(crate) fn new(stop: watch::Receiver<bool>, outages: Arc<OutageTracker>) -> EvaluationRetries {
         EvaluationRetries {
             deadline: Some(Mutex::new(Instant::now() + PATIENCE)),
-            ..EvaluationRetries::none(stop, gaps)
+            ..EvaluationRetries::none(stop, outages)
         }
     }
 
     /// Allows no retries.
-    pub(crate) fn none(stop: watch::Receiver<bool>, gaps: Arc<OutageTracker>) -> EvaluationRetries {
+    pub(crate) fn none(stop: watch::Receiver<bool>, outages: Arc<OutageTracker>) -> EvaluationRetries {
         let has_failed = AtomicBool::new(false);
         let has_given_up = AtomicBool::new(false);
         EvaluationRetries {
@@ -66,7 +66,7 @@ impl EvaluationRetries {
             has_given_up,
             query_failed_at: Mutex::default(),
             overcome: Mutex::default(),
-            gaps,
+            outages,
         }
     }
 
@@ -146,7 +146,7 @@ impl EvaluationRetries {
                 Err(error @ (StorageError::Aborted(_) | StorageError::Failed(_))) => return Err(error),
             };
             self.has_failed.store(true, Ordering::Relaxed);
-            connected_since = self.gaps.hears_leader().then(|| connected_since.unwrap_or_else(Instant::now));
+            connected_since = self.outages.has_leader_contact().then(|| connected_since.unwrap_or_else(Instant::now));
             if connected_since.is_some_and(|since: Instant| since.elapsed() >= OUTAGE_MIN) {
                 failure = Some(Overcome::Outage);
             } else if began.elapsed() >= CUT_OFF_MAX {

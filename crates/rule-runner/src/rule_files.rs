@@ -55,8 +55,8 @@ impl RuleFiles {
         options: &LoadOptions,
     ) -> Result<RuleFiles, Vec<String>> {
         let configured = patterns.iter().flat_map(|pattern| active_config::files(pattern)).collect();
-        let (files, refusals) = self.read(configured, tenants, options, Occasion::Reload);
-        if refusals.is_empty() { Ok(files) } else { Err(refusals) }
+        let (files, rejections) = self.read(configured, tenants, options, Occasion::Reload);
+        if rejections.is_empty() { Ok(files) } else { Err(rejections) }
     }
 
     /// Reads the files of tenants again.
@@ -82,7 +82,7 @@ impl RuleFiles {
         let before: HashMap<_, _> = self.loaded.iter().map(|old| ((old.tenant.clone(), &old.file), old)).collect();
         let mut seen = HashSet::new();
         let mut seen_resolved = HashSet::new();
-        let mut refusals = Vec::new();
+        let mut rejections = Vec::new();
         for (tenant, file, is_configured) in
             of_config.chain(of_tenants.iter().map(|(of, file)| (of.clone(), file, false)))
         {
@@ -98,7 +98,7 @@ impl RuleFiles {
                 (_, _, old) => {
                     load(file, &LoadOptions { tenant: tenant.clone(), ..options.clone() }).unwrap_or_else(|errors| {
                         match (occasion, is_configured) {
-                            (Occasion::Reload, true) => refusals.extend(errors),
+                            (Occasion::Reload, true) => rejections.extend(errors),
                             _ => new.problems.push(problems::not_loaded(tenants.name(&tenant), errors.join("; "))),
                         }
                         old.unwrap_or_default()
@@ -107,7 +107,7 @@ impl RuleFiles {
             };
             new.loaded.push(LoadedFile { tenant, file: file.clone(), groups });
         }
-        (RuleFiles { configured: configured.clone(), ..new }, refusals)
+        (RuleFiles { configured: configured.clone(), ..new }, rejections)
     }
 
     /// The files that the patterns of tenants match. A wildcard may match nothing yet; a plain name must match a file.

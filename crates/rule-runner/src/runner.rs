@@ -23,9 +23,9 @@ use tracing::{info, warn};
 use crate::alert_log::{AlertLog, SavedStates};
 use crate::blind::BlindRules;
 use crate::diagnoses::DiagnosisBudget;
-use crate::gaps::{OutageTracker, Recorders};
 use crate::group_loop::{GroupLoop, MISSED_ALERTS_MAX, OwnershipTerm, StoppedGroup, external_url};
 use crate::metrics::AlerterMetrics;
+use crate::outage_tracker::{OutageTracker, Recorders};
 use crate::pace::LateGroups;
 use crate::problems::{self, named};
 use crate::scrape_buffers::ScrapeBuffers;
@@ -123,7 +123,7 @@ pub(crate) struct RunnerShared {
     pub(crate) blind: BlindRules,
     pub(crate) late: LateGroups,
     pub(crate) diagnosis_budget: DiagnosisBudget,
-    pub(crate) gaps: Arc<OutageTracker>,
+    pub(crate) outages: Arc<OutageTracker>,
     pub(crate) scrape_buffers: ScrapeBuffers,
     pub(crate) senders: SenderTracker,
     /// This process knows no outage before this time.
@@ -268,7 +268,7 @@ impl Runner {
             blind,
             late,
             diagnosis_budget: DiagnosisBudget::default(),
-            gaps: Arc::default(),
+            outages: Arc::default(),
             scrape_buffers: ScrapeBuffers::default(),
             senders: SenderTracker::new(&process.health),
             started_at: (dependencies.now)(),
@@ -307,8 +307,8 @@ impl Runner {
         *self.shared.link_url.lock() = url.into();
     }
 
-    pub(crate) fn gaps(&self) -> &OutageTracker {
-        &self.shared.gaps
+    pub(crate) fn outages(&self) -> &OutageTracker {
+        &self.shared.outages
     }
 
     pub(crate) fn now(&self) -> TimeNs {
@@ -321,7 +321,7 @@ impl Runner {
         self.set_query_offset(query_offset);
         let saved = self.saved.lock().take();
         let keys = definitions.iter().flat_map(GroupDefinition::stored_keys).collect();
-        self.gaps().set_recorders(Arc::new(Recorders::new(&definitions)));
+        self.outages().set_recorders(Arc::new(Recorders::new(&definitions)));
         let mut old = std::mem::take(&mut *self.groups.write());
         let mut groups = BTreeMap::new();
         for definition in definitions {
@@ -399,8 +399,8 @@ impl Runner {
             return RuleGroupState::started(definition);
         }
         let made_up = if term.was_unscraped { DurationMs::ZERO } else { MISSED_ALERTS_MAX };
-        let gap = DurationMs((now.to_ms() - last.to_ms()).0 - made_up.0).max(DurationMs::ZERO);
-        RuleGroupState::resumed(definition, states, gap, for_grace_period)
+        let downtime = DurationMs((now.to_ms() - last.to_ms()).0 - made_up.0).max(DurationMs::ZERO);
+        RuleGroupState::resumed(definition, states, downtime, for_grace_period)
     }
 
     /// Starts the task of a group. `before` is the same group before a reload.
@@ -447,8 +447,8 @@ impl Runner {
         }
         match saved.alive_at {
             Some(alive_at) if !now.is_past(alive_at, for_outage_tolerance) => {
-                let gap = now.to_ms() - alive_at.to_ms();
-                RuleGroupState::resumed(Arc::clone(definition), &saved.states, gap, for_grace_period)
+                let downtime = now.to_ms() - alive_at.to_ms();
+                RuleGroupState::resumed(Arc::clone(definition), &saved.states, downtime, for_grace_period)
             }
             _ => RuleGroupState::started(Arc::clone(definition)),
         }

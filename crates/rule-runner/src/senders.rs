@@ -66,9 +66,9 @@ impl RunnerShared {
     /// Follows the nodes that receive writes. It never ends.
     pub(crate) async fn watch_receivers(&self, receivers: &Receivers) {
         loop {
-            let asked_at = self.now();
+            let requested_at = self.now();
             let reports = receivers.reports().await;
-            self.senders.backlogs.lock().observe(&reports, asked_at);
+            self.senders.backlogs.lock().observe(&reports, requested_at);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
@@ -129,7 +129,7 @@ impl RunnerShared {
     /// The tenants whose senders may hold alerts of a group.
     fn sender_tenants(&self, group: &GroupDefinition) -> BTreeSet<TenantId> {
         let alerting = group.rules.iter().filter(|rule| rule.alerting().is_some());
-        alerting.flat_map(|rule| self.gaps.sender_tenants(group, rule)).collect()
+        alerting.flat_map(|rule| self.outages.sender_tenants(group, rule)).collect()
     }
 
     /// Adds the state of a tenant's senders to `times`. `firing` are the alerts that may come from this tenant.

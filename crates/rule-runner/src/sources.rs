@@ -76,13 +76,13 @@ impl RuleSources {
         loaded: &StoredGroups,
     ) -> (Vec<GroupDefinition>, Vec<MonitorRejection>) {
         let mut groups = Vec::from_iter(self.files.groups().cloned());
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for (object, text) in &self.objects {
             match rules::load(object, text, &self.options) {
                 Ok(file) => groups.extend(file.groups),
                 Err(errors) => {
                     let reason = format!("makes no rules: {}", messages(&errors).join("; "));
-                    refused.push(MonitorRejection { object: object.clone(), reason });
+                    rejected.push(MonitorRejection { object: object.clone(), reason });
                 }
             }
         }
@@ -110,7 +110,7 @@ impl RuleSources {
         }
         remove_forged(&mut groups);
         rules::propagate_missing_grants(&mut groups);
-        (groups, refused)
+        (groups, rejected)
     }
 }
 
@@ -216,9 +216,9 @@ mod tests {
             ("a", &file, "file"),
             ("gone", "n", "g"),
         ]);
-        let (merged, refused) = sources.merge(&stored, &StoredGroups::default());
+        let (merged, rejected) = sources.merge(&stored, &StoredGroups::default());
         assert_eq!(shown(&merged), "anonymous:file anonymous:good anonymous:stored");
-        assert_eq!(Vec::from_iter(refused.iter().map(|refusal| refusal.object.as_str())), ["bad"]);
+        assert_eq!(Vec::from_iter(rejected.iter().map(|rejection| rejection.object.as_str())), ["bad"]);
 
         // A file hides no group of another tenant, and a tenant that is not listed is not evaluated.
         let tenants = [(TenantId::new("a").unwrap(), TenantConfig::default())].into();

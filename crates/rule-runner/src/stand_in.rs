@@ -47,7 +47,7 @@ impl StandIn<'_> {
         loop {
             sleep(CHECK_INTERVAL).await;
             let Some(defined) = self.cluster.definitions.borrow().clone() else { continue };
-            if ruler.control_plane.hears_leader() {
+            if ruler.control_plane.has_leader_contact() {
                 self.runner.shared.is_alone.store(false, Ordering::Relaxed);
                 alone_since = None;
                 renew_at = Instant::now() + ALONE_AFTER;

@@ -207,13 +207,13 @@ impl Storage for EvaluatorStorage {
             }
             // The writer does not report which write was rejected, so each is repeated separately. Storing the same
             // samples again has no effect.
-            let mut refused = Vec::with_capacity(writes.len());
+            let mut rejected = Vec::with_capacity(writes.len());
             for write in writes {
                 let outcome = self.write_all(std::slice::from_ref(write)).await?;
                 let errors = outcome.rejections.into_iter().map(|r| RejectedSample { sample: None, error: r.example });
-                refused.push(errors.collect());
+                rejected.push(errors.collect());
             }
-            Ok(refused)
+            Ok(rejected)
         }
         .boxed()
     }

@@ -70,7 +70,7 @@ fn groups() -> Vec<GroupDefinition> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum StorageState {
     Works,
-    Refuses,
+    Rejects,
     Hangs,
 }
 
@@ -225,24 +225,24 @@ impl Connection {
 
 impl Connection {
     /// Waits as long as a call to the storage takes. It fails if the connections stay cut.
-    async fn answer(&self) -> Result<(), StorageError> {
+    async fn wait_for_response(&self) -> Result<(), StorageError> {
         let limit = Duration::from_secs(self.delay(1, 10));
         let passed = tokio::time::timeout(limit, self.pass()).await;
-        passed.map_err(|_| no_answer())?;
+        passed.map_err(|_| no_response())?;
         self.simulated.calls.lock().unwrap().insert((self.simulated.now(), self.name.clone()));
         if *self.simulated.without_storage.lock().unwrap() == Some(&self.name) {
-            return Err(no_answer());
+            return Err(no_response());
         }
         let mut storage = self.simulated.storage.subscribe();
-        let answered = storage.wait_for(|state| *state != StorageState::Hangs);
-        match tokio::time::timeout(Duration::from_secs(30), answered).await {
+        let responded = storage.wait_for(|state| *state != StorageState::Hangs);
+        match tokio::time::timeout(Duration::from_secs(30), responded).await {
             Ok(Ok(state)) if *state == StorageState::Works => Ok(()),
-            _ => Err(no_answer()),
+            _ => Err(no_response()),
         }
     }
 }
 
-fn no_answer() -> StorageError {
+fn no_response() -> StorageError {
     StorageError::Unavailable("no answer".to_owned())
 }
 
@@ -251,7 +251,7 @@ impl ControlPlaneView for Connection {
         true
     }
 
-    fn hears_leader(&self) -> bool {
+    fn has_leader_contact(&self) -> bool {
         !*self.is_cut.borrow() && self.has_leader()
     }
 
@@ -290,14 +290,14 @@ impl Storage for Connection {
     ) -> BoxFuture<'a, Result<Value, StorageError>> {
         let fails = *self.simulated.failing_query.lock().unwrap() == Some(&**text);
         async move {
-            self.answer().await?;
+            self.wait_for_response().await?;
             let usual_time = *self.simulated.query_time.lock().unwrap();
             let query_time = if self.is_without_leader() { Duration::from_secs(3) } else { usual_time };
             if !query_time.is_zero() {
                 sleep(query_time).await;
             }
             if fails {
-                return Err(no_answer());
+                return Err(no_response());
             }
             let mut simulation = self.simulated.simulation.lock().unwrap();
             simulation.advance(self.simulated.now().to_ms());
@@ -309,7 +309,7 @@ impl Storage for Connection {
 
     fn write<'a>(&'a self, writes: &'a [RuleWrite]) -> BoxFuture<'a, Result<Vec<Vec<RejectedSample>>, StorageError>> {
         async move {
-            self.answer().await?;
+            self.wait_for_response().await?;
             for write in writes {
                 for sample in &write.samples {
                     // Samples that exist already are rejected or have no effect.
@@ -321,7 +321,7 @@ impl Storage for Connection {
                 }
                 self.end(&write.ended, write.at).await?;
             }
-            self.answer().await?;
+            self.wait_for_response().await?;
             Ok(vec![Vec::new(); writes.len()])
         }
         .boxed()
@@ -369,7 +369,7 @@ impl Connection {
                 match outcome {
                     ClusterCommandOutcome::Committed { rejected } => Ok(rejected),
                     ClusterCommandOutcome::Changed(_) | ClusterCommandOutcome::Unchanged => Ok(Vec::new()),
-                    ClusterCommandOutcome::Rejected(refusal) => Err(ProposeError::Refused(refusal.to_string())),
+                    ClusterCommandOutcome::Rejected(rejection) => Err(ProposeError::Refused(rejection.to_string())),
                 }
             }
             .boxed()

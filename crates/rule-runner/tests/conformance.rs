@@ -97,13 +97,13 @@ impl Storage for InMemory {
         async move {
             let mut all = Vec::new();
             for write in writes {
-                let mut refused = Vec::new();
+                let mut rejected = Vec::new();
                 for (index, sample) in write.samples.iter().enumerate() {
                     if let Err(error) = self.0.store(&sample.labels, write.at, sample.value.clone()) {
-                        refused.push(RejectedSample { sample: Some(index), error });
+                        rejected.push(RejectedSample { sample: Some(index), error });
                     }
                 }
-                all.push(refused);
+                all.push(rejected);
                 self.end(&write.ended, write.at).await?;
             }
             if let Some(slow) = self.0.slowness(writes[0].at) {

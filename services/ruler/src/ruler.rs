@@ -116,7 +116,7 @@ impl ControlPlaneView for Voter {
         self.node.map_age().is_some_and(|age| age < MAP_AGE_MAX)
     }
 
-    fn hears_leader(&self) -> bool {
+    fn has_leader_contact(&self) -> bool {
         self.node.map_age().is_some_and(|age| age < SILENCE_MAX)
     }
 

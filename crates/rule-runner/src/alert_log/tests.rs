@@ -88,7 +88,7 @@ async fn a_full_disk_fails_commits_until_there_is_room() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_record_costs_its_changes_alone() {
+async fn a_corrupt_record_costs_its_changes_alone() {
     let disk = SimDisk::new();
     let (log, _) = open(&disk);
     for instance in ["a", "b", "c"] {

@@ -12,28 +12,28 @@ use super::*;
 /// The commits of each command that arrived, and the response to the next.
 struct ControlPlane {
     commands: Mutex<Vec<Vec<RuleGroupCommit>>>,
-    answer: Mutex<Result<Vec<RuleGroupId>, ProposeError>>,
+    response: Mutex<Result<Vec<RuleGroupId>, ProposeError>>,
 }
 
 impl ControlPlane {
     fn start() -> (Arc<ControlPlane>, Commits) {
-        let control_plane = Arc::new(ControlPlane { commands: Mutex::default(), answer: Mutex::new(Ok(Vec::new())) });
+        let control_plane = Arc::new(ControlPlane { commands: Mutex::default(), response: Mutex::new(Ok(Vec::new())) });
         let own = Arc::clone(&control_plane);
         let propose: Propose = Arc::new(move |command| {
             assert!(command.encode().len() <= COMMAND_BYTES_MAX);
             let ClusterCommand::CommitRuleGroups { commits, .. } = command else { panic!("{command}") };
-            let answer = own.answer.lock().unwrap().clone();
-            if answer.is_ok() {
+            let response = own.response.lock().unwrap().clone();
+            if response.is_ok() {
                 own.commands.lock().unwrap().push(commits);
             }
-            async { answer }.boxed()
+            async { response }.boxed()
         });
         let ruler = Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) };
         (control_plane, Commits::start(ruler, propose))
     }
 
-    fn answer(&self, answer: Result<Vec<RuleGroupId>, ProposeError>) {
-        *self.answer.lock().unwrap() = answer;
+    fn set_response(&self, response: Result<Vec<RuleGroupId>, ProposeError>) {
+        *self.response.lock().unwrap() = response;
     }
 
     /// Groups, times and numbers of changes, by command.
@@ -104,7 +104,7 @@ async fn an_evaluation_with_many_changes_is_complete_with_its_last_command() {
 #[tokio::test(start_paused = true)]
 async fn a_group_that_another_ruler_evaluates_is_told_so() {
     let (control_plane, commits) = ControlPlane::start();
-    control_plane.answer(Ok(vec![RuleGroupId(2)]));
+    control_plane.set_response(Ok(vec![RuleGroupId(2)]));
     let first = commits.clone();
     let second = commits.clone();
     let first = tokio::spawn(async move { first.commit(evaluation(1, 20, 1)).await });
@@ -115,7 +115,7 @@ async fn a_group_that_another_ruler_evaluates_is_told_so() {
 #[tokio::test(start_paused = true)]
 async fn without_a_leader_alerts_wait_ten_seconds_once_and_their_state_is_committed_later() {
     let (control_plane, commits) = ControlPlane::start();
-    control_plane.answer(Err(ProposeError::NoLeader(String::new())));
+    control_plane.set_response(Err(ProposeError::NoLeader(String::new())));
     let start = Instant::now();
     assert_eq!(commits.commit(evaluation(1, 20, 1)).await, CommitOutcome::NotYet);
     assert_eq!(start.elapsed(), WAIT_MAX);
@@ -123,7 +123,7 @@ async fn without_a_leader_alerts_wait_ten_seconds_once_and_their_state_is_commit
     let start = Instant::now();
     assert_eq!(commits.commit(evaluation(1, 30, 2)).await, CommitOutcome::NotYet);
     assert!(start.elapsed() < Duration::from_millis(10), "{:?}", start.elapsed());
-    control_plane.answer(Ok(Vec::new()));
+    control_plane.set_response(Ok(Vec::new()));
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert_eq!(control_plane.take().concat().last(), Some(&(1, 30, 2)));
     assert_eq!(commits.commit(evaluation(1, 40, 1)).await, CommitOutcome::Yes);
@@ -142,8 +142,8 @@ async fn a_late_evaluation_of_an_earlier_term_does_not_supersede_the_current_ter
 async fn a_tenant_over_its_share_costs_no_commit_of_another() {
     let propose: Propose = Arc::new(|command| {
         let ClusterCommand::CommitRuleGroups { tenant, .. } = command else { panic!("{command}") };
-        let is_refused = tenant.as_str() == "large";
-        async move { if is_refused { Err(ProposeError::Refused("share".to_owned())) } else { Ok(Vec::new()) } }.boxed()
+        let is_rejected = tenant.as_str() == "large";
+        async move { if is_rejected { Err(ProposeError::Refused("share".to_owned())) } else { Ok(Vec::new()) } }.boxed()
     });
     let commits = Commits::start(Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) }, propose);
     let commit = |tenant, group, alerts| {

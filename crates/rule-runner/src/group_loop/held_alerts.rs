@@ -28,12 +28,13 @@ impl GroupLoop {
         let definition = &group.rules[rule];
         // A group that cannot be evaluated waits for no sender.
         let is_held = !definition.opts_out_of_holds() && !group.lacks_grant();
-        let holds = self.holds.as_ref().filter(|_| is_held)?.only(&self.shared.gaps.sender_tenants(group, definition));
+        let holds =
+            self.holds.as_ref().filter(|_| is_held)?.only(&self.shared.outages.sender_tenants(group, definition));
         // The window only matters for resolutions.
         if !self.group.has_active_alerts(rule) {
             return Some(holds);
         }
-        Some(holds.with_window(self.shared.gaps.shortest_window(group, definition, self.shared.settings.lookback)))
+        Some(holds.with_window(self.shared.outages.shortest_window(group, definition, self.shared.settings.lookback)))
     }
 
     /// Call it after the status of the evaluation at `at` is published.

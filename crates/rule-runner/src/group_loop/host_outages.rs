@@ -23,13 +23,14 @@ impl GroupLoop {
     /// that host. An alert without one depends on each host whose series the rule reads.
     pub(super) async fn host_outages(&mut self, rule: usize, at: TimeNs) -> Vec<Outage> {
         let mut found = Vec::new();
-        let outages = self.shared.gaps.host_outages();
+        let outages = self.shared.outages.host_outages();
         self.host_reads.retain(|(_, _, since), _| outages.iter().any(|(_, outage)| outage.since == *since));
         if outages.is_empty() {
             return found;
         }
         let definition = self.group.definition();
-        let offsets = self.shared.gaps.query_offsets(definition, &definition.rules[rule], self.shared.query_offset());
+        let offsets =
+            self.shared.outages.query_offsets(definition, &definition.rules[rule], self.shared.query_offset());
         for (host, outage) in outages {
             let in_query_time = offsets.shift(outage);
             if in_query_time.is_settled(at) {
@@ -55,7 +56,7 @@ impl GroupLoop {
         if let Some(reads) = self.host_reads.get(&key) {
             return *reads;
         }
-        let Some(selectors) = self.shared.gaps.selectors_of_input(definition, &definition.rules[rule]) else {
+        let Some(selectors) = self.shared.outages.selectors_of_input(definition, &definition.rules[rule]) else {
             return true;
         };
         if selectors.is_empty() {

@@ -34,48 +34,49 @@ impl GroupLoop {
         let query_offset = self.query_offset(now);
         self.group.set_back(now, query_offset);
         self.keep_firing.set_back(now);
-        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.show_gap(rule));
+        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.publish_outage(rule));
     }
 
     /// Opens an outage if the query or write of a rule has failed for missing data.
     pub(super) fn failed(&mut self, rule: usize, at: TimeNs, error: &StorageError) {
         if error.is_missing_data() {
             self.blind.mark(rule, at, error.to_string());
-            let gap = Outage::open(at + self.evaluation_lag()).in_query_time(DurationMs::ZERO, self.query_offset(at));
-            self.lacks_data(rule, at, gap);
+            let outage =
+                Outage::open(at + self.evaluation_lag()).in_query_time(DurationMs::ZERO, self.query_offset(at));
+            self.lacks_data(rule, at, outage);
         }
     }
 
     /// Records the outages that affect the alerts of a rule whose query has succeeded.
-    pub(super) async fn find_gaps(&mut self, rule: usize, at: TimeNs) {
+    pub(super) async fn find_outages(&mut self, rule: usize, at: TimeNs) {
         if !self.group.has_active_alerts(rule) {
             return;
         }
         let definition = self.group.definition();
-        let of_input = self.shared.gaps.of_input(definition, &definition.rules[rule], self.shared.query_offset());
+        let of_input = self.shared.outages.of_input(definition, &definition.rules[rule], self.shared.query_offset());
         let of_hosts = self.host_outages(rule, at).await;
-        for gap in of_input.into_iter().chain(of_hosts).chain(self.overcome_gap(at)) {
-            if !gap.is_settled(at) {
-                self.lacks_data(rule, at, gap);
+        for outage in of_input.into_iter().chain(of_hosts).chain(self.overcome_outage(at)) {
+            if !outage.is_settled(at) {
+                self.lacks_data(rule, at, outage);
             }
         }
     }
 
     /// Closes the outages that the evaluation at `at` has not met, and stores all changes of outages.
-    pub(super) async fn close_gaps(&mut self, at: TimeNs) {
+    pub(super) async fn close_outages(&mut self, at: TimeNs) {
         // Earlier rules were decided before the failure.
-        if let Some(gap) = self.overcome_gap(at) {
-            (0..self.group.definition().rules.len()).for_each(|rule| self.lacks_data(rule, at, gap));
+        if let Some(outage) = self.overcome_outage(at) {
+            (0..self.group.definition().rules.len()).for_each(|rule| self.lacks_data(rule, at, outage));
         }
         self.blind.remove_recovered(at);
         let until = self.shared.now() + self.query_offset(at);
-        self.group.close_gaps(at, until).into_iter().for_each(|rule| self.show_gap(rule));
+        self.group.close_gaps(at, until).into_iter().for_each(|rule| self.publish_outage(rule));
         let changes = self.group.take_gap_changes();
         self.store(changes).await;
     }
 
     /// Commits outages in the middle of a slow evaluation. Otherwise rules of other rulers would miss the series first.
-    pub(super) async fn commit_gaps(&mut self) {
+    pub(super) async fn commit_outages(&mut self) {
         let Some(term) = &self.term else { return };
         let at = term.evaluated_at;
         let changes = self.group.take_gap_changes();
@@ -95,33 +96,33 @@ impl GroupLoop {
     }
 
     /// Publishes the outage of a recording rule to the other rules of this process.
-    pub(super) fn show_gap(&self, rule: usize) {
+    pub(super) fn publish_outage(&self, rule: usize) {
         let definition = self.group.definition();
         if definition.rules[rule].alerting().is_none() {
-            self.gaps.set(definition.rule_key(rule), self.group.gap(rule));
+            self.outages.set(definition.rule_key(rule), self.group.gap(rule));
         }
     }
 
     /// Records that nothing was scraped or received in this time.
     fn record_stop(&self, since: TimeNs, now: TimeNs) {
-        self.shared.gaps.add_outage(Outage::closed(since, now).with_lost_scrapes());
+        self.shared.outages.add_outage(Outage::closed(since, now).with_lost_scrapes());
         self.shared.record_stop(self.group.definition(), now);
     }
 
-    fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Outage) {
-        self.group.lacks_data(rule, at, gap);
-        self.show_gap(rule);
+    fn lacks_data(&mut self, rule: usize, at: TimeNs, outage: Outage) {
+        self.group.lacks_data(rule, at, outage);
+        self.publish_outage(rule);
     }
 
     /// The outage from a failure that retries of the evaluation at `at` have overcome. If the storage itself has
     /// failed, the outage is also recorded for other groups.
-    fn overcome_gap(&self, at: TimeNs) -> Option<Outage> {
-        let gap = Outage::closed(at + self.evaluation_lag(), self.shared.now());
+    fn overcome_outage(&self, at: TimeNs) -> Option<Outage> {
+        let outage = Outage::closed(at + self.evaluation_lag(), self.shared.now());
         match self.retries.overcome()? {
-            Overcome::Outage => self.shared.gaps.add_outage_of(&self.tenant, gap),
+            Overcome::Outage => self.shared.outages.add_tenant_outage(&self.tenant, outage),
             Overcome::Unexplained => {}
         }
-        Some(gap.in_query_time(DurationMs::ZERO, self.query_offset(at)))
+        Some(outage.in_query_time(DurationMs::ZERO, self.query_offset(at)))
     }
 
     pub(super) fn query_offset(&self, at: TimeNs) -> DurationMs {

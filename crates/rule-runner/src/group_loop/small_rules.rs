@@ -41,23 +41,25 @@ impl GroupLoop {
     }
 
     /// Remembers for the next evaluation whether a rule is small.
-    pub(super) fn record_size(&mut self, answer: &RuleQueryResult) {
-        let tasks = || Vec::from_iter(answer.trace.slices().into_iter().flat_map(|slice| slice.tasks));
-        self.is_small[answer.rule] = ReadScope::spans_groups() && answer.result.is_ok() && have_read_little(&tasks());
+    pub(super) fn record_size(&mut self, response: &RuleQueryResult) {
+        let tasks = || Vec::from_iter(response.trace.slices().into_iter().flat_map(|slice| slice.tasks));
+        self.is_small[response.rule] =
+            ReadScope::spans_groups() && response.result.is_ok() && have_read_little(&tasks());
     }
 
     /// Returns the duration of all rules in seconds.
     pub(super) async fn evaluate_small(&mut self, batch: &[usize], at: TimeNs) -> f64 {
         let started = Instant::now();
         let queries = FuturesOrdered::from_iter(batch.iter().map(|rule| self.query(*rule, at)));
-        let answers: Vec<RuleQueryResult> = queries.collect().await;
-        answers.iter().for_each(|answer| self.record_size(answer));
+        let responses: Vec<RuleQueryResult> = queries.collect().await;
+        responses.iter().for_each(|response| self.record_size(response));
         // The queries have overlapped, and their durations should add up to that of the group.
-        let summed: f64 = answers.iter().map(|answer| answer.seconds).sum();
+        let summed: f64 = responses.iter().map(|response| response.seconds).sum();
         let share = (started.elapsed().as_secs_f64() / summed).min(1.0);
         let mut of_rules = 0.0;
-        for answer in answers {
-            of_rules += self.act_on_answer(RuleQueryResult { seconds: answer.seconds * share, ..answer }, at).await;
+        for response in responses {
+            of_rules +=
+                self.process_result(RuleQueryResult { seconds: response.seconds * share, ..response }, at).await;
         }
         of_rules
     }

@@ -226,23 +226,23 @@ mod tests {
 
     /// The first second without an outage, if two nodes give these responses from second 1 on. Before, the first got
     /// writes.
-    fn end(cause: impl Fn(&mut Backlogs), answers: impl Fn(i64) -> [ReportResult; 2]) -> i64 {
-        first_second(cause, answers, |backlogs, _| backlogs.of(&TenantId::anonymous()).is_none())
+    fn end(cause: impl Fn(&mut Backlogs), responses: impl Fn(i64) -> [ReportResult; 2]) -> i64 {
+        first_second(cause, responses, |backlogs, _| backlogs.of(&TenantId::anonymous()).is_none())
     }
 
     fn first_second(
         cause: impl Fn(&mut Backlogs),
-        answers: impl Fn(i64) -> [ReportResult; 2],
+        responses: impl Fn(i64) -> [ReportResult; 2],
         is_reached: impl Fn(&Backlogs, TimeNs) -> bool,
     ) -> i64 {
-        let named = |answers: [ReportResult; 2]| {
-            Vec::from_iter(["a", "b"].map(|name| NodeId::new(name).unwrap()).into_iter().zip(answers))
+        let named = |responses: [ReportResult; 2]| {
+            Vec::from_iter(["a", "b"].map(|name| NodeId::new(name).unwrap()).into_iter().zip(responses))
         };
         let mut backlogs = Backlogs::default();
         backlogs.observe(&named([writing(0, 1), unused()]), TimeNs(0));
         cause(&mut backlogs);
         let has_ended = |second: &i64| {
-            backlogs.observe(&named(answers(*second)), TimeNs(0) + DurationMs::secs(*second));
+            backlogs.observe(&named(responses(*second)), TimeNs(0) + DurationMs::secs(*second));
             assert_eq!(backlogs.of(&TenantId::new("other").unwrap()), None);
             is_reached(&backlogs, TimeNs(0) + DurationMs::secs(*second))
         };

@@ -46,7 +46,7 @@ impl Holds for SenderHolds {
     fn keeps_firing(&self, alert: &Labels, missed_at: TimeNs) -> Option<Arc<str>> {
         Some(match self.cause(alert, missed_at)? {
             Cause::Site(site) => {
-                let state = site.describe(self.judged_at());
+                let state = site.describe(self.lag_measured_at());
                 format!("{state} The alert resolves when newer samples of the site confirm that.").into()
             }
             Cause::Other(reason) => reason.into(),
@@ -78,7 +78,7 @@ impl SenderHolds {
             (missed_at + alerting.keep_firing_for, self.cause(&alert.labels, missed_at)?)
         };
         let (reason, is_overdue) = match cause {
-            Cause::Site(site) => (site.describe(self.judged_at()), site.is_long_overdue(self.survey.at)),
+            Cause::Site(site) => (site.describe(self.lag_measured_at()), site.is_long_overdue(self.survey.at)),
             Cause::Other(reason) => (reason.to_owned(), false),
         };
         Some(HeldAlert {
@@ -121,7 +121,7 @@ impl SenderHolds {
     }
 
     /// The time at which the lag of sites is measured. An old survey does not make them overdue.
-    fn judged_at(&self) -> TimestampMs {
+    fn lag_measured_at(&self) -> TimestampMs {
         self.query_time().to_ms().min(self.survey.at)
     }
 
@@ -131,12 +131,13 @@ impl SenderHolds {
         has_newer_scrape
             && self.is_lag_allowed(site)
             && !self.may_be_taking_over(site, missed_at)
-            && self.has_hole_settled(site, missed)
+            && self.has_gap_settled(site, missed)
             && self.has_delay_settled(site, missed)
     }
 
     fn is_lag_allowed(&self, site: &Site) -> bool {
-        site.state(self.judged_at()) == SiteState::Current || self.judged_at() - site.newest < self.allowed_lag
+        site.state(self.lag_measured_at()) == SiteState::Current
+            || self.lag_measured_at() - site.newest < self.allowed_lag
     }
 
     /// Whether a standby may be taking over the site. It delivers in steps, so the site may never be overdue.
@@ -145,9 +146,9 @@ impl SenderHolds {
         is_behind && self.may_fail_over(missed_at)
     }
 
-    fn has_hole_settled(&self, site: &Site, missed: TimestampMs) -> bool {
-        let hole = site.hole.filter(|hole| hole.mint <= missed);
-        hole.is_none_or(|hole| Outage::closed(hole.mint.into(), hole.maxt.into()).is_settled(self.query_time()))
+    fn has_gap_settled(&self, site: &Site, missed: TimestampMs) -> bool {
+        let gap = site.hole.filter(|gap| gap.mint <= missed);
+        gap.is_none_or(|gap| Outage::closed(gap.mint.into(), gap.maxt.into()).is_settled(self.query_time()))
     }
 
     /// Whether the site's last delay has settled. After a backlog, other series may arrive later than `up`, and

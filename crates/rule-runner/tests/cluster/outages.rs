@@ -57,8 +57,8 @@ impl Scenario {
     }
 
     /// Lets the storage fail, while its nodes send heartbeats.
-    async fn refuse(&self, time: u64) {
-        self.simulated.storage.send_replace(StorageState::Refuses);
+    async fn reject(&self, time: u64) {
+        self.simulated.storage.send_replace(StorageState::Rejects);
         seconds(time).await;
         self.simulated.storage.send_replace(StorageState::Works);
     }
@@ -99,7 +99,7 @@ async fn a_failure_that_retries_overcome_ends_no_alert() {
     for (time, has_leader) in [(9, true), (22, true), (22, false), (55, true)] {
         let scenario = Scenario::of_short_windows("5s", time).await;
         *scenario.simulated.has_leader.lock().unwrap() = has_leader;
-        scenario.refuse(time).await;
+        scenario.reject(time).await;
         *scenario.simulated.has_leader.lock().unwrap() = true;
         scenario.check(&format!("{time} s, leader: {has_leader}"), AS_USUAL).await;
     }
@@ -166,7 +166,7 @@ async fn a_hold_waits_for_a_recording_rule_with_a_larger_query_offset() {
 async fn a_storage_outage_resolves_no_alert_with_a_query_offset() {
     for (time, offset) in [(9, 60), (22, 15), (55, 60), (55, 300)] {
         let scenario = Scenario::with_offsets("count_over_time(m[20s])", "5s", time + NEXT_SCRAPE, offset, 0).await;
-        scenario.refuse(time).await;
+        scenario.reject(time).await;
         scenario.check(&format!("{time} s, offset {offset}"), AS_USUAL.start + offset..AS_USUAL.end + offset).await;
     }
 }
@@ -182,7 +182,7 @@ async fn after_a_write_outage_rules_wait_while_scrape_buffers_shrink() {
         let scraper = simulated.scrapers.add(&replica("scraper").node, 1, simulated.map.subscribe(), clock);
         let _ruler = start(&simulated, "a");
         seconds(FAILS_AT).await;
-        simulated.storage.send_replace(StorageState::Refuses);
+        simulated.storage.send_replace(StorageState::Rejects);
         let mut buffer = Vec::from_iter((0..20).map(|_| scraper.unwritten().add(&model::TenantId::anonymous())));
         seconds(20).await;
         simulated.storage.send_replace(StorageState::Works);
@@ -260,7 +260,7 @@ async fn equal_nodes_make_up_no_alerts_for_a_time_in_which_all_were_down() {
 async fn other_ruler_processes_keep_the_alerts_after_an_outage() {
     for time in [22, 55] {
         let mut scenario = Scenario::of_short_windows("5s", time).await;
-        scenario.refuse(time).await;
+        scenario.reject(time).await;
         seconds(2).await;
         scenario.restart_rulers();
         scenario.check(&format!("{time} s"), AS_USUAL).await;

@@ -99,8 +99,8 @@ impl OutageTracker {
     }
 
     /// See [`ControlPlane::hears_leader`].
-    pub(crate) fn hears_leader(&self) -> bool {
-        self.control_plane.get().is_some_and(|control_plane| control_plane.hears_leader())
+    pub(crate) fn has_leader_contact(&self) -> bool {
+        self.control_plane.get().is_some_and(|control_plane| control_plane.has_leader_contact())
     }
 
     pub(crate) fn set_recorders(&self, recorders: Arc<Recorders>) {
@@ -108,29 +108,29 @@ impl OutageTracker {
     }
 
     /// Records a time in which samples were not scraped or not stored.
-    pub(crate) fn add_outage(&self, gap: Outage) {
-        self.state.lock().logs().for_each(|log| log.add(gap));
+    pub(crate) fn add_outage(&self, outage: Outage) {
+        self.state.lock().logs().for_each(|log| log.add(outage));
     }
 
     /// Records an outage that has ended, and that the rules of a tenant have met.
-    pub(crate) fn add_outage_of(&self, tenant: &TenantId, gap: Outage) {
+    pub(crate) fn add_tenant_outage(&self, tenant: &TenantId, outage: Outage) {
         let mut state = self.state.lock();
         if tenant.is_anonymous() {
-            state.outages.add(gap);
+            state.outages.add(outage);
         } else {
-            state.tenant_outages.entry(tenant.clone()).or_default().add(gap);
+            state.tenant_outages.entry(tenant.clone()).or_default().add(outage);
         }
     }
 
     /// Records an outage that concerns only the alerts over the targets of this host.
-    pub(crate) fn add_host_outage(&self, host: &str, gap: Outage) {
+    pub(crate) fn add_host_outage(&self, host: &str, outage: Outage) {
         let outages = &mut self.state.lock().host_outages;
-        outages.retain(|_, old| !gap.since.is_past(old.since, HOST_OUTAGE_RETENTION));
-        outages.insert(host.to_owned(), gap.join(outages.get(host).copied()));
+        outages.retain(|_, old| !outage.since.is_past(old.since, HOST_OUTAGE_RETENTION));
+        outages.insert(host.to_owned(), outage.join(outages.get(host).copied()));
     }
 
     pub(crate) fn host_outages(&self) -> Vec<(String, Outage)> {
-        self.state.lock().host_outages.iter().map(|(host, gap)| (host.clone(), *gap)).collect()
+        self.state.lock().host_outages.iter().map(|(host, outage)| (host.clone(), *outage)).collect()
     }
 
     /// Limits the recorded outages to `now`. A clock that jumps ahead looks like an outage, which must not last until
@@ -177,16 +177,16 @@ impl OutageTracker {
         let direct = group.tenants_read_by(rule);
         let indirect = read.iter().flat_map(|recorder| &recorder.tenants);
         let offsets = QueryOffsets::new(group, &read, default_offset);
-        let mut gaps: Vec<Outage> = Vec::new();
+        let mut outages: Vec<Outage> = Vec::new();
         for tenant in BTreeSet::from_iter(indirect.chain(&direct).chain([&group.tenant])) {
             let state = self.state.lock();
-            let logs = [Some(state.outages_of(tenant)), state.tenant_outages.get(tenant)];
-            gaps.extend(logs.into_iter().flatten().flat_map(OutageLog::iter).map(|outage| offsets.shift(outage)));
+            let logs = [Some(state.outages_for(tenant)), state.tenant_outages.get(tenant)];
+            outages.extend(logs.into_iter().flatten().flat_map(OutageLog::iter).map(|outage| offsets.shift(outage)));
         }
         // A failed evaluation of a recording rule holds alerts at once.
         let of_recorders = read.into_iter().filter_map(|recorder| self.of_recorder(recorder));
-        gaps.extend(of_recorders.map(|gap| gap.in_query_time(DurationMs::ZERO, offsets.own)));
-        gaps
+        outages.extend(of_recorders.map(|gap| gap.in_query_time(DurationMs::ZERO, offsets.own)));
+        outages
     }
 
     pub(crate) fn query_offsets(
@@ -248,7 +248,7 @@ impl OutageTracker {
     }
 
     fn of_recorder(&self, Recorder { group, key, .. }: &Recorder) -> Option<Outage> {
-        let local = self.state.lock().groups.get(group).map(|(_, gaps)| gaps.get(key).copied());
+        let local = self.state.lock().groups.get(group).map(|(_, outages)| outages.get(key).copied());
         local.unwrap_or_else(|| {
             let key = Outage::entry_key(*key);
             Outage::from_entry(&key, &self.control_plane.get()?.committed(*group, &key)?)
@@ -279,7 +279,7 @@ impl State {
         self.home_outages.values_mut().chain([&mut self.outages])
     }
 
-    fn outages_of(&self, tenant: &TenantId) -> &OutageLog {
+    fn outages_for(&self, tenant: &TenantId) -> &OutageLog {
         self.home_outages.get(tenant).unwrap_or(&self.outages)
     }
 }
@@ -365,12 +365,12 @@ fn windows(rule: &RuleDefinition) -> Vec<Window> {
 }
 
 impl GroupOutages {
-    pub(crate) fn set(&self, rule: RuleKey, gap: Option<Outage>) {
+    pub(crate) fn set(&self, rule: RuleKey, outage: Option<Outage>) {
         let mut state = self.all.state.lock();
-        if let Some((_, gaps)) = state.groups.get_mut(&self.group).filter(|(number, _)| *number == self.number) {
-            match gap {
-                Some(gap) => gaps.insert(rule, gap),
-                None => gaps.remove(&rule),
+        if let Some((_, outages)) = state.groups.get_mut(&self.group).filter(|(number, _)| *number == self.number) {
+            match outage {
+                Some(outage) => outages.insert(rule, outage),
+                None => outages.remove(&rule),
             };
         }
     }
@@ -397,9 +397,9 @@ mod tests {
                     {alert: B, expr: 'rate(x[1h])'}, {alert: C, expr: 'rate(x[1h]) > y'}, {alert: D, expr: 'rate(x[2m:])'}, \
                     {alert: E, expr: 'rate(x[2m * 2])'}]}";
         let group = load_group("n", text, &LoadOptions::default()).unwrap().0;
-        let gaps = OutageTracker::default();
-        gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
-        let windows = group.rules.iter().map(|rule| gaps.shortest_window(&group, rule, DurationMs::mins(5)));
+        let outages = OutageTracker::default();
+        outages.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
+        let windows = group.rules.iter().map(|rule| outages.shortest_window(&group, rule, DurationMs::mins(5)));
         assert_eq!(Vec::from_iter(windows), [1, 1, 1, 60, 5, 2, 0].map(DurationMs::mins));
     }
 
@@ -408,13 +408,16 @@ mod tests {
         let [a, b] = ["a", "b"].map(|name| TenantId::new(name).unwrap());
         let text = "{name: g, rules: [{record: r, expr: up}, {alert: A, expr: r}]}";
         let group = load_group("n", text, &LoadOptions { tenant: a.clone(), ..LoadOptions::default() }).unwrap().0;
-        let gaps = Arc::new(OutageTracker::default());
-        gaps.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
-        let of_group = gaps.group(&group);
+        let outages = Arc::new(OutageTracker::default());
+        outages.set_recorders(Arc::new(Recorders::new(std::slice::from_ref(&group))));
+        let of_group = outages.group(&group);
         of_group.set(group.rule_key(0), Some(Outage::open(TimeNs(1))));
-        gaps.add_outage_of(&a, Outage::closed(TimeNs(2), TimeNs(3)));
+        outages.add_tenant_outage(&a, Outage::closed(TimeNs(2), TimeNs(3)));
         let of_b = GroupDefinition { tenant: b, ..group.clone() };
-        assert_eq!([&group, &of_b].map(|group| gaps.of_input(group, &group.rules[1], DurationMs::ZERO).len()), [2, 0]);
+        assert_eq!(
+            [&group, &of_b].map(|group| outages.of_input(group, &group.rules[1], DurationMs::ZERO).len()),
+            [2, 0]
+        );
     }
 
     #[test]
@@ -432,11 +435,11 @@ mod tests {
             group.apply_tenants(&file);
             group
         });
-        let gaps = OutageTracker::default();
-        gaps.set_recorders(Arc::new(Recorders::new(&groups)));
+        let outages = OutageTracker::default();
+        outages.set_recorders(Arc::new(Recorders::new(&groups)));
         let [recording, alerting] = &groups;
         assert!(recording.failure.is_some() && recording.granted_sources.is_empty());
-        assert_eq!(gaps.sender_tenants(alerting, &alerting.rules[0]), BTreeSet::from([owner, granted]));
+        assert_eq!(outages.sender_tenants(alerting, &alerting.rules[0]), BTreeSet::from([owner, granted]));
     }
 
     #[test]
@@ -457,14 +460,14 @@ mod tests {
             group.apply_tenants(&file);
             group
         });
-        let gaps = Arc::new(OutageTracker::default());
-        gaps.set_recorders(Arc::new(Recorders::new(&groups)));
-        let of_a = gaps.group(&groups[0]);
+        let outages = Arc::new(OutageTracker::default());
+        outages.set_recorders(Arc::new(Recorders::new(&groups)));
+        let of_a = outages.group(&groups[0]);
         of_a.set(groups[0].rule_key(0), Some(Outage::open(TimeNs(1))));
-        gaps.add_outage_of(&id("c"), Outage::closed(TimeNs(2), TimeNs(3)));
+        outages.add_tenant_outage(&id("c"), Outage::closed(TimeNs(2), TimeNs(3)));
         for (group, (count, senders)) in groups.iter().zip([(1, "c"), (2, "a b"), (0, "b"), (2, "a b p"), (0, "p")]) {
-            assert_eq!(gaps.of_input(group, &group.rules[0], DurationMs::ZERO).len(), count, "{senders}");
-            assert_eq!(gaps.sender_tenants(group, &group.rules[0]), BTreeSet::from_iter(senders.split(' ').map(id)));
+            assert_eq!(outages.of_input(group, &group.rules[0], DurationMs::ZERO).len(), count, "{senders}");
+            assert_eq!(outages.sender_tenants(group, &group.rules[0]), BTreeSet::from_iter(senders.split(' ').map(id)));
         }
     }
 }

@@ -8,7 +8,7 @@ use model::DurationMs;
 use rules::{Outage, TimeNs};
 use tracing::{info, warn};
 
-use crate::gaps::OutageTracker;
+use crate::outage_tracker::OutageTracker;
 use crate::runner::Runner;
 
 /// The map shows a failure when the lease of the node has ended.
@@ -48,7 +48,7 @@ impl OutageDetector {
             info!(scrapers = names, "failed scrapers were covered");
             let nodes = failed.iter().filter_map(|id| map.node(id));
             for node in nodes.filter(|node| node.is_all_in_one() && !is_loopback(node.address.as_str())) {
-                runner.gaps().add_host_outage(split_port(node.address.as_str()).0, outage);
+                runner.outages().add_host_outage(split_port(node.address.as_str()).0, outage);
             }
         } else {
             warn!(
@@ -56,7 +56,7 @@ impl OutageDetector {
                 "failed scrapers were not covered completely; active alerts are held. If no scraper logs \"covering misses \
                  scrapes\", check that this ruler reaches the scrapers, and that all are upgraded"
             );
-            runner.gaps().add_outage(outage);
+            runner.outages().add_outage(outage);
         }
     }
 
@@ -73,7 +73,7 @@ impl OutageDetector {
         is_current: bool,
         loses_scrapes: bool,
         now: TimeNs,
-        gaps: &OutageTracker,
+        outages: &OutageTracker,
     ) {
         if !is_current {
             self.outdated = Some((self.outdated_since(now), now));
@@ -86,11 +86,11 @@ impl OutageDetector {
         let is_unscraped = self.scrapers.is_empty() && (failed_scrapers(map).next().is_some() || is_last_stopped);
         let without_quorum = if is_current { membership::groups_without_quorum(map) } else { Vec::new() };
         if map.features().contains(Feature::Takeover) && map.unplaced().next().is_some() {
-            gaps.add_outage(Outage::open(now - TAKEOVER_LEAD));
+            outages.add_outage(Outage::open(now - TAKEOVER_LEAD));
         } else if is_unscraped || loses_scrapes && without_quorum.iter().all(|group| map.has_failed_over(*group)) {
-            gaps.add_outage(Outage::open(now - LEASE).with_lost_scrapes());
+            outages.add_outage(Outage::open(now - LEASE).with_lost_scrapes());
         } else {
-            gaps.set_failed_groups(map, &without_quorum, now - LEASE, now);
+            outages.set_failed_groups(map, &without_quorum, now - LEASE, now);
         }
     }
 }
