@@ -74,7 +74,7 @@ pub struct Notification {
 /// `for` (`hold`) and `keep_firing_for` of the rule.
 #[derive(Clone, Copy, Debug)]
 pub struct AlertDelays {
-    pub hold: DurationMs,
+    pub for_duration: DurationMs,
     pub keep_firing_for: DurationMs,
 }
 
@@ -133,7 +133,7 @@ impl Alert {
     /// Sets the state to pending or firing, depending on how long the alert has been active. After a reload with a
     /// longer `for`, a firing alert can become pending.
     pub fn held(self, delays: AlertDelays, at: TimeNs) -> Alert {
-        match (self.state, at.is_past(self.active_at, delays.hold)) {
+        match (self.state, at.is_past(self.active_at, delays.for_duration)) {
             (AlertState::Pending, true) => Alert { state: AlertState::Firing, fired_at: Some(at), ..self },
             (AlertState::Firing, false) => Alert { state: AlertState::Pending, ..self },
             _ => self,

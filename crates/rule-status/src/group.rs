@@ -91,7 +91,7 @@ pub struct EmptySelector {
 #[derive(Clone, Debug, PartialEq)]
 pub struct AlertingStatus {
     /// `for` of the rule.
-    pub hold: DurationMs,
+    pub for_duration: DurationMs,
     /// `keep_firing_for` of the rule.
     pub keep_firing_for: DurationMs,
     /// Annotations as written.

@@ -51,7 +51,7 @@ pub(crate) struct AlertEvaluation<'a> {
 
 impl AlertingDefinition {
     pub(crate) fn delays(&self) -> AlertDelays {
-        AlertDelays { hold: self.hold, keep_firing_for: self.keep_firing_for }
+        AlertDelays { for_duration: self.hold, keep_firing_for: self.keep_firing_for }
     }
 }
 

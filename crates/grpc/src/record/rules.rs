@@ -56,7 +56,7 @@ fields! {
     DiagnosisReason { kind: String, all_is_well: bool, text: String, code: String, from: usize, to: usize, fixes: Vec<QueryFix> }
     QueryFix { text: String, expression: Option<String>, time: Option<TimestampMs> }
     AlertingStatus {
-        hold: DurationMs, keep_firing_for: DurationMs, annotations: BTreeMap<String, String>, alerts: Vec<Alert>,
+        for_duration: DurationMs, keep_firing_for: DurationMs, annotations: BTreeMap<String, String>, alerts: Vec<Alert>,
     }
     Alert {
         labels: Labels, annotations: Arc<BTreeMap<String, String>>, value: f64, state: AlertState, active_at: TimeNs,
@@ -182,7 +182,7 @@ mod tests {
             held_because: None,
         };
         let timing = Some(EvaluationTiming { started: TimestampMs(4), seconds: 0.5 });
-        let hold = DurationMs(5);
+        let for_duration = DurationMs(5);
         let keep_firing_for = DurationMs(6);
         let alerts = vec![alert];
         let rule = RuleStatus {
@@ -192,7 +192,7 @@ mod tests {
             health: RuleHealth::Bad,
             last_error: Some("late".to_owned()),
             timing,
-            alerting: Some(AlertingStatus { hold, keep_firing_for, annotations, alerts }),
+            alerting: Some(AlertingStatus { for_duration, keep_firing_for, annotations, alerts }),
             empty_selectors: Vec::new(),
             diagnosis: None,
         };

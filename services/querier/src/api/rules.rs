@@ -281,9 +281,9 @@ fn put_rule(out: &mut Vec<u8>, rule: &RuleStatus, with_alerts: bool) {
     out.extend_from_slice(b"\"name\":");
     put_text(out, &rule.name);
     put_member(out, "query", &rule.query);
-    if let Some(AlertingStatus { hold, keep_firing_for, .. }) = &rule.alerting {
+    if let Some(AlertingStatus { for_duration, keep_firing_for, .. }) = &rule.alerting {
         out.extend_from_slice(b",\"duration\":");
-        put_number(out, hold.as_secs_f64());
+        put_number(out, for_duration.as_secs_f64());
         out.extend_from_slice(b",\"keepFiringFor\":");
         put_number(out, keep_firing_for.as_secs_f64());
     }
