@@ -374,7 +374,7 @@ fn digest(groups: &[GroupDefinition]) -> u64 {
             add(&format!("{:?}", (sources, group.is_aligned)));
         }
         for rule in &group.rules {
-            let alerting = rule.alerting().map(|a| (a.hold, a.keep_firing_for, &a.annotations));
+            let alerting = rule.alerting().map(|a| (a.for_duration, a.keep_firing_for, &a.annotations));
             add(&rule.name);
             add(&rule.query);
             add(&format!("{:?}", (&rule.labels, alerting)));

@@ -236,7 +236,9 @@ impl GroupLoop {
         if self.term.is_none() {
             self.set_back(self.shared.now());
         }
-        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.publish_outage(rule));
+        (0..self.reads.len())
+            .filter(|rule| self.group.outage(*rule).is_some())
+            .for_each(|rule| self.publish_outage(rule));
         let keep_firing = self.keep_firing.clone().run(self.tenant.clone(), self.stop.clone());
         let usage = keep_usage_recorded(Arc::clone(&self.storage), Arc::clone(self.group.definition()));
         let diagnose = self.keep_diagnosing();
@@ -585,7 +587,7 @@ impl GroupLoop {
         let late = self.shared.now().to_ms() - at.to_ms();
         self.shared.notify(&self.tenant, |sending| {
             let mut notifications = self.group.notify(rule, at, sending);
-            let is_blind = self.group.gap(rule).is_some() || self.group.definition().lacks_grant();
+            let is_blind = self.group.outage(rule).is_some() || self.group.definition().lacks_grant();
             if is_blind && self.shared.is_alone.load(Ordering::Relaxed) {
                 notifications.retain(|n| n.starts_at >= at || n.ends_at <= at);
             }

@@ -331,7 +331,7 @@ impl Runner {
                 before => {
                     let definition = Arc::new(definition);
                     let first = match &saved {
-                        Some(saved) => self.first(&definition, saved).with_gaps(&saved.states),
+                        Some(saved) => self.first(&definition, saved).with_outages(&saved.states),
                         None => RuleGroupState::new(Arc::clone(&definition)),
                     };
                     self.start(first, before, None)
@@ -364,7 +364,7 @@ impl Runner {
             let running = match before {
                 Some(running) if running.definition.is_same(&definition) => running,
                 before => {
-                    let first = self.taken_over(Arc::new(definition), &term, &states).with_gaps(&states);
+                    let first = self.taken_over(Arc::new(definition), &term, &states).with_outages(&states);
                     self.start(first, before, Some(term))
                 }
             };

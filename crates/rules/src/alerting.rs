@@ -19,7 +19,7 @@ pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 pub(crate) const ALERT_NAME: &str = "alertname";
 const ALERT_STATE: &str = "alertstate";
 
-const KEPT_BY_GAP: &str = "Data may be missing after an outage of Narthex.";
+const HELD_BY_OUTAGE: &str = "Data may be missing after an outage of Narthex.";
 
 /// Alerts of a rule by their labels.
 pub(crate) type Alerts = BTreeMap<Labels, Alert>;
@@ -51,7 +51,7 @@ pub(crate) struct AlertEvaluation<'a> {
 
 impl AlertingDefinition {
     pub(crate) fn delays(&self) -> AlertDelays {
-        AlertDelays { for_duration: self.hold, keep_firing_for: self.keep_firing_for }
+        AlertDelays { for_duration: self.for_duration, keep_firing_for: self.keep_firing_for }
     }
 }
 
@@ -92,7 +92,7 @@ impl AlertEvaluation<'_> {
         let unseen = alerts.values().filter(|alert| !seen.contains(&alert.labels));
         next.extend(unseen.filter_map(|alert| {
             let alert = if alert.is_active() && is_kept(alert) {
-                Alert { held_because: Some(KEPT_BY_GAP.into()), ..alert.clone() }
+                Alert { held_because: Some(HELD_BY_OUTAGE.into()), ..alert.clone() }
             } else {
                 unless_held(Some(alert), alert.unseen(delays, self.at)?)
             };

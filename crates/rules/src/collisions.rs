@@ -18,7 +18,7 @@ pub(crate) struct SampleCollisions {
 
 impl SampleCollisions {
     /// Removes samples from `samples` that differ from an earlier value for `at`. Returns the last error.
-    pub(crate) fn refuse(&mut self, at: TimestampMs, samples: &mut Vec<RuleSample>) -> Option<String> {
+    pub(crate) fn reject(&mut self, at: TimestampMs, samples: &mut Vec<RuleSample>) -> Option<String> {
         if at != self.at {
             self.at = at;
             self.written.clear();

@@ -74,7 +74,7 @@ pub enum RuleKind {
 #[derive(Clone, Debug)]
 pub struct AlertingDefinition {
     /// How long an element must exist before the alert fires (`for`).
-    pub hold: DurationMs,
+    pub for_duration: DurationMs,
     /// How long an alert keeps firing after its element has disappeared.
     pub keep_firing_for: DurationMs,
     /// Annotations as written. The values are templates.
@@ -166,7 +166,8 @@ impl RuleDefinition {
     }
 
     fn is_same(&self, other: &RuleDefinition) -> bool {
-        let of_both = |r: &RuleDefinition| r.alerting().map(|a| (a.hold, a.keep_firing_for, a.annotations.clone()));
+        let of_both =
+            |r: &RuleDefinition| r.alerting().map(|a| (a.for_duration, a.keep_firing_for, a.annotations.clone()));
         (&self.name, &self.query, &self.labels) == (&other.name, &other.query, &other.labels)
             && of_both(self) == of_both(other)
             && self.ungranted_inputs == other.ungranted_inputs

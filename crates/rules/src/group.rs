@@ -17,10 +17,10 @@ use crate::definition::{GroupDefinition, RuleDefinition};
 use crate::empty_selectors::SelectorStates;
 use crate::error::RuleError;
 use crate::expansion::RuleResult;
-use crate::gap::OutageState;
 use crate::grants;
 use crate::holds::Holds;
 use crate::memory::{self, alert_bytes, series_bytes};
+use crate::outage::OutageState;
 use crate::recording;
 use crate::restore::SETTLING_EVALUATIONS;
 use crate::sending::SendSettings;
@@ -50,7 +50,7 @@ pub(crate) struct RuleState {
     /// Number of evaluations in which alerts stay active without their elements, because data may be missing after a
     /// start.
     pub(crate) settling: u8,
-    pub(crate) gap: OutageState,
+    pub(crate) outage: OutageState,
     /// Whether series of alerts are not written yet, because their values from before the start must be read first.
     pub(crate) is_restoring: bool,
     /// Series written by the last evaluation.
@@ -154,7 +154,7 @@ impl RuleGroupState {
             let continued = self.definition.rules.iter().zip(&mut old).find(|(r, s)| s.is_some() && rule.continues(r));
             let Some((old_rule, continued)) = continued else { continue };
             let continued = continued.take().expect("it was found there");
-            (state.series, state.gap) = (continued.series, continued.gap);
+            (state.series, state.outage) = (continued.series, continued.outage);
             state.reservation = continued.reservation;
             state.selectors = continued.selectors.reloaded(&old_rule.expr, &rule.expr);
             if rule.alerting().is_some() && old_rule.alerting().is_some() {
@@ -242,8 +242,9 @@ impl RuleGroupState {
         decision: &mut RuleDecision,
     ) {
         let state = &self.rules[decision.rule];
-        let is_kept =
-            |alert: &Alert| state.settling > 0 || state.gap.current.is_some_and(|gap| gap.keeps(alert, evaluation.at));
+        let is_kept = |alert: &Alert| {
+            state.settling > 0 || state.outage.current.is_some_and(|outage| outage.holds_alert(alert, evaluation.at))
+        };
         let mut next = match evaluation.next_alerts(&state.alerts, is_kept, holds, elements, texts) {
             Ok(next) => next,
             Err(error) => {
@@ -286,7 +287,7 @@ impl RuleGroupState {
         state.evaluated_at = Some(decision.at);
         state.status.succeed();
         if state.shares_name
-            && let Some(error) = self.collisions.refuse(at, &mut samples)
+            && let Some(error) = self.collisions.reject(at, &mut samples)
         {
             state.status.fail(error);
         }
@@ -299,12 +300,12 @@ impl RuleGroupState {
     }
 
     /// Records the outcome of a write: the samples that the storage rejected.
-    pub fn written(&mut self, write: RuleWrite, refused: Vec<RejectedSample>) {
+    pub fn written(&mut self, write: RuleWrite, rejected: Vec<RejectedSample>) {
         let state = &mut self.rules[write.rule];
-        let lost: HashSet<usize> = refused.iter().filter_map(|refused| refused.sample).collect();
+        let lost: HashSet<usize> = rejected.iter().filter_map(|rejected| rejected.sample).collect();
         let stored = write.samples.into_iter().enumerate().filter(|(index, _)| !lost.contains(index));
         state.series = stored.map(|(_, sample)| sample.labels).collect();
-        if let Some(last) = refused.into_iter().next_back() {
+        if let Some(last) = rejected.into_iter().next_back() {
             state.status.fail(last.error);
         }
     }
@@ -318,9 +319,9 @@ impl RuleGroupState {
     /// Prometheus, returns none if the evaluation failed, unless it failed [for missing data](Group::lacks_data). A
     /// group that lacks a grant sends its held alerts.
     pub fn notify(&mut self, rule: usize, at: TimeNs, sending: &SendSettings<'_>) -> Vec<Notification> {
-        let RuleState { alerts, evaluated_at, gap, .. } = &mut self.rules[rule];
+        let RuleState { alerts, evaluated_at, outage, .. } = &mut self.rules[rule];
         let definition = &self.definition.rules[rule];
-        let sends_all = *evaluated_at == Some(at) || gap.is_open();
+        let sends_all = *evaluated_at == Some(at) || outage.is_open();
         if definition.alerting().is_none() || !sends_all && !self.definition.lacks_grant() {
             return Vec::new();
         }

@@ -25,12 +25,12 @@ mod error;
 mod expansion;
 #[doc(hidden)]
 pub mod fuzzing;
-mod gap;
 mod grants;
 mod group;
 mod holds;
 mod load;
 mod memory;
+mod outage;
 mod preview;
 mod recording;
 mod restore;
@@ -46,11 +46,11 @@ pub use definition::{AlertingDefinition, GroupDefinition, RuleDefinition, RuleKi
 pub use dependencies::{SharedSelector, batches, reads, shared_selectors};
 pub use error::RuleError;
 pub use expansion::{EVALUATION_STEPS_MAX, RuleResult};
-pub use gap::Outage;
 pub use grants::{GrantHolds, propagate_missing_grants};
 pub use group::{RejectedSample, RuleDecision, RuleGroupState, RuleSample, RuleWrite};
 pub use holds::Holds;
 pub use load::{LoadOptions, LoadedFile, load, load_failing_group, load_group, load_group_within, load_wrapped};
+pub use outage::Outage;
 pub use preview::{AlertPreview, Episode, PreviewError, PreviewOptions, PreviewOutcome};
 pub use restore::ForState;
 pub use rule_status::{

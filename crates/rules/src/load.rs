@@ -165,7 +165,7 @@ fn kind_of(
         rule_files::RuleKind::Recording { .. } => RuleKind::Recording,
         rule_files::RuleKind::Alerting { alert, for_duration, keep_firing_for, annotations } => {
             RuleKind::Alerting(AlertingDefinition {
-                hold: *for_duration,
+                for_duration: *for_duration,
                 keep_firing_for: *keep_firing_for,
                 annotations: annotations.clone(),
                 label_templates: templates(alert, labels),

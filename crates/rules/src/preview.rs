@@ -172,10 +172,10 @@ impl AlertPreview {
         }
         let labels_vary = self.templates.definition().labels.values().any(|text| may_vary(text));
         let mut present: Vec<usize> = Vec::new();
-        let mut asked_at = query.start;
+        let mut requested_at = query.start;
         for step in 0..due.len() {
             self.templates.interrupt.check()?;
-            let at = TimeNs::from(asked_at + self.templates.query_offset);
+            let at = TimeNs::from(requested_at + self.templates.query_offset);
             present.extend(std::mem::take(&mut due[step]));
             for index in &present {
                 let cursor = &mut cursors[*index];
@@ -184,15 +184,15 @@ impl AlertPreview {
                 }
             }
             self.evaluate_step(&mut cursors, &present, at)?;
-            asked_at = asked_at + query.step;
+            requested_at = requested_at + query.step;
             present.retain(|index| {
                 let points = &mut cursors[*index].points;
                 points.next();
                 let Some((next, ..)) = points.peek() else { return false };
-                if *next != asked_at {
+                if *next != requested_at {
                     due[step_of(*next)].push(*index);
                 }
-                *next == asked_at
+                *next == requested_at
             });
         }
         self.drop_inactive();

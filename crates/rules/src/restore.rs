@@ -44,8 +44,8 @@ impl RuleGroupState {
     pub fn resumed(
         definition: Arc<GroupDefinition>,
         states: &AlertStates,
-        gap: DurationMs,
-        gap_max: DurationMs,
+        downtime: DurationMs,
+        downtime_max: DurationMs,
     ) -> RuleGroupState {
         let mut group = RuleGroupState::new(Arc::clone(&definition));
         for (index, rule) in definition.rules.iter().enumerate() {
@@ -54,14 +54,14 @@ impl RuleGroupState {
             };
             let state = &mut group.rules[index];
             state.alerts = alerts.clone();
-            if gap.0 > 2 * definition.interval.0 {
+            if downtime.0 > 2 * definition.interval.0 {
                 state.settling = SETTLING_EVALUATIONS;
             }
             let evaluation = AlertEvaluation { group: &definition, rule, alerting, at: TimeNs::default() };
             for alert in state.alerts.values_mut().filter(|alert| alert.is_active()) {
                 state.series.extend(evaluation.samples(alert).map(|sample| sample.labels));
-                if alert.state == AlertState::Pending && gap > gap_max {
-                    alert.active_at = alert.active_at + gap;
+                if alert.state == AlertState::Pending && downtime > downtime_max {
+                    alert.active_at = alert.active_at + downtime;
                 }
             }
         }
@@ -73,11 +73,11 @@ impl RuleGroupState {
     pub fn set_back(&mut self, now: TimeNs, query_offset: DurationMs) {
         let definition = Arc::clone(self.definition());
         for (rule, state) in definition.rules.iter().zip(&mut self.rules) {
-            state.gap.current = state.gap.current.map(|gap| gap.not_after(now + query_offset));
+            state.outage.current = state.outage.current.map(|downtime| downtime.not_after(now + query_offset));
             let Some(alerting) = rule.alerting() else { continue };
             for alert in state.alerts.values_mut() {
                 if alert.state == AlertState::Firing && alert.fired_at > Some(now) {
-                    alert.active_at = alert.active_at.min(now - alerting.hold);
+                    alert.active_at = alert.active_at.min(now - alerting.for_duration);
                 }
                 alert.active_at = alert.active_at.min(now);
                 for time in [&mut alert.fired_at, &mut alert.keep_firing_since, &mut alert.resolved_at] {
@@ -91,7 +91,8 @@ impl RuleGroupState {
     /// The alerting rules whose state must be restored from [`ForState`]: those with a `for` of at least
     /// `grace_period`. Call it after the second evaluation, because recording rules must be evaluated first.
     pub fn rules_to_restore(&self, grace_period: DurationMs) -> Vec<usize> {
-        let holds = |rule: usize| self.definition().rules[rule].alerting().is_some_and(|a| a.hold >= grace_period);
+        let holds =
+            |rule: usize| self.definition().rules[rule].alerting().is_some_and(|a| a.for_duration >= grace_period);
         (0..self.rules.len()).filter(|rule| self.rules[*rule].is_restoring && holds(*rule)).collect()
     }
 
@@ -113,11 +114,11 @@ impl RuleGroupState {
             #[expect(clippy::cast_possible_truncation, reason = "seconds since the epoch: what is none saturates")]
             let active_since = TimeNs::from(TimestampMs((series.active_since as i64).saturating_mul(1000)));
             let down_at = TimeNs::from(TimestampMs(series.at.0.div_euclid(1000) * 1000));
-            let remaining = nanos(alerting.hold).saturating_sub(down_at.since(active_since));
+            let remaining = nanos(alerting.for_duration).saturating_sub(down_at.since(active_since));
             alert.active_at = if remaining <= 0 {
                 active_since
             } else if remaining < nanos(grace_period) {
-                now + grace_period - alerting.hold
+                now + grace_period - alerting.for_duration
             } else {
                 TimeNs(active_since.0.saturating_add(now.since(down_at)))
             };

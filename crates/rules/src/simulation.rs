@@ -148,10 +148,10 @@ impl Simulation {
         steps_left: &mut usize,
         done: &mut EvaluationOutput,
     ) {
-        let asked_at = group.query_time(at, self.settings.query_offset);
-        let result = self.query(&group.definition().rules[rule].expr, asked_at);
+        let requested_at = group.query_time(at, self.settings.query_offset);
+        let result = self.query(&group.definition().rules[rule].expr, requested_at);
         let result = result.map(|result| result.value);
-        let query = |text: &str| self.answer_template(text, at.to_ms());
+        let query = |text: &str| self.query_for_template(text, at.to_ms());
         let external_url = ExternalUrl::new(&self.settings.external_url);
         let outside = TemplateContext { external_url: &external_url, query: &query, on_expanded: &drop };
         let mut result = RuleResult::new(Arc::clone(group.definition()), rule, at, result);
@@ -161,7 +161,7 @@ impl Simulation {
         let decision = group.decide(result);
         done.changes.extend(decision.changes.iter().cloned());
         let Some(write) = group.apply(decision, self.settings.query_offset) else { return };
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for (index, sample) in write.samples.iter().enumerate() {
             match self.append(&sample.labels, write.at, sample.value.clone()) {
                 Ok(false) => {}
@@ -170,11 +170,11 @@ impl Simulation {
                     at: write.at,
                     value: sample.value.clone(),
                 }),
-                Err(error) => refused.push(RejectedSample { sample: Some(index), error }),
+                Err(error) => rejected.push(RejectedSample { sample: Some(index), error }),
             }
         }
         self.end(&write.ended, write.at, done);
-        group.written(write, refused);
+        group.written(write, rejected);
     }
 
     /// Writes staleness markers, except for series that another rule has continued.
@@ -187,7 +187,7 @@ impl Simulation {
         }
     }
 
-    fn answer_template(&self, text: &str, at: TimestampMs) -> Result<Vec<Sample>, String> {
+    fn query_for_template(&self, text: &str, at: TimestampMs) -> Result<Vec<Sample>, String> {
         let expr = parse_expr(text, &self.settings.promql).map_err(|e| e.to_string())?;
         let result = self.query(&expr, at).map_err(|e| e.to_string())?;
         template_samples(result.value).map_err(|e| e.to_string())

@@ -17,8 +17,8 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::alerting::Alerts;
 use crate::definition::GroupDefinition;
-use crate::gap::Outage;
 use crate::group::RuleGroupState;
+use crate::outage::Outage;
 
 /// Identifies an alerting rule in all processes: a hash of tenant, file, group, name, labels, and the number of earlier rules
 /// in the group with the same name and labels.
@@ -77,8 +77,8 @@ impl RuleGroupState {
         let key = |rule| self.definition().rule_key(rule);
         let rules = self.rules.iter().enumerate().filter(|(_, rule)| !rule.alerts.is_empty());
         let mut states = AlertStates { rules: rules.map(|(i, rule)| (key(i), rule.alerts.clone())).collect() };
-        for (i, rule) in self.rules.iter().enumerate().filter(|(_, rule)| rule.gap.stored.is_some()) {
-            states.apply(Outage::change(key(i), rule.gap.stored));
+        for (i, rule) in self.rules.iter().enumerate().filter(|(_, rule)| rule.outage.stored.is_some()) {
+            states.apply(Outage::change(key(i), rule.outage.stored));
         }
         states
     }

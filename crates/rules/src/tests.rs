@@ -46,10 +46,11 @@ impl Fixture {
     }
 
     /// Ends the process and starts it again this many minutes after the last evaluation.
-    fn restart(&mut self, gap: i64) {
-        let gap = DurationMs::mins(gap);
-        let gap_max = DurationMs::mins(10);
-        self.group = RuleGroupState::resumed(Arc::clone(self.group.definition()), &self.committed, gap, gap_max);
+    fn restart(&mut self, downtime: i64) {
+        let downtime = DurationMs::mins(downtime);
+        let downtime_max = DurationMs::mins(10);
+        self.group =
+            RuleGroupState::resumed(Arc::clone(self.group.definition()), &self.committed, downtime, downtime_max);
     }
 
     fn alerts(&self) -> Vec<Alert> {
@@ -100,15 +101,15 @@ fn a_stored_gap_keeps_only_the_alerts_that_were_active_in_it() {
         let mut fixture = Fixture::new(FIRES, "m 0 0 0 1 0x10");
         fixture.evaluate(3);
         fixture.group.lacks_data(0, at(3), Outage::closed(at(1), at(until)));
-        fixture.group.take_gap_changes().into_iter().for_each(|change| fixture.committed.apply(change));
+        fixture.group.take_outage_changes().into_iter().for_each(|change| fixture.committed.apply(change));
         assert_eq!(fixture.committed.deletions(fixture.group.definition()), []);
         assert_eq!(fixture.group.states().deletions(&definition("groups: [{name: g}]")).len(), 2);
         fixture.restart(1);
-        fixture.group = fixture.group.with_gaps(&fixture.committed);
+        fixture.group = fixture.group.with_outages(&fixture.committed);
         fixture.evaluate(4);
         assert_eq!(fixture.alert(), expected, "{until}");
         fixture.evaluate(7);
-        assert_eq!((fixture.alert(), fixture.group.take_gap_changes()[0].alert.clone()), (None, None));
+        assert_eq!((fixture.alert(), fixture.group.take_outage_changes()[0].alert.clone()), (None, None));
     }
 }
 
@@ -165,7 +166,7 @@ fn the_key_of_a_rule_is_its_own_and_the_same_after_changes_around_it() {
 }
 
 #[test]
-fn damaged_changes_are_refused_or_read_and_never_panic() {
+fn corrupt_changes_are_rejected_or_read_and_never_panic() {
     let mut fixture = Fixture::new(FIRES, "m 1x20");
     let changes = fixture.evaluate(0).changes;
     let mut bytes = Vec::new();

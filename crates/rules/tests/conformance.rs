@@ -135,7 +135,7 @@ fn definition_json(rule: &rules::RuleDefinition) -> Value {
     let kind = if rule.alerting().is_some() { "alerting" } else { "recording" };
     let mut json = json!({"type": kind, "name": rule.name, "query": *rule.query, "labels": rule.labels});
     if let Some(alerting) = rule.alerting() {
-        json["duration"] = alerting.hold.as_secs_f64().into();
+        json["duration"] = alerting.for_duration.as_secs_f64().into();
         json["keepFiringFor"] = alerting.keep_firing_for.as_secs_f64().into();
         if !alerting.annotations.is_empty() {
             json["annotations"] = json!(alerting.annotations);

@@ -34,7 +34,9 @@ impl GroupLoop {
         let query_offset = self.query_offset(now);
         self.group.set_back(now, query_offset);
         self.keep_firing.set_back(now);
-        (0..self.reads.len()).filter(|rule| self.group.gap(*rule).is_some()).for_each(|rule| self.publish_outage(rule));
+        (0..self.reads.len())
+            .filter(|rule| self.group.outage(*rule).is_some())
+            .for_each(|rule| self.publish_outage(rule));
     }
 
     /// Opens an outage if the query or write of a rule has failed for missing data.
@@ -70,8 +72,8 @@ impl GroupLoop {
         }
         self.blind.remove_recovered(at);
         let until = self.shared.now() + self.query_offset(at);
-        self.group.close_gaps(at, until).into_iter().for_each(|rule| self.publish_outage(rule));
-        let changes = self.group.take_gap_changes();
+        self.group.close_outages(at, until).into_iter().for_each(|rule| self.publish_outage(rule));
+        let changes = self.group.take_outage_changes();
         self.store(changes).await;
     }
 
@@ -79,7 +81,7 @@ impl GroupLoop {
     pub(super) async fn commit_outages(&mut self) {
         let Some(term) = &self.term else { return };
         let at = term.evaluated_at;
-        let changes = self.group.take_gap_changes();
+        let changes = self.group.take_outage_changes();
         if !changes.is_empty() {
             // The end of the evaluation shows whether another ruler has the group.
             term.commits
@@ -99,7 +101,7 @@ impl GroupLoop {
     pub(super) fn publish_outage(&self, rule: usize) {
         let definition = self.group.definition();
         if definition.rules[rule].alerting().is_none() {
-            self.outages.set(definition.rule_key(rule), self.group.gap(rule));
+            self.outages.set(definition.rule_key(rule), self.group.outage(rule));
         }
     }
 

@@ -72,7 +72,7 @@ impl SenderHolds {
         let alerting = rule.alerting()?;
         let (since, cause) = if alert.state == AlertState::Pending {
             self.keeps_pending(&rule.expr)?;
-            (alert.active_at + alerting.hold, Cause::Other(BACKLOG))
+            (alert.active_at + alerting.for_duration, Cause::Other(BACKLOG))
         } else {
             let missed_at = alert.keep_firing_since?;
             (missed_at + alerting.keep_firing_for, self.cause(&alert.labels, missed_at)?)

@@ -72,7 +72,7 @@ impl RuleGroupState {
 
 fn status_of(definition: &RuleDefinition, state: &RuleState) -> RuleStatus {
     let alerting = definition.alerting().map(|alerting| AlertingStatus {
-        for_duration: alerting.hold,
+        for_duration: alerting.for_duration,
         keep_firing_for: alerting.keep_firing_for,
         annotations: alerting.annotations.clone(),
         alerts: state.alerts.values().filter(|alert| alert.is_active()).cloned().collect(),

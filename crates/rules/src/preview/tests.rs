@@ -158,8 +158,8 @@ fn alerts_and_annotations_count_in_the_memory_of_queries() {
         let group = definition(&format!("{{name: g, rules: [{{alert: A, expr: m % 2 > 0, {texts}}}]}}"));
         let budget = Budget::new(MemoryPurpose::Queries, 2 << 20);
         let options = PreviewOptions { memory: Reservation::new(&budget), ..options(1000) };
-        let refused = preview(&group, "load 1m\n  m 0+1x200", &[200], options);
-        assert!(matches!(refused, Err(PreviewError::Memory(_))), "{texts}");
+        let rejected = preview(&group, "load 1m\n  m 0+1x200", &[200], options);
+        assert!(matches!(rejected, Err(PreviewError::Memory(_))), "{texts}");
         assert_eq!(budget.used_bytes(), 0);
     }
 }
@@ -177,8 +177,8 @@ fn a_cancelled_preview_stops_although_no_template_is_expanded() {
 fn the_labels_of_a_group_are_reserved_rule_by_rule() {
     let text =
         format!("{{name: g, labels: {{a: {}}}, rules: [{}]}}", "a".repeat(10_000), "{alert: A, expr: m},".repeat(100));
-    let asked_bytes = Cell::new(0);
-    let reserve = |bytes| asked_bytes.replace(asked_bytes.get() + bytes) < 200_000;
+    let requested_bytes = Cell::new(0);
+    let reserve = |bytes| requested_bytes.replace(requested_bytes.get() + bytes) < 200_000;
     assert!(load_group_within("n", &text, &LoadOptions::default(), &reserve).unwrap().is_none());
-    assert!(asked_bytes.get() < 300_000, "{asked_bytes:?}");
+    assert!(requested_bytes.get() < 300_000, "{requested_bytes:?}");
 }

@@ -87,7 +87,7 @@ impl Outage {
     }
 
     /// Whether the outage holds the alert in its state, although the evaluation at `at` has no element for it.
-    pub(crate) fn keeps(self, alert: &Alert, at: TimeNs) -> bool {
+    pub(crate) fn holds_alert(self, alert: &Alert, at: TimeNs) -> bool {
         self.has_begun(at) && !self.is_settled(at) && self.until.is_none_or(|until| alert.active_at <= until)
     }
 
@@ -107,13 +107,13 @@ impl Outage {
 
     /// An outage is stored as an alert of a rule that no group has. So versions that do not know outages read and
     /// delete it.
-    pub(crate) fn change(rule: RuleKey, gap: Option<Outage>) -> AlertChange {
-        let as_alert = |gap: Outage| Alert {
+    pub(crate) fn change(rule: RuleKey, outage: Option<Outage>) -> AlertChange {
+        let as_alert = |outage: Outage| Alert {
             state: AlertState::Inactive,
-            resolved_at: gap.until,
-            ..Alert::new(Labels::empty(), BTreeMap::new(), gap.extra_length.0 as f64, gap.since)
+            resolved_at: outage.until,
+            ..Alert::new(Labels::empty(), BTreeMap::new(), outage.extra_length.0 as f64, outage.since)
         };
-        AlertChange { rule: rule.of_gap(), labels: Labels::empty(), alert: gap.map(as_alert) }
+        AlertChange { rule: rule.of_gap(), labels: Labels::empty(), alert: outage.map(as_alert) }
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the value is a duration in whole milliseconds")]
@@ -140,23 +140,23 @@ pub(crate) struct OutageState {
 
 impl OutageState {
     pub(crate) fn is_open(self) -> bool {
-        self.current.is_some_and(|gap| gap.until.is_none())
+        self.current.is_some_and(|outage| outage.until.is_none())
     }
 }
 
 impl RuleGroupState {
     /// Restores the stored outages of the rules.
-    pub fn with_gaps(mut self, states: &AlertStates) -> RuleGroupState {
+    pub fn with_outages(mut self, states: &AlertStates) -> RuleGroupState {
         for rule in 0..self.rules.len() {
             let alerts = states.of_rule(self.definition().rule_key(rule).of_gap());
             let stored = alerts.and_then(|alerts| alerts.values().next()).map(Outage::from_alert);
-            self.rules[rule].gap = OutageState { current: stored, stored, open_at: None };
+            self.rules[rule].outage = OutageState { current: stored, stored, open_at: None };
         }
         self
     }
 
-    pub fn gap(&self, rule: usize) -> Option<Outage> {
-        self.rules[rule].gap.current
+    pub fn outage(&self, rule: usize) -> Option<Outage> {
+        self.rules[rule].outage.current
     }
 
     /// Whether the rule has pending or firing alerts.
@@ -169,42 +169,42 @@ impl RuleGroupState {
     ///
     /// A rule stores one outage. Of two separate ones, it keeps the earlier until that has settled, so the caller must
     /// pass the later one again.
-    pub fn lacks_data(&mut self, rule: usize, at: TimeNs, gap: Outage) {
-        let state = &mut self.rules[rule].gap;
-        let joined = gap.join(state.current);
+    pub fn lacks_data(&mut self, rule: usize, at: TimeNs, outage: Outage) {
+        let state = &mut self.rules[rule].outage;
+        let joined = outage.join(state.current);
         let is_pending =
             |earlier: &Outage| earlier.since < joined.since && !earlier.is_settled(at) && !joined.has_begun(at);
-        state.current = Some(state.current.into_iter().chain([gap]).find(is_pending).unwrap_or(joined));
-        if gap.until.is_none() {
+        state.current = Some(state.current.into_iter().chain([outage]).find(is_pending).unwrap_or(joined));
+        if outage.until.is_none() {
             state.open_at = Some(at);
         }
     }
 
     /// Closes, at `until`, the outages that the evaluation at `at` has not found open. Forgets old outages. Returns the
     /// rules whose outages have changed.
-    pub fn close_gaps(&mut self, at: TimeNs, until: TimeNs) -> Vec<usize> {
+    pub fn close_outages(&mut self, at: TimeNs, until: TimeNs) -> Vec<usize> {
         let close = |(rule, OutageState { current, open_at, .. }): (usize, &mut OutageState)| {
-            let gap = (*current)?;
-            *current = match gap.until {
-                None if *open_at != Some(at) => Some(Outage { until: Some(until), ..gap }),
+            let outage = (*current)?;
+            *current = match outage.until {
+                None if *open_at != Some(at) => Some(Outage { until: Some(until), ..outage }),
                 Some(end) if at.is_past(end, RETENTION) => None,
                 None | Some(_) => return None,
             };
             Some(rule)
         };
-        self.rules.iter_mut().map(|rule| &mut rule.gap).enumerate().filter_map(close).collect()
+        self.rules.iter_mut().map(|rule| &mut rule.outage).enumerate().filter_map(close).collect()
     }
 
     /// The changes of outages since the last call, which the caller must store. The outage of an alerting rule matters
     /// only for its active alerts, and that of a recording rule for all rules that read its series.
-    pub fn take_gap_changes(&mut self) -> Vec<AlertChange> {
+    pub fn take_outage_changes(&mut self) -> Vec<AlertChange> {
         let mut changes = Vec::new();
         for rule in 0..self.rules.len() {
             let matters =
                 |_: &Outage| self.definition().rules[rule].alerting().is_none() || self.has_active_alerts(rule);
-            let gap = self.gap(rule).filter(matters);
-            if std::mem::replace(&mut self.rules[rule].gap.stored, gap) != gap {
-                changes.push(Outage::change(self.definition().rule_key(rule), gap));
+            let outage = self.outage(rule).filter(matters);
+            if std::mem::replace(&mut self.rules[rule].outage.stored, outage) != outage {
+                changes.push(Outage::change(self.definition().rule_key(rule), outage));
             }
         }
         changes
