@@ -93,7 +93,7 @@ impl Relay {
             };
             router = router.route(path, any(pass_on));
         }
-        server::refuse_foreign_pages(router, |_| false)
+        server::reject_foreign_pages(router, |_| false)
     }
 
     async fn pass_on(

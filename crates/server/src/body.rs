@@ -101,8 +101,8 @@ pub fn reserved_body(bytes: Vec<u8>, budget: &Budget) -> Result<Bytes, Exceeded>
 /// Resolves once the budget has rejected a request after `from`.
 async fn shortage(budget: &Budget, from: Instant) {
     sleep_until(from).await;
-    let refusals = budget.rejections();
-    while budget.rejections() == refusals {
+    let rejections = budget.rejections();
+    while budget.rejections() == rejections {
         sleep(SHORTAGE_INTERVAL).await;
     }
 }

@@ -26,7 +26,7 @@ impl RequestClient {
     pub fn of(headers: &HeaderMap, extensions: &Extensions) -> RequestClient {
         RequestClient {
             address: extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| peer.ip()),
-            user_agent: short_header(headers, header::USER_AGENT.as_str()),
+            user_agent: truncated_header(headers, header::USER_AGENT.as_str()),
             token: extensions.get::<TokenName>().map(|TokenName(name)| name.clone()),
         }
     }
@@ -46,7 +46,7 @@ impl fmt::Display for RequestClient {
 }
 
 /// The beginning of a header that is not empty.
-pub fn short_header(headers: &HeaderMap, name: &str) -> Option<String> {
+pub fn truncated_header(headers: &HeaderMap, name: &str) -> Option<String> {
     let value = headers.get(name).filter(|value| !value.is_empty())?;
     Some(String::from_utf8_lossy(value.as_bytes()).chars().take(HEADER_CHARS_MAX).collect())
 }

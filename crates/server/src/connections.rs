@@ -88,7 +88,7 @@ struct Shared {
     waiting: AtomicUsize,
     reported_at: Mutex<Option<Instant>>,
     /// The time of the last response on a connection that is now closed. No other lock is taken while it is held.
-    closed_answer_at: Mutex<Option<Instant>>,
+    closed_response_at: Mutex<Option<Instant>>,
     metrics: ListenerMetrics,
 }
 
@@ -117,8 +117,8 @@ struct Waiting<'a>(&'a AtomicUsize);
 impl Connections {
     pub(crate) fn new(address: String, max: usize, metrics: ListenerMetrics) -> Connections {
         let permits = Arc::new(Semaphore::new(max.min(Semaphore::MAX_PERMITS)));
-        let (slots, waiting, reported_at, closed_answer_at) = Default::default();
-        let shared = Shared { address, max, permits, slots, waiting, reported_at, closed_answer_at, metrics };
+        let (slots, waiting, reported_at, closed_response_at) = Default::default();
+        let shared = Shared { address, max, permits, slots, waiting, reported_at, closed_response_at, metrics };
         Connections { shared: Arc::new(shared), extra: VecDeque::new() }
     }
 
@@ -209,15 +209,15 @@ impl ConnectionSlot {
 
     /// To be called before the request is opened.
     pub(crate) fn pause(&self) -> IdleTime {
-        match self.answered_at() {
+        match self.responded_at() {
             Some(at) => IdleTime::SameConnection(at.elapsed()),
             None => {
-                IdleTime::NewConnection(self.shared.closed_answer_at.lock().map_or(Duration::MAX, |at| at.elapsed()))
+                IdleTime::NewConnection(self.shared.closed_response_at.lock().map_or(Duration::MAX, |at| at.elapsed()))
             }
         }
     }
 
-    fn answered_at(&self) -> Option<Instant> {
+    fn responded_at(&self) -> Option<Instant> {
         let activity = self.activity.lock();
         activity.has_had_request.then_some(activity.since)
     }
@@ -251,7 +251,7 @@ impl ConnectionSlot {
         let shared = &*self.shared;
         shared.waiting.fetch_add(1, Ordering::Relaxed);
         let _waiting = Waiting(&shared.waiting);
-        let make_room = async {
+        let make_capacity = async {
             loop {
                 shared.close_idle();
                 sleep(IDLE_CHECK_INTERVAL).await;
@@ -261,7 +261,7 @@ impl ConnectionSlot {
             biased;
             // Cancel-safe because both only wait.
             Ok(permit) = shared.permits.clone().acquire_owned() => drop(self.permit.set(permit)),
-            _ = timeout(WAIT_MAX, make_room) => shared.report(),
+            _ = timeout(WAIT_MAX, make_capacity) => shared.report(),
         }
         self.is_regular()
     }
@@ -269,9 +269,9 @@ impl ConnectionSlot {
 
 impl Drop for ConnectionSlot {
     fn drop(&mut self) {
-        let answered_at = self.answered_at();
-        let mut latest = self.shared.closed_answer_at.lock();
-        *latest = answered_at.max(*latest);
+        let responded_at = self.responded_at();
+        let mut latest = self.shared.closed_response_at.lock();
+        *latest = responded_at.max(*latest);
     }
 }
 

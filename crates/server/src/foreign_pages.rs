@@ -9,38 +9,39 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::middleware::{Next, from_fn};
 use axum::response::IntoResponse;
 
-const REFUSAL: &str = "requests from other web pages may not change this server, unless --web.cors.origin names them\n";
+const REJECTION: &str =
+    "requests from other web pages may not change this server, unless --web.cors.origin names them\n";
 
 /// Puts the check in front of `router`. `is_trusted` gets the `Origin` of a page that is not served from here.
-pub fn refuse_foreign_pages(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
+pub fn reject_foreign_pages(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
     let is_guarded = |path: &str| {
         matches!(path, "/-/reload" | "/-/quit")
             || path.starts_with("/api/v1/admin/")
             || path.starts_with("/api/v1/upload/")
     };
-    refuse(router, is_guarded, is_trusted)
+    reject(router, is_guarded, is_trusted)
 }
 
 /// Like [`refuse_foreign_pages`], for the routes that write samples.
-pub fn refuse_foreign_writes(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
+pub fn reject_foreign_writes(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
     let is_write = |path: &str| {
         path == "/api/v1/write" || path.ends_with("/otlp/v1/metrics") || path.starts_with("/api/v1/import/")
     };
-    refuse(router, is_write, is_trusted)
+    reject(router, is_write, is_trusted)
 }
 
-fn refuse(
+fn reject(
     router: Router,
     is_guarded: fn(&str) -> bool,
     is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static,
 ) -> Router {
     let is_trusted = Arc::new(is_trusted);
     router.layer(from_fn(move |request: Request, next: Next| {
-        let is_refused = is_guarded(request.uri().path())
+        let is_rejected = is_guarded(request.uri().path())
             && !request.method().is_safe()
             && !is_own_page_or_no_page(&request)
             && !header(request.headers(), "origin").is_some_and(|origin| is_trusted(origin));
-        async move { if is_refused { (StatusCode::FORBIDDEN, REFUSAL).into_response() } else { next.run(request).await } }
+        async move { if is_rejected { (StatusCode::FORBIDDEN, REJECTION).into_response() } else { next.run(request).await } }
     }))
 }
 
@@ -76,8 +77,8 @@ mod tests {
 
     async fn status(method: &str, path: &str, headers: &[(&str, &str)]) -> u16 {
         let router = Router::new().route("/{*any}", axum::routing::any(|| async { "done" }));
-        let router = refuse_foreign_pages(router, |origin| origin == "https://grafana");
-        let router = refuse_foreign_writes(router, |origin| origin == "https://grafana");
+        let router = reject_foreign_pages(router, |origin| origin == "https://grafana");
+        let router = reject_foreign_writes(router, |origin| origin == "https://grafana");
         let mut request = Request::builder().method(method).uri(path).header("host", "narthex:9090");
         for (name, value) in headers {
             request = request.header(*name, *value);

@@ -130,8 +130,8 @@ struct Settings {
     corked_bytes: usize,
     probes: Probes,
     metrics: ListenerMetrics,
-    refused_certificates: Throttle,
-    refused_passwords: Throttle,
+    rejected_certificates: Throttle,
+    rejected_passwords: Throttle,
 }
 
 impl Server {
@@ -160,8 +160,8 @@ impl Server {
                     corked_bytes: 0,
                     probes,
                     metrics,
-                    refused_certificates: Throttle::default(),
-                    refused_passwords: Throttle::default(),
+                    rejected_certificates: Throttle::default(),
+                    rejected_passwords: Throttle::default(),
                 },
             })
         })
@@ -293,7 +293,7 @@ impl Connection {
 
     async fn serve(self: Arc<Connection>, stream: TcpStream, draining: watch::Receiver<bool>) {
         let peer = self.peer;
-        let Settings { tls, web, limits, refused_certificates, .. } = &*self.settings;
+        let Settings { tls, web, limits, rejected_certificates, .. } = &*self.settings;
         if let Err(e) = stream.set_nodelay(true) {
             debug!(error = %e, "set nodelay failed");
         }
@@ -311,7 +311,7 @@ impl Connection {
         match handshake {
             Ok(Ok(stream)) => self.serve_stream(stream, draining).await,
             Ok(Err(e)) => match e.get_ref().and_then(|cause| cause.downcast_ref()) {
-                Some(rustls::Error::InvalidCertificate(_)) if refused_certificates.admit(Instant::now()) => {
+                Some(rustls::Error::InvalidCertificate(_)) if rejected_certificates.admit(Instant::now()) => {
                     warn!(%peer, error = %e, "client certificate refused");
                 }
                 _ => debug!(%peer, error = %e, "TLS handshake failed"),
@@ -334,7 +334,7 @@ impl Connection {
             request.extensions_mut().insert(self.slot.pause());
             request.extensions_mut().insert(ReadTimeout(read_timeout));
             request.extensions_mut().insert(self.pin.clone());
-            self.clone().answer(request)
+            self.clone().respond(request)
         });
         let mut builder = auto::Builder::new(TokioExecutor::new());
         builder.http1().timer(TokioTimer::new()).header_read_timeout(read_timeout);
@@ -371,7 +371,7 @@ impl Connection {
     }
 
     /// Handles a request in a span that carries the request's id. The response has the id as well.
-    async fn answer(self: Arc<Connection>, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
+    async fn respond(self: Arc<Connection>, request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
         let _open = self.slot.open_request();
         let sent = request.headers().get(request_id::HEADER).and_then(|id| RequestId::parse(id.as_bytes()));
         let id = sent.unwrap_or_else(RequestId::random);
@@ -409,7 +409,7 @@ impl Connection {
 
     async fn admit(&self, mut request: hyper::Request<Incoming>) -> Result<Response, Infallible> {
         let router = self.router.clone();
-        let Settings { web, tokens, probes, refused_passwords, .. } = &*self.settings;
+        let Settings { web, tokens, probes, rejected_passwords, .. } = &*self.settings;
         let is_probe = probes.contains(&request);
         if !is_probe && !self.slot.make_regular().await {
             let text = "all connections are taken (--web.max-connections)\n";
@@ -423,15 +423,17 @@ impl Connection {
                 return router.oneshot(request).await.map(status_only);
             }
             Ok(admitted) => admitted,
-            Err(refusal) => {
+            Err(rejection) => {
                 // Browsers send their first request without credentials.
                 let is_first = request.method().is_safe() && !request.headers().contains_key(header::AUTHORIZATION);
-                if refusal.status() == StatusCode::UNAUTHORIZED && !is_first && refused_passwords.admit(Instant::now())
+                if rejection.status() == StatusCode::UNAUTHORIZED
+                    && !is_first
+                    && rejected_passwords.admit(Instant::now())
                 {
                     let client = RequestClient::of(request.headers(), request.extensions()).to_string();
                     warn!(reason = "the password is wrong or missing", client, "request denied");
                 }
-                return Ok(*refusal);
+                return Ok(*rejection);
             }
         };
         request.extensions_mut().insert(login);

@@ -112,7 +112,7 @@ mod tests {
     }
 
     /// Content type, whether it is compressed, and body of the response.
-    async fn ask(headers: &[(HeaderName, &'static str)]) -> (String, bool, String) {
+    async fn get_page(headers: &[(HeaderName, &'static str)]) -> (String, bool, String) {
         let request = headers.iter().map(|(name, value)| (name.clone(), HeaderValue::from_static(value))).collect();
         let response = metrics_page(&metrics(), &request);
         let header = |name| response.headers().get(name).map_or("", |value| value.to_str().unwrap()).to_owned();
@@ -147,7 +147,7 @@ build_info{version=\"1\"} 1
 
     #[tokio::test]
     async fn format_and_compression_are_negotiated() {
-        let (kind, is_packed, text) = ask(&[]).await;
+        let (kind, is_packed, text) = get_page(&[]).await;
         assert_eq!(
             (kind.as_str(), is_packed),
             ("text/plain; version=0.0.4; charset=utf-8; escaping=underscores", false)
@@ -155,7 +155,8 @@ build_info{version=\"1\"} 1
         assert_eq!(text, TEXT);
         let prometheus =
             "application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,text/plain;version=0.0.4;q=0.4";
-        let (kind, is_packed, text) = ask(&[(header::ACCEPT, prometheus), (header::ACCEPT_ENCODING, "gzip")]).await;
+        let (kind, is_packed, text) =
+            get_page(&[(header::ACCEPT, prometheus), (header::ACCEPT_ENCODING, "gzip")]).await;
         let expected = "application/openmetrics-text; version=1.0.0; charset=utf-8; escaping=allow-utf-8";
         assert_eq!((kind.as_str(), is_packed), (expected, true));
         assert!(text.contains("# TYPE requests counter\n") && text.ends_with("# EOF\n"), "{text}");
@@ -166,7 +167,7 @@ build_info{version=\"1\"} 1
             ("GZIP", true),
             ("x-gzip2", false),
         ] {
-            assert_eq!(ask(&[(header::ACCEPT_ENCODING, accepted)]).await.1, expected, "{accepted}");
+            assert_eq!(get_page(&[(header::ACCEPT_ENCODING, accepted)]).await.1, expected, "{accepted}");
         }
     }
 }

@@ -43,7 +43,7 @@ impl RoutePrefix {
 
     /// Serves `router` below the prefix. Also improves the responses for routes that `router` lacks.
     pub fn in_front_of(self, router: Router) -> Router {
-        Router::new().fallback(move |request: Request| answer(self.clone(), router.clone(), request))
+        Router::new().fallback(move |request: Request| respond(self.clone(), router.clone(), request))
     }
 
     /// The rest of the request's path after the prefix; `None` if the request is not meant for it. A prefix such as
@@ -65,7 +65,7 @@ fn is_route(path: &str) -> bool {
         || path.strip_prefix("/assets/").is_some_and(|name| name.contains('.') && !name.contains('/'))
 }
 
-async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Response {
+async fn respond(prefix: RoutePrefix, router: Router, mut request: Request) -> Response {
     if let Some(uri) = meant_write_path(request.uri().path()).and_then(|path| with_path(request.uri(), &path)) {
         *request.uri_mut() = uri;
     }
@@ -76,7 +76,7 @@ async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Re
         Some(below) if below.starts_with('/') => {
             let Some(uri) = with_path(request.uri(), below) else { return StatusCode::BAD_REQUEST.into_response() };
             *request.uri_mut() = uri;
-            let mut response = unknown_routes::answer(router, request).await;
+            let mut response = unknown_routes::respond(router, request).await;
             let location = response.headers().get(header::LOCATION).and_then(|to| to.to_str().ok());
             if let Some(to) = location.filter(|to| to.starts_with('/'))
                 && let Ok(to) = HeaderValue::from_str(&format!("{}{to}", prefix.path))
@@ -85,7 +85,7 @@ async fn answer(prefix: RoutePrefix, router: Router, mut request: Request) -> Re
             }
             response
         }
-        _ if prefix.also_at_root || prefix.path.is_empty() => unknown_routes::answer(router, request).await,
+        _ if prefix.also_at_root || prefix.path.is_empty() => unknown_routes::respond(router, request).await,
         _ if path == "/" => redirect(&format!("{}/{}", prefix.path, query(request.uri()))),
         _ => (StatusCode::NOT_FOUND, "404 page not found\n").into_response(),
     }

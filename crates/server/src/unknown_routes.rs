@@ -10,7 +10,7 @@ use tower::ServiceExt;
 const IN_CLUSTER: &str = "In a cluster, give it to all queriers and compactors.";
 
 /// Passes a request to `router`, and improves a 404.
-pub(crate) async fn answer(router: Router, request: Request) -> Response {
+pub(crate) async fn respond(router: Router, request: Request) -> Response {
     let is_read = request.method().is_safe();
     let uri = request.uri().clone();
     let response = router.oneshot(request).await.into_response();
@@ -93,7 +93,7 @@ mod tests {
             ("PUT", "/metrics/job/batch/", 404, "Narthex is no Pushgateway"),
         ] {
             let request = Request::builder().method(method).uri(path).body(Body::empty()).unwrap();
-            let (head, body) = answer(Router::new(), request).await.into_parts();
+            let (head, body) = respond(Router::new(), request).await.into_parts();
             let text = String::from_utf8(to_bytes(body, 1000).await.unwrap().to_vec()).unwrap();
             let found = head.headers.get(header::LOCATION).map(|to| to.to_str().unwrap());
             assert_eq!((head.status.as_u16(), found.or(text.split('.').next())), (status, Some(expected)), "{path}");

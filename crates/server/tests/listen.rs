@@ -15,7 +15,7 @@ use tokio::net::TcpStream;
 use tokio::sync::watch;
 
 /// The server's response until it closes the connection.
-async fn answer(sent: &str) -> String {
+async fn response_to(sent: &str) -> String {
     let limits = Limits { read_timeout: Duration::from_millis(50), ..Limits::default() };
     let server = Server::bind("127.0.0.1:0", None, limits).await.unwrap();
     let address = server.address().unwrap();
@@ -27,26 +27,26 @@ async fn answer(sent: &str) -> String {
     tokio::spawn(server.serve(Router::new().route("/read", post(read)), stopped));
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(sent.as_bytes()).await.unwrap();
-    let mut answer = String::new();
-    let read = tokio::time::timeout(Duration::from_secs(60), stream.read_to_string(&mut answer));
+    let mut response = String::new();
+    let read = tokio::time::timeout(Duration::from_secs(60), stream.read_to_string(&mut response));
     read.await.expect("the server closes the connection").unwrap();
-    answer
+    response
 }
 
 #[tokio::test]
 async fn a_connection_without_a_request_is_closed() {
-    assert_eq!(answer("").await, "");
+    assert_eq!(response_to("").await, "");
 }
 
 #[tokio::test]
 async fn a_connection_with_an_incomplete_head_is_closed() {
-    assert_eq!(answer("GET / HTTP/1.1\r\nHost").await, "");
+    assert_eq!(response_to("GET / HTTP/1.1\r\nHost").await, "");
 }
 
 #[tokio::test]
 async fn a_header_without_colon_is_a_bad_request() {
-    let answer = answer("GET / HTTP/1.1\r\nContent-Length\r\n\r\n").await;
-    assert!(answer.starts_with("HTTP/1.1 400 "), "{answer:?}");
+    let response = response_to("GET / HTTP/1.1\r\nContent-Length\r\n\r\n").await;
+    assert!(response.starts_with("HTTP/1.1 400 "), "{response:?}");
 }
 
 #[tokio::test]
@@ -56,8 +56,8 @@ async fn bodies_are_limited_in_size_and_time() {
         ("Content-Length: 11\r\n\r\n0123456789x", "Err(TooLong)"),
         ("Content-Length: 10\r\n\r\n01234", "Err(Late)"),
     ] {
-        let answer = answer(&format!("POST /read HTTP/1.1\r\nHost: h\r\nConnection: close\r\n{sent}")).await;
-        assert_eq!(answer.split_once("\r\n\r\n").map(|(_, body)| body), Some(expected), "{answer}");
+        let response = response_to(&format!("POST /read HTTP/1.1\r\nHost: h\r\nConnection: close\r\n{sent}")).await;
+        assert_eq!(response.split_once("\r\n\r\n").map(|(_, body)| body), Some(expected), "{response}");
     }
 }
 
@@ -75,7 +75,7 @@ async fn small_server(read_timeout: Duration, process: &Process) -> (SocketAddr,
     (address, stop)
 }
 
-async fn ask(address: SocketAddr, path: &str) -> TcpStream {
+async fn send_request(address: SocketAddr, path: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: h\r\n\r\n").as_bytes()).await.unwrap();
     stream
@@ -83,7 +83,7 @@ async fn ask(address: SocketAddr, path: &str) -> TcpStream {
 
 async fn status(address: SocketAddr, path: &str) -> String {
     let mut start = [0; 12];
-    ask(address, path).await.read_exact(&mut start).await.unwrap();
+    send_request(address, path).await.read_exact(&mut start).await.unwrap();
     String::from_utf8_lossy(&start[9..]).into_owned()
 }
 
@@ -91,7 +91,7 @@ async fn status(address: SocketAddr, path: &str) -> String {
 async fn probes_are_answered_when_all_connections_are_taken() {
     let process = Process::default();
     let (address, _stop) = small_server(Duration::from_secs(300), &process).await;
-    let mut idle = vec![ask(address, "/hang").await];
+    let mut idle = vec![send_request(address, "/hang").await];
     for _ in 1..100 {
         idle.push(TcpStream::connect(address).await.unwrap());
     }

@@ -120,18 +120,18 @@ fn write(folder: &Path, name: &str, text: &str) {
 
 async fn get_over(mut stream: impl AsyncRead + AsyncWrite + Unpin, headers: &str) -> Result<String, String> {
     let request = format!("GET / HTTP/1.1\r\nHost: {NAME}\r\nConnection: close\r\n{headers}\r\n");
-    let mut answer = Vec::new();
+    let mut response = Vec::new();
     let exchange = async {
         stream.write_all(request.as_bytes()).await?;
-        stream.read_to_end(&mut answer).await
+        stream.read_to_end(&mut response).await
     };
     exchange.await.map_err(|e| format!("request: {e}"))?;
-    Ok(String::from_utf8(answer).unwrap())
+    Ok(String::from_utf8(response).unwrap())
 }
 
-fn ok(answer: Result<String, String>) {
-    let answer = answer.unwrap();
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.ends_with("\r\n\r\nhello"), "{answer}");
+fn ok(response: Result<String, String>) {
+    let response = response.unwrap();
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n") && response.ends_with("\r\n\r\nhello"), "{response}");
 }
 
 const TLS: &str = "tls_server_config: {cert_file: server.crt, key_file: server.key}\n";
@@ -143,18 +143,18 @@ async fn tls_is_spoken_and_headers_are_set() {
     let server = authority.sign(NAME);
     let web = format!("{TLS}http_server_config: {{headers: {{X-Frame-Options: deny}}}}\n");
     let running = Running::start(&web, &[("server.crt", &server.cert), ("server.key", &server.key)]).await;
-    let answer = running.get_tls(&authority.pem, None, "").await;
-    assert!(answer.clone().unwrap().contains("\r\nx-frame-options: deny\r\n"), "{answer:?}");
-    ok(answer);
+    let response = running.get_tls(&authority.pem, None, "").await;
+    assert!(response.clone().unwrap().contains("\r\nx-frame-options: deny\r\n"), "{response:?}");
+    ok(response);
     let distrusted = running.get_tls(&other.pem, None, "").await.unwrap_err();
     assert!(distrusted.starts_with("handshake: "), "{distrusted}");
     // Plain HTTP gets no response.
     let plain = get_over(TcpStream::connect(running.address).await.unwrap(), "").await;
-    assert!(plain.as_ref().map_or(true, |answer| !answer.starts_with("HTTP/")), "{plain:?}");
+    assert!(plain.as_ref().map_or(true, |response| !response.starts_with("HTTP/")), "{plain:?}");
 }
 
 #[tokio::test]
-async fn clients_without_the_right_certificate_are_refused() {
+async fn clients_without_the_right_certificate_are_rejected() {
     let authority = Authority::new();
     let clients = Authority::new();
     let strangers = Authority::new();
@@ -177,10 +177,10 @@ async fn clients_without_the_right_certificate_are_refused() {
         let files = [("server.crt", server.cert.as_str()), ("server.key", &server.key), ("ca.crt", &clients.pem)];
         let running = Running::start(&web, &files).await;
         for (identity, expected) in [(None, nobody), (Some(&stranger), by_stranger), (Some(&client), true)] {
-            let answer = running.get_tls(&authority.pem, identity, "").await;
-            assert_eq!(answer.is_ok(), expected, "{client_auth}: {answer:?}");
+            let response = running.get_tls(&authority.pem, identity, "").await;
+            assert_eq!(response.is_ok(), expected, "{client_auth}: {response:?}");
             if expected {
-                ok(answer);
+                ok(response);
             }
         }
     }
@@ -213,7 +213,7 @@ async fn are_served(listed: &str, clients: &[(&str, &str)]) -> Vec<bool> {
                 running
                     .get_tls(&authority.pem, Some(&identity), "")
                     .await
-                    .is_ok_and(|answer| answer.ends_with("hello")),
+                    .is_ok_and(|response| response.ends_with("hello")),
             );
         }
     }
@@ -314,15 +314,15 @@ async fn a_listed_certificate_of_version_1_is_an_authority_while_it_is_valid() {
 #[tokio::test]
 async fn no_byte_of_a_certificate_of_version_1_may_change() {
     let der = CertificateDer::from_pem_slice(OPENSSL_CLIENT.as_bytes()).unwrap();
-    let mut damaged = vec![[&der[..], &[0]].concat(), der[..der.len() - 1].to_vec()];
+    let mut corrupt = vec![[&der[..], &[0]].concat(), der[..der.len() - 1].to_vec()];
     for at in 0..der.len() {
-        damaged.push(der.to_vec());
-        damaged.last_mut().unwrap()[at] ^= 1 << (at % 8);
+        corrupt.push(der.to_vec());
+        corrupt.last_mut().unwrap()[at] ^= 1 << (at % 8);
     }
     let pem =
         |der| format!("-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n", BASE64_STANDARD.encode(der));
-    let damaged = Vec::from_iter(damaged.iter().map(pem));
-    let clients = Vec::from_iter(damaged.iter().map(|cert| (cert.as_str(), OPENSSL_CLIENT_KEY)));
+    let corrupt = Vec::from_iter(corrupt.iter().map(pem));
+    let clients = Vec::from_iter(corrupt.iter().map(|cert| (cert.as_str(), OPENSSL_CLIENT_KEY)));
     assert!(!are_served(OPENSSL_CA, &clients).await.contains(&true));
 }
 
@@ -333,11 +333,11 @@ async fn users_come_in_with_their_password() {
     let secret = "Authorization: Basic YWxpY2U6c2VjcmV0\r\n";
     let wrong = "Authorization: Basic YWxpY2U6d3Jvbmc=\r\n";
     let stranger = "Authorization: Basic Ym9iOnNlY3JldA==\r\n";
-    for refused in ["", wrong, stranger, "Authorization: Bearer secret\r\n"] {
-        let answer = running.get_plain(refused).await;
-        assert!(answer.starts_with("HTTP/1.1 401 Unauthorized\r\n"), "{refused}: {answer}");
-        assert!(answer.contains("\r\nwww-authenticate: Basic\r\n"), "{answer}");
-        assert!(answer.ends_with("\r\n\r\nUnauthorized\n"), "{answer}");
+    for rejected in ["", wrong, stranger, "Authorization: Bearer secret\r\n"] {
+        let response = running.get_plain(rejected).await;
+        assert!(response.starts_with("HTTP/1.1 401 Unauthorized\r\n"), "{rejected}: {response}");
+        assert!(response.contains("\r\nwww-authenticate: Basic\r\n"), "{response}");
+        assert!(response.ends_with("\r\n\r\nUnauthorized\n"), "{response}");
     }
     ok(Ok(running.get_plain(secret).await));
     // The file counts as it is now.
@@ -345,8 +345,11 @@ async fn users_come_in_with_their_password() {
     assert!(running.get_plain(secret).await.starts_with("HTTP/1.1 401 "));
     ok(Ok(running.get_plain(wrong).await));
     running.write("web.yml", "basic_auth_users: [\n");
-    let answer = running.get_plain(wrong).await;
-    assert!(answer.starts_with("HTTP/1.1 500 ") && answer.ends_with("\r\n\r\nInternal Server Error\n"), "{answer}");
+    let response = running.get_plain(wrong).await;
+    assert!(
+        response.starts_with("HTTP/1.1 500 ") && response.ends_with("\r\n\r\nInternal Server Error\n"),
+        "{response}"
+    );
     running.write("web.yml", "");
     assert!(running.get_plain("").await.starts_with("HTTP/1.1 401 "), "an emptied file keeps the last users");
     ok(Ok(running.get_plain(wrong).await));
@@ -369,8 +372,8 @@ async fn public_probes_get_the_status_without_a_password() {
         let address = server.address().unwrap();
         let (_stop, stopped) = watch::channel(false);
         tokio::spawn(server.serve(Router::new().route("/", get(|| async { "hello" })), stopped));
-        let answer = get_over(TcpStream::connect(address).await.unwrap(), headers).await.unwrap();
-        assert!(answer.ends_with(&format!("\r\n\r\n{body}")), "{path} {are_public}: {answer}");
+        let response = get_over(TcpStream::connect(address).await.unwrap(), headers).await.unwrap();
+        assert!(response.ends_with(&format!("\r\n\r\n{body}")), "{path} {are_public}: {response}");
     }
 }
 
@@ -407,7 +410,7 @@ D5bJ8SP6F/Y2LQsuvPPWuwIhAPPaC6Ne/rLILGGJQS80j+1UMVCjvQsVHSobLJ6b
 ";
 
 #[test]
-fn what_cannot_be_done_is_refused_with_a_reason() {
+fn what_cannot_be_done_is_rejected_with_a_reason() {
     let server = Authority::new().sign(NAME);
     let folder = tempfile::tempdir().unwrap();
     write(folder.path(), "server.crt", &server.cert);

@@ -10,7 +10,7 @@ use base64::prelude::BASE64_STANDARD;
 use futures::TryStreamExt;
 use model::TenantId;
 use parking_lot::Mutex;
-use server::{LoginStatus, RequestClient, short_header};
+use server::{LoginStatus, RequestClient, truncated_header};
 use tracing::info;
 
 use crate::access::InForce;
@@ -65,8 +65,8 @@ impl AuditRecord {
             body: Arc::default(),
             client: RequestClient::of(headers, request.extensions()),
             caller: user(headers).filter(|_| login == LoginStatus::User).or(token).or(operator),
-            forwarded_user: short_header(headers, "x-forwarded-email")
-                .or_else(|| short_header(headers, "x-forwarded-user")),
+            forwarded_user: truncated_header(headers, "x-forwarded-email")
+                .or_else(|| truncated_header(headers, "x-forwarded-user")),
             tenant,
             status: None,
         };

@@ -12,7 +12,7 @@ use axum::routing::post;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine};
 use model::{METRIC_NAME, TimestampMs, percent};
 use process::clock;
-use server::{RequestClient, short_header};
+use server::{RequestClient, truncated_header};
 use storage::{AppendError, AppendOutcome};
 use writer::Urgency;
 
@@ -80,7 +80,7 @@ async fn receive(
     let headers = request.headers();
     let parameters = Parameters::of(request.uri()).map_err(AppendError::Malformed)?;
     let announced = BodyCompression::of(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
-    let content_type = short_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
+    let content_type = truncated_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
     let client = RequestClient::of(headers, request.extensions());
     let mut share = distributor.budget.reservation(&tenant.id);
     let body = distributor.upload(request, &mut share).await?;

@@ -95,14 +95,14 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, rustls::Error> {
         let Some(trust) = &self.trust else { return Ok(ClientCertVerified::assertion()) };
-        let refusal = match trust.verify_chain(end_entity, intermediates, now) {
+        let rejection = match trust.verify_chain(end_entity, intermediates, now) {
             Ok(verified) => return Ok(verified),
-            Err(refusal) => refusal,
+            Err(rejection) => rejection,
         };
         let is_listed = trust.listed.contains(end_entity);
         let client = Certificate::parse(end_entity)
             .filter(|client| is_listed || client.is_version_1 || client.is_authority)
-            .ok_or(refusal)?;
+            .ok_or(rejection)?;
         check_use(&client, now)?;
         if !is_listed && !trust.has_issued(&client, now) {
             return Err(CertificateError::UnknownIssuer.into());

@@ -7,7 +7,7 @@ use axum::http::{HeaderMap, header};
 use flate2::bufread::{MultiGzDecoder, ZlibDecoder};
 use read_protocol::grpc;
 use remote_write::DECODED_BYTES_MAX;
-use server::short_header;
+use server::truncated_header;
 use storage::AppendError;
 use zstd::zstd_safe::{self, zstd_sys::ZSTD_ErrorCode};
 
@@ -84,7 +84,7 @@ impl OtlpEncoding {
 impl OtlpFormat {
     /// Parameters such as `charset` are ignored: JSON is always UTF-8.
     pub(super) fn of(headers: &HeaderMap) -> Result<OtlpFormat, String> {
-        let content_type = short_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
+        let content_type = truncated_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
         match content_type.split(';').next().unwrap_or("").trim().to_ascii_lowercase().as_str() {
             JSON => Ok(OtlpFormat::Json),
             PROTOBUF => Ok(OtlpFormat::Protobuf),
@@ -95,7 +95,7 @@ impl OtlpFormat {
 
 impl BodyCompression {
     pub(crate) fn of(headers: &HeaderMap, header: &str) -> Result<BodyCompression, String> {
-        let name = short_header(headers, header).unwrap_or_default();
+        let name = truncated_header(headers, header).unwrap_or_default();
         match name.to_ascii_lowercase().as_str() {
             "" | "identity" => Ok(BodyCompression::Identity),
             "gzip" => Ok(BodyCompression::Gzip),

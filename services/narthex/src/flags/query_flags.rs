@@ -82,7 +82,7 @@ impl ApiFlags {
 
     /// Allows state-changing requests only from the web UI and from origins that the user has named.
     pub(crate) fn guard(&self, router: axum::Router, web: &super::WebFlags) -> anyhow::Result<axum::Router> {
-        Ok(server::refuse_foreign_pages(router, self.trusted_origins(web)?))
+        Ok(server::reject_foreign_pages(router, self.trusted_origins(web)?))
     }
 
     /// Allows writes of samples from the origins that may also read them.
@@ -90,7 +90,7 @@ impl ApiFlags {
         if self.cors_origin == ANY_ORIGIN {
             return Ok(router);
         }
-        Ok(server::refuse_foreign_writes(router, self.trusted_origins(web)?))
+        Ok(server::reject_foreign_writes(router, self.trusted_origins(web)?))
     }
 
     fn trusted_origins(&self, web: &super::WebFlags) -> anyhow::Result<impl Fn(&str) -> bool + Send + Sync + use<>> {

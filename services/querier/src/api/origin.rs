@@ -2,7 +2,7 @@
 
 use axum::http::request::Parts;
 use json::put_text;
-use server::{RequestClient, short_header};
+use server::{RequestClient, truncated_header};
 
 #[derive(Clone, Debug, Default)]
 pub(crate) struct QueryOrigin {
@@ -21,8 +21,8 @@ impl QueryOrigin {
         let headers = &request.headers;
         QueryOrigin {
             client: RequestClient::of(headers, &request.extensions),
-            dashboard: short_header(headers, "x-dashboard-uid"),
-            panel: short_header(headers, "x-panel-id"),
+            dashboard: truncated_header(headers, "x-dashboard-uid"),
+            panel: truncated_header(headers, "x-panel-id"),
             is_background: headers.contains_key("x-narthex-background"),
             has_origin_header: headers.contains_key(axum::http::header::ORIGIN),
         }
