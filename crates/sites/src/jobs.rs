@@ -28,7 +28,7 @@ pub(crate) struct SiteJob {
     /// The newest sample of the series that stands for the job. `None` if all end in a staleness marker.
     pub(crate) live_at: Option<TimestampMs>,
     pub(crate) interval: Option<DurationMs>,
-    pub(crate) hole: Option<TimeRange>,
+    pub(crate) last_gap: Option<TimeRange>,
     pub(crate) replica_label: Option<&'static str>,
 }
 
@@ -123,7 +123,7 @@ impl SiteJob {
         self.live_at = Some(newest);
         self.interval = distances.get(distances.len().saturating_sub(1) / 2).copied();
         // One missed scrape is not a gap.
-        self.hole = self.interval.and_then(|usual| steps.find(|step| (step.maxt - step.mint).0 / 5 > usual.0 / 2));
+        self.last_gap = self.interval.and_then(|usual| steps.find(|step| (step.maxt - step.mint).0 / 5 > usual.0 / 2));
         Ok(())
     }
 }

@@ -26,7 +26,7 @@ pub(crate) struct OwnTargets {
     seen_at: HashMap<Labels, Instant>,
     /// The stored keys when the scrapers were last queried.
     checked: HashSet<Labels>,
-    first_asked_at: Option<Instant>,
+    first_requested_at: Option<Instant>,
     due_at: Option<Instant>,
 }
 
@@ -41,7 +41,7 @@ impl OwnTargets {
     ) -> HashSet<Labels> {
         let now = Instant::now();
         if self.due_at.is_none_or(|due| due <= now) || stored.keys().any(|key| !self.checked.contains(key)) {
-            let mut pause = (now - *self.first_asked_at.get_or_insert(now)).min(AGE_MAX);
+            let mut pause = (now - *self.first_requested_at.get_or_insert(now)).min(AGE_MAX);
             // Query one scraper at a time, because a reply can take megabytes.
             for scraper in scrapers {
                 let active = TargetFilter { dropped: false, ..TargetFilter::all() };

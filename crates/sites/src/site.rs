@@ -59,7 +59,7 @@ pub struct Site {
     /// Whether all of the site's `up` series end in a staleness marker.
     pub is_stale: bool,
     /// The last gap in the site's scrapes, after which it continued.
-    pub hole: Option<TimeRange>,
+    pub last_gap: Option<TimeRange>,
     pub delays: SiteDelays,
     pub skew: Skew,
     /// When `newest` last advanced although the site was overdue.
@@ -89,7 +89,7 @@ impl Site {
             interval: intervals.min().unwrap_or(DEFAULT_INTERVAL),
             series: jobs.iter().map(|job| job.series).sum(),
             is_stale: jobs.iter().all(|job| job.live_at.is_none()),
-            hole: jobs.iter().filter_map(|job| job.hole).max_by_key(|hole| hole.maxt),
+            last_gap: jobs.iter().filter_map(|job| job.last_gap).max_by_key(|gap| gap.maxt),
             delays: SiteDelays::default(),
             skew: before.map(|before| before.skew.clone()).unwrap_or_default(),
             advanced_at: None,

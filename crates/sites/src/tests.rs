@@ -194,7 +194,7 @@ async fn a_silent_site_is_an_info_and_a_metric_until_it_returns() {
 
     centre.store("cluster=e\"u", &[180, 185], 1.0);
     let survey = centre.run_until(199).await;
-    assert_eq!(survey.sites()[0].hole, Some(TimeRange::new(TimestampMs(10_000), TimestampMs(180_000))));
+    assert_eq!(survey.sites()[0].last_gap, Some(TimeRange::new(TimestampMs(10_000), TimestampMs(180_000))));
     assert_eq!(
         survey.sites()[0].delays.last_beyond(DurationMs::ZERO),
         Some(TimeRange::new(TimestampMs(10_000), survey.at))

@@ -147,7 +147,7 @@ impl SenderHolds {
     }
 
     fn has_gap_settled(&self, site: &Site, missed: TimestampMs) -> bool {
-        let gap = site.hole.filter(|gap| gap.mint <= missed);
+        let gap = site.last_gap.filter(|gap| gap.mint <= missed);
         gap.is_none_or(|gap| Outage::closed(gap.mint.into(), gap.maxt.into()).is_settled(self.query_time()))
     }
 
@@ -257,9 +257,9 @@ mod tests {
             ("late", 2000, eu(1900), true),
             ("late for an hour", 4600, eu(4500), false),
             ("ended", 1000, Site { is_stale: true, ..eu(995) }, false),
-            ("back with a hole", 1320, Site { hole: range(950, 1200), ..eu(1319) }, true),
-            ("the hole has settled", 1321, Site { hole: range(950, 1200), ..eu(1319) }, false),
-            ("a later hole", 1210, Site { hole: range(1100, 1200), ..eu(1200) }, false),
+            ("back with a hole", 1320, Site { last_gap: range(950, 1200), ..eu(1319) }, true),
+            ("the hole has settled", 1321, Site { last_gap: range(950, 1200), ..eu(1319) }, false),
+            ("a later hole", 1210, Site { last_gap: range(1100, 1200), ..eu(1200) }, false),
             ("just caught up", 1215, Site { delays: delayed(950, 1200), ..eu(1210) }, true),
             ("caught up", 1220, Site { delays: delayed(950, 1200), ..eu(1210) }, false),
         ] {
