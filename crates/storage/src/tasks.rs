@@ -87,7 +87,7 @@ pub struct TaskWork {
     /// Whether the task belongs to a rule. Tasks of rules do not wait for those of other queries.
     pub is_rule: bool,
     /// Whether the caller has memory for a result of this many bytes.
-    pub has_room: Arc<dyn Fn(usize) -> bool + Send + Sync>,
+    pub has_capacity: Arc<dyn Fn(usize) -> bool + Send + Sync>,
 }
 
 /// The whole response to a task.

@@ -21,15 +21,15 @@ impl Union {
     }
 
     fn labels(
-        answers: Vec<BoxFuture<'static, Result<LabelQueryResult, SelectError>>>,
+        responses: Vec<BoxFuture<'static, Result<LabelQueryResult, SelectError>>>,
     ) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         async move {
             let mut values = Vec::new();
             let mut warnings = Vec::new();
-            for answer in answers {
-                let answer = answer.await?;
-                values.extend(answer.values);
-                warnings.extend(answer.warnings);
+            for response in responses {
+                let response = response.await?;
+                values.extend(response.values);
+                warnings.extend(response.warnings);
             }
             // This sort merges sorted runs.
             values.sort();

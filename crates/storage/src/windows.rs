@@ -135,7 +135,7 @@ mod tests {
     }
 
     #[test]
-    fn windows_that_could_overflow_are_refused() {
+    fn windows_that_could_overflow_are_rejected() {
         for [first_end, step, count, width] in [
             [i64::MIN, 1, 1, 1],
             [0, 0, 2, 1],

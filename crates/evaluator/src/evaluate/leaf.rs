@@ -194,13 +194,13 @@ impl Evaluator {
         let memory = plan.params().memory.sibling();
         let began = Instant::now();
         let for_result = memory.clone();
-        let has_room =
+        let has_capacity =
             Arc::new(move |bytes: usize| bytes <= RESULT_BYTES_MAX && for_result.grow_to(bytes as u64).is_ok());
         let result = task.run(TaskWork {
             query,
             deleted: Vec::new(),
             is_rule: self.memory.purpose() == limits::MemoryPurpose::Rules,
-            has_room,
+            has_capacity,
         });
         async move { Response { result: result.await, duration: began.elapsed(), _memory: memory } }
     }
