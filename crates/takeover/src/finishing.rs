@@ -14,7 +14,7 @@ use storage::chain;
 use tenants::TenancyPause;
 use tracing::{debug, error, info};
 
-use crate::{Remainder, Takeover, TakeoverNode, log_end, record_file};
+use crate::{Remainder, Takeover, TakeoverNode, record_file, wal_end};
 
 const PROBLEM: ProblemName = ProblemName::Takeover;
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
@@ -72,7 +72,7 @@ impl Takeover {
             // An unreadable bucket is reported as a separate problem.
             if let Ok(clusters) = self.bucket.clusters(&[]).await {
                 let is_adopted = clusters.successor(&self.record.cluster) != self.record.cluster;
-                let has_run_since = log_end(&self.storage).is_some_and(|end| Some(end) != self.record.log_end);
+                let has_run_since = wal_end(&self.storage).is_some_and(|end| Some(end) != self.record.log_end);
                 return node.health.add_source(move || self.old_files_problem(is_adopted && !has_run_since));
             }
             tokio::time::sleep(bucket::RETRY_INTERVAL).await;

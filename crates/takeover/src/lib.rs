@@ -142,7 +142,7 @@ impl Takeover {
     }
 }
 
-fn log_end(storage: &Path) -> Option<WalEnd> {
+fn wal_end(storage: &Path) -> Option<WalEnd> {
     let is_segment = |file: &fs::DirEntry| file.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit);
     let segments = fs::read_dir(storage.join("log")).ok()?.flatten().filter(is_segment);
     let last = segments.max_by_key(fs::DirEntry::file_name)?;

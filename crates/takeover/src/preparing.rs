@@ -16,7 +16,7 @@ use rule_runner::AlertLog;
 use tokio::task::spawn_blocking;
 use tracing::{info, warn};
 
-use crate::{CopiedWal, Error, Record, Remainder, Takeover, TakeoverCause, WalSummary, log_end};
+use crate::{CopiedWal, Error, Record, Remainder, Takeover, TakeoverCause, WalSummary, wal_end};
 
 /// Folder for temporary copies, inside the folder of the node.
 const SCRATCH: &str = "takeover";
@@ -95,7 +95,7 @@ async fn store(
         removable.push("bucket".to_owned());
     }
     let features = Features::from_bits(map.features().bits() | Features::AUTOMATIC.bits()).with(Feature::Takeover);
-    let record = Record { cluster, removable, log_end: log_end(storage) };
+    let record = Record { cluster, removable, log_end: wal_end(storage) };
     Ok((record, Remainder { state, alerts, features, stored_at: clock::now() }))
 }
 
