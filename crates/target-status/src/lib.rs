@@ -5,21 +5,21 @@
 //!
 //! This crate does not write responses to users. The querier does, with Prometheus' order of members and escapes.
 
-pub mod answer;
 mod details;
 #[doc(hidden)]
 pub mod fuzzing;
 mod next_scrape;
-mod question;
 pub mod read;
+mod request;
+pub mod response;
 mod values;
 
 pub use details::{
     JOB_EXAMPLES_MAX, JobStatus, RejectedSamples, RejectedTarget, SampleRejectionReason, ScrapeDetails, ScrapeErrorKind,
 };
 pub use next_scrape::{DroppingRule, NextScrape, NextScrapeRequest, SampleFate, ScrapedLine};
-pub use question::{ScraperRequest, ScraperRequestError, TargetFilter, split_tenants, with_tenants};
 pub use read::ReadError;
+pub use request::{ScraperRequest, ScraperRequestError, TargetFilter, split_tenants, with_tenants};
 pub use values::{ActiveTarget, DroppedTarget, TargetHealth, TargetMetadata, TargetsSnapshot};
 
 #[cfg(test)]

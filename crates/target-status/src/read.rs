@@ -15,7 +15,7 @@ use crate::{ActiveTarget, DroppedTarget, NextScrape, TargetHealth, TargetMetadat
 pub enum ReadError {
     /// The scraper rejected the request, with this message.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The response is not JSON.
     #[error("the answer is not JSON: {0}")]
     Json(String),
@@ -152,7 +152,7 @@ fn data(text: &str) -> Result<Value, ReadError> {
         Some("success") => envelope.remove("data").ok_or(ReadError::Member("data")),
         Some("error") => {
             let error = envelope.get("error").and_then(Value::as_str).unwrap_or("an error without words");
-            Err(ReadError::Refused(error.to_owned()))
+            Err(ReadError::Rejected(error.to_owned()))
         }
         _ => Err(ReadError::Member("status")),
     }

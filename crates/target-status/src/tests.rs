@@ -54,7 +54,7 @@ fn snapshot() -> TargetsSnapshot {
     }
 }
 
-fn answers() -> Vec<String> {
+fn responses() -> Vec<String> {
     let rule = |action: &str, source: &[&str], target: &str| {
         let fields = Fields {
             source_labels: (!source.is_empty()).then(|| source.iter().map(|s| (*s).to_owned()).collect()),
@@ -75,24 +75,24 @@ fn answers() -> Vec<String> {
     let metadata = Metadata { metric_type: MetricType::GaugeHistogram, help: "H".to_owned(), unit: "s".to_owned() };
     let metadata = TargetMetadata { target: labels(&[("job", "a")]), family: "f".to_owned(), metadata };
     vec![
-        answer::targets(&snapshot()),
-        answer::scrape_pools(&["a".to_owned(), "b c".to_owned()]),
-        answer::metadata(&[metadata]),
-        answer::relabel_rules(&rules),
-        answer::refusal("no"),
+        response::targets(&snapshot()),
+        response::scrape_pools(&["a".to_owned(), "b c".to_owned()]),
+        response::metadata(&[metadata]),
+        response::relabel_rules(&rules),
+        response::rejection("no"),
     ]
 }
 
 #[test]
 fn answers_are_read_as_they_were() {
-    let answers = answers();
-    assert_eq!(read::targets(&answers[0]), Ok(snapshot()));
-    assert_eq!(read::scrape_pools(&answers[1]), Ok(vec!["a".to_owned(), "b c".to_owned()]));
-    assert_eq!(read::metadata(&answers[2]).unwrap()[0].metadata.metric_type, MetricType::GaugeHistogram);
-    let rules = read::relabel_rules(&answers[3]).unwrap();
-    assert_eq!(answer::relabel_rules(&rules), answers[3]);
+    let replies = responses();
+    assert_eq!(read::targets(&replies[0]), Ok(snapshot()));
+    assert_eq!(read::scrape_pools(&replies[1]), Ok(vec!["a".to_owned(), "b c".to_owned()]));
+    assert_eq!(read::metadata(&replies[2]).unwrap()[0].metadata.metric_type, MetricType::GaugeHistogram);
+    let rules = read::relabel_rules(&replies[3]).unwrap();
+    assert_eq!(response::relabel_rules(&rules), replies[3]);
     assert_eq!((rules.len(), rules[1].modulus(), rules[2].source_labels().len()), (5, 7, 0));
-    assert_eq!(read::targets(&answers[4]), Err(ReadError::Refused("no".to_owned())));
+    assert_eq!(read::targets(&replies[4]), Err(ReadError::Rejected("no".to_owned())));
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn what_scrapers_hold_is_united_in_the_order_of_one() {
 
 #[test]
 fn kinds_of_later_versions_are_read() {
-    let text = answer::targets(&snapshot()).replace("invalidLine", "new").replace("tooOld", "new");
+    let text = response::targets(&snapshot()).replace("invalidLine", "new").replace("tooOld", "new");
     let details = read::targets(&text).unwrap().active.remove(0).details;
     assert_eq!(details.last_error_kind, Some(ScrapeErrorKind::Other));
     assert_eq!(details.refused_samples[0].reason, SampleRejectionReason::Other);
@@ -140,18 +140,18 @@ fn kinds_of_later_versions_are_read() {
 #[test]
 fn the_next_scrape_travels_between_nodes() {
     let labels = [("a&b".to_owned(), "c=\"%".to_owned())].into();
-    let question =
+    let request =
         ScraperRequest::NextScrape(NextScrapeRequest { labels, search: "a +".to_owned(), ..Default::default() });
-    assert_eq!(ScraperRequest::parse(question.path(), &question.query()), Ok(question));
+    assert_eq!(ScraperRequest::parse(request.path(), &request.query()), Ok(request));
     for scrape in [None, Some(NextScrape { counts: [(SampleFate::Stored, 2)].into(), ..NextScrape::default() })] {
-        assert_eq!(read::next_scrape(&answer::next_scrape(&scrape)), Ok(scrape));
+        assert_eq!(read::next_scrape(&response::next_scrape(&scrape)), Ok(scrape));
     }
 }
 
 #[test]
 fn questions_are_asked_and_understood() {
     let pool = "a b&c=%ä".to_owned();
-    for (question, path, query) in [
+    for (request, path, query) in [
         (ScraperRequest::Targets(TargetFilter::all()), "targets", "state=any"),
         (
             ScraperRequest::Targets(TargetFilter { scrape_pool: pool.clone(), active: true, dropped: false }),
@@ -163,8 +163,8 @@ fn questions_are_asked_and_understood() {
         (ScraperRequest::Metadata(Some("m".to_owned())), "targets/metadata", "metric=m"),
         (ScraperRequest::RelabelRules("p".to_owned()), "targets/relabel_steps", "scrapePool=p&labels=%7B%7D"),
     ] {
-        assert_eq!((question.path(), question.query().as_str()), (path, query));
-        assert_eq!(ScraperRequest::parse(path, query), Ok(question));
+        assert_eq!((request.path(), request.query().as_str()), (path, query));
+        assert_eq!(ScraperRequest::parse(path, query), Ok(request));
     }
     for (path, query, expected) in [
         ("query", "", "a scraper knows nothing of \"query\""),
@@ -184,7 +184,7 @@ fn questions_are_asked_and_understood() {
 
 #[test]
 fn mutated_answers_and_questions_do_no_harm() {
-    let mut seeds = answers();
+    let mut seeds = responses();
     seeds.push("targets\nstate=active&scrapePool=a%20b".to_owned());
     seeds.push("targets/relabel_steps\nscrapePool=a&labels=%7B%7D".to_owned());
     let mut random = harness::Random::new(1);
@@ -202,18 +202,18 @@ fn mutated_answers_and_questions_do_no_harm() {
                 _ => bytes.insert(at, random.pick(b"{}[]\",:0a\\%")),
             }
         }
-        fuzzing::fuzz_answer(&bytes);
-        fuzzing::fuzz_question(&bytes);
+        fuzzing::fuzz_response(&bytes);
+        fuzzing::fuzz_request(&bytes);
     }
 }
 
 #[test]
 fn a_scraper_without_tenants_answers_only_for_the_default_tenant() {
-    for (names, is_answered) in [("anonymous", true), ("a", false), ("a|anonymous", false)] {
+    for (names, is_responded) in [("anonymous", true), ("a", false), ("a|anonymous", false)] {
         let tenants = Vec::from_iter(names.split('|').filter_map(model::TenantId::new));
         let query = crate::with_tenants("state=any", &tenants);
         assert_eq!(crate::split_tenants(&query), Ok((tenants, "state=any")));
-        assert_eq!(ScraperRequest::parse("targets", &query).is_ok(), is_answered, "{query}");
+        assert_eq!(ScraperRequest::parse("targets", &query).is_ok(), is_responded, "{query}");
     }
     assert!(crate::split_tenants("tenants=a||b&").is_err());
 }

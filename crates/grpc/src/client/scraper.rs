@@ -60,7 +60,7 @@ impl ScrapingNode for RemoteScraper {
         self.send_request(tenants, ScraperRequest::RelabelRules(scrape_pool), |text| match read::relabel_rules(text) {
             Ok(rules) => Ok(Some(rules)),
             // The scraper has no such pool.
-            Err(ReadError::Refused(_)) => Ok(None),
+            Err(ReadError::Rejected(_)) => Ok(None),
             Err(error) => Err(error),
         })
     }

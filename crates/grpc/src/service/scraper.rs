@@ -7,7 +7,7 @@ use futures::FutureExt;
 use proto::v1::PeerRequest;
 use proto::v1::scraper_server::{Scraper, ScraperServer};
 use role_api::{RpcError, ScrapingNode};
-use target_status::{ScraperRequest, answer, split_tenants};
+use target_status::{ScraperRequest, response, split_tenants};
 use tonic::{Request, Response, Status};
 
 use super::{CallGate, ReplyStream, ServingNode, pieces};
@@ -45,24 +45,24 @@ impl Scraper for ScraperService {
 async fn respond(scraper: Arc<dyn ScrapingNode>, path: String, query: String) -> Result<String, RpcError> {
     let (tenants, query) = match split_tenants(&query) {
         Ok(split) => split,
-        Err(error) => return Ok(answer::refusal(&error.to_string())),
+        Err(error) => return Ok(response::rejection(&error.to_string())),
     };
     match ScraperRequest::parse(&path, query) {
         Ok(ScraperRequest::Targets(wanted)) => {
-            write_json(scraper.targets(&tenants, wanted).await?, answer::targets).await
+            write_json(scraper.targets(&tenants, wanted).await?, response::targets).await
         }
-        Ok(ScraperRequest::ScrapePools) => Ok(answer::scrape_pools(&scraper.scrape_pools(&tenants).await?)),
+        Ok(ScraperRequest::ScrapePools) => Ok(response::scrape_pools(&scraper.scrape_pools(&tenants).await?)),
         Ok(ScraperRequest::Metadata(family)) => {
-            write_json(scraper.metadata(&tenants, family).await?, |all| answer::metadata(all)).await
+            write_json(scraper.metadata(&tenants, family).await?, |all| response::metadata(all)).await
         }
         Ok(ScraperRequest::RelabelRules(pool)) => Ok(match scraper.relabel_rules(&tenants, pool.clone()).await? {
-            Some(rules) => answer::relabel_rules(&rules),
-            None => answer::refusal(&format!("scrape pool {pool:?} not found")),
+            Some(rules) => response::relabel_rules(&rules),
+            None => response::rejection(&format!("scrape pool {pool:?} not found")),
         }),
         Ok(ScraperRequest::NextScrape(request)) => {
-            write_json(scraper.next_scrape(&tenants, request).await?, answer::next_scrape).await
+            write_json(scraper.next_scrape(&tenants, request).await?, response::next_scrape).await
         }
-        Err(error) => Ok(answer::refusal(&error.to_string())),
+        Err(error) => Ok(response::rejection(&error.to_string())),
     }
 }
 

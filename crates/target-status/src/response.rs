@@ -11,7 +11,7 @@ fn success(data: Value) -> String {
 }
 
 /// An error response to a rejected request.
-pub fn refusal(error: &str) -> String {
+pub fn rejection(error: &str) -> String {
     json!({ "status": "error", "errorType": "bad_data", "error": error }).to_string()
 }
 
