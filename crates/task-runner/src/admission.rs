@@ -74,7 +74,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn tasks_beyond_the_queue_are_refused_and_rules_do_not_wait_for_queries() {
+    async fn tasks_beyond_the_queue_are_rejected_and_rules_do_not_wait_for_queries() {
         let admission = TaskSlots::new(Limits { threads: 1, running_max: 1, waiting_max: 1 }, &Tenants::default());
         let tenant = &TenantId::anonymous();
         let running = admission.admit(tenant, false).await;

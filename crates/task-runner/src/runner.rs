@@ -179,7 +179,7 @@ impl Shared {
         match (&self.source, input) {
             (TaskSource::Head { replica, member }, TaskInput::Head(head)) => {
                 let series = fanout::select_of_head(replica, &**member, head, partitions, request).await;
-                series.map_err(|unanswered| TaskRejection::Here(unanswered.0))
+                series.map_err(|failed| TaskRejection::Here(failed.0))
             }
             (TaskSource::Blocks { node, store, cluster }, TaskInput::Blocks { blocks, groups }) => {
                 let own = (node.clone(), store(usage.blocks.clone()));

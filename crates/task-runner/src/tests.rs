@@ -117,12 +117,15 @@ async fn a_partition_that_moves_into_a_head_after_the_tasks_are_made_counts_once
 
 #[tokio::test]
 async fn blocks_that_are_merged_after_the_tasks_are_made_count_once() {
-    for refusal in [None, Some("busy")] {
+    for rejection in [None, Some("busy")] {
         let fake = Fake::start(1);
         close_hours(&mut fake.world(), 60);
-        fake.world().refusal = refusal;
+        fake.world().rejection = rejection;
         before_first_task(&fake, |world| world.compact(hours(0, 24)));
-        assert_eq!(check(&evaluator(&fake).with_pushdown(Pushdown::Unsliced)).await, [[refusal.unwrap_or("store"); 2]]);
+        assert_eq!(
+            check(&evaluator(&fake).with_pushdown(Pushdown::Unsliced)).await,
+            [[rejection.unwrap_or("store"); 2]]
+        );
     }
 }
 
@@ -145,10 +148,10 @@ async fn a_replica_for_which_no_peer_vouches_leaves_the_task_to_another() {
 }
 
 #[tokio::test]
-async fn the_querier_runs_what_nodes_refuse_or_do_not_know() {
+async fn the_querier_runs_what_nodes_reject_or_do_not_know() {
     let fake = Fake::start(1);
     let evaluator = evaluator(&fake);
-    fake.world().refusal = Some("busy");
+    fake.world().rejection = Some("busy");
     assert_eq!(check(&evaluator).await, [["busy"; 2]]);
     assert_eq!(fake.world().calls["run"], 4, "two replicas of each group");
     fake.world().is_released = true;
@@ -212,8 +215,8 @@ async fn the_deletions_of_the_querier_apply_wherever_a_task_runs() {
     let fake = Fake::start(1);
     close_hours(&mut fake.world(), 60);
     delete(&mut fake.world(), r#"{n=~"1."}"#, hours(0, HOURS));
-    for (refusal, place) in [(None, "ingester"), (Some("busy"), "busy")] {
-        fake.world().refusal = refusal;
+    for (rejection, place) in [(None, "ingester"), (Some("busy"), "busy")] {
+        fake.world().rejection = rejection;
         let (outcome, places) = run(&evaluator(&fake), params(QUERY)).await;
         assert_eq!((values(&outcome.unwrap()), &*places[3][0]), (vec![4.0 * (SERIES - 10) as f64; STEPS], place));
     }

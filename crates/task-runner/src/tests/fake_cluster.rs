@@ -72,7 +72,7 @@ pub(super) struct World {
     /// One of this many streams breaks; 0 for none.
     pub(super) breaks_one_in: u64,
     /// The response of all nodes to a task, instead of running it.
-    pub(super) refusal: Option<&'static str>,
+    pub(super) rejection: Option<&'static str>,
     /// Ingesters do not report their partitions.
     pub(super) is_released: bool,
     /// The first replica of each group has no samples, and no peer vouches for it.
@@ -106,7 +106,7 @@ impl World {
             hook: None,
             calls: BTreeMap::new(),
             breaks_one_in: 0,
-            refusal: None,
+            rejection: None,
             is_released: false,
             first_lags: false,
             stores_are_cut_off: false,
@@ -335,7 +335,7 @@ struct FakeNode {
 impl TaskNode for FakeNode {
     fn run(&self, request: TaskRequest) -> BoxStream<'static, TaskMessage> {
         let mut world = self.fake.call("run");
-        if let Some(reason) = world.refusal {
+        if let Some(reason) = world.rejection {
             return stream::iter([TaskMessage::Rejected(reason.to_owned())]).boxed();
         }
         let breaks = world.breaks();
@@ -351,7 +351,7 @@ struct FakeMember {
 }
 
 impl FakeMember {
-    fn answer(&self, entry: &GroupEntry, request: &SelectRequest, is_alone: bool) -> RpcFuture<SelectReply> {
+    fn respond(&self, entry: &GroupEntry, request: &SelectRequest, is_alone: bool) -> RpcFuture<SelectReply> {
         let mut world = self.fake.call("select");
         let reply = world.reply(self.group, entry, request.range);
         let lags = world.first_lags && self.number == 0;
@@ -364,11 +364,11 @@ impl FakeMember {
 
 impl Member for FakeMember {
     fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
-        self.answer(&entry, &request, false)
+        self.respond(&entry, &request, false)
     }
 
     fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
-        self.answer(&entry, &request, true)
+        self.respond(&entry, &request, true)
     }
 
     fn partitions(
