@@ -72,7 +72,7 @@ impl<'t> Interpreter<'t, '_, '_> {
         last: Option<Value>,
     ) -> ExecResult<Value> {
         self.check_count(name, method.parameters.len(), false, args.len(), last.is_some())?;
-        if let Some(why) = method.refused {
+        if let Some(why) = method.rejection {
             return self.error("%w", &[Value::text(why)]);
         }
         let values = self.arguments(dot, method.parameters, None, args, last)?;

@@ -9,7 +9,7 @@ use crate::value::{Type, Value};
 pub(crate) struct Method {
     pub(crate) parameters: &'static [Type],
     /// If set, templates cannot call the method, as in Go. This is the error, with `%v` for the name of the method.
-    pub(crate) refused: Option<&'static str>,
+    pub(crate) rejection: Option<&'static str>,
     /// Receives the receiver and arguments of the parameter types.
     pub(crate) call: fn(&Value, &[Value]) -> Result<Value, String>,
 }
@@ -63,16 +63,16 @@ pub(crate) fn find(receiver: &Value, name: &str) -> Option<Method> {
 }
 
 fn method(parameters: &'static [Type], call: fn(&Value, &[Value]) -> Result<Value, String>) -> Option<Method> {
-    Some(Method { parameters, refused: None, call })
+    Some(Method { parameters, rejection: None, call })
 }
 
 fn to_string() -> Method {
     let call = |receiver: &Value, _: &[Value]| Ok(Value::text(string(receiver).unwrap_or_default()));
-    Method { parameters: &[], refused: None, call }
+    Method { parameters: &[], rejection: None, call }
 }
 
-fn refused(why: &'static str) -> Option<Method> {
-    Some(Method { parameters: &[], refused: Some(why), call: |_, _| Err(String::new()) })
+fn rejected(why: &'static str) -> Option<Method> {
+    Some(Method { parameters: &[], rejection: Some(why), call: |_, _| Err(String::new()) })
 }
 
 /// The receiver and the first argument of a method with a time as parameter.
@@ -161,12 +161,12 @@ fn time_method(name: &str) -> Option<Method> {
         "Weekday" => time!(|time| Value::Int(Type::Weekday, time.weekday())),
         "Year" => time!(|time| Value::int(time.date().year)),
         "YearDay" => time!(|time| Value::int(time.day_of_year())),
-        "Clock" => refused("function Clock has 3 return values; should be 1 or 2"),
-        "Date" => refused("function Date has 3 return values; should be 1 or 2"),
-        "ISOWeek" => refused("invalid function signature for ISOWeek: second return value should be error; is int"),
-        "Zone" => refused("invalid function signature for Zone: second return value should be error; is int"),
+        "Clock" => rejected("function Clock has 3 return values; should be 1 or 2"),
+        "Date" => rejected("function Date has 3 return values; should be 1 or 2"),
+        "ISOWeek" => rejected("invalid function signature for ISOWeek: second return value should be error; is int"),
+        "Zone" => rejected("invalid function signature for Zone: second return value should be error; is int"),
         "ZoneBounds" => {
-            refused("invalid function signature for ZoneBounds: second return value should be error; is time.Time")
+            rejected("invalid function signature for ZoneBounds: second return value should be error; is time.Time")
         }
         _ => None,
     }

@@ -115,9 +115,9 @@ fn run(case: &Json) -> Result<String, String> {
         };
     }
     let external_url = ExternalUrl::new(&string(case, "external_url"));
-    let answer = |expression: &str| query(&case["queries"], expression);
+    let response = |expression: &str| query(&case["queries"], expression);
     let now = TimestampMs(case["time_ms"].as_i64().expect("a time"));
-    let environment = Environment { now, external_url: &external_url, query: &answer };
+    let environment = Environment { now, external_url: &external_url, query: &response };
     template.execute(value(&case["data"]), &environment, &mut 0).map_err(|e| e.to_string())
 }
 

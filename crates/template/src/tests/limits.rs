@@ -17,7 +17,7 @@ fn expand(text: &str) -> Result<String, String> {
     template.expand(&data, &environment).map_err(|e| e.to_string())
 }
 
-fn refused(text: &str, why: &str) {
+fn check_rejected(text: &str, why: &str) {
     let shown = &text[..text.len().min(80)];
     match expand(text) {
         Ok(out) => panic!("{shown}: {} bytes", out.len()),
@@ -27,32 +27,35 @@ fn refused(text: &str, why: &str) {
 
 #[test]
 fn loops_end() {
-    refused("{{ range 1000000000000 }}{{ end }}", "more than 4000000 steps");
-    refused(
+    check_rejected("{{ range 1000000000000 }}{{ end }}", "more than 4000000 steps");
+    check_rejected(
         "{{ define \"a\" }}{{ template \"a\" }}{{ template \"a\" }}{{ end }}{{ template \"a\" }}",
         "depth (100000)",
     );
-    refused("{{ range 100000 }}{{ if query \"up\" }}{{ end }}{{ end }}", "more than 4000000 steps");
-    refused("{{ range 100000 }}{{ if match (print . \"a+\") \"b\" }}{{ end }}{{ end }}", "more than 4000000 steps");
+    check_rejected("{{ range 100000 }}{{ if query \"up\" }}{{ end }}{{ end }}", "more than 4000000 steps");
+    check_rejected(
+        "{{ range 100000 }}{{ if match (print . \"a+\") \"b\" }}{{ end }}{{ end }}",
+        "more than 4000000 steps",
+    );
 }
 
 #[test]
 fn texts_stay_short() {
     let too_long = "the text has more than 1048576 bytes";
-    refused("{{ range 10000000 }}0123456789012345678901234567890123456789{{ end }}", too_long);
-    refused("{{ $x := \"0123456789\" }}{{ range 100 }}{{ $x = print $x $x }}{{ end }}", too_long);
-    refused("{{ printf \"%999999d%999999d\" 1 1 }}", too_long);
-    refused("{{ $x := args 1 }}{{ range 40 }}{{ $x = args $x $x }}{{ end }}{{ $x }}", too_long);
-    refused("{{ $x := printf \"%100000d\" 1 }}{{ reReplaceAll \"\" $x $x }}", "more than 4000000 steps");
+    check_rejected("{{ range 10000000 }}0123456789012345678901234567890123456789{{ end }}", too_long);
+    check_rejected("{{ $x := \"0123456789\" }}{{ range 100 }}{{ $x = print $x $x }}{{ end }}", too_long);
+    check_rejected("{{ printf \"%999999d%999999d\" 1 1 }}", too_long);
+    check_rejected("{{ $x := args 1 }}{{ range 40 }}{{ $x = args $x $x }}{{ end }}{{ $x }}", too_long);
+    check_rejected("{{ $x := printf \"%100000d\" 1 }}{{ reReplaceAll \"\" $x $x }}", "more than 4000000 steps");
 }
 
 #[test]
 fn maps_do_not_nest_without_end() {
-    refused("{{ $x := 1 }}{{ range 100000 }}{{ $x = args $x }}{{ end }}", "more than 50 maps within each other");
+    check_rejected("{{ $x := 1 }}{{ range 100000 }}{{ $x = args $x }}{{ end }}", "more than 50 maps within each other");
 }
 
 #[test]
-fn deep_texts_are_refused_within_the_stack_of_a_thread() {
+fn deep_texts_are_rejected_within_the_stack_of_a_thread() {
     let deep = |open: &str, inner: &str, close: &str, n: usize| format!("{}{inner}{}", open.repeat(n), close.repeat(n));
     for n in [190, 100_000] {
         let parentheses = format!("{{{{ {} }}}}", deep("(", "1", ")", n));
@@ -62,7 +65,7 @@ fn deep_texts_are_refused_within_the_stack_of_a_thread() {
             if n == 190 {
                 assert_eq!(expand(&text).as_deref(), Ok("1"));
             } else {
-                refused(&text, "max expression depth exceeded");
+                check_rejected(&text, "max expression depth exceeded");
             }
         }
     }
