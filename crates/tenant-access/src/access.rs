@@ -27,7 +27,7 @@ pub enum Need {
     /// The route shows nothing of a tenant or of the cluster.
     Nothing,
     /// The caller needs this permission for each tenant that the request names.
-    Right(Permission),
+    Permission(Permission),
     Operator,
 }
 
@@ -134,7 +134,7 @@ impl Access {
     }
 
     /// Why this process rejects all reads and writes, if it does.
-    pub fn refusal(&self) -> Option<Denial> {
+    pub fn blanket_denial(&self) -> Option<Denial> {
         (self.in_force().mode == TenancyMode::Paused(TenancyPause::FileMissing)).then_some(Denial::FileMissing)
     }
 
@@ -243,11 +243,14 @@ impl server::TokenChecker for Access {
 }
 
 pub(crate) fn wanted_features(file: &TenantsFile) -> Features {
-    let asked = [
+    let requested = [
         (file.enabled, Feature::Tenants),
         (file.has_pairs(), Feature::HaPairs),
         (file.has_retention_by_series(), Feature::RetentionBySeries),
         (file.has_grants(), Feature::FederatedRules),
     ];
-    asked.into_iter().filter(|(asks, _)| *asks).fold(Features::default(), |all, (_, feature)| all.with(feature))
+    requested
+        .into_iter()
+        .filter(|(requests, _)| *requests)
+        .fold(Features::default(), |all, (_, feature)| all.with(feature))
 }

@@ -76,8 +76,8 @@ impl AuditRecord {
         let quoted = record.body.clone();
         let quote = move |bytes: &axum::body::Bytes| {
             let mut quoted = quoted.lock();
-            let room = QUOTED_BYTES_MAX + 1 - quoted.len();
-            quoted.extend(bytes.iter().take(room));
+            let capacity = QUOTED_BYTES_MAX + 1 - quoted.len();
+            quoted.extend(bytes.iter().take(capacity));
         };
         (request.map(|body| Body::from_stream(body.into_data_stream().inspect_ok(quote))), Some(record))
     }

@@ -23,7 +23,7 @@ impl Access {
         self.0.metrics.count(denied);
         let mut client = RequestClient::of(request.headers(), request.extensions());
         let route = routes::route(request.method(), request.uri().path());
-        let is_write = route == Some(Route::Needs(Need::Right(Permission::Write)));
+        let is_write = route == Some(Route::Needs(Need::Permission(Permission::Write)));
         let log = &self.0.denial_log;
         if is_write {
             self.record_denied_write(denied, request, &mut client);

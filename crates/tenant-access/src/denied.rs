@@ -39,7 +39,7 @@ pub enum Denial {
     #[error("the tenant {0} is not in the tenants file")]
     UnknownTenant(TenantId),
     #[error("the token lacks the right {}", .0.as_str())]
-    MissingRight(Permission),
+    MissingPermission(Permission),
     #[error("this route does not exist, or is for operators")]
     NotOperator,
     #[error("tenants are not on yet at this node: it has no cluster map, or waits until the map records them")]
@@ -65,7 +65,7 @@ impl Denial {
             WrongCredentials | NoCredentials | UntrustedHeader | NoTenant | AllNeedsOperator => {
                 StatusCode::UNAUTHORIZED
             }
-            OtherTenant | UnknownTenant(_) | MissingRight(_) | NotOperator => StatusCode::FORBIDDEN,
+            OtherTenant | UnknownTenant(_) | MissingPermission(_) | NotOperator => StatusCode::FORBIDDEN,
             NotOnYet | NoMap | FileMissing | FilesDiffer(_) | TooManyConnections => StatusCode::SERVICE_UNAVAILABLE,
         }
     }
@@ -80,7 +80,7 @@ impl Denial {
                 | AllNeedsOperator
                 | OtherTenant
                 | UnknownTenant(_)
-                | MissingRight(_)
+                | MissingPermission(_)
         )
     }
 

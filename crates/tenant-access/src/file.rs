@@ -23,7 +23,7 @@ pub enum TenantsFileError {
     #[error("{path} has more than {} MiB", FILE_BYTES_MAX >> 20)]
     TooLarge { path: PathBuf },
     #[error("{path}:{}: {cause}", .cause.at())]
-    Refused { path: PathBuf, cause: TextError },
+    Rejected { path: PathBuf, cause: TextError },
 }
 
 /// Reads and checks a file as a process does at its start.
@@ -49,7 +49,7 @@ impl LoadedFile {
     ) -> Result<LoadedFile, TenantsFileError> {
         let dir = path.parent().unwrap_or(Path::new("")).to_string_lossy();
         let parsed = in_force.map_or_else(|| parse_tenants(text, &dir), |old| parse_next_tenants(text, &dir, old));
-        let file = parsed.map_err(|cause| TenantsFileError::Refused { path: path.to_owned(), cause })?;
+        let file = parsed.map_err(|cause| TenantsFileError::Rejected { path: path.to_owned(), cause })?;
         let mut tokens = HashMap::new();
         for (id, tenant) in &file.tenants {
             tokens.extend(tenant.tokens.iter().map(|token| (token.sha256, (id.clone(), token.clone()))));

@@ -38,12 +38,12 @@ impl Access {
     pub fn guard(&self, routes: Router, is_page: fn(&Request) -> bool, connections_max: usize) -> Router {
         let connections = FairSemaphore::new(connections_max, self.tenants().clone());
         let guard = Guard { access: self.clone(), routes, is_page, connections };
-        Router::new().fallback(move |request: Request| guard.clone().answer(request))
+        Router::new().fallback(move |request: Request| guard.clone().respond(request))
     }
 }
 
 impl Guard {
-    async fn answer(self, mut request: Request) -> Response {
+    async fn respond(self, mut request: Request) -> Response {
         if let Some(uri) = routes::from_mimir(request.uri().path()).and_then(|path| with_path(request.uri(), path)) {
             *request.uri_mut() = uri;
         }
@@ -51,16 +51,16 @@ impl Guard {
         // The listener adds the result of basic authentication. Without it, the request is not authenticated.
         let login = request.extensions().get().copied().unwrap_or(LoginStatus::Missing);
         let (request, record) = AuditRecord::begin(request, &in_force, login);
-        let response = self.judge(request, &in_force, login).await;
+        let response = self.authorize(request, &in_force, login).await;
         if let Some(record) = record {
             record.end(response.status());
         }
         response
     }
 
-    async fn judge(&self, mut request: Request, in_force: &InForce, login: LoginStatus) -> Response {
+    async fn authorize(&self, mut request: Request, in_force: &InForce, login: LoginStatus) -> Response {
         let route = routes::route(request.method(), request.uri().path());
-        if route == Some(Route::Needs(Need::Right(Permission::Write))) {
+        if route == Some(Route::Needs(Need::Permission(Permission::Write))) {
             self.apply_thanos_header(in_force, request.headers_mut(), login);
             if let Ok(Some((_, token))) = identity::token(&in_force.loaded, request.headers()) {
                 request.extensions_mut().insert(TokenName(token.name.clone()));
@@ -72,7 +72,7 @@ impl Guard {
         if route == Some(Route::Tenants) && matches!(*method, Method::GET | Method::HEAD) {
             let response = match list_tenants(in_force, request.headers(), login) {
                 Ok(data) => as_json(StatusCode::OK, &json!({ "status": "success", "data": data })),
-                Err(denied) => self.refusal(denied, &request, login),
+                Err(denied) => self.denial_response(denied, &request, login),
             };
             return self.with_cors(response, origin).await;
         }
@@ -87,7 +87,7 @@ impl Guard {
         }
         let is_counted = in_force.mode == TenancyMode::On
             && request.version() < Version::HTTP_2
-            && matches!(route, Some(Route::Needs(Need::Right(_))));
+            && matches!(route, Some(Route::Needs(Need::Permission(_))));
         let admitted = admit(in_force, route, &request, login).and_then(|caller| {
             let take = || self.connections.try_acquire(caller.account(), 1).ok_or(Denial::TooManyConnections);
             Ok((is_counted.then(take).transpose()?, caller))
@@ -104,7 +104,7 @@ impl Guard {
                     let query = request.uri().query().map_or_else(String::new, |query| format!("?{query}"));
                     return (StatusCode::TEMPORARY_REDIRECT, [(header::LOCATION, to + &query)]).into_response();
                 }
-                let response = self.refusal(denied, &request, login);
+                let response = self.denial_response(denied, &request, login);
                 self.with_cors(response, origin).await
             }
         }
@@ -158,7 +158,7 @@ impl Guard {
         response
     }
 
-    fn refusal(&self, denied: Denial, request: &Request, login: LoginStatus) -> Response {
+    fn denial_response(&self, denied: Denial, request: &Request, login: LoginStatus) -> Response {
         let denied = &self.access.unless_files_differ(denied);
         self.access.record_denial(denied, request);
         let body = json!({ "status": "error", "errorType": denied.error_type(), "error": denied.to_string() });
@@ -190,7 +190,7 @@ fn admit(in_force: &InForce, route: Option<Route>, request: &Request, login: Log
         Some(Route::Probe | Route::Tenants) => Need::Nothing,
         Some(Route::Overview) if identity.is_operator && identity.named.is_empty() => Need::Operator,
         Some(Route::ProcessStatus) if identity.is_operator => Need::Operator,
-        Some(Route::Overview | Route::ProcessStatus) => Need::Right(Permission::Read),
+        Some(Route::Overview | Route::ProcessStatus) => Need::Permission(Permission::Read),
         Some(Route::Needs(need)) => need,
         None if identity.reads_all() && !request.method().is_safe() => return Err(Denial::AllOnlyReads),
         None => Need::Operator,
@@ -226,9 +226,9 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> 
     let entry = |id| {
         let is_open = !file.enabled || (TenantId::is_anonymous(id) && !file.require_tenant);
         let is_usable = !identity.is_operator || login == LoginStatus::User || file.trust_header || is_open;
-        let rights =
+        let permissions =
             Permission::ALL.into_iter().filter(|right| is_usable && identity.has(*right)).map(Permission::as_str);
-        json!({ "name": name(id), "rights": rights.collect::<Vec<_>>() })
+        json!({ "name": name(id), "rights": permissions.collect::<Vec<_>>() })
     };
     let mut tenants: Vec<Value> = match identity.is_operator {
         true if enabled => file.tenants.keys().map(entry).collect(),

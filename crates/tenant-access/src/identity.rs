@@ -170,7 +170,7 @@ impl<'a> RequestIdentity<'a> {
             Need::Nothing => {}
             Need::Operator if self.is_operator => {}
             Need::Operator => return Err(Denial::NotOperator),
-            Need::Right(right) => self.check(right)?,
+            Need::Permission(right) => self.check(right)?,
         }
         Ok(if self.reads_all() { Caller::reading_all(self.named) } else { Caller::new(self.named, self.is_operator) })
     }
@@ -182,7 +182,7 @@ impl<'a> RequestIdentity<'a> {
             TenancyMode::NoMap => Ok(()),
             TenancyMode::Paused(TenancyPause::FileMissing) => Err(Denial::FileMissing),
             _ if self.named.is_empty() && self.file.require_tenant => Err(Denial::NoTenant),
-            _ if !self.has(right) => Err(Denial::MissingRight(right)),
+            _ if !self.has(right) => Err(Denial::MissingPermission(right)),
             _ if self.reads_all() && right != Permission::Read => Err(Denial::AllOnlyReads),
             _ if self.named.len() > 1 && right != Permission::Read => Err(Denial::SeveralTenants),
             TenancyMode::Paused(TenancyPause::Waiting) if !self.named.iter().all(TenantId::is_anonymous) => {

@@ -67,7 +67,7 @@ fn problems(access: &Access) -> Vec<Problem> {
     });
     let in_force = access.in_force();
     let file = &in_force.newest.file;
-    let missing = access.refusal().filter(|_| !file.switched_off).map(|_| {
+    let missing = access.blanket_denial().filter(|_| !file.switched_off).map(|_| {
         let description = "Multi-tenancy is enabled, but this process has no --tenants.file that enables it. The \
              process rejects client reads and writes, runs no scrapes or rules, and as an ingester accepts no new \
              series.";

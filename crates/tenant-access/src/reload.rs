@@ -135,7 +135,7 @@ impl Access {
     }
 
     /// Whether the last reload has failed.
-    pub fn is_file_refused(&self) -> bool {
+    pub fn is_file_rejected(&self) -> bool {
         self.0.source.as_ref().is_some_and(|source| source.error.lock().is_some())
     }
 
@@ -174,7 +174,7 @@ impl Access {
                 let read =
                     tokio::task::spawn_blocking(move || file::read(&path).ok().map(|text| file::checksum(&text)));
                 let now = read.await.ok().flatten();
-                let has_failed = self.is_file_refused();
+                let has_failed = self.is_file_rejected();
                 // Another trigger may have loaded or rejected a text that was there only between two reads.
                 let is_settled =
                     if now == Some(self.in_force().newest.checksum) { !has_failed } else { has_failed && now == tried };

@@ -27,12 +27,12 @@ pub(crate) fn route(method: &Method, path: &str) -> Option<Route> {
     let need = match path {
         "/-/healthy" | "/-/ready" => return Some(Route::Probe),
         "/version" => Need::Nothing,
-        "/federate" => Need::Right(Read),
-        "/otlp/v1/metrics" => Need::Right(Write),
+        "/federate" => Need::Permission(Read),
+        "/otlp/v1/metrics" => Need::Permission(Write),
         // Cortex' write path. Its 404 names the right URL.
-        "/api/prom/push" => Need::Right(Write),
+        "/api/prom/push" => Need::Permission(Write),
         _ if is_rules_api(path) => {
-            Need::Right(if matches!(*method, Method::GET | Method::HEAD) { Read } else { Rules })
+            Need::Permission(if matches!(*method, Method::GET | Method::HEAD) { Read } else { Rules })
         }
         _ => return None,
     };
@@ -79,7 +79,7 @@ fn below_api(path: &str) -> Option<Route> {
         _ if has_form("status/queries/", "/cancel") => Admin,
         _ => return None,
     };
-    Some(Route::Needs(Need::Right(right)))
+    Some(Route::Needs(Need::Permission(right)))
 }
 
 /// The route that a path of Mimir stands for.

@@ -239,7 +239,10 @@ async fn a_header_alone_counts_only_if_it_is_trusted() {
     trusted.check(Missing, &[(QUERY, &[(ORG, "main")], 401, "needs a token"), ("GET /", &[], 200, "")]).await;
     let nothing = json!({ "enabled": true, "operator": false, "default": "anonymous", "tenants": [] });
     assert_eq!(trusted.listed(Missing, &[(ORG, "a")]).await, nothing);
-    assert_eq!(trusted.access.identify(&HeaderMap::new(), Need::Right(Permission::Read)).err(), Some(Denial::NoTenant));
+    assert_eq!(
+        trusted.access.identify(&HeaderMap::new(), Need::Permission(Permission::Read)).err(),
+        Some(Denial::NoTenant)
+    );
 }
 
 #[tokio::test]
@@ -325,7 +328,7 @@ async fn a_process_that_switches_tenants_on_itself_never_lacks_the_file() {
     let maps = node.map.clone();
     let enable: crate::EnableFeatures = Box::new(move |features| {
         maps.send_replace(map(&features));
-        assert_eq!(access.refusal(), None);
+        assert_eq!(access.blanket_denial(), None);
         assert_eq!(access.tenants().are_enabled(), features.contains(&Feature::Tenants));
         Box::pin(async { Ok(()) })
     });
@@ -335,7 +338,7 @@ async fn a_process_that_switches_tenants_on_itself_never_lacks_the_file() {
 }
 
 #[tokio::test]
-async fn a_refused_file_leaves_the_old_one_in_force() {
+async fn a_rejected_file_leaves_the_old_one_in_force() {
     let node = Node::on("");
     for (text, words) in
         [("", "tenants.yml:1:1: the file is empty"), ("\nenabled: false", "tenants.yml:2:1: tenants are on")]
@@ -440,7 +443,7 @@ fn a_tenants_file_has_at_most_16_mib() {
 }
 
 #[tokio::test]
-async fn while_files_differ_a_refusal_by_the_file_is_a_503() {
+async fn while_files_differ_a_rejection_by_the_file_is_a_503() {
     let node = Node::on("trust_header: true");
     let own = node.access.report().checksum;
     let new_token: Headers<'_> = &[(AUTH, "Bearer new")];
@@ -481,7 +484,7 @@ async fn switched_off_waits_until_no_node_has_tenants_on() {
 async fn a_switched_off_node_starts_without_a_leader() {
     let node = Node::new(Some("switched_off: true"), map(&[Feature::Tenants]));
     tokio::time::sleep(Duration::from_secs(21)).await;
-    assert_eq!(node.access.refusal(), None);
+    assert_eq!(node.access.blanket_denial(), None);
 }
 
 #[tokio::test]
@@ -531,8 +534,8 @@ async fn the_requests_of_one_tenant_leave_connections_to_others() {
         let request = Request::post("/api/v1/write").header(ORG, tenant).extension(NotNeeded);
         Box::pin(guard.clone().oneshot(request.body(Body::empty()).unwrap()))
     });
-    let answered = requests.iter_mut().map(|request| Some(request.now_or_never()?.unwrap().status().as_u16()));
-    assert_eq!(Vec::from_iter(answered), [None, None, None, Some(503), None]);
+    let responded = requests.iter_mut().map(|request| Some(request.now_or_never()?.unwrap().status().as_u16()));
+    assert_eq!(Vec::from_iter(responded), [None, None, None, Some(503), None]);
 }
 
 #[tokio::test]
@@ -546,9 +549,9 @@ async fn a_write_with_a_removed_token_is_a_problem_until_the_token_is_back() {
     node.check(NotNeeded, &[(WRITE, &[WRITER], 401, "the token or password is wrong")]).await;
     assert_eq!(node.problems(), ["NarthexRemovedTokenInUse"]);
     let connections = node.access.writes().connections(&model::TenantId::new("a").unwrap());
-    let mut refusals = Vec::from_iter(connections.into_iter().flat_map(|connection| connection.refusals));
-    refusals.sort();
-    assert_eq!(refusals, [("forbidden".to_owned(), 1), ("removed_token".to_owned(), 1)]);
+    let mut rejections = Vec::from_iter(connections.into_iter().flat_map(|connection| connection.refusals));
+    rejections.sort();
+    assert_eq!(rejections, [("forbidden".to_owned(), 1), ("removed_token".to_owned(), 1)]);
     node.reload(&file("")).await.unwrap();
     assert!(node.problems().is_empty());
 }
@@ -604,7 +607,7 @@ async fn all_tenants_are_only_read_and_the_default_tenant_is_charged() {
         node.check(User, &[("POST /api/v1/query", all, 200, ""), ("GET /api/v1/status/flags", all, 200, "")]).await;
         let mut headers = HeaderMap::new();
         headers.insert(ORG, "@all".parse().unwrap());
-        let caller = node.access.identify_after(User, &headers, Need::Right(Permission::Read)).unwrap();
+        let caller = node.access.identify_after(User, &headers, Need::Permission(Permission::Read)).unwrap();
         assert!(caller.account().is_anonymous());
         assert_eq!(caller.tenant(), Err(Denial::SeveralTenants));
     }

@@ -32,6 +32,6 @@ pub(crate) fn reload_together(config: &ActiveConfig, access: &Access) {
             let access = access.clone();
             Box::pin(async move { Ok(access.reload().await?) })
         },
-        move || watched.is_file_refused(),
+        move || watched.is_file_rejected(),
     );
 }

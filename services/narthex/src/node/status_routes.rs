@@ -104,7 +104,7 @@ impl StatusRoutes {
             reasons.push("no address of --cluster.control-plane has sent the cluster map yet".to_owned());
         }
         if self.serves_users() {
-            reasons.extend(self.access.refusal().map(|denied| denied.to_string()));
+            reasons.extend(self.access.blanket_denial().map(|denied| denied.to_string()));
         }
         reasons.extend(self.reach.not_ready_reason());
         reasons

@@ -126,7 +126,7 @@ impl StoreApi {
         let api = &*self.api;
         let (parts, body) = request.into_parts();
         // The announcement is the same for all tenants, and Thanos requests it without a tenant.
-        let need = if method.is_some() { Need::Right(Permission::Read) } else { Need::Nothing };
+        let need = if method.is_some() { Need::Permission(Permission::Read) } else { Need::Nothing };
         let caller =
             &self.identify(parts.extensions.get().copied().unwrap_or(LoginStatus::NotNeeded), parts.headers, need)?;
         let _admitted = if method.is_some() { api.admission.admit(caller)? } else { None };
