@@ -44,7 +44,7 @@ enum Error {
     #[error(transparent)]
     Transfer(#[from] transfer::Error),
     #[error("read the answer of the server")]
-    Answer(#[source] Box<dyn std::error::Error + Send + Sync>),
+    Response(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the server does not return native histograms exactly: upgrade it")]
     OldServer,
     #[error("the result for {labels} at {} is no valid histogram", date::format(*.at))]

@@ -40,7 +40,7 @@ impl ChangesOptions {
         let fields: Fields =
             vec![("match[]", self.selector.clone()), ("start", start), ("end", end), ("limit", self.limit.to_string())];
         let (data, warnings) = match query::post(&self.url, "/api/v1/changes", &fields, send) {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(problem) if problem.starts_with("client_error: client error: 404") => {
                 return console
                     .fail("the server lists no changes; it must be one process or a querier, as new as this program");

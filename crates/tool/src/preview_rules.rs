@@ -208,12 +208,12 @@ impl PreviewRules {
             fields.push(("limit", "1".to_owned()));
         }
         let lacks_route = |problem: &str| problem.starts_with("client_error: client error: 404");
-        let mut answered = query::post(&self.url, "/api/v1/preview", &fields, send);
+        let mut responded = query::post(&self.url, "/api/v1/preview", &fields, send);
         // Version 0.5 has only this path. With multi-tenancy, it responds with 403 at a path that it does not know.
-        if answered.as_ref().is_err_and(|problem| lacks_route(problem) || problem.contains("client error: 403")) {
-            answered = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
+        if responded.as_ref().is_err_and(|problem| lacks_route(problem) || problem.contains("client error: 403")) {
+            responded = query::post(&self.url, "/api/v1/rules/preview", &fields, send);
         }
-        let (data, warnings) = answered.map_err(|problem| match lacks_route(&problem) {
+        let (data, warnings) = responded.map_err(|problem| match lacks_route(&problem) {
             true => {
                 "the server has no previews; it must be one process or a querier, as new as this program".to_owned()
             }

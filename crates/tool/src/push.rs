@@ -50,9 +50,9 @@ enum PushError {
     #[error(transparent)]
     Labels(#[from] exposition::LabelsError),
     #[error("{0}")]
-    Unanswered(String),
+    NoResponse(String),
     #[error("server returned HTTP status {status}: {text}")]
-    Refused { status: u16, text: String },
+    Rejected { status: u16, text: String },
 }
 
 /// Sends each file in a request of its own. Without files, it sends `stdin`.
@@ -113,10 +113,10 @@ impl PushOptions {
             ("x-prometheus-remote-write-version", version),
         ];
         let HttpReply { status, body } =
-            send(PushPost { url: self.url(), headers, body: compress(&body) }).map_err(PushError::Unanswered)?;
+            send(PushPost { url: self.url(), headers, body: compress(&body) }).map_err(PushError::NoResponse)?;
         match status {
             200..300 => Ok(()),
-            _ => Err(PushError::Refused { status, text: String::from_utf8_lossy(&body).trim().to_owned() }),
+            _ => Err(PushError::Rejected { status, text: String::from_utf8_lossy(&body).trim().to_owned() }),
         }
     }
 

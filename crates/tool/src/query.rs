@@ -1,8 +1,8 @@
 //! `query`: sends requests to the HTTP API of a server and prints the responses. The caller provides the HTTP client.
 
 pub mod analyze;
-mod answer;
 pub(crate) mod print;
+mod response;
 
 use std::io;
 
@@ -78,30 +78,30 @@ pub type HttpSender<'a> = &'a dyn Fn(&HttpCall) -> Result<HttpReply, String>;
 /// Sends a request to the server at `url` and prints the response. `send` is the HTTP client.
 pub fn run(
     url: &str,
-    question: &ApiQuery,
+    request: &ApiQuery,
     format: PrintFormat,
     now: TimestampMs,
     send: HttpSender<'_>,
     console: &mut Console<'_>,
 ) -> io::Result<CommandOutcome> {
-    let fields = match question.fields(now) {
+    let fields = match request.fields(now) {
         Ok(fields) => fields,
         Err(problem) => {
             writeln!(console.err, "{problem}")?;
             return Ok(CommandOutcome::Failed);
         }
     };
-    let is_labels = matches!(question, ApiQuery::Labels { .. });
-    let reply = ask(&Endpoint::new(url, &question.path()), &form(&fields), !is_labels, send);
-    let answered = reply.and_then(|reply| answer::data(&reply));
+    let is_labels = matches!(request, ApiQuery::Labels { .. });
+    let reply = send_query(&Endpoint::new(url, &request.path()), &form(&fields), !is_labels, send);
+    let responded = reply.and_then(|reply| response::data(&reply));
     let mut is_empty = false;
-    if let Ok(data) = &answered {
+    if let Ok(data) = &responded {
         for warning in &data.warnings {
             writeln!(console.err, "query warning: {}", printable(warning))?;
         }
         is_empty = data.json["result"].as_array().is_some_and(Vec::is_empty);
     }
-    match answered.and_then(|data| print::text(question, &data.json, format)) {
+    match responded.and_then(|data| print::text(request, &data.json, format)) {
         Ok(text) => {
             console.out.write_all(text.as_bytes())?;
             // Scripts read JSON, and should not pay for further queries.
@@ -138,7 +138,7 @@ pub(crate) fn post(
     fields: &Fields,
     send: HttpSender<'_>,
 ) -> Result<(Value, Vec<String>), String> {
-    let data = answer::data(&ask(&Endpoint::new(url, path), &form(fields), true, send)?)?;
+    let data = response::data(&send_query(&Endpoint::new(url, path), &form(fields), true, send)?)?;
     Ok((data.json, data.warnings))
 }
 
@@ -149,16 +149,16 @@ pub(crate) fn get(
     fields: &Fields,
     send: HttpSender<'_>,
 ) -> Result<(Value, Vec<String>), String> {
-    let data = answer::data(&ask(&Endpoint::new(url, path), &form(fields), false, send)?)?;
+    let data = response::data(&send_query(&Endpoint::new(url, path), &form(fields), false, send)?)?;
     Ok((data.json, data.warnings))
 }
 
 /// Sends a `POST` request if `posts` is true and the server supports it, otherwise a `GET` request.
-fn ask(endpoint: &Endpoint, form: &str, posts: bool, send: HttpSender<'_>) -> Result<HttpReply, String> {
-    const REFUSES_POST: [u16; 3] = [403, 405, 501];
+fn send_query(endpoint: &Endpoint, form: &str, posts: bool, send: HttpSender<'_>) -> Result<HttpReply, String> {
+    const POST_REJECTED_STATUSES: [u16; 3] = [403, 405, 501];
     if posts {
         let reply = send(&HttpCall { url: endpoint.with_query(""), form: Some(form.to_owned()) })?;
-        if !REFUSES_POST.contains(&reply.status) {
+        if !POST_REJECTED_STATUSES.contains(&reply.status) {
             return Ok(reply);
         }
     }
@@ -225,9 +225,9 @@ pub(crate) fn time_or(text: &str, default: ApiTime, now: TimestampMs, what: &str
     if text.is_empty() {
         return Ok(default);
     }
-    let refused =
+    let rejected =
         || format!("error parsing {what} time: cannot parse {} to a valid timestamp", quoted(text.as_bytes()));
-    parse_time(text).or_else(|| transfer::parse_time(text, now).ok().map(|time| seconds(time.0))).ok_or_else(refused)
+    parse_time(text).or_else(|| transfer::parse_time(text, now).ok().map(|time| seconds(time.0))).ok_or_else(rejected)
 }
 
 /// Formats a time as seconds since the Unix epoch.

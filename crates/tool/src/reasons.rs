@@ -23,8 +23,8 @@ struct Fix {
 }
 
 /// Prints the member `reasons` of `answer`, which older servers lack. If all is well, one line is enough.
-pub(crate) fn print(subject: &str, answer: &Value, out: &mut dyn Write) -> io::Result<()> {
-    for Reason { all_is_well, text, fixes } in Vec::deserialize(&answer["reasons"]).unwrap_or_default() {
+pub(crate) fn print(subject: &str, response: &Value, out: &mut dyn Write) -> io::Result<()> {
+    for Reason { all_is_well, text, fixes } in Vec::deserialize(&response["reasons"]).unwrap_or_default() {
         if all_is_well {
             return writeln!(out, "{subject}: {}", printable(&text));
         }

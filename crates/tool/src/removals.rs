@@ -4,7 +4,7 @@ use model::{TimestampMs, date};
 use serde::Deserialize;
 use transfer::{Connection, Response};
 
-const ANSWER_BYTES_MAX: usize = 16 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum RemovalsError {
@@ -13,7 +13,7 @@ pub enum RemovalsError {
     #[error(transparent)]
     Request(#[from] transfer::Error),
     #[error("read the answer of the server")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
 }
 
 #[derive(Deserialize)]
@@ -78,7 +78,7 @@ pub fn end_wait(server: &Connection) -> Result<String, RemovalsError> {
 fn read(server: &Connection, response: Result<Response<'_>, transfer::Error>) -> Result<List, RemovalsError> {
     match response {
         Err(transfer::Error::Refused { status: 404, .. }) => Err(RemovalsError::NotServed(server.name())),
-        response => Ok(serde_json::from_slice::<Envelope>(&response?.read(ANSWER_BYTES_MAX)?)?.data),
+        response => Ok(serde_json::from_slice::<Envelope>(&response?.read(RESPONSE_BYTES_MAX)?)?.data),
     }
 }
 

@@ -7,7 +7,7 @@ use serde::Deserialize;
 
 use crate::usage::printable;
 
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 #[derive(Debug, thiserror::Error)]
 pub enum SendersError {
@@ -16,7 +16,7 @@ pub enum SendersError {
     #[error(transparent)]
     Request(#[from] transfer::Error),
     #[error("read the answer of the server")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
 }
 
 #[derive(Deserialize)]
@@ -69,7 +69,7 @@ pub fn run(server: &transfer::Connection) -> Result<(String, Vec<String>), Sende
         Err(transfer::Error::Refused { status: 404, .. }) => return Err(SendersError::NotServed(server.name())),
         response => response?,
     };
-    let Envelope { data: senders, warnings } = serde_json::from_slice(&response.read(ANSWER_BYTES_MAX)?)?;
+    let Envelope { data: senders, warnings } = serde_json::from_slice(&response.read(RESPONSE_BYTES_MAX)?)?;
     let mut text = String::new();
     write_senders(&mut text, &senders).expect("a String takes every write");
     Ok((text, warnings))

@@ -12,20 +12,20 @@ const PREFIX: &str = "narthex_";
 /// Prints the token in the first line of the output, and the entry in the second. `hash` is that of the server.
 pub fn run(
     name: &str,
-    rights: &[Permission],
+    permissions: &[Permission],
     random: [u8; 32],
     hash: fn(&[u8]) -> [u8; 32],
     console: &mut Console<'_>,
 ) -> io::Result<CommandOutcome> {
     let token = format!("{PREFIX}{}", hex(random));
-    let rights: Vec<&str> =
-        Permission::ALL.into_iter().filter(|right| rights.contains(right)).map(Permission::as_str).collect();
+    let permissions: Vec<&str> =
+        Permission::ALL.into_iter().filter(|right| permissions.contains(right)).map(Permission::as_str).collect();
     writeln!(console.err, "The token, which is stored nowhere:")?;
     writeln!(console.out, "{token}")?;
     writeln!(console.err, "Its entry under `tokens:` of the tenant:")?;
     let name = serde_json::Value::from(name);
     let sha256 = hex(hash(token.as_bytes()));
-    writeln!(console.out, "- {{name: {name}, sha256: {sha256}, rights: [{}]}}", rights.join(", "))?;
+    writeln!(console.out, "- {{name: {name}, sha256: {sha256}, rights: [{}]}}", permissions.join(", "))?;
     Ok(CommandOutcome::Good)
 }
 

@@ -26,7 +26,7 @@ enum Stop {
     /// Writing the output failed.
     Output(io::Error),
     /// An error for the user.
-    Said(String),
+    Message(String),
 }
 
 impl From<io::Error> for Stop {
@@ -37,19 +37,19 @@ impl From<io::Error> for Stop {
 
 impl From<ReadError> for Stop {
     fn from(error: ReadError) -> Stop {
-        Stop::Said(error.to_string())
+        Stop::Message(error.to_string())
     }
 }
 
 impl From<WriteError> for Stop {
     fn from(error: WriteError) -> Stop {
-        Stop::Said(error.to_string())
+        Stop::Message(error.to_string())
     }
 }
 
 impl From<ParseErrors> for Stop {
     fn from(errors: ParseErrors) -> Stop {
-        Stop::Said(errors.to_string())
+        Stop::Message(errors.to_string())
     }
 }
 
@@ -57,7 +57,7 @@ fn end(result: Result<(), Stop>, console: &mut Console<'_>) -> io::Result<Comman
     match result {
         Ok(()) => Ok(CommandOutcome::Good),
         Err(Stop::Output(error)) => Err(error),
-        Err(Stop::Said(problem)) => {
+        Err(Stop::Message(problem)) => {
             writeln!(console.err, "{problem}")?;
             Ok(CommandOutcome::Failed)
         }
@@ -81,7 +81,7 @@ fn folder_of(path: &Path) -> PathBuf {
 
 /// The blocks in a folder. Their names are ULIDs.
 fn names(path: &Path) -> Result<Vec<Ulid>, Stop> {
-    let failed = |e: io::Error| Stop::Said(format!("opening the db dir: stat {}: {}", path.display(), reason(&e)));
+    let failed = |e: io::Error| Stop::Message(format!("opening the db dir: stat {}: {}", path.display(), reason(&e)));
     let mut found = Vec::new();
     for entry in fs::read_dir(folder_of(path)).map_err(failed)? {
         let entry = entry.map_err(failed)?;
@@ -110,7 +110,7 @@ fn open(folder: &Path) -> Result<Block, ReadError> {
 fn open_all(path: &Path) -> Result<Vec<(PathBuf, Block)>, Stop> {
     let folder = folder_of(path);
     let mut blocks = Vec::new();
-    let mut damaged = BTreeMap::new();
+    let mut corrupt = BTreeMap::new();
     for name in names(path)? {
         let folder = folder.join(name.to_string());
         if Block::read_meta(&LocalBlock::new(&folder)).is_err() {
@@ -119,19 +119,19 @@ fn open_all(path: &Path) -> Result<Vec<(PathBuf, Block)>, Stop> {
         match open(&folder) {
             Ok(block) => blocks.push((folder, block)),
             Err(error) => {
-                damaged.insert(name, error);
+                corrupt.insert(name, error);
             }
         }
     }
     for (_, block) in &blocks {
         block.meta().compaction.parents.iter().for_each(|parent| {
-            damaged.remove(&parent.ulid);
+            corrupt.remove(&parent.ulid);
         });
     }
-    if !damaged.is_empty() {
+    if !corrupt.is_empty() {
         let texts: Vec<String> =
-            damaged.iter().map(|(name, error)| format!("corrupted block {name}: {error}")).collect();
-        return Err(Stop::Said(texts.join("\n")));
+            corrupt.iter().map(|(name, error)| format!("corrupted block {name}: {error}")).collect();
+        return Err(Stop::Message(texts.join("\n")));
     }
     blocks.sort_by_key(|(_, block)| block.meta().min_time);
     Ok(blocks)

@@ -7,7 +7,7 @@ use serde::Deserialize;
 use transfer::Connection;
 use usage::{MetricReport, SelectorReport, UsageReport, UsageState};
 
-const ANSWER_BYTES_MAX: usize = 256 << 20;
+const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 pub struct UsageRequest<'a> {
     pub metric: Option<&'a str>,
@@ -23,7 +23,7 @@ pub enum UsageError {
     #[error(transparent)]
     Request(#[from] transfer::Error),
     #[error("read the answer of the server")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
     #[error("the metric {0:?} has no recent series")]
     NoMetric(String),
 }
@@ -42,7 +42,7 @@ impl UsageRequest<'_> {
             Err(transfer::Error::Refused { status: 404, .. }) => return Err(UsageError::NotServed(connection.name())),
             response => response?,
         };
-        let Envelope { data: report, warnings } = serde_json::from_slice(&response.read(ANSWER_BYTES_MAX)?)?;
+        let Envelope { data: report, warnings } = serde_json::from_slice(&response.read(RESPONSE_BYTES_MAX)?)?;
         if let Some(metric) = self.metric.filter(|_| report.metrics.is_empty()) {
             return Err(UsageError::NoMetric(metric.to_owned()));
         }

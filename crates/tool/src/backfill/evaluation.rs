@@ -18,7 +18,7 @@ use crate::query::{form, seconds, shown};
 /// Number of evaluations in one query, unless the server rejects that many.
 const STEPS_MAX: i64 = 2880;
 /// Maximum size of one response. Its samples take about three times as much memory.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 /// How long a query finds a sample, by default.
 const LOOKBACK_MS: i64 = DurationMs::mins(5).0;
 
@@ -121,11 +121,11 @@ impl<'a> RuleEvaluation<'a> {
         while first < end {
             let steps = ((end - 1 - first) / step + 1).min(self.steps_max);
             let last = first + (steps - 1) * step;
-            let Some(answer) = self.query(first, last, progress)? else {
+            let Some(response) = self.query(first, last, progress)? else {
                 self.steps_max = steps / 2;
                 continue;
             };
-            let results = self.series_of(&answer)?;
+            let results = self.series_of(&response)?;
             let nearby = TimeRange::new(TimestampMs(first - margin), TimestampMs(last + margin));
             let stored = stored_samples(self.server, selector(self.rule), nearby)?;
             self.differences.compare(&stored, &results);
@@ -163,12 +163,12 @@ impl<'a> RuleEvaluation<'a> {
         progress: &TransferProgress,
     ) -> Result<(), Error> {
         let steps = (until - first) / self.interval_ms + 1;
-        let Some(answer) = self.query(first, first + (steps - 1) * self.interval_ms, progress)? else {
+        let Some(response) = self.query(first, first + (steps - 1) * self.interval_ms, progress)? else {
             let middle = first + steps / 2 * self.interval_ms;
             self.compare_live(stored, first, middle - 1, progress)?;
             return self.compare_live(stored, middle, until, progress);
         };
-        let results = self.series_of(&answer)?;
+        let results = self.series_of(&response)?;
         self.differences.compare(stored, &results);
         Ok(())
     }
@@ -184,18 +184,18 @@ impl<'a> RuleEvaluation<'a> {
             // A result that is computed from a part of the data would stay wrong.
             ("partial_response", "false".to_owned()),
         ];
-        let ask = || self.server.post_form("/api/v1/query_range", form(&fields))?.read(ANSWER_BYTES_MAX);
-        let answer = transfer::with_retries(progress, || match ask() {
+        let request = || self.server.post_form("/api/v1/query_range", form(&fields))?.read(RESPONSE_BYTES_MAX);
+        let response = transfer::with_retries(progress, || match request() {
             Err(error) if first < last && is_too_large(&error) => Ok(None),
-            answer => answer.map(Some),
+            response => response.map(Some),
         });
-        Ok(answer?)
+        Ok(response?)
     }
 
     /// The results under the labels of the rule.
-    fn series_of(&self, answer: &[u8]) -> Result<BTreeMap<Labels, Samples>, Error> {
+    fn series_of(&self, response: &[u8]) -> Result<BTreeMap<Labels, Samples>, Error> {
         let mut results = BTreeMap::<Labels, Samples>::new();
-        for series in serde_json::from_slice::<MatrixResponse>(answer).map_err(unreadable)?.data.result {
+        for series in serde_json::from_slice::<MatrixResponse>(response).map_err(unreadable)?.data.result {
             if series.histograms.is_some() {
                 return Err(Error::OldServer);
             }
@@ -294,7 +294,7 @@ fn is_too_large(error: &transfer::Error) -> bool {
 }
 
 fn unreadable(error: impl std::error::Error + Send + Sync + 'static) -> Error {
-    Error::Answer(Box::new(error))
+    Error::Response(Box::new(error))
 }
 
 #[cfg(test)]

@@ -55,7 +55,7 @@ pub(super) fn report(groups: &[GroupDefinition], labels: &[String], out: &mut dy
         }
         let may_be_intended = |label: &&RequiredLabel<'_>| {
             let is_dropped = || !correct(&rule.expr, std::slice::from_ref(label)).0.corrected.is_empty();
-            rule.expr.nodes().any(|node| names_label(node, label.name)) && is_dropped()
+            rule.expr.nodes().any(|node| mentions_label(node, label.name)) && is_dropped()
         };
         match labels.iter().find(may_be_intended) {
             Some(RequiredLabel { name, .. }) => {
@@ -227,7 +227,7 @@ impl Corrector<'_> {
     }
 }
 
-fn names_label(expr: &Expr, label: &str) -> bool {
+fn mentions_label(expr: &Expr, label: &str) -> bool {
     let has = |names: &[String]| names.iter().any(|name| name == label);
     match &expr.kind {
         ExprKind::Vector(_) | ExprKind::Matrix(_) => expr.selectors()[0].matchers.iter().any(|m| m.name() == label),

@@ -11,7 +11,7 @@ use transfer::Connection;
 
 use crate::console::{CommandOutcome, Console};
 
-const ANSWER_BYTES_MAX: usize = 1 << 20;
+const RESPONSE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Deserialize)]
 struct PreviewResponse {
@@ -34,7 +34,7 @@ enum PreviewError {
     #[error(transparent)]
     Request(#[from] transfer::Error),
     #[error("the answer is no preview: check the URL")]
-    Answer(#[from] serde_json::Error),
+    Response(#[from] serde_json::Error),
 }
 
 pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
@@ -45,7 +45,7 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
     for tenant in file.tenants.keys() {
         let Some(entries) = file.retention_by_series(tenant) else { continue };
         let name = file.name(tenant);
-        let preview = match ask(server, file, tenant, entries) {
+        let preview = match request_preview(server, file, tenant, entries) {
             Ok(preview) => preview,
             Err(e) => return console.fail(format!("  FAILED: preview for tenant {name}: {}", storage::chain(&e))),
         };
@@ -54,8 +54,9 @@ pub(super) fn run(file: &TenantsFile, server: &Connection, console: &mut Console
             removes = true;
             writeln!(console.out, "  Tenant {name} keeps less, a day after the reload. {}", preview.text)?;
         }
-        let is_judged = |(_, entry): &(usize, &SeriesRetention)| preview.stored_blocks > 0 && entry.hidden_by.is_none();
-        for (index, entry) in entries.iter().enumerate().filter(is_judged) {
+        let is_checked =
+            |(_, entry): &(usize, &SeriesRetention)| preview.stored_blocks > 0 && entry.hidden_by.is_none();
+        for (index, entry) in entries.iter().enumerate().filter(is_checked) {
             *is_unused.entry((entry.line, &entry.selector)).or_insert(true) &=
                 preview.unused_entries.as_ref().is_some_and(|unused| unused.contains(&index));
         }
@@ -80,7 +81,7 @@ fn nothing_removed(stored_blocks: usize) -> &'static str {
     }
 }
 
-fn ask(
+fn request_preview(
     server: &Connection,
     file: &TenantsFile,
     tenant: &TenantId,
@@ -92,8 +93,8 @@ fn ask(
         "retention_ms": file.limits(tenant).retention.map(|retention| retention.0),
         "retention_by_series": Vec::from_iter(entries.iter().map(entry)),
     });
-    let answer = server.post_json("/api/v1/status/retention", &proposal)?.read(ANSWER_BYTES_MAX)?;
-    Ok(serde_json::from_slice::<PreviewResponse>(&answer)?.data)
+    let response = server.post_json("/api/v1/status/retention", &proposal)?.read(RESPONSE_BYTES_MAX)?;
+    Ok(serde_json::from_slice::<PreviewResponse>(&response)?.data)
 }
 
 #[cfg(test)]

@@ -60,7 +60,7 @@ pub fn run(
     for selector in &analysis.matches {
         let fields = vec![("query", format!("{selector}[{}]", analysis.duration)), ("time", time.clone())];
         let (found, warnings) = match matrix(&analysis.url, "/api/v1/query", &fields, send) {
-            Ok(answer) => answer,
+            Ok(response) => response,
             Err(problem) => return console.fail(problem),
         };
         warnings.iter().try_for_each(|warning| writeln!(console.err, "query warning: {warning}"))?;

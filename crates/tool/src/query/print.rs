@@ -74,8 +74,8 @@ pub(super) fn matrix(data: &Value) -> Result<Vec<Series>, String> {
 }
 
 /// Formats the `data` of a response.
-pub(super) fn text(question: &ApiQuery, data: &Value, format: PrintFormat) -> Result<String, String> {
-    let mut text = match (question, format) {
+pub(super) fn text(request: &ApiQuery, data: &Value, format: PrintFormat) -> Result<String, String> {
+    let mut text = match (request, format) {
         (ApiQuery::Series { .. }, PrintFormat::Promql) => {
             let found: Option<Vec<Metric>> = read(data)?;
             return Ok(found.iter().flatten().map(|labels| format!("{{{}}}\n", pairs(labels).join(", "))).collect());

@@ -6,7 +6,7 @@ const NOW: TimestampMs = TimestampMs(1_700_000_000_500);
 /// Runs a query against a server that responds with `status` and `body`. Returns the outcome, the requests and both
 /// outputs.
 fn run_with(
-    question: &ApiQuery,
+    request: &ApiQuery,
     format: PrintFormat,
     status: u16,
     body: &str,
@@ -19,7 +19,7 @@ fn run_with(
     let mut out = Vec::new();
     let mut err = Vec::new();
     let mut console = Console { out: &mut out, err: &mut err };
-    let outcome = run(SERVER, question, format, NOW, &send, &mut console).unwrap();
+    let outcome = run(SERVER, request, format, NOW, &send, &mut console).unwrap();
     (outcome, calls.into_inner(), String::from_utf8(out).unwrap(), String::from_utf8(err).unwrap())
 }
 
@@ -32,9 +32,9 @@ fn success(data: &str) -> String {
 }
 
 /// The output in both formats.
-fn printed(question: &ApiQuery, data: &str) -> (String, String) {
+fn printed(request: &ApiQuery, data: &str) -> (String, String) {
     let print = |format| {
-        let (outcome, _, out, err) = run_with(question, format, 200, &success(data));
+        let (outcome, _, out, err) = run_with(request, format, 200, &success(data));
         assert_eq!((outcome, err.as_str()), (CommandOutcome::Good, ""));
         out
     };
@@ -45,7 +45,7 @@ fn printed(question: &ApiQuery, data: &str) -> (String, String) {
 fn questions_become_requests() {
     let empty = success("[]");
     let vector = success("{\"resultType\":\"vector\",\"result\":[]}");
-    let sent = |question: ApiQuery, body: &str| run_with(&question, PrintFormat::Json, 200, body).1;
+    let sent = |request: ApiQuery, body: &str| run_with(&request, PrintFormat::Json, 200, body).1;
     let post = |path: &str, form: &str| {
         vec![HttpCall { url: format!("http://localhost:9090/api/v1/{path}"), form: Some(form.to_owned()) }]
     };
@@ -65,7 +65,7 @@ fn questions_become_requests() {
 }
 
 #[test]
-fn a_server_that_refuses_post_is_asked_with_get() {
+fn a_server_that_rejects_post_is_asked_with_get() {
     let (outcome, calls, _, err) = run_with(&instant(), PrintFormat::Promql, 405, " no\n");
     assert_eq!(outcome, CommandOutcome::Failed);
     assert_eq!(err, "query error: client_error: client error: 405 (detail: no)\n");
@@ -113,13 +113,13 @@ fn labels_and_series_are_printed() {
 
 #[test]
 fn errors_are_those_of_promtool() {
-    let problem = |question: ApiQuery, status, body: &str| {
-        let (outcome, _, out, err) = run_with(&question, PrintFormat::Promql, status, body);
+    let problem = |request: ApiQuery, status, body: &str| {
+        let (outcome, _, out, err) = run_with(&request, PrintFormat::Promql, status, body);
         assert_eq!((outcome, out.as_str()), (CommandOutcome::Failed, ""));
         err
     };
-    let refusal = r#"{"status":"error","errorType":"bad_data","error":"no"}"#;
-    assert_eq!(problem(instant(), 400, refusal), "query error: bad_data: no\n");
+    let rejection = r#"{"status":"error","errorType":"bad_data","error":"no"}"#;
+    assert_eq!(problem(instant(), 400, rejection), "query error: bad_data: no\n");
     assert_eq!(problem(instant(), 503, ""), "query error: server_error: server error: 503\n");
     let text = success(r#"{"resultType":"string","result":[1,"a"]}"#);
     assert_eq!(problem(instant(), 200, &text), "query error: unexpected value type \"string\"\n");

@@ -135,13 +135,13 @@ fn analyze(analysis: &BlockAnalysis, console: &mut Console<'_>) -> Result<(), St
 fn chosen(analysis: &BlockAnalysis) -> Result<Block, Stop> {
     let name = if analysis.block.is_empty() {
         let newest = names(&analysis.path)?.last().copied();
-        newest.ok_or_else(|| Stop::Said("no blocks found".to_owned()))?.to_string()
+        newest.ok_or_else(|| Stop::Message("no blocks found".to_owned()))?.to_string()
     } else {
         analysis.block.clone()
     };
     let folder = folder_of(&analysis.path).join(&name);
     if !folder.is_dir() {
-        return Err(Stop::Said(format!("invalid block ID {name}")));
+        return Err(Stop::Message(format!("invalid block ID {name}")));
     }
     Ok(open(&folder)?)
 }
@@ -163,7 +163,7 @@ fn chunks(block: &Block, found: &[SeriesRef], out: &mut dyn Write) -> Result<(),
     for series in found {
         progress.step();
         for chunk in block.read_series(*series)?.1 {
-            let decoded = values::decode(chunk.encoding, &chunk.data).map_err(|e| Stop::Said(e.to_string()))?;
+            let decoded = values::decode(chunk.encoding, &chunk.data).map_err(|e| Stop::Message(e.to_string()))?;
             let kind = usize::from(!chunk.encoding.has_floats());
             samples[kind].push(decoded.len());
             bytes[kind].push(chunk.data.len());

@@ -65,8 +65,8 @@ impl OfflineBackfill {
         let all = groups.iter().flat_map(|group| group.rules.iter().map(move |rule| (group, rule)));
         let mut rules: Vec<_> = all.filter(|(_, rule)| rule.alerting().is_none()).collect();
         let rule_count = rules.len();
-        let refused = |e| Stop::Said(format!("create output dir: mkdir {}: {}", self.output.display(), reason(&e)));
-        fs::create_dir_all(&self.output).map_err(refused)?;
+        let rejected = |e| Stop::Message(format!("create output dir: mkdir {}: {}", self.output.display(), reason(&e)));
+        fs::create_dir_all(&self.output).map_err(rejected)?;
         let folder = folder_of(&self.output);
         let range_ms = range_ms(self.block_duration_max);
         let mut with_header = true;
@@ -78,7 +78,7 @@ impl OfflineBackfill {
             for (group, rule) in std::mem::take(&mut rules) {
                 match self.evaluate(group, rule, range, send, &mut series, console) {
                     Ok(()) => rules.push((group, rule)),
-                    Err(Stop::Said(problem)) => {
+                    Err(Stop::Message(problem)) => {
                         writeln!(console.err, "rule importer error: {} {range}: {problem}", rule.name)?
                     }
                     Err(output) => return Err(output),
@@ -96,32 +96,32 @@ impl OfflineBackfill {
                 write_rows(std::mem::take(&mut with_header), &[row], console.out)?;
             }
         }
-        if rules.len() < rule_count { Err(Stop::Said("error importing rules".to_owned())) } else { Ok(()) }
+        if rules.len() < rule_count { Err(Stop::Message("error importing rules".to_owned())) } else { Ok(()) }
     }
 
     fn range(&self) -> Result<TimeRange, Stop> {
-        let time = |text, what| time_or(text, seconds((self.now - END_AGO).0), self.now, what).map_err(Stop::Said);
+        let time = |text, what| time_or(text, seconds((self.now - END_AGO).0), self.now, what).map_err(Stop::Message);
         let start = time(&self.start, "start")?.millis();
         let end = time(&self.end, "end")?.millis();
         if start >= end {
-            return Err(Stop::Said("start time is not before end time".to_owned()));
+            return Err(Stop::Message("start time is not before end time".to_owned()));
         }
         // Schedules count in nanoseconds since the epoch.
         if start < 0 || end > i64::MAX / 2_000_000 {
-            return Err(Stop::Said("the times must lie between 1970 and 2116".to_owned()));
+            return Err(Stop::Message("the times must lie between 1970 and 2116".to_owned()));
         }
         Ok(TimeRange::new(TimestampMs(start), TimestampMs(end + 1)))
     }
 
     fn groups(&self) -> Result<Vec<GroupDefinition>, Stop> {
-        let refused = |problem: String| Stop::Said(format!("rule importer parse error: {problem}"));
+        let rejected = |problem: String| Stop::Message(format!("rule importer parse error: {problem}"));
         let mut groups = Vec::new();
         for file in &self.files {
-            let loaded = rules::load(file, &files::read(file).map_err(refused)?, &self.load);
+            let loaded = rules::load(file, &files::read(file).map_err(rejected)?, &self.load);
             let first = |errors: Vec<_>| errors.first().map(ToString::to_string).unwrap_or_default();
-            groups.extend(loaded.map_err(|errors| refused(first(errors)))?.groups);
+            groups.extend(loaded.map_err(|errors| rejected(first(errors)))?.groups);
         }
-        files::check_backfill(&groups).map_err(Stop::Said)?;
+        files::check_backfill(&groups).map_err(Stop::Message)?;
         Ok(groups)
     }
 
@@ -144,7 +144,7 @@ impl OfflineBackfill {
             let to = shown(seconds(last));
             let fields =
                 vec![("query", rule.query.to_string()), ("start", from), ("end", to), ("step", format!("{step}ms"))];
-            let (found, warnings) = matrix(&self.url, "/api/v1/query_range", &fields, send).map_err(Stop::Said)?;
+            let (found, warnings) = matrix(&self.url, "/api/v1/query_range", &fields, send).map_err(Stop::Message)?;
             let has_histograms = found.iter().any(|series| !series.histograms.is_empty());
             let left_out = has_histograms.then(|| "native histograms are left out".to_owned());
             for warning in warnings.into_iter().chain(left_out) {

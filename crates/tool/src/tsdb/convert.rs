@@ -50,11 +50,11 @@ fn convert_all(
     let to = folder_of(&conversion.to);
     let found = metas(&conversion.from, console)?;
     if found.is_empty() {
-        return Err(Stop::Said(format!("{} has no blocks: name the folder that contains them", from.display())));
+        return Err(Stop::Message(format!("{} has no blocks: name the folder that contains them", from.display())));
     }
-    fs::create_dir_all(&to).map_err(|e| Stop::Said(format!("create {}: {}", to.display(), reason(&e))))?;
+    fs::create_dir_all(&to).map_err(|e| Stop::Message(format!("create {}: {}", to.display(), reason(&e))))?;
     if fs::canonicalize(&from).ok() == fs::canonicalize(&to).ok() {
-        return Err(Stop::Said("the converted blocks need a folder of their own".to_owned()));
+        return Err(Stop::Message("the converted blocks need a folder of their own".to_owned()));
     }
     // Only the bucket of a server has this folder.
     let is_bucket = from.join("closed").is_dir();
@@ -103,7 +103,7 @@ fn metas(path: &Path, console: &mut Console<'_>) -> Result<Vec<BlockMeta>, Stop>
 }
 
 fn read_deletions(folder: &Path) -> Result<ListedDeletions, Stop> {
-    let failed = |e: bucket::Error| Stop::Said(format!("read the deletions of the bucket: {}", storage::chain(&e)));
+    let failed = |e: bucket::Error| Stop::Message(format!("read the deletions of the bucket: {}", storage::chain(&e)));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async { ListedDeletions::read(&Bucket::local(folder)?).await }).map_err(failed)
 }
@@ -146,5 +146,5 @@ fn convert(
 }
 
 fn failed(block: Ulid, error: &dyn std::error::Error) -> Stop {
-    Stop::Said(format!("convert block {block}: {}", storage::chain(error)))
+    Stop::Message(format!("convert block {block}: {}", storage::chain(error)))
 }

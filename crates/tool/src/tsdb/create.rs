@@ -49,9 +49,10 @@ pub fn run(
 }
 
 fn create(creation: &Creation, name: &mut dyn FnMut() -> Ulid, console: &mut Console<'_>) -> Result<(), Stop> {
-    let said = |what: &str, path: &Path, e: &io::Error| Stop::Said(format!("{what} {}: {}", path.display(), reason(e)));
+    let said =
+        |what: &str, path: &Path, e: &io::Error| Stop::Message(format!("{what} {}: {}", path.display(), reason(e)));
     let text = fs::read(&creation.input).map_err(|e| said("stat", &creation.input, &e))?;
-    let blocks = read(&unix_text(text), creation).map_err(Stop::Said)?;
+    let blocks = read(&unix_text(text), creation).map_err(Stop::Message)?;
     fs::create_dir_all(&creation.output).map_err(|e| said("create output dir: mkdir", &creation.output, &e))?;
     let folder = folder_of(&creation.output);
     let mut with_header = true;

@@ -102,7 +102,7 @@ fn print(dump: &Dump, console: &mut Console<'_>) -> Result<(), Stop> {
                 let is_wanted = chunk.mint.0 <= dump.max_time && dump.min_time <= chunk.maxt.0;
                 if is_wanted {
                     let decoded = values::decode(chunk.encoding, &chunk.data);
-                    samples.extend(decoded.map_err(|e| Stop::Said(format!("{labels}: {e}")))?);
+                    samples.extend(decoded.map_err(|e| Stop::Message(format!("{labels}: {e}")))?);
                 }
             }
             source.advance()?;

@@ -156,7 +156,7 @@ buckets per histogram chunk: N/A
 }
 
 #[test]
-fn pages_that_cannot_be_blocks_are_refused() {
+fn pages_that_cannot_be_blocks_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let problem = |page| create(page, folder.path());
     let failed = |text: &str| (CommandOutcome::Failed, format!("getting min and max timestamp: {text}\n"));

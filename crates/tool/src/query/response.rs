@@ -26,8 +26,8 @@ struct Envelope {
 
 pub(super) fn data(reply: &HttpReply) -> Result<ApiPayload, String> {
     // Prometheus only describes errors as JSON with these statuses.
-    let is_refusal = matches!(reply.status, 400 | 422);
-    if !is_refusal && reply.status / 100 != 2 {
+    let is_rejection = matches!(reply.status, 400 | 422);
+    if !is_rejection && reply.status / 100 != 2 {
         let error = match reply.status / 100 {
             4 => format!("client_error: client error: {}", reply.status),
             5 => format!("server_error: server error: {}", reply.status),
@@ -41,7 +41,7 @@ pub(super) fn data(reply: &HttpReply) -> Result<ApiPayload, String> {
     let envelope: Envelope = serde_json::from_slice(&reply.body).map_err(|e| format!("bad_response: {e}"))?;
     match envelope.status.as_str() {
         "error" => Err(format!("{}: {}", envelope.error_type, envelope.error)),
-        "success" if is_refusal => Err("bad_response: inconsistent body for response code".to_owned()),
+        "success" if is_rejection => Err("bad_response: inconsistent body for response code".to_owned()),
         _ => Ok(ApiPayload { json: envelope.data, warnings: envelope.warnings }),
     }
 }
