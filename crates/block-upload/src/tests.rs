@@ -110,7 +110,7 @@ impl Harness {
         let path = format!("/api/v1/upload/block/{}/{step}", meta.ulid);
         match self.connect(tenant).send(Method::POST, &path, HeaderMap::new(), body.into()) {
             Ok(_) => 200,
-            Err(transfer::Error::Refused { status, .. }) => status,
+            Err(transfer::Error::Rejected { status, .. }) => status,
             Err(other) => panic!("{other}"),
         }
     }
@@ -134,7 +134,7 @@ impl Harness {
     fn check_rejected(&self, tenant: &'static str, meta: &BlockMeta, reason: &str) {
         let before = self.entries("bucket");
         let error = self.upload(tenant, meta).unwrap_err();
-        assert!(matches!(&error, transfer::Error::BlockRefused { text, .. } if text.contains(reason)), "{error}");
+        assert!(matches!(&error, transfer::Error::BlockRejected { text, .. } if text.contains(reason)), "{error}");
         assert_eq!((self.entries("bucket"), self.entries("uploads")), (before, 0), "{reason}");
     }
 }

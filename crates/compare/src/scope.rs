@@ -128,7 +128,7 @@ fn read_global_config(server: &Connection) -> Result<Value, Error> {
             let config = serde_saphyr::from_str::<Value>(status["yaml"].as_str().unwrap_or_default());
             Ok(config.unwrap_or_default().get("global").cloned().unwrap_or_default())
         }
-        Err(transfer::Error::Refused { .. } | transfer::Error::Answer { .. }) => Ok(Value::Null),
+        Err(transfer::Error::Rejected { .. } | transfer::Error::InvalidResponse { .. }) => Ok(Value::Null),
         Err(error) => Err(unusable(server)(error.into())),
     }
 }

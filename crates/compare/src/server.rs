@@ -37,7 +37,7 @@ pub(crate) enum QueryError {
 impl From<transfer::Error> for QueryError {
     fn from(error: transfer::Error) -> QueryError {
         match &error {
-            transfer::Error::Refused { status: status @ (400 | 422), text, .. } => {
+            transfer::Error::Rejected { status: status @ (400 | 422), text, .. } => {
                 let body = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
                 QueryError::Rejected { status: *status, reason: body["error"].as_str().unwrap_or(text).to_owned() }
             }

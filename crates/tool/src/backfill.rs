@@ -114,7 +114,7 @@ impl OnlineBackfill {
         let end = self.end.min(self.now);
         let limits = match transfer::upload_limits(server) {
             // Other errors of the first request mean a wrong URL, token or flag, so they end the command at once.
-            Err(transfer::Error::Refused { status: 503, .. }) => {
+            Err(transfer::Error::Rejected { status: 503, .. }) => {
                 transfer::with_retries(&TransferProgress::new("backfill", 0, ""), || transfer::upload_limits(server))?
             }
             limits => limits?,

@@ -77,7 +77,7 @@ pub fn end_wait(server: &Connection) -> Result<String, RemovalsError> {
 
 fn read(server: &Connection, response: Result<Response<'_>, transfer::Error>) -> Result<List, RemovalsError> {
     match response {
-        Err(transfer::Error::Refused { status: 404, .. }) => Err(RemovalsError::NotServed(server.name())),
+        Err(transfer::Error::Rejected { status: 404, .. }) => Err(RemovalsError::NotServed(server.name())),
         response => Ok(serde_json::from_slice::<Envelope>(&response?.read(RESPONSE_BYTES_MAX)?)?.data),
     }
 }

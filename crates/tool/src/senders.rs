@@ -66,7 +66,7 @@ struct LastRejection {
 /// Returns the text, and the server's warnings.
 pub fn run(server: &transfer::Connection) -> Result<(String, Vec<String>), SendersError> {
     let response = match server.get("/api/v1/status/senders") {
-        Err(transfer::Error::Refused { status: 404, .. }) => return Err(SendersError::NotServed(server.name())),
+        Err(transfer::Error::Rejected { status: 404, .. }) => return Err(SendersError::NotServed(server.name())),
         response => response?,
     };
     let Envelope { data: senders, warnings } = serde_json::from_slice(&response.read(RESPONSE_BYTES_MAX)?)?;

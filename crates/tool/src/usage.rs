@@ -39,7 +39,7 @@ impl UsageRequest<'_> {
     /// Returns the text, and the server's warnings.
     pub fn run(&self, connection: &Connection) -> Result<(String, Vec<String>), UsageError> {
         let response = match connection.get(&self.path()) {
-            Err(transfer::Error::Refused { status: 404, .. }) => return Err(UsageError::NotServed(connection.name())),
+            Err(transfer::Error::Rejected { status: 404, .. }) => return Err(UsageError::NotServed(connection.name())),
             response => response?,
         };
         let Envelope { data: report, warnings } = serde_json::from_slice(&response.read(RESPONSE_BYTES_MAX)?)?;

@@ -7,17 +7,17 @@ use crate::connection::shown;
 use crate::{Connection, Error};
 
 /// Maximum size of a response with a configuration, or a list of label names or values.
-const ANSWER_BYTES_MAX: usize = 64 << 20;
+const RESPONSE_BYTES_MAX: usize = 64 << 20;
 
 /// The field `data` of a response.
 pub fn api_data(connection: &Connection, path: &str) -> Result<Value, Error> {
     let response = connection.get(path)?;
     let url = response.url().to_owned();
-    let body = response.read(ANSWER_BYTES_MAX)?;
+    let body = response.read(RESPONSE_BYTES_MAX)?;
     // VictoriaMetrics lists label values that are not UTF-8.
     let text = String::from_utf8_lossy(&body);
-    let answer = serde_json::from_str::<Value>(&text).ok().filter(|answer| answer["status"] == "success");
-    Ok(answer.ok_or_else(|| Error::Answer { url, text: shown(&body) })?["data"].take())
+    let reply = serde_json::from_str::<Value>(&text).ok().filter(|reply| reply["status"] == "success");
+    Ok(reply.ok_or_else(|| Error::InvalidResponse { url, text: shown(&body) })?["data"].take())
 }
 
 /// Requests label names or values. Empty after any error, because servers also truncate these lists silently: they are

@@ -28,7 +28,7 @@ pub struct Connection {
     client: Client,
     headers: HeaderMap,
     runtime: Runtime,
-    has_answered: AtomicBool,
+    has_responded: AtomicBool,
 }
 
 /// A response whose body has not been read.
@@ -61,7 +61,7 @@ impl Connection {
     /// `headers` are added to each request. Nothing is sent yet.
     pub fn new(url: &str, client: Client, headers: HeaderMap) -> io::Result<Connection> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        Ok(Connection { url: url.to_owned(), client, headers, runtime, has_answered: AtomicBool::new(false) })
+        Ok(Connection { url: url.to_owned(), client, headers, runtime, has_responded: AtomicBool::new(false) })
     }
 
     /// The server's URL without its password.
@@ -104,19 +104,19 @@ impl Connection {
         let mut all = self.headers.clone();
         all.extend(headers);
         let inner = self.wait(&url, self.client.send(method, &endpoint.with_query(query), &all, body))??;
-        self.has_answered.store(true, Ordering::Relaxed);
+        self.has_responded.store(true, Ordering::Relaxed);
         let status = inner.status();
         let mut response = Response { connection: self, url, inner };
         if status.is_success() {
             return Ok(response);
         }
         let text = shown(&response.chunk().ok().flatten().unwrap_or_default());
-        Err(Error::Refused { url: response.url, status: status.as_u16(), text })
+        Err(Error::Rejected { url: response.url, status: status.as_u16(), text })
     }
 
     /// Whether the server has ever responded. Until it has, a failed connection means a wrong URL.
-    pub(crate) fn has_answered(&self) -> bool {
-        self.has_answered.load(Ordering::Relaxed)
+    pub(crate) fn has_responded(&self) -> bool {
+        self.has_responded.load(Ordering::Relaxed)
     }
 
     fn wait<T>(&self, url: &str, work: impl Future<Output = T>) -> Result<T, Error> {

@@ -14,7 +14,7 @@ pub enum Error {
     #[error("{url} has sent nothing for {} seconds", .after.as_secs())]
     Timeout { url: String, after: Duration },
     #[error("{url} answers with status {status}: {text}{}", advice(*.status, .text))]
-    Refused { url: String, status: u16, text: String },
+    Rejected { url: String, status: u16, text: String },
     #[error("read the response of {url}")]
     Body {
         url: String,
@@ -22,7 +22,7 @@ pub enum Error {
         source: httpclient::BodyError,
     },
     #[error("{url} answers with unexpected text: {text:?}")]
-    Answer { url: String, text: String },
+    InvalidResponse { url: String, text: String },
     #[error("{url} is no endpoint of remote read: its response has the type {content_type:?}")]
     NotRemoteRead { url: String, content_type: String },
     #[error("{url} cannot return series as they are stored; it must be a Narthex as new as this program")]
@@ -30,7 +30,7 @@ pub enum Error {
     #[error("{url} does not answer like a server that takes blocks; check the URL")]
     NoUploads { url: String },
     #[error("the server refuses the block {name}: {text}")]
-    BlockRefused { name: ulid::Ulid, text: String },
+    BlockRejected { name: ulid::Ulid, text: String },
     #[error("decode a response of remote read")]
     Decode(#[from] read_protocol::DecodeError),
     /// Prometheus appends the text of an error to the stream.

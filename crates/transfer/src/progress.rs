@@ -53,7 +53,9 @@ impl TransferProgress {
                 bar.set_position(self.steps);
                 bar.set_message(self.line(self.started.elapsed()));
             }
-            Output::Lines if self.shown.elapsed() >= LINE_INTERVAL => self.say(&self.line(self.started.elapsed())),
+            Output::Lines if self.shown.elapsed() >= LINE_INTERVAL => {
+                self.print_line(&self.line(self.started.elapsed()))
+            }
             Output::Hidden | Output::Lines | Output::Bar(_) => return,
         }
         self.shown = Instant::now();
@@ -68,7 +70,7 @@ impl TransferProgress {
     }
 
     /// Prints a line, above the bar.
-    pub fn say(&self, line: &str) {
+    pub fn print_line(&self, line: &str) {
         // A failed write to standard error must not fail the work.
         let print = || writeln!(stderr(), "{line}").unwrap_or_default();
         match &self.output {

@@ -120,7 +120,7 @@ impl<'a> Reader<'a> {
         }
         let mut part = 0;
         while part < self.parts.len() {
-            self.slices.forget_refusals();
+            self.slices.forget_rejections();
             while self.parts[part].done < range.maxt {
                 self.read_slice(part, range.maxt, &mut delivered, &mut |series| counted(series, progress))?;
                 let done: u64 = self.parts.iter().map(|part| (part.done - range.mint).0.unsigned_abs()).sum();
@@ -185,12 +185,12 @@ impl<'a> Reader<'a> {
                         retries.pause(error).map_err(|error| Error::Limit { range: slice, source: Box::new(error) })?;
                     }
                 }
-                Err(Stop::Read(error @ Error::Send(_))) if !self.connection.has_answered() => return Err(error.into()),
+                Err(Stop::Read(error @ Error::Send(_))) if !self.connection.has_responded() => return Err(error.into()),
                 Err(Stop::Read(error)) => retries.pause(error)?,
                 Err(Stop::Caller(error)) => return Err(error),
             }
         }
-        self.slices.on_answer(slice, bytes);
+        self.slices.on_response(slice, bytes);
         self.parts[part].done = slice.maxt;
         Ok(())
     }
@@ -308,11 +308,11 @@ impl Retries {
     /// Waits for the next attempt, or returns the error if there is none.
     fn pause(&mut self, error: Error) -> Result<(), Error> {
         let retries_max = match error {
-            Error::Refused { status: 429 | 502..=504, .. }
+            Error::Rejected { status: 429 | 502..=504, .. }
             | Error::Send(FetchError::Send { .. })
             | Error::Body { source: BodyError::Connection(_), .. } => RETRY_PAUSES.len(),
             // Most of these failures are permanent.
-            Error::Refused { status: 500, .. } | Error::EndsEarly { .. } | Error::Timeout { .. } => 1,
+            Error::Rejected { status: 500, .. } | Error::EndsEarly { .. } | Error::Timeout { .. } => 1,
             _ => 0,
         };
         std::thread::sleep(*RETRY_PAUSES[..retries_max].get(self.0).ok_or(error)?);
@@ -341,11 +341,11 @@ impl<E> From<DecodeError> for Stop<E> {
 /// Whether a smaller request may succeed. The protocol has no status for that.
 fn is_limit(error: &Error) -> bool {
     match error {
-        Error::Refused { status: 413 | 422, .. } | Error::Body { source: BodyError::TooLong { .. }, .. } => true,
-        Error::Refused { status: 400 | 500, text, .. } | Error::EndsEarly { text, .. } => {
+        Error::Rejected { status: 413 | 422, .. } | Error::Body { source: BodyError::TooLong { .. }, .. } => true,
+        Error::Rejected { status: 400 | 500, text, .. } | Error::EndsEarly { text, .. } => {
             ["limit", "exceed", "-search.max"].iter().any(|word| text.contains(word))
         }
-        Error::Refused { status: 503, text, .. } => text.contains("--memory.limit"),
+        Error::Rejected { status: 503, text, .. } => text.contains("--memory.limit"),
         _ => false,
     }
 }

@@ -37,7 +37,7 @@ impl ReadSlices {
     }
 
     /// Lets slices grow again: another day may have fewer series.
-    pub(crate) fn forget_refusals(&mut self) {
+    pub(crate) fn forget_rejections(&mut self) {
         self.level_min = 0;
         self.shards = (self.shards / 2).max(1);
     }
@@ -48,7 +48,7 @@ impl ReadSlices {
         TimeRange::new(range.mint, end.min(range.maxt))
     }
 
-    pub(crate) fn on_answer(&mut self, slice: TimeRange, bytes: u64) {
+    pub(crate) fn on_response(&mut self, slice: TimeRange, bytes: u64) {
         if bytes > LARGE_BYTES {
             self.level = self.level.max(SHARDED_LEVEL.min(self.level + 1));
         } else if bytes < SMALL_BYTES && slice.maxt - slice.mint == LENGTHS[self.level] && self.level > self.level_min {
@@ -82,7 +82,7 @@ mod tests {
         let mut rest = TimeRange::new(TimestampMs(0), TimestampMs::MAX);
         let hours = [0, SMALL_BYTES, 0, LARGE_BYTES + 1, LARGE_BYTES + 1, 0].map(|bytes| {
             let slice = slices.first_of(rest);
-            slices.on_answer(slice, bytes);
+            slices.on_response(slice, bytes);
             rest.mint = slice.maxt;
             slice.maxt.0 / 3_600_000
         });

@@ -20,7 +20,7 @@ const RETRY_PAUSES: [u64; 6] = [1, 2, 4, 8, 15, 30];
 /// The pause between two polls of a block that is being verified doubles from `POLL_MIN` to `POLL_MAX`.
 const POLL_MIN: Duration = Duration::from_millis(2);
 const POLL_MAX: Duration = Duration::from_secs(1);
-const ANSWER_BYTES_MAX: usize = 4 << 20;
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Uploaded {
@@ -90,7 +90,7 @@ pub fn series_retentions(connection: &Connection) -> Result<Vec<(String, Option<
 /// Whether the tenant has a block with this name, or one that was merged from it.
 pub fn is_uploaded(connection: &Connection, name: Ulid, progress: &TransferProgress) -> Result<bool, Error> {
     with_retries(progress, || match check(connection, name) {
-        Err(Error::Refused { status: 404, .. }) => Ok(false),
+        Err(Error::Rejected { status: 404, .. }) => Ok(false),
         state => Ok(state?["result"] == "complete"),
     })
 }
@@ -137,14 +137,14 @@ fn send(
     let post = |step: &str, body: Bytes| {
         let path = format!("/api/v1/upload/block/{name}/{step}");
         match connection.send(Method::POST, &path, HeaderMap::new(), body) {
-            Err(Error::Refused { status: 400 | 413 | 422, text, .. }) => Err(Error::BlockRefused { name, text }),
-            sent => sent?.read(ANSWER_BYTES_MAX).map(drop),
+            Err(Error::Rejected { status: 400 | 413 | 422, text, .. }) => Err(Error::BlockRejected { name, text }),
+            sent => sent?.read(RESPONSE_BYTES_MAX).map(drop),
         }
     };
     let mut if_held = Uploaded::Held;
     with_retries(progress, || {
         match post(&start, meta.clone().into()) {
-            Err(Error::Refused { status: 409, .. }) => return Ok(if_held),
+            Err(Error::Rejected { status: 409, .. }) => return Ok(if_held),
             started => started?,
         }
         for file in &files {
@@ -189,18 +189,18 @@ fn until_stored(connection: &Connection, name: Ulid) -> Result<(), Error> {
         sleep(pause);
         pause = POLL_MAX.min(pause * 2);
         let state = check(connection, name)?;
-        let refused = |status, text| Error::Refused { url: connection.name(), status, text };
+        let rejected = |status, text| Error::Rejected { url: connection.name(), status, text };
         match state["result"].as_str() {
             Some("complete") => return Ok(()),
             Some("validating") => {}
             Some("failed") => {
                 let text = shown(state["error"].as_str().unwrap_or_default().as_bytes());
                 return Err(match state["status"].as_u64().and_then(|status| u16::try_from(status).ok()) {
-                    Some(status @ 500..) => refused(status, text),
-                    _ => Error::BlockRefused { name, text },
+                    Some(status @ 500..) => rejected(status, text),
+                    _ => Error::BlockRejected { name, text },
                 });
             }
-            _ => return Err(refused(429, "another client uploads the same block".to_owned())),
+            _ => return Err(rejected(429, "another client uploads the same block".to_owned())),
         }
     }
 }
@@ -211,15 +211,15 @@ fn check(connection: &Connection, name: Ulid) -> Result<Value, Error> {
 
 /// A JSON object that has `key`.
 fn get(connection: &Connection, path: &str, key: &str) -> Result<Value, Error> {
-    let answer = serde_json::from_slice::<Value>(&connection.get(path)?.read(ANSWER_BYTES_MAX)?).ok();
-    answer.filter(|answer| answer.get(key).is_some()).ok_or_else(|| Error::NoUploads { url: connection.name() })
+    let response = serde_json::from_slice::<Value>(&connection.get(path)?.read(RESPONSE_BYTES_MAX)?).ok();
+    response.filter(|response| response.get(key).is_some()).ok_or_else(|| Error::NoUploads { url: connection.name() })
 }
 
 /// Repeats `attempt` for a minute while the server is busy or cannot be reached.
 pub fn with_retries<T>(progress: &TransferProgress, mut attempt: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
     for seconds in RETRY_PAUSES {
         match attempt() {
-            Err(error) if may_pass(&error) => progress.say(&format!("{error}; trying again in {seconds} s")),
+            Err(error) if is_transient(&error) => progress.print_line(&format!("{error}; trying again in {seconds} s")),
             result => return result,
         }
         sleep(Duration::from_secs(seconds));
@@ -227,13 +227,13 @@ pub fn with_retries<T>(progress: &TransferProgress, mut attempt: impl FnMut() ->
     attempt()
 }
 
-fn may_pass(error: &Error) -> bool {
+fn is_transient(error: &Error) -> bool {
     match error {
-        Error::Send(FetchError::Send { .. }) | Error::Body { .. } | Error::Refused { status: 429 | 502..=504, .. } => {
+        Error::Send(FetchError::Send { .. }) | Error::Body { .. } | Error::Rejected { status: 429 | 502..=504, .. } => {
             true
         }
         // A server that restarts forgets its unfinished uploads.
-        Error::Refused { status: 404, url, .. } => !url.ends_with("/start"),
+        Error::Rejected { status: 404, url, .. } => !url.ends_with("/start"),
         _ => false,
     }
 }

@@ -211,7 +211,7 @@ impl<'a> Run<'a> {
             progress.advance(samples(blocks), samples(blocks));
         }
         if options.is_dry_run {
-            progress.say(&format!("{}: {total} samples to restore; {plan}", report.tenant));
+            progress.print_line(&format!("{}: {total} samples to restore; {plan}", report.tenant));
             return Ok(());
         }
 
@@ -237,7 +237,7 @@ impl<'a> Run<'a> {
     {
         match intake::probe(&self.server.queries, now) {
             Ok(()) => Ok(Box::new(RemoteSampleReader::new(&self.server.queries))),
-            Err(transfer::Error::Refused { status: 403, .. }) => {
+            Err(transfer::Error::Rejected { status: 403, .. }) => {
                 let warning =
                     "without the right `read`, the server's samples that are in no block yet are not compared";
                 self.report.warnings.push(warning.to_owned());
@@ -369,7 +369,7 @@ fn find_group<'a>(contents: &'a TenantContents, group: &StoredRuleGroup) -> Opti
 }
 
 fn is_rejected_group(error: &Error) -> bool {
-    matches!(error, Error::RuleGroup { source, .. } if matches!(**source, transfer::Error::Refused { status: 400, .. }))
+    matches!(error, Error::RuleGroup { source, .. } if matches!(**source, transfer::Error::Rejected { status: 400, .. }))
 }
 
 /// Which samples of a block are restored.

@@ -242,7 +242,7 @@ impl Run<'_> {
     fn copy_blocks(&mut self, mut contents: TenantContents, last: &BackupManifest) -> Result<TenantContents, Error> {
         for _ in 0..LISTINGS_MAX {
             match self.copy_missing(&mut contents, last) {
-                Err(Error::Transfer(transfer::Error::Refused { status: 404, .. })) => {}
+                Err(Error::Transfer(transfer::Error::Rejected { status: 404, .. })) => {}
                 copied => return copied.map(|()| contents),
             }
             self.report.errors.clear();

@@ -134,10 +134,11 @@ impl Export {
                 return Err(Error::Gaps(gaps));
             }
             for gap in &gaps {
-                progress.say(&format!("WARNING: {date}: {gap}"));
+                progress.print_line(&format!("WARNING: {date}: {gap}"));
             }
             if let Some(day) = before.filter(|day| day.counts.samples > counts.samples) {
-                progress.say(&format!("WARNING: {} stays: it has more samples than the server has now", day.file));
+                progress
+                    .print_line(&format!("WARNING: {} stays: it has more samples than the server has now", day.file));
                 done.add_earlier(day.counts);
                 continue;
             }

@@ -93,7 +93,7 @@ impl HistoryImport<'_> {
     /// error. Reports to standard error.
     pub fn run(&self, source: &ImportSource, summary: &mut ImportTotals) -> Result<(), Error> {
         let limits = transfer::upload_limits(self.uploads).map_err(|error| match error {
-            transfer::Error::Refused { status: 404, .. } => Error::NoUploads(error),
+            transfer::Error::Rejected { status: 404, .. } => Error::NoUploads(error),
             error => error.into(),
         })?;
         let retention = DestinationRetention { limits, now: self.now };
@@ -194,7 +194,7 @@ impl Run<'_> {
                 break;
             }
         }
-        progress.say(&plan.to_string());
+        progress.print_line(&plan.to_string());
         // A stored series without the external labels does not identify its origin.
         let lost = naming.lost();
         let has_same_samples = plan.counts.held > 0 && plan.counts.other_value == 0;

@@ -79,7 +79,7 @@ impl OriginSamples for SourceServer<'_> {
             Ok(builder.add(RawSeries { labels, chunks })?)
         })?;
         for gap in reader.take_gaps() {
-            progress.say(&format!("WARNING: the source says: {gap}"));
+            progress.print_line(&format!("WARNING: the source says: {gap}"));
         }
         let batch = IntakeBatch::of(day, builder.finish()?)?;
         let kept: u64 = batch.blocks.iter().map(|block| block.samples).sum();
@@ -104,7 +104,7 @@ fn view_of(source: &ServerSource) -> Result<SeriesView, Error> {
     match probe(connection, source.end) {
         Ok(()) if !source.keeps_external_labels => Ok(SeriesView::Stored),
         Ok(()) | Err(transfer::Error::NotStored { .. }) => Ok(SeriesView::Served),
-        Err(transfer::Error::Refused { status: 404 | 405, .. } | transfer::Error::NotRemoteRead { .. })
+        Err(transfer::Error::Rejected { status: 404 | 405, .. } | transfer::Error::NotRemoteRead { .. })
             if transfer::api_data(connection, "/api/v1/stores").is_ok() =>
         {
             Err(Error::Thanos)

@@ -133,7 +133,7 @@ impl<'a> IntakeDestination<'a> {
             let uploaded = self.upload(&part, progress);
             self.count(block, counts, uploaded.as_ref().ok().copied());
             match uploaded {
-                Err(Error::Transfer(e @ transfer::Error::BlockRefused { .. })) => self.fail(&e.to_string(), progress),
+                Err(Error::Transfer(e @ transfer::Error::BlockRejected { .. })) => self.fail(&e.to_string(), progress),
                 uploaded => parts.push((part, uploaded?)),
             }
         }
@@ -153,7 +153,7 @@ impl<'a> IntakeDestination<'a> {
         let mut progress = TransferProgress::new("compare", self.unconfirmed.len() as u64, "blocks");
         if !self.unconfirmed.is_empty() {
             let seconds = self.options.compare_timeout.as_secs();
-            progress.say(&format!("waiting for the server to return the samples, for at most {seconds} s"));
+            progress.print_line(&format!("waiting for the server to return the samples, for at most {seconds} s"));
         }
         while !self.unconfirmed.is_empty() {
             self.confirm_oldest(&progress)?;
@@ -168,7 +168,7 @@ impl<'a> IntakeDestination<'a> {
 
     pub(crate) fn fail(&mut self, what: &str, progress: &TransferProgress) {
         self.account.failures += 1;
-        progress.say(&format!("FAILED: {what}"));
+        progress.print_line(&format!("FAILED: {what}"));
     }
 
     /// Passes on the server's samples of these metrics.

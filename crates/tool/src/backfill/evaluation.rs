@@ -285,8 +285,8 @@ fn follows_other_writer(stored: &[i64], at: i64, interval_ms: i64) -> bool {
 /// Whether fewer steps may help: after a limit of the server, its timeout, or a response that is too long.
 fn is_too_large(error: &transfer::Error) -> bool {
     match error {
-        transfer::Error::Refused { status: 422, .. } | transfer::Error::Body { .. } => true,
-        transfer::Error::Refused { status: 400 | 503, text, .. } => {
+        transfer::Error::Rejected { status: 422, .. } | transfer::Error::Body { .. } => true,
+        transfer::Error::Rejected { status: 400 | 503, text, .. } => {
             text.contains("\"timeout\"") || text.contains("exceeded maximum resolution")
         }
         _ => false,

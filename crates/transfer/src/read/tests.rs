@@ -13,13 +13,13 @@ const HOUR_MS: i64 = 3_600_000;
 type MockResponse = (u16, &'static str, Vec<u8>);
 
 /// Reads a day from a server that responds to each range with `answer`. Returns the times of the samples.
-fn read(answer: impl Fn(TimeRange) -> MockResponse + Send + Sync + 'static) -> Result<Vec<i64>, Error> {
-    let answer = std::sync::Arc::new(answer);
+fn read(response: impl Fn(TimeRange) -> MockResponse + Send + Sync + 'static) -> Result<Vec<i64>, Error> {
+    let response = std::sync::Arc::new(response);
     let router = axum::Router::new().route(
         "/prefix/api/v1/read",
         axum::routing::post(move |body: Bytes| {
             let query = remote_read::RemoteReadRequest::decode(&body).unwrap().queries.unwrap().remove(0);
-            let (status, content_type, body) = answer(query.range);
+            let (status, content_type, body) = response(query.range);
             std::future::ready((StatusCode::from_u16(status).unwrap(), [("content-type", content_type)], body))
         }),
     );
@@ -60,8 +60,8 @@ fn frames() -> Vec<u8> {
     out
 }
 
-fn check_whole(answer: impl Fn(TimeRange) -> MockResponse + Send + Sync + 'static) {
-    assert_eq!(read(answer).unwrap(), Vec::from_iter((0..24).map(|hour| hour * HOUR_MS)));
+fn check_whole(response: impl Fn(TimeRange) -> MockResponse + Send + Sync + 'static) {
+    assert_eq!(read(response).unwrap(), Vec::from_iter((0..24).map(|hour| hour * HOUR_MS)));
 }
 
 #[test]
@@ -137,10 +137,10 @@ fn a_new_reader_retries_a_lost_connection_if_the_server_has_answered_before() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let connection = connect(&listener.local_addr().unwrap().to_string());
     std::thread::spawn(move || {
-        for answers in [false, true, false, true] {
+        for responses in [false, true, false, true] {
             let mut stream = listener.accept().unwrap().0;
             stream.read_exact(&mut [0]).unwrap();
-            if answers {
+            if responses {
                 let head = "HTTP/1.1 200 OK\r\nconnection: close\r\ncontent-length: 0";
                 write!(stream, "{head}\r\ncontent-type: {CHUNKS_TYPE}\r\n\r\n").unwrap();
                 std::thread::spawn(move || stream.read_to_end(&mut Vec::new()));
@@ -158,25 +158,25 @@ fn a_new_reader_retries_a_lost_connection_if_the_server_has_answered_before() {
 #[test]
 fn an_answer_that_names_a_flag_does_not_blame_the_url() {
     let text = "backups need --web.enable-backup-api";
-    let error = crate::Error::Refused { url: "u".into(), status: 404, text: text.into() };
+    let error = crate::Error::Rejected { url: "u".into(), status: 404, text: text.into() };
     assert!(error.to_string().ends_with(text), "{error}");
 }
 
 #[test]
 fn errors_name_the_cause_and_no_password() {
     let whole = frames();
-    let mut damaged = whole.clone();
-    *damaged.last_mut().unwrap() ^= 1;
-    for (answer, expected) in [
+    let mut corrupt = whole.clone();
+    *corrupt.last_mut().unwrap() ^= 1;
+    for (response, expected) in [
         ((401, "text/plain", b"who?\n".to_vec()), "/prefix/api/v1/read answers with status 401: who?; check the token"),
         ((404, "text/plain", b"\x1b[2Jno".to_vec()), "status 404:  [2Jno; check the URL"),
         ((422, "text/plain", b"too many".to_vec()), "refuses even a small part"),
         ((200, "text/html", b"<html>".to_vec()), "is no endpoint of remote read"),
         ((200, CHUNKS_TYPE, whole[..whole.len() - 1].to_vec()), "ends early"),
         ((200, CHUNKS_TYPE, [&whole[..], "a long error ".repeat(20).as_bytes()].concat()), "ends early: a long error"),
-        ((200, CHUNKS_TYPE, damaged), "checksum"),
+        ((200, CHUNKS_TYPE, corrupt), "checksum"),
     ] {
-        let error = storage::chain(&read(move |_| answer.clone()).unwrap_err());
+        let error = storage::chain(&read(move |_| response.clone()).unwrap_err());
         assert!(error.contains(expected) && !error.contains("secret"), "{error}");
     }
 }

@@ -24,7 +24,7 @@ pub fn is_victoria(connection: &Connection, nothing: &[Matcher], range: TimeRang
     loop {
         match export(connection, nothing, range, "") {
             Ok(response) => return Ok(response.header("content-type").starts_with("application/stream+json")),
-            Err(error @ Error::Refused { status: 429 | 502..=504, .. }) => retries.pause(error)?,
+            Err(error @ Error::Rejected { status: 429 | 502..=504, .. }) => retries.pause(error)?,
             Err(_) => return Ok(false),
         }
     }
