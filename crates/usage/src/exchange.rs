@@ -72,7 +72,7 @@ impl PeerCursor {
 
 impl UsageTable {
     /// Merges a request of [`Peer::request`], and returns the response.
-    pub fn answer(&self, request: &[u8]) -> Result<Vec<u8>, UnreadableExchange> {
+    pub fn respond(&self, request: &[u8]) -> Result<Vec<u8>, UnreadableExchange> {
         let Request { mut page, received } = serde_json::from_slice(request)?;
         let mut entries = self.0.lock();
         let is_known = received.table == entries.id;

@@ -15,7 +15,7 @@ pub enum UsageFileError {
     #[error("{FILE}: {0}")]
     Io(#[from] io::Error),
     #[error("{FILE} is damaged: {0}")]
-    Damaged(#[from] serde_json::Error),
+    Corrupt(#[from] serde_json::Error),
 }
 
 impl UsageTable {

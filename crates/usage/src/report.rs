@@ -124,7 +124,7 @@ pub struct StoredMetric {
 /// A copy of one tenant's entries, the latest first.
 pub struct Uses {
     entries: Vec<(SelectorUse, UsageEntry)>,
-    question: UsageQuery,
+    query: UsageQuery,
     since: (i64, SinceReason),
     /// Whether `since` is in the past.
     is_known: bool,
@@ -135,7 +135,7 @@ pub struct Uses {
 }
 
 impl UsageTable {
-    pub fn uses(&self, tenant: &TenantId, question: UsageQuery, now: TimestampMs) -> Uses {
+    pub fn uses(&self, tenant: &TenantId, query: UsageQuery, now: TimestampMs) -> Uses {
         let table = self.0.lock();
         let own = table.tenants.get(tenant).into_iter().flat_map(|of_tenant| &of_tenant.entries);
         let mut entries: Vec<(SelectorUse, UsageEntry)> =
@@ -144,12 +144,12 @@ impl UsageTable {
         drop(table);
         entries.retain(|(key, _)| key.source != UsageSource::Export);
         entries.sort_unstable_by(|(_, a), (_, b)| (b.last, &a.example).cmp(&(a.last, &b.example)));
-        let (since, reason) = question.since.map_or(complete, |asked| complete.max((asked.0, SinceReason::Asked)));
+        let (since, reason) = query.since.map_or(complete, |requested| complete.max((requested.0, SinceReason::Asked)));
         let mut unnamed = Vec::new();
         let mut selectors = Vec::new();
         for (index, (key, entry)) in entries.iter().enumerate() {
             let MetricNames::Any(text) = &key.names else { continue };
-            if question.counts(entry) {
+            if query.counts(entry) {
                 unnamed.push(index);
                 if selectors.len() < UNNAMED_MAX {
                     selectors.push((index, text.clone()));
@@ -157,7 +157,7 @@ impl UsageTable {
             }
         }
         let unnamed_groups = UnnamedGroup::split(&selectors);
-        Uses { entries, question, since: (since.min(now.0), reason), is_known: since < now.0, unnamed, unnamed_groups }
+        Uses { entries, query, since: (since.min(now.0), reason), is_known: since < now.0, unnamed, unnamed_groups }
     }
 }
 
@@ -188,10 +188,10 @@ impl Uses {
         is_late: &dyn Fn() -> bool,
     ) -> Option<UsageReport> {
         metrics.sort_unstable_by(|a, b| (b.1, &a.0).cmp(&(a.1, &b.0)));
-        let is_wanted = |name: &str| self.question.metric.as_ref().is_none_or(|wanted| wanted == name);
+        let is_wanted = |name: &str| self.query.metric.as_ref().is_none_or(|wanted| wanted == name);
         let wanted = (0..metrics.len()).filter(|at| is_wanted(&metrics[*at].0));
         let mut listed: BTreeMap<usize, Vec<usize>> =
-            wanted.take(self.question.limit.unwrap_or(usize::MAX)).map(|at| (at, Vec::new())).collect();
+            wanted.take(self.query.limit.unwrap_or(usize::MAX)).map(|at| (at, Vec::new())).collect();
         let mut is_used = vec![false; metrics.len()];
         let by_name: HashMap<&str, usize> = metrics.iter().enumerate().map(|(at, (name, _))| (&**name, at)).collect();
         let mut is_perhaps_used = vec![self.has_too_many_unnamed(); metrics.len()];
@@ -211,8 +211,8 @@ impl Uses {
                 MetricNames::Any(_) => continue,
             };
             for at in matched {
-                is_used[at] |= self.question.counts(entry) && key.source.is_certain();
-                is_perhaps_used[at] |= self.question.counts(entry);
+                is_used[at] |= self.query.counts(entry) && key.source.is_certain();
+                is_perhaps_used[at] |= self.query.counts(entry);
                 if let Some(entries) = listed.get_mut(&at) {
                     entries.push(index);
                 }
@@ -270,12 +270,12 @@ impl Uses {
     pub fn needs_series(&self, metric: &MetricReport) -> bool {
         let is_only_summed = !self.has_too_many_unnamed() && self.counted(metric).all(|(key, _)| !key.labels.is_all());
         let is_used = metric.state == UsageState::Used && !metric.is_perhaps_used;
-        !self.question.labels.is_empty() || self.is_known && is_used && is_only_summed
+        !self.query.labels.is_empty() || self.is_known && is_used && is_only_summed
     }
 
     /// Adds what could be saved, and how.
     pub fn advise(&self, metric: &mut MetricReport, stored: &StoredMetric) {
-        let tenant = self.question.tenant_name.as_deref();
+        let tenant = self.query.tenant_name.as_deref();
         let labels = self.labels(metric, &stored.series);
         let summed: Vec<&str> = labels.iter().filter(|label| label.is_summed).map(|label| &*label.name).collect();
         if !summed.is_empty() {
@@ -300,9 +300,8 @@ impl Uses {
 
     /// The shortest retention that leaves all uses of the metric their samples, if it is known.
     fn needed_days(&self, metric: &MetricReport) -> Option<i64> {
-        let reach_ms = self
-            .counted(metric)
-            .try_fold(0, |longest, (_, entry)| Some(self.question.reach_ms(entry)?.max(longest)))?;
+        let reach_ms =
+            self.counted(metric).try_fold(0, |longest, (_, entry)| Some(self.query.reach_ms(entry)?.max(longest)))?;
         lines::retention_days(reach_ms).filter(|_| !self.has_too_many_unnamed())
     }
 
@@ -312,7 +311,7 @@ impl Uses {
 
     fn counted(&self, metric: &MetricReport) -> impl Iterator<Item = &(SelectorUse, UsageEntry)> {
         let entries = metric.entries.iter().map(|index| &self.entries[*index]);
-        entries.filter(|(_, entry)| self.question.counts(entry))
+        entries.filter(|(_, entry)| self.query.counts(entry))
     }
 
     /// The labels of `series`, those with the most values first.
@@ -324,9 +323,9 @@ impl Uses {
         for name in names.iter().copied().filter(|name| *name != METRIC_NAME) {
             let values = series.iter().map(|labels| labels.get(name)).collect::<HashSet<_>>().len();
             let is_used = self.counted(metric).any(|(key, _)| key.labels.contains(name));
-            let is_wanted = match &self.question.labels[..] {
+            let is_wanted = match &self.query.labels[..] {
                 [] => !is_used && values > 1,
-                asked => asked.iter().any(|asked| asked == name),
+                requested => requested.iter().any(|requested| requested == name),
             };
             labels.push(LabelReport { name: name.to_owned(), values, is_used, is_summed: is_wanted && can_sum(name) });
         }
@@ -349,7 +348,7 @@ impl Uses {
             source: key.source,
             last_used: entry.last,
             count: entry.count,
-            needed_days: self.question.reach_ms(entry).and_then(lines::retention_days),
+            needed_days: self.query.reach_ms(entry).and_then(lines::retention_days),
             loses: summed.iter().filter(|name| key.labels.contains(name)).map(|name| (*name).to_owned()).collect(),
         };
         entries.into_iter().take(SELECTORS_MAX).map(report_of).collect()

@@ -162,7 +162,7 @@ impl UsageNode for UsageKeeper {
     fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>> {
         let table = self.table.clone();
         async move {
-            let answered = tokio::task::spawn_blocking(move || table.answer(&request)).await;
+            let answered = tokio::task::spawn_blocking(move || table.respond(&request)).await;
             let answered = answered.map_err(|panicked| RpcError(panicked.to_string()))?;
             answered.map(|response| Some(response.into())).map_err(|e| RpcError(storage::chain(&e)))
         }

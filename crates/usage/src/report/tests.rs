@@ -10,8 +10,8 @@ fn series(metric: &str) -> Vec<Labels> {
     ["/a", "/b"].into_iter().flat_map(|path| ["1", "2", "3"].map(|user| of(path, user).unwrap())).collect()
 }
 
-fn report_of(table: &UsageTable, question: UsageQuery, series: impl Fn(&str) -> Vec<Labels>) -> UsageReport {
-    let mut uses = table.uses(&tenant("a"), question, TimestampMs(100));
+fn report_of(table: &UsageTable, request: UsageQuery, series: impl Fn(&str) -> Vec<Labels>) -> UsageReport {
+    let mut uses = table.uses(&tenant("a"), request, TimestampMs(100));
     for group in &mut uses.unnamed_groups {
         let Some(sets) = group.matcher_sets() else { continue };
         let matches = |labels: &Labels| sets.iter().any(|set| set.iter().all(|m| m.matches_labels(labels)));
@@ -121,8 +121,8 @@ fn selectors_that_would_lose_a_label_are_listed_first() {
     let since = UsageQuery { since: Some(TimestampMs(50)), ..UsageQuery::default() };
     let label =
         UsageQuery { metric: Some("hits_total".to_owned()), labels: vec!["user".to_owned()], ..UsageQuery::default() };
-    for (question, date) in [(since, 50), (label, 1)] {
-        let report = report_of(&table, question, series);
+    for (request, date) in [(since, 50), (label, 1)] {
+        let report = report_of(&table, request, series);
         let hits = metric(&report, "hits_total");
         let losses = Vec::from_iter(hits.selectors.iter().map(|s| (&*s.selector, s.loses.join(","))));
         assert_eq!(losses, [(r#"hits_total{user="1"}"#, "user".to_owned()), ("hits_total", String::new())]);
@@ -164,7 +164,7 @@ fn the_advised_retention_covers_the_longest_read_also_on_another_node() {
         let [table, other] = [began_at(1), began_at(1)];
         query(&other, "a", text, 10);
         query(&table, "a", "sum(rate(hits_total[1m])) + sum(hits_total)", 20);
-        table.answer(&crate::PeerCursor::default().request(&other)).unwrap();
+        table.respond(&crate::PeerCursor::default().request(&other)).unwrap();
         let report = report(&table);
         let lines = metric(&report, "hits_total").lines.get(1);
         let advised = lines.map(|lines| lines.yaml.rsplit(' ').next().unwrap().trim_end_matches(['}', '\n']));
@@ -177,14 +177,14 @@ fn a_use_that_an_earlier_version_has_recorded_gets_no_retention() {
     let [table, other] = [began_at(1), began_at(1)];
     query(&other, "a", "sum(hits_total)", 10);
     let request = String::from_utf8(crate::PeerCursor::default().request(&other)).unwrap();
-    table.answer(request.replace(r#""reach_ms":0,"#, "").as_bytes()).unwrap();
+    table.respond(request.replace(r#""reach_ms":0,"#, "").as_bytes()).unwrap();
     let report = report(&table);
     let hits = metric(&report, "hits_total");
     assert_eq!((hits.lines.len(), hits.lines[0].kind, hits.saved_series), (1, LinesKind::Rule, 0));
 
     // A later use with the same key says nothing about the earlier one.
     query(&table, "a", "sum(hits_total)", 20);
-    other.answer(&crate::PeerCursor::default().request(&table)).unwrap();
+    other.respond(&crate::PeerCursor::default().request(&table)).unwrap();
     for (since, lines) in [(None, 1), (Some(10), 1), (Some(11), 2)] {
         for table in [&table, &other] {
             let report =

@@ -39,7 +39,7 @@ fn since(table: &UsageTable, name: &str) -> (i64, SinceReason) {
 }
 
 fn round(peer: &mut PeerCursor, own: &UsageTable, other: &UsageTable) -> bool {
-    let response = other.answer(&peer.request(own)).unwrap();
+    let response = other.respond(&peer.request(own)).unwrap();
     peer.on_response(own, &response).unwrap()
 }
 
@@ -71,7 +71,7 @@ fn nodes_agree_on_the_latest_use_whatever_the_order_and_the_losses() {
             match random(4) {
                 0 => drop(round(&mut peers[node], &tables[node], next)),
                 // The response is lost.
-                1 => drop(next.answer(&peers[node].request(&tables[node]))),
+                1 => drop(next.respond(&peers[node].request(&tables[node]))),
                 _ => {
                     let (tenant, metric, at) =
                         (["a", "b"][random(2)], format!("m{}", random(9)), 10 + random(999) as i64);
@@ -135,9 +135,9 @@ fn a_full_table_drops_the_oldest_uses_and_moves_the_date_of_that_tenant() {
     exchange(&mut PeerCursor::default(), &other, &table);
     assert_eq!(since(&other, "a"), (dropped_until, SinceReason::TableFull));
 
-    let without_room = UsageTable::new(Budget::new(MemoryPurpose::Usage, 1), TimestampMs(1));
-    query(&without_room, "a", "x", 7);
-    assert_eq!(since(&without_room, "a"), (7, SinceReason::TableFull));
+    let without_capacity = UsageTable::new(Budget::new(MemoryPurpose::Usage, 1), TimestampMs(1));
+    query(&without_capacity, "a", "x", 7);
+    assert_eq!(since(&without_capacity, "a"), (7, SinceReason::TableFull));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn the_file_keeps_the_uses_and_after_a_short_pause_the_date() {
 
     disk.open(&folder.join("usage.json")).unwrap().set_len(40).unwrap();
     let restarted = began_at(20);
-    assert!(matches!(restarted.load(&disk, folder), Err(UsageFileError::Damaged(_))));
+    assert!(matches!(restarted.load(&disk, folder), Err(UsageFileError::Corrupt(_))));
     assert_eq!(since(&restarted, "a").0, 20);
 }
 
