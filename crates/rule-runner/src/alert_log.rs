@@ -136,7 +136,7 @@ impl Replay {
                     warn!("the log of alerts has a record that cannot be read; alerts go on without it");
                 }
             }
-            Event::Damage { first, last, .. } => {
+            Event::Corruption { first, last, .. } => {
                 warn!(first, last, "the log of alerts is damaged; alerts go on from an older state");
             }
             Event::TornTail { .. } => {}

@@ -47,16 +47,16 @@ fn recover(segments: &[Vec<u8>]) {
         let file = disk.create(&path(folder, i, segment)).expect("a new disk has room");
         file.write_at(segment, 0).expect("a new disk has room");
     }
-    let (mut log, records) = open(&disk, folder, "before a recovery");
-    if log.last() == POSITION_MAX {
+    let (mut writer, records) = open(&disk, folder, "before a recovery");
+    if writer.last() == POSITION_MAX {
         return;
     }
-    let position = log.append(b"one", b" more");
-    log.write().expect("the disk works");
-    log.sync().expect("the disk works");
-    drop(log);
-    let (log, again) = open(&disk, folder, "after a recovery");
-    assert_eq!(log.last(), position, "a synced record was lost");
+    let position = writer.append(b"one", b" more");
+    writer.write().expect("the disk works");
+    writer.sync().expect("the disk works");
+    drop(writer);
+    let (writer, again) = open(&disk, folder, "after a recovery");
+    assert_eq!(writer.last(), position, "a synced record was lost");
     assert_eq!(again.len(), records.len() + 1, "a recovery must keep all records");
     assert!(again.starts_with(&records), "a recovery must keep all records");
 }
@@ -71,17 +71,17 @@ fn path(folder: &Path, i: usize, segment: &[u8]) -> PathBuf {
 fn open(disk: &SimDisk, folder: &Path, when: &str) -> (Writer, Vec<(u64, Vec<u8>)>) {
     let mut records = Vec::new();
     let mut next = 0;
-    let log = Writer::open(Arc::new(disk.clone()), folder, Limits::default(), 1, |event| match event {
+    let writer = Writer::open(Arc::new(disk.clone()), folder, Limits::default(), 1, |event| match event {
         Event::Record { position, payload } => {
             assert!(position >= next, "{when}: positions must increase");
             next = position + 1;
             records.push((position, payload.to_vec()));
         }
-        Event::Damage { first, last, .. } => {
+        Event::Corruption { first, last, .. } => {
             assert!(next <= first && first <= last, "{when}: positions must increase");
             next = last + 1;
         }
         Event::TornTail { bytes } => assert!(bytes > 0, "{when}: a torn tail has bytes"),
     });
-    (log.expect("the disk works"), records)
+    (writer.expect("the disk works"), records)
 }

@@ -226,11 +226,11 @@ mod tests {
     #[test]
     fn records_are_found_in_all_segments() {
         let disk = SimDisk::new();
-        let mut log = log(&disk, 200_000);
+        let mut writer = log(&disk, 200_000);
         let mut lookup = Lookup::new(Arc::new(disk.clone()), Path::new("/log"));
         for position in 1..=1000 {
-            assert_eq!(log.append(b"", text(position).as_bytes()), position);
-            log.write().unwrap();
+            assert_eq!(writer.append(b"", text(position).as_bytes()), position);
+            writer.write().unwrap();
         }
         for step in [1, 2, 7, 300, 999] {
             let positions: Vec<Position> = (1..=1000).step_by(step).collect();
@@ -247,7 +247,7 @@ mod tests {
             "stops at the first missing record"
         );
         assert_eq!(lookup.read(&[300, 301, 302], 1).unwrap(), [text(300)], "the first record, whatever its length");
-        log.truncate_before(500).unwrap();
+        writer.truncate_before(500).unwrap();
         assert!(lookup.read(&[1, 600], usize::MAX).unwrap().is_empty(), "truncated");
         assert_eq!(lookup.read(&[600], usize::MAX).unwrap(), [text(600)]);
     }
@@ -255,11 +255,11 @@ mod tests {
     #[test]
     fn a_range_is_read_in_pieces_across_segments_and_gaps() {
         let disk = SimDisk::new();
-        let mut log = log(&disk, 100_000);
+        let mut writer = log(&disk, 100_000);
         let mut lookup = Lookup::new(Arc::new(disk.clone()), Path::new("/log"));
         for position in 1..=500 {
-            log.append(b"", text(position).as_bytes());
-            log.write().unwrap();
+            writer.append(b"", text(position).as_bytes());
+            writer.write().unwrap();
         }
         let mut next = 1;
         let mut found = Vec::new();
@@ -273,8 +273,8 @@ mod tests {
         assert_eq!(found, expected);
         assert_eq!(lookup.read_from(450, 450, 1).unwrap().records, [(450, text(450).into())], "whatever its length");
         let all = lookup.bytes_from(1).unwrap();
-        log.truncate_before(300).unwrap();
-        let first = log.first();
+        writer.truncate_before(300).unwrap();
+        let first = writer.first();
         assert!(first > 1 && lookup.bytes_from(1).unwrap() < all);
         assert_eq!(lookup.read_from(1, first, usize::MAX).unwrap().records, [(first, text(first).into())], "truncated");
         assert_eq!(lookup.read_from(1, first - 1, 1).unwrap(), Records { records: vec![], next: first, oldest: first });
@@ -283,10 +283,10 @@ mod tests {
     #[test]
     fn a_range_goes_on_behind_damage() {
         let disk = SimDisk::new();
-        let mut log = log(&disk, 1 << 12);
+        let mut writer = log(&disk, 1 << 12);
         for position in 1..=9 {
-            log.append(b"", format!("{position}").repeat(1000).as_bytes());
-            log.write().unwrap();
+            writer.append(b"", format!("{position}").repeat(1000).as_bytes());
+            writer.write().unwrap();
         }
         // The segments start at 1 and 6. A changed payload loses a record, a changed header the rest of its segment.
         let file = disk.open(Path::new("/log/00000000000000000001")).unwrap();
@@ -300,13 +300,13 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_count_as_missing() {
+    fn corrupt_records_count_as_missing() {
         let disk = SimDisk::new();
-        let mut log = log(&disk, 1 << 20);
+        let mut writer = log(&disk, 1 << 20);
         for position in 1..=3 {
-            assert_eq!(log.append(b"", text(position).as_bytes()), position);
+            assert_eq!(writer.append(b"", text(position).as_bytes()), position);
         }
-        log.write().unwrap();
+        writer.write().unwrap();
         let file = disk.open(&segment_path(Path::new("/log"), 1)).unwrap();
         let second = (MAGIC.len() + RECORD_HEADER_BYTES + text(1).len() + RECORD_HEADER_BYTES) as u64;
         file.write_at(b"R", second).unwrap();

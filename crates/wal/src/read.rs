@@ -21,7 +21,7 @@ pub enum Event {
         payload: Bytes,
     },
     /// The records at positions `first` to `last` were lost. They may have been acknowledged.
-    Damage {
+    Corruption {
         first: Position,
         last: Position,
         /// Number of skipped bytes.
@@ -50,7 +50,7 @@ pub struct Reader {
     /// The end of the valid bytes in the last segment.
     tail: Option<(PathBuf, u64)>,
     /// Whether there are invalid bytes before the end in `tail`.
-    tail_is_damaged: bool,
+    tail_is_corrupt: bool,
     /// Whether a record after the end in `tail` was lost.
     end_is_lost: bool,
 }
@@ -97,7 +97,7 @@ impl Reader {
             unclaimed: 0,
             pending: None,
             tail: None,
-            tail_is_damaged: false,
+            tail_is_corrupt: false,
             end_is_lost: false,
         };
         if let Some(oldest) = reader.segments.front().and_then(|p| segment_first(p)) {
@@ -117,8 +117,8 @@ impl Reader {
     }
 
     /// Whether the last segment has invalid bytes between valid ones.
-    pub(crate) fn tail_is_damaged(&self) -> bool {
-        self.tail_is_damaged
+    pub(crate) fn tail_is_corrupt(&self) -> bool {
+        self.tail_is_corrupt
     }
 
     /// Whether the last record of the WAL is corrupt.
@@ -151,7 +151,7 @@ impl Reader {
 
     fn lost_before(&mut self, position: Position, skipped: u64) -> Event {
         let first = std::mem::replace(&mut self.next, position);
-        Event::Damage { first, last: position - 1, bytes: skipped + std::mem::take(&mut self.unclaimed) }
+        Event::Corruption { first, last: position - 1, bytes: skipped + std::mem::take(&mut self.unclaimed) }
     }
 
     fn load(&mut self, path: &Path) -> Result<(), Error> {
@@ -162,7 +162,7 @@ impl Reader {
         }
         self.at = if start == MAGIC { MAGIC.len() } else { 0 };
         self.tail = Some((path.to_owned(), self.at as u64));
-        self.tail_is_damaged = false;
+        self.tail_is_corrupt = false;
         Ok(())
     }
 
@@ -193,7 +193,7 @@ impl Reader {
 
     /// Whether the next record is complete at `at`, but with changed bytes. An interrupted write looks different: the
     /// file ends within the record, or has zeros where a sector was never written.
-    fn is_damaged_record(&mut self, at: usize) -> Result<bool, Error> {
+    fn is_corrupt_record(&mut self, at: usize) -> Result<bool, Error> {
         let next = self.next;
         let Some((header, payload)) = self.complete_at(at)? else { return Ok(false) };
         let record = [header, payload].concat();
@@ -208,14 +208,14 @@ impl Reader {
         for at in from..self.segment_len() {
             if let Some((position, payload)) = self.record_at(at)? {
                 self.at = at + RECORD_HEADER_BYTES + payload.len();
-                self.tail_is_damaged |= at > from;
+                self.tail_is_corrupt |= at > from;
                 return Ok(self.take(position, payload, (at - from) as u64));
             }
         }
         self.at = self.segment_len();
         let bytes = (self.at - from) as u64;
         if self.segments.is_empty() {
-            self.end_is_lost = self.is_damaged_record(from)?;
+            self.end_is_lost = self.is_corrupt_record(from)?;
             let lost = self.end_is_lost.then(|| self.lost_before(self.next + 1, bytes));
             return Ok(Some(lost.unwrap_or(Event::TornTail { bytes })));
         }

@@ -11,38 +11,38 @@ const FOLDER: &str = "/log";
 
 fn open(disk: &SimDisk, from: u64) -> (Writer, Vec<String>) {
     let mut seen = Vec::new();
-    let log = Writer::open(Arc::new(disk.clone()), Path::new(FOLDER), Limits { segment_bytes: 256 }, from, |e| {
+    let writer = Writer::open(Arc::new(disk.clone()), Path::new(FOLDER), Limits { segment_bytes: 256 }, from, |e| {
         seen.push(match e {
             Event::Record { position, payload } => format!("{position}:{}", String::from_utf8_lossy(&payload)),
-            Event::Damage { first, last, .. } => format!("lost {first}-{last}"),
+            Event::Corruption { first, last, .. } => format!("lost {first}-{last}"),
             Event::TornTail { bytes } => format!("torn {bytes}"),
         });
     })
     .unwrap();
-    (log, seen)
+    (writer, seen)
 }
 
-fn append(log: &mut Writer, texts: &[&str]) {
+fn append(writer: &mut Writer, texts: &[&str]) {
     for t in texts {
-        log.append(t.as_bytes(), b"");
+        writer.append(t.as_bytes(), b"");
     }
-    log.write().unwrap();
+    writer.write().unwrap();
 }
 
 #[test]
 fn only_synced_records_survive_power_loss() {
     let disk = SimDisk::new();
-    let (mut log, seen) = open(&disk, 1);
+    let (mut writer, seen) = open(&disk, 1);
     assert!(seen.is_empty());
-    append(&mut log, &["a", "b"]);
-    assert_eq!(log.sync().unwrap(), 2);
-    append(&mut log, &["c"]);
+    append(&mut writer, &["a", "b"]);
+    assert_eq!(writer.sync().unwrap(), 2);
+    append(&mut writer, &["c"]);
     let (_, seen) = open(&disk.after_power_loss(), 1);
     assert_eq!(seen, ["1:a", "2:b"]);
-    let (mut log, seen) = open(&disk, 2);
+    let (mut writer, seen) = open(&disk, 2);
     assert_eq!(seen, ["2:b", "3:c"], "a killed process loses no written record");
-    append(&mut log, &["d"]);
-    assert_eq!(log.last(), 4);
+    append(&mut writer, &["d"]);
+    assert_eq!(writer.last(), 4);
 }
 
 #[test]
@@ -60,10 +60,10 @@ fn a_record_does_not_keep_its_segment_in_memory() {
 fn a_large_segment_is_read_in_parts() {
     let disk = SimDisk::new();
     let folder = Path::new(FOLDER);
-    let mut log = Writer::open(Arc::new(disk.clone()), folder, Limits::default(), 1, drop).unwrap();
+    let mut writer = Writer::open(Arc::new(disk.clone()), folder, Limits::default(), 1, drop).unwrap();
     for byte in 1..=20 {
-        log.append(&vec![byte; 1_000_000], b"");
-        log.write().unwrap();
+        writer.append(&vec![byte; 1_000_000], b"");
+        writer.write().unwrap();
     }
     let mut reader = crate::Reader::open(Arc::new(disk.clone()), folder, 1).unwrap();
     let mut seen = Vec::new();
@@ -74,7 +74,7 @@ fn a_large_segment_is_read_in_parts() {
         }
         seen.push(match event {
             Event::Record { payload, .. } => payload[999_999].to_string(),
-            Event::Damage { first, last, .. } => format!("lost {first}-{last}"),
+            Event::Corruption { first, last, .. } => format!("lost {first}-{last}"),
             Event::TornTail { .. } => "torn".to_owned(),
         });
     }
@@ -86,23 +86,23 @@ fn a_new_folder_of_the_log_survives_power_loss() {
     let disk = SimDisk::new();
     let folder = Path::new("/data/log");
     let open = |disk: SimDisk| Writer::open(Arc::new(disk), folder, Limits { segment_bytes: 256 }, 1, drop).unwrap();
-    let mut log = open(disk.clone());
-    append(&mut log, &["a"]);
-    log.sync().unwrap();
+    let mut writer = open(disk.clone());
+    append(&mut writer, &["a"]);
+    writer.sync().unwrap();
     assert_eq!(open(disk.after_power_loss()).last(), 1);
 }
 
 #[test]
 fn the_log_continues_after_a_torn_tail() {
     let disk = SimDisk::new();
-    let (mut log, _) = open(&disk, 1);
-    append(&mut log, &["a", "b", "c"]);
-    log.sync().unwrap();
+    let (mut writer, _) = open(&disk, 1);
+    append(&mut writer, &["a", "b", "c"]);
+    writer.sync().unwrap();
     let f = disk.open(&Path::new(FOLDER).join(format!("{:020}", 1))).unwrap();
     f.set_len(f.len().unwrap() - 1).unwrap();
-    let (mut log, seen) = open(&disk, 1);
+    let (mut writer, seen) = open(&disk, 1);
     assert_eq!(seen, ["1:a", "2:b", "torn 16"]);
-    append(&mut log, &["d"]);
+    append(&mut writer, &["d"]);
     let (_, seen) = open(&disk, 1);
     assert_eq!(seen, ["1:a", "2:b", "3:d"]);
 }
@@ -110,9 +110,9 @@ fn the_log_continues_after_a_torn_tail() {
 #[test]
 fn logs_of_another_version_fail_and_stay_unchanged() {
     let disk = SimDisk::new();
-    let (mut log, _) = open(&disk, 1);
-    append(&mut log, &["a", "b"]);
-    log.sync().unwrap();
+    let (mut writer, _) = open(&disk, 1);
+    append(&mut writer, &["a", "b"]);
+    writer.sync().unwrap();
     let f = disk.open(&Path::new(FOLDER).join(format!("{:020}", 1))).unwrap();
     let len = f.len().unwrap();
     f.write_at(b"NTXLOG02", 0).unwrap();
@@ -126,39 +126,39 @@ fn logs_of_another_version_fail_and_stay_unchanged() {
 #[test]
 fn damage_is_reported_and_later_records_are_read() {
     let disk = SimDisk::new();
-    let (mut log, _) = open(&disk, 1);
-    append(&mut log, &["a", "b", "c", "d"]);
-    log.sync().unwrap();
+    let (mut writer, _) = open(&disk, 1);
+    append(&mut writer, &["a", "b", "c", "d"]);
+    writer.sync().unwrap();
     let f = disk.open(&Path::new(FOLDER).join(format!("{:020}", 1))).unwrap();
     f.write_at(&[0xff], 8 + 17 + 16).unwrap();
-    let (mut log, seen) = open(&disk, 1);
+    let (mut writer, seen) = open(&disk, 1);
     assert_eq!(seen, ["1:a", "lost 2-2", "3:c", "4:d"]);
     let len = f.len().unwrap();
-    append(&mut log, &["e"]);
+    append(&mut writer, &["e"]);
     assert_eq!(f.len().unwrap(), len, "nothing is appended behind damage: it could look like a record's start");
     let (_, seen) = open(&disk, 1);
     assert_eq!(seen, ["1:a", "lost 2-2", "3:c", "4:d", "5:e"]);
 }
 
 #[test]
-fn positions_of_damaged_last_records_are_not_reused() {
+fn positions_of_corrupt_last_records_are_not_reused() {
     let long = "x".repeat(2000);
     let check = |change: &dyn Fn(&dyn disk::File, u64), expected: &str| {
         let disk = SimDisk::new();
-        let (mut log, _) = open(&disk, 1);
-        append(&mut log, &["a", &long]);
-        log.sync().unwrap();
+        let (mut writer, _) = open(&disk, 1);
+        append(&mut writer, &["a", &long]);
+        writer.sync().unwrap();
         let f = disk.open(&Path::new(FOLDER).join(format!("{:020}", 1))).unwrap();
         change(&*f, f.len().unwrap());
         assert_eq!(open(&disk, 1).1, ["1:a", expected]);
         let is_lost = expected.starts_with("lost");
-        let (mut log, seen) = open(&disk, 1);
+        let (mut writer, seen) = open(&disk, 1);
         assert_eq!(
             seen,
             if is_lost { vec!["1:a", expected] } else { vec!["1:a"] },
             "a loss is reported again until a record is appended"
         );
-        append(&mut log, &["b"]);
+        append(&mut writer, &["b"]);
         assert_eq!(open(&disk, 1).1, if is_lost { vec!["1:a", expected, "3:b"] } else { vec!["1:a", "2:b"] });
     };
     check(&|f, len| f.write_at(b"y", len - 1).unwrap(), "lost 2-2");
@@ -186,17 +186,17 @@ fn found(segments: &[(u64, Vec<u8>)]) -> SimDisk {
 /// Checks what is read from the segments, and again after a record was appended.
 fn check_found(segments: &[(u64, Vec<u8>)], expected: &[&str], appended: &str) {
     let disk = found(segments);
-    let (mut log, seen) = open(&disk, 1);
+    let (mut writer, seen) = open(&disk, 1);
     assert_eq!(seen, expected);
-    append(&mut log, &["new"]);
-    log.sync().unwrap();
+    append(&mut writer, &["new"]);
+    writer.sync().unwrap();
     let (_, again) = open(&disk, 1);
     let kept = expected.iter().filter(|event| !event.starts_with("torn")).copied();
     assert_eq!(again, kept.chain([appended]).collect::<Vec<_>>());
 }
 
 #[test]
-fn damaged_segments_with_older_records_are_replaced() {
+fn corrupt_segments_with_older_records_are_replaced() {
     // The invalid bytes look like the header of a record that extends into the following ones.
     let bad = [&40u32.to_le_bytes()[..], &[0; 4], &9u64.to_le_bytes()].concat();
     let segment = [bad, record(3, b"c"), record(4, b"d")].concat();
@@ -217,32 +217,32 @@ fn positions_before_the_first_of_a_segment_are_not_reused() {
 #[test]
 fn truncation_keeps_the_last_segment() {
     let disk = SimDisk::new();
-    let (mut log, _) = open(&disk, 1);
+    let (mut writer, _) = open(&disk, 1);
     for i in 0..40 {
-        append(&mut log, &[&format!("payload {i}")]);
+        append(&mut writer, &[&format!("payload {i}")]);
     }
     let count = || disk.list(Path::new(FOLDER)).unwrap().len();
     assert!(count() >= 4);
-    log.truncate_before(20).unwrap();
+    writer.truncate_before(20).unwrap();
     let (log2, seen) = open(&disk, 20);
     assert_eq!(seen.first().unwrap(), "20:payload 19");
     assert!(log2.first() <= 20);
     assert!(log2.first() > 1);
-    log.truncate_before(u64::MAX).unwrap();
+    writer.truncate_before(u64::MAX).unwrap();
     assert_eq!(count(), 1);
 }
 
 #[test]
 fn records_are_removed_when_the_disk_is_full() {
     let disk = SimDisk::new();
-    let (mut log, _) = open(&disk, 1);
-    append(&mut log, &["a"]);
+    let (mut writer, _) = open(&disk, 1);
+    append(&mut writer, &["a"]);
     disk.set_capacity(Some(disk.used_bytes() + 10));
-    log.append(b"b", b"");
-    assert!(matches!(log.write(), Err(crate::Error::Io { source, .. }) if source.kind() == ErrorKind::StorageFull));
-    assert_eq!(log.last(), 1);
+    writer.append(b"b", b"");
+    assert!(matches!(writer.write(), Err(crate::Error::Io { source, .. }) if source.kind() == ErrorKind::StorageFull));
+    assert_eq!(writer.last(), 1);
     disk.set_capacity(None);
-    append(&mut log, &["c"]);
+    append(&mut writer, &["c"]);
     let (_, seen) = open(&disk, 1);
     assert_eq!(seen, ["1:a", "2:c"]);
 }
@@ -250,12 +250,12 @@ fn records_are_removed_when_the_disk_is_full() {
 #[test]
 fn no_record_is_accepted_after_a_failed_sync() {
     let disk = SimDisk::new();
-    let (mut log, _) = open(&disk, 1);
-    append(&mut log, &["a"]);
+    let (mut writer, _) = open(&disk, 1);
+    append(&mut writer, &["a"]);
     disk.fail_after_syncs(0);
-    assert!(log.sync().is_err());
-    log.append(b"b", b"");
-    assert!(matches!(log.write(), Err(crate::Error::Poisoned)));
+    assert!(writer.sync().is_err());
+    writer.append(b"b", b"");
+    assert!(matches!(writer.write(), Err(crate::Error::Poisoned)));
 }
 
 proptest! {
@@ -267,19 +267,19 @@ proptest! {
         cut in any::<u16>(),
     ) {
         let disk = SimDisk::new();
-        let (mut log, _) = open(&disk, 1);
+        let (mut writer, _) = open(&disk, 1);
         let mut appended = 0usize;
         let mut durable = 0usize;
         for (what, len) in &steps {
             match what {
                 0 | 1 => {
                     appended += 1;
-                    log.append(appended.to_string().as_bytes(), "x".repeat(*len).as_bytes());
+                    writer.append(appended.to_string().as_bytes(), "x".repeat(*len).as_bytes());
                 }
-                2 => log.write().unwrap(),
+                2 => writer.write().unwrap(),
                 _ => {
-                    log.write().unwrap();
-                    durable = usize::try_from(log.sync().unwrap()).unwrap();
+                    writer.write().unwrap();
+                    durable = usize::try_from(writer.sync().unwrap()).unwrap();
                 }
             }
         }

@@ -59,8 +59,8 @@ impl Writer {
             disk.list(folder).map_err(Error::io("list", folder))?.iter().filter_map(|p| segment_first(p)).collect();
         // If all records of a corrupt segment have positions before its name, they do not belong to this WAL, and the
         // segment is recreated.
-        let is_foreign = reader.tail_is_damaged() && segments.last().is_some_and(|first| *first > last);
-        let mut log = match reader.tail() {
+        let is_foreign = reader.tail_is_corrupt() && segments.last().is_some_and(|first| *first > last);
+        let mut writer = match reader.tail() {
             // If the last record was lost, a new segment starts. Its name shows the loss at the next start, too.
             Some((path, end)) if *end >= MAGIC.len() as u64 && !is_foreign && !reader.end_is_lost() => {
                 let file = disk.open(path).map_err(Error::io("open", path))?;
@@ -71,7 +71,7 @@ impl Writer {
                 disk.sync_dir(folder).map_err(Error::io("sync", folder))?;
                 // Invalid bytes may look like the start of a record that extends into later ones, so the next record
                 // starts a new segment.
-                let written = if reader.tail_is_damaged() { limits.segment_bytes.max(*end) } else { *end };
+                let written = if reader.tail_is_corrupt() { limits.segment_bytes.max(*end) } else { *end };
                 Writer::new(disk, folder, limits, segments, file, written, last)
             }
             _ => {
@@ -82,9 +82,9 @@ impl Writer {
                 Writer::new(disk, folder, limits, segments, file, written, last)
             }
         };
-        log.durable = last;
-        log.closed_bytes = log.measure_closed()?;
-        Ok(log)
+        writer.durable = last;
+        writer.closed_bytes = writer.measure_closed()?;
+        Ok(writer)
     }
 
     fn new(

@@ -321,11 +321,11 @@ impl Replayer<'_> {
                     Err(source) => *self.failure = self.skip_unreadable(position, &payload, source).err(),
                 }
             }
-            Event::Damage { first, last, .. } if !self.alone => {
+            Event::Corruption { first, last, .. } if !self.alone => {
                 *self.failure = Some(DirectoryCorruption::Lost { first, last }.into());
             }
-            Event::Damage { last, .. } if last <= self.snapshot => {}
-            Event::Damage { first, last, .. } => {
+            Event::Corruption { last, .. } if last <= self.snapshot => {}
+            Event::Corruption { first, last, .. } => {
                 self.recovery.lost.push((first.max(self.snapshot + 1), last));
                 // Reported here, because no record may follow.
                 self.core.lost(last);
