@@ -33,11 +33,11 @@ async fn send(method: Method, path: &str, headers: &[(HeaderName, &str)]) -> Pag
 #[tokio::test]
 async fn all_addresses_of_the_page_and_of_prometheus_answer_with_the_page() {
     for address in ADDRESSES.into_iter().chain(["/graph?g0.expr=up&g0.tab=1", "/targets?pool=node"]) {
-        let answer = send(Method::GET, address, &[]).await;
-        assert_eq!((answer.status, &answer.body[..]), (200, INDEX), "{address}");
-        assert_eq!(answer.header(header::CONTENT_TYPE), "text/html; charset=utf-8");
-        assert_eq!(answer.header(header::CACHE_CONTROL), "no-cache");
-        assert_eq!(answer.header(header::CONTENT_SECURITY_POLICY), CONTENT_SECURITY_POLICY);
+        let response = send(Method::GET, address, &[]).await;
+        assert_eq!((response.status, &response.body[..]), (200, INDEX), "{address}");
+        assert_eq!(response.header(header::CONTENT_TYPE), "text/html; charset=utf-8");
+        assert_eq!(response.header(header::CACHE_CONTROL), "no-cache");
+        assert_eq!(response.header(header::CONTENT_SECURITY_POLICY), CONTENT_SECURITY_POLICY);
         let head = send(Method::HEAD, address, &[]).await;
         assert_eq!((head.status, head.header(header::CONTENT_LENGTH)), (200, &*INDEX.len().to_string()), "{address}");
         assert!(head.body.is_empty());
@@ -56,9 +56,9 @@ async fn other_addresses_are_left_to_the_other_routes() {
 async fn cluster_is_the_page_for_browsers_and_json_for_all_others() {
     const BROWSER: &str = "text/html,application/xhtml+xml,application/xml;q=0.9,*/*;q=0.8";
     for (accept, is_page) in [(BROWSER, true), ("*/*", false), ("application/json", false), ("text/html;q=0", false)] {
-        let answer = send(Method::GET, "/cluster", &[(header::ACCEPT, accept)]).await;
-        assert_eq!(answer.body, if is_page { INDEX } else { b"json" }, "{accept}");
-        assert_eq!(answer.header(header::VARY), "Accept");
+        let response = send(Method::GET, "/cluster", &[(header::ACCEPT, accept)]).await;
+        assert_eq!(response.body, if is_page { INDEX } else { b"json" }, "{accept}");
+        assert_eq!(response.header(header::VARY), "Accept");
     }
     assert_eq!(send(Method::GET, "/cluster", &[]).await.body, b"json");
 }
