@@ -14,8 +14,8 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
 
 /// The writer queries the ingesters at most this often, however many samples are too old.
-const ASK_INTERVAL: Duration = Duration::from_secs(2);
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+const REQUEST_INTERVAL: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The first request after this time checks whether a known outage still counts. The outage does not expire by itself:
 /// otherwise a sender with a longer backoff would get a retryable error forever.
 const CONFIRM_INTERVAL: DurationMs = DurationMs::secs(30);
@@ -30,20 +30,20 @@ pub async fn outage_of(group: &Group, members: &dyn Members) -> Result<Option<Ti
     let majority = all.len() / 2 + 1;
     let mut calls: FuturesUnordered<_> =
         all.iter().filter_map(|one| Some(members.member(&one.replica)?.outage())).collect();
-    let deadline = Instant::now() + ASK_TIMEOUT;
+    let deadline = Instant::now() + REQUEST_TIMEOUT;
     let mut starts = Vec::new();
     // Cancel-safe because the calls change nothing.
-    while let Ok(Some(answer)) = timeout_at(deadline, calls.next()).await {
-        let Ok(start) = answer else { continue };
+    while let Ok(Some(response)) = timeout_at(deadline, calls.next()).await {
+        let Ok(start) = response else { continue };
         starts.push(start);
         if starts.iter().filter(|other| other.is_some() == start.is_some()).count() >= majority {
             break;
         }
     }
     starts.sort_by_key(|start| std::cmp::Reverse(start.unwrap_or(TimestampMs::MAX)));
-    let unanswered =
+    let failed =
         || RpcError(format!("not enough replicas of group {} say whether old samples are accepted", group.id()));
-    starts.get(all.len().saturating_sub(majority)).copied().ok_or_else(unanswered)
+    starts.get(all.len().saturating_sub(majority)).copied().ok_or_else(failed)
 }
 
 /// What a writer knows about the last outage.
@@ -52,7 +52,7 @@ pub(crate) struct WriterBacklog {
     members: Arc<dyn Members>,
     /// The last responses and their time. The lock is held while the ingesters are queried, and is taken before
     /// `known`.
-    answer: tokio::sync::Mutex<Option<(Instant, GroupOutageStarts)>>,
+    last_response: tokio::sync::Mutex<Option<(Instant, GroupOutageStarts)>>,
     known: Mutex<Option<KnownOutage>>,
 }
 
@@ -67,7 +67,7 @@ struct KnownOutage {
 
 impl WriterBacklog {
     pub(crate) fn new(map: watch::Receiver<Arc<ClusterMap>>, members: Arc<dyn Members>) -> WriterBacklog {
-        WriterBacklog { map, members, answer: tokio::sync::Mutex::default(), known: Mutex::default() }
+        WriterBacklog { map, members, last_response: tokio::sync::Mutex::default(), known: Mutex::default() }
     }
 
     /// The start of the outage that counts for a request that has arrived at `now`.
@@ -79,15 +79,15 @@ impl WriterBacklog {
     /// check.
     pub(crate) async fn confirm(&self, now: TimestampMs) {
         let is_due = self.known.lock().is_some_and(|known| known.confirm_at <= now);
-        if is_due && self.answer.try_lock().is_ok() {
+        if is_due && self.last_response.try_lock().is_ok() {
             // After an error, the outage still counts. Ingesters reject samples of closed ranges in any case.
-            drop(self.ask_all(now).await);
+            drop(self.fetch_outage_starts(now).await);
         }
     }
 
     /// Returns the start of the earliest outage among the tenant's groups: a sender cannot proceed while any group
     /// rejects its request.
-    pub(crate) async fn ask(&self, tenant: &TenantId, now: TimestampMs) -> OutageStart {
+    pub(crate) async fn fetch_outage_start(&self, tenant: &TenantId, now: TimestampMs) -> OutageStart {
         let map = self.map.borrow().clone();
         if let Some(failover) = map.failover().filter(|failover| map.writes_to(tenant, failover.group))
             && map.group(failover.group).is_some_and(|group| is_skipped(&map, group))
@@ -97,16 +97,16 @@ impl WriterBacklog {
                 failover.group
             )));
         }
-        let own = self.ask_all(now).await.into_iter().filter(|(group, _)| map.writes_to(tenant, *group));
+        let own = self.fetch_outage_starts(now).await.into_iter().filter(|(group, _)| map.writes_to(tenant, *group));
         let starts: Vec<_> = own.map(|(_, start)| start).collect::<Result<_, _>>()?;
         Ok(starts.into_iter().flatten().min())
     }
 
-    async fn ask_all(&self, now: TimestampMs) -> GroupOutageStarts {
+    async fn fetch_outage_starts(&self, now: TimestampMs) -> GroupOutageStarts {
         let began = Instant::now();
-        let mut answer = self.answer.lock().await;
-        if let Some((_, answers)) = answer.as_ref().filter(|(at, _)| at.elapsed() < ASK_INTERVAL) {
-            return answers.clone();
+        let mut response = self.last_response.lock().await;
+        if let Some((_, responses)) = response.as_ref().filter(|(at, _)| at.elapsed() < REQUEST_INTERVAL) {
+            return responses.clone();
         }
         let map = self.map.borrow().clone();
         // Bounded by the number of groups.
@@ -115,17 +115,17 @@ impl WriterBacklog {
             .filter(|group| !is_skipped(&map, group))
             .map(|group| outage_of(group, &*self.members).map(move |start| (group.id(), start)))
             .collect();
-        let answers: GroupOutageStarts = calls.collect().await;
-        let start = answers.iter().filter_map(|(_, start)| *start.as_ref().ok()?).min();
+        let responses: GroupOutageStarts = calls.collect().await;
+        let start = responses.iter().filter_map(|(_, start)| *start.as_ref().ok()?).min();
         // The backlog of a tenant with a home must not wait for the other groups.
-        if answers.iter().all(|(_, start)| start.is_ok()) || start.is_some() && map.homes().iter().len() > 0 {
-            let answered = now + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap_or(0) + 1);
+        if responses.iter().all(|(_, start)| start.is_ok()) || start.is_some() && map.homes().iter().len() > 0 {
+            let responded = now + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap_or(0) + 1);
             let mut known = self.known.lock();
-            let counts_from = known.map_or(answered, |known| known.counts_from.min(answered));
-            *known = start.map(|start| KnownOutage { start, counts_from, confirm_at: answered + CONFIRM_INTERVAL });
+            let counts_from = known.map_or(responded, |known| known.counts_from.min(responded));
+            *known = start.map(|start| KnownOutage { start, counts_from, confirm_at: responded + CONFIRM_INTERVAL });
         }
-        *answer = Some((Instant::now(), answers.clone()));
-        answers
+        *response = Some((Instant::now(), responses.clone()));
+        responses
     }
 }
 

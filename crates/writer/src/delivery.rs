@@ -197,19 +197,19 @@ impl<'a> WriteDelivery<'a> {
         let requests = self.definition_requests.entry((group, key.1, to.clone())).or_default();
         *requests += 1;
         if *requests > DEFINITION_REQUESTS_MAX {
-            return self.outgoing.answer_for(key, &to, PushReply::NotNow(NotNow::Unavailable));
+            return self.outgoing.reply_for(key, &to, PushReply::NotNow(NotNow::Unavailable));
         }
         if !self.encoded.as_ref().is_some_and(|(of, encoded, _)| *of == group && *encoded == ids) {
             self.encoded = define(group, &ids).map(|batches| (group, ids, batches));
         }
         let Some((_, ids, definitions)) = &self.encoded else {
             self.is_undefined = true;
-            return self.outgoing.answer_for(key, &to, PushReply::NotNow(NotNow::Unavailable));
+            return self.outgoing.reply_for(key, &to, PushReply::NotNow(NotNow::Unavailable));
         };
         let bytes = definitions.iter().map(Payload::bytes).sum();
         let Ok(reserved) = self.outgoing.definitions.reserve(bytes) else {
             let limit_bytes = self.outgoing.definitions.bytes_max().unwrap_or(0);
-            return self.outgoing.answer_for(key, &to, PushReply::Full { limit_bytes });
+            return self.outgoing.reply_for(key, &to, PushReply::Full { limit_bytes });
         };
         self.defined_ids.extend(ids);
         let mut caller_calls =

@@ -204,7 +204,7 @@ impl Appender for SampleSink<'_> {
             self.reject_time(id, timestamp);
             return;
         }
-        let (slot, partition) = self.make_room(id, timestamp);
+        let (slot, partition) = self.prepare_batch(id, timestamp);
         let open = &mut self.open[slot];
         open.builder.push(partition, id, timestamp, value);
         open.sample_count += 1;
@@ -241,7 +241,7 @@ impl Appender for SampleSink<'_> {
             self.reject(RejectReason::InvalidHistogram, 1, why);
             return;
         }
-        let (slot, partition) = self.make_room(id, timestamp);
+        let (slot, partition) = self.prepare_batch(id, timestamp);
         let open = &mut self.open[slot];
         open.builder.value(partition, id, timestamp, &value);
         open.sample_count += 1;
@@ -253,7 +253,7 @@ impl Appender for SampleSink<'_> {
         if !is_accepted || !self.wants_samples() || self.rejected.contains(&id) {
             return;
         }
-        let (slot, partition) = self.make_room(id, timestamp);
+        let (slot, partition) = self.prepare_batch(id, timestamp);
         self.open[slot].builder.exemplar(partition, id, timestamp, value, labels);
         self.exemplar_count += 1;
     }
@@ -266,7 +266,7 @@ impl Appender for SampleSink<'_> {
         // All writers must choose the same partition: that of the series with this name and no other label.
         let labels = Labels::from_pairs([(model::METRIC_NAME, name)]).unwrap_or_default();
         let id = SeriesId::compute(self.tenant, &labels, &mut Vec::new());
-        let (slot, partition) = self.make_room(id, i64::MAX);
+        let (slot, partition) = self.prepare_batch(id, i64::MAX);
         self.open[slot].builder.metadata(partition, name, metadata);
     }
 
@@ -354,7 +354,7 @@ impl<'a> SampleSink<'a> {
         (self.defined_now, self.defined_in) = (Some(id), None);
         // Other passes define the series with its first accepted sample, so that rejected samples create no series.
         if let EncodePass::DefinitionsOnly(_, slot) = self.pass {
-            self.make_room_in(slot, id);
+            self.ensure_capacity_in(slot, id);
         }
         self.wants_samples().then_some(id)
     }
@@ -398,17 +398,17 @@ impl<'a> SampleSink<'a> {
 
     /// Prepares the batch of the group that owns the series at this time.
     #[inline]
-    fn make_room(&mut self, id: SeriesId, timestamp: i64) -> (usize, PartitionId) {
+    fn prepare_batch(&mut self, id: SeriesId, timestamp: i64) -> (usize, PartitionId) {
         let partition = id.partition(self.routing.partition_count);
         let slot = self.routing.slot(partition, timestamp);
-        self.make_room_in(slot, id);
+        self.ensure_capacity_in(slot, id);
         (slot, partition)
     }
 
     /// Finishes the open batch of a group if the next item might not fit. A series that is new to the writer is defined
     /// in each batch that has samples of it, since replicas can receive each batch without the others.
     #[inline]
-    fn make_room_in(&mut self, slot: usize, id: SeriesId) {
+    fn ensure_capacity_in(&mut self, slot: usize, id: SeriesId) {
         if self.open[slot].builder.byte_len_max() >= BATCH_BYTES_AIM {
             self.close(slot);
         }

@@ -17,7 +17,7 @@ mod encode;
 mod known;
 mod metrics;
 mod outgoing;
-mod refusals;
+mod push_rejections;
 mod rejections;
 mod routing;
 mod shedding;
@@ -30,7 +30,7 @@ pub use backlog::outage_of;
 pub use batch::histogram_bytes_max;
 pub use encode::AcceptedRange;
 pub use outgoing::{HOLD_TIME_MAX, Shortage, Stats};
-pub use refusals::PushRejection;
+pub use push_rejections::PushRejection;
 pub use write::{CoalesceLimits, Limits, Urgency, Writer};
 
 #[cfg(test)]

@@ -63,13 +63,13 @@ impl Collector for WriterMetrics {
         counter("narthex_writer_joined_batches", help, stats.joined_batches)?;
         let help = "Requests, or parts of them, that went in batches with others";
         counter("narthex_writer_joined_requests", help, stats.joined_requests)?;
-        let refusals = Family::<Reason, prometheus_client::metrics::counter::Counter>::default();
-        for (refusal, count) in stats.refusals {
-            refusals.get_or_create(&Reason { reason: refusal.as_str() }).inc_by(count);
+        let rejections = Family::<Reason, prometheus_client::metrics::counter::Counter>::default();
+        for (rejection, count) in stats.rejections {
+            rejections.get_or_create(&Reason { reason: rejection.as_str() }).inc_by(count);
         }
         let name = "narthex_writer_refusals";
         let help = "Answers of replicas that did not take a batch, by reason";
-        refusals.encode(encoder.encode_descriptor(name, help, None, refusals.metric_type())?)?;
+        rejections.encode(encoder.encode_descriptor(name, help, None, rejections.metric_type())?)?;
         let outstanding = Family::<Replica, Gauge>::default();
         for (replica, bytes) in stats.outstanding_bytes {
             let replica = replica.node.as_str().to_owned();

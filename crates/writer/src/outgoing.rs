@@ -33,7 +33,7 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 use tracing::Instrument as _;
 
-use crate::refusals::{PushRejection, PushRejectionCounts};
+use crate::push_rejections::{PushRejection, PushRejectionCounts};
 use crate::routing::{NoRouting, Routing};
 use crate::write::Limits;
 pub(crate) use calls::{PushCall, PushCallResult};
@@ -127,7 +127,7 @@ pub struct Stats {
     /// Batches that were sent to a replica again.
     pub resends: u64,
     /// Rejected pushes by reason.
-    pub refusals: Vec<(PushRejection, u64)>,
+    pub rejections: Vec<(PushRejection, u64)>,
     /// Unacknowledged bytes by replica.
     pub outstanding_bytes: Vec<(ReplicaId, usize)>,
 }
@@ -150,7 +150,7 @@ pub(crate) struct Outgoing {
     /// Memory budget for definitions in flight.
     pub(crate) definitions: Budget,
     resends: AtomicU64,
-    refusals: PushRejectionCounts,
+    rejections: PushRejectionCounts,
 }
 
 impl Outgoing {
@@ -180,7 +180,7 @@ impl Outgoing {
             new_owners: Notify::new(),
             inner: Mutex::new(inner),
             resends: AtomicU64::new(0),
-            refusals: PushRejectionCounts::default(),
+            rejections: PushRejectionCounts::default(),
         }
     }
 
@@ -230,7 +230,7 @@ impl Outgoing {
             open.extend(calls.iter().map(|call| (*key, call.to.clone())));
         }
         for (key, to) in open {
-            self.answer_for(key, &to, PushReply::NotNow(NotNow::Moved));
+            self.reply_for(key, &to, PushReply::NotNow(NotNow::Moved));
         }
     }
 
@@ -351,8 +351,8 @@ impl Outgoing {
     /// Handles the result of a call.
     pub(crate) fn on_result(self: &Arc<Outgoing>, result: PushCallResult) {
         let PushCallResult { key, from, number, reply } = result;
-        if let Some(refusal) = PushRejection::of(&reply) {
-            self.refusals.count(refusal);
+        if let Some(rejection) = PushRejection::of(&reply) {
+            self.rejections.count(rejection);
         }
         if let (Ok(PushReply::Need(ids)), Ok(routing)) = (&reply, self.routing()) {
             ids.iter().for_each(|id| routing.known.remove(*id));
@@ -371,7 +371,7 @@ impl Outgoing {
     }
 
     /// Handles a reply that the writer generates on behalf of a replica, without calling the replica.
-    pub(crate) fn answer_for(self: &Arc<Outgoing>, key: Key, replica: &ReplicaId, reply: PushReply) {
+    pub(crate) fn reply_for(self: &Arc<Outgoing>, key: Key, replica: &ReplicaId, reply: PushReply) {
         let now = self.now();
         let mut inner = self.inner.lock();
         inner.note_reply(key, replica, &Ok(reply.clone()));
@@ -405,7 +405,7 @@ impl Outgoing {
             joined_batches: inner.coalescing.batches,
             joined_requests: inner.coalescing.requests,
             resends: self.resends.load(Ordering::Relaxed),
-            refusals: self.refusals.read(),
+            rejections: self.rejections.read(),
             outstanding_bytes: inner.core.outstanding_bytes().map(|(to, bytes)| (to.clone(), bytes)).collect(),
         }
     }

@@ -23,7 +23,7 @@ impl Shedding {
     }
 
     /// Resolves only if a request of the tenant must fail now.
-    pub(crate) async fn refusal(&self, tenant: &TenantId) -> AppendError {
+    pub(crate) async fn wait_until_shed(&self, tenant: &TenantId) -> AppendError {
         let group = self.wait_for_failed_group(tenant).await;
         let Ok(_permit) = self.waiting.try_acquire() else {
             return AppendError::Unavailable(format!("not enough replicas of group {group} are up"));

@@ -161,7 +161,7 @@ impl ControlPlaneModel {
 /// A member that replies to batches with a function, and fails all other requests.
 pub struct PushOnly<F>(pub F);
 
-fn unanswered<T: Send + 'static>() -> RpcFuture<T> {
+fn rpc_failure<T: Send + 'static>() -> RpcFuture<T> {
     futures::future::ready(Err(RpcError("this member only answers pushes".to_owned()))).boxed()
 }
 
@@ -176,31 +176,31 @@ impl<F: Fn(GroupEntry, Batch) -> RpcFuture<PushReply> + Send + Sync + 'static> M
     }
 
     fn list(&self, _puller: ReplicaId, _entry: GroupEntry, _after: Position) -> RpcFuture<ListReply> {
-        unanswered()
+        rpc_failure()
     }
 
     fn fetch(&self, _fetch: FetchRequest) -> RpcFuture<Option<FetchReply>> {
-        unanswered()
+        rpc_failure()
     }
 
     fn seal(&self, _entry: GroupEntry, _start: TimestampMs) -> RpcFuture<SealReply> {
-        unanswered()
+        rpc_failure()
     }
 
     fn select(&self, _entry: GroupEntry, _request: SelectRequest) -> RpcFuture<SelectReply> {
-        unanswered()
+        rpc_failure()
     }
 
     fn select_alone(&self, _entry: GroupEntry, _request: SelectRequest) -> RpcFuture<SelectReply> {
-        unanswered()
+        rpc_failure()
     }
 
     fn vouch(&self, _entry: GroupEntry, _range: TimeRange, _after: Position) -> RpcFuture<Voucher> {
-        unanswered()
+        rpc_failure()
     }
 
-    fn labels(&self, _entry: GroupEntry, _question: LabelRequest) -> RpcFuture<LabelReply> {
-        unanswered()
+    fn labels(&self, _entry: GroupEntry, _request: LabelRequest) -> RpcFuture<LabelReply> {
+        rpc_failure()
     }
 
     fn exemplars(
@@ -209,15 +209,15 @@ impl<F: Fn(GroupEntry, Batch) -> RpcFuture<PushReply> + Send + Sync + 'static> M
         _range: TimeRange,
         _sets: Vec<Vec<Matcher>>,
     ) -> RpcFuture<Vec<ExemplarSeries>> {
-        unanswered()
+        rpc_failure()
     }
 
     fn metadata(&self, _tenant: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
-        unanswered()
+        rpc_failure()
     }
 
     fn cardinality(&self, _tenant: TenantId) -> RpcFuture<HeadCardinality> {
-        unanswered()
+        rpc_failure()
     }
 }
 

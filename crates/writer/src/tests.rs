@@ -292,7 +292,7 @@ async fn each_batch_can_be_stored_without_the_others() {
     let many = |n: u32| (labels(n), (0..60_000).map(|i| (NOW.0 - i, 1.0)).collect());
     // The replica forgets everything after each batch, and still never needs definitions.
     assert_eq!(write(&writer, Series(vec![many(1), many(2)])).await.unwrap().stored_samples, 120_000);
-    assert!(writer.stats().refusals.iter().all(|(_, count)| *count == 0));
+    assert!(writer.stats().rejections.iter().all(|(_, count)| *count == 0));
 }
 
 #[tokio::test]
@@ -315,15 +315,15 @@ async fn temporary_rejections_are_returned_to_the_caller() {
     reply_with(PushReply::Full { limit_bytes: 5 });
     assert!(matches!(write(&writer, one()).await, Err(AppendError::Overload { limit_bytes: 5 })));
     reply_with(PushReply::NotNow(NotNow::Unavailable));
-    let refused = write(&writer, one()).await.unwrap_err().to_string();
-    assert!(refused.ends_with("accepts no samples now: unavailable"), "{refused}");
+    let rejected = write(&writer, one()).await.unwrap_err().to_string();
+    assert!(rejected.ends_with("accepts no samples now: unavailable"), "{rejected}");
     reply_with(PushReply::Rejected("series m{} is held with other labels".to_owned()));
-    let AppendError::Malformed(refused) = write(&writer, one()).await.unwrap_err() else {
+    let AppendError::Malformed(rejected) = write(&writer, one()).await.unwrap_err() else {
         panic!("the error must be permanent")
     };
-    assert!(refused.ends_with("series m{} is held with other labels"), "{refused}");
-    let counted: Vec<_> = writer.stats().refusals.into_iter().filter(|(_, count)| *count > 0).collect();
-    let counted: Vec<_> = counted.iter().map(|(refusal, count)| (refusal.as_str(), *count)).collect();
+    assert!(rejected.ends_with("series m{} is held with other labels"), "{rejected}");
+    let counted: Vec<_> = writer.stats().rejections.into_iter().filter(|(_, count)| *count > 0).collect();
+    let counted: Vec<_> = counted.iter().map(|(rejection, count)| (rejection.as_str(), *count)).collect();
     assert_eq!(counted, [("unavailable", 1), ("full", 1), ("refused", 1)]);
     reply_with(PushReply::Sealed(TimestampMs(NOW.0 + 5)));
     assert_eq!(write(&writer, one()).await.unwrap().rejections[0].reason, RejectReason::Closed);

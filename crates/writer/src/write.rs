@@ -257,7 +257,7 @@ impl Writer {
         let outcome = tokio::select! {
             // Cancel-safe because a dropped delivery abandons its request, and the sender retries.
             biased;
-            refusal = self.shedding.refusal(tenant), if sender.is_some() => return Err(refusal),
+            rejection = self.shedding.wait_until_shed(tenant), if sender.is_some() => return Err(rejection),
             outcome = self.write_admitted(urgency, tenant, source, self.admission(now)) => outcome?,
         };
         self.rejections.report(&outcome.rejections, &RejectedRequest { tenant, source, sender }, now);
@@ -335,12 +335,12 @@ impl Writer {
     /// Fails if samples that `admission` rejects may be the backlog of an outage. The sender then repeats them.
     async fn check_for_outage(&self, tenant: &TenantId, admission: AcceptedRange) -> Result<(), AppendError> {
         let window = DurationMs(self.window_ms.load(Ordering::Relaxed));
-        match self.backlog.ask(tenant, admission.newest - self.limits.ahead).await {
+        match self.backlog.fetch_outage_start(tenant, admission.newest - self.limits.ahead).await {
             Ok(Some(start)) if start - window < admission.oldest => Err(AppendError::Unavailable(
                 "the backlog of an outage is accepted from now on; send the request again".to_owned(),
             )),
             Ok(_) => Ok(()),
-            Err(unanswered) => Err(AppendError::Unavailable(unanswered.0)),
+            Err(failed) => Err(AppendError::Unavailable(failed.0)),
         }
     }
 

@@ -10,7 +10,7 @@ use role_api::RpcError;
 use tokio::sync::Notify;
 
 use super::LimitedSeries;
-use crate::refusals::PushRejection;
+use crate::push_rejections::PushRejection;
 
 /// What the task of a request has to act on.
 pub(crate) enum DeliveryEvent {

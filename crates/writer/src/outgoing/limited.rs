@@ -19,7 +19,7 @@ pub(crate) struct LimitedSeries {
 /// The replies to one batch.
 #[derive(Debug, Default)]
 pub(super) struct LimitReplies {
-    refused: BTreeMap<ReplicaId, HashSet<SeriesId>>,
+    rejected: BTreeMap<ReplicaId, HashSet<SeriesId>>,
     is_stored: bool,
     /// Set once the batch is to be split.
     pub(super) decided: Option<LimitedSeries>,
@@ -33,9 +33,9 @@ impl LimitReplies {
     /// Returns whether the batch is to be split. Among any `needed` replicas, one holds each acknowledged series.
     pub(super) fn on_limited(&mut self, from: &ReplicaId, ids: &[SeriesId], why: &str, needed: usize) -> bool {
         let mut common: HashSet<SeriesId> = ids.iter().copied().collect();
-        self.refused.insert(from.clone(), common.clone());
-        common.retain(|id| self.refused.values().all(|refused| refused.contains(id)));
-        let is_decided = !self.is_stored && self.refused.len() >= needed && !common.is_empty();
+        self.rejected.insert(from.clone(), common.clone());
+        common.retain(|id| self.rejected.values().all(|rejected| rejected.contains(id)));
+        let is_decided = !self.is_stored && self.rejected.len() >= needed && !common.is_empty();
         self.decided = is_decided.then(|| LimitedSeries { ids: common, why: why.to_owned() });
         is_decided
     }
@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn only_series_that_a_quorum_names_and_no_replica_has_stored_are_refused() {
+    fn only_series_that_a_quorum_names_and_no_replica_has_stored_are_rejected() {
         check(&[Some(&[1, 2])], &[]);
         check(&[Some(&[1, 2]), Some(&[2, 3])], &[2]);
         check(&[Some(&[1]), Some(&[2])], &[]);

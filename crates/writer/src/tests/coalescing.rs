@@ -203,7 +203,7 @@ async fn pending_batches_wait_15_ms_more_for_requests_that_are_being_encoded() {
 
 #[tokio::test(start_paused = true)]
 async fn a_slow_or_dead_third_member_delays_no_request() {
-    for third in [Mode::Stopped, Mode::Dead, Mode::Slow(Duration::from_secs(4)), Mode::AnswerLost] {
+    for third in [Mode::Stopped, Mode::Dead, Mode::Slow(Duration::from_secs(4)), Mode::ResponseLost] {
         let fixture = one_group(3, 2 * MS, Limits::default());
         fixture.nodes.set(2, third.clone());
         let begun = Instant::now();
@@ -312,8 +312,8 @@ async fn an_invalid_request_fails_alone() {
         async move {
             tokio::time::sleep(2 * MS).await;
             let is_invalid = samples_of(&batch).iter().any(|(series, _)| *series == id(5));
-            let refused = PushReply::Rejected("other labels".to_owned());
-            Ok(if is_invalid { refused } else { PushReply::Ok(GenerationNumber::FIRST) })
+            let rejected = PushReply::Rejected("other labels".to_owned());
+            Ok(if is_invalid { rejected } else { PushReply::Ok(GenerationNumber::FIRST) })
         }
         .boxed()
     };
@@ -336,18 +336,18 @@ async fn all_requests_of_a_batch_fail_if_replicas_are_unavailable() {
     let fixture = one_group(3, 2 * MS, Limits::default());
     let begun = begin_all(&fixture, 0..5).await;
     (0..3).for_each(|node| fixture.nodes.set(node, Mode::Says(PushReply::NotNow(NotNow::Unavailable))));
-    for refused in ended(begun).await {
-        let refused = refused.unwrap().unwrap_err();
+    for rejected in ended(begun).await {
+        let rejected = rejected.unwrap().unwrap_err();
         assert!(
-            matches!(&refused, AppendError::Unavailable(why) if why.contains("accepts no samples now")),
-            "{refused}"
+            matches!(&rejected, AppendError::Unavailable(why) if why.contains("accepts no samples now")),
+            "{rejected}"
         );
     }
     assert_eq!(fixture.writer.stats().joined_requests, 4);
     (0..3).for_each(|node| fixture.nodes.set(node, Mode::Stopped));
     let at = Instant::now();
-    for refused in ended(begin_all(&fixture, 0..5).await).await {
-        assert!(matches!(refused.unwrap(), Err(AppendError::Unavailable(_))));
+    for rejected in ended(begin_all(&fixture, 0..5).await).await {
+        assert!(matches!(rejected.unwrap(), Err(AppendError::Unavailable(_))));
     }
     assert!((10..11).contains(&at.elapsed().as_secs()), "{:?}", at.elapsed());
     check_nothing_left(&fixture);
@@ -440,15 +440,15 @@ async fn pending_batches_count_as_in_flight() {
     assert!(most <= 2 << 20, "{most}");
     assert!(most > 1 << 20, "the limit was not reached: {most}");
     let mut stored = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     for written in ended(begun).await {
         match written.unwrap() {
             Ok(outcome) => stored += outcome.stored_samples,
-            Err(AppendError::Overload { .. } | AppendError::Backpressure { .. }) => refused += 1,
+            Err(AppendError::Overload { .. } | AppendError::Backpressure { .. }) => rejected += 1,
             Err(e) => panic!("{e}"),
         }
     }
-    assert!(stored > 700 && refused > 10, "{stored} stored, {refused} refused");
+    assert!(stored > 700 && rejected > 10, "{stored} stored, {rejected} refused");
     tokio::time::sleep(Duration::from_secs(60)).await;
     check_nothing_left(&fixture);
 }
@@ -484,7 +484,7 @@ fn random_mode(random: &mut Random) -> Mode {
     match random.below(12) {
         0 => Mode::Stopped,
         1 => Mode::Dead,
-        2 => Mode::AnswerLost,
+        2 => Mode::ResponseLost,
         3 => Mode::Says(PushReply::Full { limit_bytes: 1 }),
         4 => Mode::Says(PushReply::NotNow(NotNow::Unavailable)),
         _ => Mode::Slow(Duration::from_millis(random.below(8))),

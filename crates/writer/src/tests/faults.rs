@@ -17,7 +17,7 @@ fn random_mode(random: &mut Random) -> Mode {
         0 => Mode::Stopped,
         1 => Mode::Dead,
         2 => Mode::Slow(Duration::from_millis(random.below(4000))),
-        3 => Mode::AnswerLost,
+        3 => Mode::ResponseLost,
         4 => Mode::Says(PushReply::Full { limit_bytes: 1 }),
         5 => Mode::Says(PushReply::NotNow(NotNow::Unavailable)),
         _ => Mode::Well,
@@ -31,7 +31,7 @@ async fn run(seed: u64) -> (u32, u32) {
     let mut fixture = Fixture::new(groups, 3, Limits::default());
     let mut next_node = groups * 3;
     let mut acked = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     for round in 0..40_i64 {
         let node = usize::try_from(random.below(u64::from(next_node))).unwrap();
         match random.below(8) {
@@ -74,7 +74,7 @@ async fn run(seed: u64) -> (u32, u32) {
                 assert!(held >= outcome.stored_samples, "seed {seed}, round {round}: {held} of {outcome:?}");
             }
             Err(AppendError::Unavailable(_) | AppendError::Overload { .. } | AppendError::Backpressure { .. }) => {
-                refused += 1
+                rejected += 1
             }
             Err(e @ AppendError::Malformed(_)) => panic!("seed {seed}: {e}"),
         }
@@ -89,18 +89,18 @@ async fn run(seed: u64) -> (u32, u32) {
     let stats = fixture.writer.stats();
     assert_eq!((stats.in_flight_bytes, stats.open_calls, stats.open_requests), (0, 0, 0), "seed {seed}");
     assert!(stats.outstanding_bytes.is_empty());
-    (acked, refused)
+    (acked, rejected)
 }
 
 #[tokio::test(start_paused = true)]
 async fn acknowledged_samples_are_on_two_members_whatever_fails() {
     let mut acked = 0;
-    let mut refused = 0;
+    let mut rejected = 0;
     for seed in harness::seeds(60) {
         let (a, r) = run(seed).await;
         acked += a;
-        refused += r;
+        rejected += r;
     }
     // Otherwise there are too many or too few faults.
-    assert!(acked > 800 && refused > 100, "{acked} acknowledged, {refused} refused");
+    assert!(acked > 800 && rejected > 100, "{acked} acknowledged, {rejected} refused");
 }

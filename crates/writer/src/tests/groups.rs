@@ -23,8 +23,8 @@ async fn settle() {
     }
 }
 
-fn count(writer: &Writer, refusal: PushRejection) -> u64 {
-    writer.stats().refusals.into_iter().find(|(r, _)| *r == refusal).map_or(0, |(_, count)| count)
+fn count(writer: &Writer, rejection: PushRejection) -> u64 {
+    writer.stats().rejections.into_iter().find(|(r, _)| *r == rejection).map_or(0, |(_, count)| count)
 }
 
 fn one(n: u32, at: i64) -> Samples {
@@ -33,7 +33,7 @@ fn one(n: u32, at: i64) -> Samples {
 
 #[tokio::test(start_paused = true)]
 async fn one_faulty_member_delays_no_acknowledgement() {
-    for mode in [Mode::Stopped, Mode::Dead, Mode::Slow(Duration::from_secs(4)), Mode::AnswerLost] {
+    for mode in [Mode::Stopped, Mode::Dead, Mode::Slow(Duration::from_secs(4)), Mode::ResponseLost] {
         let fixture = Fixture::new(1, 3, Limits::default());
         fixture.nodes.set(1, mode.clone());
         let begun = Instant::now();
@@ -67,8 +67,8 @@ async fn two_members_are_needed_and_lost_batches_are_sent_again() {
     fixture.nodes.set(0, Mode::Dead);
     fixture.nodes.set(1, Mode::Stopped);
     let begun = Instant::now();
-    let refused = fixture.write(&one(1, 0)).await.unwrap_err();
-    assert!(matches!(&refused, AppendError::Unavailable(why) if why.contains("connection refused")), "{refused}");
+    let rejected = fixture.write(&one(1, 0)).await.unwrap_err();
+    assert!(matches!(&rejected, AppendError::Unavailable(why) if why.contains("connection refused")), "{rejected}");
     assert!((10..11).contains(&begun.elapsed().as_secs()));
     assert!(!fixture.nodes.is_held_by_two(id(1), NOW.0, 3));
     // The same again, but one member recovers. A call that hangs is replaced by a new one.
@@ -221,8 +221,8 @@ async fn samples_of_sealed_ranges_are_rejected_and_the_rest_is_stored() {
         let samples = Samples(vec![(1, NOW.0 - 101), (1, NOW.0 - 100), (2, NOW.0 - 500), (3, NOW.0)]);
         let outcome = fixture.write(&samples).await.unwrap();
         if sealed.len() > 1 {
-            let refused: Vec<_> = outcome.rejections.iter().map(|r| (r.reason, r.sample_count)).collect();
-            assert_eq!((outcome.stored_samples, refused), (2, vec![(RejectReason::Closed, 2)]), "{sealed:?}");
+            let rejected: Vec<_> = outcome.rejections.iter().map(|r| (r.reason, r.sample_count)).collect();
+            assert_eq!((outcome.stored_samples, rejected), (2, vec![(RejectReason::Closed, 2)]), "{sealed:?}");
         }
         assert!(fixture.nodes.is_held_by_two(id(1), NOW.0 - 100, 3));
         assert!(fixture.nodes.is_held_by_two(id(3), NOW.0, 3));
@@ -253,13 +253,13 @@ async fn rejections_by_two_members_are_returned_at_once() {
     let never = || Mode::Says(PushReply::Rejected("held with other labels".to_owned()));
     fixture.nodes.set(0, never());
     fixture.nodes.set(1, never());
-    let refused = fixture.write(&one(1, 3)).await.unwrap_err();
-    assert!(matches!(&refused, AppendError::Malformed(why) if why.ends_with("held with other labels")), "{refused}");
+    let rejected = fixture.write(&one(1, 3)).await.unwrap_err();
+    assert!(matches!(&rejected, AppendError::Malformed(why) if why.ends_with("held with other labels")), "{rejected}");
     fixture.nodes.set(1, Mode::Well);
     fixture.write(&one(1, 4)).await.unwrap();
     settle().await;
     assert_eq!((begun.elapsed(), fixture.writer.stats().open_requests), (Duration::ZERO, 0));
-    assert_eq!((fixture.writer.stats().in_flight_bytes, count(&fixture.writer, PushRejection::Refused)), (0, 3));
+    assert_eq!((fixture.writer.stats().in_flight_bytes, count(&fixture.writer, PushRejection::Rejected)), (0, 3));
 }
 
 #[tokio::test(start_paused = true)]

@@ -78,8 +78,8 @@ async fn a_writer_with_an_old_map_sends_again_by_the_new_one() {
     // If the map never comes, the sender has to try again.
     (0..6).for_each(|n| fixture.nodes.set(n, Mode::Says(PushReply::NotNow(NotNow::Moved))));
     let begun = tokio::time::Instant::now();
-    let refused = fixture.write(&samples).await.unwrap_err();
-    assert!(matches!(&refused, AppendError::Unavailable(why) if why.contains("partitions move")), "{refused}");
+    let rejected = fixture.write(&samples).await.unwrap_err();
+    assert!(matches!(&rejected, AppendError::Unavailable(why) if why.contains("partitions move")), "{rejected}");
     assert_eq!(begun.elapsed(), Duration::from_secs(10));
 }
 

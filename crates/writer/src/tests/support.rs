@@ -32,7 +32,7 @@ pub(super) enum Mode {
     /// Replies after a delay.
     Slow(Duration),
     /// Accepts the batch, but the reply is lost.
-    AnswerLost,
+    ResponseLost,
     /// Always gives this reply.
     Says(PushReply),
 }
@@ -197,10 +197,10 @@ impl Members for Nodes {
                     Mode::Stopped => futures::future::pending().await,
                     Mode::Dead => return Err(RpcError("connection refused".to_owned())),
                     Mode::Slow(time) => tokio::time::sleep(time).await,
-                    Mode::Well | Mode::Says(_) | Mode::AnswerLost => {}
+                    Mode::Well | Mode::Says(_) | Mode::ResponseLost => {}
                 }
                 let reply = node.lock().unwrap().push(&me, &entry, &batch);
-                if matches!(mode, Mode::AnswerLost) { Err(RpcError("lost".to_owned())) } else { Ok(reply) }
+                if matches!(mode, Mode::ResponseLost) { Err(RpcError("lost".to_owned())) } else { Ok(reply) }
             }
             .boxed()
         };

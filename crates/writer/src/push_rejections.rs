@@ -9,7 +9,7 @@ use role_api::RpcError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PushRejection {
     /// No reply.
-    Unanswered,
+    NoResponse,
     /// The replica knows a later generation of its group.
     Stale,
     /// The replica is not a member of the group.
@@ -26,7 +26,7 @@ pub enum PushRejection {
     /// The replica has reached a memory limit.
     Full,
     /// The batch is invalid; a definition contradicts an existing one, for instance.
-    Refused,
+    Rejected,
     /// The replica has no capacity for new series.
     Limited,
     /// The replica has no memory for further series of a group that has failed over.
@@ -35,7 +35,7 @@ pub enum PushRejection {
 
 impl PushRejection {
     pub const ALL: [PushRejection; 12] = [
-        PushRejection::Unanswered,
+        PushRejection::NoResponse,
         PushRejection::Stale,
         PushRejection::NoMember,
         PushRejection::Unfilled,
@@ -44,7 +44,7 @@ impl PushRejection {
         PushRejection::Sealed,
         PushRejection::Need,
         PushRejection::Full,
-        PushRejection::Refused,
+        PushRejection::Rejected,
         PushRejection::Limited,
         PushRejection::SubstituteFull,
     ];
@@ -52,7 +52,7 @@ impl PushRejection {
     /// The label value in metrics.
     pub fn as_str(self) -> &'static str {
         match self {
-            PushRejection::Unanswered => "unanswered",
+            PushRejection::NoResponse => "unanswered",
             PushRejection::Stale => "stale",
             PushRejection::NoMember => "no_member",
             PushRejection::Unfilled => "unfilled",
@@ -61,7 +61,7 @@ impl PushRejection {
             PushRejection::Sealed => "sealed",
             PushRejection::Need => "need",
             PushRejection::Full => "full",
-            PushRejection::Refused => "refused",
+            PushRejection::Rejected => "refused",
             PushRejection::Limited => "limited",
             PushRejection::SubstituteFull => "substitute_full",
         }
@@ -70,7 +70,7 @@ impl PushRejection {
     /// `None` if the batch was accepted.
     pub(crate) fn of(reply: &Result<PushReply, RpcError>) -> Option<PushRejection> {
         match reply {
-            Err(_) => Some(PushRejection::Unanswered),
+            Err(_) => Some(PushRejection::NoResponse),
             Ok(PushReply::Ok(_)) => None,
             Ok(PushReply::Stale(_)) => Some(PushRejection::Stale),
             Ok(PushReply::NotNow(NotNow::NoMember)) => Some(PushRejection::NoMember),
@@ -81,7 +81,7 @@ impl PushRejection {
             Ok(PushReply::Sealed(_)) => Some(PushRejection::Sealed),
             Ok(PushReply::Need(_)) => Some(PushRejection::Need),
             Ok(PushReply::Full { .. }) => Some(PushRejection::Full),
-            Ok(PushReply::Rejected(_)) => Some(PushRejection::Refused),
+            Ok(PushReply::Rejected(_)) => Some(PushRejection::Rejected),
             Ok(PushReply::Limited { .. }) => Some(PushRejection::Limited),
         }
     }
@@ -92,8 +92,8 @@ impl PushRejection {
 pub(crate) struct PushRejectionCounts([AtomicU64; PushRejection::ALL.len()]);
 
 impl PushRejectionCounts {
-    pub(crate) fn count(&self, refusal: PushRejection) {
-        self.0[refusal as usize].fetch_add(1, Ordering::Relaxed);
+    pub(crate) fn count(&self, rejection: PushRejection) {
+        self.0[rejection as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     pub(crate) fn read(&self) -> Vec<(PushRejection, u64)> {
