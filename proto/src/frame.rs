@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn open_returns_a_sealed_payload_and_rejects_damaged_frames() {
+    fn open_returns_a_sealed_payload_and_rejects_corrupt_frames() {
         let bytes = Bytes::from_static(b"map");
         let frame = seal(bytes.clone());
         assert_eq!(open(Some(frame.clone()), 3), Ok(bytes));

@@ -37,8 +37,8 @@ pub fn fuzz_messages(bytes: &[u8]) {
 pub fn messages() -> Vec<(&'static str, Vec<u8>)> {
     let frame = || Some(crate::seal(bytes::Bytes::from_static(b"some payload of a frame")));
     let voter = v1::Voter { id: 7, name: "a".into(), address: "h:1".into() };
-    let program = || Some(v1::Program { version: "2.0.0".into(), features: 1 });
-    let node = || Some(v1::Node { name: "n".into(), incarnation: 9, address: "h:2".into(), program: program() });
+    let binary = || Some(v1::Program { version: "2.0.0".into(), features: 1 });
+    let node = || Some(v1::Node { name: "n".into(), incarnation: 9, address: "h:2".into(), program: binary() });
     let to = || Some(v1::Recipient { cluster: "c".into(), node: "n".into(), incarnation: 9 });
     let push = v1::PushRequest { to: to(), group: 3, generation: 4, entry_crc32c: 5, entry: frame(), batch: frame() };
     let member = Some(v1::MemberStatus { group: 1, behind: 7, copies_from: "m".into(), ..Default::default() });
@@ -56,8 +56,7 @@ pub fn messages() -> Vec<(&'static str, Vec<u8>)> {
     };
     let raft = v1::RaftRequest { cluster: "c".into(), frame: frame(), total_bytes: 23 };
     let report = v1::ReportRequest { cluster: "c".into(), node: node(), command: frame() };
-    let admit =
-        v1::AdmitVoterRequest { cluster: "c".into(), voter: Some(voter), by_operator: true, program: program() };
+    let admit = v1::AdmitVoterRequest { cluster: "c".into(), voter: Some(voter), by_operator: true, program: binary() };
     vec![
         ("push", push.encode_to_vec()),
         ("peer", v1::PeerRequest { to: to(), frame: frame(), fields: None }.encode_to_vec()),
