@@ -130,12 +130,12 @@ impl Compactor {
         }
         let source = self.bucket().source(meta.ulid);
         let opened = meta.clone();
-        let asked = open.clone();
+        let requested = open.clone();
         let find = move || {
             let block = Block::open_known(source, opened)?;
             let has_series =
                 |deleted: &DeletedRange| block.postings(&deleted.matchers).map(|series| !series.is_empty());
-            asked.iter().map(has_series).collect::<Result<Vec<bool>, _>>()
+            requested.iter().map(has_series).collect::<Result<Vec<bool>, _>>()
         };
         let found = match tokio::task::spawn_blocking(find).await {
             Ok(Ok(found)) => found,

@@ -53,7 +53,7 @@ pub enum Error {
     },
     /// Converting a block from Parquet would make the retention's size limit delete other blocks.
     #[error("in Prometheus' format the block has {growth_bytes} more bytes, too many for the retention's size")]
-    NoRoom { growth_bytes: u64 },
+    NoCapacity { growth_bytes: u64 },
     /// A task panicked.
     #[error("a task failed")]
     Task(#[from] tokio::task::JoinError),
@@ -263,7 +263,7 @@ impl Compactor {
 
     pub(crate) fn show_skipped(&self) {
         self.config.metrics.skipped_blocks.set(i64::try_from(self.skipped.len()).unwrap_or(i64::MAX));
-        self.config.progress.set_damaged(self.skipped.iter());
+        self.config.progress.set_corrupt(self.skipped.iter());
     }
 
     pub(crate) fn bucket(&self) -> &Bucket {

@@ -65,7 +65,7 @@ pub struct CompactorPolicy {
     pub keeps_deletions: bool,
     /// Whether the WAL of this process has no space on the file system of the bucket, regardless of what earlier
     /// removals have deleted.
-    pub is_log_out_of_space: bool,
+    pub is_wal_out_of_space: bool,
 }
 
 /// The settings and dependencies of a compactor.

@@ -111,8 +111,8 @@ impl BackupSource {
             if before.iter().flat_map(|meta| bucket::sources(meta)).all(|source| held.contains(source)) {
                 // Stores do not read marked blocks. Only the sources of a corrupt block are still worth a copy.
                 let all = listed.iter().map(|meta| &**meta);
-                let of_damaged = bucket::superseded(all.clone(), all);
-                listed.retain(|meta| !marked.contains(&meta.ulid) || of_damaged.contains_key(&meta.ulid));
+                let of_corrupt = bucket::superseded(all.clone(), all);
+                listed.retain(|meta| !marked.contains(&meta.ulid) || of_corrupt.contains_key(&meta.ulid));
                 return Ok(listed);
             }
             before = listed;
@@ -143,9 +143,9 @@ impl BackupSource {
             return Err(ContentsError::UnknownBlock);
         }
         metas.retain(|meta| bucket::belongs(meta, tenant) && !bucket::is_downsampled(meta));
-        let damaged: BTreeSet<_> = self.blocks.corrupt_blocks().into_iter().map(|(ulid, _)| ulid).collect();
+        let corrupt: BTreeSet<_> = self.blocks.corrupt_blocks().into_iter().map(|(ulid, _)| ulid).collect();
         let all = metas.iter().map(|meta| &**meta);
-        let superseded = bucket::superseded(all.clone().filter(|meta| !damaged.contains(&meta.ulid)), all);
+        let superseded = bucket::superseded(all.clone().filter(|meta| !corrupt.contains(&meta.ulid)), all);
         metas.retain(|meta| !superseded.contains_key(&meta.ulid));
         Ok(metas)
     }

@@ -32,7 +32,7 @@ const STOPPED: ProblemName = ProblemName::ConversionStopped;
 #[derive(Default)]
 pub(crate) struct Conversions {
     /// The bytes that this round may still add by writing Parquet blocks in Prometheus' format.
-    room_bytes: u64,
+    growth_budget_bytes: u64,
     /// The growth of merges that did not fit although the estimate did, by the first of their blocks.
     measured: BTreeMap<Ulid, u64>,
     /// Prometheus blocks that were written because the Parquet block failed its check, with the reason.
@@ -64,14 +64,14 @@ impl Compactor {
             let description = "No Parquet blocks are written until the feature parquet-blocks is enabled.";
             problems.push(Problem::info(STOPPED, "", description, "Run this version on all nodes."));
         }
-        self.conversions.room_bytes = match view.policy.retention_bytes {
+        self.conversions.growth_budget_bytes = match view.policy.retention_bytes {
             None => u64::MAX,
             // Several compactors would each fill the same free space.
             Some(_) if !does_chores => 0,
             Some(limit) => (limit - limit / RESERVE_PARTS).saturating_sub(used),
         };
-        if does_chores && needed > self.conversions.room_bytes {
-            problems.push(no_room(used.saturating_add(needed)));
+        if does_chores && needed > self.conversions.growth_budget_bytes {
+            problems.push(no_capacity_problem(used.saturating_add(needed)));
         }
         self.config.progress.set_formats(report, problems);
     }
@@ -81,7 +81,7 @@ impl Compactor {
         let mut has_converted = false;
         for meta in self.due_conversions(view) {
             let job = CompactionJob { window: meta.range(), blocks: vec![meta] };
-            if self.growth(view, &job.blocks) > self.conversions.room_bytes {
+            if self.growth(view, &job.blocks) > self.conversions.growth_budget_bytes {
                 break;
             }
             has_converted |= self.run_job(view, job).await?;
@@ -114,7 +114,9 @@ impl Compactor {
         let has_parquet = inputs.iter().any(|meta| meta.format().is_parquet());
         let format = match view.policy.usable_format() {
             Some(Format::Parquet | Format::CompactParquet) => view.policy.parquet_format(),
-            Some(Format::Prometheus) if self.growth(view, &inputs) <= self.conversions.room_bytes => Format::Prometheus,
+            Some(Format::Prometheus) if self.growth(view, &inputs) <= self.conversions.growth_budget_bytes => {
+                Format::Prometheus
+            }
             Some(Format::Prometheus) | None if has_parquet => view.policy.parquet_format(),
             Some(Format::Prometheus) | None => Format::Prometheus,
         };
@@ -126,7 +128,7 @@ impl Compactor {
         }
         let Some(meta) = written? else { return Ok(None) };
         if has_parquet && meta.format() == Format::Prometheus {
-            self.take_room(view, &inputs)?;
+            self.reserve_growth(view, &inputs)?;
         }
         if let Some(reason) = failure {
             self.conversions.failed.insert(meta.ulid, reason);
@@ -164,19 +166,19 @@ impl Compactor {
     }
 
     /// Counts the real size of the block in the scratch folder, and removes the block if it does not fit.
-    fn take_room(&mut self, view: &BucketView, inputs: &[Arc<BlockMeta>]) -> Result<(), Error> {
+    fn reserve_growth(&mut self, view: &BucketView, inputs: &[Arc<BlockMeta>]) -> Result<(), Error> {
         let path = &self.config.scratch;
         let bytes = folder_bytes(path).map_err(|source| Error::Scratch { path: path.clone(), source })?;
         let growth_bytes = inputs.iter().fold(bytes, |left, input| left.saturating_sub(view.bytes(input)));
-        if let Some(left) = self.conversions.room_bytes.checked_sub(growth_bytes) {
-            self.conversions.room_bytes = left;
+        if let Some(left) = self.conversions.growth_budget_bytes.checked_sub(growth_bytes) {
+            self.conversions.growth_budget_bytes = left;
             return Ok(());
         }
         if let Some(first) = inputs.iter().find(|meta| meta.format().is_parquet()) {
             self.conversions.measured.insert(first.ulid, growth_bytes);
         }
         self.prepare_scratch(0)?;
-        Err(Error::NoRoom { growth_bytes })
+        Err(Error::NoCapacity { growth_bytes })
     }
 
     pub(crate) fn is_marked(&self, view: &BucketView, ulid: Ulid) -> bool {
@@ -226,7 +228,7 @@ fn failed_check((ulid, reason): (&Ulid, &String)) -> Problem {
 }
 
 /// The problem that conversions exceed the retention's size. `bytes` is the size after all conversions.
-fn no_room(bytes: u64) -> Problem {
+fn no_capacity_problem(bytes: u64) -> Problem {
     let size_mb = bytes.saturating_add(bytes.div_ceil(RESERVE_PARTS - 1)).div_ceil(1 << 20);
     let description =
         "Not all Parquet blocks can become Prometheus blocks: size-based retention would then delete blocks.";

@@ -5,10 +5,10 @@
 //! module can make them.
 
 mod deleting;
+mod disk_space;
+mod downtimes;
 mod note;
 mod report;
-mod room;
-mod stops;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -65,7 +65,7 @@ pub(crate) struct ExpiredSeries {
 pub(crate) struct RemovalGate {
     /// The monotonic clock.
     pub(crate) uptime: Box<dyn Fn() -> Duration + Send + Sync>,
-    pub(crate) disk_space: room::DiskSpace,
+    pub(crate) disk_space: disk_space::DiskSpace,
     /// `None` unless this process did the chores in the last round.
     last_round: Option<Clocks>,
     note: GateNote,
@@ -170,7 +170,7 @@ impl Compactor {
         self.mark_merged(view).await;
         self.expire(view, ages).await;
         self.delete_marked(view, ages, &due).await;
-        self.make_room(view, ages, step).await;
+        self.free_disk_space(view, ages, step).await;
         self.write_note(view).await;
         Ok(())
     }

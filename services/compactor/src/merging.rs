@@ -123,10 +123,10 @@ impl Compactor {
         let merged = match self.write_in_format(view, job.blocks, &permit).await {
             Ok(_) if removes_series && self.has_new_file(view) => return Ok(()),
             Ok(merged) => merged,
-            Err(Error::Merge(e)) if damaged_block(&e).is_some() || e.is_too_large() => {
+            Err(Error::Merge(e)) if corrupt_block(&e).is_some() || e.is_too_large() => {
                 self.config.metrics.failed_merges.inc();
                 // Without this block the others are merged next.
-                let skipped = damaged_block(&e).map_or(blocks, |block| vec![block]);
+                let skipped = corrupt_block(&e).map_or(blocks, |block| vec![block]);
                 skipped.into_iter().for_each(|ulid| self.skip(ulid, storage::chain(&e)));
                 return Ok(());
             }
@@ -242,7 +242,7 @@ pub fn space(path: &Path) -> std::io::Result<(u64, u64)> {
 }
 
 /// The block without which the others can be merged.
-fn damaged_block(e: &MergeError) -> Option<Ulid> {
+fn corrupt_block(e: &MergeError) -> Option<Ulid> {
     match e {
         MergeError::Read { block, source } if !is_transient(source) => Some(*block),
         _ => e.corrupt_block(),

@@ -65,10 +65,10 @@ impl CompactorPolicy {
     /// The policy while the WAL in the data directory `storage` has no space. Removing blocks helps only if `bucket` is
     /// a folder on the same file system.
     #[must_use]
-    pub fn with_log_out_of_space(self, storage: &Path, bucket: Option<&Path>) -> CompactorPolicy {
+    pub fn with_wal_out_of_space(self, storage: &Path, bucket: Option<&Path>) -> CompactorPolicy {
         let device = |folder: &Path| Some(std::fs::metadata(folder).ok()?.dev());
         let devices = device(&storage.join("log")).zip(bucket.and_then(device));
-        CompactorPolicy { is_log_out_of_space: devices.is_some_and(|(log, bucket)| log == bucket), ..self }
+        CompactorPolicy { is_wal_out_of_space: devices.is_some_and(|(log, bucket)| log == bucket), ..self }
     }
 
     /// [`Policy::format`], unless it waits for its feature.
@@ -119,7 +119,7 @@ impl CompactorPolicy {
             removal_delay: REMOVAL_DELAY,
             listing_age_max: LISTING_AGE_MAX,
             keeps_deletions: false,
-            is_log_out_of_space: false,
+            is_wal_out_of_space: false,
         })
     }
 
@@ -149,7 +149,7 @@ impl CompactorPolicy {
             removal_delay: REMOVAL_DELAY,
             listing_age_max: DurationMs::ZERO,
             keeps_deletions: false,
-            is_log_out_of_space: false,
+            is_wal_out_of_space: false,
         }
     }
 }
@@ -179,15 +179,15 @@ mod tests {
         let storage = tempfile::tempdir().unwrap();
         std::fs::create_dir(storage.path().join("log")).unwrap();
         let policy = CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DELETE_DELAY, ByteSize(0)).unwrap();
-        let counts = |bucket| policy.with_log_out_of_space(storage.path(), bucket).is_log_out_of_space;
+        let counts = |bucket| policy.with_wal_out_of_space(storage.path(), bucket).is_wal_out_of_space;
         assert_eq!([Some(storage.path()), Some(Path::new("/dev")), None].map(counts), [true, false, false]);
     }
 
     #[test]
-    fn a_cluster_that_refuses_a_retention_of_minutes_says_what_m_means() {
-        let refusal = |time| CompactorPolicy::check_cluster_retention(Some(time)).unwrap_err().to_string();
-        assert!(refusal(DurationMs::mins(6)).ends_with("m means minutes, not months"));
-        assert!(refusal(DurationMs::hours(6)).ends_with("keep all blocks"));
+    fn a_cluster_that_rejects_a_retention_of_minutes_says_what_m_means() {
+        let rejection = |time| CompactorPolicy::check_cluster_retention(Some(time)).unwrap_err().to_string();
+        assert!(rejection(DurationMs::mins(6)).ends_with("m means minutes, not months"));
+        assert!(rejection(DurationMs::hours(6)).ends_with("keep all blocks"));
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::preview::Holdings;
 
 /// Maximum number of corrupt blocks in a report, and of characters for each. The control plane sends the report to all
 /// nodes.
-const DAMAGED_MAX: usize = 8;
+const CORRUPT_BLOCKS_MAX: usize = 8;
 const PROBLEM_CHARS_MAX: usize = 300;
 
 /// The merge that is under way.
@@ -53,7 +53,7 @@ pub struct ProgressReport {
     pub pending_merges: usize,
     pub formats: FormatReport,
     /// The first corrupt blocks, up to a limit.
-    pub damaged: Vec<CorruptBlock>,
+    pub corrupt: Vec<CorruptBlock>,
     /// When the last round ended without an error.
     pub last_round: Option<TimestampMs>,
 }
@@ -106,13 +106,13 @@ impl CompactorProgress {
         self.format_problems.lock().clone()
     }
 
-    pub(crate) fn set_damaged<'a>(&self, blocks: impl Iterator<Item = (&'a Ulid, &'a String)>) {
-        let named = blocks.take(DAMAGED_MAX);
-        let damaged = named.map(|(ulid, problem)| CorruptBlock {
+    pub(crate) fn set_corrupt<'a>(&self, blocks: impl Iterator<Item = (&'a Ulid, &'a String)>) {
+        let named = blocks.take(CORRUPT_BLOCKS_MAX);
+        let corrupt = named.map(|(ulid, problem)| CorruptBlock {
             ulid: *ulid,
             problem: problem.chars().take(PROBLEM_CHARS_MAX).collect(),
         });
-        self.report.lock().damaged = damaged.collect();
+        self.report.lock().corrupt = corrupt.collect();
     }
 
     pub(crate) fn retention_problems(&self) -> Vec<Problem> {

@@ -26,7 +26,7 @@ impl CompactorProgress {
         health.add_source(move || progress.format_problems());
         let progress = self.clone();
         health.add_source(move || {
-            progress.report().damaged.into_iter().map(|block| {
+            progress.report().corrupt.into_iter().map(|block| {
                 let description = format!("Block {} is corrupt, and is not compacted: {}.", block.ulid, block.problem);
                 let advice = "Restore it from a backup or delete its directory, then restart the process.";
                 health::Problem::warning(
@@ -48,7 +48,7 @@ impl CompactorProgress {
 
     /// What a compactor is doing, for the web UI.
     pub fn status(&self) -> v1::CompactorStatus {
-        let ProgressReport { merge, pending_merges, formats, damaged, last_round } = self.report();
+        let ProgressReport { merge, pending_merges, formats, corrupt, last_round } = self.report();
         let number = |count: usize| u32::try_from(count).unwrap_or(u32::MAX);
         let merge = merge.map(|merge| v1::MergeStatus {
             mint: merge.window.mint.0,
@@ -56,8 +56,8 @@ impl CompactorProgress {
             blocks: number(merge.blocks),
             series: merge.series,
         });
-        let damaged =
-            damaged.into_iter().map(|block| v1::DamagedBlock { ulid: block.ulid.to_string(), problem: block.problem });
+        let corrupt =
+            corrupt.into_iter().map(|block| v1::DamagedBlock { ulid: block.ulid.to_string(), problem: block.problem });
         let formats = (formats != FormatReport::default()).then(|| v1::FormatStatus {
             wanted: formats.wanted.map(|format| format.to_string()).unwrap_or_default(),
             parquet_blocks: number(formats.parquet_blocks),
@@ -69,7 +69,7 @@ impl CompactorProgress {
             formats,
             pending_merges: number(pending_merges),
             merge,
-            damaged: damaged.collect(),
+            damaged: corrupt.collect(),
             last_round_ms: last_round.map_or(0, |at| at.0),
         }
     }

@@ -61,7 +61,7 @@ fn policy() -> CompactorPolicy {
         removal_delay: DurationMs::ZERO,
         listing_age_max: DurationMs::ZERO,
         keeps_deletions: false,
-        is_log_out_of_space: false,
+        is_wal_out_of_space: false,
     }
 }
 
@@ -297,11 +297,11 @@ async fn a_compactor_that_is_killed_at_any_step_leaves_each_sample_readable_once
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_block_is_left_out_and_the_others_are_merged() {
+async fn a_corrupt_block_is_left_out_and_the_others_are_merged() {
     for file in ["chunks/000001", "index"] {
         let mut place = Place::with_blocks().await;
-        let damaged = place.put(cut(2, 9)).await;
-        let key = Key::from(format!("{damaged}/{file}"));
+        let corrupt = place.put(cut(2, 9)).await;
+        let key = Key::from(format!("{corrupt}/{file}"));
         let mut bytes = place.objects.get(&key).await.unwrap().bytes().await.unwrap().to_vec();
         // In the symbols, or in a chunk.
         let at = if file == "index" { 20 } else { bytes.len() / 2 };
@@ -310,7 +310,7 @@ async fn a_damaged_block_is_left_out_and_the_others_are_merged() {
         let metrics = place.compact(policy()).await;
         assert_eq!((metrics.merges.get(), metrics.skipped_blocks.get()), (1, 1), "{file}");
         let names = place.names().await;
-        assert!(names.len() == 2 && names.contains(&damaged), "{file}: {names:?}");
+        assert!(names.len() == 2 && names.contains(&corrupt), "{file}: {names:?}");
     }
 }
 
@@ -466,11 +466,11 @@ async fn a_merge_leaves_room_on_the_disk() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_progress_shows_the_current_merge_and_damaged_blocks() {
+async fn the_progress_shows_the_current_merge_and_corrupt_blocks() {
     let mut place = Place::with_blocks().await;
-    let damaged = place.put(cut(8, 0)).await;
+    let corrupt = place.put(cut(8, 0)).await;
     place.put(cut(10, 0)).await;
-    let index = Key::from(format!("{damaged}/index"));
+    let index = Key::from(format!("{corrupt}/index"));
     let mut bytes = place.objects.get(&index).await.unwrap().bytes().await.unwrap().to_vec();
     bytes[20] ^= 1;
     place.objects.put(&index, PutPayload::from(bytes)).await.unwrap();
@@ -489,7 +489,7 @@ async fn the_progress_shows_the_current_merge_and_damaged_blocks() {
     assert!(seen.lock().contains(&CurrentMerge { window, blocks: 8, series: 3 }));
     let report = progress.report();
     assert_eq!((report.merge, report.pending_merges, report.last_round), (None, 0, Some(TimestampMs(100 * HOUR))));
-    assert_eq!(report.damaged.iter().map(|block| block.ulid).collect::<Vec<_>>(), [damaged]);
+    assert_eq!(report.corrupt.iter().map(|block| block.ulid).collect::<Vec<_>>(), [corrupt]);
 }
 
 /// A cluster map with this deletion.
@@ -549,7 +549,7 @@ async fn a_compactor_that_keeps_deletions_applies_them_and_forgets_none() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn blocks_that_were_just_deleted_do_not_count_as_damaged() {
+async fn blocks_that_were_just_deleted_do_not_count_as_corrupt() {
     let place = Place::with_blocks().await;
     place.map.send_replace(map_with(r#"{n="of group 1"}"#, 0, 7));
     let at_once = CompactorPolicy { merged_delay: DurationMs::ZERO, ..policy() };

@@ -49,7 +49,7 @@ type Check = fn(&Block, &dyn Fn(u64) -> ControlFlow<()>) -> Result<(), CheckErro
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Condition {
     Sound,
-    Damaged,
+    Corrupt,
     /// The bucket did not respond. The block is checked again in the next round.
     Unknown,
 }
@@ -154,7 +154,7 @@ impl Compactor {
         };
         self.checked.remove(&ulid);
         self.skip(ulid, reason);
-        Condition::Damaged
+        Condition::Corrupt
     }
 
     pub(crate) fn skip(&mut self, ulid: Ulid, reason: String) {
@@ -372,7 +372,7 @@ impl Compactor {
             None => self.examine(successor, view, check_whole).await,
         };
         read.insert(successor.ulid, condition);
-        if condition == Condition::Damaged {
+        if condition == Condition::Corrupt {
             self.keep(source, "the merged block that has its samples is damaged").await;
         }
         condition == Condition::Sound

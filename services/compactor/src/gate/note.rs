@@ -11,8 +11,8 @@ use model::{DurationMs, TimestampMs};
 use serde::{Deserialize, Serialize};
 use ulid::Ulid;
 
+use super::downtimes::Downtimes;
 use super::report::RemovalLine;
-use super::stops::Downtimes;
 use crate::removals::{BlockRemoval, RemovalReason};
 
 /// Maximum number of earlier, higher values of a setting that still apply. Beyond it, the last of them applies for
@@ -107,7 +107,7 @@ pub(super) struct Announced {
     /// Whether an earlier value of the setting would keep the samples.
     pub(super) is_lowered: bool,
     /// Whether the removal is late only because of a downtime or a suspend.
-    pub(super) is_after_stop: bool,
+    pub(super) is_after_downtime: bool,
 }
 
 impl Announced {
@@ -144,8 +144,8 @@ impl GateNote {
         let mut all = Vec::new();
         for removal in round.removals {
             let tenant = tenant_of(&removal.meta);
-            let (mut left_ms, is_lowered) = self.judge_setting(&removal, step);
-            let mut is_after_stop = false;
+            let (mut left_ms, is_lowered) = self.assess_setting(&removal, step);
+            let mut is_after_downtime = false;
             if removal.reason != RemovalReason::Size {
                 let series_ms = (removal.reason == RemovalReason::Series).then_some(removal.limit);
                 let waited = |block: Ulid| before.get(&(block.to_string(), series_ms)).copied();
@@ -155,7 +155,7 @@ impl GateNote {
                 let of_parents = removal.meta.compaction.parents.iter().filter_map(|parent| came(parent.ulid));
                 let came_overdue =
                     came(removal.meta.ulid).or(of_parents.max()).unwrap_or(self.stops.was_overdue(&removal));
-                is_after_stop = !came_overdue && self.stops.explain(&removal, waited_ms);
+                is_after_downtime = !came_overdue && self.stops.explain(&removal, waited_ms);
                 let block = removal.meta.ulid.to_string();
                 self.announced.push(Announcement { block, series_ms, waited_ms, came_overdue });
                 // With a retention of hours, a block is due before it can have been announced for the delay.
@@ -169,7 +169,7 @@ impl GateNote {
                     with_older_waiting.insert(tenant.to_owned());
                 }
             }
-            all.push(Announced { removal, left_ms, is_lowered, is_after_stop });
+            all.push(Announced { removal, left_ms, is_lowered, is_after_downtime });
         }
         if step.delay_ms > 0 && round.retentions.is_some() && round.uncounted.is_empty() {
             self.stops.newest = Some(round.newest.0);
@@ -229,7 +229,7 @@ impl GateNote {
             self.stops = Downtimes::default();
             return;
         }
-        self.stops.follow(round.step.now, round.step.slept);
+        self.stops.record_round(round.step.now, round.step.slept);
         // Blocks without a recorded setting were cut under an unknown one, as before an upgrade or the loss of the note.
         if self.size.is_none() && round.is_new {
             self.first_blocks = Some(BTreeSet::new());
@@ -248,7 +248,7 @@ impl GateNote {
     }
 
     /// The time until the setting of a removal has held for the delay, and whether it was lowered.
-    fn judge_setting(&self, removal: &BlockRemoval, step: GateStep) -> (i64, bool) {
+    fn assess_setting(&self, removal: &BlockRemoval, step: GateStep) -> (i64, bool) {
         let setting = match removal.reason {
             RemovalReason::Age | RemovalReason::Series => self.retentions.get(tenant_of(&removal.meta)),
             RemovalReason::Size => self.size.as_ref(),

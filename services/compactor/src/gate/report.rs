@@ -83,7 +83,7 @@ impl Compactor {
         let mut lines = Vec::new();
         let mut unexpected = BTreeMap::<String, Vec<RemovalLine>>::new();
         let mut after_stop = BTreeMap::<String, Vec<RemovalLine>>::new();
-        for Announced { removal, left_ms, is_lowered, is_after_stop } in &self.gate.announced {
+        for Announced { removal, left_ms, is_lowered, is_after_downtime } in &self.gate.announced {
             if view.superseded.contains_key(&removal.meta.ulid) {
                 continue;
             }
@@ -93,7 +93,7 @@ impl Compactor {
             }
             let line = RemovalLine::new(removal, view, at);
             if *left_ms > 0 && (*is_lowered || removal.is_overdue) {
-                let by_tenant = if *is_after_stop && !*is_lowered { &mut after_stop } else { &mut unexpected };
+                let by_tenant = if *is_after_downtime && !*is_lowered { &mut after_stop } else { &mut unexpected };
                 by_tenant.entry(line.tenant.clone()).or_default().push(line.clone());
             }
             lines.push(line);
@@ -183,7 +183,7 @@ impl Removals {
     fn list(&self) -> Response {
         let Some(body) = self.report.lock().as_ref().map(|report| report.body.clone()) else {
             let text = "this process has not listed the bucket yet, or another compactor removes the blocks";
-            return refusal(StatusCode::CONFLICT, text);
+            return error_response(StatusCode::CONFLICT, text);
         };
         ([(header::CONTENT_TYPE, "application/json")], body).into_response()
     }
@@ -208,7 +208,7 @@ impl CompactorProgress {
             if has_admin_api {
                 ended.end_wait()
             } else {
-                refusal(StatusCode::FORBIDDEN, "ending the wait needs --web.enable-admin-api on this process")
+                error_response(StatusCode::FORBIDDEN, "ending the wait needs --web.enable-admin-api on this process")
             }
         };
         Router::new()
@@ -217,6 +217,6 @@ impl CompactorProgress {
     }
 }
 
-fn refusal(status: StatusCode, text: &str) -> Response {
+fn error_response(status: StatusCode, text: &str) -> Response {
     as_json(status, &json!({ "status": "error", "errorType": "unavailable", "error": text }))
 }

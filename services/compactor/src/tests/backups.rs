@@ -30,8 +30,8 @@ impl Place {
 
     /// The numbers of deletions of each block, of all deletions, and of rule groups.
     async fn contents(&self, tenant: &str) -> (Vec<usize>, usize, usize) {
-        let mut answer: serde_json::Value = serde_json::from_slice(&self.get(tenant, "").await.1).unwrap();
-        let contents: TenantContents = serde_json::from_value(answer["data"].take()).unwrap();
+        let mut response: serde_json::Value = serde_json::from_slice(&self.get(tenant, "").await.1).unwrap();
+        let contents: TenantContents = serde_json::from_value(response["data"].take()).unwrap();
         let blocks = contents.blocks.iter().map(|block| block.deletions.len()).collect();
         (blocks, contents.deletions.values().flatten().count(), contents.rule_groups.len())
     }

@@ -240,7 +240,7 @@ async fn a_block_of_an_earlier_data_directory_stays_if_its_merged_block_is_missi
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_note_of_the_lists_starts_the_day_again() {
+async fn a_corrupt_note_of_the_lists_starts_the_day_again() {
     let place = Place::with_month().await;
     let key = Key::from(format!("closed/{CLUSTER}/retention-by-series.json"));
     place.objects.put(&key, "{".into()).await.unwrap();
@@ -323,7 +323,7 @@ async fn the_preview_counts_what_a_list_would_remove_and_changes_nothing() {
     let (mut compactor, _) =
         place.compactor(place.bucket(), "a", CompactorPolicy { expires_series: false, ..keep_all() });
     let routes = compactor.config.progress.routes();
-    let ask = async |selector: &str| {
+    let query = async |selector: &str| {
         let entries =
             [selector, "typo"].map(|selector| serde_json::json!({"match": selector, "retention_ms": 6 * DAY}));
         let body = serde_json::json!({"tenant": "anonymous", "retention_by_series": entries}).to_string();
@@ -333,15 +333,15 @@ async fn the_preview_counts_what_a_list_would_remove_and_changes_nothing() {
         let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
         (status, serde_json::from_slice::<serde_json::Value>(&body).unwrap()["data"].take())
     };
-    assert_eq!(ask("m").await.0, 503);
+    assert_eq!(query("m").await.0, 503);
     compactor.run_round().await.unwrap();
     let keys = place.keys().await;
     for (selector, series) in [("m", 2), (r#"{n="both"}"#, 1)] {
-        let (status, data) = ask(selector).await;
+        let (status, data) = query(selector).await;
         assert_eq!((status, data["series"].as_u64(), data["blocks"].as_u64()), (200, Some(series), Some(2)), "{data}");
         assert!(data["bytes"].as_u64() > Some(0) && data["unusedEntries"] == serde_json::json!([1]), "{data}");
     }
-    assert_eq!((ask("{").await.0, ask("").await.0, place.keys().await), (400, 400, keys));
+    assert_eq!((query("{").await.0, query("").await.0, place.keys().await), (400, 400, keys));
 }
 
 #[tokio::test(flavor = "multi_thread")]

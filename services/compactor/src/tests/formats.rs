@@ -121,7 +121,7 @@ async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written()
         meta["digest"] = "1".repeat(32).into();
         *bytes = meta.to_string().into();
     };
-    for (wanted, file, damage) in [
+    for (wanted, file, corruption) in [
         (Parquet, "chunks/integers-000001.parquet", Some(flip)),
         (Parquet, "chunks/times-000001.parquet", Some(flip)),
         (Parquet, "chunks/times-000001.parquet", Some(shorten)),
@@ -138,8 +138,8 @@ async fn the_old_block_stays_if_the_copy_in_the_bucket_is_not_what_was_written()
         let key = format!("{new}/{file}");
         let mut bytes = place.object(&key).await;
         place.objects.delete(&Key::from(key.as_str())).await.unwrap();
-        if let Some(damage) = damage {
-            damage(&mut bytes);
+        if let Some(corruption) = corruption {
+            corruption(&mut bytes);
             place.objects.put(&Key::from(key), PutPayload::from(bytes)).await.unwrap();
         }
         let metrics = place.compact(to(wanted)).await;

@@ -58,7 +58,7 @@ impl Place {
     }
 
     /// The series of a query result, each with the hours in which it has samples.
-    async fn answer(&self) -> String {
+    async fn query_result(&self) -> String {
         let blocks = Arc::new(self.blocks().await);
         let filtered = WithoutDeleted::new(blocks.clone(), vec![blocks], Deletions::new(self.map.subscribe()));
         let hours =
@@ -75,16 +75,16 @@ async fn a_deletion_spares_later_imports_in_answers_and_through_merges() {
     place.import(2, 1, ImportOwner::AnyCluster, 50).await;
     place.import(4, 2, ImportOwner::AnyCluster, 70).await;
     place.map.send_replace(map_with_requests(&[60]));
-    assert_eq!(place.answer().await, "both {4}; of group 2 {4}; ");
+    assert_eq!(place.query_result().await, "both {4}; of group 2 {4}; ");
     place.compact(policy()).await;
-    assert_eq!((place.answer().await.as_str(), place.names().await.len()), ("both {4}; of group 2 {4}; ", 1));
+    assert_eq!((place.query_result().await.as_str(), place.names().await.len()), ("both {4}; of group 2 {4}; ", 1));
     place.import(6, 3, ImportOwner::AnyCluster, 90).await;
     place.compact(policy()).await;
-    assert_eq!(place.answer().await, "both {4, 6}; of group 2 {4}; of group 3 {6}; ");
+    assert_eq!(place.query_result().await, "both {4, 6}; of group 2 {4}; of group 3 {6}; ");
     place.map.send_replace(map_with_requests(&[60, 95]));
-    assert_eq!(place.answer().await, "", "a later deletion applies");
+    assert_eq!(place.query_result().await, "", "a later deletion applies");
     place.map.send_replace(map_with_requests(&[]));
-    assert_eq!(place.answer().await, "both {4, 6}; of group 2 {4}; of group 3 {6}; ", "the blocks have no more");
+    assert_eq!(place.query_result().await, "both {4, 6}; of group 2 {4}; of group 3 {6}; ", "the blocks have no more");
 }
 
 #[tokio::test(flavor = "multi_thread")]

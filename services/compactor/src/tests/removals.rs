@@ -212,7 +212,7 @@ async fn two_compactors_that_both_do_the_chores_count_no_time_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_correction_and_a_damaged_note_start_the_delay_again() {
+async fn a_correction_and_a_corrupt_note_start_the_delay_again() {
     let mut server = Server::with_waiting_blocks().await;
     server.blocks_after(23).await;
     for retention in [None, days(15)] {
@@ -479,7 +479,7 @@ async fn a_disk_that_shows_no_freed_space_loses_one_reserve_of_blocks_and_more_w
     for (free_bytes, is_log_out_of_space, blocks) in
         [(0, false, 6), (0, false, 6), (0, true, 4), (0, false, 4), (disk_bytes, true, 4), (0, false, 2), (0, true, 1)]
     {
-        server.policy.is_log_out_of_space = is_log_out_of_space;
+        server.policy.is_wal_out_of_space = is_log_out_of_space;
         let mut compactor = server.another_compactor();
         compactor.gate.disk_space = Arc::new(move |_| Ok((free_bytes, disk_bytes)));
         compactor.run_round().await.unwrap();
@@ -488,7 +488,7 @@ async fn a_disk_that_shows_no_freed_space_loses_one_reserve_of_blocks_and_more_w
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sources_stay_if_their_merged_block_is_damaged_while_they_wait() {
+async fn sources_stay_if_their_merged_block_is_corrupt_while_they_wait() {
     let mut server = Server::new(Shape::Cluster, &[60, 60]).await;
     // History has expired beyond them, as before an import.
     let mut expired = bucket::ExpiryTimes::default();
@@ -501,12 +501,12 @@ async fn sources_stay_if_their_merged_block_is_damaged_while_they_wait() {
     bytes[20] ^= 1;
     server.place.objects.put(&key, bytes.into()).await.unwrap();
     assert_eq!([server.blocks_after(3).await, server.blocks_after(3).await], [4, 4]);
-    assert_eq!(server.compactor.config.progress.report().damaged[0].ulid, merged);
+    assert_eq!(server.compactor.config.progress.report().corrupt[0].ulid, merged);
     assert!(!server.place.keys().await.iter().any(|key| key.ends_with("mark.json")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bucket_that_refuses_deletions_does_not_have_its_merged_blocks_read_in_each_round() {
+async fn a_bucket_that_rejects_deletions_does_not_have_its_merged_blocks_read_in_each_round() {
     let mut server = Server::new(Shape::Cluster, &[60, 60]).await;
     let store = Store::new(server.place.objects.clone());
     server.bucket = Bucket::of_store(Arc::new(store.clone()));

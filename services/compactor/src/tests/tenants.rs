@@ -183,7 +183,7 @@ async fn the_day_starts_by_the_wall_clock_if_the_settled_one_is_behind() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_note_of_retentions_starts_the_day_again() {
+async fn a_corrupt_note_of_retentions_starts_the_day_again() {
     let place = Place::with_history(&["anonymous", "a"]).await;
     place.objects.put(&Key::from(format!("closed/{CLUSTER}/retention.json")), "{".into()).await.unwrap();
     for (hours, kept) in [(0, [4, 4]), (24, [2, 1])] {

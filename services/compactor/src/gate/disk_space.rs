@@ -24,10 +24,10 @@ impl Compactor {
     /// Deleted bytes count as free. A file system may show them late, or never, as when a snapshot holds the files. So
     /// one shortage costs one reserve of blocks, and one more in each removal delay, and one more in each round in
     /// which the WAL has no space.
-    pub(super) async fn make_room(&mut self, view: &BucketView, ages: &Ages, step: GateStep) {
+    pub(super) async fn free_disk_space(&mut self, view: &BucketView, ages: &Ages, step: GateStep) {
         let Ok((mut free_bytes, disk_bytes)) = self.bucket_space().await else { return };
         let needed_bytes = reserve_bytes(disk_bytes);
-        let still_counts = free_bytes < needed_bytes && !view.policy.is_log_out_of_space;
+        let still_counts = free_bytes < needed_bytes && !view.policy.is_wal_out_of_space;
         let expected = self.gate.note.expected_free_bytes.filter(|_| still_counts);
         let expected = expected.map(|bytes| bytes.saturating_sub(decay_bytes(needed_bytes, step)));
         self.gate.note.expected_free_bytes = expected.filter(|bytes| *bytes > free_bytes);

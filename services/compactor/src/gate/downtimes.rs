@@ -9,11 +9,11 @@ use crate::removals::{BlockRemoval, OVERDUE_AFTER, RemovalReason};
 /// The time of the last round is rounded down to this, so that it does not change the note in each round.
 const PRECISION: DurationMs = DurationMs::hours(1);
 /// A shorter downtime makes no block overdue.
-const STOP_MIN: DurationMs = DurationMs::hours(2);
+const DOWNTIME_MIN: DurationMs = DurationMs::hours(2);
 /// A longer downtime may as well be a clock that is ahead.
-const STOP_MAX: DurationMs = DurationMs::hours(7 * 24);
+const DOWNTIME_MAX: DurationMs = DurationMs::hours(7 * 24);
 /// Maximum number of downtimes that are remembered.
-const STOPS_MAX: usize = 32;
+const DOWNTIMES_MAX: usize = 32;
 
 /// The recent downtimes of the compactor. Times are in milliseconds since 1970.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -29,16 +29,16 @@ pub(super) struct Downtimes {
 impl Downtimes {
     /// Records a round, and any downtime before it. `slept` is the time for which the host was suspended since the last
     /// round; `None` if this process did not run that round.
-    pub(super) fn follow(&mut self, now: TimestampMs, slept: Option<DurationMs>) {
+    pub(super) fn record_round(&mut self, now: TimestampMs, slept: Option<DurationMs>) {
         // The clock may have been ahead.
         for (_, end) in &mut self.stops {
             *end = now.0.min(*end);
         }
         self.stops.retain(|(start, end)| start < end);
         let stopped = slept.or(self.last_round.map(|last| DurationMs(now.0.saturating_sub(last))));
-        if let Some(stopped) = stopped.filter(|stopped| (STOP_MIN..STOP_MAX).contains(stopped)) {
+        if let Some(stopped) = stopped.filter(|stopped| (DOWNTIME_MIN..DOWNTIME_MAX).contains(stopped)) {
             self.stops.push(((now - stopped).0, now.0));
-            self.stops.drain(..self.stops.len().saturating_sub(STOPS_MAX));
+            self.stops.drain(..self.stops.len().saturating_sub(DOWNTIMES_MAX));
         }
         self.last_round = Some(now.0 - now.0.rem_euclid(PRECISION.0));
     }
