@@ -15,23 +15,23 @@ struct RejectionMark {
 }
 
 /// Marks a response for [`record_refusals`].
-pub(crate) fn refused(mut response: Response, reason: &'static str, message: String) -> Response {
+pub(crate) fn mark_rejected(mut response: Response, reason: &'static str, message: String) -> Response {
     response.extensions_mut().insert(RejectionMark { reason, message });
     response
 }
 
-pub(crate) async fn record_refusals(State(writes): State<WriteTable>, request: Request, next: Next) -> Response {
+pub(crate) async fn record_rejections(State(writes): State<WriteTable>, request: Request, next: Next) -> Response {
     let caller = Caller::of(request.extensions());
     let client = RequestClient::of(request.headers(), request.extensions());
     let mut pending = PendingRequest { writes, caller, client, outcome: Outcome::Cancelled };
     let response = next.run(request).await;
-    pending.outcome = response.extensions().get::<RejectionMark>().cloned().map_or(Outcome::Served, Outcome::Refused);
+    pending.outcome = response.extensions().get::<RejectionMark>().cloned().map_or(Outcome::Served, Outcome::Rejected);
     response
 }
 
 enum Outcome {
     Cancelled,
-    Refused(RejectionMark),
+    Rejected(RejectionMark),
     Served,
 }
 
@@ -47,7 +47,7 @@ impl Drop for PendingRequest {
     fn drop(&mut self) {
         let (reason, message) = match &self.outcome {
             Outcome::Cancelled => (TIMED_OUT, "the sender disconnected before its write was acknowledged"),
-            Outcome::Refused(Refused { reason, message }) => (*reason, message.as_str()),
+            Outcome::Rejected(RejectionMark { reason, message }) => (*reason, message.as_str()),
             Outcome::Served => return,
         };
         if let Ok(tenant) = self.caller.tenant() {

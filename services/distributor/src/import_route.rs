@@ -54,7 +54,7 @@ async fn import(State(distributor): State<Arc<Distributor>>, request: Request) -
     let response = match distributor.tenant_of(&request) {
         Err(response) => *response,
         Ok(tenant) => match receive(distributor.clone(), tenant.clone(), request).await {
-            Err(refusal) => distributor.refuse(&tenant.id, &refusal),
+            Err(rejection) => distributor.reject(&tenant.id, &rejection),
             Ok((outcome, warnings)) => {
                 distributor.count(&tenant.id, &outcome);
                 let rejections = rejections_text(WriteMessage::V2, &outcome);

@@ -17,7 +17,7 @@ mod worker;
 mod write;
 
 pub use otlp::Deltas;
-pub use otlp_route::{OtlpOptions, otlp_over_grpc, with_otlp_answers};
+pub use otlp_route::{OtlpOptions, otlp_over_grpc, with_otlp_responses};
 pub use pairs::PairsLeader;
 pub use tenancy::DistributorTenancy;
 pub use write::{Distributor, Limits, Options};

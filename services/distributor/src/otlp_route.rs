@@ -3,8 +3,8 @@
 //! The route responds in text, as do the guard and the listener in front of it. `answers` turns all of these responses
 //! into OTLP's messages, and passes gRPC calls to the same route.
 
-mod answers;
 pub(crate) mod encoding;
+mod responses;
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -32,8 +32,8 @@ use crate::tenancy::TenantState;
 use crate::urgency::WriteSender;
 use crate::worker::Worker;
 use crate::write::{StoreOutcome, USUAL_EXPANSION, WriteRejection, rejections_text, text};
-pub use answers::{otlp_over_grpc, with_otlp_answers};
 use encoding::{OtlpEncoding, OtlpFormat};
+pub use responses::{otlp_over_grpc, with_otlp_responses};
 
 const ROUTE: &str = "/api/v1/otlp/v1/metrics";
 /// A request reserves this much more than it needs, so that it seldom has to grow its reservation.
@@ -106,12 +106,12 @@ impl OtlpReceiver {
     pub(crate) fn router(self: &Arc<OtlpReceiver>, distributor: &Arc<Distributor>) -> Router {
         let receiver = self.clone();
         let distributor = distributor.clone();
-        let route = post(move |request: Request| async move { receiver.answer(distributor, request).await })
+        let route = post(move |request: Request| async move { receiver.respond(distributor, request).await })
             .fallback(|| async { text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed") });
         Router::new().route(ROUTE, route.clone()).route("/otlp/v1/metrics", route)
     }
 
-    async fn answer(self: Arc<OtlpReceiver>, distributor: Arc<Distributor>, request: Request) -> Response {
+    async fn respond(self: Arc<OtlpReceiver>, distributor: Arc<Distributor>, request: Request) -> Response {
         let tenant = match distributor.tenant_of(&request) {
             Ok(tenant) => tenant,
             Err(response) => {
@@ -123,11 +123,11 @@ impl OtlpReceiver {
         let received = self.clone().receive(distributor.clone(), tenant.clone(), request).await;
         let (outcome, report) = match received {
             Ok(written) => written,
-            Err(refusal) => {
-                let response = distributor.refuse(&tenant.id, &refusal);
+            Err(rejection) => {
+                let response = distributor.reject(&tenant.id, &rejection);
                 distributor.count_response(&response);
                 if response.status().is_client_error() {
-                    self.report(&tenant.id, &client, &refusal.to_string());
+                    self.report(&tenant.id, &client, &rejection.to_string());
                 }
                 return response;
             }
@@ -227,30 +227,30 @@ impl OtlpReceiver {
         let settings = TranslationSettings { config: &config, deltas, type_and_unit_labels, lookback, accepted };
 
         let bytes_max = distributor.limits.request_memory_bytes_max;
-        let mut refusal = None;
+        let mut rejection = None;
         let mut grow = |bytes: usize| {
             let granted = bytes.saturating_add(STEP_BYTES).min(bytes_max);
             let too_large = WriteRejection::TooLarge { bytes, bytes_max };
-            refusal = if bytes > bytes_max { Some(too_large) } else { reserve(body.len() + granted).err() };
-            refusal.is_none().then_some(granted)
+            rejection = if bytes > bytes_max { Some(too_large) } else { reserve(body.len() + granted).err() };
+            rejection.is_none().then_some(granted)
         };
-        let mut room = TranslationMemory::new(&mut grow);
+        let mut capacity = TranslationMemory::new(&mut grow);
         let mut converted = None;
         let message = match format {
-            OtlpFormat::Json => otlp::from_json(body, &mut room).map(|bytes| converted.insert(bytes).as_slice()),
+            OtlpFormat::Json => otlp::from_json(body, &mut capacity).map(|bytes| converted.insert(bytes).as_slice()),
             OtlpFormat::Protobuf => Ok(body),
         };
         let translated = message.and_then(|message| {
-            let mut samples = otlp::translate(message, settings, &mut room)?;
+            let mut samples = otlp::translate(message, settings, &mut capacity)?;
             if samples.needs_totals() {
                 // A new connection may reach another node, whose totals would look like counter resets.
                 connection.pin();
             }
-            self.totals.add(&mut samples, &tenant.id, accepted, now, &mut room)?;
+            self.totals.add(&mut samples, &tenant.id, accepted, now, &mut capacity)?;
             Ok(samples)
         });
         let malformed = |error: RequestError| AppendError::Malformed(error.to_string()).into();
-        let mut samples = translated.map_err(|error| refusal.unwrap_or_else(|| malformed(error)))?;
+        let mut samples = translated.map_err(|error| rejection.unwrap_or_else(|| malformed(error)))?;
         let lag = samples.timestamps().next().map(|first| now - first);
         let _backlog = distributor.states.admit_backlog(tenant, lag, || samples.timestamps().count() as u64)?;
 

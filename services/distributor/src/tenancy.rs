@@ -64,8 +64,8 @@ pub(crate) struct TenantStates {
     tenancy: DistributorTenancy,
     by_id: RwLock<HashMap<TenantId, Arc<TenantState>>>,
     received: Family<Tenant, Counter>,
-    rejected: Family<TenantReason, Counter>,
-    refused: Family<TenantReason, Counter>,
+    rejected_samples: Family<TenantReason, Counter>,
+    rejected_requests: Family<TenantReason, Counter>,
     /// Samples that relabelling has dropped, of all tenants and of each.
     pub(crate) dropped: Counter,
     dropped_by_tenant: Family<Tenant, Counter>,
@@ -74,8 +74,8 @@ pub(crate) struct TenantStates {
 impl TenantStates {
     pub(crate) fn new(tenancy: DistributorTenancy, process: &Process) -> TenantStates {
         let received = Family::default();
-        let rejected = Family::default();
-        let refused = Family::default();
+        let rejected_samples = Family::default();
+        let rejected_requests = Family::default();
         let dropped = Counter::default();
         let dropped_by_tenant = Family::default();
         process.metrics.register(|r| {
@@ -86,11 +86,23 @@ impl TenantStates {
             let name = "narthex_distributor_tenant_received_samples";
             r.register(name, "Samples of a tenant that were acknowledged", received.clone());
             let name = "narthex_distributor_tenant_rejected_samples";
-            r.register(name, "Samples of a tenant that were refused for good, by reason", rejected.clone());
+            r.register(name, "Samples of a tenant that were refused for good, by reason", rejected_samples.clone());
             let name = "narthex_distributor_tenant_refused_requests";
-            r.register(name, "Write requests of a tenant that it has to repeat, by the limit", refused.clone());
+            r.register(
+                name,
+                "Write requests of a tenant that it has to repeat, by the limit",
+                rejected_requests.clone(),
+            );
         });
-        TenantStates { tenancy, by_id: RwLock::default(), received, rejected, refused, dropped, dropped_by_tenant }
+        TenantStates {
+            tenancy,
+            by_id: RwLock::default(),
+            received,
+            rejected_samples,
+            rejected_requests,
+            dropped,
+            dropped_by_tenant,
+        }
     }
 
     pub(crate) fn get(&self, id: &TenantId) -> Arc<TenantState> {
@@ -109,7 +121,7 @@ impl TenantStates {
     pub(crate) fn check_rate(&self, tenant: &TenantState) -> Result<(), WriteRejection> {
         let Some((max, share)) = self.rate(tenant) else { return Ok(()) };
         let checked = self.tenancy.tenants.rates().check(&tenant.id, share);
-        checked.map_err(|wait| self.rate_refusal(tenant, max, share, wait))
+        checked.map_err(|wait| self.rate_rejection(tenant, max, share, wait))
     }
 
     /// Fails if a request has to leave the rate to current samples. `lag` is the age of its first sample. Keep the result
@@ -123,10 +135,10 @@ impl TenantStates {
         let rate = lag.filter(|lag| *lag >= BACKLOG_AGE).and_then(|_| self.rate(tenant));
         let Some((max, share)) = rate else { return Ok(None) };
         let admitted = self.tenancy.tenants.rates().admit_backlog(&tenant.id, count_samples(), share);
-        admitted.map(Some).map_err(|wait| self.rate_refusal(tenant, max, share, wait))
+        admitted.map(Some).map_err(|wait| self.rate_rejection(tenant, max, share, wait))
     }
 
-    fn rate_refusal(&self, tenant: &TenantState, max: u64, share: f64, wait: Duration) -> WriteRejection {
+    fn rate_rejection(&self, tenant: &TenantState, max: u64, share: f64, wait: Duration) -> WriteRejection {
         let tenants = &self.tenancy.tenants;
         let share = tenants.rates().admitted(&tenant.id, share);
         WriteRejection::Rate { tenant: tenants.current().name(&tenant.id).to_owned(), max, share, wait }
@@ -166,15 +178,15 @@ impl TenantStates {
         }
     }
 
-    pub(crate) fn count_rejected(&self, tenant: &TenantId, reason: &'static str, sample_count: u64) {
+    pub(crate) fn count_rejected_samples(&self, tenant: &TenantId, reason: &'static str, sample_count: u64) {
         if let Some(tenant) = self.label(tenant) {
-            self.rejected.get_or_create(&TenantReason { tenant, reason }).inc_by(sample_count);
+            self.rejected_samples.get_or_create(&TenantReason { tenant, reason }).inc_by(sample_count);
         }
     }
 
-    pub(crate) fn count_refused(&self, tenant: &TenantId, reason: &'static str) {
+    pub(crate) fn count_rejected_request(&self, tenant: &TenantId, reason: &'static str) {
         if let Some(tenant) = self.label(tenant) {
-            self.refused.get_or_create(&TenantReason { tenant, reason }).inc();
+            self.rejected_requests.get_or_create(&TenantReason { tenant, reason }).inc();
         }
     }
 

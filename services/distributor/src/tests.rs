@@ -79,16 +79,16 @@ fn request(offsets_ms: &[i64]) -> Vec<u8> {
 /// Status, `Retry-After` and text of the response.
 async fn post(distributor: &Arc<Distributor>, body: impl Into<Body>) -> (u16, Option<String>, String) {
     let request = Request::post("/api/v1/write").body(body.into()).unwrap();
-    let answer = distributor.router().oneshot(request).await.unwrap();
-    let retry = answer.headers().get(header::RETRY_AFTER).map(|v| v.to_str().unwrap().to_owned());
-    let status = answer.status().as_u16();
-    let text = to_bytes(answer.into_body(), 10_000).await.unwrap();
+    let response = distributor.router().oneshot(request).await.unwrap();
+    let retry = response.headers().get(header::RETRY_AFTER).map(|v| v.to_str().unwrap().to_owned());
+    let status = response.status().as_u16();
+    let text = to_bytes(response.into_body(), 10_000).await.unwrap();
     (status, retry, String::from_utf8(text.to_vec()).unwrap())
 }
 
 const HOUR: i64 = 3_600_000;
 
-fn refusal_reasons(distributor: &Distributor) -> Vec<String> {
+fn rejection_reasons(distributor: &Distributor) -> Vec<String> {
     let connections = distributor.tenancy.writes.connections(&model::TenantId::anonymous());
     connections.into_iter().flat_map(|connection| connection.refusals.into_keys()).collect()
 }
@@ -103,17 +103,17 @@ async fn a_sender_that_disconnects_before_the_response_is_recorded() {
         _ = arrived.acquire() => {}
     }
     may.add_permits(1);
-    assert_eq!(refusal_reasons(&distributor), ["timeout"]);
+    assert_eq!(rejection_reasons(&distributor), ["timeout"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn zstd_is_a_refusal_unless_the_sender_falls_back_to_snappy() {
-    for (protocol, refusals) in [("victoriametrics", 0), ("prometheus", 1)] {
+async fn zstd_is_a_rejection_unless_the_sender_falls_back_to_snappy() {
+    for (protocol, rejections) in [("victoriametrics", 0), ("prometheus", 1)] {
         let distributor = distributor(ACCEPTED);
         let request = Request::post("/api/v1/write").header(header::CONTENT_ENCODING, "zstd");
         let request = request.header(format!("x-{protocol}-remote-write-version"), "1").body(Body::empty()).unwrap();
         assert_eq!(distributor.router().oneshot(request).await.unwrap().status(), 415);
-        assert_eq!(refusal_reasons(&distributor).len(), refusals);
+        assert_eq!(rejection_reasons(&distributor).len(), rejections);
     }
 }
 
@@ -174,7 +174,7 @@ async fn the_status_says_whether_to_retry() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_is_refused_for_good_is_told_in_prometheus_words() {
+async fn what_is_rejected_for_good_is_told_in_prometheus_words() {
     let taking = distributor(ACCEPTED);
     for (offsets, expected) in
         [(&[-4 * HOUR][..], "out of bounds\n"), (&[HOUR], "out of bounds: timestamp is too far in the future\n")]
@@ -277,14 +277,14 @@ async fn post_2(distributor: &Arc<Distributor>, body: Vec<u8>) -> (u16, String, 
         .header(header::CONTENT_TYPE, "application/x-protobuf;proto=io.prometheus.write.v2.Request")
         .body(Body::from(body))
         .unwrap();
-    let answer = distributor.router().oneshot(request).await.unwrap();
-    let status = answer.status().as_u16();
+    let response = distributor.router().oneshot(request).await.unwrap();
+    let status = response.status().as_u16();
     let written = |what: &str| {
         let name = format!("X-Prometheus-Remote-Write-{what}-Written");
-        answer.headers().get(name).map_or("none", |v| v.to_str().unwrap()).to_owned()
+        response.headers().get(name).map_or("none", |v| v.to_str().unwrap()).to_owned()
     };
     let written = ["Samples", "Histograms", "Exemplars"].map(written).join(" ");
-    let text = to_bytes(answer.into_body(), 10_000).await.unwrap();
+    let text = to_bytes(response.into_body(), 10_000).await.unwrap();
     (status, written, String::from_utf8(text.to_vec()).unwrap())
 }
 

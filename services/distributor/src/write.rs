@@ -24,7 +24,7 @@ use tenant_access::Caller;
 use tokio::time::{sleep, timeout};
 use writer::{Urgency, Writer};
 
-use crate::connections::{record_refusals, refused};
+use crate::connections::{mark_rejected, record_rejections};
 use crate::content::{self, WriteMessage};
 use crate::import_route;
 use crate::otlp_route::{OtlpOptions, OtlpReceiver};
@@ -239,7 +239,7 @@ impl Distributor {
         let router = Router::new().route("/api/v1/write", post(write)).merge(import_route::router());
         let router = router.with_state(self.clone());
         let router = router.merge(self.otlp.as_ref().map_or_else(Router::new, |otlp| otlp.router(self)));
-        router.route_layer(from_fn_with_state(self.tenancy.writes.clone(), record_refusals))
+        router.route_layer(from_fn_with_state(self.tenancy.writes.clone(), record_rejections))
     }
 
     /// Applies the `otlp` block to the requests that follow.
@@ -331,7 +331,7 @@ impl Distributor {
         if announced.is_some_and(|n| n > bytes_max as u64) {
             return Err(WriteRejection::TooLong { bytes_max });
         }
-        let refusal = |why| match why {
+        let rejection = |why| match why {
             BodyError::TooLong => WriteRejection::TooLong { bytes_max },
             BodyError::Late => WriteRejection::Late,
             BodyError::CutOff => WriteRejection::CutOff,
@@ -340,7 +340,7 @@ impl Distributor {
         };
         let mut reader = BodyReader::new(&parts.extensions, body, bytes_max);
         let mut body = Vec::new();
-        while let Some(part) = reader.next_part().await.map_err(refusal)? {
+        while let Some(part) = reader.next_part().await.map_err(rejection)? {
             body.reserve(part.len());
             self.reserve(share, body.capacity()).await?;
             body.extend_from_slice(&part);
@@ -459,22 +459,22 @@ impl Distributor {
         self.options.start_zeros.then(|| StartZeros::new(&self.newest_samples, tenant, self.accepted(now)))
     }
 
-    pub(crate) fn refuse(&self, tenant: &TenantId, refusal: &WriteRejection) -> Response {
-        let why = refusal.to_string();
+    pub(crate) fn reject(&self, tenant: &TenantId, rejection: &WriteRejection) -> Response {
+        let why = rejection.to_string();
         if matches!(
-            refusal,
+            rejection,
             WriteRejection::Rate { .. } | WriteRejection::Memory | WriteRejection::Slow | WriteRejection::Busy
         ) {
-            self.states.count_refused(tenant, refusal.reason());
+            self.states.count_rejected_request(tenant, rejection.reason());
         }
-        if matches!(refusal, WriteRejection::Memory | WriteRejection::Busy | WriteRejection::Slow) {
+        if matches!(rejection, WriteRejection::Memory | WriteRejection::Busy | WriteRejection::Slow) {
             let advice = "Senders retry. If this persists, add distributors, or configure senders with fewer shards \
                  or smaller requests.";
             let problem =
                 Problem::warning(ProblemName::WritesOverloaded, "", format!("Writes are rejected: {why}."), advice);
             self.process.health.report(problem, clock::now(), DurationMs::mins(1));
         }
-        let response = match refusal {
+        let response = match rejection {
             WriteRejection::TooLong { .. } | WriteRejection::TooLarge { .. } => {
                 text(StatusCode::PAYLOAD_TOO_LARGE, &why)
             }
@@ -498,7 +498,7 @@ impl Distributor {
             },
             WriteRejection::Panicked => text(StatusCode::INTERNAL_SERVER_ERROR, &why),
         };
-        refused(response, refusal.reason(), why)
+        mark_rejected(response, rejection.reason(), why)
     }
 
     pub(crate) fn count(&self, tenant: &TenantId, outcome: &AppendOutcome) {
@@ -508,7 +508,7 @@ impl Distributor {
     }
 
     pub(crate) fn count_rejected(&self, tenant: &TenantId, reason: &'static str, sample_count: u64) {
-        self.states.count_rejected(tenant, reason, sample_count);
+        self.states.count_rejected_samples(tenant, reason, sample_count);
         self.rejected.get_or_create(&Reason { reason }).inc_by(sample_count);
     }
 
@@ -522,18 +522,18 @@ impl Distributor {
 }
 
 async fn write(State(distributor): State<Arc<Distributor>>, request: Request) -> Response {
-    let response = answer_write(&distributor, request).await;
+    let response = handle_write(&distributor, request).await;
     distributor.count_response(&response);
     response
 }
 
-async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Response {
+async fn handle_write(distributor: &Arc<Distributor>, request: Request) -> Response {
     let message = match content::check(request.headers()) {
         Ok(message) => message,
         Err(why) if content::is_negotiation(request.headers()) => {
             return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why);
         }
-        Err(why) => return refused(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why), "malformed", why),
+        Err(why) => return mark_rejected(text(StatusCode::UNSUPPORTED_MEDIA_TYPE, &why), "malformed", why),
     };
     let tenant = match distributor.tenant_of(&request) {
         Ok(tenant) => tenant,
@@ -544,9 +544,9 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
         Ok(received) => {
             distributor.count(&tenant.id, &received.outcome);
             written = received.written();
-            answer(message, &received)
+            write_response(message, &received)
         }
-        Err(refusal) => distributor.refuse(&tenant.id, &refusal),
+        Err(rejection) => distributor.reject(&tenant.id, &rejection),
     };
     // Under 1.0, the counts save a sending Narthex its second request.
     let is_partial = response.status() == StatusCode::BAD_REQUEST && written.iter().any(|count| *count > 0);
@@ -559,7 +559,7 @@ async fn answer_write(distributor: &Arc<Distributor>, request: Request) -> Respo
 
 /// The response to a write. Permanently rejected samples give a 400, so that the sender does not retry; the others are
 /// stored. As in Prometheus, samples with invalid labels are only counted in 1.0, but reported in 2.0.
-fn answer(message: WriteMessage, received: &ReceiveOutcome) -> Response {
+fn write_response(message: WriteMessage, received: &ReceiveOutcome) -> Response {
     match rejections_text(message, &received.outcome) {
         None if received.is_standby => StatusCode::ACCEPTED.into_response(),
         None => StatusCode::NO_CONTENT.into_response(),

@@ -219,7 +219,7 @@ impl RunningProcess {
         log_routes(&router);
         for listener in http.listeners {
             let guarded = http.access.guard(router.clone(), web_ui::is_page, http.connections_max);
-            self.serve(listener, distributor::with_otlp_answers(http.prefix.clone().in_front_of(guarded)));
+            self.serve(listener, distributor::with_otlp_responses(http.prefix.clone().in_front_of(guarded)));
         }
     }
 

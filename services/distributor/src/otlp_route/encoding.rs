@@ -22,7 +22,7 @@ const USUAL_RATIO: usize = 8;
 /// The tables and the buffer of a decoder of zstd, without a window.
 const ZSTD_DECODER_BYTES: usize = 192 << 10;
 /// The functions of zstd return their errors negated.
-const ZSTD_NO_ROOM: usize = (ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall as usize).wrapping_neg();
+const ZSTD_BUFFER_TOO_SMALL: usize = (ZSTD_ErrorCode::ZSTD_error_dstSize_tooSmall as usize).wrapping_neg();
 
 /// Raises the request's share of the budget.
 type Reserve<'a> = &'a mut dyn FnMut(usize) -> Result<(), WriteRejection>;
@@ -167,8 +167,8 @@ fn unzstd(body: &[u8], expected_len: usize, reserve: Reserve<'_>) -> Result<Vec<
         let mut out = Vec::with_capacity(capacity);
         match zstd_safe::decompress(&mut out, body) {
             Ok(_) => return Ok(out),
-            Err(ZSTD_NO_ROOM) if capacity == DECODED_BYTES_MAX => return Err(too_long()),
-            Err(ZSTD_NO_ROOM) => capacity = (2 * capacity + STEP_BYTES).min(DECODED_BYTES_MAX),
+            Err(ZSTD_BUFFER_TOO_SMALL) if capacity == DECODED_BYTES_MAX => return Err(too_long()),
+            Err(ZSTD_BUFFER_TOO_SMALL) => capacity = (2 * capacity + STEP_BYTES).min(DECODED_BYTES_MAX),
             Err(code) => return Err(malformed(format!("zstd: {}", zstd_safe::get_error_name(code)))),
         }
     }

@@ -1,7 +1,7 @@
 //! OTLP from the HTTP request to the batches, with a replica that keeps what it gets.
 
-mod answers;
 mod recorded;
+mod responses;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -347,7 +347,7 @@ async fn each_compression_is_undone_up_to_the_limit() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_point_without_a_value_is_not_stored_as_zero_and_its_refusal_is_a_problem() {
+async fn a_point_without_a_value_is_not_stored_as_zero_and_its_rejection_is_a_problem() {
     let server = Server::with("");
     let points = [point(0, 0, json!({"asDouble": null})), point(0, 1, json!({})), point(0, 2, json!({"flags": 1}))];
     let (status, text) = server.metric("gauge", json!({"dataPoints": points})).await;

@@ -142,8 +142,11 @@ async fn all_items_of_a_series_follow_it_and_dropped_ones_count_as_written() {
 async fn a_series_that_loses_its_name_is_rejected_and_one_without_labels_is_dropped() {
     let server = Server::new("{action: labeldrop, regex: __name__}", 1 << 20);
     for _ in 0..2 {
-        let answer = server.send("anonymous", WriteMessage::V2, &[float("a"), float("b job=j")]).await;
-        assert!(answer.starts_with(r#"400 1 0 0 metric_relabel_configs leave {__name__="b", job="j"} or"#), "{answer}");
+        let response = server.send("anonymous", WriteMessage::V2, &[float("a"), float("b job=j")]).await;
+        assert!(
+            response.starts_with(r#"400 1 0 0 metric_relabel_configs leave {__name__="b", job="j"} or"#),
+            "{response}"
+        );
     }
     server.distributor.tenancy.tenants.set(with_rules("{action: labelmap, regex: 'job(.*)'}"));
     assert_eq!(server.floats("anonymous", &["a", "b job=j", "job=nameless"]).await, ["{__name__=a}"]);

@@ -43,14 +43,14 @@ fn recording(
 async fn post_as(distributor: Arc<Distributor>, tenants: &[&str], samples: i64) -> (u16, Option<String>, String) {
     let body = Body::from(request(&Vec::from_iter(0..samples)));
     let request = Request::post("/api/v1/write").extension(Caller::for_tests(tenants, false)).body(body).unwrap();
-    let answer = distributor.router().oneshot(request).await.unwrap();
-    let retry = answer.headers().get(header::RETRY_AFTER).map(|v| v.to_str().unwrap().to_owned());
-    let status = answer.status().as_u16();
-    (status, retry, String::from_utf8(to_bytes(answer.into_body(), 10_000).await.unwrap().to_vec()).unwrap())
+    let response = distributor.router().oneshot(request).await.unwrap();
+    let retry = response.headers().get(header::RETRY_AFTER).map(|v| v.to_str().unwrap().to_owned());
+    let status = response.status().as_u16();
+    (status, retry, String::from_utf8(to_bytes(response.into_body(), 10_000).await.unwrap().to_vec()).unwrap())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_tenant_above_its_share_of_the_rate_is_refused_until_the_limit_is_raised() {
+async fn a_tenant_above_its_share_of_the_rate_is_rejected_until_the_limit_is_raised() {
     let tenants = two_tenants(Some(1));
     let (distributor, seen, _) =
         recording(DistributorTenancy { receivers: Arc::new(|| 10), ..DistributorTenancy::alone(tenants.clone()) }, 1);

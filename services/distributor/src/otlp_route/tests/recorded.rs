@@ -156,7 +156,7 @@ async fn otlp_is_answered_and_stored_as_by_prometheus() {
 }
 
 #[test]
-fn the_otlp_block_is_refused_as_by_prometheus() {
+fn the_otlp_block_is_rejected_as_by_prometheus() {
     let Some(cases) = conformance::cases("otlp/configurations.jsonl") else { return };
     for case in cases {
         let loaded = config::parse(case["config"].as_str().unwrap(), "", &config::Defaults::default(), &|_| None);

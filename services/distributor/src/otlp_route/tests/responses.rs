@@ -41,7 +41,7 @@ async fn each_answer_is_a_message_in_the_format_of_the_request() {
     let denial = post(|| async { (StatusCode::FORBIDDEN, r#"{"status": "error", "error": "no right"}"#) });
     let long = post(|| async { (StatusCode::BAD_REQUEST, "x".repeat(5000)) });
     let router = Server::with("").distributor.router().route("/a/v1/metrics", denial).route("/b/v1/metrics", long);
-    let router = with_otlp_answers(router);
+    let router = with_otlp_responses(router);
     let clipped = format!(r#"{{"code":3,"message":"{}"}}"#, "x".repeat(1021) + "...");
     for (path, format, body, status, expected) in [
         (ROUTE, PROTOBUF, gauge(AT_MS), 200, &b""[..]),
@@ -56,7 +56,7 @@ async fn each_answer_is_a_message_in_the_format_of_the_request() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn calls_of_grpc_are_written_and_refused_like_requests() {
+async fn calls_of_grpc_are_written_and_rejected_like_requests() {
     let server = Server::new("", "", Limits { body_bytes_max: 1000, ..Limits::default() });
     let router = otlp_over_grpc(server.distributor.router());
     for (path, encoding, body, code, message) in [

@@ -29,17 +29,17 @@ const GRPC: &str = "application/grpc+proto";
 const SIGNALS: [&str; 3] = ["/v1/metrics", "/v1/traces", "/v1/logs"];
 
 /// Makes `router` respond to OTLP requests with messages in their format.
-pub fn with_otlp_answers(router: Router) -> Router {
-    router.layer(from_fn(answer_request))
+pub fn with_otlp_responses(router: Router) -> Router {
+    router.layer(from_fn(respond_to_request))
 }
 
 /// Serves OTLP's gRPC service for metrics. `router` has the route of OTLP over HTTP, behind the guard of tenants.
 pub fn otlp_over_grpc(router: Router) -> Router {
     // A layer cannot change the route that a router has chosen.
-    Router::new().fallback_service(router).layer(from_fn(answer_call))
+    Router::new().fallback_service(router).layer(from_fn(respond_to_call))
 }
 
-async fn answer_request(request: Request, next: Next) -> Response {
+async fn respond_to_request(request: Request, next: Next) -> Response {
     let is_otlp = !request.method().is_safe() && SIGNALS.iter().any(|end| request.uri().path().ends_with(end));
     let Some(Ok(format)) = is_otlp.then(|| OtlpFormat::of(request.headers())) else { return next.run(request).await };
     let (mut parts, body) = next.run(request).await.into_parts();
@@ -63,7 +63,7 @@ async fn answer_request(request: Request, next: Next) -> Response {
     Response::from_parts(parts, message.into())
 }
 
-async fn answer_call(mut request: Request, next: Next) -> Response {
+async fn respond_to_call(mut request: Request, next: Next) -> Response {
     let unimplemented = |message| Status { code: GrpcCode::Unimplemented, message, retry_after_secs: None }.into_grpc();
     let content_type = request.headers().get(header::CONTENT_TYPE);
     if !content_type.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
