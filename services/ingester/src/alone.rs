@@ -40,7 +40,7 @@ pub(crate) async fn vouched(
     let for_round = pulls.clone();
     let send = move |entry, ranges: Vec<TimeRange>| {
         let span = ranges.iter().fold(range, |a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt)));
-        ask(shared, for_round, entry, span).boxed()
+        collect_vouchers(shared, for_round, entry, span).boxed()
     };
     let ((until, mut replies), _) = pulls.vouching.join(entry, range, ROUND_LIMITS, send).await;
     for (_, reply) in &mut replies {
@@ -50,7 +50,12 @@ pub(crate) async fn vouched(
 }
 
 /// Requests vouchers from members until they form a quorum with this replica.
-async fn ask(shared: Arc<PipelineShared>, pulls: Arc<Pulls>, entry: GroupEntry, range: TimeRange) -> Vouchers {
+async fn collect_vouchers(
+    shared: Arc<PipelineShared>,
+    pulls: Arc<Pulls>,
+    entry: GroupEntry,
+    range: TimeRange,
+) -> Vouchers {
     let mut alone = {
         let group = shared.lock();
         QuorumRead::new(&group.core, &entry, pulls.peers_to_vouch(&group.core), ProtocolRules::ALL)
@@ -59,7 +64,7 @@ async fn ask(shared: Arc<PipelineShared>, pulls: Arc<Pulls>, entry: GroupEntry, 
     let mut covered = 0;
     while let Some(peer) = alone.next_peer() {
         let wait = patience(pulls.latencies.lock().estimate(&peer.node), VOUCH_TIMEOUT_MIN);
-        let asked = async {
+        let requested = async {
             let member = pulls.members()?.member(&peer)?;
             loop {
                 let after = {
@@ -75,7 +80,7 @@ async fn ask(shared: Arc<PipelineShared>, pulls: Arc<Pulls>, entry: GroupEntry, 
             }
         };
         // Cancel-safe because a member counts only after its last page.
-        let in_time = timeout(wait, asked).await.ok().flatten().is_some();
+        let in_time = timeout(wait, requested).await.ok().flatten().is_some();
         pulls.vouched(&peer, in_time);
     }
     let (until, replies) = alone.finish();

@@ -81,7 +81,7 @@ impl Ingester {
         let entry = self.entry();
         let members = &entry.newest().members;
         let peers = members.iter().filter_map(|member| status.peers.get(&member.replica));
-        status.log_failure.is_none() && peers.filter(|peer| peer.keeps_up(self.now())).count() >= members.len() / 2
+        status.wal_failure.is_none() && peers.filter(|peer| peer.keeps_up(self.now())).count() >= members.len() / 2
     }
 
     fn backlog_problem(&self) -> Option<Problem> {

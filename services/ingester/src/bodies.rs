@@ -32,7 +32,7 @@ pub(crate) struct BatchLookup {
     newest: Mutex<Newest>,
     newest_bytes_max: usize,
     /// Reads batches from the WAL. One reader at a time is enough, because the disk limits the speed.
-    log: Mutex<Lookup>,
+    wal: Mutex<Lookup>,
     tables: TableFiles,
     /// The writer id in the headers of definition batches.
     writer: u64,
@@ -46,11 +46,11 @@ struct Newest {
 
 impl BatchLookup {
     /// `writer` must be random, so that two processes never give different batches the same name.
-    pub(crate) fn new(log: Lookup, tables: TableFiles, memory: &Memory, writer: u64) -> BatchLookup {
+    pub(crate) fn new(wal: Lookup, tables: TableFiles, memory: &Memory, writer: u64) -> BatchLookup {
         let newest_bytes_max = memory.plan().bytes_max(MemoryPurpose::NewestBatches);
         let memory = memory.budget(MemoryPurpose::NewestBatches).reservation();
         let newest = Mutex::new(Newest { batches: VecDeque::new(), memory });
-        BatchLookup { newest, newest_bytes_max, log: Mutex::new(log), tables, writer, seq: AtomicU64::new(0) }
+        BatchLookup { newest, newest_bytes_max, wal: Mutex::new(wal), tables, writer, seq: AtomicU64::new(0) }
     }
 
     /// Caches batches that were just written to the WAL, because peers will soon fetch them. Evicts the oldest if the
@@ -95,7 +95,7 @@ impl BatchLookup {
         let positions = &fetch.positions[..synced_count];
         let mut batches = self.read_cache(positions, bytes_max);
         if batches.is_empty() {
-            batches = self.read_log(positions, bytes_max).map_err(|e| RpcError(chain(&e)))?;
+            batches = self.read_wal(positions, bytes_max).map_err(|e| RpcError(chain(&e)))?;
         }
         Ok((!batches.is_empty()).then_some(FetchReply { batches, definitions }))
     }
@@ -124,7 +124,7 @@ impl BatchLookup {
         last: Position,
         bytes_max: usize,
     ) -> Result<LoggedBatches, wal::Error> {
-        let read = self.log.lock().read_from(first, last, bytes_max)?;
+        let read = self.wal.lock().read_from(first, last, bytes_max)?;
         let count = count_within(read.records.iter().map(|(_, payload)| &payload[..]), bytes_max);
         let next = read.records.get(count).map_or(read.next, |(position, _)| *position);
         let mut logged = LoggedBatches { next, lost_records: next.saturating_sub(first.max(1)), ..Default::default() };
@@ -142,12 +142,12 @@ impl BatchLookup {
     }
 
     /// See [`Lookup::bytes_from`].
-    pub(crate) fn log_bytes_from(&self, first: Position) -> Result<u64, wal::Error> {
-        self.log.lock().bytes_from(first)
+    pub(crate) fn wal_bytes_from(&self, first: Position) -> Result<u64, wal::Error> {
+        self.wal.lock().bytes_from(first)
     }
 
-    fn read_log(&self, positions: &[Position], bytes_max: usize) -> Result<Vec<Batch>, wal::Error> {
-        let payloads = self.log.lock().read(positions, bytes_max)?;
+    fn read_wal(&self, positions: &[Position], bytes_max: usize) -> Result<Vec<Batch>, wal::Error> {
+        let payloads = self.wal.lock().read(positions, bytes_max)?;
         let count = count_within(payloads.iter().map(|payload| &payload[..]), bytes_max);
         let mut tables = TableReader::new(&self.tables);
         let mut found = Vec::new();

@@ -36,7 +36,7 @@ use self::early::RangesToFree;
 use self::uploads::{CutPurpose, UploadedRange};
 use crate::cut::CutError;
 use crate::group::Core;
-use crate::ingester::{WalFailed, log_failed};
+use crate::ingester::{WalFailed, wal_failed};
 use crate::recent::ClosedBlocks;
 use crate::{ClosedInHead, Ingester};
 
@@ -58,7 +58,7 @@ type Step = closer::CloserStep<Arc<batch::Batch>>;
 #[derive(Debug, thiserror::Error)]
 pub enum CloseError {
     #[error("log a change")]
-    Log(#[from] WalFailed),
+    Wal(#[from] WalFailed),
     #[error("use bucket")]
     Bucket(#[from] bucket::Error),
     #[error("use scratch folder {path}")]
@@ -250,14 +250,15 @@ impl RangeCloser {
             let oldest = self.oldest(&self.held().await?);
             let now = self.now();
             let closed = closing.closed;
-            let (asks, before) = self.step(|replica| closing.core.tick(replica, oldest, now)).await?;
+            let (requests, before) = self.step(|replica| closing.core.tick(replica, oldest, now)).await?;
             let mut attempt = before;
-            let mut todo: VecDeque<(u64, CloserRequest)> = asks.into_iter().map(|ask| (before, ask)).collect();
-            while let Some((of, ask)) = todo.pop_front() {
-                match self.perform(closing, of, ask).await {
+            let mut todo: VecDeque<(u64, CloserRequest)> =
+                requests.into_iter().map(|request| (before, request)).collect();
+            while let Some((of, request)) = todo.pop_front() {
+                match self.perform(closing, of, request).await {
                     Ok((more, next)) => {
                         attempt = next;
-                        todo.extend(more.into_iter().map(|ask| (next, ask)));
+                        todo.extend(more.into_iter().map(|request| (next, request)));
                     }
                     Err(e) => {
                         closing.core.failed();
@@ -299,10 +300,10 @@ impl RangeCloser {
         &self,
         closing: &mut CloseState,
         attempt: u64,
-        ask: CloserRequest,
+        request: CloserRequest,
     ) -> Result<(Vec<CloserRequest>, u64), CloseError> {
-        debug!(?ask, attempt, "closing");
-        match ask {
+        debug!(ask = ?request, attempt, "closing");
+        match request {
             CloserRequest::ReadManifest { start } => {
                 let existing = self.read_manifest(start).await?;
                 if let Some(manifest) = &existing {
@@ -380,12 +381,12 @@ impl RangeCloser {
         self.ingester.change(|_| ReplicaEffects::default()).await?;
         // If no other member could cut the range either, corrupt chunks are skipped, unless a restart can restore them
         // from the WAL.
-        let skip_damaged = closing.core.is_corrupt(start);
-        if skip_damaged && self.ingester.head().needs_wal() {
+        let skip_corrupt = closing.core.is_corrupt(start);
+        if skip_corrupt && self.ingester.head().needs_wal() {
             return Err(CloseError::NeedsRestart { start });
         }
-        let cut = self.cut_all(TimeRange::new(start, end_of(start)), skip_damaged, purpose).await;
-        if matches!(&cut, Err(CloseError::Cut { source, .. }) if source.is_damage()) {
+        let cut = self.cut_all(TimeRange::new(start, end_of(start)), skip_corrupt, purpose).await;
+        if matches!(&cut, Err(CloseError::Cut { source, .. }) if source.is_corruption()) {
             closing.core.on_corruption(start, self.now());
         }
         cut
@@ -395,18 +396,18 @@ impl RangeCloser {
     /// number of their attempt.
     async fn step(&self, step: impl FnOnce(&mut Core) -> Step) -> Result<(Vec<CloserRequest>, u64), CloseError> {
         let shared = &self.ingester.shared;
-        let (asks, attempt, settled) = {
+        let (requests, attempt, settled) = {
             let mut group = shared.lock();
             let step = step(&mut group.core);
             let is_logged = !step.effects.append.is_empty();
-            group.log(step.effects);
+            group.queue_for_wal(step.effects);
             (step.requests, step.attempt, is_logged.then(|| group.settled()))
         };
         if let Some(settled) = settled {
             shared.wake.notify_one();
-            settled.await.map_err(|_| log_failed(shared))?;
+            settled.await.map_err(|_| wal_failed(shared))?;
         }
-        Ok((asks, attempt))
+        Ok((requests, attempt))
     }
 
     /// The oldest of the `held` ranges that is not dropped.

@@ -57,15 +57,15 @@ pub struct Config {
     pub snapshot_after_bytes: usize,
     /// Maximum size of the WAL, which is kept for snapshots and for peers that have not pulled all of it. Further
     /// batches are rejected, and writers retry them.
-    pub log_bytes_max: u64,
-    pub log: wal::Limits,
+    pub wal_bytes_max: u64,
+    pub wal: wal::Limits,
     /// A snapshot closes a chunk file of this size, although it is not full.
     pub chunk_file_bytes: u64,
     /// The budgets of the process: for series, metadata, batches and the replay.
     pub memory: Memory,
     /// Series limit of the whole cluster. Each ingester group enforces its share. No series is rejected below the
     /// limit, and all new series are rejected at 25 % above it.
-    pub series_max: Option<u64>,
+    pub cluster_series_max: Option<u64>,
     pub tenants: Tenants,
     /// Updated while the WAL is replayed.
     pub progress: ReplayProgress,
@@ -88,11 +88,11 @@ impl Config {
             partition_count: 16,
             exemplars_max: 100_000,
             snapshot_after_bytes: 128 << 20,
-            log_bytes_max: 8 << 30,
-            log: wal::Limits::default(),
+            wal_bytes_max: 8 << 30,
+            wal: wal::Limits::default(),
             chunk_file_bytes: u64::MAX,
             memory: Memory::default(),
-            series_max: None,
+            cluster_series_max: None,
             tenants: Tenants::default(),
             progress: ReplayProgress::default(),
         }
@@ -102,7 +102,7 @@ impl Config {
     /// deleted only as a whole.
     pub(crate) fn fit_into(&mut self, bytes: u64) {
         let file_bytes = (bytes / FILES_PER_RETENTION).max(FILE_BYTES_MIN);
-        self.log.segment_bytes = self.log.segment_bytes.min(file_bytes);
+        self.wal.segment_bytes = self.wal.segment_bytes.min(file_bytes);
         self.chunk_file_bytes = file_bytes;
     }
 }

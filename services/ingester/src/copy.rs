@@ -142,7 +142,7 @@ impl Ingester {
     ) -> Result<bool, PullError> {
         if shard.index == 0 {
             let metadata = within(STATE_TIMEOUT, member.metadata(tenant.clone())).await?;
-            self.log_parts(metadata_parts(self.group, tenant, metadata)).await?;
+            self.append_parts(metadata_parts(self.group, tenant, metadata)).await?;
         }
         let request = SelectRequest {
             tenant: tenant.clone(),
@@ -170,7 +170,7 @@ impl Ingester {
         loop {
             // The next series are compared while the previous ones are written to the WAL and applied.
             let (next, logged) =
-                futures::join!(self.next_parts(&mut theirs, &mut own, tenant, head), self.log_parts(parts));
+                futures::join!(self.next_parts(&mut theirs, &mut own, tenant, head), self.append_parts(parts));
             logged?;
             let Some(next) = next? else { return Ok(true) };
             parts = next;
@@ -201,17 +201,17 @@ impl Ingester {
             let keep = |at: TimestampMs| at >= dropped.watermark && !dropped.dropped.contains_key(&range_of(at));
             missing_parts(group, &tenant, partitions, &pairs, &keep)
         };
-        tokio::task::spawn_blocking(compare).await.map_err(|e| PullError::Log(e.to_string()))?.map(Some)
+        tokio::task::spawn_blocking(compare).await.map_err(|e| PullError::Wal(e.to_string()))?.map(Some)
     }
 
-    async fn log_parts(&self, parts: Vec<Batch>) -> Result<(), PullError> {
+    async fn append_parts(&self, parts: Vec<Batch>) -> Result<(), PullError> {
         if parts.is_empty() {
             return Ok(());
         }
-        self.check_room_for(parts.iter())?;
+        self.check_capacity_for(parts.iter())?;
         // Waiting for the sync limits the memory.
         let logged = self.change(|core| core.copy(parts.into_iter().map(std::sync::Arc::new))).await;
-        logged.map(drop).map_err(|e| PullError::Log(e.0))
+        logged.map(drop).map_err(|e| PullError::Wal(e.0))
     }
 }
 

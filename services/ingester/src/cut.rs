@@ -34,7 +34,7 @@ pub enum CutError {
 
 impl CutError {
     /// Whether stored data is corrupt, so that a retry fails as well.
-    pub(crate) fn is_damage(&self) -> bool {
+    pub(crate) fn is_corruption(&self) -> bool {
         match self {
             CutError::Select(e) => matches!(e, SelectError::Unreadable { .. }),
             CutError::Decode(_) => true,
@@ -48,7 +48,7 @@ pub(crate) struct BlockCut<'a> {
     pub(crate) tenant: &'a TenantId,
     pub(crate) range: TimeRange,
     /// Skips chunks that cannot be read, instead of returning an error.
-    pub(crate) skip_damaged: bool,
+    pub(crate) skip_corrupt: bool,
     /// The number of partitions of the cluster.
     pub(crate) partition_count: u32,
     /// Written to `thanos.extensions` of the block's `meta.json`, with the partitions of its series.
@@ -77,7 +77,7 @@ impl Ingester {
         for tenant in self.head().tenants() {
             let partition_count = self.partition_count;
             let extensions = serde_json::json!({});
-            BlockCut { head: self.head(), tenant: &tenant, range, skip_damaged: false, partition_count, extensions }
+            BlockCut { head: self.head(), tenant: &tenant, range, skip_corrupt: false, partition_count, extensions }
                 .write(folder, Ulid::generate())?;
         }
         Ok(())
@@ -125,7 +125,7 @@ impl BlockCut<'_> {
                 return Ok(());
             }
             let mut chunks = s.chunks;
-            if self.skip_damaged {
+            if self.skip_corrupt {
                 let before = chunks.len();
                 chunks.retain(|c| storage::values::decode(c.encoding, &c.data).is_ok());
                 undecodable += before - chunks.len();
@@ -175,7 +175,7 @@ impl BlockCut<'_> {
             narrowed_by: Vec::new(),
         };
         let selection = self.head.select(&request, order)?;
-        Ok(if self.skip_damaged { selection.without_corrupt() } else { selection })
+        Ok(if self.skip_corrupt { selection.without_corrupt() } else { selection })
     }
 }
 

@@ -95,20 +95,20 @@ impl EndedSeries {
     }
 
     fn read_file(&self, path: &Path, index: &mut HashMap<SeriesId, Place>) -> io::Result<()> {
-        let damaged = || io::Error::other("the file is damaged");
+        let corrupt = || io::Error::other("the file is damaged");
         let file = self.disk.open(path)?;
         let bytes = file.bytes(0, usize::try_from(file.len()?).map_err(io::Error::other)?)?;
-        let (all, checksum) = bytes.split_last_chunk().ok_or_else(damaged)?;
+        let (all, checksum) = bytes.split_last_chunk().ok_or_else(corrupt)?;
         if xxh3_64(all) != u64::from_le_bytes(*checksum) {
-            return Err(damaged());
+            return Err(corrupt());
         }
         let mut rest = all;
         while let Some((id, after_id)) = rest.split_first_chunk() {
-            let (len, labels) = after_id.split_first_chunk().ok_or_else(damaged)?;
+            let (len, labels) = after_id.split_first_chunk().ok_or_else(corrupt)?;
             let len = u32::from_le_bytes(*len);
             let place = Place { file: file.clone(), offset: (all.len() - labels.len()) as u64, len };
             index.insert(SeriesId(u128::from_le_bytes(*id)), place);
-            rest = labels.get(len as usize..).ok_or_else(damaged)?;
+            rest = labels.get(len as usize..).ok_or_else(corrupt)?;
         }
         Ok(())
     }

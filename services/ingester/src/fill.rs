@@ -106,7 +106,7 @@ impl Ingester {
             let mut group = self.shared.lock();
             let group = &mut *group;
             let effects = change(&mut group.filler, &mut group.core);
-            group.log(effects);
+            group.queue_for_wal(effects);
         }
         self.settled().await
     }

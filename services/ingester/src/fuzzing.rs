@@ -42,23 +42,23 @@ pub fn fuzz_ended_series(bytes: &[u8]) {
 pub fn fuzz_replay(bytes: &[u8]) {
     let disk: Arc<dyn Disk> = Arc::new(SimDisk::new());
     let config = Config { disk: disk.clone(), partition_count: 4, ..Config::new(Path::new("/data").to_owned()) };
-    let log = wal::Writer::open(disk, &config.folder.join("log"), wal::Limits::default(), 1, drop);
-    let mut log = log.expect("the disk works");
+    let wal = wal::Writer::open(disk, &config.folder.join("log"), wal::Limits::default(), 1, drop);
+    let mut wal = wal.expect("the disk works");
     let mut rest = bytes;
     let mut records = 0;
     while let Some((len, after)) = rest.split_first_chunk::<2>() {
         let (payload, after) = after.split_at(after.len().min(usize::from(u16::from_le_bytes(*len))));
-        log.append(payload, &[]);
+        wal.append(payload, &[]);
         records += 1;
         rest = after;
     }
-    log.write().and_then(|()| log.sync()).expect("the disk works");
-    drop(log);
+    wal.write().and_then(|()| wal.sync()).expect("the disk works");
+    drop(wal);
     let shares = crate::series_limits::SeriesShares::new(config.tenants.clone(), config.partition_count);
     let open = || match recover::open(&config, replication::replica::Limits::default(), &shares) {
         Ok(opened) => Some(opened),
         // Records of other versions and groups, and corrupt WALs in groups of several members.
-        Err(OpenError::Version(_) | OpenError::OtherGroup { .. } | OpenError::Damaged(_)) => None,
+        Err(OpenError::Version(_) | OpenError::OtherGroup { .. } | OpenError::Corrupt(_)) => None,
         Err(e) => panic!("the disk works: {e}"),
     };
     let Some(opened) = open() else { return };
@@ -71,7 +71,7 @@ pub fn fuzz_replay(bytes: &[u8]) {
         .expect("the disk works");
     drop(opened);
     let Some(again) = open() else { return };
-    assert_eq!(again.recovery.damaged_snapshots, [] as [String; 0]);
+    assert_eq!(again.recovery.corrupt_snapshots, [] as [String; 0]);
     assert_eq!(again.recovery.snapshot, records);
     assert_eq!((again.core.durable(), again.head.tenants()), (&state, tenants));
 }

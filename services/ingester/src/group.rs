@@ -116,7 +116,7 @@ impl Completions {
 pub(crate) struct ReplicaCore {
     pub(crate) core: Core,
     /// Records that the core has appended and the WAL thread has not taken yet.
-    pub(crate) to_log: VecDeque<WalEntry>,
+    pub(crate) to_wal: VecDeque<WalEntry>,
     /// The puller shares the lock, because its decisions depend on the core's state.
     pub(crate) puller: Puller,
     /// The filler shares the lock, because its decisions depend on the core's state too.
@@ -139,7 +139,7 @@ impl ReplicaCore {
     pub(crate) fn new(core: Core, effects: ReplicaEffects<Arc<Batch>>, waiting_max: usize) -> ReplicaCore {
         let mut group = ReplicaCore {
             core,
-            to_log: VecDeque::new(),
+            to_wal: VecDeque::new(),
             puller: Puller::default(),
             filler: Filler::new(ProtocolRules::ALL),
             waiters: HashMap::new(),
@@ -186,7 +186,7 @@ impl ReplicaCore {
     }
 
     /// Queues records for the WAL.
-    pub(crate) fn log(&mut self, effects: ReplicaEffects<Arc<Batch>>) {
+    pub(crate) fn queue_for_wal(&mut self, effects: ReplicaEffects<Arc<Batch>>) {
         debug_assert!(effects.replies.is_empty() && effects.applied.is_empty());
         self.queue(effects.append, Refs::default());
     }
@@ -210,7 +210,7 @@ impl ReplicaCore {
         let mut refs = Some(refs);
         for (position, record) in append {
             let refs = if matches!(record, Record::Batch(_)) { refs.take() } else { None };
-            self.to_log.push_back(WalEntry { position, record, refs: refs.unwrap_or_default() });
+            self.to_wal.push_back(WalEntry { position, record, refs: refs.unwrap_or_default() });
         }
     }
 

@@ -27,7 +27,6 @@ use crate::copy::CopyStatus;
 use crate::ended_series::EndedSeries;
 use crate::group::{Core, InFlight, ReplicaCore, ReplyWaiter};
 use crate::id_tables::{TableFiles, TableWriter};
-use crate::log_reader::Origins;
 use crate::old_ranges::OldRanges;
 use crate::outages::WriteOutages;
 use crate::owners::PartitionOwners;
@@ -39,6 +38,7 @@ use crate::recover::{self, DirectoryCorruption, RecoveryReport};
 use crate::running_reads::RunningReads;
 use crate::series_limits::{SeriesLimiter, SeriesShares};
 use crate::waiting::WaitTimer;
+use crate::wal_reader::Origins;
 
 /// Maximum distance of a timestamp from 1970, in ms. Chunk references store timestamps in 48 bits.
 pub(crate) const TIME_MAX: i64 = 1 << 46;
@@ -47,7 +47,7 @@ pub(crate) const TIME_MAX: i64 = 1 << 46;
 const SNAPSHOT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A periodic snapshot is only written if it is at most this many times as large as the WAL since the last snapshot.
-const TIMED_SNAPSHOT_PER_LOG: u64 = 4;
+const TIMED_SNAPSHOT_PER_WAL: u64 = 4;
 
 /// Intervals between compact snapshots are this many times as long. With a compact WAL, snapshots would otherwise be a
 /// third of all writes to the disk.
@@ -68,7 +68,7 @@ pub enum OpenError {
     #[error("open head")]
     Head(#[from] head::Error),
     #[error("open log")]
-    Log(#[from] wal::Error),
+    Wal(#[from] wal::Error),
     /// Usually the snapshot is from another version.
     #[error("read the replica's state in the snapshot")]
     State(#[from] DecodeError),
@@ -83,7 +83,7 @@ pub enum OpenError {
     /// A member of a larger group has lost data that it acknowledged. The caller must move the data away, so that the
     /// node comes back with an empty directory as a new incarnation.
     #[error("the data directory is damaged, and the node cannot continue as the same replica")]
-    Damaged(#[from] DirectoryCorruption),
+    Corrupt(#[from] DirectoryCorruption),
     /// `wanted` is the group in the cluster map.
     #[error("the data directory belongs to group {found}, not {wanted}")]
     OtherGroup { found: GroupId, wanted: GroupId },
@@ -96,13 +96,13 @@ pub struct LocalIngesterStatus {
     /// Position of the last applied batch.
     pub applied: u64,
     /// Why the ingester acknowledges nothing; `None` while all is well.
-    pub log_failure: Option<String>,
+    pub wal_failure: Option<String>,
     /// Bytes of batches that are not acknowledged yet.
     pub in_flight_bytes: usize,
     /// Bytes written to the WAL since the last snapshot.
     pub logged_bytes: usize,
     /// Size of the WAL's files.
-    pub log_bytes: u64,
+    pub wal_bytes: u64,
     /// Number of rejected batches that define a known series id with other labels.
     pub conflicts: u64,
     /// How far this replica is behind its peers.
@@ -200,12 +200,12 @@ impl Ingester {
         };
         let shares = SeriesShares::new(config.tenants.clone(), config.partition_count);
         let opened = recover::open(&config, limits, &shares)?;
-        let log_bytes = opened.log.bytes();
-        let last = opened.log.last();
-        let first_within_limit = opened.log.first_within(config.log_bytes_max);
+        let wal_bytes = opened.wal.bytes();
+        let last = opened.wal.last();
+        let first_within_limit = opened.wal.first_within(config.wal_bytes_max);
         let lookup = wal::Lookup::new(config.disk.clone(), &config.folder.join("log"));
         let tables = TableFiles::new(config.disk.clone(), &config.folder.join("log"));
-        tables.keep_for(opened.log.first(), last)?;
+        tables.keep_for(opened.wal.first(), last)?;
         let shared = Arc::new(PipelineShared {
             bodies: BatchLookup::new(lookup, tables.clone(), &config.memory, rand::random()),
             head: Arc::new(opened.head),
@@ -224,16 +224,16 @@ impl Ingester {
             logging: WaitTimer::default(),
             applying: WaitTimer::default(),
             lost_end: watch::Sender::default(),
-            refuses: AtomicBool::new(false),
+            rejects_batches: AtomicBool::new(false),
             may_truncate: AtomicBool::new(false),
             syncs: AtomicU64::new(0),
-            log_bytes: AtomicU64::new(log_bytes),
-            log_bytes_max: config.log_bytes_max,
+            wal_bytes: AtomicU64::new(wal_bytes),
+            wal_bytes_max: config.wal_bytes_max,
             first_within_limit: AtomicU64::new(first_within_limit),
             kept_for_peers_bytes: AtomicU64::new(u64::MAX),
         });
         let encoder = RecordEncoder::new(config.is_compact.clone(), TableWriter::new(tables, &config.memory));
-        let pipeline = Pipeline::start(opened.log, encoder, shared.clone(), config.sync)?;
+        let pipeline = Pipeline::start(opened.wal, encoder, shared.clone(), config.sync)?;
         let old_ranges = OldRanges::new(config.window.clone(), &config.memory);
         let outages = Arc::<Mutex<WriteOutages>>::default();
         let window: OutOfOrderWindow = {
@@ -268,7 +268,7 @@ impl Ingester {
             snapshot: Mutex::default(),
             freed_before: Mutex::new(opened.freed_before),
             owners: RwLock::default(),
-            admission: SeriesLimiter::new(config.memory, config.series_max, shares),
+            admission: SeriesLimiter::new(config.memory, config.cluster_series_max, shares),
             closed: Mutex::default(),
             health: std::sync::OnceLock::new(),
         }))
@@ -298,7 +298,7 @@ impl Ingester {
         let mut group = self.shared.lock();
         let effects = group.core.adopt(entry);
         let is_logged = !effects.append.is_empty();
-        group.log(effects);
+        group.queue_for_wal(effects);
         drop(group);
         if is_logged {
             self.shared.wake.notify_one();
@@ -314,8 +314,8 @@ impl Ingester {
 
     /// From now on, keeps at most three quarters of the WAL's limit for peers, so that a peer that stays down does not
     /// stop writes. Call this once all peers can copy a snapshot.
-    pub fn limit_log_for_peers(&self) {
-        self.shared.kept_for_peers_bytes.store(self.shared.log_bytes_max / 4 * 3, Ordering::Relaxed);
+    pub fn limit_wal_for_peers(&self) {
+        self.shared.kept_for_peers_bytes.store(self.shared.wal_bytes_max / 4 * 3, Ordering::Relaxed);
         self.shared.request_truncation();
     }
 
@@ -412,10 +412,10 @@ impl Ingester {
     pub fn status(&self) -> LocalIngesterStatus {
         LocalIngesterStatus {
             applied: self.shared.head.applied(),
-            log_failure: self.shared.failure(),
+            wal_failure: self.shared.failure(),
             in_flight_bytes: self.shared.in_flight.used_bytes(),
             logged_bytes: self.shared.logged_bytes.load(Ordering::Relaxed),
-            log_bytes: self.shared.log_bytes.load(Ordering::Relaxed),
+            wal_bytes: self.shared.wal_bytes.load(Ordering::Relaxed),
             conflicts: self.conflicts.load(Ordering::Relaxed),
             peers: self.peers(),
             is_filling: self.is_filling(),
@@ -425,9 +425,9 @@ impl Ingester {
     }
 
     /// Whether the WAL fails because of a full disk or quota, and will continue once there is space.
-    pub fn is_log_out_of_space(&self) -> bool {
+    pub fn is_wal_out_of_space(&self) -> bool {
         let failures = self.shared.failures.lock();
-        failures.log.is_some() && failures.is_log_out_of_space
+        failures.wal.is_some() && failures.is_wal_out_of_space
     }
 
     /// Stops accepting batches, and syncs and applies the accepted ones. Blocks the thread.
@@ -441,30 +441,30 @@ impl Ingester {
         let logged = self.shared.logged_bytes.load(Ordering::Relaxed);
         let least = (self.snapshot_after_bytes as u64).saturating_mul(self.interval_factor().into());
         // The WAL has to hold two snapshot intervals, and what arrives while a snapshot is written.
-        let proportional = self.shared.head.snapshot_bytes().max(least).min(self.shared.log_bytes_max / 4);
+        let proportional = self.shared.head.snapshot_bytes().max(least).min(self.shared.wal_bytes_max / 4);
         let has_grown = logged >= self.snapshot_after_bytes && logged as u64 >= proportional;
-        has_grown || (logged > 0 && self.log_waits_for_snapshots())
+        has_grown || (logged > 0 && self.wal_waits_for_snapshots())
     }
 
     fn interval_factor(&self) -> u32 {
         if (self.is_compact)() { COMPACT_INTERVAL_FACTOR } else { 1 }
     }
 
-    fn is_log_full(&self) -> bool {
-        self.shared.log_bytes.load(Ordering::Relaxed) > self.shared.log_bytes_max
+    fn is_wal_full(&self) -> bool {
+        self.shared.wal_bytes.load(Ordering::Relaxed) > self.shared.wal_bytes_max
     }
 
     /// Whether the WAL is full, and the older snapshot needs more of it than its limit allows. That happens after
     /// snapshots were slow or have failed, and after the limit was lowered.
-    fn log_waits_for_snapshots(&self) -> bool {
+    fn wal_waits_for_snapshots(&self) -> bool {
         let first_within_limit = self.shared.first_within_limit.load(Ordering::Relaxed);
-        self.is_log_full() && *self.shared.snapshot_position.lock() + 1 < first_within_limit
+        self.is_wal_full() && *self.shared.snapshot_position.lock() + 1 < first_within_limit
     }
 
     /// Whether the WAL accepts batches. A snapshot only displaces the older one if it has a new position. So a full WAL
     /// that waits for snapshots accepts one more commit for each snapshot.
-    fn log_takes_batches(&self) -> bool {
-        !self.is_log_full() || (self.shared.logged_bytes.load(Ordering::Relaxed) == 0 && self.log_waits_for_snapshots())
+    fn wal_accepts_batches(&self) -> bool {
+        !self.is_wal_full() || (self.shared.logged_bytes.load(Ordering::Relaxed) == 0 && self.wal_waits_for_snapshots())
     }
 
     /// Whether a snapshot that is not due is worth its cost: it is not far larger than the WAL that it replaces, or it
@@ -474,7 +474,7 @@ impl Ingester {
         let freed_before = *self.freed_before.lock();
         let frees_chunks = self.snapshot.try_lock().is_some_and(|state| state.removed_before < Some(freed_before));
         logged > 0
-            && (frees_chunks || logged.saturating_mul(TIMED_SNAPSHOT_PER_LOG) >= self.shared.head.snapshot_bytes())
+            && (frees_chunks || logged.saturating_mul(TIMED_SNAPSHOT_PER_WAL) >= self.shared.head.snapshot_bytes())
     }
 
     /// Writes a snapshot, after which the WAL can be truncated to what the older of the two kept snapshots needs.
@@ -513,11 +513,11 @@ impl Ingester {
         let settled = {
             let mut group = self.shared.lock();
             let effects = change(&mut group.core);
-            group.log(effects);
+            group.queue_for_wal(effects);
             group.settled()
         };
         self.shared.wake.notify_one();
-        settled.await.map_err(|_| log_failed(&self.shared))
+        settled.await.map_err(|_| wal_failed(&self.shared))
     }
 
     /// See [`Shared::submit`].
@@ -543,7 +543,7 @@ impl Ingester {
             core.seal(token, &entry, start, window, now)
         });
         let shared = self.shared.clone();
-        async move { reply.await.map_err(|_| log_failed(&shared)) }
+        async move { reply.await.map_err(|_| wal_failed(&shared)) }
     }
 
     /// Releases the memory of ranges that the WAL records as freed. Returns the number of removed series.
@@ -621,7 +621,7 @@ impl Ingester {
             return PushResponse::Ready(PushReply::Rejected("a timestamp is beyond the year 4000".to_owned()));
         }
         let bytes = batch.bytes().len();
-        if self.shared.refuses.load(Ordering::Acquire) {
+        if self.shared.rejects_batches.load(Ordering::Acquire) {
             return PushResponse::Ready(PushReply::NotNow(NotNow::Unavailable));
         }
         let budget = &self.shared.in_flight;
@@ -629,8 +629,8 @@ impl Ingester {
             return PushResponse::Ready(PushReply::Full { limit_bytes: budget.bytes_max().unwrap_or(0) });
         };
         let mut in_flight = InFlight { _batch: reserved, new_series: None };
-        if !self.log_takes_batches() {
-            let limit_bytes = usize::try_from(self.shared.log_bytes_max).unwrap_or(usize::MAX);
+        if !self.wal_accepts_batches() {
+            let limit_bytes = usize::try_from(self.shared.wal_bytes_max).unwrap_or(usize::MAX);
             return PushResponse::Ready(PushReply::Full { limit_bytes });
         }
         if batch.time_bounds().is_some_and(|(_, maxt)| self.delays_old_sample(TimestampMs(maxt))) {
@@ -639,8 +639,8 @@ impl Ingester {
         // Held until the core has accepted the batch.
         let owners = self.owners.read();
         let time = || ((self.clock)(), self.window_after_move());
-        if let Some(refusal) = owners.as_ref().and_then(|owners| owners.refusal(&batch, time)) {
-            return PushResponse::Ready(refusal);
+        if let Some(rejection) = owners.as_ref().and_then(|owners| owners.rejection(&batch, time)) {
+            return PushResponse::Ready(rejection);
         }
         let (refs, unknown) = match self.shared.head.check(&batch) {
             Ok(refs) => (refs, Vec::new()),
@@ -653,7 +653,7 @@ impl Ingester {
         if unknown.is_empty() {
             match self.admit(&batch, owners.as_ref()) {
                 Ok(new_series) => in_flight.new_series = new_series,
-                Err(refusal) => return PushResponse::Ready(refusal),
+                Err(rejection) => return PushResponse::Ready(rejection),
             }
         }
         let batch = Arc::new(batch);
@@ -722,6 +722,6 @@ impl Ingester {
 pub struct WalFailed(pub String);
 
 /// Explains why a request got no reply.
-pub(crate) fn log_failed(shared: &PipelineShared) -> WalFailed {
+pub(crate) fn wal_failed(shared: &PipelineShared) -> WalFailed {
     WalFailed(shared.failure().unwrap_or_else(|| "the ingester is stopping or overloaded".to_owned()))
 }

@@ -21,7 +21,7 @@ use crate::Ingester;
 use crate::alone::vouched;
 use crate::changes::head_changes;
 use crate::group::ReplyWaiter;
-use crate::ingester::log_failed;
+use crate::ingester::wal_failed;
 use crate::queryable;
 
 impl Ingester {
@@ -43,12 +43,12 @@ impl Ingester {
 
     /// See [`Ingester::lost_end`].
     fn check_end(&self, held_by_a_peer: Position) -> Result<(), RpcError> {
-        self.shared.check_end(held_by_a_peer).map_err(|damage| RpcError(damage.to_string()))
+        self.shared.check_end(held_by_a_peer).map_err(|corruption| RpcError(corruption.to_string()))
     }
 
     fn response<T: Send + 'static>(&self, reply: tokio::sync::oneshot::Receiver<T>) -> RpcFuture<T> {
         let shared = self.shared.clone();
-        async move { reply.await.map_err(|_| RpcError(log_failed(&shared).0)) }.boxed()
+        async move { reply.await.map_err(|_| RpcError(wal_failed(&shared).0)) }.boxed()
     }
 }
 
@@ -116,7 +116,7 @@ impl Member for Ingester {
         let shared = self.shared.clone();
         let head = self.head().clone();
         async move {
-            let failed = || RpcError(log_failed(&shared).0);
+            let failed = || RpcError(wal_failed(&shared).0);
             let reply = reply.await.map_err(|_| failed())?;
             // The reply counts everything that is synced, and some of it may not be applied yet.
             let settled = shared.lock().settled();
@@ -158,7 +158,7 @@ impl Member for Ingester {
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
             let reply =
                 shared.submit(ReplyWaiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
-            let reply = reply.await.map_err(|_| RpcError(log_failed(&shared).0))?;
+            let reply = reply.await.map_err(|_| RpcError(wal_failed(&shared).0))?;
             let series = match reply {
                 ReadReply::Held { .. } => guard.attach(queryable::select(shared.head.clone(), request)),
                 ReadReply::Stale(_) => futures::stream::empty().boxed(),
@@ -188,15 +188,15 @@ impl Member for Ingester {
             let (until, vouched) = vouched(shared.clone(), pulls, entry.clone(), range).await;
             let reply =
                 shared.submit(ReplyWaiter::Read, |core, token| core.read(token, &entry, range.mint, range.maxt, until));
-            let reply = reply.await.map_err(|_| RpcError(log_failed(&shared).0))?;
+            let reply = reply.await.map_err(|_| RpcError(wal_failed(&shared).0))?;
             Ok(Some(ChangesReply { reply, vouched, head: head_changes(&shared, replica, &tenant, &since) }))
         }
         .boxed()
     }
 
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply> {
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply> {
         let guard = self.reads.begin();
-        let reply = self.read(&entry, question.query.range);
+        let reply = self.read(&entry, request.query.range);
         let head = self.head().clone();
         async move {
             let _guard = guard;
@@ -204,7 +204,7 @@ impl Member for Ingester {
             let values = match reply {
                 ReadReply::Stale(_) => Vec::new(),
                 ReadReply::Held { .. } => {
-                    let LabelRequest { name, query } = question;
+                    let LabelRequest { name, query } = request;
                     blocking(move || match name {
                         Some(name) => head.label_values(&name, &query),
                         None => head.label_names(&query),

@@ -115,14 +115,14 @@ impl Member for MemberSlot {
     fn select(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         match self.reader(request.range) {
             Ok(ingester) => Member::select(&**ingester, entry, request),
-            Err(answer) => answer,
+            Err(response) => response,
         }
     }
 
     fn select_alone(&self, entry: GroupEntry, request: SelectRequest) -> RpcFuture<SelectReply> {
         match self.reader(request.range) {
             Ok(ingester) => ingester.select_alone(entry, request),
-            Err(answer) => answer,
+            Err(response) => response,
         }
     }
 
@@ -133,7 +133,7 @@ impl Member for MemberSlot {
     fn changes(&self, entry: GroupEntry, request: ChangesRequest) -> RpcFuture<Option<ChangesReply>> {
         match self.reader(request.range) {
             Ok(ingester) => ingester.changes(entry, request),
-            Err(answer) => answer,
+            Err(response) => response,
         }
     }
 
@@ -141,10 +141,10 @@ impl Member for MemberSlot {
         self.statuses.exchange(status).map_or_else(not_a_member, |own| futures::future::ready(Ok(Some(own))).boxed())
     }
 
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply> {
-        match self.reader(question.query.range) {
-            Ok(ingester) => ingester.labels(entry, question),
-            Err(answer) => answer,
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply> {
+        match self.reader(request.query.range) {
+            Ok(ingester) => ingester.labels(entry, request),
+            Err(response) => response,
         }
     }
 
@@ -156,7 +156,7 @@ impl Member for MemberSlot {
     ) -> RpcFuture<Option<(ReadReply, PartitionSet)>> {
         match self.reader(range) {
             Ok(ingester) => Member::partitions(&**ingester, entry, tenant, range),
-            Err(answer) => answer,
+            Err(response) => response,
         }
     }
 

@@ -54,14 +54,14 @@ impl Collector for IngesterMetrics {
         gauge("narthex_ingester_log_position", "Number of the last record applied", status.applied)?;
         let in_flight = status.in_flight_bytes as u64;
         gauge("narthex_ingester_in_flight_bytes", "Bytes of batches that are not acknowledged yet", in_flight)?;
-        let failing = u64::from(status.log_failure.is_some());
+        let failing = u64::from(status.wal_failure.is_some());
         gauge("narthex_ingester_log_failing", "1 while the log takes no samples", failing)?;
-        let log_wait = self.ingester.shared.log_wait().as_secs();
-        gauge("narthex_ingester_log_wait_seconds", "Age of the write to the log that is under way", log_wait)?;
+        let wal_wait = self.ingester.shared.wal_wait().as_secs();
+        gauge("narthex_ingester_log_wait_seconds", "Age of the write to the log that is under way", wal_wait)?;
         let upload_wait = self.ingester.uploading.age().as_secs();
         gauge("narthex_ingester_upload_wait_seconds", "Age of the upload of a range that is under way", upload_wait)?;
-        gauge("narthex_ingester_log_bytes", "Bytes of the log's files", status.log_bytes)?;
-        gauge("prometheus_tsdb_wal_storage_size_bytes", "Bytes of the log's files", status.log_bytes)?;
+        gauge("narthex_ingester_log_bytes", "Bytes of the log's files", status.wal_bytes)?;
+        gauge("prometheus_tsdb_wal_storage_size_bytes", "Bytes of the log's files", status.wal_bytes)?;
         let limits = self.ingester.limit_status();
         gauge("narthex_ingester_owned_series", "Series in the partitions that the group owns", limits.series)?;
         gauge(
@@ -125,8 +125,8 @@ impl Collector for IngesterMetrics {
         let created = self.chunks_created.fetch_max(created, Ordering::Relaxed).max(created);
         counter("prometheus_tsdb_head_chunks_created", "Chunks created in the head", created)?;
         counter("prometheus_tsdb_head_chunks_removed", "Chunks removed from the head", head.removed_chunks)?;
-        let refused = self.ingester.admission.refused_series.load(Ordering::Relaxed);
-        counter("narthex_ingester_refused_series", "Times that a new series was refused at a limit", refused)?;
+        let rejected = self.ingester.admission.rejected_series.load(Ordering::Relaxed);
+        counter("narthex_ingester_refused_series", "Times that a new series was refused at a limit", rejected)?;
         let help = "Times that metadata was not stored because there are too many metric families";
         counter("narthex_ingester_dropped_metadata", help, self.ingester.head().dropped_metadata())?;
         let corruptions = self.ingester.recovery().lost.len() as u64;
@@ -166,7 +166,7 @@ fn encode_tenants(ingester: &Ingester, encoder: &mut DescriptorEncoder<'_>) -> R
     let name = "narthex_ingester_tenant_refused_series";
     let help = "Times that a new series was refused, by limit";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-    for (tenant, reason, count) in ingester.admission.refusals() {
+    for (tenant, reason, count) in ingester.admission.rejections() {
         ConstCounter::new(count)
             .encode(family.encode_family(&[("tenant", file.name(&tenant)), ("reason", reason)])?)?;
     }

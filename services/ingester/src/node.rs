@@ -37,10 +37,10 @@ pub struct NodeConfig {
     pub storage: PathBuf,
     pub replica: Replica,
     pub wal_sync: WalSync,
-    pub series_max: Option<u64>,
+    pub cluster_series_max: Option<u64>,
     pub tenants: tenants::Tenants,
     /// Bytes of WAL that are kept for members that do not respond.
-    pub log_bytes_max: u64,
+    pub wal_bytes_max: u64,
     pub config: watch::Receiver<Arc<config::Config>>,
     /// Opens the bucket. Called again while the bucket is unreachable.
     pub open_bucket: Box<dyn Fn() -> Result<Bucket, bucket::OpenError> + Send + Sync>,
@@ -165,7 +165,7 @@ impl IngesterNode {
     pub fn not_ready_reasons(&self) -> Vec<String> {
         let config = &self.context.config;
         match self.context.slot.ingester() {
-            Some(ingester) => readiness::not_ready_reasons(ingester, config.log_bytes_max),
+            Some(ingester) => readiness::not_ready_reasons(ingester, config.wal_bytes_max),
             None => readiness::lost_directory(&config.map.borrow(), &config.replica).into_iter().collect(),
         }
     }
@@ -225,7 +225,7 @@ impl IngesterNode {
             if ingester.lost_end().borrow().is_some() {
                 return Ok(data_dir::quarantine(storage)?);
             }
-            if ingester.status().log_failure.is_none() {
+            if ingester.status().wal_failure.is_none() {
                 unsynced::unmark(storage)?;
             }
         }

@@ -56,7 +56,7 @@ impl PartitionOwners {
     }
 
     /// Why a batch is not accepted. `None` if all of its samples belong here.
-    pub(crate) fn refusal(&self, batch: &Batch, time: impl Fn() -> (TimestampMs, DurationMs)) -> Option<PushReply> {
+    pub(crate) fn rejection(&self, batch: &Batch, time: impl Fn() -> (TimestampMs, DurationMs)) -> Option<PushReply> {
         let (mint, maxt) = batch.time_bounds().filter(|_| self.map.features().contains(Feature::PartitionMoves))?;
         let home = self.map.homes().get(batch.tenant());
         let mut over = None;

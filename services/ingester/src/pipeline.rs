@@ -41,14 +41,14 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL_MIN: Duration = Duration::from_millis(5);
 
 /// A WAL whose work takes this long counts as failing. Writers have given up on their batches by then.
-const LOG_WAIT_MAX: Duration = Duration::from_secs(10);
+const WAL_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Why the ingester acknowledges nothing; empty while all is well.
 #[derive(Default)]
 pub(crate) struct PipelineFailures {
-    pub(crate) log: Option<String>,
+    pub(crate) wal: Option<String>,
     /// Whether free space would end the failure of the WAL.
-    pub(crate) is_log_out_of_space: bool,
+    pub(crate) is_wal_out_of_space: bool,
     pub(crate) apply: Option<String>,
 }
 
@@ -83,14 +83,14 @@ pub(crate) struct PipelineShared {
     pub(crate) lost_end: watch::Sender<Option<DirectoryCorruption>>,
     /// Whether the ingester rejects all batches: the WAL accepts no records until a restart, or the head cannot apply
     /// records from the WAL.
-    pub(crate) refuses: AtomicBool,
+    pub(crate) rejects_batches: AtomicBool,
     /// A snapshot was written, or a peer has covered more. So the WAL thread may be able to truncate the WAL.
     pub(crate) may_truncate: AtomicBool,
     /// Number of times that records were written and synced.
     pub(crate) syncs: AtomicU64,
     /// Size of the WAL's files.
-    pub(crate) log_bytes: AtomicU64,
-    pub(crate) log_bytes_max: u64,
+    pub(crate) wal_bytes: AtomicU64,
+    pub(crate) wal_bytes_max: u64,
     /// The WAL is within its limit once it starts at this position.
     pub(crate) first_within_limit: AtomicU64,
     /// Bytes of WAL, in the plain form, that are kept for peers. A peer that lacks older records copies a snapshot.
@@ -123,10 +123,10 @@ impl PipelineShared {
     /// Makes the WAL thread check whether the WAL can be truncated.
     pub(crate) fn request_truncation(&self) {
         self.may_truncate.store(true, Ordering::Release);
-        self.wake_log_thread();
+        self.wake_wal_thread();
     }
 
-    pub(crate) fn wake_log_thread(&self) {
+    pub(crate) fn wake_wal_thread(&self) {
         self.lock().wake_requested = true;
         self.wake.notify_one();
     }
@@ -149,17 +149,17 @@ impl PipelineShared {
     }
 
     /// The age of the oldest work in progress on the WAL thread and the apply thread.
-    pub(crate) fn log_wait(&self) -> Duration {
+    pub(crate) fn wal_wait(&self) -> Duration {
         self.logging.age().max(self.applying.age())
     }
 
     pub(crate) fn failure(&self) -> Option<String> {
         let failures = self.failures.lock();
         let lost_end = self.lost_end.borrow().as_ref().map(DirectoryCorruption::to_string);
-        let wait = self.log_wait();
+        let wait = self.wal_wait();
         let hangs =
-            || (wait >= LOG_WAIT_MAX).then(|| format!("a write has waited for the disk for {}s", wait.as_secs()));
-        lost_end.or_else(|| failures.log.clone()).or_else(|| failures.apply.clone()).or_else(hangs)
+            || (wait >= WAL_WAIT_MAX).then(|| format!("a write has waited for the disk for {}s", wait.as_secs()));
+        lost_end.or_else(|| failures.wal.clone()).or_else(|| failures.apply.clone()).or_else(hangs)
     }
 
     /// Fails if the WAL has lost its end, which shows when a peer holds it up to a later position. From then on the
@@ -170,7 +170,7 @@ impl PipelineShared {
             group.core.has_forgotten(held_by_a_peer).then(|| group.core.durable().data_position)
         };
         if let Some(last) = lost {
-            self.refuses.store(true, Ordering::Release);
+            self.rejects_batches.store(true, Ordering::Release);
             self.lost_end.send_replace(Some(DirectoryCorruption::LostEnd { last, held: held_by_a_peer }));
         }
         self.lost_end.borrow().clone().map_or(Ok(()), Err)
@@ -185,16 +185,16 @@ pub(crate) struct Pipeline {
 
 impl Pipeline {
     pub(crate) fn start(
-        log: Writer,
+        wal: Writer,
         encoder: RecordEncoder,
         shared: Arc<PipelineShared>,
         sync: Sync,
     ) -> std::io::Result<Pipeline> {
         let (commits, to_apply) = sync_channel(APPLY_QUEUE_MAX);
-        let for_log = shared.clone();
+        let for_wal = shared.clone();
         let for_apply = shared.clone();
         let threads = vec![
-            task::spawn_thread("log", move || WalThread::new(log, encoder, for_log, sync, commits).run())?,
+            task::spawn_thread("log", move || WalThread::new(wal, encoder, for_wal, sync, commits).run())?,
             task::spawn_thread("apply", move || apply(&for_apply, &to_apply))?,
         ];
         Ok(Pipeline { shared, threads })
@@ -264,7 +264,7 @@ impl Commit {
 }
 
 struct WalThread {
-    log: Writer,
+    wal: Writer,
     encoder: RecordEncoder,
     shared: Arc<PipelineShared>,
     sync: Sync,
@@ -291,7 +291,7 @@ enum Work {
 
 impl WalThread {
     fn new(
-        log: Writer,
+        wal: Writer,
         encoder: RecordEncoder,
         shared: Arc<PipelineShared>,
         sync: Sync,
@@ -300,7 +300,7 @@ impl WalThread {
         let commit = VecDeque::new();
         let commit_bytes = 0;
         WalThread {
-            log,
+            wal,
             encoder,
             shared,
             sync,
@@ -321,18 +321,18 @@ impl WalThread {
             let _waiting = shared.logging.start();
             match work {
                 Work::Commit => self.commit(),
-                Work::Sync => self.sync_log(),
+                Work::Sync => self.sync_wal(),
                 Work::Stop => break,
             }
             if self.shared.may_truncate.swap(false, Ordering::AcqRel) {
                 self.truncate();
             }
             // Measured after the truncation, because no batch wakes this thread while the WAL counts as full.
-            let first_within_limit = self.log.first_within(self.shared.log_bytes_max);
+            let first_within_limit = self.wal.first_within(self.shared.wal_bytes_max);
             self.shared.first_within_limit.store(first_within_limit, Ordering::Relaxed);
-            self.shared.log_bytes.store(self.log.bytes(), Ordering::Relaxed);
+            self.shared.wal_bytes.store(self.wal.bytes(), Ordering::Relaxed);
         }
-        self.sync_log();
+        self.sync_wal();
         let left = self.shared.lock().take_waiters();
         left.into_iter().for_each(ReplyWaiter::fail);
     }
@@ -350,7 +350,7 @@ impl WalThread {
                 continue;
             }
             while self.commit_bytes < COMMIT_BYTES_MAX
-                && let Some(entry) = group.to_log.pop_front()
+                && let Some(entry) = group.to_wal.pop_front()
             {
                 self.commit_bytes += entry.bytes();
                 self.commit.push_back(entry);
@@ -374,9 +374,9 @@ impl WalThread {
         }
     }
 
-    fn sync_log(&mut self) {
+    fn sync_wal(&mut self) {
         self.last_sync = Instant::now();
-        if let Err(e) = self.log.sync() {
+        if let Err(e) = self.wal.sync() {
             self.fail(&e);
         }
     }
@@ -386,7 +386,7 @@ impl WalThread {
             Err(e) => self.fail(&e),
             Ok(bytes) => {
                 self.last_failure = None;
-                self.shared.failures.lock().log = None;
+                self.shared.failures.lock().wal = None;
                 self.shared.logged_bytes.fetch_add(bytes, Ordering::Relaxed);
                 self.apply_commit();
             }
@@ -399,24 +399,24 @@ impl WalThread {
         if let Some(at) = self.last_failure {
             std::thread::sleep(RETRY_INTERVAL_MIN.saturating_sub(at.elapsed()));
         }
-        if self.log.is_poisoned() {
+        if self.wal.is_poisoned() {
             return Err(wal::Error::Poisoned);
         }
         for entry in self.commit.iter().skip(self.payloads.len()) {
             self.payloads.push(self.encoder.encode(entry, &self.shared.head));
         }
         for (entry, payload) in self.commit.iter().zip(&self.payloads) {
-            let position = self.log.append(&payload.front, &payload.rest);
+            let position = self.wal.append(&payload.front, &payload.rest);
             assert_eq!(position, entry.position, "the log and the replica count the same records");
         }
         let due = match self.sync {
             Sync::EveryCommit => true,
             Sync::Interval(interval) => self.last_sync.elapsed() >= interval,
         };
-        self.log.write()?;
+        self.wal.write()?;
         if due {
             self.last_sync = Instant::now();
-            self.log.sync()?;
+            self.wal.sync()?;
             self.shared.syncs.fetch_add(u64::from(!self.commit.is_empty()), Ordering::Relaxed);
         }
         Ok(self.payloads.drain(..).map(|payload| payload.plain_bytes).sum())
@@ -435,7 +435,7 @@ impl WalThread {
         };
         let (completions, discards, has_peers) = {
             let mut group = self.shared.lock();
-            let completions = group.synced(self.log.last());
+            let completions = group.synced(self.wal.last());
             let state = group.core.durable();
             let has_peers = state.entry.newest().members.len() > 1;
             (completions, touches(state.sealed_before).then(|| Arc::new(state.clone())), has_peers)
@@ -467,15 +467,15 @@ impl WalThread {
         let why = chain(e);
         let mut failures = self.shared.failures.lock();
         // After a failed sync all later errors only say that a sync has failed, so the first error is kept.
-        let is_poisoned = self.log.is_poisoned();
-        failures.is_log_out_of_space = !is_poisoned && is_out_of_space(e);
-        if failures.log.is_none() || !is_poisoned && failures.log.as_deref() != Some(&why) {
+        let is_poisoned = self.wal.is_poisoned();
+        failures.is_wal_out_of_space = !is_poisoned && is_out_of_space(e);
+        if failures.wal.is_none() || !is_poisoned && failures.wal.as_deref() != Some(&why) {
             error!(error = %why, "write log failed");
-            failures.log = Some(why);
+            failures.wal = Some(why);
         }
         drop(failures);
         if is_poisoned {
-            self.shared.refuses.store(true, Ordering::Release);
+            self.shared.rejects_batches.store(true, Ordering::Release);
         }
         let waiting = {
             let mut group = self.shared.lock();
@@ -493,27 +493,27 @@ impl WalThread {
         // The WAL has no time limit, because a peer that lacks a deleted part has to copy all samples. What is kept is
         // also read at each start and indexed in memory, so a compact WAL keeps no more samples than a plain one.
         let kept_bytes = self.shared.kept_for_peers_bytes.load(Ordering::Relaxed) / self.encoder.shrink_factor();
-        let expired = self.log.first_within(kept_bytes) - 1;
+        let expired = self.wal.first_within(kept_bytes) - 1;
         let (to, covered) = {
             let group = self.shared.lock();
             // After a start, the core's floor can be later than the position that the older snapshot needs.
             (group.core.truncatable(snapshot, expired).min(snapshot), group.core.covered())
         };
-        let cuts_off_peer = to > covered && expired >= self.log.first();
+        let cuts_off_peer = to > covered && expired >= self.wal.first();
         if cuts_off_peer && !self.has_cut_off_peer {
             warn!("the log is too long to keep for a member that is away or behind, which will copy all samples");
         }
         self.has_cut_off_peer = cuts_off_peer || self.has_cut_off_peer && to > covered;
         self.shared.bodies.evict(covered);
         // Readers in this process may still need records that peers and snapshots do not. Peers never get these.
-        let mut floor = self.log.first_after_truncation(to + 1) - 1;
+        let mut floor = self.wal.first_after_truncation(to + 1) - 1;
         let held = self.shared.held.lock().values().min().copied();
         let first = held.map_or(to + 1, |held| held.min(to + 1));
-        if self.log.first_after_truncation(first) > self.log.first()
+        if self.wal.first_after_truncation(first) > self.wal.first()
             && let Err(e) = process::rounds::recorded("truncating the log", self.delete_before(first))
         {
             warn!(error = %chain(&e), "truncate log failed");
-            floor = self.log.first() - 1;
+            floor = self.wal.first() - 1;
         }
         let mut group = self.shared.lock();
         if floor > group.core.floor() {
@@ -524,9 +524,9 @@ impl WalThread {
     }
 
     fn delete_before(&mut self, first: Position) -> Result<(), wal::Error> {
-        self.log.truncate_before(first)?;
+        self.wal.truncate_before(first)?;
         // The records of a commit that waits for a retry may have a table already.
-        self.encoder.tables().keep_for(self.log.first(), Position::MAX)
+        self.encoder.tables().keep_for(self.wal.first(), Position::MAX)
     }
 }
 
@@ -539,7 +539,7 @@ fn is_out_of_space(e: &wal::Error) -> bool {
 /// it is applied.
 fn fail_commit(shared: &PipelineShared, commit: &mut Commit, e: &head::Error) {
     let why = chain(e);
-    shared.refuses.store(true, Ordering::Release);
+    shared.rejects_batches.store(true, Ordering::Release);
     let mut failures = shared.failures.lock();
     if failures.apply.as_deref() != Some(&why) {
         error!(error = %why, "apply batch failed");
@@ -568,8 +568,8 @@ fn apply(shared: &PipelineShared, commits: &Receiver<Commit>) {
         shared.unapplied.fetch_sub(1, Ordering::AcqRel);
         let was_failing = shared.failures.lock().apply.take().is_some();
         if was_failing && shared.lost_end.borrow().is_none() {
-            shared.refuses.store(false, Ordering::Release);
-            shared.wake_log_thread();
+            shared.rejects_batches.store(false, Ordering::Release);
+            shared.wake_wal_thread();
         }
     }
 }

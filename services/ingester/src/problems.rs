@@ -14,7 +14,7 @@ const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 impl Ingester {
     /// Reports problems for a WAL that accepts no samples, corrupt chunks and slow uploads. `log_bytes_max` is the
     /// limit of the WAL, if it has one.
-    pub(crate) fn report_to(self: &Arc<Ingester>, health: &ProblemRegistry, log_bytes_max: Option<u64>) {
+    pub(crate) fn report_to(self: &Arc<Ingester>, health: &ProblemRegistry, wal_bytes_max: Option<u64>) {
         self.health.get_or_init(|| health.clone());
         let ingester = Arc::downgrade(self);
         health.add_source(move || {
@@ -28,7 +28,7 @@ impl Ingester {
                 "Check the object store, the network and the disk.",
             ))
         });
-        if self.recovery().log_was_emptied {
+        if self.recovery().wal_was_emptied {
             let description =
                 "The WAL directory log/ was emptied: samples that are neither in blocks nor in a snapshot are lost.";
             let advice = "Find out what deleted its files. The directory holds samples, not log output.";
@@ -47,11 +47,11 @@ impl Ingester {
         let ingester = Arc::downgrade(self);
         health.add_source(move || {
             let status = ingester.upgrade()?.status();
-            let (reason, advice) = if let Some(error) = status.log_failure {
+            let (reason, advice) = if let Some(error) = status.wal_failure {
                 (error, "If the disk is full, free some space. If it hangs, check its volume. After a failed fsync, \
                      restart the process.")
             } else {
-                let max = log_bytes_max.filter(|max| status.log_bytes > *max)?;
+                let max = wal_bytes_max.filter(|max| status.wal_bytes > *max)?;
                 let advice =
                     "Restore the group's ingesters and the remote_write destinations that WAL truncation is waiting \
                      for.";

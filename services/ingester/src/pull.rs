@@ -27,7 +27,7 @@ use crate::Ingester;
 use crate::alone::Vouchers;
 use crate::bodies::to_define;
 use crate::copy::CopyStatus;
-use crate::ingester::log_failed;
+use crate::ingester::wal_failed;
 
 /// A replica that has not pulled a peer's WAL for this long is behind.
 const PULL_AGE_MAX: DurationMs = DurationMs::secs(10);
@@ -213,9 +213,9 @@ impl Pulls {
         call: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let began = Instant::now().into_std();
-        let answer = call.await?;
+        let response = call.await?;
         self.latencies.lock().record(&peer.node, began, Instant::now().into_std());
-        Ok(answer)
+        Ok(response)
     }
 
     /// Records whether a peer vouched in time.
@@ -234,7 +234,7 @@ pub(crate) enum PullError {
     #[error("the peer's address is unknown")]
     UnknownAddress,
     #[error("no answer: {0}")]
-    Unanswered(#[from] RpcError),
+    Rpc(#[from] RpcError),
     #[error("no answer in time")]
     Timeout,
     #[error("read the samples of the peer: {0}")]
@@ -242,7 +242,7 @@ pub(crate) enum PullError {
     #[error("decode a chunk of the peer: {0}")]
     Unreadable(String),
     #[error("the log does not work: {0}")]
-    Log(String),
+    Wal(String),
     #[error("the peer did not send the batches and definitions that it has listed")]
     Incomplete,
     #[error("waiting for the copy of the samples of another peer")]
@@ -254,7 +254,7 @@ pub(crate) enum PullError {
 impl PullError {
     fn advice(&self) -> health::Advice {
         let text = match self {
-            PullError::UnknownAddress | PullError::Unanswered(_) | PullError::Timeout | PullError::Select(_) => {
+            PullError::UnknownAddress | PullError::Rpc(_) | PullError::Timeout | PullError::Select(_) => {
                 "If that ingester has just started, wait until it is ready. Otherwise check that the ingesters reach each \
                  other on their gRPC port."
             }
@@ -263,7 +263,7 @@ impl PullError {
                 return advice.command("narthex admin status").then(" shows the progress.");
             }
             PullError::OutOfMemory => "Give this ingester as much memory as the other members of its group.",
-            PullError::Log(_) => "Check the disk of this ingester.",
+            PullError::Wal(_) => "Check the disk of this ingester.",
             PullError::Unreadable(_) | PullError::Incomplete => "If this persists, check that ingester's logs.",
         };
         text.into()
@@ -416,7 +416,7 @@ impl Ingester {
     ) -> Result<bool, PullError> {
         let member = members.member(peer).ok_or(PullError::UnknownAddress)?;
         // If the WAL fails, pulled batches would accumulate in memory.
-        let is_failing = self.shared.refuses.load(Ordering::Acquire) || self.shared.lock().is_failing;
+        let is_failing = self.shared.rejects_batches.load(Ordering::Acquire) || self.shared.lock().is_failing;
         if is_failing {
             self.settled().await?;
         }
@@ -475,7 +475,7 @@ impl Ingester {
         let Some(fetched) = within(limits.timeout, member.fetch_known(fetch, self.head().clone())).await? else {
             return Err(PullError::Incomplete);
         };
-        self.check_room_for(fetched.definitions.iter().chain(&fetched.batches))?;
+        self.check_capacity_for(fetched.definitions.iter().chain(&fetched.batches))?;
         self.record_origins(peer, &positions, &fetched.batches);
         let share = |batches: Vec<Batch>| batches.into_iter().map(Arc::new).collect::<Vec<_>>();
         let bodies = FetchedBodies { batches: share(fetched.batches), definitions: share(fetched.definitions) };
@@ -511,7 +511,7 @@ impl Ingester {
             let unknown = head.unknown(all, &keep).into_iter().collect();
             CheckedBodies { bodies, unknown, oldest: oldest.get() }
         };
-        tokio::task::spawn_blocking(check).await.map_err(|e| PullError::Log(e.to_string()))
+        tokio::task::spawn_blocking(check).await.map_err(|e| PullError::Wal(e.to_string()))
     }
 
     /// Runs a step of the puller and queues its records for the WAL. Returns the next request to the peer.
@@ -522,8 +522,8 @@ impl Ingester {
         let mut group = self.shared.lock();
         let group = &mut *group;
         let step = step(&mut group.puller, &mut group.core);
-        group.log(step.effects);
-        if !group.to_log.is_empty() {
+        group.queue_for_wal(step.effects);
+        if !group.to_wal.is_empty() {
             self.shared.wake.notify_one();
         }
         step.request
@@ -532,7 +532,7 @@ impl Ingester {
     pub(crate) async fn settled(&self) -> Result<(), PullError> {
         let settled = self.shared.lock().settled();
         self.shared.wake.notify_one();
-        settled.await.map(drop).map_err(|_| PullError::Log(log_failed(&self.shared).0))
+        settled.await.map(drop).map_err(|_| PullError::Wal(wal_failed(&self.shared).0))
     }
 
     fn failed(&self, peer: &ReplicaId, id: u64) {
@@ -540,6 +540,6 @@ impl Ingester {
     }
 }
 
-pub(crate) async fn within<T>(timeout: Duration, answer: RpcFuture<T>) -> Result<T, PullError> {
-    Ok(tokio::time::timeout(timeout, answer).await.map_err(|_| PullError::Timeout)??)
+pub(crate) async fn within<T>(timeout: Duration, response: RpcFuture<T>) -> Result<T, PullError> {
+    Ok(tokio::time::timeout(timeout, response).await.map_err(|_| PullError::Timeout)??)
 }

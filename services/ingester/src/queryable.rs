@@ -31,11 +31,11 @@ const INLINE_PATTERN_BYTES_MAX: usize = 64 << 10;
 /// Selects series of the head. The response contains at least everything that was visible at the call. A corrupt chunk
 /// is an error, so that the reader queries another member.
 pub(crate) fn select(head: Arc<Head>, request: SelectRequest) -> BoxStream<'static, Result<SeriesBatch, SelectError>> {
-    select_around_damage(head, request, None)
+    select_around_corruption(head, request, None)
 }
 
 /// Like [`select`]. If `holes` is given, corrupt chunks are skipped and reported there.
-fn select_around_damage(
+fn select_around_corruption(
     head: Arc<Head>,
     request: SelectRequest,
     holes: Option<Missing>,
@@ -133,7 +133,7 @@ impl Ingester {
         let series = if is_empty {
             futures::stream::empty().boxed()
         } else {
-            self.reads.begin().attach(select_around_damage(self.head().clone(), request, holes))
+            self.reads.begin().attach(select_around_corruption(self.head().clone(), request, holes))
         };
         Selection::new(series, missing)
     }

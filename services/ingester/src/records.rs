@@ -420,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn damaged_records_states_and_logs_never_panic() {
+    fn corrupt_records_states_and_logs_never_panic() {
         let mut seeds: Vec<Vec<u8>> = records().iter().map(payload).collect();
         seeds.push(encode_state(&ReplicaWalState::new(&replica("a", 1), &alone(&replica("a", 1)))));
         let mut random = Random::new(7);
@@ -435,13 +435,13 @@ mod tests {
             crate::fuzzing::fuzz_control(&bytes);
             if round % 20 == 0 {
                 // A WAL with some valid records and the corrupt one.
-                let mut log = Vec::new();
+                let mut wal = Vec::new();
                 for _ in 0..random.below(6) {
                     let one = if random.one_in(4) { &bytes } else { &seeds[random.index(8)] };
-                    log.extend_from_slice(&u16::try_from(one.len()).unwrap().to_le_bytes());
-                    log.extend_from_slice(one);
+                    wal.extend_from_slice(&u16::try_from(one.len()).unwrap().to_le_bytes());
+                    wal.extend_from_slice(one);
                 }
-                crate::fuzzing::fuzz_replay(&log);
+                crate::fuzzing::fuzz_replay(&wal);
             }
         }
     }

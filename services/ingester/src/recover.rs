@@ -22,9 +22,9 @@ use crate::config::Config;
 use crate::group::Core;
 use crate::id_tables::{TableFiles, TableReader};
 use crate::ingester::OpenError;
-use crate::log_mark;
 use crate::records::{self, RecordError};
 use crate::series_limits::SeriesShares;
+use crate::wal_marker;
 
 /// Maximum number of threads that apply batches, one per core. Each partition belongs to one of them.
 const WORKERS_MAX: usize = 8;
@@ -46,7 +46,7 @@ pub struct RecoveryReport {
     pub snapshot: u64,
     /// Position of the last record in the WAL.
     pub last: u64,
-    pub damaged_snapshots: Vec<String>,
+    pub corrupt_snapshots: Vec<String>,
     /// Lost positions of the WAL, as (first, last).
     pub lost: Vec<(u64, u64)>,
     /// Bytes at the end of the WAL that form no record.
@@ -54,12 +54,12 @@ pub struct RecoveryReport {
     /// Whether the beginning of the WAL is lost, and with it the state of closed ranges.
     pub lost_beginning: bool,
     /// Whether the files of the WAL were deleted.
-    pub log_was_emptied: bool,
+    pub wal_was_emptied: bool,
     /// Number of records with a correct checksum that were corrupted before they were written, or whose table of ids is
     /// corrupt in both copies. They also count as lost.
-    pub refused_records: u64,
+    pub rejected_records: u64,
     /// The first position of each table of ids that is corrupt in both copies.
-    pub damaged_tables: BTreeSet<u64>,
+    pub corrupt_tables: BTreeSet<u64>,
     /// Problems found while batches were applied.
     pub applied: ApplyOutcome,
 }
@@ -95,7 +95,7 @@ pub(crate) struct OpenedStorage {
     pub(crate) core: Core,
     /// The first records to append to the WAL.
     pub(crate) effects: ReplicaEffects<Arc<Batch>>,
-    pub(crate) log: Writer,
+    pub(crate) wal: Writer,
     /// All freed ranges end before this time.
     pub(crate) freed_before: TimestampMs,
     pub(crate) recovery: RecoveryReport,
@@ -113,7 +113,7 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &SeriesShares) -> Re
     head.limit_memory(config.memory.budget(MemoryPurpose::Metadata));
     let mut recovery = RecoveryReport {
         snapshot: from.position,
-        damaged_snapshots: from.corrupt_snapshots,
+        corrupt_snapshots: from.corrupt_snapshots,
         ..RecoveryReport::default()
     };
     let base = match &from.extra[..] {
@@ -131,13 +131,13 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &SeriesShares) -> Re
     reservation.force(wal::READER_BYTES + queue_max * QUEUED_BYTES_MAX);
     let mut failure = None;
     // A member of a larger group learns from its peers that its WAL is gone.
-    recovery.log_was_emptied =
-        alone && log_mark::exists(config) && wal::bytes_from(&*config.disk, &folder.join("log"), 1)? == 0;
+    recovery.wal_was_emptied =
+        alone && wal_marker::exists(config) && wal::bytes_from(&*config.disk, &folder.join("log"), 1)? == 0;
     config.progress.begin(wal::bytes_from(&*config.disk, &folder.join("log"), read_from)?);
     let tables = TableFiles::new(config.disk.clone(), &folder.join("log"));
     let snapshot_end = head.newest_held().max(from.position);
     let mut freed_before = TimestampMs::MIN;
-    let mut log = std::thread::scope(|scope| -> Result<Writer, OpenError> {
+    let mut wal = std::thread::scope(|scope| -> Result<Writer, OpenError> {
         let mut workers = Vec::new();
         let mut senders: Vec<SyncSender<ReplayTask>> = Vec::new();
         for worker in 0..worker_count {
@@ -161,12 +161,12 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &SeriesShares) -> Re
             recovery: &mut recovery,
             failure: &mut failure,
         };
-        let log = Writer::open(config.disk.clone(), &folder.join("log"), config.log, read_from, |e| replayer.take(e));
+        let wal = Writer::open(config.disk.clone(), &folder.join("log"), config.wal, read_from, |e| replayer.take(e));
         drop(replayer);
         for worker in workers {
             recovery.applied.add(worker.join().expect("replaying does not panic")?);
         }
-        Ok(log?)
+        Ok(wal?)
     })?;
     if let Some(failure) = failure {
         return Err(failure);
@@ -174,38 +174,38 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &SeriesShares) -> Re
     config.progress.finish();
     let seen = base.as_ref().map_or(0, |base| base.position.max(base.state.data_position)).max(head.newest_held());
     // An emptied WAL had at least the entry of its group.
-    let seen = seen.max(recovery.log_was_emptied.into());
-    recovery.lost_beginning = recovery.log_was_emptied && head.time_bounds().is_none();
-    if !alone && log.last() < seen {
-        return Err(DirectoryCorruption::Short { last: log.last(), seen }.into());
+    let seen = seen.max(recovery.wal_was_emptied.into());
+    recovery.lost_beginning = recovery.wal_was_emptied && head.time_bounds().is_none();
+    if !alone && wal.last() < seen {
+        return Err(DirectoryCorruption::Short { last: wal.last(), seen }.into());
     }
-    if log.last() < seen {
+    if wal.last() < seen {
         // The host failed before the WAL was synced, or the WAL was deleted. New records must not reuse these
         // positions, because partitions skip positions that they already contain.
-        recovery.lost.push((log.last() + 1, seen));
+        recovery.lost.push((wal.last() + 1, seen));
         core.lost(seen);
-        drop(log);
-        log = Writer::open(config.disk.clone(), &folder.join("log"), config.log, seen + 1, drop)?;
+        drop(wal);
+        wal = Writer::open(config.disk.clone(), &folder.join("log"), config.wal, seen + 1, drop)?;
     }
-    recovery.last = log.last();
-    if !alone && log.first() > recovery.snapshot + 1 {
-        return Err(DirectoryCorruption::MissingStart { first: log.first() }.into());
+    recovery.last = wal.last();
+    if !alone && wal.first() > recovery.snapshot + 1 {
+        return Err(DirectoryCorruption::MissingStart { first: wal.first() }.into());
     }
-    if log.first() > recovery.snapshot + 1 {
+    if wal.first() > recovery.snapshot + 1 {
         // No readable snapshot contains the records before the start of the WAL.
-        recovery.lost.push((recovery.snapshot + 1, log.first() - 1));
+        recovery.lost.push((recovery.snapshot + 1, wal.first() - 1));
         recovery.lost_beginning = true;
     }
-    head.replayed(log.last());
-    let (core, effects) = match core.finish(log.first() - 1) {
-        None if log.last() == 0 => Replica::new(config.replica.clone(), &config.entry, limits, ProtocolRules::ALL),
-        None if !alone => return Err(DirectoryCorruption::MissingStart { first: log.first() }.into()),
+    head.replayed(wal.last());
+    let (core, effects) = match core.finish(wal.first() - 1) {
+        None if wal.last() == 0 => Replica::new(config.replica.clone(), &config.entry, limits, ProtocolRules::ALL),
+        None if !alone => return Err(DirectoryCorruption::MissingStart { first: wal.first() }.into()),
         // No record of the WAL is readable. New ones are numbered after its end.
         None => {
             let state = ReplicaWalState::new(&config.replica, &config.entry);
-            let base = Base { position: log.last(), state };
+            let base = Base { position: wal.last(), state };
             let core = CoreRecovery::begin(config.replica.clone(), Some(&base), limits, ProtocolRules::ALL);
-            (core.finish(log.last()).expect("it starts with a state"), ReplicaEffects::default())
+            (core.finish(wal.last()).expect("it starts with a state"), ReplicaEffects::default())
         }
         Some(mut core) => {
             if core.durable().entry.id() != config.entry.id() {
@@ -215,10 +215,10 @@ pub(crate) fn open(config: &Config, limits: Limits, shares: &SeriesShares) -> Re
             (core, effects)
         }
     };
-    assert_eq!(core.synced_position(), log.last(), "the replica and the log count the same records");
-    log_mark::write(config);
+    assert_eq!(core.synced_position(), wal.last(), "the replica and the log count the same records");
+    wal_marker::write(config);
     drop_freed(core.durable(), &head, &mut freed_before, &mut recovery);
-    Ok(OpenedStorage { head, core, effects, log, freed_before, recovery })
+    Ok(OpenedStorage { head, core, effects, wal, freed_before, recovery })
 }
 
 /// Drops the samples of freed ranges that the replay has restored. Raises `freed_before` to the end of those ranges.
@@ -281,17 +281,17 @@ impl Replayer<'_> {
     fn skip_unreadable(&mut self, position: u64, payload: &[u8], source: RecordError) -> Result<(), OpenError> {
         let table = records::table_of(payload).filter(|_| source.has_unknown_ids());
         if !self.alone {
-            let damage = table.map_or(DirectoryCorruption::Record { position, source }, |table| {
+            let corruption = table.map_or(DirectoryCorruption::Record { position, source }, |table| {
                 DirectoryCorruption::Table { position, table }
             });
-            return Err(damage.into());
+            return Err(corruption.into());
         }
         // A crash never removes both files. An operator has moved the WAL without them, and can put them back.
         if let Some(path) = table.and_then(|table| self.tables.files().path_if_missing(table)) {
             return Err(OpenError::MissingTable { path });
         }
-        self.recovery.damaged_tables.extend(table);
-        self.recovery.refused_records += 1;
+        self.recovery.corrupt_tables.extend(table);
+        self.recovery.rejected_records += 1;
         match self.recovery.lost.last_mut().filter(|(_, last)| last + 1 == position) {
             Some((_, last)) => *last = position,
             None => self.recovery.lost.push((position, position)),

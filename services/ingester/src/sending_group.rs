@@ -40,7 +40,7 @@ impl SenderGroup for SendingGroup {
             has_left: !takes_part(&appended.entry, self.ingester.replica()),
             pulled: only_pulls.then_some(WalCoverage { end: appended.data_position, covers: appended.covers }),
             is_filling: status.is_filling || state.entry.is_learner(self.ingester.replica()),
-            is_receiving: status.log_failure.is_none(),
+            is_receiving: status.wal_failure.is_none(),
             pulls_fail,
             peers: status.peers.into_keys().collect(),
             coverage: WalCoverage { end: state.data_position, covers: state.covers },

@@ -46,7 +46,7 @@ const FULL_SUBSTITUTE_LASTS: model::DurationMs = model::DurationMs::secs(30);
 pub(crate) struct SeriesLimiter {
     memory: Memory,
     /// Series limit of the whole cluster. Each ingester group enforces its share.
-    series_max: Option<u64>,
+    cluster_series_max: Option<u64>,
     pub(crate) shares: SeriesShares,
     /// Series that are admitted and not applied yet. Locked while a batch with new series is decided.
     pending: Arc<Mutex<Pending>>,
@@ -63,15 +63,15 @@ pub(crate) struct SeriesLimiter {
     stopped_pulls: AtomicU64,
     /// Whether a deletion waits to free its series until the peers have covered the WAL.
     is_deletion_waiting: AtomicBool,
-    pub(crate) refused_series: AtomicU64,
+    pub(crate) rejected_series: AtomicU64,
     rerouted_rejected_at: Mutex<Option<model::TimestampMs>>,
 }
 
 impl SeriesLimiter {
-    pub(crate) fn new(memory: Memory, series_max: Option<u64>, shares: SeriesShares) -> SeriesLimiter {
+    pub(crate) fn new(memory: Memory, cluster_series_max: Option<u64>, shares: SeriesShares) -> SeriesLimiter {
         SeriesLimiter {
             memory,
-            series_max,
+            cluster_series_max,
             shares,
             pending: Arc::default(),
             culprits: Mutex::default(),
@@ -82,7 +82,7 @@ impl SeriesLimiter {
             stopped_pulls: AtomicU64::new(0),
             rerouted_rejected_at: Mutex::default(),
             is_deletion_waiting: AtomicBool::new(false),
-            refused_series: AtomicU64::new(0),
+            rejected_series: AtomicU64::new(0),
         }
     }
 
@@ -92,7 +92,7 @@ impl SeriesLimiter {
     }
 
     /// How often a series was rejected since the start, by tenant and limit.
-    pub(crate) fn refusals(&self) -> Vec<(TenantId, &'static str, u64)> {
+    pub(crate) fn rejections(&self) -> Vec<(TenantId, &'static str, u64)> {
         self.culprits.lock().counts()
     }
 }
@@ -193,7 +193,7 @@ impl Ingester {
         }
         let is_unlimited = || {
             let of_tenant = admission.shares.tenants.limits(tenant).max_series;
-            admission.bytes_max().or(admission.series_max).or(of_tenant).is_none()
+            admission.bytes_max().or(admission.cluster_series_max).or(of_tenant).is_none()
         };
         if new.is_empty() || is_unlimited() {
             return Ok(None);
@@ -214,10 +214,10 @@ impl Ingester {
         }
         let everything = SeriesCounts { metric: held + size, job: held + size, is_vital: false };
         if !budgets.iter().all(|budget| budget.admits(size, everything))
-            && let Some((limit, refused)) = refused(head, tenant, &budgets, own_pending, new)
+            && let Some((limit, rejected)) = rejected_series(head, tenant, &budgets, own_pending, new)
         {
             drop(pending);
-            return Err(self.refuse(tenant, limit, &refused));
+            return Err(self.reject(tenant, limit, &rejected));
         }
         if is_full {
             *admission.rerouted_rejected_at.lock() = Some(self.now());
@@ -259,7 +259,7 @@ impl Ingester {
             let share = shares.of_tenant(head, tenant, max, own_pending.series)?;
             budgets.push(Budget::of_series(RejectingLimit::TenantSeries(max), share.max, share.used, None));
         }
-        if let Some(max) = self.admission.series_max {
+        if let Some(max) = self.admission.cluster_series_max {
             let share = shares.of_cluster(head, tenant, max, &pending.by_tenant)?;
             let used_by_tenant = is_shared.then_some(share.used_by_tenant);
             budgets.push(Budget::of_series(RejectingLimit::Series(max), share.max, share.used, used_by_tenant));
@@ -285,27 +285,28 @@ impl Ingester {
         let head = &self.shared.head;
         LimitStatus {
             series: shares.owned().series(head),
-            series_max: self.admission.series_max.map_or(0, |max| shares.shown_of_cluster(head, max)),
+            series_max: self.admission.cluster_series_max.map_or(0, |max| shares.shown_of_cluster(head, max)),
             bytes: head.size().bytes,
             bytes_max: self.admission.bytes_max().unwrap_or(0),
             rejected: Vec::new(),
         }
     }
 
-    fn refuse(&self, tenant: &TenantId, limit: RejectingLimit, refused: &[(SeriesId, Labels)]) -> PushReply {
+    fn reject(&self, tenant: &TenantId, limit: RejectingLimit, rejected: &[(SeriesId, Labels)]) -> PushReply {
         // A member that is being filled lacks old series, so it must not count as one that agrees.
         if self.is_filling() {
             return PushReply::NotNow(NotNow::Unfilled);
         }
-        self.admission.refused_series.fetch_add(refused.len() as u64, Ordering::Relaxed);
+        self.admission.rejected_series.fetch_add(rejected.len() as u64, Ordering::Relaxed);
         let file = self.admission.shares.tenants.current();
-        let refusal = SeriesRejection { tenant, name: file.enabled.then(|| file.name(tenant)), limit, series: refused };
-        let why = self.admission.culprits.lock().record(&self.shared.head, &refusal, self.now());
-        PushReply::Limited { ids: refused.iter().map(|(id, _)| *id).collect(), why }
+        let rejection =
+            SeriesRejection { tenant, name: file.enabled.then(|| file.name(tenant)), limit, series: rejected };
+        let why = self.admission.culprits.lock().record(&self.shared.head, &rejection, self.now());
+        PushReply::Limited { ids: rejected.iter().map(|(id, _)| *id).collect(), why }
     }
 
     pub fn limit_status(&self) -> LimitStatus {
-        let rejected = self.admission.culprits.lock().most_refused(self.head(), self.now());
+        let rejected = self.admission.culprits.lock().most_rejected(self.head(), self.now());
         LimitStatus { rejected, ..self.usage() }
     }
 
@@ -314,7 +315,7 @@ impl Ingester {
         let mut tenants = BTreeSet::from_iter(tenants);
         if tenants.is_empty() {
             tenants.extend(self.head().tenants());
-            tenants.extend(self.admission.refusals().into_iter().map(|(tenant, ..)| tenant));
+            tenants.extend(self.admission.rejections().into_iter().map(|(tenant, ..)| tenant));
         }
         let now = self.now();
         let status = |tenant: TenantId| {
@@ -323,7 +324,7 @@ impl Ingester {
                 series: usage.series_in_partitions,
                 exemplars: usage.exemplars,
                 metadata: usage.metadata_families,
-                rejected: self.admission.culprits.lock().most_refused_of(self.head(), &tenant, now),
+                rejected: self.admission.culprits.lock().most_rejected_for_tenant(self.head(), &tenant, now),
                 tenant,
             }
         };
@@ -333,7 +334,7 @@ impl Ingester {
 
 /// The series that do not fit, and the limit that rejects the last of them. The `pending` series of the tenant may be
 /// of any metric.
-fn refused(
+fn rejected_series(
     head: &Head,
     tenant: &TenantId,
     budgets: &[Budget],
@@ -343,7 +344,7 @@ fn refused(
     let mut sizes = HashMap::new();
     let mut added = Size::default();
     let mut limit = None;
-    let mut refused = Vec::new();
+    let mut rejected = Vec::new();
     for NewSeries { id, labels, size } in new {
         let labels = labels.to_labels();
         let keys = [UsageKey::of_metric(&labels), UsageKey::of_job(&labels)];
@@ -352,7 +353,7 @@ fn refused(
         match budgets.iter().find(|budget| !budget.admits(added, SeriesCounts { metric, job, is_vital })) {
             Some(budget) => {
                 limit = Some(budget.limit);
-                refused.push((id, labels));
+                rejected.push((id, labels));
             }
             None => {
                 added += size;
@@ -360,5 +361,5 @@ fn refused(
             }
         }
     }
-    limit.map(|limit| (limit, refused))
+    limit.map(|limit| (limit, rejected))
 }

@@ -21,10 +21,10 @@ pub struct StartOptions<'a> {
     pub entry: GroupEntry,
     pub map: watch::Receiver<Arc<ClusterMap>>,
     pub wal_sync: Sync,
-    pub series_max: Option<u64>,
+    pub cluster_series_max: Option<u64>,
     pub tenants: tenants::Tenants,
     /// Largest size of the WAL; `None` is the ingester's default.
-    pub log_bytes_max: Option<u64>,
+    pub wal_bytes_max: Option<u64>,
     /// Updated while the WAL is replayed.
     pub progress: ReplayProgress,
     /// The clock for closing ranges.
@@ -41,16 +41,16 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     // The WAL of a member is kept for its peers, and does not count against the retention.
     let is_alone = options.entry.newest().members.len() == 1;
     let retention_bytes = window.borrow().storage.retention_bytes(None);
-    let room_bytes = data_dir::scarce_capacity_bytes(options.storage);
-    if let Some(bytes) = retention_bytes.into_iter().chain(room_bytes).min().filter(|_| is_alone) {
+    let capacity_bytes = data_dir::scarce_capacity_bytes(options.storage);
+    if let Some(bytes) = retention_bytes.into_iter().chain(capacity_bytes).min().filter(|_| is_alone) {
         defaults.fit_into(bytes);
     }
-    if let Some(log_bytes_max) = options.log_bytes_max {
+    if let Some(wal_bytes_max) = options.wal_bytes_max {
         // The WAL keeps whole segments, and all records since the last but one snapshot. Both must be far smaller than
         // the limit, or a full WAL would stay full.
-        let part = |of: u64| log_bytes_max / of;
-        defaults.log_bytes_max = log_bytes_max;
-        defaults.log.segment_bytes = defaults.log.segment_bytes.min(part(16));
+        let part = |of: u64| wal_bytes_max / of;
+        defaults.wal_bytes_max = wal_bytes_max;
+        defaults.wal.segment_bytes = defaults.wal.segment_bytes.min(part(16));
         defaults.snapshot_after_bytes =
             defaults.snapshot_after_bytes.min(usize::try_from(part(8)).unwrap_or(usize::MAX));
     }
@@ -71,7 +71,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
         window: Arc::new(move || window.borrow().storage.window()),
         sync: options.wal_sync,
         is_compact: Arc::new(move || map.borrow().features().contains(Feature::CompactFormats)),
-        series_max: options.series_max,
+        cluster_series_max: options.cluster_series_max,
         tenants: options.tenants,
         partition_count,
         progress: options.progress,
@@ -85,7 +85,7 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
     };
     let ingester = ingester.unwrap_or_else(|e| std::panic::resume_unwind(e.into_panic()))?;
     metrics::register(options.process, &ingester);
-    ingester.report_to(&options.process.health, options.log_bytes_max);
+    ingester.report_to(&options.process.health, options.wal_bytes_max);
     ingester.report_closed_present(&options.process.health);
     ingester.watch_outages(options.storage, stopped_at, options.process);
     let r = ingester.recovery();
@@ -104,20 +104,20 @@ pub async fn start(options: StartOptions<'_>) -> Result<Arc<Ingester>, OpenError
             "log ended in bytes that form no record; they were dropped, nobody was told of them"
         );
     }
-    if r.log_was_emptied {
+    if r.wal_was_emptied {
         error!("the folder log/ was emptied: samples that are neither in blocks nor in a snapshot are lost");
     }
     for (first, last) in &r.lost {
         error!(first, last, records = last - first + 1, "log is damaged: these records are lost");
     }
-    for table in &r.damaged_tables {
+    for table in &r.corrupt_tables {
         error!(files = format!("log/ids-{table:020}-*"), "both copies of a table of ids are damaged");
     }
-    for damaged in &r.damaged_snapshots {
-        error!(snapshot = damaged, "head snapshot is damaged; an older one is used");
+    for corrupt in &r.corrupt_snapshots {
+        error!(snapshot = corrupt, "head snapshot is damaged; an older one is used");
     }
-    if (r.refused_records > 0 && r.damaged_tables.is_empty()) || r.applied != Default::default() {
-        error!(records = r.refused_records, applied = ?r.applied, "log held what cannot be applied");
+    if (r.rejected_records > 0 && r.corrupt_tables.is_empty()) || r.applied != Default::default() {
+        error!(records = r.rejected_records, applied = ?r.applied, "log held what cannot be applied");
     }
     Ok(ingester)
 }

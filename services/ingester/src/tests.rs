@@ -2,12 +2,11 @@ mod alone;
 mod backlog;
 mod closing;
 mod compact;
-mod damage;
+mod corruption;
 mod filling;
 mod groups;
 mod growth;
 mod histograms;
-mod log_reader;
 mod owners;
 mod series_limits;
 mod shuffle_sharding;
@@ -16,6 +15,7 @@ mod substitute;
 mod tenant_limits;
 mod test_group;
 mod waiting;
+mod wal_reader;
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -136,7 +136,7 @@ async fn snapshots_cost_less_than_the_log_however_many_series_there_are() {
             snapshots += 1;
         }
     }
-    assert!(snapshots > 1 && snapshot_bytes <= ingester.status().log_bytes, "{snapshots} of {snapshot_bytes} bytes");
+    assert!(snapshots > 1 && snapshot_bytes <= ingester.status().wal_bytes, "{snapshots} of {snapshot_bytes} bytes");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -172,8 +172,8 @@ async fn a_restart_replays_only_the_log_after_the_newest_snapshot() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_readable_snapshot_the_records_before_the_log_are_lost() {
     let disk = SimDisk::new();
-    let log = wal::Limits { segment_bytes: 1024 };
-    let ingester = Ingester::open(Config { log, ..config(&disk) }).unwrap();
+    let wal = wal::Limits { segment_bytes: 1024 };
+    let ingester = Ingester::open(Config { wal, ..config(&disk) }).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());
     for i in 0..100 {
         write(&writer, vec![(1, NOW.0 + i, 1.0)]).await.unwrap();
@@ -188,7 +188,7 @@ async fn without_a_readable_snapshot_the_records_before_the_log_are_lost() {
         let was = file.bytes(20, 1).unwrap()[0];
         file.write_at(&[was ^ 1], 20).unwrap();
     }
-    let after = Ingester::open(Config { log, ..config(&disk) }).unwrap();
+    let after = Ingester::open(Config { wal, ..config(&disk) }).unwrap();
     let recovery = after.recovery();
     assert_eq!(recovery.lost.len(), 1, "{recovery:?}");
     assert_eq!(recovery.lost[0].0, 1, "{recovery:?}");
@@ -245,8 +245,8 @@ impl Disk for HookedDisk {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_start_reports_its_replay_progress() {
     let disk = SimDisk::new();
-    let log = wal::Limits { segment_bytes: 1024 };
-    let ingester = Ingester::open(Config { log, ..config(&disk) }).unwrap();
+    let wal = wal::Limits { segment_bytes: 1024 };
+    let ingester = Ingester::open(Config { wal, ..config(&disk) }).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());
     for i in 0..100 {
         write(&writer, vec![(1, NOW.0 + i, 1.0)]).await.unwrap();
@@ -262,7 +262,7 @@ async fn a_start_reports_its_replay_progress() {
         }
     };
     let hooked = HookedDisk { disk: disk.clone(), at_snapshot: Mutex::default(), at_open: Box::new(at_open) };
-    let config = Config { log, disk: Arc::new(hooked), progress: progress.clone(), ..config(&disk) };
+    let config = Config { wal, disk: Arc::new(hooked), progress: progress.clone(), ..config(&disk) };
     drop(Ingester::open(config).unwrap());
     let total = progress.total_bytes();
     assert_eq!(progress.replayed_bytes(), total);
@@ -331,9 +331,9 @@ async fn records_of_another_version_stop_the_start_and_malformed_ones_are_lost()
         let disk = SimDisk::new();
         Ingester::open(config(&disk)).unwrap().stop();
         let folder = Path::new("/data/log");
-        let mut log = wal::Writer::open(Arc::new(disk.clone()), folder, wal::Limits::default(), 1, drop).unwrap();
-        let position = log.append(payload, &[]);
-        log.write().and_then(|()| log.sync()).unwrap();
+        let mut wal = wal::Writer::open(Arc::new(disk.clone()), folder, wal::Limits::default(), 1, drop).unwrap();
+        let position = wal.append(payload, &[]);
+        wal.write().and_then(|()| wal.sync()).unwrap();
         match Ingester::open(config(&disk)) {
             Err(OpenError::Version(_)) => assert!(is_of_another),
             Err(e) => panic!("{e}"),
@@ -358,12 +358,12 @@ async fn sealed_ranges_reject_samples_also_after_a_restart() {
     let late = end + window + replication::range::SLACK;
     let sealed = ingester.seal_at(None, start, window, late).await;
     assert!(matches!(sealed, Ok(SealReply::Sealed { position: 2, .. })), "{sealed:?}");
-    let refused = write(&writer, vec![(1, end.0 - 1, 1.0)]).await.unwrap();
-    assert_eq!((refused.stored_samples, refused.rejections[0].reason), (0, RejectReason::Closed));
+    let rejected = write(&writer, vec![(1, end.0 - 1, 1.0)]).await.unwrap();
+    assert_eq!((rejected.stored_samples, rejected.rejections[0].reason), (0, RejectReason::Closed));
     let disk = disk.after_power_loss();
     let (after, writer) = open(&disk);
-    let refused = write(&writer, vec![(1, end.0 - 1, 1.0)]).await.unwrap();
-    assert_eq!(refused.rejections[0].reason, RejectReason::Closed);
+    let rejected = write(&writer, vec![(1, end.0 - 1, 1.0)]).await.unwrap();
+    assert_eq!(rejected.rejections[0].reason, RejectReason::Closed);
     assert_eq!(write(&writer, vec![(1, NOW.0, 1.0)]).await.unwrap().stored_samples, 1);
     after.change(|core| core.drop_range(start, "closed/x".into(), late)).await.unwrap();
     after.change(|core| core.free(start)).await.unwrap();
@@ -380,15 +380,15 @@ async fn a_full_disk_is_unavailable_until_it_has_room_again() {
     let (ingester, writer) = open(&disk);
     write(&writer, vec![(1, NOW.0, 1.0)]).await.unwrap();
     disk.set_capacity(Some(disk.used_bytes() + 20));
-    let refused = write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await;
-    assert!(matches!(refused, Err(AppendError::Unavailable(_))));
-    assert!(ingester.status().log_failure.is_some_and(|why| why.contains("no storage space")));
-    assert!(ingester.is_log_out_of_space());
+    let rejected = write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await;
+    assert!(matches!(rejected, Err(AppendError::Unavailable(_))));
+    assert!(ingester.status().wal_failure.is_some_and(|why| why.contains("no storage space")));
+    assert!(ingester.is_wal_out_of_space());
     assert!(ingester.write_snapshot().is_err(), "no room for a snapshot either");
     disk.set_capacity(None);
     write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await.unwrap();
     assert_eq!(read(&ingester).await.len(), 2);
-    assert_eq!((ingester.status().log_failure, ingester.is_log_out_of_space()), (None, false));
+    assert_eq!((ingester.status().wal_failure, ingester.is_wal_out_of_space()), (None, false));
     assert_eq!(ingester.status().in_flight_bytes, 0);
 }
 
@@ -399,7 +399,7 @@ async fn a_log_whose_sync_has_failed_is_not_out_of_space() {
     write(&writer, vec![(1, NOW.0, 1.0)]).await.unwrap();
     disk.fail_after_syncs(0);
     write(&writer, vec![(1, NOW.0 + 1, 1.0)]).await.unwrap_err();
-    assert!(ingester.status().log_failure.is_some() && !ingester.is_log_out_of_space());
+    assert!(ingester.status().wal_failure.is_some() && !ingester.is_wal_out_of_space());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -451,7 +451,7 @@ proptest! {
             }
         });
         let (after, writer) = open(&disk.after_power_loss());
-        prop_assert_eq!(after.recovery().refused_records, 0);
+        prop_assert_eq!(after.recovery().rejected_records, 0);
         let held = runtime.block_on(read(&after));
         for (key, v) in &acknowledged {
             prop_assert_eq!(held.get(key), Some(v), "{:?}", key);

@@ -55,7 +55,7 @@ impl RangeCloser {
                 continue;
             }
             match self.complete_range(start, &dropped).await {
-                Err(e) if is_damaged_manifest(&e) => warn!(error = chain(&e), "a closed range cannot be checked"),
+                Err(e) if is_corrupt_manifest(&e) => warn!(error = chain(&e), "a closed range cannot be checked"),
                 completed => outcome = outcome.and(completed),
             }
         }
@@ -71,7 +71,7 @@ impl RangeCloser {
         let mut kept = None;
         for start in state.dropped.keys().rev().copied().chain(unnamed) {
             let has_manifest = match self.read_stored(start).await {
-                Err(e) if is_damaged_manifest(&e) => true,
+                Err(e) if is_corrupt_manifest(&e) => true,
                 read => read?.is_some(),
             };
             if has_manifest {
@@ -174,7 +174,7 @@ impl RangeCloser {
     }
 }
 
-fn is_damaged_manifest(e: &CloseError) -> bool {
+fn is_corrupt_manifest(e: &CloseError) -> bool {
     matches!(
         e,
         CloseError::Bucket(bucket::Error::Manifest { .. } | bucket::Error::Json { .. })

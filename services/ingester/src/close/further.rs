@@ -53,7 +53,7 @@ impl RangeCloser {
             );
             return Problem::info(NAME, "reopened", description, "No action is needed.");
         }
-        if self.ingester.recovery().log_was_emptied && self.ingester.holes().iter().any(|hole| start < hole.maxt) {
+        if self.ingester.recovery().wal_was_emptied && self.ingester.holes().iter().any(|hole| start < hole.maxt) {
             let description =
                 format!("The emptied WAL had closed the range {span}. Its samples are also in additional blocks.");
             return Problem::info(NAME, "emptied", description, "No action is needed.");

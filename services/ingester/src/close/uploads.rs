@@ -42,7 +42,7 @@ pub(super) enum CutPurpose {
 struct Attempt<'a> {
     closer: &'a RangeCloser,
     range: TimeRange,
-    skip_damaged: bool,
+    skip_corrupt: bool,
     purpose: CutPurpose,
     folder: &'a Path,
     cuts: Semaphore,
@@ -53,7 +53,7 @@ impl RangeCloser {
     pub(super) async fn cut_all(
         &self,
         range: TimeRange,
-        skip_damaged: bool,
+        skip_corrupt: bool,
         purpose: CutPurpose,
     ) -> Result<UploadedRange, CloseError> {
         if self.discards {
@@ -65,7 +65,7 @@ impl RangeCloser {
         clean_folder(&folder).map_err(failed)?;
         let earlier = marked_blocks(&folder).map_err(failed)?;
         let attempt =
-            Attempt { closer: self, range, skip_damaged, purpose, folder: &folder, cuts: Semaphore::new(CUTS_AT_ONCE) };
+            Attempt { closer: self, range, skip_corrupt, purpose, folder: &folder, cuts: Semaphore::new(CUTS_AT_ONCE) };
         let _waiting = self.ingester.uploading.start();
         let cut = attempt.run().await;
         if cut.is_err() {
@@ -120,7 +120,7 @@ impl Attempt<'_> {
     }
 
     async fn cut(&self, tenant: TenantId) -> Result<UploadedRange, CloseError> {
-        let Attempt { closer, range, skip_damaged, .. } = *self;
+        let Attempt { closer, range, skip_corrupt, .. } = *self;
         let permit = self.cuts.acquire().await.expect("it is never closed");
         let ulid = Ulid::generate();
         let head = closer.ingester.head().clone();
@@ -136,7 +136,7 @@ impl Attempt<'_> {
             }
         };
         let cut = tokio::task::spawn_blocking(move || {
-            BlockCut { head: &head, tenant: &owner, range, skip_damaged, partition_count, extensions }
+            BlockCut { head: &head, tenant: &owner, range, skip_corrupt, partition_count, extensions }
                 .write_without(&deleted, &scratch, ulid)
         });
         let written = cut.await?.map_err(|source| CloseError::Cut { tenant: tenant.clone(), source })?;

@@ -44,10 +44,10 @@ impl Context {
     /// Resolves if the directory belongs to a former member: it has a WAL, and the current map does not name it. Never
     /// resolves without an earlier map, because the WAL may then belong to another cluster.
     async fn until_replaced(&self) {
-        let log = self.config.storage.join("log");
-        let has_log = std::fs::read_dir(log).is_ok_and(|mut files| files.next().is_some());
+        let wal = self.config.storage.join("log");
+        let has_wal = std::fs::read_dir(wal).is_ok_and(|mut files| files.next().is_some());
         let started = tokio::time::Instant::now();
-        if !has_log || !self.config.had_map {
+        if !has_wal || !self.config.had_map {
             return std::future::pending().await;
         }
         loop {
@@ -86,16 +86,16 @@ impl Context {
             entry,
             map: self.config.map.clone(),
             wal_sync: self.config.wal_sync,
-            series_max: self.config.series_max,
+            cluster_series_max: self.config.cluster_series_max,
             tenants: self.config.tenants.clone(),
-            log_bytes_max: Some(self.config.log_bytes_max),
+            wal_bytes_max: Some(self.config.wal_bytes_max),
             progress: self.config.replay.clone(),
             time: self.time.clone(),
             config: self.config.config.clone(),
             process: &self.config.process,
         };
         let ingester = match crate::start(options).await {
-            Err(e @ OpenError::Damaged(_)) => {
+            Err(e @ OpenError::Corrupt(_)) => {
                 data_dir::quarantine(storage)?;
                 return Err(NodeError::GivenUp(e));
             }
@@ -112,7 +112,7 @@ impl Context {
             unsynced::unmark(storage)?;
         }
         ingester.follow_owners(map);
-        let backlog_bytes_max = BACKLOG_BYTES_MAX.min(self.config.log_bytes_max / 2);
+        let backlog_bytes_max = BACKLOG_BYTES_MAX.min(self.config.wal_bytes_max / 2);
         let options =
             remote_write_sender::Options { flush_deadline: FLUSH_DEADLINE, backlog_bytes_max, ..Default::default() };
         let sender =

@@ -30,17 +30,17 @@ pub(super) fn drained(map: &ClusterMap, replica: &Replica) -> Option<String> {
 }
 
 /// After a restart, a member is not ready until it has pulled from each peer that responds.
-pub(super) fn not_ready_reasons(ingester: &Ingester, log_bytes_max: u64) -> Vec<String> {
+pub(super) fn not_ready_reasons(ingester: &Ingester, wal_bytes_max: u64) -> Vec<String> {
     let mut reasons = Vec::new();
     let status = ingester.status();
-    if let Some(error) = status.log_failure {
+    if let Some(error) = status.wal_failure {
         reasons.push(format!("the log takes no samples: {error}"));
     }
-    if status.log_bytes > log_bytes_max {
-        let log_bytes = status.log_bytes;
+    if status.wal_bytes > wal_bytes_max {
+        let wal_bytes = status.wal_bytes;
         reasons.push(format!(
-            "the log takes no samples: it holds {log_bytes} bytes for members that are away, more than \
-             --wal.retention-bytes={log_bytes_max}"
+            "the log takes no samples: it holds {wal_bytes} bytes for members that are away, more than \
+             --wal.retention-bytes={wal_bytes_max}"
         ));
     }
     for (peer, status) in status.peers {
@@ -72,7 +72,7 @@ pub(crate) fn notes(slot: &MemberSlot, map: &ClusterMap, replica: &Replica) -> V
         });
         notes.push(format!("group {}: this ingester takes the place of {} {when}", entry.id(), learner.leaving.node));
     }
-    if status.log_failure.is_some() || ingester.is_out_of_memory() {
+    if status.wal_failure.is_some() || ingester.is_out_of_memory() {
         notes.push(format!("group {}: this ingester stores no samples", entry.id()));
     }
     if !entry.newest().all_filled() {
@@ -124,8 +124,8 @@ pub(super) fn member_status(ingester: &Ingester, slot: &MemberSlot, map: &Cluste
     let repaired = notes == [REPAIRED];
     let open = ingester.open_time(ingester.now());
     let inherited = slot.inherited.lock().clone().transpose();
-    let is_wal_failing = status.log_failure.is_some();
-    let problem = status.log_failure.or(inherited.clone().err()).or(status.fill_error);
+    let is_wal_failing = status.wal_failure.is_some();
+    let problem = status.wal_failure.or(inherited.clone().err()).or(status.fill_error);
     let problem = problem.or_else(|| notes.first().filter(|_| !repaired).cloned());
     let closed = ingester.closed_ranges();
     let may_take_over = ingester.entry().is_learner(ingester.replica()) && awaited_store(slot, map).is_none();

@@ -41,7 +41,7 @@ impl MemberTasks {
             task::spawn_loop("pulls", &stopped, pulls),
             task::spawn_loop("filling", &stopped, fills),
             task::spawn_loop("entry of the group", &stopped, follow_map(ingester.clone(), context.clone())),
-            task::spawn_loop("damage of the log", &stopped, watch_for_damage(ingester, context)),
+            task::spawn_loop("damage of the log", &stopped, watch_for_corruption(ingester, context)),
             task::spawn_loop("turns of remote write", &stopped, sending),
         ]);
         let loss = self.lost.map(|lost| self.report_loss(lost));
@@ -179,13 +179,13 @@ async fn inherit_after_loss(closer: RangeCloser, ingester: &Ingester, context: &
 
 /// Stops the node if a peer shows that this WAL has lost its end. The directory goes to quarantine when the node has
 /// stopped.
-async fn watch_for_damage(ingester: Arc<Ingester>, context: Arc<Context>) {
+async fn watch_for_corruption(ingester: Arc<Ingester>, context: Arc<Context>) {
     let mut lost_end = ingester.lost_end();
     let mut is_stopped = context.stopped();
     tokio::select! {
         // Cancel-safe because both only wait.
-        damage = lost_end.wait_for(Option::is_some) => if let Ok(Some(damage)) = damage.as_deref() {
-            error!(%damage, "the directory is damaged; {RESTART_HINT}");
+        corruption = lost_end.wait_for(Option::is_some) => if let Ok(Some(corruption)) = corruption.as_deref() {
+            error!(damage = %corruption, "the directory is damaged; {RESTART_HINT}");
             context.config.stop.send_replace(true);
         },
         () = stopped(&mut is_stopped) => {}
@@ -225,7 +225,7 @@ async fn follow_entries(ingester: &Ingester, context: &Context, followed: &watch
         ingester.follow_owners(held.clone());
         followed.send_replace(held.features().contains(Feature::Homes).then(|| held.homes().clone()));
         if held.features().contains(Feature::MemberReplacement) {
-            ingester.limit_log_for_peers();
+            ingester.limit_wal_for_peers();
         }
         if let Some(entry) = held.group(group) {
             ingester.adopt(&Arc::new(entry.clone()));

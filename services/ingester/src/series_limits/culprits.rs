@@ -74,8 +74,8 @@ struct TenantCulprits {
 
 impl Culprits {
     /// Counts the rejected series of a batch for the metric that has most of them. Returns the message for the sender.
-    pub(super) fn record(&mut self, head: &Head, refusal: &SeriesRejection<'_>, now: TimestampMs) -> String {
-        self.0.entry(refusal.tenant.clone()).or_default().record(head, refusal, now)
+    pub(super) fn record(&mut self, head: &Head, rejection: &SeriesRejection<'_>, now: TimestampMs) -> String {
+        self.0.entry(rejection.tenant.clone()).or_default().record(head, rejection, now)
     }
 
     /// Clears the lists after a deletion has freed capacity. Metrics that are still rejected are listed again at once.
@@ -87,16 +87,21 @@ impl Culprits {
         self.0.iter().flat_map(|(id, of)| of.counts.iter().map(|(limit, count)| (id.clone(), *limit, *count))).collect()
     }
 
-    pub(super) fn most_refused(&self, head: &Head, now: TimestampMs) -> Vec<RejectedMetric> {
+    pub(super) fn most_rejected(&self, head: &Head, now: TimestampMs) -> Vec<RejectedMetric> {
         listed(head, self.0.iter(), now, |_| true)
     }
 
-    pub(super) fn most_refused_of(&self, head: &Head, tenant: &TenantId, now: TimestampMs) -> Vec<RejectedMetric> {
+    pub(super) fn most_rejected_for_tenant(
+        &self,
+        head: &Head,
+        tenant: &TenantId,
+        now: TimestampMs,
+    ) -> Vec<RejectedMetric> {
         listed(head, self.0.get_key_value(tenant).into_iter(), now, |_| true)
     }
 
     /// The most rejected metrics, except those that only the limit of their own tenant rejects.
-    pub(super) fn most_refused_for_lack_of_room(&self, head: &Head, now: TimestampMs) -> Vec<RejectedMetric> {
+    pub(super) fn most_rejected_for_capacity(&self, head: &Head, now: TimestampMs) -> Vec<RejectedMetric> {
         listed(head, self.0.iter(), now, |limit| !matches!(limit, RejectingLimit::TenantSeries(_)))
     }
 }
@@ -118,20 +123,20 @@ fn listed<'a>(
 }
 
 impl TenantCulprits {
-    fn record(&mut self, head: &Head, refusal: &SeriesRejection<'_>, now: TimestampMs) -> String {
-        let SeriesRejection { tenant, name, limit, series: refused } = *refusal;
-        *self.counts.entry(limit.as_str()).or_default() += refused.len() as u64;
+    fn record(&mut self, head: &Head, rejection: &SeriesRejection<'_>, now: TimestampMs) -> String {
+        let SeriesRejection { tenant, name, limit, series: rejected } = *rejection;
+        *self.counts.entry(limit.as_str()).or_default() += rejected.len() as u64;
         let mut by_metric: HashMap<UsageKey, Vec<&Labels>> = HashMap::new();
-        refused.iter().for_each(|(_, labels)| by_metric.entry(UsageKey::of_metric(labels)).or_default().push(labels));
+        rejected.iter().for_each(|(_, labels)| by_metric.entry(UsageKey::of_metric(labels)).or_default().push(labels));
         let Some((key, series)) = by_metric.iter().max_by_key(|(_, series)| (series.len(), series[0])) else {
             return String::new();
         };
         let earlier = self.by_metric.remove(key);
-        let refusals = earlier.as_ref().map_or(0, |earlier| earlier.status.rejections) + series.len() as u64;
+        let rejections = earlier.as_ref().map_or(0, |earlier| earlier.status.rejections) + series.len() as u64;
         let mut culprit = earlier.filter(|earlier| now - earlier.examined < EXAMINE_INTERVAL).unwrap_or_else(|| {
             // If no metric has two series, the names differ.
             let like =
-                if series.len() == 1 { refused.iter().map(|(_, labels)| labels).collect() } else { series.clone() };
+                if series.len() == 1 { rejected.iter().map(|(_, labels)| labels).collect() } else { series.clone() };
             Culprit { status: examine(head, tenant, series[0], &like), limit, examined: now }
         });
         culprit.status.series = head.size_of(tenant, *key).series;
@@ -140,7 +145,7 @@ impl TenantCulprits {
             warn!(why = culprit.status.why, "new series refused");
             self.logged = Some(now);
         }
-        (culprit.status.rejections, culprit.status.last_rejected) = (refusals, now);
+        (culprit.status.rejections, culprit.status.last_rejected) = (rejections, now);
         self.by_metric.retain(|_, culprit| now - culprit.status.last_rejected < LISTED_FOR);
         if self.by_metric.len() >= REMEMBERED_MAX {
             let least = self.by_metric.iter().min_by_key(|(_, culprit)| culprit.status.rejections).map(|(key, _)| *key);

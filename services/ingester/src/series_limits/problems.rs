@@ -9,7 +9,7 @@ use role_api::{LimitStatus, RejectedMetric};
 use crate::Ingester;
 
 /// A metric is a problem for this long after its last rejection.
-const REFUSAL_LASTS: DurationMs = DurationMs::mins(5);
+const REJECTION_TTL: DurationMs = DurationMs::mins(5);
 /// Utilisation of a budget at which the warning starts. A metric whose cardinality explodes is stopped at 80 %, so the
 /// warning must come earlier.
 const NEAR_PERCENT: u64 = 70;
@@ -20,9 +20,9 @@ impl Ingester {
     pub(crate) fn limit_problems(&self) -> Vec<Problem> {
         let LimitStatus { series, series_max, bytes, bytes_max, .. } = self.usage();
         let now = self.now();
-        let refused = self.admission.culprits.lock().most_refused_for_lack_of_room(self.head(), now);
-        let refused: Vec<_> = refused.iter().filter(|metric| now - metric.last_rejected < REFUSAL_LASTS).collect();
-        let mut problems = Vec::from_iter(of_refused(&refused));
+        let rejected = self.admission.culprits.lock().most_rejected_for_capacity(self.head(), now);
+        let rejected: Vec<_> = rejected.iter().filter(|metric| now - metric.last_rejected < REJECTION_TTL).collect();
+        let mut problems = Vec::from_iter(of_refused(&rejected));
         if self.is_full_substitute() {
             problems.push(Problem::critical(
                 ProblemName::SeriesRefused,
@@ -116,9 +116,9 @@ impl Ingester {
 }
 
 /// One problem for all metrics, so that small ones that are rejected beside the largest do not displace its alert.
-fn of_refused(refused: &[&RejectedMetric]) -> Option<Problem> {
-    let RejectedMetric { job, metric, label, series, .. } = refused.iter().max_by_key(|metric| metric.series)?;
-    let others = if refused.len() > 1 { ", and of smaller metrics," } else { "" };
+fn of_refused(rejected: &[&RejectedMetric]) -> Option<Problem> {
+    let RejectedMetric { job, metric, label, series, .. } = rejected.iter().max_by_key(|metric| metric.series)?;
+    let others = if rejected.len() > 1 { ", and of smaller metrics," } else { "" };
     let description = format!(
         "New series of metric {metric:?} of job {job:?}{others} are rejected. It has {series} series in an ingester."
     );

@@ -74,7 +74,7 @@ impl Ingester {
 
     /// Removes the series that have only deleted samples. `None` if it has to be repeated.
     pub(crate) async fn free(self: &Arc<Ingester>, deleted: Vec<DeletedRange>) -> Option<()> {
-        self.until_peers_have_the_log().await?;
+        self.until_peers_have_the_wal().await?;
         let head = self.head().clone();
         let empty = move || {
             deleted.iter().map(|d| head.empty_series(&d.tenant, &d.compiled_matchers(), d.range)).sum::<usize>()
@@ -90,7 +90,7 @@ impl Ingester {
     async fn remove_deleted(self: &Arc<Ingester>) -> Option<()> {
         let markings = self.admission.markings.load(Ordering::Acquire);
         self.until_checked_batches_are_applied().await?;
-        self.until_peers_have_the_log().await?;
+        self.until_peers_have_the_wal().await?;
         let series = self.remove_unless_marked_since(markings).await?;
         info!(series, "deleted series removed from memory");
         self.admission.culprits.lock().clear();
@@ -150,7 +150,7 @@ impl Ingester {
 
     /// Waits until all current WAL records are applied here and covered by all peers: a peer that pulls a batch may
     /// request the definitions of its series. `None` if the WAL fails.
-    async fn until_peers_have_the_log(&self) -> Option<()> {
+    async fn until_peers_have_the_wal(&self) -> Option<()> {
         let position: Position = self.change(|_| Default::default()).await.ok()?;
         while self.shared.lock().core.covered() < position {
             self.admission.is_deletion_waiting.store(true, Ordering::Relaxed);

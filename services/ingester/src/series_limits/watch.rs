@@ -79,7 +79,7 @@ impl Ingester {
     /// Fails if the new series of these batches from a peer could make the process run out of memory. The member then
     /// stays behind, as if it were cut off. Near its own limit for series it always continues: a group whose members
     /// all stop pulling closes no range.
-    pub(crate) fn check_room_for<'a>(&self, batches: impl Iterator<Item = &'a Batch>) -> Result<(), PullError> {
+    pub(crate) fn check_capacity_for<'a>(&self, batches: impl Iterator<Item = &'a Batch>) -> Result<(), PullError> {
         let Some(bytes_max) = self.admission.bytes_max() else { return Ok(()) };
         let new = batches.flat_map(|batch| self.head().new_series(batch));
         let needed: u64 = new.map(|series| series.size.bytes).sum();
@@ -102,23 +102,23 @@ impl Ingester {
         // hold.
         let mut series = memory.budget(MemoryPurpose::Series).reservation();
         let mut has_dropped_metadata = false;
-        let mut had_room = Instant::now();
+        let mut had_capacity = Instant::now();
         let mut running_purge = None;
         loop {
             let position = self.shared.lock().core.appended_position();
             series.force(self.head().size().bytes as usize);
-            let mut has_room = memory.has_capacity(Mark::High, 0);
-            if !has_room {
+            let mut has_capacity = memory.has_capacity(Mark::High, 0);
+            if !has_capacity {
                 purge(memory, &mut running_purge).await;
-                has_room = memory.has_capacity(Mark::High, 0);
+                has_capacity = memory.has_capacity(Mark::High, 0);
             }
-            if has_room {
-                had_room = Instant::now();
+            if has_capacity {
+                had_capacity = Instant::now();
                 self.admission.measured_bytes_max.store(u64::MAX, Ordering::Relaxed);
-            } else if had_room.elapsed() >= HIGH_MEMORY_TIME {
+            } else if had_capacity.elapsed() >= HIGH_MEMORY_TIME {
                 self.lower_series_limit();
             }
-            let exhausted = if has_room { None } else { exhausted(memory) };
+            let exhausted = if has_capacity { None } else { exhausted(memory) };
             match (self.admission.is_exhausted.swap(exhausted.is_some(), Ordering::Relaxed), exhausted) {
                 (false, Some(used)) => warn!(used_mib = used >> 20, "the memory is nearly used up: writes are refused"),
                 (true, None) => info!("memory is free again: writes are accepted"),

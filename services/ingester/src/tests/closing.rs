@@ -51,7 +51,7 @@ pub(super) struct FaultyStore {
     /// Loses one response in eight, chosen by this seed; 0 loses none.
     lose_seed: AtomicU64,
     /// Operations that write or delete an `index` fail.
-    refuses_index: AtomicBool,
+    rejects_index: AtomicBool,
     /// This many attempts to create a manifest fail, because another operation on the key is in progress.
     conflicts: AtomicU64,
     /// How long writing an object takes.
@@ -77,7 +77,7 @@ impl FaultyStore {
             stopped: tokio::sync::Notify::new(),
             down: AtomicBool::new(false),
             lose_seed: AtomicU64::new(0),
-            refuses_index: AtomicBool::new(false),
+            rejects_index: AtomicBool::new(false),
             conflicts: AtomicU64::new(0),
         })
     }
@@ -114,7 +114,7 @@ impl std::fmt::Display for FaultyStore {
 #[async_trait]
 impl ObjectStore for FaultyStore {
     async fn put_opts(&self, key: &Key, payload: PutPayload, o: PutOptions) -> object_store::Result<PutResult> {
-        if self.refuses_index.load(Ordering::SeqCst) && key.as_ref().ends_with("/index") {
+        if self.rejects_index.load(Ordering::SeqCst) && key.as_ref().ends_with("/index") {
             return Err(error());
         }
         let less_one = |left: u64| left.checked_sub(1);
@@ -154,8 +154,8 @@ impl ObjectStore for FaultyStore {
         if self.down.load(Ordering::SeqCst) {
             return futures::stream::iter([Err(error())]).boxed();
         }
-        let refuses = self.refuses_index.load(Ordering::SeqCst);
-        let check = move |key: Key| if refuses && key.as_ref().ends_with("/index") { Err(error()) } else { Ok(key) };
+        let rejects = self.rejects_index.load(Ordering::SeqCst);
+        let check = move |key: Key| if rejects && key.as_ref().ends_with("/index") { Err(error()) } else { Ok(key) };
         let keys = keys.map(move |key| key.and_then(check)).boxed();
         self.inner.delete_stream(keys)
     }
@@ -390,9 +390,9 @@ async fn a_reader_that_holds_the_log_gets_the_labels_of_series_that_have_left_th
     use remote_write_sender::SampleWal;
 
     let closers = Closers::with_closed_ranges().await;
-    let log = crate::sample_log::LocalWal(closers.group.node(0));
-    log.hold("test", Some(1));
-    let batches = log.read(1, usize::MAX).unwrap().batches;
+    let wal = crate::sample_wal::LocalWal(closers.group.node(0));
+    wal.hold("test", Some(1));
+    let batches = wal.read(1, usize::MAX).unwrap().batches;
     let columns = batches.iter().flat_map(|(_, batch)| batch.sections().flat_map(|section| section.columns()));
     let mut defined = BTreeMap::new();
     for column in columns {
@@ -404,9 +404,9 @@ async fn a_reader_that_holds_the_log_gets_the_labels_of_series_that_have_left_th
     closers.group.set_clock(closers.due(0) + DurationMs::mins(31));
     closers.closers[0].run().await.unwrap();
     // A series leaves the head at the second collection.
-    log.0.collect_garbage(TimestampMs::MAX);
-    assert!(!ids.is_empty() && log.0.head().definitions_of(&TenantId::anonymous(), &ids).is_empty());
-    assert_eq!(BTreeMap::from_iter(log.definitions(&ids)), defined);
+    wal.0.collect_garbage(TimestampMs::MAX);
+    assert!(!ids.is_empty() && wal.0.head().definitions_of(&TenantId::anonymous(), &ids).is_empty());
+    assert_eq!(BTreeMap::from_iter(wal.definitions(&ids)), defined);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -650,7 +650,7 @@ async fn put_merged(objects: &Arc<InMemory>, from: ulid::Ulid) {
 async fn a_failed_attempt_leaves_only_markers() {
     let closers = Closers::new().await;
     closers.group.set_clock(closers.due(0));
-    closers.stores[0].refuses_index.store(true, Ordering::SeqCst);
+    closers.stores[0].rejects_index.store(true, Ordering::SeqCst);
     let first = closers.written.keys().next().unwrap();
     let scratch = closers.scratch.path().join("0").join(first.0.to_string());
     // Left by a cutter that was killed.
@@ -670,13 +670,13 @@ async fn a_failed_attempt_leaves_only_markers() {
         let objects: Vec<_> = closers.objects.list(None).try_collect().await.unwrap();
         assert!(objects.is_empty(), "{objects:?}");
     }
-    closers.stores[0].refuses_index.store(false, Ordering::SeqCst);
+    closers.stores[0].rejects_index.store(false, Ordering::SeqCst);
     closers.close_all(&[0]).await;
     closers.check("after failed attempts").await;
 }
 
 /// Writes all chunks of a node to files, and corrupts bytes of the first file.
-fn damage(closers: &Closers, n: usize, bytes: Range<u64>) {
+fn corrupt(closers: &Closers, n: usize, bytes: Range<u64>) {
     closers.group.node(n).write_snapshot().unwrap();
     let disk = &closers.group.disks[n];
     let chunks = std::path::Path::new("/data/chunks");
@@ -688,10 +688,10 @@ fn damage(closers: &Closers, n: usize, bytes: Range<u64>) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_member_with_damaged_chunks_leaves_the_range_to_the_others() {
+async fn a_member_with_corrupt_chunks_leaves_the_range_to_the_others() {
     let closers = Closers::new().await;
     closers.group.settled().await;
-    damage(&closers, 0, 12..200);
+    corrupt(&closers, 0, 12..200);
     let first = *closers.written.first_key_value().unwrap().0;
     closers.group.set_clock(due_at(first, DurationMs::hours(1), 0));
     let error = closers.closers[0].run().await;
@@ -709,7 +709,7 @@ async fn a_member_with_damaged_chunks_leaves_the_range_to_the_others() {
 async fn a_chunk_that_no_member_can_read_is_a_hole_and_the_rest_is_in_a_block() {
     let closers = Closers::new().await;
     closers.group.settled().await;
-    (0..3).for_each(|n| damage(&closers, n, 12..13));
+    (0..3).for_each(|n| corrupt(&closers, n, 12..13));
     closers.group.set_clock(closers.due(0));
     assert!(closers.closers[0].run().await.is_err());
     // An hour later, no other member has closed the range.

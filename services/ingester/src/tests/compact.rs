@@ -24,7 +24,7 @@ async fn run(config: Config, rounds: std::ops::Range<i64>) -> (u64, usize) {
         write(&writer, scrape(round)).await.unwrap();
     }
     ingester.stop();
-    (ingester.status().log_bytes, ingester.status().logged_bytes)
+    (ingester.status().wal_bytes, ingester.status().logged_bytes)
 }
 
 fn tables(disk: &SimDisk) -> Vec<PathBuf> {
@@ -49,13 +49,13 @@ async fn the_log_shrinks_with_the_feature_and_counts_the_same_work() {
         // The map of a node may be behind.
         let again = Ingester::open(Config { is_compact: Arc::new(|| false), ..config(&disk) }).unwrap();
         assert_eq!(read(&again).await.len(), 50 * 200);
-        let piece = again.read_log(10, 3 * 200 * 24).unwrap();
+        let piece = again.read_wal(10, 3 * 200 * 24).unwrap();
         assert_eq!((piece.batches.len(), piece.next), (2, 12), "the limit counts decoded bytes");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_record_takes_no_other_with_it() {
+async fn a_corrupt_record_takes_no_other_with_it() {
     let whole = SimDisk::new();
     run(config(&whole), 0..1).await;
     // The snapshot has the definitions, so only the numbers could be missed.
@@ -77,29 +77,32 @@ async fn one_copy_of_a_table_is_enough_and_without_both_records_are_lost() {
     let whole = SimDisk::new();
     run(config(&whole), 0..5).await;
     let expected = read(&open(&whole.after_power_loss()).0).await;
-    let damages: [fn(&SimDisk, &Path); 3] = [
+    let corruptions: [fn(&SimDisk, &Path); 3] = [
         |disk, path| flip(disk, path, 1000),
         |disk, path| disk.open(path).unwrap().set_len(1000).unwrap(),
         |disk, path| disk.remove(path).unwrap(),
     ];
-    for damage in damages {
+    for corruption in corruptions {
         for copies in [&[0][..], &[1], &[0, 1]] {
             let disk = whole.after_power_loss();
             let paths = tables(&disk);
-            copies.iter().for_each(|copy| damage(&disk, &paths[*copy]));
+            copies.iter().for_each(|copy| corruption(&disk, &paths[*copy]));
             if tables(&disk).is_empty() {
-                let refused = Ingester::open(config(&disk)).err();
-                assert!(matches!(&refused, Some(OpenError::MissingTable { path }) if *path == paths[0]), "{refused:?}");
+                let rejected = Ingester::open(config(&disk)).err();
+                assert!(
+                    matches!(&rejected, Some(OpenError::MissingTable { path }) if *path == paths[0]),
+                    "{rejected:?}"
+                );
                 disk.create(&paths[0]).unwrap();
             }
             let (ingester, _) = open(&disk);
-            assert_eq!(ingester.recovery().damaged_tables.len(), copies.len() - 1);
+            assert_eq!(ingester.recovery().corrupt_tables.len(), copies.len() - 1);
             let mut expected = expected.clone();
             // The first batch has full ids.
             let lost: &[(u64, u64)] = if copies.len() == 2 { &[(3, 6)] } else { &[] };
             expected.retain(|(_, at), _| lost.is_empty() || *at == NOW.0);
             assert_eq!((&ingester.recovery().lost[..], read(&ingester).await), (lost, expected));
-            assert_eq!(ingester.read_log(1, usize::MAX).unwrap().lost_records, 4 * lost.len() as u64);
+            assert_eq!(ingester.read_wal(1, usize::MAX).unwrap().lost_records, 4 * lost.len() as u64);
         }
     }
 }
@@ -117,8 +120,8 @@ async fn a_member_names_the_table_that_it_lacks() {
     for path in files.iter().filter(|path| path.to_string_lossy().contains("ids-")) {
         config.disk.remove(path).unwrap();
     }
-    let refused = Ingester::open(config).err().unwrap();
-    assert!(storage::chain(&refused).contains("needs the files log/ids-0"), "{refused:?}");
+    let rejected = Ingester::open(config).err().unwrap();
+    assert!(storage::chain(&rejected).contains("needs the files log/ids-0"), "{rejected:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -146,7 +149,7 @@ async fn a_running_ingester_restores_the_files_of_its_table() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_table_is_deleted_with_its_last_record() {
     let disk = SimDisk::new();
-    let small = || Config { log: wal::Limits { segment_bytes: 1 }, ..config(&disk) };
+    let small = || Config { wal: wal::Limits { segment_bytes: 1 }, ..config(&disk) };
     run(small(), 0..5).await;
     // Without it, the batches of the next writer would count as repeats, because they have the same names.
     Ingester::open(small()).unwrap().write_snapshot().unwrap();
@@ -156,7 +159,7 @@ async fn a_table_is_deleted_with_its_last_record() {
     let ingester = Ingester::open(small()).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());
     for (held, kept) in [(6, &both[..]), (7, &both[2..])] {
-        ingester.hold_log("test", Some(held));
+        ingester.hold_wal("test", Some(held));
         ingester.write_snapshot().unwrap();
         write(&writer, vec![(1000 + held as u32, NOW.0, 1.0)]).await.unwrap();
         ingester.write_snapshot().unwrap();
@@ -164,7 +167,7 @@ async fn a_table_is_deleted_with_its_last_record() {
             ingester.change(|_| ReplicaEffects::default()).await.unwrap();
         }
         assert_eq!(tables(&disk), kept);
-        assert_eq!([held - 1, held].map(|first| ingester.read_log(first, usize::MAX).unwrap().lost_records), [1, 0]);
+        assert_eq!([held - 1, held].map(|first| ingester.read_wal(first, usize::MAX).unwrap().lost_records), [1, 0]);
     }
 }
 
@@ -196,7 +199,7 @@ async fn a_table_that_cannot_be_written_fails_no_write_and_leaves_no_file() {
     for round in 2..4 {
         write(&writer, scrape(round)).await.unwrap();
     }
-    assert_eq!(ingester.status().log_failure, None);
+    assert_eq!(ingester.status().wal_failure, None);
     let (after, _) = open(&disk.after_power_loss());
     assert_eq!((read(&after).await.len(), after.recovery().lost.len()), (4 * 200, 0));
 }
@@ -204,11 +207,11 @@ async fn a_table_that_cannot_be_written_fails_no_write_and_leaves_no_file() {
 #[tokio::test(flavor = "multi_thread")]
 async fn peers_get_the_same_batches_from_the_log_and_no_more_of_them_are_kept() {
     let mut group = TestGroup::configured(|config| Config {
-        log: wal::Limits { segment_bytes: 4096 },
-        log_bytes_max: 400_000,
+        wal: wal::Limits { segment_bytes: 4096 },
+        wal_bytes_max: 400_000,
         ..with_part(MemoryPurpose::NewestBatches, 0, config)
     });
-    group.node(0).limit_log_for_peers();
+    group.node(0).limit_wal_for_peers();
     // In the plain form, 300,000 bytes are kept: 60 scrapes.
     for (rounds, is_kept) in [(0..40, true), (40..200, false)] {
         let mut pushed = Vec::new();

@@ -50,7 +50,7 @@ async fn with_a_new_member(
     random: &mut Random,
     acknowledged: &mut Samples,
 ) -> (TestGroup, Arc<Mutex<ControlPlaneModel>>) {
-    let mut group = TestGroup::configured(|config| Config { log: wal::Limits { segment_bytes: 2048 }, ..config });
+    let mut group = TestGroup::configured(|config| Config { wal: wal::Limits { segment_bytes: 2048 }, ..config });
     (0..3).for_each(|n| group.pull(n));
     for round in 0..4 {
         write_some(&mut group, random, &[0, 1, 2], round * 40, acknowledged).await;
@@ -186,7 +186,7 @@ async fn readers_of_the_log_of_a_new_member_get_the_copied_samples() {
     let (mut group, control) = with_a_new_member(&mut random, &mut acknowledged).await;
     group.fill(3, &control);
     until_filled(&group, 3).await;
-    let read = group.node(3).read_log(1, usize::MAX).unwrap();
+    let read = group.node(3).read_wal(1, usize::MAX).unwrap();
     let samples: usize = read.batches.iter().map(|(_, batch)| batch.sample_count()).sum();
     assert_eq!((samples, read.lost_records), (acknowledged.len(), 0));
 }
@@ -197,8 +197,8 @@ async fn a_member_that_is_away_for_longer_than_the_log_lasts_stops_no_writes_and
     let mut random = Random::new(1);
     let mut acknowledged = Samples::new();
     let mut group = TestGroup::configured(|config| Config {
-        log: wal::Limits { segment_bytes: LOG_BYTES_MAX / 16 },
-        log_bytes_max: LOG_BYTES_MAX,
+        wal: wal::Limits { segment_bytes: LOG_BYTES_MAX / 16 },
+        wal_bytes_max: LOG_BYTES_MAX,
         ..config
     });
     (0..3).for_each(|n| group.pull(n));
@@ -207,7 +207,7 @@ async fn a_member_that_is_away_for_longer_than_the_log_lasts_stops_no_writes_and
     group.crash(2);
     let first = group.node(0);
     let second = group.node(1);
-    [&first, &second].iter().for_each(|node| node.limit_log_for_peers());
+    [&first, &second].iter().for_each(|node| node.limit_wal_for_peers());
     for round in 0..100 {
         let samples: Vec<_> = (0..30).map(|n| (n, NOW + 100_000 + round, 1.0)).collect();
         assert!(group.write(&[0, 1], &samples).await, "round {round}");

@@ -129,13 +129,13 @@ async fn a_replica_whose_log_lost_its_end_stops_serving() {
     group.start(0);
     let node = group.node(0);
     let mut lost_end = node.lost_end();
-    let damage = tokio::time::timeout(Duration::from_secs(60), lost_end.wait_for(Option::is_some));
-    assert_eq!(*damage.await.unwrap().unwrap(), Some(DirectoryCorruption::LostEnd { last: 0, held }));
+    let corruption = tokio::time::timeout(Duration::from_secs(60), lost_end.wait_for(Option::is_some));
+    assert_eq!(*corruption.await.unwrap().unwrap(), Some(DirectoryCorruption::LostEnd { last: 0, held }));
     let batch = group.batch(true, &[(1, NOW, 1.0)]);
     assert_eq!(group.push(&[0], &batch).await, [PushReply::NotNow(NotNow::Unavailable)]);
     assert!(node.select(group.entry.clone(), everything()).await.is_err());
     assert!(node.select_alone(group.entry.clone(), everything()).await.is_err());
-    assert!(node.status().log_failure.is_some_and(|why| why.contains("a peer holds it up to")));
+    assert!(node.status().wal_failure.is_some_and(|why| why.contains("a peer holds it up to")));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -170,8 +170,8 @@ async fn a_push_at_an_older_generation_is_stale() {
     assert_eq!(read.reply, ReadReply::Stale(newer.clone()));
     assert!(samples(read).await.is_empty());
     // The replaced member accepts nothing at the new generation.
-    let refused = group.node(2).push(newer.clone(), batch).await;
-    assert_eq!(refused, Ok(PushReply::NotNow(NotNow::NoMember)));
+    let rejected = group.node(2).push(newer.clone(), batch).await;
+    assert_eq!(rejected, Ok(PushReply::NotNow(NotNow::NoMember)));
     group.crash(0);
     group.start(0);
     assert_eq!(group.node(0).entry(), newer, "also after a crash");
@@ -180,8 +180,8 @@ async fn a_push_at_an_older_generation_is_stale() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
     let mut group = TestGroup::configured(|config| Config {
-        log: wal::Limits { segment_bytes: 4096 },
-        log_bytes_max: 40_000,
+        wal: wal::Limits { segment_bytes: 4096 },
+        wal_bytes_max: 40_000,
         ..config
     });
     let mut pushed = 0;
@@ -216,7 +216,7 @@ async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
     tokio::time::timeout(Duration::from_secs(30), accepted).await.expect("the log is truncated");
     let gone = group.node(0).list(id(1), group.entry.clone(), 0).await.unwrap();
     assert_eq!(gone, ListReply::Truncated);
-    assert!(group.node(0).status().log_bytes < 40_000);
+    assert!(group.node(0).status().wal_bytes < 40_000);
     // The first record, which defined the series, is gone. The series are still known, also after a crash.
     group.crash(0);
     group.start(0);
@@ -228,8 +228,8 @@ async fn the_log_is_kept_until_peers_have_it_and_rejects_batches_when_full() {
 async fn a_log_that_fills_up_between_two_snapshots_is_truncated() {
     for restarts in [false, true] {
         let mut group = TestGroup::configured(|config| Config {
-            log: wal::Limits { segment_bytes: 4096 },
-            log_bytes_max: 40_000,
+            wal: wal::Limits { segment_bytes: 4096 },
+            wal_bytes_max: 40_000,
             ..config
         });
         let samples = |round: i64| (0..20).map(|n| (n, NOW + round, 1.0)).collect::<Vec<(u32, i64, f64)>>();
@@ -248,9 +248,9 @@ async fn a_log_that_fills_up_between_two_snapshots_is_truncated() {
             group.start(0);
         }
         let node = group.node(0);
-        node.limit_log_for_peers();
+        node.limit_wal_for_peers();
         let truncated = async {
-            while node.status().log_bytes > 40_000 {
+            while node.status().wal_bytes > 40_000 {
                 let batch = group.batch(false, &samples(1000));
                 group.push(&[0], &batch).await;
                 if node.snapshot_is_due() {
@@ -296,24 +296,24 @@ async fn a_member_restarts_from_its_snapshot_and_keeps_what_a_peer_lacks() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn damaged_directories_of_larger_groups_are_rejected() {
+async fn corrupt_directories_of_larger_groups_are_rejected() {
     // Corruption in the middle of the WAL, and in its last record.
     for place in [|len: u64| len / 2, |len: u64| len - 10] {
         let mut group = TestGroup::new();
         for i in 0..10 {
             assert!(group.write(&[0, 1], &[(1, NOW + i, 1.0)]).await);
         }
-        let log = std::path::Path::new("/data/log");
+        let wal = std::path::Path::new("/data/log");
         group.crash(0);
         let disk: &dyn disk::Disk = &group.disks[0];
-        let segment = disk.list(log).unwrap().remove(0);
+        let segment = disk.list(wal).unwrap().remove(0);
         let file = disk.open(&segment).unwrap();
         file.write_at(&[0xff; 3], place(file.len().unwrap())).unwrap();
         file.sync().unwrap();
         // The error is the same if the node is killed before it has moved the directory away.
         for _ in 0..2 {
             let error = Ingester::open(group.config(0)).err().unwrap();
-            assert!(matches!(error, OpenError::Damaged(DirectoryCorruption::Lost { .. })), "{error:?}");
+            assert!(matches!(error, OpenError::Corrupt(DirectoryCorruption::Lost { .. })), "{error:?}");
         }
         // A group of one continues with the rest.
         let single = Config { entry: crate::config::alone(&id(0)), ..group.config(0) };
@@ -476,7 +476,7 @@ async fn a_few_writes_cause_no_more_pulls_unless_one_was_missed_or_is_to_be_sent
     assert_eq!(pause_after(20, &[0, 1, 2]).await, 1);
     assert_eq!(pause_after(1, &[1, 2]).await, 1);
     assert_eq!(pause_after(3, &[0, 1, 2]).await, 3);
-    node.hold_log("remote write", Some(1));
+    node.hold_wal("remote write", Some(1));
     assert_eq!(pause_after(1, &[0, 1, 2]).await, 1);
 }
 
@@ -489,7 +489,7 @@ async fn members_notice_a_peer_whose_disk_is_full() {
     until("both peers keep up", || keeps_up(1) && keeps_up(2)).await;
     group.disks[2].set_capacity(Some(0));
     assert!(group.write(&[0, 1], &[(1, NOW, 1.0)]).await);
-    until("the log fails", || group.node(2).status().log_failure.is_some()).await;
+    until("the log fails", || group.node(2).status().wal_failure.is_some()).await;
     let health = health::ProblemRegistry::default();
     group.node(2).report_to(&health, None);
     assert_eq!(health.own(first.now())[0].problem.name, "NarthexLogFailing");

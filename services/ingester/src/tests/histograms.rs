@@ -86,8 +86,8 @@ async fn histograms_survive_a_restart_and_are_the_same_in_the_block() {
             ingester.write_snapshot().unwrap();
         }
     }
-    let refused = series(1, &[[integer(start + 900_000, 9), number(1, 8)].concat()]);
-    let outcome = writer.write(&TenantId::anonymous(), &WriteRequest::new(&refused), NOW).await.unwrap();
+    let rejected = series(1, &[[integer(start + 900_000, 9), number(1, 8)].concat()]);
+    let outcome = writer.write(&TenantId::anonymous(), &WriteRequest::new(&rejected), NOW).await.unwrap();
     assert_eq!((outcome.stored_samples, outcome.rejections[0].reason), (0, RejectReason::InvalidHistogram));
 
     let before = chunks(&ingester).await;
@@ -106,7 +106,7 @@ async fn histograms_survive_a_restart_and_are_the_same_in_the_block() {
     let tenant = TenantId::anonymous();
     let extensions = serde_json::Value::Null;
     let cut =
-        BlockCut { head: after.head(), tenant: &tenant, range, skip_damaged: false, partition_count: 16, extensions };
+        BlockCut { head: after.head(), tenant: &tenant, range, skip_corrupt: false, partition_count: 16, extensions };
     let meta = cut.write(folder.path(), ulid).unwrap().block.unwrap();
     assert_eq!((meta.stats.num_samples, meta.stats.num_histogram_samples), (80, 80));
     let block = Block::open(Arc::new(LocalBlock::new(folder.path().join(ulid.to_string())))).unwrap();

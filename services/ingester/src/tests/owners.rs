@@ -64,7 +64,7 @@ async fn a_group_without_samples_is_empty_when_it_takes_no_late_ones_any_more() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn samples_of_another_group_are_refused_and_late_ones_are_taken_until_their_range_is_due() {
+async fn samples_of_another_group_are_rejected_and_late_ones_are_taken_until_their_range_is_due() {
     let mut group = TestGroup::new();
     // Two series of partitions that do not move, and one that does.
     let stays = (2..99).find(|n| series(*n).partition(16) != series(1).partition(16)).unwrap();
@@ -74,7 +74,7 @@ async fn samples_of_another_group_are_refused_and_late_ones_are_taken_until_thei
     };
     assert!(matches!(reply(&mut group, &[(1, SINCE, 1.0)]).await, PushReply::Ok(_)), "the replica has an old map, too");
     group.node(0).follow_owners(moved(1));
-    let refused = PushReply::NotNow(NotNow::Moved);
+    let rejected = PushReply::NotNow(NotNow::Moved);
     for (samples, is_own) in [
         (&[(1, SINCE - 1, 1.0), (stays, SINCE, 1.0)][..], true),
         (&[(1, SINCE, 1.0)], false),
@@ -83,7 +83,7 @@ async fn samples_of_another_group_are_refused_and_late_ones_are_taken_until_thei
     ] {
         let reply = reply(&mut group, samples).await;
         assert_eq!(matches!(reply, PushReply::Ok(_)), is_own, "{samples:?}: {reply:?}");
-        assert_eq!(reply == refused, !is_own, "{samples:?}: {reply:?}");
+        assert_eq!(reply == rejected, !is_own, "{samples:?}: {reply:?}");
     }
     // When the range is due, a replica without samples of it might never seal it.
     let due = end_of(range_of(TimestampMs(SINCE))) + DurationMs::hours(1) + SLACK;

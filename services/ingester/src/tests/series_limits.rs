@@ -17,7 +17,7 @@ use crate::node::readiness::notes;
 
 /// A metric may have 80 series: four fifths of a quarter more.
 fn limited(config: Config) -> Config {
-    Config { series_max: Some(80), ..config }
+    Config { cluster_series_max: Some(80), ..config }
 }
 
 fn samples_of(numbers: std::ops::Range<u32>, at: i64) -> Vec<(u32, i64, f64)> {
@@ -60,7 +60,7 @@ async fn with_80_series(configure: fn(Config) -> Config) -> TestGroup {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn all_members_refuse_the_same_new_series_and_take_samples_of_the_others() {
+async fn all_members_reject_the_same_new_series_and_take_samples_of_the_others() {
     let mut group = full_group().await;
     let batch = group.batch(true, &samples_of(79..82, NOW + 1));
     for reply in group.push(&[0, 1, 2], &batch).await {
@@ -199,7 +199,7 @@ async fn a_member_with_less_memory_than_its_peers_stays_behind_until_series_are_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_batch_beyond_the_bytes_in_flight_is_refused() {
+async fn a_batch_beyond_the_bytes_in_flight_is_rejected() {
     let mut group = TestGroup::configured(|config| with_part(MemoryPurpose::Batches, 2000, config));
     let batch = group.batch(true, &samples_of(0..100, NOW));
     assert_eq!(group.push(&[0], &batch).await, [PushReply::Full { limit_bytes: 2000 }]);

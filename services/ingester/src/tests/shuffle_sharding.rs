@@ -63,7 +63,7 @@ impl Group {
         let config = Config {
             disk: Arc::new(SimDisk::new()),
             tenants: Tenants::new(TenantsFile { enabled: true, tenants: tenants.into(), ..TenantsFile::default() }),
-            series_max: max(Limit::ClusterSeries),
+            cluster_series_max: max(Limit::ClusterSeries),
             ..Config::new("/data".into())
         };
         let mut plane = ControlPlaneModel::new(4, 1, PARTITIONS);

@@ -24,10 +24,11 @@ struct Substitute {
 }
 
 impl Substitute {
-    fn new(series_max: Option<u64>) -> Substitute {
+    fn new(cluster_series_max: Option<u64>) -> Substitute {
         let plan = MemoryPlan::new(Some(1 << 30), MemoryRole::Ingester).with_part(MemoryPurpose::Series, BYTES_MAX);
         let memory = Memory::measured_by(plan, || 0);
-        let config = Config { disk: Arc::new(SimDisk::new()), series_max, memory, ..Config::new("/data".into()) };
+        let config =
+            Config { disk: Arc::new(SimDisk::new()), cluster_series_max, memory, ..Config::new("/data".into()) };
         let ingester = Ingester::open(config).unwrap();
         let mut plane = ControlPlaneModel::new(2, 1, PARTITIONS);
         plane.place();

@@ -37,7 +37,7 @@ async fn write(ingester: &Ingester, tenant: &str, job: &str, numbers: Range<u32>
     let labels = |n: u32| Labels::from_pairs([("__name__", "m"), ("job", job), ("n", &format!("{n:04}"))]).unwrap();
     let mut series: Vec<_> =
         numbers.map(labels).map(|l| (SeriesId::compute(&tenant, &l, &mut Vec::new()), l)).collect();
-    let mut refusal = String::new();
+    let mut rejection = String::new();
     while !series.is_empty() {
         let mut builder = BatchBuilder::new();
         let mut bytes = Vec::new();
@@ -50,7 +50,7 @@ async fn write(ingester: &Ingester, tenant: &str, job: &str, numbers: Range<u32>
             PushReply::Ok(_) => break,
             PushReply::Limited { ids, why } => {
                 series.retain(|(id, _)| !ids.contains(id));
-                refusal = why;
+                rejection = why;
             }
             PushReply::NotNow(_) => return (0, "not now".to_owned()),
             other => panic!("{other:?}"),
@@ -58,7 +58,7 @@ async fn write(ingester: &Ingester, tenant: &str, job: &str, numbers: Range<u32>
     }
     // Series count as pending until the apply thread has dropped the reply's reservation.
     ingester.change(|_| Default::default()).await.unwrap();
-    (series.len(), refusal)
+    (series.len(), rejection)
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -73,7 +73,7 @@ async fn max_series_stops_the_largest_metric_of_its_tenant_and_follows_reloads()
     let status = ingester.tenant_status(Vec::new());
     let shown: Vec<_> = status.iter().map(|of| (of.tenant.as_str(), of.series, of.rejected.len())).collect();
     assert_eq!((shown, status[0].rejected[0].series), (vec![("anonymous", 110, 1), ("other", 1000, 0)], 100));
-    assert_eq!(ingester.admission.refusals(), [(TenantId::anonymous(), "max_series", 900)]);
+    assert_eq!(ingester.admission.rejections(), [(TenantId::anonymous(), "max_series", 900)]);
     let problems: Vec<_> = ingester.limit_problems().into_iter().map(|problem| problem.description).collect();
     assert_eq!(problems, ["Tenant \"main\" uses 110 % of its max_series of 100. Its new series are rejected."]);
     tenants.set(Arc::new(file(Some(2000))));
@@ -94,8 +94,8 @@ async fn the_largest_tenant_leaves_memory_to_others_however_many_jobs_it_has() {
     assert_eq!(write(&ingester, "other", "new", 0..50).await.0, 50);
     let (_, why) = write(&ingester, "other", "ids", 0..500).await;
     assert!(why.contains("job \"ids\" of tenant \"other\"") && why.contains("--memory.limit"), "{why}");
-    let refused = ingester.tenant_status(vec![named("other")]).remove(0).rejected;
-    assert_eq!(refused.iter().map(|metric| metric.job.as_str()).collect::<Vec<_>>(), ["ids"]);
+    let rejected = ingester.tenant_status(vec![named("other")]).remove(0).rejected;
+    assert_eq!(rejected.iter().map(|metric| metric.job.as_str()).collect::<Vec<_>>(), ["ids"]);
 }
 
 #[tokio::test]
@@ -204,7 +204,7 @@ async fn a_replica_whose_file_lacks_a_tenant_admits_none_of_its_new_series() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_home_has_the_whole_limit_and_a_former_group_refuses_the_tenant() {
+async fn a_home_has_the_whole_limit_and_a_former_group_rejects_the_tenant() {
     let mut file = file(None);
     file.tenants.get_mut(&named("other")).unwrap().limits.max_series = Some(100);
     let ingester = open(&Tenants::new(file), Memory::default());

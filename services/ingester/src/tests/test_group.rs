@@ -433,8 +433,8 @@ impl Link {
             if let Fault::Delayed(delay) = fault {
                 tokio::time::sleep(delay).await;
             }
-            let answer = call(&node).await;
-            if fault == Fault::ResponseLost { lost() } else { answer }
+            let response = call(&node).await;
+            if fault == Fault::ResponseLost { lost() } else { response }
         }
         .boxed()
     }
@@ -467,8 +467,8 @@ impl Member for Link {
     fn vouch(&self, entry: GroupEntry, range: TimeRange, after: Position) -> RpcFuture<Voucher> {
         self.call(move |node| node.vouch(entry, range, after))
     }
-    fn labels(&self, entry: GroupEntry, question: LabelRequest) -> RpcFuture<LabelReply> {
-        self.call(move |node| node.labels(entry, question))
+    fn labels(&self, entry: GroupEntry, request: LabelRequest) -> RpcFuture<LabelReply> {
+        self.call(move |node| node.labels(entry, request))
     }
     fn exemplars(&self, tenant: TenantId, range: TimeRange, sets: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
         self.call(move |node| node.exemplars(tenant, range, sets))

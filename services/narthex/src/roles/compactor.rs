@@ -233,7 +233,7 @@ fn local_inputs(node: &RunningNode, local: Arc<LocalStorage>) -> Inputs {
         blocks: local.blocks.clone(),
         policy: Arc::new(move || {
             let policy = CompactorPolicy::of_single_process(&config.config().storage, location, &folder);
-            if ingester.upgrade().is_some_and(|ingester| ingester.is_log_out_of_space()) {
+            if ingester.upgrade().is_some_and(|ingester| ingester.is_wal_out_of_space()) {
                 // A network share is another file system, and may hang.
                 let bucket = blocks.bucket();
                 return policy.with_wal_out_of_space(&folder, bucket.folder().filter(|_| bucket.maps_blocks()));

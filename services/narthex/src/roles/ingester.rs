@@ -140,9 +140,9 @@ fn node_config(
         storage: storage.path.clone(),
         replica: member.own.replica.clone(),
         wal_sync: flags.wal.sync(),
-        series_max: flags.series.series_max(),
+        cluster_series_max: flags.series.series_max(),
         tenants: node.access.tenants().clone(),
-        log_bytes_max: flags.member.wal_retention_bytes,
+        wal_bytes_max: flags.member.wal_retention_bytes,
         config,
         open_bucket: Box::new(move || {
             let bucket = bucket.open_to_write(&storage, &process)?.with_binding(&binding);

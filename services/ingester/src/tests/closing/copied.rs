@@ -122,7 +122,7 @@ async fn a_hole_that_is_not_recorded_yet_gets_no_manifest_and_does_not_stop_the_
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stale_bucket_stays_refused_outside_the_directory_or_if_it_lacks_a_range_of_yesterday() {
+async fn a_stale_bucket_stays_rejected_outside_the_directory_or_if_it_lacks_a_range_of_yesterday() {
     for (bucket, hours) in [("elsewhere", 0), ("bucket", 25)] {
         let storage = tempfile::tempdir().unwrap();
         let closers = close(storage.path(), bucket, DurationMs::hours(hours)).await;
@@ -134,7 +134,7 @@ async fn a_stale_bucket_stays_refused_outside_the_directory_or_if_it_lacks_a_ran
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_manifest_of_a_freed_range_does_not_stop_the_closer() {
+async fn a_corrupt_manifest_of_a_freed_range_does_not_stop_the_closer() {
     let storage = tempfile::tempdir().unwrap();
     let closers = close(storage.path(), "bucket", DurationMs::hours(1)).await;
     fs::write(manifest_path(&storage.path().join("bucket"), last_range(&closers)), "{").unwrap();

@@ -37,7 +37,7 @@ async fn samples_of_a_range_that_a_clone_has_closed_become_further_blocks_withou
 
     // The first attempt fails after its seal.
     original.group.set_clock(original.due(0));
-    original.stores[1].refuses_index.store(true, Ordering::SeqCst);
+    original.stores[1].rejects_index.store(true, Ordering::SeqCst);
     original.closers[1].run().await.unwrap_err();
     original.restart(1);
     let (closer, severities) = closer_with_health(&original, 1);

@@ -6,7 +6,7 @@ use replication::replica::PushReply;
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_empty_member_names_the_closed_ranges_and_refuses_their_samples_also_after_a_restart() {
+async fn an_empty_member_names_the_closed_ranges_and_rejects_their_samples_also_after_a_restart() {
     let mut closers = Closers::with_closed_ranges().await;
     let (&first, _) = closers.written.first_key_value().unwrap();
     let (&last, _) = closers.written.last_key_value().unwrap();
@@ -39,7 +39,7 @@ async fn no_range_is_taken_over_without_a_manifest_and_its_blocks() {
     let start = range_of(TimestampMs(NOW));
     let block = ManifestBlock { ulid: ulid::Ulid(5).to_string(), tenant: TenantId::anonymous().to_string(), bytes: 1 };
     closers.put_manifest(start, 7, vec![block], Vec::new()).await;
-    let refused = closers.closers[1].inherit_closed_ranges().await;
-    assert!(matches!(refused, Err(CloseError::MissingBlock { .. })), "{refused:?}");
+    let rejected = closers.closers[1].inherit_closed_ranges().await;
+    assert!(matches!(rejected, Err(CloseError::MissingBlock { .. })), "{rejected:?}");
     assert!(!closers.group.node(1).state().is_dropped(start));
 }

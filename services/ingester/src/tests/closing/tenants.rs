@@ -44,12 +44,12 @@ async fn the_blocks_of_many_tenants_are_uploaded_eight_at_a_time() {
 async fn a_failed_upload_stops_the_other_tenants_and_leaves_nothing() {
     let mut closers = Closers::new().await;
     write_tenants(&mut closers, 40).await;
-    closers.stores[0].refuses_index.store(true, Ordering::SeqCst);
+    closers.stores[0].rejects_index.store(true, Ordering::SeqCst);
     assert!(matches!(closers.closers[0].run().await, Err(CloseError::Bucket(_))));
     let first = closers.written.keys().next().unwrap();
     let markers = std::fs::read_dir(closers.scratch.path().join(format!("0/{first}"))).unwrap().count();
     assert!((1..=8).contains(&markers), "{markers}");
-    closers.stores[0].refuses_index.store(false, Ordering::SeqCst);
+    closers.stores[0].rejects_index.store(false, Ordering::SeqCst);
     closers.close_all(&[0]).await;
     closers.check("after a failure").await;
 }

@@ -6,7 +6,7 @@ use super::*;
 
 /// Opens an ingester whose WAL has many small segments.
 fn open_small(disk: &SimDisk) -> (Arc<Ingester>, Writer) {
-    let config = Config { log: wal::Limits { segment_bytes: 1000 }, ..config(disk) };
+    let config = Config { wal: wal::Limits { segment_bytes: 1000 }, ..config(disk) };
     let ingester = Ingester::open(config).unwrap();
     let writer = writer::testing::alone(ingester.clone(), Limits::default());
     (ingester, writer)
@@ -17,7 +17,7 @@ fn read_all(ingester: &Ingester, first: u64) -> (u64, usize) {
     let mut next = first;
     let mut batches = Vec::new();
     while next <= *ingester.applied_position().borrow() {
-        let read = ingester.read_log(next, 500).unwrap();
+        let read = ingester.read_wal(next, 500).unwrap();
         assert!(read.next > next);
         next = read.next;
         batches.extend(read.batches);
@@ -46,11 +46,11 @@ async fn a_reader_gets_all_batches_and_can_keep_its_part_of_the_log() {
     let (start, samples) = read_all(&ingester, 1);
     assert_eq!(samples, 200);
     let held = start + 50;
-    ingester.hold_log("test", Some(held));
+    ingester.hold_wal("test", Some(held));
     truncate(&ingester).await;
     assert_eq!(read_all(&ingester, held), (held, 100), "the rest is there");
     assert!(read_all(&ingester, 1).0 > start, "and the part before it was truncated");
-    let lost = [held, 1].map(|first| ingester.read_log(first, 500).unwrap().lost_records);
+    let lost = [held, 1].map(|first| ingester.read_wal(first, 500).unwrap().lost_records);
     assert!(lost[0] == 0 && lost[1] >= start, "{lost:?}");
     drop(writer);
     ingester.stop();
@@ -58,9 +58,9 @@ async fn a_reader_gets_all_batches_and_can_keep_its_part_of_the_log() {
 
     let (ingester, _writer) = open_small(&disk);
     assert_eq!(read_all(&ingester, held), (held, 100), "a restart keeps it, too");
-    let before = ingester.log_bytes_from(1).unwrap();
-    ingester.hold_log("test", Some(held));
-    ingester.hold_log("test", None);
+    let before = ingester.wal_bytes_from(1).unwrap();
+    ingester.hold_wal("test", Some(held));
+    ingester.hold_wal("test", None);
     truncate(&ingester).await;
-    assert!(ingester.log_bytes_from(1).unwrap() < before, "a released log is truncated");
+    assert!(ingester.wal_bytes_from(1).unwrap() < before, "a released log is truncated");
 }

@@ -43,19 +43,19 @@ impl Ingester {
     /// Returns batches from the WAL from `first` on, as many as fit into `bytes_max`, and at least one if there are
     /// any. Samples that were copied from a peer are among them. Corrupt and truncated records are skipped. Blocks the
     /// thread.
-    pub fn read_log(&self, first: Position, bytes_max: usize) -> Result<LoggedBatches, wal::Error> {
+    pub fn read_wal(&self, first: Position, bytes_max: usize) -> Result<LoggedBatches, wal::Error> {
         let last = *self.shared.readable.borrow();
         self.shared.bodies.read_from(first, last, bytes_max)
     }
 
     /// Size of the part of the WAL that holds `first` and everything after it. Blocks the thread.
-    pub fn log_bytes_from(&self, first: Position) -> Result<u64, wal::Error> {
-        self.shared.bodies.log_bytes_from(first)
+    pub fn wal_bytes_from(&self, first: Position) -> Result<u64, wal::Error> {
+        self.shared.bodies.wal_bytes_from(first)
     }
 
     /// Keeps the WAL from `first` on from being truncated, until `holder` calls this again. `None` releases it. The
     /// holder must limit how much it keeps: a WAL that reaches its maximum size accepts no more samples.
-    pub fn hold_log(&self, holder: &str, first: Option<Position>) {
+    pub fn hold_wal(&self, holder: &str, first: Option<Position>) {
         let mut held = self.shared.held.lock();
         match first {
             Some(first) => held.insert(holder.to_owned(), first),
@@ -81,8 +81,8 @@ impl Ingester {
         }
         let mut origins = self.origins.lock();
         origins.until = *self.shared.readable.borrow() + batches.len() as u64;
-        let room = ORIGINS_MAX.saturating_sub(origins.batches.len());
-        for (batch, position) in batches.iter().zip(positions).take(room) {
+        let capacity = ORIGINS_MAX.saturating_sub(origins.batches.len());
+        for (batch, position) in batches.iter().zip(positions).take(capacity) {
             origins.batches.insert(BatchName::of(batch), PeerPosition { peer: peer.clone(), position: *position });
         }
     }

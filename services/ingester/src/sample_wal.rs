@@ -51,16 +51,16 @@ impl SampleWal for LocalWal {
     }
 
     fn read(&self, first: u64, bytes_max: usize) -> Result<WalBatches, String> {
-        let read = self.0.read_log(first, bytes_max).map_err(|e| chain(&e))?;
+        let read = self.0.read_wal(first, bytes_max).map_err(|e| chain(&e))?;
         Ok(WalBatches { batches: read.batches, covers: read.covers, next: read.next, lost_records: read.lost_records })
     }
 
     fn bytes_from(&self, first: u64) -> Result<u64, String> {
-        self.0.log_bytes_from(first).map_err(|e| chain(&e))
+        self.0.wal_bytes_from(first).map_err(|e| chain(&e))
     }
 
     fn hold(&self, holder: &str, first: Option<u64>) {
-        self.0.hold_log(holder, first);
+        self.0.hold_wal(holder, first);
     }
 
     fn pull_age(&self) -> Option<Duration> {

@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_chunk_is_a_hole_with_a_warning_and_a_problem() {
+async fn a_corrupt_chunk_is_a_hole_with_a_warning_and_a_problem() {
     let disk = SimDisk::new();
     let (ingester, writer) = open(&disk);
     // The 121st sample seals a chunk.
