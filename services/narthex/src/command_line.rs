@@ -59,7 +59,7 @@ impl CommandLine {
 
 /// If the binary is invoked as `promtool`, it runs `narthex tool`.
 pub(crate) fn with_implied_command(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    if arguments.first().is_some_and(|program| Path::new(program).ends_with("promtool")) {
+    if arguments.first().is_some_and(|binary| Path::new(binary).ends_with("promtool")) {
         arguments[0] = "tool".into();
         arguments.insert(0, "narthex".into());
     }

@@ -79,6 +79,6 @@ pub(crate) fn discovery() -> discovery::Dependencies {
 pub(crate) const BUILD: &str = concat!(env!("CARGO_PKG_VERSION"), "+", env!("COMMIT"));
 
 /// What a node reports about its binary.
-pub(crate) fn program() -> cluster::NodeBinary {
+pub(crate) fn binary() -> cluster::NodeBinary {
     cluster::NodeBinary { version: cluster::BinaryVersion::new(BUILD), ..cluster::NodeBinary::this() }
 }

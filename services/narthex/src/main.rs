@@ -103,7 +103,7 @@ fn sample_allocations(arguments: &[OsString]) {
 fn execute_again(arguments: &[OsString], variables: &[(&str, &str)]) -> std::io::Error {
     let Some((name, arguments)) = arguments.split_first() else { return std::io::ErrorKind::InvalidInput.into() };
     let execute =
-        |program| std::process::Command::new(program).arg0(name).args(arguments).envs(variables.iter().copied()).exec();
+        |binary| std::process::Command::new(binary).arg0(name).args(arguments).envs(variables.iter().copied()).exec();
     std::env::current_exe().map_or_else(|error| error, execute)
 }
 

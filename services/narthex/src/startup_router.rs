@@ -36,11 +36,11 @@ impl StartupRouter {
     /// The router for the listener.
     pub(crate) fn router(&self) -> Router {
         let startup = self.clone();
-        let others = Router::new().fallback(move |request: Request| startup.clone().answer(request));
+        let others = Router::new().fallback(move |request: Request| startup.clone().respond(request));
         prepared(web_ui::in_front_of(prepared(others), &self.page))
     }
 
-    async fn answer(self, request: Request) -> Response {
+    async fn respond(self, request: Request) -> Response {
         match self.routes.get() {
             Some(router) => {
                 let uri = request.uri().clone();
@@ -66,8 +66,8 @@ fn replay_status(replay: &ReplayProgress) -> Response {
     const MIB: u64 = 1 << 20;
     let max = replay.total_bytes().div_ceil(MIB);
     let current = replay.replayed_bytes().div_ceil(MIB);
-    let answer = json!({ "status": "success", "data": { "min": 0, "max": max, "current": current } });
-    ([(header::CONTENT_TYPE, "application/json")], answer.to_string()).into_response()
+    let response = json!({ "status": "success", "data": { "min": 0, "max": max, "current": current } });
+    ([(header::CONTENT_TYPE, "application/json")], response.to_string()).into_response()
 }
 
 #[cfg(test)]
@@ -101,9 +101,9 @@ mod tests {
         let router = startup.router();
         let for_probe = router.clone();
         let busy = move || async move {
-            let (sender, answer) = std::sync::mpsc::sync_channel(1);
+            let (sender, response) = std::sync::mpsc::sync_channel(1);
             process::task::spawn_short(async move { sender.send(status(&for_probe, "/-/healthy").await) });
-            StatusCode::from_u16(answer.recv_timeout(std::time::Duration::from_mins(1)).unwrap()).unwrap()
+            StatusCode::from_u16(response.recv_timeout(std::time::Duration::from_mins(1)).unwrap()).unwrap()
         };
         startup.set_routes(Router::new().route("/any", get(busy)).route("/-/healthy", get(|| async {})));
         assert_eq!(process::task::spawn_short(async move { status(&router, "/any").await }).await.unwrap(), 200);

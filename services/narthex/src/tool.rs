@@ -260,7 +260,7 @@ struct TestRules {
 }
 
 /// Runs the command, and returns promtool's exit code.
-pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(tool: &Tool, binary: fn() -> clap::Command) -> anyhow::Result<ExitCode> {
     let moved = match &tool.task {
         Task::AcceptBucket(accept) => Some(accept.run()),
         Task::Adopt(adopt) => Some(adopt.run()),
@@ -282,7 +282,7 @@ pub(crate) fn run(tool: &Tool, program: fn() -> clap::Command) -> anyhow::Result
     let mut out = io::stdout().lock();
     let mut err = io::stderr().lock();
     let mut console = Console { out: &mut out, err: &mut err };
-    match tool.run(program, &mut io::stdin().lock(), &mut console) {
+    match tool.run(binary, &mut io::stdin().lock(), &mut console) {
         Ok(outcome) => Ok(outcome.exit_code().into()),
         // The reader has closed standard output, as in `narthex tool … | head`.
         Err(e) if e.kind() == io::ErrorKind::BrokenPipe => match tool.task.only_prints() {
@@ -311,7 +311,7 @@ impl Task {
 impl Tool {
     fn run(
         &self,
-        program: fn() -> clap::Command,
+        binary: fn() -> clap::Command,
         stdin: &mut dyn Read,
         console: &mut Console<'_>,
     ) -> io::Result<CommandOutcome> {
@@ -348,7 +348,7 @@ impl Tool {
             | Task::Usage(_) => {
                 unreachable!("`run` handles it, because its errors are not promtool's")
             }
-            Task::Manual(manual) => manual.run(program(), console.out).map(|()| CommandOutcome::Good),
+            Task::Manual(manual) => manual.run(binary(), console.out).map(|()| CommandOutcome::Good),
             Task::Preview(preview) => preview.run(promql, console),
             Task::Promql(edit) => edit.run(&promql, console),
             Task::Push(push) => push.run(stdin, console),

@@ -213,13 +213,13 @@ fn exported_metrics() -> BTreeMap<String, String> {
     const PREFIXES: [&str; 4] = ["narthex_", "prometheus_", "process_", "go_"];
     let mut found = BTreeMap::new();
     for (path, text) in sources() {
-        let is_program = ["crates", "services"].iter().any(|part| path.starts_with(Path::new(ROOT).join(part)))
+        let is_binary = ["crates", "services"].iter().any(|part| path.starts_with(Path::new(ROOT).join(part)))
             && !path.components().any(|part| part.as_os_str() == "tests");
-        if !is_program || !text.contains("prometheus_client") {
+        if !is_binary || !text.contains("prometheus_client") {
             continue;
         }
-        let program = text.split("#[cfg(test)]").next().unwrap();
-        let parts: Vec<&str> = program.split('"').collect();
+        let binary = text.split("#[cfg(test)]").next().unwrap();
+        let parts: Vec<&str> = binary.split('"').collect();
         for (index, literal) in parts.iter().enumerate() {
             if !PREFIXES.iter().any(|prefix| literal.starts_with(prefix)) {
                 continue;

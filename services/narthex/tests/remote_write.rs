@@ -166,23 +166,23 @@ fn written<'a>(headers: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<(String
 }
 
 /// Compares the response, and also the headers of remote write 2.0.
-fn compare(mut case: Value, answer: &client::HttpResponse, host: &str) -> Result<(), String> {
+fn compare(mut case: Value, response: &client::HttpResponse, host: &str) -> Result<(), String> {
     let all = case["response"]["headers"].as_array().cloned().unwrap_or_default();
     let pair = |h: &Value| (h[0].as_str().unwrap().to_owned(), h[1].as_str().unwrap().to_owned());
     let pairs: Vec<(String, String)> = all.iter().map(pair).collect();
     let recorded = written(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     let is_other = |h: &Value| !h[0].as_str().unwrap().to_lowercase().starts_with("x-prometheus-remote-write-");
     case["response"]["headers"] = all.into_iter().filter(is_other).collect();
-    compare::compare(&case, answer, host, 0)?;
-    let got = written(answer.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+    compare::compare(&case, response, host, 0)?;
+    let got = written(response.headers.iter().map(|(name, value)| (name.as_str(), value.as_str())));
     if recorded == got { Ok(()) } else { Err(format!("expected {recorded:?}, got {got:?}")) }
 }
 
 async fn series_by_name(address: SocketAddr) -> Vec<(String, usize)> {
     let query = [["query", "count by (__name__) (last_over_time({__name__!=\"\"}[1d]))"], ["time", "1700002450"]];
     let case = json!({ "method": "GET", "path": "/api/v1/query", "query": query });
-    let answer: Value = serde_json::from_slice(&client::send_case(address, &case).await.body).unwrap();
-    let result = answer["data"]["result"].as_array().unwrap().iter();
+    let response: Value = serde_json::from_slice(&client::send_case(address, &case).await.body).unwrap();
+    let result = response["data"]["result"].as_array().unwrap().iter();
     let one = |s: &Value| {
         (s["metric"]["__name__"].as_str().unwrap().to_owned(), s["value"][1].as_str().unwrap().parse().unwrap())
     };
@@ -199,9 +199,9 @@ async fn the_recorded_answers_hold() {
     let mut held = 0;
     let mut failed = Vec::new();
     for case in cases.into_iter().filter(concerns) {
-        let answer = client::send_case(address, &case).await;
+        let response = client::send_case(address, &case).await;
         let id = case["id"].as_str().unwrap();
-        match compare(expected(case.clone()), &answer, &address.to_string()) {
+        match compare(expected(case.clone()), &response, &address.to_string()) {
             Ok(()) => held += 1,
             Err(e) => failed.push(format!("{id} {}: {e}", case["note"])),
         }

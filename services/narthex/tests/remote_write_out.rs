@@ -70,7 +70,7 @@ async fn serve(router: Router) -> String {
 async fn target(pages: Vec<Value>) -> String {
     let count = Arc::new(AtomicUsize::new(0));
     let first = Arc::new(Mutex::new(None));
-    let answer = move || {
+    let response = move || {
         let page = pages[count.fetch_add(1, Ordering::Relaxed).min(pages.len() - 1)].clone();
         let first = *first.lock().unwrap().get_or_insert_with(clock::now);
         async move {
@@ -80,7 +80,7 @@ async fn target(pages: Vec<Value>) -> String {
             (status, [(CONTENT_TYPE, kind)], with_times(page["body"].as_str().unwrap(), first)).into_response()
         }
     };
-    serve(Router::new().fallback(answer)).await
+    serve(Router::new().fallback(response)).await
 }
 
 /// Replaces `{s-60}` by the time in seconds, 60 seconds before `first`.
@@ -99,18 +99,18 @@ fn with_times(page: &str, first: TimestampMs) -> String {
 }
 
 /// A remote write receiver that sends the responses of the test case.
-async fn receiver(answers: Vec<Value>, seen: Arc<Mutex<Vec<Seen>>>) -> String {
-    let answer = move |request: Request| {
-        let answers = answers.clone();
+async fn receiver(responses: Vec<Value>, seen: Arc<Mutex<Vec<Seen>>>) -> String {
+    let response = move |request: Request| {
+        let responses = responses.clone();
         let seen = seen.clone();
         async move {
             let (parts, body) = request.into_parts();
             let body = axum::body::to_bytes(body, 1 << 20).await.unwrap();
             let at = note(&seen, parts.method.as_ref(), &parts.uri.to_string(), &parts.headers, &body);
-            let answer = answers.get(at).or(answers.last()).cloned().unwrap_or(json!({"status": 204}));
-            let status = u16::try_from(answer["status"].as_u64().unwrap()).unwrap();
+            let response = responses.get(at).or(responses.last()).cloned().unwrap_or(json!({"status": 204}));
+            let status = u16::try_from(response["status"].as_u64().unwrap()).unwrap();
             let mut headers = HeaderMap::new();
-            for header in answer["headers"].as_array().into_iter().flatten() {
+            for header in response["headers"].as_array().into_iter().flatten() {
                 if header[0] == "Location" {
                     headers.insert(LOCATION, header[1].as_str().unwrap().parse().unwrap());
                 }
@@ -118,7 +118,7 @@ async fn receiver(answers: Vec<Value>, seen: Arc<Mutex<Vec<Seen>>>) -> String {
             (StatusCode::from_u16(status).unwrap(), headers).into_response()
         }
     };
-    serve(Router::new().fallback(answer)).await
+    serve(Router::new().fallback(response)).await
 }
 
 /// Records a request and returns its number.

@@ -332,15 +332,15 @@ mod tests {
     }
 
     #[test]
-    fn an_agent_refuses_the_flags_of_a_server_and_has_its_own_directory() {
+    fn an_agent_rejects_the_flags_of_a_server_and_has_its_own_directory() {
         let agent = |flags: &[&str]| all(flags).0.for_mode().map(|flags| flags.storage.path).map_err(|e| e.to_string());
         assert_eq!(agent(&["--agent", "--storage.remote.flush-deadline=1s"]), Ok("data-agent/narthex-agent".into()));
         assert_eq!(agent(&["--enable-feature=agent", "--storage.agent.path=/a"]), Ok("/a/narthex-agent".into()));
         assert_eq!(agent(&["--storage.agent.path=/a", "--query.timeout=1s"]), Ok("data/".into()));
         assert_eq!(all(&["--storage.agent.path=/a"]).1, ["storage.agent.path"]);
-        let refused = agent(&["--agent", "--storage.path=a", "--query.timeout=1s", "--storage.tsdb.no-lockfile"]);
+        let rejected = agent(&["--agent", "--storage.path=a", "--query.timeout=1s", "--storage.tsdb.no-lockfile"]);
         let names = r#"["--query.timeout" "--storage.tsdb.no-lockfile" "--storage.tsdb.path"]"#;
-        assert_eq!(refused, Err(format!("The following flag(s) can not be used in agent mode: {names}")));
+        assert_eq!(rejected, Err(format!("The following flag(s) can not be used in agent mode: {names}")));
     }
 
     #[test]

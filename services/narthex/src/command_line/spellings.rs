@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn other_values_are_refused() {
+    fn other_values_are_rejected() {
         check(&["--query.max-samples=1.5"], "", Err("invalid value '1.5'"));
         check(&["--query.max-samples=1__0"], "", Err("invalid value '1__0'"));
         check(&["--query.max-samples=1e30"], "", Err("invalid value '1e30'"));

@@ -158,7 +158,7 @@ impl LocalStorage {
             interval: process.timers.upkeep,
         };
         bucket_status.report_to(&process.health);
-        report_damage(blocks.clone(), &process.health);
+        report_corruption(blocks.clone(), &process.health);
         time.report_to(&process.health);
         control_plane::report_problems(&control_plane, &process.health);
         let local = LocalStorage {
@@ -320,7 +320,7 @@ fn writer_limits(window: DurationMs, memory: &limits::Memory) -> writer::Limits 
 }
 
 /// Reports the corrupt blocks that queries have found. They fail no rule, so nothing else would show them.
-fn report_damage(blocks: Arc<Blocks>, health: &health::ProblemRegistry) {
+fn report_corruption(blocks: Arc<Blocks>, health: &health::ProblemRegistry) {
     health.add_source(move || {
         blocks.corrupt_blocks().into_iter().map(|(ulid, reason)| {
             let description = format!("Block {ulid} is corrupt, and queries and rules miss its samples: {reason}.");

@@ -42,7 +42,7 @@ use crate::status::{CompactorReports, problem_routes};
 /// A rejection that lasts this long is permanent, as for a wrong cluster, zone or name. A node that was killed and
 /// restarts with another address is rejected until its old lease has expired. A new leader renews that lease, so this
 /// time covers two leases and an election shorter than [`OUTAGE_MIN`].
-const REFUSAL_TIMEOUT: Duration = Duration::from_secs(35);
+const REJECTION_TIMEOUT: Duration = Duration::from_secs(35);
 /// This long without a response counts as an outage of the rulers.
 const OUTAGE_MIN: Duration = Duration::from_secs(10);
 
@@ -130,7 +130,7 @@ pub(crate) async fn run_until(
         // Cancel-safe because all only wait.
         stopping = host.running.wait(stop_signal) => Ok(stopping?),
         // A rejected ruler keeps running, because the control plane needs its vote even if it has not joined.
-        reason = permanent_refusal(presence.join_state()), if setup.roles != RULER => {
+        reason = permanent_rejection(presence.join_state()), if setup.roles != RULER => {
             Err(anyhow!("the cluster refuses this node: {reason}. This node is {name} at {address}"))
         }
         () = reset_requested => Err(Restart.into()),
@@ -177,7 +177,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     let recorded_zone = on_disk.node(&name).map(|node| &node.zone);
     let zone = cluster.zone(&on_disk, &name).await?;
     let fallback_zone = recorded_zone.filter(|recorded| cluster.zone.is_none() && **recorded != zone).cloned();
-    let binary = crate::environment::program();
+    let binary = crate::environment::binary();
     let joining = JoiningNode { node: name.clone(), roles: *roles, zone, address, incarnation, binary };
     let identity = NodeIdentity { cluster: cluster.cluster_name.clone(), joining, fallback_zone };
     let own = ServingNode { cluster: identity.cluster.clone(), replica: Replica { node: name.clone(), incarnation } };
@@ -391,7 +391,7 @@ fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
 
 /// Resolves with the latest reason when the cluster has kept rejecting the node for [`REFUSAL_TIMEOUT`]. After an
 /// outage of the rulers, that time starts again.
-async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String {
+async fn permanent_rejection(mut join_state: watch::Receiver<JoinState>) -> String {
     let mut since = None;
     loop {
         let Ok(changed) = tokio::time::timeout(OUTAGE_MIN, join_state.changed()).await else {
@@ -406,7 +406,7 @@ async fn permanent_refusal(mut join_state: watch::Receiver<JoinState>) -> String
             since = None;
             continue;
         };
-        if since.get_or_insert_with(tokio::time::Instant::now).elapsed() >= REFUSAL_TIMEOUT {
+        if since.get_or_insert_with(tokio::time::Instant::now).elapsed() >= REJECTION_TIMEOUT {
             return reason;
         }
     }

@@ -414,8 +414,8 @@ mod tests {
         assert_eq!((kept.retention, kept.retention_bytes), (None, None));
         assert_eq!(policy("--storage.tsdb.retention.time=30d").unwrap().retention, Some(DurationMs::hours(720)));
         assert_eq!(policy("--storage.tsdb.retention.size=2GB").unwrap().retention_bytes, Some(2 << 30));
-        let refused = policy("--storage.tsdb.retention.time=1d").unwrap_err().to_string();
-        assert!(refused.contains("retention.time=1d is less than 2d"), "{refused}");
+        let rejected = policy("--storage.tsdb.retention.time=1d").unwrap_err().to_string();
+        assert!(rejected.contains("retention.time=1d is less than 2d"), "{rejected}");
         assert!(policy("--storage.tsdb.retention.size=much").is_err());
     }
 }

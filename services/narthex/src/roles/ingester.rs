@@ -70,9 +70,9 @@ pub(super) async fn add(node: &mut RunningNode, flags: &IngesterFlags) -> anyhow
     let ingester = Arc::new(ingester::IngesterNode::start(node_config(node, flags, config, binding.clone())).await?);
     node.set_settled_time(ingester.time());
     node.reload(|reloaders| reloaders.with_channel("storage", reloaded));
-    let refused = RejectedBatches::default();
-    node.process.metrics.register(|registry| registry.register_collector(Box::new(refused.clone())));
-    let service = IngesterService::server(member.own.clone(), ingester.member(), Some(node.map.clone()), refused);
+    let rejected = RejectedBatches::default();
+    node.process.metrics.register(|registry| registry.register_collector(Box::new(rejected.clone())));
+    let service = IngesterService::server(member.own.clone(), ingester.member(), Some(node.map.clone()), rejected);
     node.parts.services.add_service(service);
     let source = task_runner::TaskSource::Head { replica: member.own.replica.clone(), member: ingester.member() };
     node.run_tasks(source, task_runner::Limits::of_ingester)?;

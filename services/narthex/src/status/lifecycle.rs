@@ -26,8 +26,8 @@ pub(crate) fn config_routes(
 /// If `enabled` is false, the routes respond with Prometheus' error.
 fn lifecycle_routes(active_config: Arc<ActiveConfig>, stop: watch::Sender<bool>, enabled: bool) -> Router {
     if !enabled {
-        let refused = || async { (StatusCode::FORBIDDEN, "Lifecycle API is not enabled.") };
-        return Router::new().route("/-/reload", any(refused)).route("/-/quit", any(refused));
+        let rejected = || async { (StatusCode::FORBIDDEN, "Lifecycle API is not enabled.") };
+        return Router::new().route("/-/reload", any(rejected)).route("/-/quit", any(rejected));
     }
     let reload = move || {
         let active_config = active_config.clone();

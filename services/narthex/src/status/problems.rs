@@ -29,8 +29,8 @@ pub(crate) fn problem_routes(process: &Process, given: &GivenFlags) -> Router {
 }
 
 fn success(data: &Value) -> Response {
-    let answer = json!({ "status": "success", "data": data });
-    ([(header::CONTENT_TYPE, "application/json")], answer.to_string()).into_response()
+    let response = json!({ "status": "success", "data": data });
+    ([(header::CONTENT_TYPE, "application/json")], response.to_string()).into_response()
 }
 
 #[derive(Debug)]

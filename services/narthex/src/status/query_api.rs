@@ -156,9 +156,9 @@ impl StatusSource for QueryApiStatus {
         let tenant = tenant.clone();
         match &self.recent {
             RecentSamples::Local(local) => {
-                let answer = Member::cardinality(&*local.ingester, tenant);
+                let response = Member::cardinality(&*local.ingester, tenant);
                 async move {
-                    match answer.await {
+                    match response.await {
                         Ok(found) => vec![found].into(),
                         Err(e) => WithWarnings { value: Vec::new(), warnings: vec![e.to_string()] },
                     }

@@ -158,13 +158,13 @@ impl ToolConnection {
     fn exchange(&self, method: Method, url: &str, own: HeaderMap, body: Vec<u8>) -> Result<HttpReply, String> {
         let mut headers = HeaderMap::from_iter(self.headers.iter().cloned());
         headers.extend(own);
-        let answered = async {
+        let responded = async {
             let response = self.client.send(method, url, &headers, body.into()).await.map_err(|e| e.to_string())?;
             let status = response.status().as_u16();
             let body = response.read(usize::MAX, 0).await.map_err(|e| e.to_string())?;
             Ok(HttpReply { status, body })
         };
-        let timed = self.runtime.block_on(async { tokio::time::timeout(self.timeout, answered).await });
+        let timed = self.runtime.block_on(async { tokio::time::timeout(self.timeout, responded).await });
         timed.unwrap_or_else(|_| Err("context deadline exceeded".to_owned()))
     }
 }

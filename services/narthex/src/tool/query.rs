@@ -163,7 +163,7 @@ struct Analyze {
 
 impl Query {
     pub(super) fn run(&self, console: &mut Console<'_>) -> io::Result<CommandOutcome> {
-        let (server, headers, question): (&str, &[Header], ApiQuery) = match &self.kind {
+        let (server, headers, request): (&str, &[Header], ApiQuery) = match &self.kind {
             QueryKind::Instant(Instant { expression: Expression { server, expr, headers }, time }) => {
                 (server, headers, ApiQuery::Instant { expr: expr.clone(), time: time.clone() })
             }
@@ -194,7 +194,7 @@ impl Query {
         };
         let format = if self.format == OutputFormat::Json { PrintFormat::Json } else { PrintFormat::Promql };
         self.connection.with(headers, QUERY_TIMEOUT, console, |connection, console| {
-            query::run(server, &question, format, clock::now(), &|call| connection.send(call), console)
+            query::run(server, &request, format, clock::now(), &|call| connection.send(call), console)
         })
     }
 }

@@ -3,7 +3,7 @@
 use clap::Args;
 
 use super::connection::ConnectionFlags;
-use super::usage::print_answer;
+use super::usage::print_response;
 
 #[derive(Args, Debug, Clone)]
 pub(crate) struct SendersFlags {
@@ -17,6 +17,6 @@ pub(crate) struct SendersFlags {
 impl SendersFlags {
     pub(crate) fn run(&self) -> anyhow::Result<()> {
         let (text, warnings) = tool::senders::run(&self.connection.connect(&self.url)?)?;
-        print_answer(&text, &warnings)
+        print_response(&text, &warnings)
     }
 }

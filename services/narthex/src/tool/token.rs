@@ -12,7 +12,7 @@ pub(super) struct NewToken {
     #[arg(long = "name", value_name = "NAME", default_value = "client")]
     name: String,
     /// The token's permissions: read, write, rules, admin, upload, backup.
-    #[arg(long = "rights", value_name = "RIGHT,…", value_delimiter = ',', default_value = "read", value_parser = right)]
+    #[arg(long = "rights", value_name = "RIGHT,…", value_delimiter = ',', default_value = "read", value_parser = parse_permission)]
     rights: Vec<Permission>,
 }
 
@@ -23,6 +23,6 @@ impl NewToken {
     }
 }
 
-fn right(name: &str) -> Result<Permission, &'static str> {
+fn parse_permission(name: &str) -> Result<Permission, &'static str> {
     Permission::from_name(name).ok_or("expected read, write, rules, admin, upload or backup")
 }

@@ -36,11 +36,11 @@ impl UsageFlags {
         let since = since.context("--since")?;
         let request = UsageRequest { metric: self.metric.as_deref(), labels: &self.labels, limit: self.limit, since };
         let (text, warnings) = request.run(&self.connection.connect(&self.url)?)?;
-        print_answer(&text, &warnings)
+        print_response(&text, &warnings)
     }
 }
 
-pub(super) fn print_answer(text: &str, warnings: &[String]) -> anyhow::Result<()> {
+pub(super) fn print_response(text: &str, warnings: &[String]) -> anyhow::Result<()> {
     for warning in warnings {
         writeln!(io::stderr(), "warning: {warning}")?;
     }

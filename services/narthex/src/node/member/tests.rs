@@ -262,7 +262,7 @@ async fn an_ingester_keeps_its_incarnation_and_other_roles_leave_when_they_stop(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
+async fn a_node_that_the_cluster_rejects_permanently_ends_with_the_reason() {
     let cluster = Cluster::start().await;
     let flags = cluster.flags("i");
     let http = flags.web.listen_addresses[0].clone();
@@ -283,7 +283,7 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
     let (stop, running_stop_signal) = oneshot::channel();
     let mut other_cluster = cluster.flags("s");
     other_cluster.cluster.cluster_name = "another".into();
-    let refusals = async {
+    let rejections = async {
         wait_for_status(&running_http, "/-/ready", 200).await;
         cluster.wait_for_state("n", NodeState::Up).await;
         let mut stops = Vec::new();
@@ -303,7 +303,7 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
         stop.send(()).unwrap();
         reasons
     };
-    let (ran, reasons) = tokio::join!(run_idle(DISTRIBUTOR, running, running_stop_signal), refusals);
+    let (ran, reasons) = tokio::join!(run_idle(DISTRIBUTOR, running, running_stop_signal), rejections);
     ran.unwrap();
     let expected =
         ["is in zone z1, not z9", "node id n is in use by the node at ", "this is cluster \"c\", not \"another\""];
@@ -314,24 +314,24 @@ async fn a_node_that_the_cluster_refuses_permanently_ends_with_the_reason() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_node_ends_only_if_the_rulers_repeat_their_refusal() {
+async fn a_node_ends_only_if_the_rulers_repeat_their_rejection() {
     let (publish, join_state) = watch::channel(JoinState::Joining);
-    let refuse = async {
+    let reject = async {
         publish.send_replace(JoinState::Rejected("before an outage".into()));
-        tokio::time::sleep(2 * REFUSAL_TIMEOUT).await;
+        tokio::time::sleep(2 * REJECTION_TIMEOUT).await;
         for second in 0..40 {
             publish.send_replace(JoinState::Rejected(format!("second {second}")));
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
     };
-    let (reason, ()) = tokio::join!(permanent_refusal(join_state), refuse);
+    let (reason, ()) = tokio::join!(permanent_rejection(join_state), reject);
     assert_eq!(reason, "second 35");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_refused_node_outlasts_a_lease_that_a_new_leader_renews() {
+async fn a_rejected_node_outlasts_a_lease_that_a_new_leader_renews() {
     let (publish, join_state) = watch::channel(JoinState::Joining);
-    let refuse = async {
+    let reject = async {
         for _leader in 0..2 {
             for _ in 0..=cluster::LeaseTimes::default().lease.as_secs() {
                 publish.send_replace(JoinState::Rejected("the name is in use".into()));
@@ -341,7 +341,7 @@ async fn a_refused_node_outlasts_a_lease_that_a_new_leader_renews() {
         }
         publish.send_replace(JoinState::Joined);
     };
-    let (ended, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, permanent_refusal(join_state)), refuse);
+    let (ended, ()) = tokio::join!(tokio::time::timeout(TIMEOUT, permanent_rejection(join_state)), reject);
     assert_eq!(ended.ok(), None);
 }
 
@@ -360,7 +360,7 @@ async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_re
         });
         Ok(())
     };
-    let ask = async {
+    let request = async {
         wait_for_status(&http, "/-/ready", 200).await;
         for name in ["a", "b", "c"] {
             let (stop_other, other_signal) = oneshot::channel();
@@ -375,6 +375,8 @@ async fn readiness_is_answered_while_the_map_changes_and_a_source_of_problems_re
         }
         stop.send(()).unwrap();
     };
-    tokio::join!(run_until(setup(DISTRIBUTOR, &flags), start_role, async { Ok(stop_signal.await?) }), ask).0.unwrap();
+    tokio::join!(run_until(setup(DISTRIBUTOR, &flags), start_role, async { Ok(stop_signal.await?) }), request)
+        .0
+        .unwrap();
     cluster.stop().await;
 }

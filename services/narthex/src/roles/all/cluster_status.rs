@@ -23,12 +23,12 @@ pub(crate) fn routes(
     let status = move || async move {
         let closed = ingester.upgrade().and_then(|ingester| ingester.closed_ranges());
         let bucket = bucket.map(|status| bucket_as_json(&status, closed.map(|closed| closed.before)));
-        answer(bucket.as_ref(), progress.as_ref())
+        respond(bucket.as_ref(), progress.as_ref())
     };
     Router::new().route("/cluster", get(status.clone())).route("/api/v1/status/cluster", get(status))
 }
 
-fn answer(bucket: Option<&Value>, progress: Option<&CompactorProgress>) -> Response {
+fn respond(bucket: Option<&Value>, progress: Option<&CompactorProgress>) -> Response {
     let mut data = json!({
         "mode": "single",
         "self": { "name": "", "roles": [], "queries": true },
@@ -37,8 +37,8 @@ fn answer(bucket: Option<&Value>, progress: Option<&CompactorProgress>) -> Respo
     let compactor =
         |progress: &CompactorProgress| CompactorReport { node: String::new(), status: Some(progress.status()) };
     add_compactors(&mut data, &progress.map(compactor).into_iter().collect::<Vec<_>>());
-    let answer = json!({ "status": "success", "data": data });
-    ([(header::CONTENT_TYPE, "application/json")], answer.to_string()).into_response()
+    let response = json!({ "status": "success", "data": data });
+    ([(header::CONTENT_TYPE, "application/json")], response.to_string()).into_response()
 }
 
 fn bucket_as_json(status: &BucketStatus, complete_before: Option<TimestampMs>) -> Value {

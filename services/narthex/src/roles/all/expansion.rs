@@ -98,7 +98,7 @@ fn check_all(lists: &[Vec<Case>]) -> Result<()> {
     let work = || -> Result<Vec<String>> {
         let mut faults = Vec::new();
         while let Some(cases) = lists.get(next.fetch_add(1, Ordering::Relaxed)) {
-            faults.extend(faults_of(cases, &bucket)?);
+            faults.extend(failures_of(cases, &bucket)?);
         }
         Ok(faults)
     };
@@ -112,7 +112,7 @@ fn check_all(lists: &[Vec<Case>]) -> Result<()> {
 }
 
 /// A case that fails is repeated on a new server, since an earlier case may be the cause.
-fn faults_of(cases: &[Case], bucket: &ForeignBucket) -> Result<Vec<String>> {
+fn failures_of(cases: &[Case], bucket: &ForeignBucket) -> Result<Vec<String>> {
     let mut faults = Vec::new();
     let mut bench = None;
     for case in cases {
@@ -171,19 +171,19 @@ impl Bench {
         let evaluations_before = self.evaluations(case)?;
         let before = self.server.read()?;
         let mut unfinished = Vec::new();
-        let mut answers = BTreeSet::new();
+        let mut responses = BTreeSet::new();
         for request in requests {
             if let Some(response) = request.send(&self.site, &mut unfinished)? {
                 let is_turned_away = matches!(response.status, 401 | 403 | 404 | 405 | 415);
                 ensure!(!(case.is_own && is_turned_away), "status {}: {}", response.status, response.excerpt());
                 let problem = if response.status < 300 { String::new() } else { response.excerpt() };
-                answers.insert(format!("{} {problem:.200}", response.status));
+                responses.insert(format!("{} {problem:.200}", response.status));
             }
         }
         let after = self.server.read()?;
         let evaluations = self.evaluations(case)?.saturating_sub(evaluations_before);
         let cpu = (after.cpu - before.cpu) / evaluations.max(1);
-        eprintln!("{} times {scale}: {}, {answers:?}", case.name, describe(ResourceReading { cpu, ..after }));
+        eprintln!("{} times {scale}: {}, {responses:?}", case.name, describe(ResourceReading { cpu, ..after }));
         check_memory(after).map(|()| cpu)
     }
 

@@ -145,11 +145,11 @@ impl AllFlags {
         let without_effect = given.without_effect.iter().map(|flag| flag.name.as_str());
         let names = given.names.iter().map(String::as_str).chain(without_effect);
         let names = names.filter(|name| *name != DOWNGRADE_WINDOW);
-        let refused = names.filter(|name| SERVER_ONLY.iter().any(|start| name.starts_with(start)));
-        let mut refused: Vec<String> = refused.map(|name| format!("\"--{name}\"")).collect();
-        refused.sort();
+        let rejected = names.filter(|name| SERVER_ONLY.iter().any(|start| name.starts_with(start)));
+        let mut rejected: Vec<String> = rejected.map(|name| format!("\"--{name}\"")).collect();
+        rejected.sort();
         // The text is Prometheus'.
-        ensure!(refused.is_empty(), "The following flag(s) can not be used in agent mode: [{}]", refused.join(" "));
+        ensure!(rejected.is_empty(), "The following flag(s) can not be used in agent mode: [{}]", rejected.join(" "));
         flags.storage.path = self.agent_path.as_deref().unwrap_or(Path::new("data-agent/")).join(AGENT_FOLDER);
         Ok(flags)
     }

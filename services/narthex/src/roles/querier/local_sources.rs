@@ -85,9 +85,9 @@ impl TargetSource for LocalSources {
         tenants: &[TenantId],
         request: NextScrapeRequest,
     ) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {
-        let answer = role_api::ScrapingNode::next_scrape(&*self.scraper, tenants, request);
+        let response = role_api::ScrapingNode::next_scrape(&*self.scraper, tenants, request);
         let failed = |error: role_api::RpcError| WithWarnings { value: None, warnings: vec![error.to_string()] };
-        answer.map(move |answer| answer.map_or_else(failed, WithWarnings::from)).boxed()
+        response.map(move |response| response.map_or_else(failed, WithWarnings::from)).boxed()
     }
 }
 
