@@ -6,7 +6,6 @@ mod across;
 mod admin;
 mod admission;
 mod agent;
-mod answer;
 mod blocked;
 mod cached;
 mod changes;
@@ -31,6 +30,7 @@ mod query;
 mod raw;
 mod read;
 mod reasons;
+mod response;
 mod result;
 mod rules;
 mod self_metrics;
@@ -73,13 +73,13 @@ use crate::{
     UsageKeeper,
 };
 use admission::QueryAdmission;
-pub use agent::refuse_queries;
-use answer::{ApiResponse, ApiResult, ContentEncoding};
+pub use agent::reject_queries;
 use error::{ApiError, ErrorType};
 use form::Form;
 pub(crate) use params::fuzz as fuzz_parameters;
 pub use queries::QueryListsService;
 pub use read::RemoteReadLimits;
+use response::{ApiResponse, ApiResult, ContentEncoding};
 pub use status::process_routes;
 
 const LABEL_PROXY_WARNING: &str = "a proxy has forwarded a request to this path; if it is prom-label-proxy, the answer \
@@ -232,10 +232,10 @@ macro_rules! lookup_endpoint {
 
 /// A synchronous endpoint.
 macro_rules! sync_endpoint {
-    (|$api:ident, $form:ident| $answer:expr) => {
+    (|$api:ident, $form:ident| $response:expr) => {
         |$api, $form| {
-            let answer = $answer;
-            Box::pin(async move { answer })
+            let response = $response;
+            Box::pin(async move { response })
         }
     };
 }
@@ -409,19 +409,19 @@ impl Api {
             if methods.contains(request.method()) {
                 let path = request.uri().path().to_owned();
                 let received = Instant::now();
-                let response = api.answer(middleware, endpoint, request).await;
+                let response = api.respond(middleware, endpoint, request).await;
                 let bytes = response.body().size_hint().exact();
-                api.metrics.answered(&path, response.status().as_u16(), received.elapsed().as_secs_f64(), bytes);
+                api.metrics.record_response(&path, response.status().as_u16(), received.elapsed().as_secs_f64(), bytes);
                 response
             } else if *request.method() == Method::OPTIONS {
-                api.options_answer(methods, &request)
+                api.options_response(methods, &request)
             } else {
                 method_not_allowed(methods)
             }
         })
     }
 
-    async fn answer(&self, middleware: Middleware, endpoint: Endpoint, request: Request) -> Response {
+    async fn respond(&self, middleware: Middleware, endpoint: Endpoint, request: Request) -> Response {
         if let (Middleware::All | Middleware::ReadinessAndCors, Some(response)) = (middleware, self.not_ready()) {
             return response;
         }
@@ -430,17 +430,17 @@ impl Api {
         let encoding = if compressed { ContentEncoding::of_request(&parts.headers) } else { ContentEncoding::Identity };
         let result = match self.read_form(&parts, body).await {
             Ok(form) => {
-                let answer = role_api::ReadScope::run(role_api::ReadScopeKind::OfRequest, endpoint(self, &form)).await;
-                answer.and_then(|answer| held::count(self, &form.caller, answer))
+                let reply = role_api::ReadScope::run(role_api::ReadScopeKind::OfRequest, endpoint(self, &form)).await;
+                reply.and_then(|reply| held::count(self, &form.caller, reply))
             }
             Err(error) => Err(error),
         };
         if let Err(ApiError { error_type: ErrorType::Internal, text }) = &result {
             error!(path = parts.uri.path(), error = text, "request failed with an internal error");
         }
-        let mut response = answer::respond(result, encoding, self.evaluator.pool()).await;
+        let mut response = response::respond(result, encoding, self.evaluator.pool()).await;
         if compressed {
-            answer::vary_by_encoding(response.headers_mut());
+            response::vary_by_encoding(response.headers_mut());
         }
         self.set_cors(&mut response, parts.headers.get(header::ORIGIN));
         response
@@ -475,7 +475,7 @@ impl Api {
     }
 
     fn set_cors(&self, response: &mut Response, origin: Option<&HeaderValue>) {
-        answer::set_cors(response.headers_mut(), &self.options.cors_origin, origin);
+        response::set_cors(response.headers_mut(), &self.options.cors_origin, origin);
     }
 
     /// The response while the process starts or stops.
@@ -485,42 +485,42 @@ impl Api {
             Readiness::NotReady => "false",
             Readiness::Stopping => "true",
         };
-        let mut response = answer::text(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
+        let mut response = response::text(StatusCode::SERVICE_UNAVAILABLE, "Service Unavailable");
         response.headers_mut().insert("x-prometheus-stopping", HeaderValue::from_static(stopping));
         Some(response)
     }
 
     /// Below `/api/v1/`, browsers send a preflight request for any path.
-    fn options_answer(&self, methods: &[Method], request: &Request) -> Response {
+    fn options_response(&self, methods: &[Method], request: &Request) -> Response {
         if !request.uri().path().starts_with("/api/v1/") {
-            let mut response = answer::empty(StatusCode::OK);
+            let mut response = response::empty(StatusCode::OK);
             response.headers_mut().insert(header::ALLOW, allow(methods));
             return response;
         }
         if let Some(response) = self.not_ready() {
             return response;
         }
-        let mut response = answer::empty(StatusCode::NO_CONTENT);
-        answer::vary_by_encoding(response.headers_mut());
+        let mut response = response::empty(StatusCode::NO_CONTENT);
+        response::vary_by_encoding(response.headers_mut());
         self.set_cors(&mut response, request.headers().get(header::ORIGIN));
         response
     }
 
     fn no_such_route(&self, request: &Request) -> Response {
         if *request.method() == Method::OPTIONS && request.uri().path().starts_with("/api/v1/") {
-            return self.options_answer(&[], request);
+            return self.options_response(&[], request);
         }
         // Clients with a trailing slash in the configured address request such paths. They follow the redirect.
         let path = clean(request.uri().path());
         if path != request.uri().path() {
             let query = request.uri().query().map_or(String::new(), |query| format!("?{query}"));
             if let Ok(location) = HeaderValue::from_str(&format!("{path}{query}")) {
-                let mut response = answer::empty(StatusCode::TEMPORARY_REDIRECT);
+                let mut response = response::empty(StatusCode::TEMPORARY_REDIRECT);
                 response.headers_mut().insert(header::LOCATION, location);
                 return response;
             }
         }
-        answer::error_text(StatusCode::NOT_FOUND, "404 page not found\n")
+        response::error_text(StatusCode::NOT_FOUND, "404 page not found\n")
     }
 }
 
@@ -556,7 +556,7 @@ fn allow(methods: &[Method]) -> HeaderValue {
 }
 
 fn method_not_allowed(methods: &[Method]) -> Response {
-    let mut response = answer::error_text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
+    let mut response = response::error_text(StatusCode::METHOD_NOT_ALLOWED, "Method Not Allowed\n");
     response.headers_mut().insert(header::ALLOW, allow(methods));
     response
 }

@@ -11,7 +11,7 @@ mod scrapers;
 mod sources;
 mod usage_keeper;
 
-pub use api::{Api, ApiOptions, ApiSources, QueryListsService, RemoteReadLimits, process_routes, refuse_queries};
+pub use api::{Api, ApiOptions, ApiSources, QueryListsService, RemoteReadLimits, process_routes, reject_queries};
 pub use rulers::ClusterRules;
 pub use rules_api::ClusterRulesApi;
 pub use scrapers::ClusterScrapers;

@@ -49,7 +49,7 @@ impl HttpMetrics {
     }
 
     /// Records the response to a request for `path`, which must be the path of a route.
-    pub(crate) fn answered(&self, path: &str, status: u16, seconds: f64, bytes: Option<u64>) {
+    pub(crate) fn record_response(&self, path: &str, status: u16, seconds: f64, bytes: Option<u64>) {
         let handler = match path {
             _ if path.starts_with("/api/v1/label/") => "/api/v1/label/:name/values",
             _ if path.starts_with("/api/v1/status/queries/") => "/api/v1/status/queries/:id/cancel",

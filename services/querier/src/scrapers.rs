@@ -57,10 +57,10 @@ impl ClusterScrapers {
         for (name, scraper) in scrapers {
             requests.push(query_scraper(name.as_str().to_owned(), scraper, call, argument.clone(), self.timeout));
         }
-        let mut answers = stream::iter(requests).buffered(CONCURRENT_REQUESTS_MAX);
-        while let Some((name, answer)) = answers.next().await {
-            match answer {
-                Ok(answer) => replies.value.push((name, answer)),
+        let mut responses = stream::iter(requests).buffered(CONCURRENT_REQUESTS_MAX);
+        while let Some((name, response)) = responses.next().await {
+            match response {
+                Ok(response) => replies.value.push((name, response)),
                 Err(reason) => {
                     replies
                         .warnings
@@ -90,11 +90,11 @@ async fn query_scraper<A, T>(
     timeout: Duration,
 ) -> ScraperReply<Result<T, String>> {
     // Cancel-safe because the request changes nothing.
-    let answer = match tokio::time::timeout(timeout, call(&scraper, argument)).await {
-        Ok(answer) => answer.map_err(|e| e.to_string()),
+    let response = match tokio::time::timeout(timeout, call(&scraper, argument)).await {
+        Ok(response) => response.map_err(|e| e.to_string()),
         Err(_) => Err(format!("no answer within {timeout:?}")),
     };
-    (name, answer)
+    (name, response)
 }
 
 impl TargetSource for ClusterScrapers {
@@ -151,13 +151,13 @@ impl TargetSource for ClusterScrapers {
     ) -> BoxFuture<'_, WithWarnings<Option<NextScrape>>> {
         let mut calls = Vec::new();
         for (name, scraper) in self.scrapers.scrapers() {
-            calls.push(scraper.next_scrape(tenants, request.clone()).map(|answer| (name, answer)).boxed());
+            calls.push(scraper.next_scrape(tenants, request.clone()).map(|response| (name, response)).boxed());
         }
         async move {
             let mut warnings = Vec::new();
-            let mut answers = stream::iter(calls).buffer_unordered(CONCURRENT_REQUESTS_MAX);
-            while let Some((name, answer)) = answers.next().await {
-                match answer {
+            let mut responses = stream::iter(calls).buffer_unordered(CONCURRENT_REQUESTS_MAX);
+            while let Some((name, response)) = responses.next().await {
+                match response {
                     Ok(Some(scrape)) => return Some(scrape).into(),
                     Ok(None) => {}
                     Err(error) => warnings.push(format!("scraper {}: {error}", name.as_str())),

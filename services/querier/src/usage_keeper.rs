@@ -162,9 +162,9 @@ impl UsageNode for UsageKeeper {
     fn exchange(&self, request: Bytes) -> RpcFuture<Option<Bytes>> {
         let table = self.table.clone();
         async move {
-            let answered = tokio::task::spawn_blocking(move || table.respond(&request)).await;
-            let answered = answered.map_err(|panicked| RpcError(panicked.to_string()))?;
-            answered.map(|response| Some(response.into())).map_err(|e| RpcError(storage::chain(&e)))
+            let responded = tokio::task::spawn_blocking(move || table.respond(&request)).await;
+            let responded = responded.map_err(|panicked| RpcError(panicked.to_string()))?;
+            responded.map(|response| Some(response.into())).map_err(|e| RpcError(storage::chain(&e)))
         }
         .boxed()
     }

@@ -125,10 +125,10 @@ async fn the_recorded_answers_hold() {
     let mut failed = Vec::new();
     let mut held = 0;
     for case in cases {
-        let answer = client::send_case(address, &case).await;
-        let differs = match case["id"] == TOO_FAST && answer.status == 200 {
+        let response = client::send_case(address, &case).await;
+        let differs = match case["id"] == TOO_FAST && response.status == 200 {
             true => Ok(()),
-            false => compare::compare(&case, &answer, &address.to_string(), 0),
+            false => compare::compare(&case, &response, &address.to_string(), 0),
         };
         match (differs, EXCEPTIONS.iter().position(|(path, _, _)| case["path"] == *path)) {
             (Ok(()), _) => held += 1,
@@ -240,7 +240,7 @@ async fn the_lifecycle_api_must_be_enabled() {
     let options = ApiOptions { lifecycle_enabled: true, ..ApiOptions::default() };
     let (address, process) = start_with(MemoryStore::default(), options).await;
     let post = |target: &'static str| client::send(address, "POST", target, &[], b"");
-    let shown = |answer: HttpResponse| (answer.status, answer.text());
+    let shown = |response: HttpResponse| (response.status, response.text());
     assert_eq!(shown(post("/-/reload").await), (200, String::new()));
     process.set_reload_error("bad yaml");
     assert_eq!(shown(post("/-/reload").await), (500, "failed to reload config: bad yaml\n".to_owned()));
@@ -248,9 +248,9 @@ async fn the_lifecycle_api_must_be_enabled() {
     assert_eq!(shown(post("/-/quit").await), (200, "Termination already in progress.".to_owned()));
     // The process is shutting down.
     for target in ["/-/ready", "/api/v1/query?query=1", "/api/v1/targets", "/api/v1/search/label_names"] {
-        let answer = get(address, target).await;
-        assert_eq!(answer.header("x-prometheus-stopping"), Some("true"), "{target}");
-        assert_eq!(shown(answer), (503, "Service Unavailable".to_owned()), "{target}");
+        let response = get(address, target).await;
+        assert_eq!(response.header("x-prometheus-stopping"), Some("true"), "{target}");
+        assert_eq!(shown(response), (503, "Service Unavailable".to_owned()), "{target}");
     }
     for target in ["/-/healthy", "/metrics", "/api/v1/notifications", "/api/v1/status/walreplay"] {
         assert_eq!(get(address, target).await.status, 200, "{target}");
@@ -261,10 +261,10 @@ async fn the_lifecycle_api_must_be_enabled() {
 async fn missing_endpoints_say_so_and_requests_are_counted() {
     let (address, _) = start(MemoryStore::default()).await;
     get(address, "/api/v1/label/a/values").await;
-    let answer = client::send(address, "POST", "/api/v1/write", &[], b"").await;
+    let response = client::send(address, "POST", "/api/v1/write", &[], b"").await;
     let expected =
         r#"{"status":"error","errorType":"not_found","error":"Narthex does not have remote write in this role yet"}"#;
-    assert_eq!((answer.status, answer.text().as_str()), (404, expected));
+    assert_eq!((response.status, response.text().as_str()), (404, expected));
     let metrics = get(address, "/metrics").await.text();
     for line in [
         "prometheus_http_requests_total{code=\"404\",handler=\"/api/v1/write\"} 1",
@@ -284,10 +284,11 @@ async fn a_limit_keeps_the_first_series_by_labels_of_several_selectors() {
     let lines: Vec<String> = (0..600).flat_map(|n| [series("b", n), series("a", n)]).collect();
     store.load_extra(&lines.join("\n"));
     let (address, _) = start(store).await;
-    let answer = get(address, "/api/v1/series?match[]=b&match[]=%7B__name__=~%22a|b%22%7D&limit=3&start=0&end=2").await;
+    let response =
+        get(address, "/api/v1/series?match[]=b&match[]=%7B__name__=~%22a|b%22%7D&limit=3&start=0&end=2").await;
     let expected: Vec<String> = (0..3).map(|n| format!(r#"{{"__name__":"a","n":"{n:03}"}}"#)).collect();
-    assert!(answer.text().contains(&format!("\"data\":[{}]", expected.join(","))), "{}", answer.text());
-    assert!(answer.text().contains("results truncated due to limit"), "{}", answer.text());
+    assert!(response.text().contains(&format!("\"data\":[{}]", expected.join(","))), "{}", response.text());
+    assert!(response.text().contains("results truncated due to limit"), "{}", response.text());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -302,8 +303,8 @@ async fn each_part_of_an_expression_is_explained() {
     // The non-ASCII letter shows that positions count UTF-16 units.
     let query = r#"vector(1) and on ("ü") sum by (job) ((rate(a{job=~"x|y"}[5s]))) > 1e3 or count_over_time(b[3s:1s])"#;
     let encoded: String = query.bytes().map(|b| format!("%{b:02X}")).collect();
-    let answer = get(address, &format!("/api/v1/explain?query={encoded}&time=2")).await;
-    let data: Value = serde_json::from_slice(&answer.body).unwrap();
+    let response = get(address, &format!("/api/v1/explain?query={encoded}&time=2")).await;
+    let data: Value = serde_json::from_slice(&response.body).unwrap();
     let units: Vec<u16> = query.encode_utf16().collect();
     let part = |part: &Value| {
         let [from, to] = ["from", "to"].map(|name| usize::try_from(part[name].as_u64().unwrap()).unwrap());
@@ -327,8 +328,8 @@ async fn each_part_of_an_expression_is_explained() {
         "3 selector 1 1: b".to_owned(),
     ];
     assert_eq!(parts, expected);
-    let answer = get(address, "/api/v1/explain?query=sum(a)&start=1&end=2.5&step=0.5").await;
-    let execution = serde_json::from_slice::<Value>(&answer.body).unwrap()["data"]["execution"].take();
+    let response = get(address, "/api/v1/explain?query=sum(a)&start=1&end=2.5&step=0.5").await;
+    let execution = serde_json::from_slice::<Value>(&response.body).unwrap()["data"]["execution"].take();
     let slice = &execution["slices"][0];
     let task = &execution["slices"][0]["tasks"][0];
     let found = format!("{} {} {} {} {}", slice["end"], slice["steps"], task["selector"], task["series"], task["node"]);
@@ -344,9 +345,9 @@ async fn a_form_that_is_too_large_is_rejected() {
     let options = ApiOptions { body_bytes_max: 100, ..ApiOptions::default() };
     let (address, _) = start_with(MemoryStore::default(), options).await;
     let form = [("Content-Type", "application/x-www-form-urlencoded")];
-    let answer = client::send(address, "POST", "/api/v1/query", &form, "query=1+".repeat(20).as_bytes()).await;
-    assert_eq!(answer.status, 400);
-    assert!(answer.text().contains("http: POST too large"), "{}", answer.text());
+    let response = client::send(address, "POST", "/api/v1/query", &form, "query=1+".repeat(20).as_bytes()).await;
+    assert_eq!(response.status, 400);
+    assert!(response.text().contains("http: POST too large"), "{}", response.text());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -373,7 +374,7 @@ async fn federation_returns_the_newest_sample_of_each_series() {
     let (address, _) = start(store).await;
     // Here an empty selector selects nothing.
     assert_eq!(get(address, "/federate?match[]=%7B%7D").await.text(), "");
-    let answer = get(address, "/federate?match[]=%7B__name__!=%22%22%7D&match[]=a").await;
+    let response = get(address, "/federate?match[]=%7B__name__!=%22%22%7D&match[]=a").await;
     let expected = format!(
         "# TYPE a untyped\na{{cluster=\"golden\",instance=\"\"}} 1e+21 {fresh}000\n\
          # TYPE b untyped\nb{{cluster=\"own\",instance=\"\"}} NaN {fresh}000\n\
@@ -386,7 +387,7 @@ async fn federation_returns_the_newest_sample_of_each_series() {
          h_sum{{cluster=\"golden\",instance=\"\"}} 3.5 {fresh}000\n\
          h_count{{cluster=\"golden\",instance=\"\"}} 8 {fresh}000\n"
     );
-    assert_eq!(answer.text(), expected);
+    assert_eq!(response.text(), expected);
 }
 
 fn labels(pairs: &[(&str, &str)]) -> Labels {
@@ -467,8 +468,8 @@ async fn targets_and_their_metadata_are_listed() {
             r#"{"steps":[{"rule":{"source_labels":["zone"],"separator":";","regex":"(.*)","target_label":"region","replacement":"$1","action":"replace"},"output":{"job":"b","region":"eu","zone":"eu"},"keep":true},{"rule":{"source_labels":["job"],"separator":";","regex":"b","replacement":"$1","action":"drop"},"output":{},"keep":false}]}"#.to_owned(),
         ),
     ] {
-        let answer = get(address, &format!("/api/v1/{target}")).await.text();
-        assert_eq!(answer, format!("{{\"status\":\"success\",\"data\":{expected}}}"), "{target}");
+        let response = get(address, &format!("/api/v1/{target}")).await.text();
+        assert_eq!(response, format!("{{\"status\":\"success\",\"data\":{expected}}}"), "{target}");
     }
     let all: Value = serde_json::from_slice(&get(address, "/api/v1/targets").await.body).unwrap();
     let urls: Vec<&str> =
@@ -489,9 +490,9 @@ async fn a_step_that_maps_a_label_to_an_empty_name_shows_the_other_labels() {
     let relabel_rules = vec![Draft::new(map).unwrap().validate(NameValidation::Utf8).unwrap()];
     let process = FakeProcess { relabel_rules, ..scraping_process() };
     let (address, _) = start_process(MemoryStore::default(), ApiOptions::default(), process).await;
-    let answer =
+    let response =
         get(address, "/api/v1/targets/relabel_steps?scrapePool=x&labels=%7B%22zone%22:%22eu%22%7D").await.text();
-    assert!(answer.contains(r#""output":{"zone":"eu"},"keep":true"#), "{answer}");
+    assert!(response.contains(r#""output":{"zone":"eu"},"keep":true"#), "{response}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -504,8 +505,8 @@ async fn targets_of_a_cluster_are_listed_with_their_scrapers_and_warnings() {
     assert_eq!(of_b.matches(r#""scrapeTimeout":"10s","scraper":"s\u00261"}"#).count(), 1, "{of_b}");
     assert_eq!(of_b.matches("\"scraper\"").count(), 1, "{of_b}");
     for target in ["targets", "scrape_pools", "targets/metadata", "targets/relabel_steps?scrapePool=x&labels=%7B%7D"] {
-        let answer = get(address, &format!("/api/v1/{target}")).await.text();
-        assert!(answer.ends_with(r#","warnings":["scraper s2 is away"]}"#), "{answer}");
+        let response = get(address, &format!("/api/v1/{target}")).await.text();
+        assert!(response.ends_with(r#","warnings":["scraper s2 is away"]}"#), "{response}");
     }
     // The scraper that does not respond may know the pool.
     let unknown = get(address, "/api/v1/targets/relabel_steps?scrapePool=nope&labels=%7B%7D").await.text();
@@ -613,14 +614,14 @@ async fn the_recorded_answers_of_a_fresh_server_hold() {
     let mut held = 0;
     let mut failed = Vec::new();
     for mut case in cases {
-        let mut answer = client::send_case(address, &case).await;
+        let mut response = client::send_case(address, &case).await;
         if case["path"] == "/api/v1/metadata" {
-            let mut json: Value = serde_json::from_slice(&answer.body).unwrap();
+            let mut json: Value = serde_json::from_slice(&response.body).unwrap();
             without_families(&mut json);
             without_families(&mut case["response"]["json"]);
-            answer.body = serde_json::to_vec(&json).unwrap();
+            response.body = serde_json::to_vec(&json).unwrap();
         }
-        match compare::compare(&case, &answer, host, now_ms) {
+        match compare::compare(&case, &response, host, now_ms) {
             Ok(()) => held += 1,
             Err(e) => failed.push(format!("{} {} {}: {e}", case["id"], case["path"], case["query"])),
         }
@@ -643,8 +644,8 @@ async fn the_recorded_answers_about_rules_hold() {
     let (address, _) = start_process(MemoryStore::default(), ApiOptions::default(), process).await;
     let mut failed = Vec::new();
     for case in &cases {
-        let answer = client::send_case(address, case).await;
-        if let Err(e) = compare::compare(case, &answer, &address.to_string(), 0) {
+        let response = client::send_case(address, case).await;
+        if let Err(e) = compare::compare(case, &response, &address.to_string(), 0) {
             failed.push(format!("{} {}: {e}", case["id"], case["query"]));
         }
     }
@@ -666,7 +667,7 @@ async fn the_deepest_expressions_are_printed_and_all_selectors_share_their_limit
     }
     let large = "match[]={a=~`\\pL{100}`}&".repeat(500);
     for (body, expected) in [(large, "more than 64 MiB"), ("match[]=a&".repeat(10_001), "at most 10000 selectors")] {
-        let answer = post("/api/v1/labels", body).await;
-        assert!(answer.status == 400 && answer.text().contains(expected), "{}", answer.text());
+        let response = post("/api/v1/labels", body).await;
+        assert!(response.status == 400 && response.text().contains(expected), "{}", response.text());
     }
 }

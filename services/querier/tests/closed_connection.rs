@@ -96,7 +96,7 @@ fn one(number: u32) -> Series {
     Series { id: SeriesId(u128::from(number)), labels, chunks: vec![chunk] }
 }
 
-fn unanswered<T: Send + 'static>() -> RpcFuture<T> {
+fn never_responds<T: Send + 'static>() -> RpcFuture<T> {
     Box::pin(async { Err(RpcError("it knows series only".to_owned())) })
 }
 
@@ -110,39 +110,39 @@ impl Member for Endless {
     }
 
     fn push(&self, _: GroupEntry, _: Batch) -> RpcFuture<PushReply> {
-        unanswered()
+        never_responds()
     }
 
     fn list(&self, _: Replica, _: GroupEntry, _: Position) -> RpcFuture<ListReply> {
-        unanswered()
+        never_responds()
     }
 
     fn fetch(&self, _: FetchRequest) -> RpcFuture<Option<FetchReply>> {
-        unanswered()
+        never_responds()
     }
 
     fn seal(&self, _: GroupEntry, _: TimestampMs) -> RpcFuture<SealReply> {
-        unanswered()
+        never_responds()
     }
 
     fn vouch(&self, _: GroupEntry, _: TimeRange, _: Position) -> RpcFuture<Voucher> {
-        unanswered()
+        never_responds()
     }
 
     fn labels(&self, _: GroupEntry, _: LabelRequest) -> RpcFuture<LabelReply> {
-        unanswered()
+        never_responds()
     }
 
     fn exemplars(&self, _: TenantId, _: TimeRange, _: Vec<Vec<Matcher>>) -> RpcFuture<Vec<ExemplarSeries>> {
-        unanswered()
+        never_responds()
     }
 
     fn metadata(&self, _: TenantId) -> RpcFuture<BTreeMap<String, Metadata>> {
-        unanswered()
+        never_responds()
     }
 
     fn cardinality(&self, _: TenantId) -> RpcFuture<HeadCardinality> {
-        unanswered()
+        never_responds()
     }
 }
 
@@ -153,11 +153,11 @@ impl Store for Endless {
     }
 
     fn labels(&self, _: Vec<BlockName>, _: LabelRequest) -> RpcFuture<StoreLabels> {
-        unanswered()
+        never_responds()
     }
 
     fn manifest(&self, _: TenantId, _: String) -> RpcFuture<ManifestReply> {
-        unanswered()
+        never_responds()
     }
 
     /// Lists a block from another system, which every query about its time reads.

@@ -189,7 +189,7 @@ async fn serve_process(evaluator: Evaluator, options: ApiOptions, process: Arc<F
 }
 
 /// Sends a request without reading the response.
-async fn ask(address: SocketAddr, target: &str) -> TcpStream {
+async fn send_request(address: SocketAddr, target: &str) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let request = format!("GET {target} HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n");
     stream.write_all(request.as_bytes()).await.unwrap();
@@ -199,7 +199,7 @@ async fn ask(address: SocketAddr, target: &str) -> TcpStream {
 /// Status, error type and error text of the response.
 async fn error_of(address: SocketAddr, target: &str) -> (u16, String, String) {
     let mut received = String::new();
-    ask(address, target).await.read_to_string(&mut received).await.unwrap();
+    send_request(address, target).await.read_to_string(&mut received).await.unwrap();
     let status = received.split(' ').nth(1).unwrap().parse().unwrap();
     let body: serde_json::Value =
         serde_json::from_str(&received[received.find('{').unwrap()..=received.rfind('}').unwrap()]).unwrap();
@@ -210,7 +210,7 @@ async fn error_of(address: SocketAddr, target: &str) -> (u16, String, String) {
 /// The number of running queries according to `/metrics`.
 async fn queries(address: SocketAddr) -> String {
     let mut received = String::new();
-    ask(address, "/metrics").await.read_to_string(&mut received).await.unwrap();
+    send_request(address, "/metrics").await.read_to_string(&mut received).await.unwrap();
     let line = received.lines().find_map(|line| line.strip_prefix("prometheus_engine_queries "));
     line.expect("the metric is there").to_owned()
 }
@@ -230,9 +230,9 @@ async fn the_heads_are_counted_for_one_request_at_a_time_even_if_its_client_leav
     let countings = || process.endless_countings.as_ref().unwrap().load(Ordering::SeqCst);
     let evaluator = evaluator(Endless::new(1, 0), Limits::default());
     let address = serve_process(evaluator, ApiOptions::default(), process.clone()).await;
-    let first = ask(address, "/api/v1/status/tsdb").await;
+    let first = send_request(address, "/api/v1/status/tsdb").await;
     until("the first request counts", || countings() == 1).await;
-    let _second = ask(address, "/api/v1/status/tsdb").await;
+    let _second = send_request(address, "/api/v1/status/tsdb").await;
     drop(first);
     tokio::time::sleep(Duration::from_millis(300)).await;
     assert_eq!(countings(), 1);
@@ -243,7 +243,7 @@ async fn closing_the_connection_cancels_the_query() {
     for query in ["sum(x_total)", "sum(rate(x_total[5m]))", "max_over_time(x_total[1h])"] {
         let store = Endless::new(1_000, u64::MAX);
         let address = start(store.clone(), Limits::default(), ApiOptions::default()).await;
-        let connection = ask(address, &format!("/api/v1/query?query={query}&time={END_S}")).await;
+        let connection = send_request(address, &format!("/api/v1/query?query={query}&time={END_S}")).await;
         until("series are taken", || store.taken.load(Ordering::SeqCst) > 10).await;
         assert!(!store.dropped.load(Ordering::SeqCst), "the query runs while the client waits");
         assert_eq!(queries(address).await, "1");
@@ -347,7 +347,7 @@ async fn a_query_over_the_concurrency_limit_waits_and_times_out() {
     let store = Endless::new(1_000, u64::MAX);
     let limits = Limits { concurrency_max: 1, ..Limits::default() };
     let address = start(store.clone(), limits, ApiOptions::default()).await;
-    let first = ask(address, &format!("/api/v1/query?query=sum(x_total)&time={END_S}")).await;
+    let first = send_request(address, &format!("/api/v1/query?query=sum(x_total)&time={END_S}")).await;
     until("the first runs", || store.begun.load(Ordering::SeqCst)).await;
     let target = format!("/api/v1/query?query=1&time={END_S}&timeout=3s");
     // A 503, since a retry may succeed. A 4xx would mean that the query is wrong.
@@ -395,10 +395,10 @@ async fn lists_and_federation_count_in_the_memory_of_queries_until_they_are_sent
     let with_small = start_with(&small).await;
     let with_large = start_with(&large).await;
     for target in ["/api/v1/series?match[]=x", "/api/v1/labels", "/api/v1/label/n/values", "/federate?match[]=x"] {
-        assert_eq!(status_of(&mut ask(with_small, target).await).await, "422", "{target}");
-        let mut unread = ask(with_large, target).await;
+        assert_eq!(status_of(&mut send_request(with_small, target).await).await, "422", "{target}");
+        let mut unread = send_request(with_large, target).await;
         assert_eq!(status_of(&mut unread).await, "200", "{target}");
-        assert_eq!(status_of(&mut ask(with_large, target).await).await, "503", "{target}");
+        assert_eq!(status_of(&mut send_request(with_large, target).await).await, "503", "{target}");
         drop(unread);
         until("the memory is released", || small.used_bytes() + large.used_bytes() == 0).await;
     }
@@ -413,7 +413,7 @@ async fn any_large_answer_counts_until_it_is_sent() {
     let evaluator = evaluator(Wide(1), Limits::default()).with_memory(budget.clone());
     let process = Arc::new(FakeProcess { metadata, ..FakeProcess::default() });
     let address = serve_process(evaluator, ApiOptions::default(), process).await;
-    let unread = ask(address, "/api/v1/metadata").await;
+    let unread = send_request(address, "/api/v1/metadata").await;
     until("the answer is counted", || budget.used_bytes() > 0).await;
     assert_eq!(error_of(address, "/api/v1/metadata").await.0, 503);
     drop(unread);
@@ -442,6 +442,6 @@ async fn parsed_patterns_count_in_their_budget() {
 async fn the_limit_of_label_names_reaches_the_store() {
     let address = start(Finite(1), Limits::default(), ApiOptions::default()).await;
     let mut received = String::new();
-    ask(address, "/api/v1/labels?limit=5").await.read_to_string(&mut received).await.unwrap();
+    send_request(address, "/api/v1/labels?limit=5").await.read_to_string(&mut received).await.unwrap();
     assert!(received.contains(r#"["limit_6"]"#), "{received}");
 }

@@ -51,12 +51,12 @@ pub(crate) async fn exemplars(
     NamedTenant::check_limit(&tenants, &sets)?;
     let mut all = Vec::new();
     let memory = api.reservation(caller);
-    let ask = |tenant: NamedTenant| {
-        let answer = source.exemplars(&tenant.id, range, tenant.stored_sets(&sets)?);
-        Some(answer.map_ok(move |found| (tenant, found)).boxed())
+    let request = |tenant: NamedTenant| {
+        let response = source.exemplars(&tenant.id, range, tenant.stored_sets(&sets)?);
+        Some(response.map_ok(move |found| (tenant, found)).boxed())
     };
-    let mut answers = stream::iter(tenants.into_iter().filter_map(ask)).buffered(CONCURRENT_TENANTS_MAX).boxed();
-    while let Some((tenant, found)) = answers.try_next().await? {
+    let mut responses = stream::iter(tenants.into_iter().filter_map(request)).buffered(CONCURRENT_TENANTS_MAX).boxed();
+    while let Some((tenant, found)) = responses.try_next().await? {
         for ExemplarSeries { labels, exemplars } in merged(&tenant.id, found) {
             let of_exemplars: u64 = exemplars.iter().map(|exemplar| held::labels_bytes(&exemplar.labels)).sum();
             memory.keep(held::labels_bytes(&labels) + of_exemplars)?;
@@ -77,9 +77,9 @@ pub(crate) async fn metadata(
         return source.metadata(tenant, family).await;
     }
     let mut all: BTreeMap<String, Vec<Metadata>> = BTreeMap::new();
-    let ask = |tenant| source.metadata(tenant, family);
-    let mut answers = stream::iter(caller.tenants()).map(ask).buffered(CONCURRENT_TENANTS_MAX).boxed();
-    while let Some(families) = answers.next().await {
+    let request = |tenant| source.metadata(tenant, family);
+    let mut responses = stream::iter(caller.tenants()).map(request).buffered(CONCURRENT_TENANTS_MAX).boxed();
+    while let Some(families) = responses.next().await {
         for (family, mut found) in families {
             let known = all.entry(family).or_default();
             found.retain(|metadata| !known.contains(metadata));

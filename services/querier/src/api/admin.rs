@@ -4,10 +4,10 @@ use deletions::DeletionRequest;
 use json::put_text;
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
 use super::params;
+use super::response::{ApiResponse, ApiResult};
 use crate::{Administration, SnapshotHead};
 
 fn enabled(api: &Api) -> Result<&dyn Administration, ApiError> {

@@ -4,11 +4,11 @@ use axum::Router;
 use axum::extract::Request;
 use axum::middleware::{Next, from_fn};
 
-use super::answer::respond_short;
 use super::error::{ApiError, ErrorType};
+use super::response::respond_short;
 
 /// The routes that read samples or rules, with those below them.
-const REFUSED: [&str; 20] = [
+const REJECTED_ROUTES: [&str; 20] = [
     "/api/v1/admin",
     "/api/v1/alertmanagers",
     "/api/v1/alerts",
@@ -32,15 +32,18 @@ const REFUSED: [&str; 20] = [
 ];
 
 /// Makes the routes that read samples or rules respond with the error of Prometheus' agent.
-pub fn refuse_queries(router: Router) -> Router {
+pub fn reject_queries(router: Router) -> Router {
     router.layer(from_fn(|request: Request, next: Next| async move {
-        if is_refused(request.uri().path()) {
+        if is_rejected(request.uri().path()) {
             return respond_short(Err(ApiError::new(ErrorType::Execution, "unavailable with Prometheus Agent")));
         }
         next.run(request).await
     }))
 }
 
-fn is_refused(path: &str) -> bool {
-    REFUSED.iter().filter_map(|route| path.strip_prefix(route)).any(|rest| rest.is_empty() || rest.starts_with('/'))
+fn is_rejected(path: &str) -> bool {
+    REJECTED_ROUTES
+        .iter()
+        .filter_map(|route| path.strip_prefix(route))
+        .any(|rest| rest.is_empty() || rest.starts_with('/'))
 }

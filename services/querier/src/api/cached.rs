@@ -8,7 +8,7 @@ use super::Api;
 use super::form::Form;
 
 /// Whether a request has `Cache-Control: no-store`.
-pub(crate) fn says_no_store(headers: &HeaderMap) -> bool {
+pub(crate) fn has_no_store(headers: &HeaderMap) -> bool {
     let values = headers.get_all(header::CACHE_CONTROL).iter().filter_map(|value| value.to_str().ok());
     values.flat_map(|value| value.split(',')).any(|directive| directive.trim().eq_ignore_ascii_case("no-store"))
 }

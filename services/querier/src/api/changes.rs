@@ -8,12 +8,12 @@ use model::{DurationMs, TimestampMs};
 use promql_engine::QueryError;
 use tokio::time::Instant;
 
-use super::answer::ApiResult;
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::global::RequestView;
 use super::queries::Execution;
 use super::query::TRUNCATED;
+use super::response::ApiResult;
 use super::rules::put_member;
 use super::{Api, across, blocked, held, params, query, reasons};
 

@@ -11,11 +11,11 @@ use model::{DurationMs, Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, Timest
 use promql_engine::Reservation;
 use storage::{Missing, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 
-use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::Form;
 use super::global::RequestView;
 use super::query::TRUNCATED;
+use super::response::ApiResult;
 use super::{Api, held, params, raw};
 
 const DEFAULT_RANGE: DurationMs = DurationMs::mins(7 * 24 * 60);
@@ -129,8 +129,8 @@ impl RuleFilter {
         if text.len() > LABELS_BYTES_MAX {
             return Err(ApiError::parameter("labels", format!("it has more than {LABELS_BYTES_MAX} bytes")));
         }
-        let refused = |_| ApiError::parameter("labels", "expected the labels of a rule as a JSON object");
-        let own = constants(&serde_json::from_slice(text).map_err(refused)?);
+        let rejected = |_| ApiError::parameter("labels", "expected the labels of a rule as a JSON object");
+        let own = constants(&serde_json::from_slice(text).map_err(rejected)?);
         // The rules of one tenant say nothing about the alerts of another.
         let (Some(source), tenants @ [_]) = (&api.sources.rules, form.caller.tenants()) else {
             return Ok((RuleFilter { own, narrower: Vec::new() }, Vec::new()));

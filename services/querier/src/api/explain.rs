@@ -19,10 +19,10 @@ use serde_json::json;
 use storage::{LabelQuery, LabelQueryResult, Queryable, SelectError, SelectRequest, Selection, SelectionSources};
 use tokio::time::Instant;
 
-use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
 use super::global::RequestView;
+use super::response::{ApiResponse, ApiResult};
 
 use super::{Api, params, query, reasons};
 

@@ -6,7 +6,7 @@ use json::{put_list, put_text};
 use promql::functions::FUNCTIONS;
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
+use super::response::{ApiResponse, ApiResult};
 
 type Features = BTreeMap<String, BTreeMap<String, bool>>;
 

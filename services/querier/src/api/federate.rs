@@ -25,10 +25,10 @@ use process::clock;
 use promql_engine::{QueryError, Reservation};
 use storage::{Chunk, ChunkEncoding, Missing, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 
-use super::answer::{self, ContentEncoding};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::global::RequestView;
+use super::response::{self, ContentEncoding};
 use super::{Api, held, method_not_allowed};
 
 /// The label that names a target. If a series lacks it, the body has it with an empty value, so that the scraping
@@ -85,7 +85,7 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
                 Some(response) => response,
                 None => federate(&api, &request.into_parts().0).await,
             },
-            Method::OPTIONS => api.options_answer(&[Method::GET], &request),
+            Method::OPTIONS => api.options_response(&[Method::GET], &request),
             _ => method_not_allowed(&[Method::GET]),
         }
     };
@@ -108,8 +108,8 @@ async fn federate(api: &Api, request: &Parts) -> Response {
 }
 
 fn error_response(status: StatusCode, problem: &str) -> Response {
-    let mut response = answer::error_text(status, format!("{problem}\n"));
-    answer::vary_by_encoding(response.headers_mut());
+    let mut response = response::error_text(status, format!("{problem}\n"));
+    response::vary_by_encoding(response.headers_mut());
     response
 }
 
@@ -164,10 +164,10 @@ async fn respond(
     let external = api.sources.status.external_labels();
     let write = move || {
         let text = write_body(newest, &external, escaping, body, &memory)?;
-        answer::compress(text, encoding).map(|text| held::body(text, memory)).map_err(ApiError::internal)
+        response::compress(text, encoding).map(|text| held::body(text, memory)).map_err(ApiError::internal)
     };
     let text = api.compute(write).await??;
-    Ok(answer::compressed(content_type, encoding, text))
+    Ok(response::compressed(content_type, encoding, text))
 }
 
 async fn select(

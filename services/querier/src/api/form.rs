@@ -110,7 +110,7 @@ impl Form {
     pub(crate) fn of_request(request: &Parts, body: Option<&[u8]>) -> Form {
         let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), body);
         Form {
-            no_store: super::cached::says_no_store(&request.headers),
+            no_store: super::cached::has_no_store(&request.headers),
             caller: Caller::of(&request.extensions),
             origin: QueryOrigin::of(request),
             ..form

@@ -9,9 +9,9 @@ use model::TenantId;
 use storage::Queryable;
 use tenant_access::Caller;
 
-use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
+use super::response::{ApiResponse, ApiResult};
 use super::{Api, across, params};
 
 /// What one request reads: its tenants in the cluster, and the external sources.

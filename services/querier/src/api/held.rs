@@ -6,7 +6,7 @@ use promql_engine::Reservation;
 use tenant_access::Caller;
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult, enveloped};
+use super::response::{ApiResponse, ApiResult, enveloped};
 
 /// What the allocator and a growing list add to each item.
 const ITEM_BYTES: usize = 48;
@@ -71,8 +71,8 @@ pub(crate) async fn estimated(
 
 /// Counts a response that was built without a reservation. Building it involves no await, so at most one response per
 /// thread is uncounted.
-pub(crate) fn count(api: &Api, caller: &Caller, answer: ApiResponse) -> ApiResult {
-    match answer {
+pub(crate) fn count(api: &Api, caller: &Caller, response: ApiResponse) -> ApiResult {
+    match response {
         ApiResponse::Data(json) if json.len() > SMALL_BYTES_MAX => {
             let memory = api.reservation(caller);
             memory.keep(json.len() as u64)?;

@@ -10,11 +10,11 @@ use role_api::{RejectedMetric, TenantStatus};
 use tenants::TenantsFile;
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
 use super::form::Form;
+use super::response::{ApiResponse, ApiResult};
 
 /// Maximum number of rejected metrics that are listed for a tenant.
-const REFUSED_MAX: usize = 10;
+const REJECTED_METRICS_MAX: usize = 10;
 
 pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
     let file = api.evaluator.tenants().current();
@@ -42,7 +42,7 @@ pub(crate) async fn limits(api: &Api, form: &Form) -> ApiResult {
             number(out, ",\"bytes\":", status.bytes);
             number(out, ",\"bytesLimit\":", status.bytes_max);
             out.extend_from_slice(b",\"refused\":");
-            put_list(out, b"[]", &status.rejected, put_refused);
+            put_list(out, b"[]", &status.rejected, put_rejected);
             out.push(b'}');
         });
         number(out, ",\"queries\":{\"bytes\":", queries.map_or(0, |budget| budget.used_bytes() as u64));
@@ -67,20 +67,20 @@ fn sum_of_groups(listed: Vec<TenantId>, held: Vec<TenantStatus>) -> Vec<TenantSt
         sum.series += part.series;
         sum.exemplars += part.exemplars;
         sum.metadata += part.metadata;
-        for refused in part.rejected {
-            match sum.rejected.iter_mut().find(|known| known.job == refused.job && known.metric == refused.metric) {
+        for rejected in part.rejected {
+            match sum.rejected.iter_mut().find(|known| known.job == rejected.job && known.metric == rejected.metric) {
                 Some(known) => {
-                    known.series += refused.series;
-                    known.rejections += refused.rejections;
-                    known.last_rejected = known.last_rejected.max(refused.last_rejected);
+                    known.series += rejected.series;
+                    known.rejections += rejected.rejections;
+                    known.last_rejected = known.last_rejected.max(rejected.last_rejected);
                 }
-                None => sum.rejected.push(refused),
+                None => sum.rejected.push(rejected),
             }
         }
     }
     for sum in sums.values_mut() {
-        sum.rejected.sort_by_key(|refused| std::cmp::Reverse(refused.rejections));
-        sum.rejected.truncate(REFUSED_MAX);
+        sum.rejected.sort_by_key(|rejected| std::cmp::Reverse(rejected.rejections));
+        sum.rejected.truncate(REJECTED_METRICS_MAX);
     }
     sums.into_values().collect()
 }
@@ -105,7 +105,7 @@ fn put_tenant(out: &mut Vec<u8>, status: &TenantStatus, file: &TenantsFile, memo
     out.extend_from_slice(b",\"retention\":");
     put_text(out, &limits.retention.map(|retention| retention.to_string()).unwrap_or_default());
     out.extend_from_slice(b",\"refused\":");
-    put_list(out, b"[]", &status.rejected, put_refused);
+    put_list(out, b"[]", &status.rejected, put_rejected);
     put_budgets(out, &memory.usage_of(&status.tenant));
     out.push(b'}');
 }
@@ -126,8 +126,8 @@ fn number(out: &mut Vec<u8>, before: &str, number: u64) {
     put_uint(out, number);
 }
 
-fn put_refused(out: &mut Vec<u8>, refused: &RejectedMetric) {
-    let RejectedMetric { job, metric, label, series, rejections, last_rejected, why } = refused;
+fn put_rejected(out: &mut Vec<u8>, rejected: &RejectedMetric) {
+    let RejectedMetric { job, metric, label, series, rejections, last_rejected, why } = rejected;
     for (before, text) in [
         ("{\"job\":", job),
         (",\"metric\":", metric),
@@ -148,9 +148,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_use_and_the_refusals_of_a_tenant_are_summed_over_groups() {
+    fn the_use_and_the_rejections_of_a_tenant_are_summed_over_groups() {
         let [a, idle] = ["a", "idle"].map(|name| TenantId::new(name).unwrap());
-        let refused = |(metric, n): &(&str, u64)| RejectedMetric {
+        let rejected = |(metric, n): &(&str, u64)| RejectedMetric {
             metric: (*metric).to_owned(),
             series: *n,
             rejections: *n,
@@ -161,7 +161,7 @@ mod tests {
             series: n,
             exemplars: 2 * n,
             metadata: 3 * n,
-            rejected: metrics.iter().map(refused).collect(),
+            rejected: metrics.iter().map(rejected).collect(),
         };
         let held = vec![status(&a, 1, &[("x", 4), ("y", 3)]), status(&a, 2, &[("y", 2)])];
         let expected = [status(&a, 3, &[("y", 5), ("x", 4)]), status(&idle, 0, &[])];

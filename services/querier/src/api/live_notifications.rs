@@ -12,7 +12,7 @@ use axum::response::Response;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::{Instant, sleep};
 
-use super::answer::{empty, with_type};
+use super::response::{empty, with_type};
 use super::status::put_notification;
 use super::status_routes::plain_route;
 use super::{Api, GET};

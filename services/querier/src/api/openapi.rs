@@ -7,7 +7,7 @@ use axum::extract::Request;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::Response;
 
-use super::answer::with_type;
+use super::response::with_type;
 use super::status_routes::plain_route;
 use super::{Api, GET};
 

@@ -37,9 +37,9 @@ fn text(value: &[u8]) -> Result<&str, String> {
 }
 
 fn parse_time(value: &[u8]) -> Result<ApiTime, String> {
-    let refused = |quoted: String| format!("cannot parse {quoted} to a valid timestamp");
-    let time = text(value).map_err(refused)?;
-    numbers::parse_time(time).ok_or_else(|| refused(promql::quoted(value)))
+    let rejected = |quoted: String| format!("cannot parse {quoted} to a valid timestamp");
+    let time = text(value).map_err(rejected)?;
+    numbers::parse_time(time).ok_or_else(|| rejected(promql::quoted(value)))
 }
 
 fn parse_duration_ns(value: &[u8]) -> Result<i64, String> {
@@ -114,23 +114,23 @@ pub(crate) fn limit(form: &Form) -> Result<Option<usize>, ApiError> {
 }
 
 /// An integer in the syntax of Go's `Atoi`; `None` if the parameter is absent. `refused` is the text of the error.
-pub(crate) fn number(form: &Form, name: &str, refused: &str) -> Result<Option<i64>, ApiError> {
+pub(crate) fn number(form: &Form, name: &str, rejected: &str) -> Result<Option<i64>, ApiError> {
     let value = form.get(name);
     if value.is_empty() {
         return Ok(None);
     }
     let number = std::str::from_utf8(value).ok().and_then(|v| v.parse().ok());
-    number.map(Some).ok_or_else(|| ApiError::bad_data(refused))
+    number.map(Some).ok_or_else(|| ApiError::bad_data(rejected))
 }
 
 /// All `match[]` selectors. `refused` makes the error of an invalid one.
 pub(crate) async fn selectors(
     api: &Api,
     form: &Form,
-    refused: fn(String) -> ApiError,
+    rejected: fn(String) -> ApiError,
 ) -> Result<Vec<Vec<Matcher>>, ApiError> {
     if form.all("match[]").nth(SELECTORS_MAX).is_some() {
-        return Err(refused(format!("a request may have at most {SELECTORS_MAX} selectors")));
+        return Err(rejected(format!("a request may have at most {SELECTORS_MAX} selectors")));
     }
     let texts: Vec<Vec<u8>> = form.all("match[]").map(<[u8]>::to_vec).collect();
     if texts.is_empty() {
@@ -139,18 +139,18 @@ pub(crate) async fn selectors(
     let sets = api.parse_promql(form, "match[]", move |memory| {
         promql::parse_selectors_within(texts, &|bytes| memory.grow(bytes))
     });
-    sets.await?.map_err(|e| refused(e.to_string()))
+    sets.await?.map_err(|e| rejected(e.to_string()))
 }
 
 /// Like [`selectors`], but each must have a matcher that rejects the empty value.
 pub(crate) async fn matcher_sets(
     api: &Api,
     form: &Form,
-    refused: fn(String) -> ApiError,
+    rejected: fn(String) -> ApiError,
 ) -> Result<Vec<Vec<Matcher>>, ApiError> {
-    let sets = selectors(api, form, refused).await?;
+    let sets = selectors(api, form, rejected).await?;
     if sets.iter().any(|set| set.iter().all(Matcher::matches_empty)) {
-        return Err(refused("match[] must contain at least one non-empty matcher".to_owned()));
+        return Err(rejected("match[] must contain at least one non-empty matcher".to_owned()));
     }
     Ok(sets)
 }
@@ -186,13 +186,13 @@ fn unescape(escaped: &str) -> Option<String> {
 pub(crate) fn fuzz(bytes: &[u8]) {
     let form = Form::parse("/", &String::from_utf8_lossy(bytes), Some(bytes));
     for name in ["time", "start", "limit", "step"] {
-        let refused = [
+        let rejected = [
             time(&form, name).err(),
             optional_time(&form, name).err(),
             duration_ns(&form, name).err(),
             number(&form, name, "refused").err(),
         ];
-        assert!(refused.iter().flatten().all(|e| !e.text.is_empty()));
+        assert!(rejected.iter().flatten().all(|e| !e.text.is_empty()));
     }
     let read =
         [start_and_end(&form).err(), timeout(&form, Duration::MAX).err(), lookback(&form).err(), limit(&form).err()];

@@ -19,11 +19,11 @@ use rules::{
 use storage::{SelectError, SelectRequest, Shard, WantedLabels, WantedSamples};
 use tokio::time::Instant;
 
-use super::answer::ApiResult;
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::global::RequestView;
 use super::queries::Execution;
+use super::response::ApiResult;
 use super::rules::{put_map, put_member};
 use super::{Api, held, params, query, reasons, usage};
 
@@ -112,13 +112,13 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
 }
 
 async fn load(api: &Api, form: &Form) -> Result<GroupDefinition, ApiError> {
-    let refused = |problem: &str| ApiError::parameter("group", problem);
-    let text = std::str::from_utf8(form.get("group")).map_err(|_| refused("the rule group is not UTF-8"))?.to_owned();
+    let rejected = |problem: &str| ApiError::parameter("group", problem);
+    let text = std::str::from_utf8(form.get("group")).map_err(|_| rejected("the rule group is not UTF-8"))?.to_owned();
     if text.is_empty() {
-        return Err(refused("expected a rule group as YAML, with a name and rules"));
+        return Err(rejected("expected a rule group as YAML, with a name and rules"));
     }
     if text.len() > GROUP_BYTES_MAX {
-        return Err(refused(&format!("the rule group has more than {GROUP_BYTES_MAX} bytes: split it")));
+        return Err(rejected(&format!("the rule group has more than {GROUP_BYTES_MAX} bytes: split it")));
     }
     let options = LoadOptions {
         promql: api.options.parse,
@@ -129,7 +129,7 @@ async fn load(api: &Api, form: &Form) -> Result<GroupDefinition, ApiError> {
     let loaded = api.parse_parameter(form, move |memory| {
         rules::load_group_within("group", &text, &options, &|bytes| memory.grow(bytes))
     });
-    let group = loaded.await?.map_err(|errors| refused(&errors[0].to_string()))?;
+    let group = loaded.await?.map_err(|errors| rejected(&errors[0].to_string()))?;
     let mut group = group.expect("a refusal of memory replaces the result of the parser");
     // The request of a federated group names its sources, so the owner is unknown.
     if !group.is_federated()

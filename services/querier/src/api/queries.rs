@@ -22,10 +22,10 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::origin::QueryOrigin;
+use super::response::{ApiResponse, ApiResult};
 pub use peers::QueryListsService;
 pub(crate) use slow_log::SlowLog;
 

@@ -11,11 +11,11 @@ use promql::{ParseErrors, tree_json};
 use promql_engine::{Limits, QueryError, QueryParams, QueryStats, Severity, StepStats, Value};
 use tokio::time::Instant;
 
-use super::answer::{ApiResponse, ApiResult, put_envelope_end};
 use super::error::ApiError;
 use super::form::Form;
 use super::global::RequestView;
 use super::queries::Execution;
+use super::response::{ApiResponse, ApiResult, put_envelope_end};
 use super::result::{HistogramForm, ResultJson};
 use super::{Api, across, params};
 
@@ -175,8 +175,8 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     }
     let wanted = String::from_utf8_lossy(form.get("stats"));
     warnings.extend(stats_warning(&wanted));
-    let room = ANNOTATIONS_MAX.saturating_sub(warnings.len());
-    warnings.extend(result.annotations.render(Severity::Warning, &text, room));
+    let capacity = ANNOTATIONS_MAX.saturating_sub(warnings.len());
+    warnings.extend(result.annotations.render(Severity::Warning, &text, capacity));
     let infos = [view.infos(), result.annotations.render(Severity::Info, &text, ANNOTATIONS_MAX)].concat();
 
     let mut tail = Vec::new();

@@ -24,7 +24,7 @@ use super::error::ApiError;
 use super::form::Form;
 use super::global::{incomplete, is_on};
 use super::raw::{RawReader, RawView, disjoint, pieces, undecodable};
-use super::{Api, across, answer, blocked, held, method_not_allowed};
+use super::{Api, across, blocked, held, method_not_allowed, response};
 
 const PATH: &str = "/api/v1/read";
 const WARNINGS_MAX: usize = 5;
@@ -51,7 +51,7 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
     let handler = move |request: Request| async move {
         match *request.method() {
             Method::POST => {}
-            Method::OPTIONS => return api.options_answer(&[Method::POST], &request),
+            Method::OPTIONS => return api.options_response(&[Method::POST], &request),
             _ => return method_not_allowed(&[Method::POST]),
         }
         let received = Instant::now();
@@ -60,14 +60,14 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
             None => respond(&api, request).await,
         };
         let bytes = axum::body::HttpBody::size_hint(response.body()).exact();
-        api.metrics.answered(PATH, response.status().as_u16(), received.elapsed().as_secs_f64(), bytes);
+        api.metrics.record_response(PATH, response.status().as_u16(), received.elapsed().as_secs_f64(), bytes);
         response
     };
     Router::new().route(PATH, any(handler))
 }
 
 async fn respond(api: &Api, request: Request) -> Response {
-    let failed = |error: ApiError| answer::error_text(error.status(), format!("{error}\n"));
+    let failed = |error: ApiError| response::error_text(error.status(), format!("{error}\n"));
     let caller = &Caller::of(request.extensions());
     let _admitted = match api.admission.admit(caller) {
         Ok(admitted) => admitted,
@@ -90,13 +90,13 @@ async fn respond(api: &Api, request: Request) -> Response {
             return failed(error);
         }
     }
-    let answered = match queries {
+    let responded = match queries {
         Ok(queries) => {
-            api.in_turn(&api.remote_reads, caller, answer_queries(api, caller, view, queries, response_type)).await
+            api.in_turn(&api.remote_reads, caller, respond_to_queries(api, caller, view, queries, response_type)).await
         }
         Err(error) => Err(ApiError::internal(error)),
     };
-    let mut response = answered.unwrap_or_else(failed);
+    let mut response = responded.unwrap_or_else(failed);
     // Prometheus sets this header even if the body is the plain text of an error.
     if response_type == ResponseType::Samples {
         response.headers_mut().insert(header::CONTENT_ENCODING, HeaderValue::from_static("snappy"));
@@ -137,7 +137,7 @@ async fn decode(
     Ok((request.map_err(ApiError::bad_data)?, reservation))
 }
 
-async fn answer_queries(
+async fn respond_to_queries(
     api: &Api,
     caller: &Caller,
     view: RawView,
@@ -182,7 +182,7 @@ async fn answer_queries(
         ResponseType::Samples => {
             let samples_max = samples_max(api, caller);
             let body = api.compute(move || samples_body(results, samples_max, memory)).await??;
-            answer::with_type(StatusCode::OK, SAMPLES_TYPE, body)
+            response::with_type(StatusCode::OK, SAMPLES_TYPE, body)
         }
         ResponseType::Chunks => {
             let numbered =
@@ -193,7 +193,7 @@ async fn answer_queries(
                     .into_iter()
                     .for_each(|(query, series)| remote_read::put_frames(out, query, &series, limits.frame_bytes_max));
             });
-            answer::with_type(StatusCode::OK, CHUNKS_TYPE, Body::from_stream(body))
+            response::with_type(StatusCode::OK, CHUNKS_TYPE, Body::from_stream(body))
         }
     };
     if view != RawView::Served {

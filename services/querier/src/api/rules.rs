@@ -10,9 +10,9 @@ use rules::{Alert, AlertingStatus, EmptySelector, EvaluationTiming, GroupStatus,
 use sha2::{Digest, Sha256};
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
+use super::response::{ApiResponse, ApiResult};
 use super::{held, params, reasons};
 use crate::{AlertmanagerUrls, RulerStatus, WithWarnings};
 

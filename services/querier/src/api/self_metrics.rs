@@ -8,9 +8,9 @@ use regexp::Regexp;
 use serde_json::{Value, json};
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
 use super::error::ApiError;
 use super::form::Form;
+use super::response::{ApiResponse, ApiResult};
 
 pub(crate) async fn self_metrics(api: &Api, form: &Form) -> ApiResult {
     let pattern = String::from_utf8_lossy(form.get("metric_name_pattern")).into_owned();

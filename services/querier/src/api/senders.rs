@@ -6,8 +6,8 @@ use receivers::WriteConnection;
 use serde_json::{Value, json};
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
 use super::form::Form;
+use super::response::{ApiResponse, ApiResult};
 
 pub(crate) async fn senders(api: &Api, form: &Form) -> ApiResult {
     let tenant = form.caller.tenant()?;
@@ -28,9 +28,9 @@ pub(crate) async fn senders(api: &Api, form: &Form) -> ApiResult {
 }
 
 fn as_json(connection: &WriteConnection) -> Value {
-    let last_refusal = connection.last_rejection.as_ref().map(|refusal| {
-        let age = DurationMs(refusal.age_ms);
-        json!({ "reason": refusal.reason, "message": refusal.message, "ageSeconds": age.as_secs_f64() })
+    let last_rejection = connection.last_rejection.as_ref().map(|rejection| {
+        let age = DurationMs(rejection.age_ms);
+        json!({ "reason": rejection.reason, "message": rejection.message, "ageSeconds": age.as_secs_f64() })
     });
     json!({
         "state": connection.state().as_str(),
@@ -40,7 +40,7 @@ fn as_json(connection: &WriteConnection) -> Value {
         "idleSeconds": connection.idle.as_secs_f64(),
         "samplesPerSecond": (connection.samples_per_second * 100.0).round() / 100.0,
         "refusals": connection.rejections,
-        "lastRefusal": last_refusal,
+        "lastRefusal": last_rejection,
         "nodes": Vec::from_iter(connection.nodes.iter().map(|node| node.as_str())),
     })
 }

@@ -8,13 +8,13 @@ use promql_engine::Reservation;
 use storage::{LabelQuery, Missing, SelectRequest, Shard, WantedLabels, WantedSamples};
 
 use super::Api;
-use super::answer::ApiResult;
 use super::error::ApiError;
 use super::form::Form;
 use super::global::RequestView;
 use super::held;
 use super::params;
 use super::query::TRUNCATED;
+use super::response::ApiResult;
 
 /// A list up to this size in memory is sorted and written on the calling thread.
 const INLINE_LIST_BYTES_MAX: u64 = 256 << 10;
@@ -150,11 +150,11 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
     // The path is `/api/v1/label/<name>/values`.
     let written = form.path().split('/').nth(4).unwrap_or("");
     let decoded = model::percent::unescape(written.as_bytes()).unwrap_or_else(|_| written.as_bytes().to_vec());
-    let refused = |name: &[u8]| ApiError::bad_data(format!("invalid label name: {}", promql::quoted(name)));
-    let Ok(name) = std::str::from_utf8(&decoded) else { return Err(refused(&decoded)) };
+    let rejected = |name: &[u8]| ApiError::bad_data(format!("invalid label name: {}", promql::quoted(name)));
+    let Ok(name) = std::str::from_utf8(&decoded) else { return Err(rejected(&decoded)) };
     let name = params::unescape_label_name(name);
     if name.is_empty() {
-        return Err(refused(b""));
+        return Err(rejected(b""));
     }
     let limit = params::limit(form)?;
     let query = label_query(api, form, limit).await?;

@@ -11,10 +11,10 @@ use process::task;
 use tenant_access::{Caller, Denial};
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult, enveloped, respond_short};
 use super::error::ApiError;
 use super::form::Form;
 use super::params;
+use super::response::{ApiResponse, ApiResult, enveloped, respond_short};
 use crate::{Notification, ProcessSource, Ranking, RuntimeInfo, TsdbStatus, WithWarnings};
 
 /// The data of a process endpoint, with its envelope.

@@ -8,7 +8,7 @@ use axum::http::{Method, StatusCode};
 use axum::response::Response;
 use axum::routing::{MethodRouter, any};
 
-use super::answer::{empty, error_text, text};
+use super::response::{empty, error_text, text};
 use super::{Api, method_not_allowed, status};
 
 const GET: &[Method] = &[Method::GET];
@@ -33,14 +33,14 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
 pub(super) fn plain_route(
     api: &Arc<Api>,
     methods: &'static [Method],
-    answer: fn(&Api, &Request) -> Response,
+    response: fn(&Api, &Request) -> Response,
 ) -> MethodRouter {
     let api = api.clone();
     any(move |request: Request| async move {
         if methods.contains(request.method()) {
-            answer(&api, &request)
+            response(&api, &request)
         } else if *request.method() == Method::OPTIONS {
-            api.options_answer(methods, &request)
+            api.options_response(methods, &request)
         } else {
             method_not_allowed(methods)
         }
@@ -81,7 +81,7 @@ fn lifecycle(api: &Arc<Api>, action: Action) -> MethodRouter {
             }
             Method::POST | Method::PUT => act(&api, action).await,
             Method::GET => text(StatusCode::METHOD_NOT_ALLOWED, "Only POST or PUT requests allowed"),
-            Method::OPTIONS => api.options_answer(&[Method::GET, Method::POST, Method::PUT], &request),
+            Method::OPTIONS => api.options_response(&[Method::GET, Method::POST, Method::PUT], &request),
             _ => method_not_allowed(&[Method::GET, Method::POST, Method::PUT]),
         }
     })

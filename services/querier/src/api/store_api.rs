@@ -28,7 +28,7 @@ use tokio::time::Instant;
 use super::error::{ApiError, ErrorType};
 use super::global::incomplete;
 use super::raw::{RawReader, RawView, disjoint, pieces, undecodable, with_name};
-use super::{Api, answer, global, held};
+use super::{Api, global, held, response};
 
 /// With the suffix, the listener closes the connections of clients that stop reading.
 const CONTENT_TYPE: &str = "application/grpc+proto";
@@ -105,7 +105,7 @@ impl StoreApi {
         let received = Instant::now();
         let result = self.call(method, request, compression).await;
         let status = result.as_ref().map_or_else(|Failure(_, error)| error.status(), |_| StatusCode::OK);
-        self.api.metrics.answered(
+        self.api.metrics.record_response(
             method.map_or(INFO_PATH, StoreApiMethod::path),
             status.as_u16(),
             received.elapsed().as_secs_f64(),
@@ -366,7 +366,7 @@ fn succeeded(messages: Messages, compression: GrpcCompression) -> Response {
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from(GrpcCode::Ok as u16));
     let frames = messages.map_ok(Frame::data).chain(stream::iter([Ok(Frame::trailers(trailers))]));
-    let mut response = answer::with_type(StatusCode::OK, CONTENT_TYPE, Body::new(StreamBody::new(frames)));
+    let mut response = response::with_type(StatusCode::OK, CONTENT_TYPE, Body::new(StreamBody::new(frames)));
     if compression == GrpcCompression::Snappy {
         response.headers_mut().insert("grpc-encoding", HeaderValue::from_static("snappy"));
     }
@@ -378,7 +378,7 @@ fn failed(code: GrpcCode, text: &str) -> Response {
     /// Clients limit the size of headers.
     const CHARS_MAX: usize = 1500;
     let text = grpc::escape(&text.chars().take(CHARS_MAX).collect::<String>());
-    let mut response = answer::with_type(StatusCode::OK, CONTENT_TYPE, Body::empty());
+    let mut response = response::with_type(StatusCode::OK, CONTENT_TYPE, Body::empty());
     response.headers_mut().insert("grpc-status", HeaderValue::from(code as u16));
     response.headers_mut().insert("grpc-message", HeaderValue::from_str(&text).expect("it is printable ASCII"));
     response

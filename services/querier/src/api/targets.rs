@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use target_status::ScrapeDetails;
 
 use super::Api;
-use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
 use super::params;
+use super::response::{ApiResponse, ApiResult};
 use crate::{
     ActiveTarget, DroppedTarget, NextScrapeRequest, TargetFilter, TargetMetadata, TargetSource, TargetsSnapshot,
     WithWarnings,
@@ -138,9 +138,9 @@ impl DroppedPage {
     /// `None` if the request is for all of them.
     fn of(form: &Form) -> Result<Option<DroppedPage>, ApiError> {
         let count = |name: &str| {
-            let refused = format!("{name} must be a number that is not negative");
-            let number = params::number(form, name, &refused)?;
-            number.map(usize::try_from).transpose().map_err(|_| ApiError::bad_data(refused))
+            let rejected = format!("{name} must be a number that is not negative");
+            let number = params::number(form, name, &rejected)?;
+            number.map(usize::try_from).transpose().map_err(|_| ApiError::bad_data(rejected))
         };
         let offset = count("droppedOffset")?;
         let limit = count("droppedLimit")?;
@@ -192,8 +192,8 @@ pub(crate) async fn next_scrape(api: &Api, form: &Form) -> ApiResult {
     let timeout = params::timeout(form, api.options.query_timeout)?;
     let late = |_| ApiError::new(ErrorType::Timeout, format!("the target was not scraped within {timeout:?}"));
     // Cancel-safe because the request changes nothing.
-    let answer = tokio::time::timeout(timeout, source(api)?.next_scrape(form.caller.tenants(), request)).await;
-    match answer.map_err(late)? {
+    let response = tokio::time::timeout(timeout, source(api)?.next_scrape(form.caller.tenants(), request)).await;
+    match response.map_err(late)? {
         WithWarnings { value: Some(scrape), .. } => {
             api.compute(move || ApiResponse::data(|out| put_tree(out, &json!(scrape)))).await
         }

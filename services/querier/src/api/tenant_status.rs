@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use model::DurationMs;
 use tenant_access::Caller;
 
-use super::answer::{ApiResponse, ApiResult};
+use super::response::{ApiResponse, ApiResult};
 use super::{Api, status};
 use crate::{PublicSettings, RuntimeInfo};
 

@@ -13,9 +13,9 @@ use role_api::HeadCardinality;
 use storage::{LabelQuery, SelectRequest, Series, Shard, WantedLabels, WantedSamples};
 use usage::{MetricReport, ReadTimes, StoredMetric, UsageQuery, UsageSource, Uses};
 
-use super::answer::{ApiResponse, ApiResult};
 use super::error::{ApiError, ErrorType};
 use super::form::Form;
+use super::response::{ApiResponse, ApiResult};
 use super::{Api, held, params};
 use crate::WithWarnings;
 
@@ -60,13 +60,13 @@ pub(crate) fn record_lookup(api: &Api, form: &Form, sets: &[Vec<Matcher>], range
 
 pub(crate) async fn usage(api: &Api, form: &Form) -> ApiResult {
     let tenant = form.caller.tenant()?;
-    let question = question(api, form, tenant)?;
+    let request = parse_usage_query(api, form, tenant)?;
     let deadline = Instant::now() + api.options.query_timeout;
     // Cancel-safe because it only reads.
-    tokio::time::timeout_at(deadline.into(), answer(api, form, question, deadline)).await.map_err(|_| late())?
+    tokio::time::timeout_at(deadline.into(), respond(api, form, request, deadline)).await.map_err(|_| late())?
 }
 
-fn question(api: &Api, form: &Form, tenant: &TenantId) -> Result<UsageQuery, ApiError> {
+fn parse_usage_query(api: &Api, form: &Form, tenant: &TenantId) -> Result<UsageQuery, ApiError> {
     let limit = params::limit(form)?.unwrap_or(LIMIT_DEFAULT);
     if limit > LIMIT_MAX {
         return Err(ApiError::parameter("limit", format!("it must not exceed {LIMIT_MAX}")));
@@ -87,7 +87,7 @@ fn question(api: &Api, form: &Form, tenant: &TenantId) -> Result<UsageQuery, Api
     })
 }
 
-async fn answer(api: &Api, form: &Form, question: UsageQuery, deadline: Instant) -> ApiResult {
+async fn respond(api: &Api, form: &Form, request: UsageQuery, deadline: Instant) -> ApiResult {
     let tenant = form.caller.tenant()?;
     let permit = api.counting.acquire(tenant, 1).await;
     let counting = api.sources.status.cardinality(tenant);
@@ -96,7 +96,7 @@ async fn answer(api: &Api, form: &Form, question: UsageQuery, deadline: Instant)
     let (WithWarnings { value: groups, mut warnings }, permit) = counted;
     warnings.extend(api.options.usage.refresh().await);
     let range = recent(&groups);
-    let mut uses = api.options.usage.table().uses(tenant, question, clock::now());
+    let mut uses = api.options.usage.table().uses(tenant, request, clock::now());
     let copy = api.reservation(&form.caller);
     copy.keep(uses.bytes() as u64)?;
     match_unnamed(api, tenant, range, &mut uses, &copy).await?;

@@ -7,15 +7,15 @@ use target_status::{ActiveTarget, DroppedTarget};
 use super::*;
 
 enum Fake {
-    Answers(TargetsSnapshot),
+    Responds(TargetsSnapshot),
     Fails(&'static str),
     Hangs,
 }
 
 impl Fake {
-    fn answer<T: Send + 'static>(&self, of: impl FnOnce(&TargetsSnapshot) -> T) -> RpcFuture<T> {
+    fn respond<T: Send + 'static>(&self, of: impl FnOnce(&TargetsSnapshot) -> T) -> RpcFuture<T> {
         match self {
-            Fake::Answers(snapshot) => futures::future::ready(Ok(of(snapshot))).boxed(),
+            Fake::Responds(snapshot) => futures::future::ready(Ok(of(snapshot))).boxed(),
             Fake::Fails(why) => futures::future::ready(Err(RpcError((*why).to_owned()))).boxed(),
             Fake::Hangs => futures::future::pending().boxed(),
         }
@@ -24,23 +24,23 @@ impl Fake {
 
 impl ScrapingNode for Fake {
     fn targets(&self, _: &[TenantId], _: TargetFilter) -> RpcFuture<TargetsSnapshot> {
-        self.answer(TargetsSnapshot::clone)
+        self.respond(TargetsSnapshot::clone)
     }
 
     fn scrape_pools(&self, _: &[TenantId]) -> RpcFuture<Vec<String>> {
-        self.answer(|snapshot| snapshot.dropped_counts.keys().cloned().collect())
+        self.respond(|snapshot| snapshot.dropped_counts.keys().cloned().collect())
     }
 
     fn relabel_rules(&self, _: &[TenantId], scrape_pool: String) -> RpcFuture<Option<Vec<Rule>>> {
-        self.answer(|snapshot| snapshot.dropped_counts.contains_key(&scrape_pool).then(Vec::new))
+        self.respond(|snapshot| snapshot.dropped_counts.contains_key(&scrape_pool).then(Vec::new))
     }
 
     fn metadata(&self, _: &[TenantId], family: Option<String>) -> RpcFuture<Vec<TargetMetadata>> {
-        self.answer(|_| vec![TargetMetadata { family: family.unwrap_or("f".to_owned()), ..Default::default() }])
+        self.respond(|_| vec![TargetMetadata { family: family.unwrap_or("f".to_owned()), ..Default::default() }])
     }
 
     fn next_scrape(&self, _: &[TenantId], request: NextScrapeRequest) -> RpcFuture<Option<NextScrape>> {
-        self.answer(|snapshot| snapshot.dropped_counts.contains_key(&request.scrape_pool).then(NextScrape::default))
+        self.respond(|snapshot| snapshot.dropped_counts.contains_key(&request.scrape_pool).then(NextScrape::default))
     }
 }
 
@@ -64,7 +64,7 @@ fn with_targets(pool: &str, urls: &[&str]) -> Fake {
         scrape_url: (*url).to_owned(),
         ..ActiveTarget::default()
     };
-    Fake::Answers(TargetsSnapshot {
+    Fake::Responds(TargetsSnapshot {
         active: urls.iter().map(active).collect(),
         dropped: vec![DroppedTarget { scrape_pool: pool.to_owned(), ..DroppedTarget::default() }],
         dropped_counts: [(pool.to_owned(), 2), ("z".to_owned(), 1)].into(),

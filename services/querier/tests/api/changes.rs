@@ -60,8 +60,8 @@ async fn changes(address: SocketAddr, selector: &str, parameters: &str) -> Value
     post(address, "changes", &format!("match[]={}&{parameters}", harness::percent(selector))).await
 }
 
-fn texts(answer: &Value) -> Vec<&str> {
-    let rows = answer["data"].as_array().unwrap_or_else(|| panic!("{answer}"));
+fn texts(response: &Value) -> Vec<&str> {
+    let rows = response["data"].as_array().unwrap_or_else(|| panic!("{response}"));
     rows.iter().map(|row| row["text"].as_str().unwrap()).collect()
 }
 
@@ -69,9 +69,9 @@ fn texts(answer: &Value) -> Vec<&str> {
 async fn quiet_series_give_at_most_three_rows() {
     for seed in harness::seeds(3) {
         let (address, _) = start_with(quiet(seed, 20), ApiOptions::default()).await;
-        let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
-        println!("seed {seed}: {:?}", texts(&answer));
-        assert!(texts(&answer).len() <= 3 && answer["warnings"].is_null(), "seed {seed}: {:?}", texts(&answer));
+        let response = changes(address, r#"{instance="a"}"#, RANGE).await;
+        println!("seed {seed}: {:?}", texts(&response));
+        assert!(texts(&response).len() <= 3 && response["warnings"].is_null(), "seed {seed}: {:?}", texts(&response));
     }
 }
 
@@ -116,7 +116,7 @@ async fn each_kind_of_change_has_a_row_whose_expression_gives_its_curve() {
         15_000,
     );
     let (address, _) = start_with(store, ApiOptions::default()).await;
-    let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
+    let response = changes(address, r#"{instance="a"}"#, RANGE).await;
     let expected = [
         "node_disk_free_bytes fell from 2.79 GiB to 977 KiB.",
         "process_start_time_seconds shows a restart.",
@@ -130,8 +130,8 @@ async fn each_kind_of_change_has_a_row_whose_expression_gives_its_curve() {
         "1 series of new began.",
         "1 series of old ended.",
     ];
-    assert_eq!(texts(&answer), expected);
-    let rows = &answer["data"];
+    assert_eq!(texts(&response), expected);
+    let rows = &response["data"];
     let found = json!([rows[0]["labels"], rows[0]["related"], rows[0]["at"], rows[8]["to"], rows[10]["related"]]);
     assert_eq!(found, json!([{"instance": "a", "d": "1"}, ["node_disk_used_bytes"], 4260, "2", ["older"]]));
     for row in rows.as_array().unwrap() {
@@ -151,8 +151,8 @@ async fn a_first_restart_has_a_row_and_a_series_that_turns_to_nan_has_not_ended(
     add_counter(&mut store, r#"restarts_total{instance="a"}"#, |index| f64::from(index == EVENT + 1));
     add(&mut store, r#"idle{instance="a"}"#, |index| Some(if index < EVENT { 1.0 } else { f64::NAN }));
     let (address, _) = start_with(store, ApiOptions::default()).await;
-    let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
-    assert!(matches!(texts(&answer)[..], [row] if row.starts_with("The rate of restarts_total rose")), "{answer}");
+    let response = changes(address, r#"{instance="a"}"#, RANGE).await;
+    assert!(matches!(texts(&response)[..], [row] if row.starts_with("The rate of restarts_total rose")), "{response}");
 }
 
 #[tokio::test]
@@ -162,8 +162,8 @@ async fn a_leak_comes_before_a_brief_spike() {
     let leak = |index: usize| 7e8 + 2e8 * (index % 20 / 10) as f64 + 4e7 * index.saturating_sub(EVENT) as f64;
     add(&mut store, r#"used_bytes{instance="a"}"#, |index| Some(leak(index)));
     let (address, _) = start_with(store, ApiOptions::default()).await;
-    let answer = changes(address, r#"{instance="a"}"#, RANGE).await;
-    assert_eq!(json!([answer["data"][0]["metric"], answer["data"][1]["metric"]]), json!(["used_bytes", "blocked"]));
+    let response = changes(address, r#"{instance="a"}"#, RANGE).await;
+    assert_eq!(json!([response["data"][0]["metric"], response["data"][1]["metric"]]), json!(["used_bytes", "blocked"]));
 }
 
 #[tokio::test]
@@ -186,13 +186,13 @@ async fn changes_name_their_limits_and_what_they_cannot_compare() {
         (r#"{a=""}"#, "", "at least one non-empty matcher"),
         ("dense", "start=3885&end=4785&timeout=0.000001", "timed out"),
     ] {
-        let answer = changes(address, selector, parameters).await;
-        assert!(answer.to_string().contains(expected), "{selector} {parameters}: {answer}");
+        let response = changes(address, selector, parameters).await;
+        assert!(response.to_string().contains(expected), "{selector} {parameters}: {response}");
     }
     let mut store = MemoryStore::default();
     (0..2001).for_each(|n| store.load_series(&format!(r#"m{n}{{of="many"}} 1"#), 4_000_000, 1));
     let (address, _) = start_with(store, ApiOptions::default()).await;
-    let answer = changes(address, r#"{of="many"}"#, RANGE).await;
-    assert_eq!(answer["warnings"][0], "only 2000 metrics are compared: narrow the selector");
-    assert_eq!(answer["data"][0]["relatedCount"], 1999);
+    let response = changes(address, r#"{of="many"}"#, RANGE).await;
+    assert_eq!(response["warnings"][0], "only 2000 metrics are compared: narrow the selector");
+    assert_eq!(response["data"][0]["relatedCount"], 1999);
 }

@@ -17,14 +17,14 @@ async fn every_firing_is_an_episode_however_short() {
     let (address, _) = start_with(stored, querier::ApiOptions::default()).await;
     let check = async |parameters: &str, expected: &[&str]| {
         let target = format!("/api/v1/episodes?{parameters}");
-        let answer: Value =
+        let response: Value =
             serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
         let clock = |time: &Value| time.as_str().map_or("now", |time| &time[14..19]).to_owned();
         let brief = |one: &Value| {
             format!("{} {} {}", one["labels"]["q"].as_str().unwrap(), clock(&one["startsAt"]), clock(&one["endsAt"]))
         };
-        let mut found: Vec<String> = answer["data"].as_array().unwrap().iter().map(brief).collect();
-        found.extend(answer["warnings"][0].as_str().map(str::to_owned));
+        let mut found: Vec<String> = response["data"].as_array().unwrap().iter().map(brief).collect();
+        found.extend(response["warnings"][0].as_str().map(str::to_owned));
         assert_eq!(found, expected, "{parameters}");
     };
     let all = ["ruler killed 07:20 now", "flaps 00:20 00:40", "ruler killed 00:10 00:30", "flaps 00:00 00:10"];
@@ -54,9 +54,9 @@ async fn episodes_belong_to_one_of_the_rules_of_a_name() {
         (r#"{"severity":"warning","team":"{{ $labels.t }}"}"#, "warning"),
     ] {
         let target = format!("/api/v1/episodes?name=A&end=600&labels={}", harness::percent(labels));
-        let answer: Value =
+        let response: Value =
             serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
-        let found = answer["data"].as_array().unwrap().iter().map(|episode| episode["labels"]["q"].as_str().unwrap());
+        let found = response["data"].as_array().unwrap().iter().map(|episode| episode["labels"]["q"].as_str().unwrap());
         assert_eq!(Vec::from_iter(found).join(" "), expected, "{labels}");
     }
     assert_eq!(client::send(address, "GET", "/api/v1/episodes?labels=[]", &[], b"").await.status, 400);

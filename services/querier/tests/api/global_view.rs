@@ -80,7 +80,7 @@ pub(crate) fn labels(text: &str) -> Labels {
 /// What a fake does with a call.
 #[derive(Clone, Copy, PartialEq)]
 enum Mood {
-    Answers,
+    Responds,
     Warns,
     Fails,
     /// `Info` fails, too.
@@ -121,7 +121,7 @@ impl Fake {
                 messages.insert(0, message);
             }
         }
-        let mood = Arc::new(Mutex::new(Mood::Answers));
+        let mood = Arc::new(Mutex::new(Mood::Responds));
         let calls = Arc::new(AtomicUsize::new(0));
         let shared = mood.clone();
         let counted = calls.clone();
@@ -133,7 +133,7 @@ impl Fake {
                 Mood::IsDown => (Vec::new(), Some("13")),
                 Mood::Starts => (Vec::new(), Some(if is_info { "2" } else { "0" })),
                 _ if is_info => (vec![info], Some("0")),
-                Mood::Answers | Mood::Breaks(0) => (messages, Some("0")),
+                Mood::Responds | Mood::Breaks(0) => (messages, Some("0")),
                 Mood::Warns => ([messages, vec![b"\x12\x0ba lost disk".to_vec()]].concat(), Some("0")),
                 Mood::Fails => (messages, Some("13")),
                 Mood::Hangs => {
@@ -220,8 +220,8 @@ impl Querier {
     }
 
     pub(crate) async fn get(&self, path: &str, query: &[(&str, &str)]) -> (u16, Value) {
-        let answer = client::send_case(self.address, &json!({ "method": "GET", "path": path, "query": query })).await;
-        (answer.status, serde_json::from_slice(&answer.body).unwrap())
+        let response = client::send_case(self.address, &json!({ "method": "GET", "path": path, "query": query })).await;
+        (response.status, serde_json::from_slice(&response.body).unwrap())
     }
 
     /// The raw samples of a selector, as `labels: second=value …`, with the warnings and infos behind them.
@@ -344,7 +344,7 @@ async fn an_endpoint_that_fails_is_named_with_its_address_labels_and_time() {
     }
     assert!(querier.samples(r#"x{region="us"}"#, &[("partial_response", "false")]).await.is_empty());
 
-    fake.set(Mood::Answers);
+    fake.set(Mood::Responds);
     querier.until(|health| health == "up").await;
     assert_eq!(querier.samples("x", &[]).await, [": 0=7", "region=eu: 0=1 10=2"]);
     assert!(querier.problems().is_empty());
@@ -600,7 +600,7 @@ async fn endpoints_beyond_the_limit_of_a_list_are_a_warning() {
 }
 
 #[tokio::test]
-async fn a_blank_file_is_a_problem_at_the_start_and_refused_at_a_reload() {
+async fn a_blank_file_is_a_problem_at_the_start_and_rejected_at_a_reload() {
     let fake = Fake::start("region=eu", &EU).await;
     let discovery = Discovery::start().await;
     let querier = Querier::start(&[], discovery.write("")).await;

@@ -13,8 +13,8 @@ async fn preview(address: SocketAddr, rules: &str, parameters: &str) -> Value {
     let group = format!("{{name: g, interval: 10s, rules: [{rules}]}}");
     let form = format!("{parameters}&group={}", harness::percent(&group));
     let headers = [("Content-Type", "application/x-www-form-urlencoded")];
-    let answer = client::send(address, "POST", "/api/v1/preview", &headers, form.as_bytes()).await;
-    serde_json::from_slice(&answer.body).unwrap()
+    let response = client::send(address, "POST", "/api/v1/preview", &headers, form.as_bytes()).await;
+    serde_json::from_slice(&response.body).unwrap()
 }
 
 #[tokio::test]
@@ -25,16 +25,16 @@ async fn a_label_proxy_cannot_be_bypassed_by_earlier_paths_or_multipart_forms() 
         let query = format!("start=0&end=10&group={}", harness::percent("{name: g, rules: [{alert: A, expr: m}]}"));
         for (earlier, path) in [("rules/preview", "preview"), ("alerts/episodes", "episodes")] {
             for (path, expected) in [(earlier, expected), (path, 200)] {
-                let answer = client::send(address, "GET", &format!("/api/v1/{path}?{query}"), &[], b"").await;
-                assert_eq!(answer.status, expected, "{path}");
+                let response = client::send(address, "GET", &format!("/api/v1/{path}?{query}"), &[], b"").await;
+                assert_eq!(response.status, expected, "{path}");
             }
         }
         let form = b"--b\r\nContent-Disposition: form-data; name=\"match[]\"\r\n\r\nm\r\n--b--\r\n";
         let target = format!("/api/v1/series?match[]={}", harness::percent(r#"m{team="a"}"#));
-        let answer =
+        let response =
             client::send(address, "POST", &target, &[("Content-Type", "multipart/form-data; boundary=b")], form).await;
-        let answer: Value = serde_json::from_slice(&answer.body).unwrap();
-        assert_eq!(answer["data"], json!([{"__name__": "m", "team": "a"}]));
+        let response: Value = serde_json::from_slice(&response.body).unwrap();
+        assert_eq!(response["data"], json!([{"__name__": "m", "team": "a"}]));
     }
 }
 
@@ -63,10 +63,10 @@ async fn thirty_days_at_30_seconds_fit_the_limits_of_a_query() {
         let (address, _) = start_with(stored.clone(), ApiOptions { query_limits, ..ApiOptions::default() }).await;
         let group = harness::percent("{name: g, interval: 30s, rules: [{alert: A, expr: m > 0, for: 10m}]}");
         let target = format!("/api/v1/preview?start=0&end=2591999&lookback_delta=1h&group={group}");
-        let answer: Value =
+        let response: Value =
             serde_json::from_slice(&client::send(address, "GET", &target, &[], b"").await.body).unwrap();
-        let rule = &answer["data"]["rules"][0];
-        assert_eq!([&rule["firings"], &rule["firingSeconds"]], [30, 30 * 50 * 60], "{answer}");
+        let rule = &response["data"]["rules"][0];
+        assert_eq!([&rule["firings"], &rule["firingSeconds"]], [30, 30 * 50 * 60], "{response}");
     }
 }
 
@@ -85,26 +85,26 @@ async fn failed_evaluations_and_metrics_that_did_not_exist_are_warnings() {
         // In a rule, `end()` is the time of each evaluation.
         ("{alert: A, expr: 'count(d @ end()) == 2'}", 1, ""),
     ] {
-        let answer = preview(address, rules, "start=0&end=90").await;
-        assert_eq!(answer["data"]["rules"][0]["firings"], firings, "{answer}");
-        let found = answer["warnings"][0].as_str().unwrap_or_default();
-        assert!(found.starts_with(warning) && found.is_empty() == warning.is_empty(), "{answer}");
+        let response = preview(address, rules, "start=0&end=90").await;
+        assert_eq!(response["data"]["rules"][0]["firings"], firings, "{response}");
+        let found = response["warnings"][0].as_str().unwrap_or_default();
+        assert!(found.starts_with(warning) && found.is_empty() == warning.is_empty(), "{response}");
     }
 }
 
 #[tokio::test]
 async fn a_metric_with_a_single_sample_is_found_in_a_long_range() {
     let (address, _) = start_with(store(&["rare _x1234 1"]), ApiOptions::default()).await;
-    let answer = preview(address, "{alert: A, expr: rare}", "start=0&end=1000000").await;
-    assert_eq!(answer["warnings"], json!(["rare has no samples from the start until 1970-01-01T03:25:30Z"]));
+    let response = preview(address, "{alert: A, expr: rare}", "start=0&end=1000000").await;
+    assert_eq!(response["warnings"], json!(["rare has no samples from the start until 1970-01-01T03:25:30Z"]));
 }
 
 #[tokio::test]
-async fn a_rule_that_always_fails_is_refused() {
+async fn a_rule_that_always_fails_is_rejected() {
     let (address, _) = start_with(store(&[r#"d{n="1"} 1"#, r#"d{n="2"} 1"#]), ApiOptions::default()).await;
-    let answer = preview(address, "{alert: A, expr: d * on () d}", "start=0&end=10010&lookback_delta=1d").await;
+    let response = preview(address, "{alert: A, expr: d * on () d}", "start=0&end=10010&lookback_delta=1d").await;
     let error = "over 1000 evaluations would have failed, as at 1970-01-01T02:46:40Z: found duplicate series";
-    assert!(answer["error"].as_str().unwrap().starts_with(error), "{answer}");
+    assert!(response["error"].as_str().unwrap().starts_with(error), "{response}");
 }
 
 #[tokio::test]
@@ -126,7 +126,7 @@ async fn bad_requests_name_their_mistake() {
         ("{alert: A, expr: n}, {alert: B, expr: m}", "start=0&end=90", "B: query processing would load too many"),
         (good, "start=0&end=90&timeout=0.000001", "timed out"),
     ] {
-        let answer = preview(address, rules, parameters).await;
-        assert!(answer["error"].as_str().is_some_and(|text| text.contains(error)), "{parameters}: {answer}");
+        let response = preview(address, rules, parameters).await;
+        assert!(response["error"].as_str().is_some_and(|text| text.contains(error)), "{parameters}: {response}");
     }
 }

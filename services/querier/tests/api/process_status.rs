@@ -61,14 +61,14 @@ async fn subscribers_beyond_the_limit_get_no_content_until_one_leaves() {
 #[tokio::test]
 async fn self_metrics_are_selected_by_an_anchored_pattern() {
     let (address, _) = start(MemoryStore::default()).await;
-    let ask = async |query: &str| {
-        let answer = get(address, &format!("/api/v1/status/self_metrics?{query}")).await;
-        serde_json::from_slice::<Value>(&answer.body).unwrap()
+    let request = async |query: &str| {
+        let response = get(address, &format!("/api/v1/status/self_metrics?{query}")).await;
+        serde_json::from_slice::<Value>(&response.body).unwrap()
     };
-    assert!(ask("").await["data"].as_array().unwrap().len() > 3);
-    let requests = ask("metric_name_pattern=.*http_requests_total").await;
+    assert!(request("").await["data"].as_array().unwrap().len() > 3);
+    let requests = request("metric_name_pattern=.*http_requests_total").await;
     let labels = json!([{"name": "code", "value": "200"}, {"name": "handler", "value": "/api/v1/status/self_metrics"}]);
     assert_eq!(requests["data"][0]["metric"], json!([{"label": labels, "counter": {"value": 1.0}}]));
-    assert_eq!(ask("metric_name_pattern=http").await["data"], json!([]));
-    assert_eq!(ask("metric_name_pattern=(").await["errorType"], "bad_data");
+    assert_eq!(request("metric_name_pattern=http").await["data"], json!([]));
+    assert_eq!(request("metric_name_pattern=(").await["errorType"], "bad_data");
 }

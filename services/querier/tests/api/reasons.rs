@@ -19,20 +19,21 @@ const NOW: u32 = 900;
 
 pub(crate) async fn post(address: SocketAddr, route: &str, form: &str) -> Value {
     let headers = [("Content-Type", "application/x-www-form-urlencoded")];
-    let answer = client::send(address, "POST", &format!("/api/v1/{route}"), &headers, form.as_bytes()).await;
-    serde_json::from_slice(&answer.body).unwrap()
+    let response = client::send(address, "POST", &format!("/api/v1/{route}"), &headers, form.as_bytes()).await;
+    serde_json::from_slice(&response.body).unwrap()
 }
 
 /// `None` if the query fails.
 async fn has_series(address: SocketAddr, query: &str) -> Option<bool> {
-    let answer = post(address, "query", &format!("time={NOW}&query={}", harness::percent(query))).await;
-    answer["data"]["result"].as_array().map(|series| !series.is_empty())
+    let response = post(address, "query", &format!("time={NOW}&query={}", harness::percent(query))).await;
+    response["data"]["result"].as_array().map(|series| !series.is_empty())
 }
 
 /// Also checks that each reason names a part of the query, and that each offered expression can be evaluated.
 async fn reasons(address: SocketAddr, query: &str) -> Vec<Value> {
-    let answer = post(address, "explain", &format!("time={NOW}&only=reasons&query={}", harness::percent(query))).await;
-    let reasons = answer["data"]["reasons"].as_array().unwrap_or_else(|| panic!("{query}: {answer}")).clone();
+    let response =
+        post(address, "explain", &format!("time={NOW}&only=reasons&query={}", harness::percent(query))).await;
+    let reasons = response["data"]["reasons"].as_array().unwrap_or_else(|| panic!("{query}: {response}")).clone();
     let units: Vec<u16> = query.encode_utf16().collect();
     for reason in &reasons {
         let [from, to] = ["from", "to"].map(|name| usize::try_from(reason[name].as_u64().unwrap()).unwrap());
@@ -365,8 +366,8 @@ async fn a_preview_explains_the_rules_that_were_never_pending() {
     let group = "{name: g, interval: 1m, rules: [{alert: Pending, expr: old_name, for: 1d}, {alert: Typo, expr: ' wantd>1'}, \
                  {alert: Allowed, expr: wantd, annotations: {may_be_empty: 'true'}}, \
                  {alert: Well, expr: wanted > 9, labels: {l: '{{ $value }}', m: '{{ $labels.Value }} $value'}}]}";
-    let answer = post(address, "preview", &format!("start=0&end={NOW}&group={}", harness::percent(group))).await;
-    let rules = answer["data"]["rules"].as_array().unwrap_or_else(|| panic!("{answer}"));
+    let response = post(address, "preview", &format!("start=0&end={NOW}&group={}", harness::percent(group))).await;
+    let rules = response["data"]["rules"].as_array().unwrap_or_else(|| panic!("{response}"));
     let brief = |rule: &Value| json!([rule["query"], rule["reasons"][0]["kind"], rule["reasons"][0]["allIsWell"]]);
     let expected = json!([
         [null, null, null],
@@ -378,7 +379,7 @@ async fn a_preview_explains_the_rules_that_were_never_pending() {
     assert_eq!(rules[1]["reasons"][0]["fixes"][0]["expression"], "wanted > 1");
     let of_value = "the label l of Well has $value, so the alert begins anew whenever that label changes: \
                     move it to an annotation";
-    assert_eq!(answer["warnings"], json!([of_value, "wantd has no samples in this range"]));
+    assert_eq!(response["warnings"], json!([of_value, "wantd has no samples in this range"]));
 }
 
 /// Changes an expression, each operand before its operator.

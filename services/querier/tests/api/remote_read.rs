@@ -69,27 +69,27 @@ fn joined(mut parts: Vec<Found>) -> Vec<Found> {
     parts
 }
 
-fn received(answer: &HttpResponse) -> Vec<Found> {
+fn received(response: &HttpResponse) -> Vec<Found> {
     let mut found = Vec::new();
     let each = |query, series: RawSeries| {
         found.push((query, series.labels.clone(), points(&series)));
         Ok::<(), DecodeError>(())
     };
-    match answer.header("content-type") {
-        Some(remote_read::SAMPLES_TYPE) => remote_read::read_samples(&answer.body, each).unwrap(),
-        _ => remote_read::read_frames(&Bytes::from(answer.body.clone()), 1 << 20, each).unwrap(),
+    match response.header("content-type") {
+        Some(remote_read::SAMPLES_TYPE) => remote_read::read_samples(&response.body, each).unwrap(),
+        _ => remote_read::read_frames(&Bytes::from(response.body.clone()), 1 << 20, each).unwrap(),
     }
     found
 }
 
-fn check_samples(case: &Value, answer: &HttpResponse) {
+fn check_samples(case: &Value, response: &HttpResponse) {
     let mut expected = Vec::new();
     for (query, result) in (0..).zip(list(&case["results"])) {
         expected.extend(list(result).map(|series| (query, labels(series), recorded_points(series))));
     }
     // A series without samples may be missing, unless only labels are requested.
     let wants_labels = case["request"]["queries"][0]["hints"]["func"] == "series";
-    let [found, expected] = [received(answer), expected].map(|mut all| {
+    let [found, expected] = [received(response), expected].map(|mut all| {
         all.retain(|series| wants_labels || !series.2.is_empty());
         all.iter_mut().for_each(|series| series.2.sort());
         all.sort();
@@ -98,7 +98,7 @@ fn check_samples(case: &Value, answer: &HttpResponse) {
     assert_eq!(found, expected, "{}", case["id"]);
 }
 
-fn check_chunks(case: &Value, answer: &HttpResponse) {
+fn check_chunks(case: &Value, response: &HttpResponse) {
     let mut expected = Vec::new();
     let mut counts = 0;
     for frame in list(&case["frames"]) {
@@ -108,7 +108,7 @@ fn check_chunks(case: &Value, answer: &HttpResponse) {
             expected.push((frame["query_index"].as_u64().unwrap(), labels(series), points));
         }
     }
-    let parts = received(answer);
+    let parts = received(response);
     let expected = joined(expected);
     assert!(case["id"] != "frames-small-long" || parts.len() > 1, "the series fills several frames");
     let mut found = joined(parts);
@@ -138,17 +138,17 @@ async fn the_recorded_answers_of_remote_read_hold() {
         let (address, _) =
             start_process(store.clone(), options, FakeProcess { external_labels, ..FakeProcess::default() }).await;
         (case["path"], case["method"]) = (json!("/api/v1/read"), json!(case["method"].as_str().unwrap_or("POST")));
-        let answer = client::send_case(address, case).await;
+        let response = client::send_case(address, case).await;
         let id = &case["id"];
-        assert_eq!(case["status"], answer.status, "{id}: {}", answer.text());
+        assert_eq!(case["status"], response.status, "{id}: {}", response.text());
         for name in ["Content-Type", "Content-Encoding", "X-Content-Type-Options"] {
             let expected = list(&case["answer_headers"]).find(|pair| pair[0] == name).and_then(|pair| pair[1].as_str());
-            assert_eq!(answer.header(&name.to_lowercase()), expected, "{id}: {name}");
+            assert_eq!(response.header(&name.to_lowercase()), expected, "{id}: {name}");
         }
-        match answer.header("content-type") {
-            Some(remote_read::SAMPLES_TYPE) => check_samples(case, &answer),
-            Some(remote_read::CHUNKS_TYPE) => check_chunks(case, &answer),
-            _ => assert_eq!(case["error"], answer.text(), "{id}"),
+        match response.header("content-type") {
+            Some(remote_read::SAMPLES_TYPE) => check_samples(case, &response),
+            Some(remote_read::CHUNKS_TYPE) => check_chunks(case, &response),
+            _ => assert_eq!(case["error"], response.text(), "{id}"),
         }
     }
 }
@@ -164,22 +164,22 @@ async fn stored_series_have_no_external_labels_and_come_in_shards() {
     let matchers = vec![model::Matcher::equal("__name__", "x")];
     let body =
         remote_read::RemoteReadQuery { range: global_view::ALL_TIME, matchers, is_labels_only: false }.to_request();
-    let ask = async |query: &str| client::send(address, "POST", &format!("/api/v1/read?{query}"), &[], &body).await;
+    let request = async |query: &str| client::send(address, "POST", &format!("/api/v1/read?{query}"), &[], &body).await;
     for (query, cluster, header) in
         [("", Some("eu"), None), ("stored=false", Some("eu"), None), ("stored=true", None, Some("true"))]
     {
-        let answer = ask(query).await;
-        let found = received(&answer);
+        let response = request(query).await;
+        let found = received(&response);
         assert_eq!((found.len(), found[0].1.get("cluster")), (20, cluster), "{query}");
-        assert_eq!(answer.header(remote_read::STORED_HEADER), header, "{query}");
+        assert_eq!(response.header(remote_read::STORED_HEADER), header, "{query}");
     }
-    let shard = async |index, count| received(&ask(&format!("stored=true&shard={index}&shards={count}")).await);
+    let shard = async |index, count| received(&request(&format!("stored=true&shard={index}&shards={count}")).await);
     // A client relies on that when it splits a shard that was rejected for a limit.
     let mut parts = [shard(0, 2).await, shard(2, 4).await, shard(3, 4).await].concat();
     parts.sort();
     assert_eq!(parts, shard(0, 1).await);
     for bad in ["stored=maybe", "stored=true&shards=3", "stored=true&shards=0", "stored=true&shard=1"] {
-        assert_eq!(ask(bad).await.status, 400, "{bad}");
+        assert_eq!(request(bad).await.status, 400, "{bad}");
     }
 }
 
@@ -203,17 +203,17 @@ async fn start_remote(case: &Value) -> (SocketAddr, Requested) {
         Some(text) => (status, [("content-type", "text/plain; charset=utf-8")], text.as_bytes().to_vec()),
         None => (status, [("content-type", remote_read::SAMPLES_TYPE)], remote_read::compress(&body).unwrap()),
     };
-    let asked = Requested::default();
-    let noted = asked.clone();
+    let requested = Requested::default();
+    let noted = requested.clone();
     let router = Router::new().fallback(move |uri: Uri, headers: HeaderMap, body: Bytes| async move {
         noted.lock().unwrap().push((uri, headers, body));
         response
     });
-    (global_view::serve(router).await, asked)
+    (global_view::serve(router).await, requested)
 }
 
 /// Of the hints, only the times and the function `series` are sent. Matchers have no order.
-fn check_requests(case: &Value, asked: &Requested) {
+fn check_requests(case: &Value, requested: &Requested) {
     let of_record = |request: &Value| {
         let query = &request["request"]["queries"][0];
         let hints = &request["request"]["queries"][0]["hints"];
@@ -234,12 +234,12 @@ fn check_requests(case: &Value, asked: &Requested) {
             query.is_labels_only
         ])
     };
-    let asked = asked.lock().unwrap();
-    let [found, expected] = [asked.iter().map(of_ours).collect(), list(&case["asked"]).map(of_record).collect()]
+    let requested = requested.lock().unwrap();
+    let [found, expected] = [requested.iter().map(of_ours).collect(), list(&case["asked"]).map(of_record).collect()]
         .map(harness::conformance::sorted);
     assert_eq!(found, expected, "{}", case["id"]);
     for pair in list(&case["asked"][0]["headers"]).filter(|pair| pair[0] != "User-Agent") {
-        assert_eq!(asked[0].1[pair[0].as_str().unwrap()], pair[1].as_str().unwrap());
+        assert_eq!(requested[0].1[pair[0].as_str().unwrap()], pair[1].as_str().unwrap());
     }
 }
 
@@ -248,7 +248,7 @@ async fn entries_of_remote_read_are_asked_as_prometheus_asks_them() {
     let Some(mut cases) = harness::conformance::cases("remote-read/reader.jsonl") else { return };
     assert!(cases.len() > 15);
     for case in &mut cases {
-        let (remote, asked) = start_remote(case).await;
+        let (remote, requested) = start_remote(case).await;
         let mut store = MemoryStore::default();
         let blocks = case["blocks"].as_str().unwrap_or("# EOF\n");
         store.load_openmetrics(blocks.as_bytes());
@@ -264,8 +264,8 @@ async fn entries_of_remote_read_are_asked_as_prometheus_asks_them() {
         .await;
 
         case["method"] = json!("GET");
-        let answer = client::send_case(address, case).await;
-        let mut found: Value = serde_json::from_str(&answer.text().replace(&remote.to_string(), "{remote}")).unwrap();
+        let response = client::send_case(address, case).await;
+        let mut found: Value = serde_json::from_str(&response.text().replace(&remote.to_string(), "{remote}")).unwrap();
         if let Some(Value::Array(result)) = found.pointer_mut("/data/result") {
             result.sort_by_key(|series| series["metric"].to_string());
         }
@@ -273,8 +273,8 @@ async fn entries_of_remote_read_are_asked_as_prometheus_asks_them() {
             // Of two values with one timestamp Prometheus takes either, and Narthex always the greater.
             case["answer"]["data"]["result"][0]["values"][0][1] = json!("10");
         }
-        assert_eq!((&json!(answer.status), &found), (&case["status"], &case["answer"]), "{}", case["id"]);
-        check_requests(case, &asked);
+        assert_eq!((&json!(response.status), &found), (&case["status"], &case["answer"]), "{}", case["id"]);
+        check_requests(case, &requested);
     }
 }
 

@@ -184,9 +184,9 @@ async fn get(router: &Router, tenants: &str, route: &str) -> Value {
 
 /// The series of an instant query, sorted, each as `name=value … number`. Or the error.
 async fn query(router: &Router, tenants: &str, expr: &str) -> Vec<String> {
-    let answer = get(router, tenants, &format!("query?time=0&query={expr}")).await;
-    let Some(result) = answer["data"]["result"].as_array() else {
-        return vec![answer["error"].as_str().unwrap().into()];
+    let response = get(router, tenants, &format!("query?time=0&query={expr}")).await;
+    let Some(result) = response["data"]["result"].as_array() else {
+        return vec![response["error"].as_str().unwrap().into()];
     };
     let mut lines: Vec<_> =
         result.iter().map(|one| format!("{} {}", shown(&one["metric"]), one["value"][1].as_str().unwrap())).collect();
@@ -384,10 +384,10 @@ async fn the_strictest_limit_for_samples_applies_and_the_query_log_names_the_ten
     let logged = folder.path().join("log");
     let evaluator = evaluator(&stores, 4).with_query_log(QueryLog::new(move || Some(logged.clone())));
     let router = api(&stores, evaluator, ApiOptions::default()).router();
-    let refused = "query processing would load too many samples into memory in query execution: max_samples_per_query of tenant small is 20";
-    for (tenants, expr, error) in [("a", "x", None), ("small", "y", Some(refused)), ("a|small", "x", Some(refused))] {
-        let answer = get(&router, tenants, &format!("query_range?start=0&end=300&step=10&query={expr}")).await;
-        assert_eq!(answer["error"].as_str(), error, "{tenants}");
+    let rejected = "query processing would load too many samples into memory in query execution: max_samples_per_query of tenant small is 20";
+    for (tenants, expr, error) in [("a", "x", None), ("small", "y", Some(rejected)), ("a|small", "x", Some(rejected))] {
+        let response = get(&router, tenants, &format!("query_range?start=0&end=300&step=10&query={expr}")).await;
+        assert_eq!(response["error"].as_str(), error, "{tenants}");
     }
     let lines = || std::fs::read_to_string(&file).unwrap_or_default();
     until(|| lines().matches('\n').count() == 3).await;
@@ -412,11 +412,11 @@ async fn while_one_tenant_floods_queries_another_waits_for_at_most_one_permit() 
         let gate = Arc::new(Semaphore::new(0));
         let stores = Arc::new(Stores { gate: Some(gate.clone()), is_busy: true, ..three() });
         let router = api(&stores, evaluator(&stores, permits), ApiOptions::default()).router();
-        let ask = |tenant: &'static str| {
+        let query = |tenant: &'static str| {
             let router = router.clone();
             tokio::spawn(async move { get(&router, tenant, route).await })
         };
-        let (first, _, running) = futures::future::select_all((0..=permits + 100).map(|_| ask("a"))).await;
+        let (first, _, running) = futures::future::select_all((0..=permits + 100).map(|_| query("a"))).await;
         assert_eq!(
             first.unwrap()["error"],
             format!("tenant a has {} queries that run or wait: try again", permits + 100)
@@ -431,7 +431,7 @@ async fn while_one_tenant_floods_queries_another_waits_for_at_most_one_permit() 
         };
         until_listed("a", permits + 100).await;
         until(|| stores.selected.lock().len() == permits.min(3)).await;
-        let other = ask("b");
+        let other = query("b");
         until_listed("b", 1).await;
         gate.add_permits(if permits == 1 { 2 } else { 0 });
         until(|| stores.selected.lock().len() > before).await;
@@ -499,10 +499,10 @@ async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_response
         let options = ApiOptions { partial_response: default, ..ApiOptions::default() };
         let router = api(&stores, evaluator(&stores, 4), options).router();
         // What counts is what was read, not whether the result is empty.
-        let asked = "query=absent(ALERTS)&match[]=ALERTS&time=0&start=0&end=9&step=9\
+        let requested = "query=absent(ALERTS)&match[]=ALERTS&time=0&start=0&end=9&step=9\
                      &group=%7Bname:+g,+rules:+[%7Balert:+A,+expr:+absent(ALERTS)%7D]%7D";
         for route in ["query", "query_range", "series", "episodes", "preview"] {
-            let request = Request::get(format!("/api/v1/{route}?{asked}&partial_response={parameter}"));
+            let request = Request::get(format!("/api/v1/{route}?{requested}&partial_response={parameter}"));
             let (status, body) = send(&router, tenants, request.body(Body::empty()).unwrap()).await;
             let body = String::from_utf8(body).unwrap();
             assert_eq!(status, expected, "{route} of {tenants}, {default:?}, {parameter:?}: {body}");
@@ -520,9 +520,9 @@ async fn a_preview_divides_a_range_with_too_many_series_and_names_missing_data()
     let evaluator = Evaluator::new(stores.clone(), ComputePool::start(1, 64).unwrap(), limits);
     let router = api(&stores, evaluator.with_tenants(tenants()), ApiOptions::default()).router();
     let route = "preview?start=0&end=3000&group={name: g, rules: [{alert: A, expr: m}]}";
-    let answer = get(&router, "lossy", route).await;
-    assert_eq!(answer["data"]["rules"][0]["firings"], 3, "{answer}");
-    assert_eq!(answer["warnings"], json!(["a block of lossy"]));
+    let response = get(&router, "lossy", route).await;
+    assert_eq!(response["data"]["rules"][0]["firings"], 3, "{response}");
+    assert_eq!(response["warnings"], json!(["a block of lossy"]));
 }
 
 #[tokio::test]

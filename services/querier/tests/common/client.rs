@@ -89,18 +89,18 @@ fn parse(received: &[u8], is_head: bool) -> HttpResponse {
     let status = lines.next().unwrap().split(' ').nth(1).unwrap().parse().unwrap();
     let headers = lines.map(|l| l.split_once(':').unwrap());
     let headers = headers.map(|(n, v)| (n.to_ascii_lowercase(), v.trim().to_owned())).collect();
-    let mut answer = HttpResponse { status, headers, body: received[end + 4..].to_vec() };
-    if answer.header("transfer-encoding") == Some("chunked") {
-        answer.body = unchunk(&answer.body);
-    } else if let (Some(length), false) = (answer.header("content-length"), is_head) {
-        assert_eq!(answer.body.len(), length.parse::<usize>().unwrap(), "a complete body");
+    let mut response = HttpResponse { status, headers, body: received[end + 4..].to_vec() };
+    if response.header("transfer-encoding") == Some("chunked") {
+        response.body = unchunk(&response.body);
+    } else if let (Some(length), false) = (response.header("content-length"), is_head) {
+        assert_eq!(response.body.len(), length.parse::<usize>().unwrap(), "a complete body");
     }
-    answer.body = match answer.header("content-encoding") {
-        Some("gzip") => unpack(flate2::read::GzDecoder::new(answer.body.as_slice())),
-        Some("deflate") => unpack(flate2::read::ZlibDecoder::new(answer.body.as_slice())),
-        _ => answer.body,
+    response.body = match response.header("content-encoding") {
+        Some("gzip") => unpack(flate2::read::GzDecoder::new(response.body.as_slice())),
+        Some("deflate") => unpack(flate2::read::ZlibDecoder::new(response.body.as_slice())),
+        _ => response.body,
     };
-    answer
+    response
 }
 
 fn unpack(mut packed: impl Read) -> Vec<u8> {

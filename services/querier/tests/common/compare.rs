@@ -23,30 +23,30 @@ const HEADERS: [&str; 11] = [
 const LAST_DIGITS: f64 = 1e-13;
 
 /// Returns an error if the responses differ. `host` and `now_ms` replace `{host}` and `{now}`.
-pub(crate) fn compare(case: &Value, answer: &HttpResponse, host: &str, now_ms: i64) -> Result<(), String> {
+pub(crate) fn compare(case: &Value, response: &HttpResponse, host: &str, now_ms: i64) -> Result<(), String> {
     let recorded = placeholders(&case["response"], host, now_ms);
     let how = |what: &str| case["compare"][what].as_str().unwrap_or("exact");
     let bodies =
-        || format!("\n  expected {} {recorded}\n  got {} {}", recorded["status"], answer.status, shortened(answer));
-    if how("status") == "exact" && recorded["status"] != answer.status {
+        || format!("\n  expected {} {recorded}\n  got {} {}", recorded["status"], response.status, shortened(response));
+    if how("status") == "exact" && recorded["status"] != response.status {
         return Err(format!("status{}", bodies()));
     }
     // Some records have no headers.
     if how("headers") == "exact" && recorded["headers"].is_array() {
-        compare_headers(&recorded["headers"], answer)?;
+        compare_headers(&recorded["headers"], response)?;
     }
     let result = match how("body") {
-        "exact" | "shape" => compare_body(case, &recorded, answer, how("body") == "shape"),
-        "present" => (!answer.body.is_empty()).then_some(()).ok_or_else(|| "no body".to_owned()),
-        "one of" => one_of(&case["compare"]["alternatives"], answer),
+        "exact" | "shape" => compare_body(case, &recorded, response, how("body") == "shape"),
+        "present" => (!response.body.is_empty()).then_some(()).ok_or_else(|| "no body".to_owned()),
+        "one of" => one_of(&case["compare"]["alternatives"], response),
         "informative" => Ok(()),
         other => Err(format!("no way to compare {other:?}")),
     };
     result.map_err(|e| format!("{e}{}", bodies()))
 }
 
-fn shortened(answer: &HttpResponse) -> String {
-    answer.text().chars().take(2000).collect()
+fn shortened(response: &HttpResponse) -> String {
+    response.text().chars().take(2000).collect()
 }
 
 /// The record with its placeholders replaced, except `{any}`.
@@ -55,33 +55,34 @@ fn placeholders(recorded: &Value, host: &str, now_ms: i64) -> Value {
     serde_json::from_str(&text).unwrap()
 }
 
-fn compare_headers(listed: &Value, answer: &HttpResponse) -> Result<(), String> {
+fn compare_headers(listed: &Value, response: &HttpResponse) -> Result<(), String> {
     let listed = listed.as_array().unwrap().iter();
     let mut expected: Vec<(String, String)> =
         listed.map(|h| (h[0].as_str().unwrap().to_lowercase(), h[1].as_str().unwrap().to_owned())).collect();
     let mut got: Vec<(String, String)> =
-        answer.headers.iter().filter(|(n, _)| HEADERS.contains(&n.as_str())).cloned().collect();
+        response.headers.iter().filter(|(n, _)| HEADERS.contains(&n.as_str())).cloned().collect();
     expected.sort();
     got.sort();
     if expected == got { Ok(()) } else { Err(format!("headers\n  expected {expected:?}\n  got      {got:?}")) }
 }
 
-fn one_of(alternatives: &Value, answer: &HttpResponse) -> Result<(), String> {
-    let body: Value = serde_json::from_slice(&answer.body).map_err(|e| e.to_string())?;
-    let fits =
-        |a: &Value| a["status"] == answer.status && a["errorType"] == body["errorType"] && a["error"] == body["error"];
+fn one_of(alternatives: &Value, response: &HttpResponse) -> Result<(), String> {
+    let body: Value = serde_json::from_slice(&response.body).map_err(|e| e.to_string())?;
+    let fits = |a: &Value| {
+        a["status"] == response.status && a["errorType"] == body["errorType"] && a["error"] == body["error"]
+    };
     alternatives.as_array().unwrap().iter().any(fits).then_some(()).ok_or_else(|| "none of the alternatives".to_owned())
 }
 
-fn compare_body(case: &Value, recorded: &Value, answer: &HttpResponse, shape: bool) -> Result<(), String> {
+fn compare_body(case: &Value, recorded: &Value, response: &HttpResponse, shape: bool) -> Result<(), String> {
     let Some(expected) = recorded.get("json") else {
         let expected = recorded["text"].as_str().unwrap();
         if shape {
-            return (!answer.body.is_empty()).then_some(()).ok_or_else(|| "no body".to_owned());
+            return (!response.body.is_empty()).then_some(()).ok_or_else(|| "no body".to_owned());
         }
-        return if expected == answer.text() { Ok(()) } else { Err("text".to_owned()) };
+        return if expected == response.text() { Ok(()) } else { Err("text".to_owned()) };
     };
-    let got: Value = serde_json::from_slice(&answer.body).map_err(|e| format!("not JSON: {e}"))?;
+    let got: Value = serde_json::from_slice(&response.body).map_err(|e| format!("not JSON: {e}"))?;
     let comparison = Comparison { case, shape };
     comparison.compare(&mut Vec::new(), expected, &got)
 }

@@ -149,8 +149,8 @@ impl Lifecycle for FakeProcess {
     }
 
     fn reload(&self) -> BoxFuture<'static, Result<String, active_config::ReloadError>> {
-        let refused = |text: String| active_config::ReloadError::Rejected { reloader: "test", cause: text.into() };
-        let result = self.reload_error.lock().unwrap().clone().map(refused).map_or(Ok(String::new()), Err);
+        let rejected = |text: String| active_config::ReloadError::Rejected { reloader: "test", cause: text.into() };
+        let result = self.reload_error.lock().unwrap().clone().map(rejected).map_or(Ok(String::new()), Err);
         Box::pin(async move { result })
     }
 

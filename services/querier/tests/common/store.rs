@@ -187,19 +187,19 @@ impl Queryable for MemoryStore {
     fn label_names(&self, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let names: BTreeSet<String> =
             self.labels_of(&query).into_iter().flat_map(Labels::iter).map(|l| l.name.to_owned()).collect();
-        answer(names)
+        label_result(names)
     }
 
     fn label_values(&self, name: &str, query: LabelQuery) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
         let values: BTreeSet<String> =
             self.labels_of(&query).into_iter().filter_map(|l| l.get(name)).map(str::to_owned).collect();
-        answer(values)
+        label_result(values)
     }
 }
 
-fn answer(values: BTreeSet<String>) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
-    let answer = LabelQueryResult { values: values.into_iter().collect(), warnings: Vec::new() };
-    Box::pin(async move { Ok(answer) })
+fn label_result(values: BTreeSet<String>) -> BoxFuture<'static, Result<LabelQueryResult, SelectError>> {
+    let response = LabelQueryResult { values: values.into_iter().collect(), warnings: Vec::new() };
+    Box::pin(async move { Ok(response) })
 }
 
 impl ExemplarSource for MemoryStore {

@@ -26,7 +26,7 @@ pub(super) async fn serve(
     node.parts.wind_down.push(Box::pin(async move { sender.stop().map(Ok).await }));
     node::configure(&mut node, &setup).await?;
     let routes = std::mem::take(&mut node.parts.router);
-    node.http.set_routes(if flags.is_agent() { querier::refuse_queries(routes) } else { routes });
+    node.http.set_routes(if flags.is_agent() { querier::reject_queries(routes) } else { routes });
     if let Some((listener, router)) = node.parts.otlp.take() {
         running.serve(listener, router);
     }

@@ -14,8 +14,8 @@ use tonic::{Request, Response, Status};
 use super::merged::MergedLists;
 use super::{LISTED_MAX, QueryTracker};
 use crate::api::Api;
-use crate::api::answer::{ApiResponse, ApiResult};
 use crate::api::error::ApiError;
+use crate::api::response::{ApiResponse, ApiResult};
 
 /// Length of the rankings that queriers exchange. It is more than are listed, because a query may rank lower on one
 /// querier than on all together.
