@@ -76,11 +76,11 @@ impl EvaluatingNode for ForQueriers {
         if !self.rules.get().is_some_and(|rules| !needs_limit || rules.tenants().current().runs(tenant)) {
             return ready(Err(RpcError("--tenants.file of this ruler does not have the tenant".to_owned()))).boxed();
         }
-        answer(api, tenant.clone(), request).map(|answered| answered.map(Some)).boxed()
+        respond(api, tenant.clone(), request).map(|responded| responded.map(Some)).boxed()
     }
 }
 
-async fn answer(api: Router, tenant: TenantId, request: RulesApiRequest) -> Result<RulesApiResponse, RpcError> {
+async fn respond(api: Router, tenant: TenantId, request: RulesApiRequest) -> Result<RulesApiResponse, RpcError> {
     let RulesApiRequest { method, path, origin, body } = request;
     let mut request = Request::builder().method(method.as_str()).uri(path).extension(OwnerTenant(tenant));
     if let Some(origin) = origin {

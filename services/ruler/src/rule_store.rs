@@ -25,7 +25,7 @@ use tokio::sync::watch;
 pub(crate) enum StoreError {
     /// The group is invalid, or a limit is reached.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The control plane cannot store anything. A later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
@@ -48,7 +48,7 @@ pub(crate) struct RuleStore {
     /// tenant.
     pub(crate) turns: FairSemaphore,
     /// Memory budget for lists of groups until they are sent.
-    pub(crate) answers: Budget,
+    pub(crate) responses: Budget,
     pub(crate) tenants: Tenants,
 }
 
@@ -62,7 +62,7 @@ pub(crate) fn propose_to(node: Arc<RaftNode>) -> Propose {
         async move {
             single::propose_with(&node, &[], command).await.map_err(|error| match error {
                 single::Error::Rejected(_) | single::Error::Propose(ProposeError::TooLarge { .. }) => {
-                    StoreError::Refused(error.to_string())
+                    StoreError::Rejected(error.to_string())
                 }
                 _ => StoreError::Unavailable(error.to_string()),
             })
@@ -77,7 +77,7 @@ pub(crate) fn propose_by(reporter: Reporter) -> Propose {
         let reporter = reporter.clone();
         async move {
             reporter.report_rules(&command).await.map(drop).map_err(|error| match error {
-                CallError::Rejected(status) => StoreError::Refused(status.message().to_owned()),
+                CallError::Rejected(status) => StoreError::Rejected(status.message().to_owned()),
                 CallError::Unavailable(last) => {
                     let reason = last.map(|status| format!(": {}", status.message())).unwrap_or_default();
                     StoreError::Unavailable(format!("no ruler leads the cluster{reason}"))
@@ -110,7 +110,7 @@ impl RuleStore {
     /// All groups by namespace, or those of one namespace, as YAML.
     pub(crate) async fn list(&self, tenant: TenantId, namespace: Option<String>) -> Result<Bytes, StoreError> {
         let stored = self.stored();
-        let budget = self.answers.of_tenant(&tenant);
+        let budget = self.responses.of_tenant(&tenant);
         let owner = tenant.clone();
         let print = move || {
             let mut namespaces: BTreeMap<String, Vec<config::RuleGroup>> = BTreeMap::new();
@@ -169,12 +169,12 @@ fn check(
     let unchecked = RuleChecks { names: options.names, unknown_keys: options.unknown_keys, ..RuleChecks::NONE };
     let group = parse_rule_group(namespace, text, &unchecked).map_err(|errors| invalid(&errors))?;
     if let Some(interval) = group.interval {
-        check_stored_interval(interval, tenants).map_err(StoreError::Refused)?;
+        check_stored_interval(interval, tenants).map_err(StoreError::Rejected)?;
     }
     // This also keeps the key out of the Raft log until all rulers know it.
     tenants.granted_sources(&options.tenant, &group.source_tenants).map_err(|error| match error {
         GrantError::Waiting => StoreError::Unavailable(error.to_string()),
-        GrantError::TenantsOff | GrantError::Missing { .. } => StoreError::Refused(error.to_string()),
+        GrantError::TenantsOff | GrantError::Missing { .. } => StoreError::Rejected(error.to_string()),
     })?;
     let label_bytes: usize = group.labels.iter().map(|(name, value)| name.len() + value.len()).sum();
     for (what, bytes, max) in [
@@ -184,7 +184,7 @@ fn check(
         ("list of labels, counted once for each rule,", label_bytes * group.rules.len(), SHARED_LABEL_BYTES_MAX),
     ] {
         if bytes > max {
-            return Err(StoreError::Refused(format!("the {what} of the rule group is longer than {max} bytes")));
+            return Err(StoreError::Rejected(format!("the {what} of the rule group is longer than {max} bytes")));
         }
     }
     let mut regexp_bytes = 0;
@@ -194,7 +194,7 @@ fn check(
         if regexp_bytes > REGEXP_BYTES_MAX {
             let mebibytes = REGEXP_BYTES_MAX >> 20;
             let problem = format!("the regular expressions of the rule group take more than {mebibytes} MiB");
-            return Err(StoreError::Refused(problem));
+            return Err(StoreError::Rejected(problem));
         }
     }
     let (group, definition) = load_group(namespace, text, options).map_err(|errors| invalid(&errors))?;
@@ -204,7 +204,7 @@ fn check(
 fn invalid(errors: &[RuleFileError]) -> StoreError {
     let mut errors: Vec<String> = errors.iter().map(ToString::to_string).collect();
     errors.dedup();
-    StoreError::Refused(shortened(&errors.join(", ")).into_owned())
+    StoreError::Rejected(shortened(&errors.join(", ")).into_owned())
 }
 
 #[cfg(test)]
@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     /// The default tenant has one group of 50 kB.
-    fn store(answer_bytes_max: usize) -> RuleStore {
+    fn store(response_bytes_max: usize) -> RuleStore {
         let mut state = cluster::ReplicatedState::default();
         let cluster = cluster::ClusterId(1);
         let definition = format!("{{name: g, rules: [{{record: r, expr: {}}}]}}", "x".repeat(50_000));
@@ -238,7 +238,7 @@ mod tests {
             options: Box::new(LoadOptions::default),
             pool: ComputePool::start(2, 8).unwrap(),
             turns: FairSemaphore::new(1, Sharing::default()),
-            answers: Budget::new(MemoryPurpose::ReadBodies, answer_bytes_max),
+            responses: Budget::new(MemoryPurpose::ReadBodies, response_bytes_max),
             tenants: Tenants::default(),
         }
     }
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_short_group_that_would_cost_much_is_refused_with_a_short_reason() {
+    fn a_short_group_that_would_cost_much_is_rejected_with_a_short_reason() {
         let long = "x".repeat(30_000);
         let rule = "{alert: a, expr: up}";
         let tenants = &TenantsFile { enabled: true, ..TenantsFile::default() };
@@ -297,9 +297,9 @@ mod tests {
             (format!("interval: 999ms\nrules: [{rule}]"), "must be at least 1s"),
             (format!("rules: [{}]", ["{alert: a, expr: 'f('}"; 500].join(",")), "could not parse expression"),
         ] {
-            let refused =
+            let rejected =
                 check("n", &format!("name: g\n{group}"), &LoadOptions::default(), tenants).unwrap_err().to_string();
-            assert!(refused.contains(expected) && refused.len() <= 1024, "{refused}");
+            assert!(rejected.contains(expected) && rejected.len() <= 1024, "{rejected}");
         }
         assert!(check("n", &format!("name: g\nrules: [&r {rule}, *r]"), &LoadOptions::default(), tenants).is_ok());
     }
@@ -310,7 +310,7 @@ mod tests {
         let file = config::tenants::parse_tenants(file, "").unwrap();
         let stored = |file: &TenantsFile| check("n", "{name: g, source_tenants: [a]}", &LoadOptions::default(), file);
         assert!(stored(&file).unwrap().1.contains("source_tenants"));
-        assert!(matches!(stored(&TenantsFile::default()), Err(StoreError::Refused(_))));
+        assert!(matches!(stored(&TenantsFile::default()), Err(StoreError::Rejected(_))));
         let waiting = TenantsFile { are_grants_waiting: true, ..file };
         assert!(matches!(stored(&waiting), Err(StoreError::Unavailable(_))));
     }

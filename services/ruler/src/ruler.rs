@@ -161,9 +161,9 @@ fn rules_api(
     let pool = rules.pool().clone();
     let tenants = rules.tenants().clone();
     let turns = FairSemaphore::new(pool.threads() / 2, tenants.clone());
-    let answers = rules.memory().budget(MemoryPurpose::ReadBodies);
+    let responses = rules.memory().budget(MemoryPurpose::ReadBodies);
     let options = Box::new(move || rules.load_options(&config.config()));
-    rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool, turns, answers, tenants }))
+    rules_api::routes(Arc::new(RuleStore { stored, propose, options, pool, turns, responses, tenants }))
 }
 
 /// Sends commands about rules to the leader of the control plane.

@@ -91,11 +91,11 @@ async fn set(
     request: Request,
 ) -> Response {
     let (parts, body) = request.into_parts();
-    if let Some(refusal) = refuse_web_pages(&parts.headers) {
-        return refusal;
+    if let Some(rejection) = reject_web_pages(&parts.headers) {
+        return rejection;
     }
     let bytes_max = StoredRules::GROUP_BYTES_MAX;
-    let group = match server::read_body(&parts.extensions, body, bytes_max, &store.answers.of_tenant(&tenant)).await {
+    let group = match server::read_body(&parts.extensions, body, bytes_max, &store.responses.of_tenant(&tenant)).await {
         Ok(body) => String::from_utf8(body.into()),
         Err(BodyError::TooLong) => {
             let problem = format!("the rule group is longer than {bytes_max} bytes: split it into several");
@@ -115,8 +115,8 @@ async fn delete_namespace(
     Path(namespace): Path<String>,
     headers: HeaderMap,
 ) -> Response {
-    if let Some(refusal) = refuse_web_pages(&headers) {
-        return refusal;
+    if let Some(rejection) = reject_web_pages(&headers) {
+        return rejection;
     }
     match store.delete(tenant, namespace, None).await {
         Ok(false) => text(StatusCode::NOT_FOUND, "group namespace does not exist"),
@@ -130,8 +130,8 @@ async fn delete_group(
     Path((namespace, group)): Path<(String, String)>,
     headers: HeaderMap,
 ) -> Response {
-    if let Some(refusal) = refuse_web_pages(&headers) {
-        return refusal;
+    if let Some(rejection) = reject_web_pages(&headers) {
+        return rejection;
     }
     match store.delete(tenant, namespace, Some(group)).await {
         Ok(false) => no_such_group(),
@@ -141,7 +141,7 @@ async fn delete_group(
 
 /// Rejects requests from web pages, because any page that a user opens in a browser can send requests to this server.
 /// Only browsers set `Origin`.
-fn refuse_web_pages(headers: &HeaderMap) -> Option<Response> {
+fn reject_web_pages(headers: &HeaderMap) -> Option<Response> {
     let problem = "web pages may not change rules";
     headers.contains_key(header::ORIGIN).then(|| text(StatusCode::FORBIDDEN, problem))
 }
@@ -158,7 +158,7 @@ fn changed(result: Result<(), StoreError>) -> Response {
 
 fn failed(error: StoreError) -> Response {
     let status = match error {
-        StoreError::Refused(_) => StatusCode::BAD_REQUEST,
+        StoreError::Rejected(_) => StatusCode::BAD_REQUEST,
         StoreError::Unavailable(_) => StatusCode::SERVICE_UNAVAILABLE,
         StoreError::Panicked => StatusCode::INTERNAL_SERVER_ERROR,
     };
