@@ -125,7 +125,7 @@ pub(crate) struct Rows {
     pub(crate) exemplars: Vec<(SeriesId, i64, Exemplar)>,
     pub(crate) markers: Vec<Marker>,
     pub(crate) metadata: Vec<(String, Metadata)>,
-    pub(crate) refusals: Vec<SampleRejection>,
+    pub(crate) rejections: Vec<SampleRejection>,
 }
 
 impl Rows {
@@ -363,7 +363,7 @@ pub(crate) fn read(
         (Some(starts), Ok(())) => {
             memory.new_counters.add_zeros(&mut rows, &GoodBody { text: &body, format, starts: &starts, context });
         }
-        (Some(_), Err(_)) => memory.new_counters.record_refused(&body, format),
+        (Some(_), Err(_)) => memory.new_counters.record_rejected(&body, format),
         (None, _) => {}
     }
     (body, rows, outcome)
@@ -434,8 +434,8 @@ impl Reader<'_> {
     }
 
     #[cold]
-    fn refuse(&mut self, reason: SampleRejectionReason) {
-        self.rows.refusals.push(SampleRejection { line: self.line(), reason });
+    fn reject(&mut self, reason: SampleRejectionReason) {
+        self.rows.rejections.push(SampleRejection { line: self.line(), reason });
     }
 
     fn is_over_limit(&self) -> bool {
@@ -462,7 +462,7 @@ impl Reader<'_> {
         self.counts.post_relabel += 1;
         let timestamp = self.timestamp(histogram.as_ref().map_or(sample.timestamp, |h| h.timestamp));
         if repeated && timestamp.is_none() {
-            self.refuse(SampleRejectionReason::Duplicate);
+            self.reject(SampleRejectionReason::Duplicate);
             return Ok(None);
         }
         let is_taken = match histogram {
@@ -524,11 +524,11 @@ impl Reader<'_> {
         match timestamp {
             None => Some(self.context.at.0),
             Some(at) if at > self.context.admission.newest.0 => {
-                self.refuse(SampleRejectionReason::TooFarInFuture);
+                self.reject(SampleRejectionReason::TooFarInFuture);
                 None
             }
             Some(at) if at < self.context.admission.oldest.0 => {
-                self.refuse(SampleRejectionReason::TooOld);
+                self.reject(SampleRejectionReason::TooOld);
                 None
             }
             Some(at) => {

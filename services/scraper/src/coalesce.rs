@@ -78,8 +78,8 @@ impl PendingWrite {
         let outcome = write(shared, &self.scrapes, deadline).await;
         for (waiter, scrape) in self.waiters.into_iter().zip(&self.scrapes) {
             let of_scrape = |written: &ScrapeWriteOutcome| {
-                let refused = written.refused.clone().filter(|refused| scrape.has_any(&refused.0));
-                ScrapeWriteOutcome { refused, ..written.clone() }
+                let rejected = written.rejected.clone().filter(|rejected| scrape.has_any(&rejected.0));
+                ScrapeWriteOutcome { rejected, ..written.clone() }
             };
             // The loop may have ended.
             waiter.send(outcome.as_ref().map(of_scrape)).ok();
@@ -93,7 +93,7 @@ pub(crate) struct ScrapeWriteOutcome {
     /// The writer's epoch before the write.
     pub(crate) epoch: u64,
     /// New series that the ingesters have no capacity for, and why.
-    pub(crate) refused: Option<Arc<(HashSet<SeriesId>, String)>>,
+    pub(crate) rejected: Option<Arc<(HashSet<SeriesId>, String)>>,
     /// The other rejections by storage, of any scrape in the write.
     pub(crate) rejections: Vec<Rejection>,
 }
@@ -168,9 +168,9 @@ async fn write(shared: &Arc<ScraperShared>, scrapes: &[Arc<Scrape>], deadline: I
                 let mut rejections = outcome.rejections;
                 let limited =
                     rejections.extract_if(.., |rejection| rejection.reason == RejectReason::SeriesLimit).last();
-                let refused =
+                let rejected =
                     limited.map(|limited| Arc::new((outcome.limited_series.into_iter().collect(), limited.example)));
-                return Some(ScrapeWriteOutcome { epoch, refused, rejections });
+                return Some(ScrapeWriteOutcome { epoch, rejected, rejections });
             }
             Ok(Err(e)) => last_error = Some(e),
             Err(_) => {

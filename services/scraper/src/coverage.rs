@@ -15,7 +15,7 @@ pub(crate) struct ScrapeCoverage(Mutex<BTreeMap<String, JobCoverage>>);
 pub(crate) struct JobCoverage {
     pub(crate) targets: JobTargets,
     /// Whether the job has loopback targets that move between hosts.
-    pub(crate) mixes_machines: bool,
+    pub(crate) mixes_hosts: bool,
     /// `None` while the job must not run.
     pub(crate) digest: Option<u64>,
 }
@@ -50,6 +50,6 @@ impl ScrapeCoverage {
                 "List its targets by their host names.",
             )
         };
-        self.0.lock().iter().filter(|(_, job)| job.mixes_machines).map(|(name, _)| problem(name)).collect()
+        self.0.lock().iter().filter(|(_, job)| job.mixes_hosts).map(|(name, _)| problem(name)).collect()
     }
 }

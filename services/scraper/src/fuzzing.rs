@@ -124,7 +124,8 @@ fn read(
     let floats = rows.samples.iter().map(|row| (row.id, row.at, row.value.to_bits().to_string()));
     let histograms = rows.histograms.iter().map(|HistogramRow { row, value }| (row.id, row.at, format!("{value:?}")));
     let samples = floats.chain(histograms).collect();
-    let duplicates = rows.refusals.iter().filter(|refusal| refusal.reason == SampleRejectionReason::Duplicate).count();
+    let duplicates =
+        rows.rejections.iter().filter(|rejection| rejection.reason == SampleRejectionReason::Duplicate).count();
     let numbers = [counts.scraped, counts.post_relabel, duplicates as u64];
     (samples, numbers, outcome.err().map(|e| e.to_string()))
 }

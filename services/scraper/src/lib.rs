@@ -17,6 +17,7 @@
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 
 mod body;
+mod body_memory;
 mod buffer;
 mod coalesce;
 mod coverage;
@@ -35,12 +36,11 @@ mod order;
 mod owners;
 mod pool;
 mod pools;
-mod refusals;
+mod rejections;
 mod relabelled;
 mod reload;
 mod remote_targets;
 mod report;
-mod room;
 mod sample_rules;
 mod schedule;
 mod scrape_error;

@@ -68,7 +68,7 @@ impl NewCounters {
     }
 
     /// Remembers the series of a rejected body, up to its first syntax error.
-    pub(crate) fn record_refused(&mut self, text: &[u8], format: ExpositionFormat) {
+    pub(crate) fn record_rejected(&mut self, text: &[u8], format: ExpositionFormat) {
         let mut parser = Parser::new(format, text);
         let mut exposed = LabelsScratch::new();
         while let Ok(Some(entry)) = parser.next() {

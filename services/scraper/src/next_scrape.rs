@@ -15,7 +15,7 @@ use tokio::sync::oneshot;
 
 use crate::body::BodyReadError;
 use crate::coalesce::ScrapeWriteOutcome;
-use crate::refusals;
+use crate::rejections;
 use crate::scrape_error::line_of;
 use crate::scrape_loop::ScrapeLoop;
 use crate::source::Scrape;
@@ -81,14 +81,14 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
     let write_error = written.is_none().then(|| "the samples could not be written; see the log".to_owned());
     let rejections = written.iter().flat_map(|written| &written.rejections);
     let labels = scrape.rules.target_labels.iter().map(|label| (label.name.to_owned(), label.value.to_owned()));
-    let mut answer = NextScrape {
+    let mut response = NextScrape {
         labels: labels.collect(),
         time: date::format(*at),
         error: error.as_deref().map(quote).or(write_error).unwrap_or_default(),
         write_refusals: rejections.map(|one| quote(&format!("{}: {}", one.reason.as_str(), one.example))).collect(),
         ..NextScrape::default()
     };
-    let Some(format) = scrape.format else { return answer };
+    let Some(format) = scrape.format else { return response };
     let fates = Fates::of(finished);
     let body = scrape.body.as_slice();
     let mut parser = Parser::new(format, body);
@@ -101,13 +101,13 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
         let series = match parser.next() {
             Ok(Some(Entry::Series(series))) => series,
             Ok(Some(_)) => continue,
-            Ok(None) => return answer,
+            Ok(None) => return response,
             Err(error) => {
                 let line = new_line(error.line, line_of(body, error.line), SampleFate::Invalid, quote);
                 // Count the invalid line even if it does not match the search, because no later line was read.
-                *answer.counts.entry(SampleFate::Invalid).or_default() += 1;
-                answer.lines.push(ScrapedLine { error: Some(quote(&error.to_string())), ..line });
-                return answer;
+                *response.counts.entry(SampleFate::Invalid).or_default() += 1;
+                response.lines.push(ScrapedLine { error: Some(quote(&error.to_string())), ..line });
+                return response;
             }
         };
         sample_line += 1;
@@ -121,7 +121,7 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
         }
         let labels = relabel(scrape, &series, &mut exposed);
         let fate = fates.of_line(sample_line, &labels);
-        if !count(&mut answer.counts, fate) {
+        if !count(&mut response.counts, fate) {
             continue;
         }
         let mut line = new_line(number, text, fate, quote);
@@ -130,15 +130,15 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
             Ok(None) => line.rule = dropping_rule(scrape, &exposed, quote),
             Err(error) => line.error = Some(quote(&error.to_string())),
         }
-        line.reason = fates.refused.get(&sample_line).copied();
-        answer.lines.push(line);
+        line.reason = fates.rejected.get(&sample_line).copied();
+        response.lines.push(line);
     }
 }
 
 /// What has become of the sample lines of a body, by [`crate::body::Row::line`].
 struct Fates {
     is_stored: bool,
-    refused: HashMap<u32, SampleRejectionReason>,
+    rejected: HashMap<u32, SampleRejectionReason>,
     mixed: HashSet<u32>,
     histograms: HashSet<u32>,
 }
@@ -150,7 +150,9 @@ impl Fates {
         let same = samples.chunk_by(|a, b| (a.id, a.at) == (b.id, b.at)).filter(|rows| rows.len() > 1);
         Fates {
             is_stored: error.is_none() && written.is_some(),
-            refused: refusals::all(scrape, written.as_ref()).map(|refusal| (refusal.line, refusal.reason)).collect(),
+            rejected: rejections::all(scrape, written.as_ref())
+                .map(|rejection| (rejection.line, rejection.reason))
+                .collect(),
             mixed: same.flatten().map(|row| row.line).collect(),
             histograms: scrape.rows.histograms.iter().map(|histogram| histogram.row.line).collect(),
         }
@@ -160,7 +162,7 @@ impl Fates {
         match labels {
             Err(_) => SampleFate::Invalid,
             Ok(None) => SampleFate::Dropped,
-            Ok(Some(_)) if self.refused.contains_key(&line) => SampleFate::Refused,
+            Ok(Some(_)) if self.rejected.contains_key(&line) => SampleFate::Refused,
             Ok(Some(_)) if !self.is_stored => SampleFate::Discarded,
             Ok(Some(_)) if self.mixed.contains(&line) => SampleFate::Mixed,
             Ok(Some(_)) => SampleFate::Stored,

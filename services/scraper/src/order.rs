@@ -39,10 +39,10 @@ struct Newest {
 impl NewestSamples {
     /// Removes older and revised samples from the rows of a good body. Their series stay live.
     pub(crate) fn filter(&mut self, rows: &mut Rows, older: OlderSamples) {
-        let refusals = &mut rows.refusals;
+        let rejections = &mut rows.rejections;
         rows.samples
-            .retain(|row| !row.has_timestamp || self.admit(row, &SampleValue::Float(row.value), older, refusals));
-        rows.histograms.retain(|h| !h.row.has_timestamp || self.admit(&h.row, &h.value, older, refusals));
+            .retain(|row| !row.has_timestamp || self.admit(row, &SampleValue::Float(row.value), older, rejections));
+        rows.histograms.retain(|h| !h.row.has_timestamp || self.admit(&h.row, &h.value, older, rejections));
         // The writer defines a series only for a sample.
         rows.exemplars.retain(|(id, ..)| self.by_series.get(id).is_none_or(|newest| newest.has_row || !newest.is_seen));
         self.has_skipped_series = false;
@@ -64,7 +64,7 @@ impl NewestSamples {
         row: &ScrapedRow,
         value: &SampleValue,
         older: OlderSamples,
-        refusals: &mut Vec<SampleRejection>,
+        rejections: &mut Vec<SampleRejection>,
     ) -> bool {
         let newest = match self.by_series.entry(row.id) {
             Entry::Occupied(entry) => entry.into_mut(),
@@ -82,12 +82,12 @@ impl NewestSamples {
             // A repeat may bring a new exemplar, and the last write may have failed.
             Ordering::Equal if value.means(&newest.value) => true,
             Ordering::Equal => {
-                refusals.push(SampleRejection { line: row.line, reason: SampleRejectionReason::Duplicate });
+                rejections.push(SampleRejection { line: row.line, reason: SampleRejectionReason::Duplicate });
                 false
             }
             Ordering::Less if older == OlderSamples::Keep => true,
             Ordering::Less => {
-                refusals.push(SampleRejection { line: row.line, reason: SampleRejectionReason::OutOfOrder });
+                rejections.push(SampleRejection { line: row.line, reason: SampleRejectionReason::OutOfOrder });
                 false
             }
         };
@@ -107,11 +107,11 @@ mod tests {
     fn the_repeat_of_a_histogram_whose_sum_is_nan_is_no_revision() {
         let row = ScrapedRow { id: SeriesId(1), at: 1, value: 0.0, fresh: 0, has_timestamp: true, line: 1 };
         let mut newest = NewestSamples::default();
-        let mut refusals = Vec::new();
+        let mut rejections = Vec::new();
         for (count, is_written) in [(1, true), (1, true), (2, false)] {
             let value = SampleValue::Histogram(Box::new(Histogram { count, sum: f64::NAN, ..Histogram::default() }));
-            assert_eq!(newest.admit(&row, &value, OlderSamples::Drop, &mut refusals), is_written);
+            assert_eq!(newest.admit(&row, &value, OlderSamples::Drop, &mut rejections), is_written);
         }
-        assert!(matches!(refusals[..], [SampleRejection { line: 1, reason: SampleRejectionReason::Duplicate }]));
+        assert!(matches!(rejections[..], [SampleRejection { line: 1, reason: SampleRejectionReason::Duplicate }]));
     }
 }

@@ -60,12 +60,12 @@ pub(crate) struct ScrapePool {
     /// Removed targets of other scrapers, each with the time by which its scraper has ended it or is known to be gone.
     removed_remote: Vec<(Target, TimestampMs)>,
     /// Targets that cannot be scraped. Each scraper reports all of them.
-    refused: RejectedTargets,
+    rejected: RejectedTargets,
     /// The job owns the discovery, so that it ends with the job.
     pub(crate) discovery: Weak<Discovery>,
     has_other_scrapers: bool,
     has_pinned_targets: bool,
-    mixes_machines: bool,
+    mixes_hosts: bool,
     /// Counts configurations, so that results of discovery for an earlier one are ignored.
     epoch: Epoch,
 }
@@ -128,11 +128,11 @@ impl ScrapePool {
             remote: HashMap::new(),
             unreported_count: 0,
             removed_remote: Vec::new(),
-            refused: RejectedTargets::default(),
+            rejected: RejectedTargets::default(),
             discovery: Weak::new(),
             has_other_scrapers: false,
             has_pinned_targets: false,
-            mixes_machines: false,
+            mixes_hosts: false,
             epoch: Epoch::default(),
         }
     }
@@ -187,14 +187,14 @@ impl ScrapePool {
         let began = Instant::now();
         let was_synced = std::mem::take(&mut self.is_synced);
         if self.relabelled.update(groups, &self.settings) || !was_synced {
-            self.note_refused();
+            self.record_rejected();
             self.update_loops(existing);
         } else {
             self.count_discovered();
         }
         self.is_synced = true;
         // Create the counter even without failures: alerts read its increase, which needs a zero before the first one.
-        self.shared.metrics.sync_failures.get_or_create(&label).inc_by(self.refused.count);
+        self.shared.metrics.sync_failures.get_or_create(&label).inc_by(self.rejected.count);
         let durations = self.shared.metrics.sync_seconds.with("scrape_job", &label.scrape_job);
         durations.observe(began.elapsed().as_secs_f64());
     }
@@ -318,8 +318,7 @@ impl ScrapePool {
 
     /// Records what becomes of the job's loopback targets.
     fn note_loopback(&mut self, share: &TargetShare, targets: &[Target]) {
-        self.mixes_machines =
-            share.mixes_machines() && targets.iter().any(|target| target.host == TargetHost::Loopback);
+        self.mixes_hosts = share.mixes_hosts() && targets.iter().any(|target| target.host == TargetHost::Loopback);
         let is_pinned = targets.iter().any(|target| matches!(target.host, TargetHost::Pinned(_)));
         if !std::mem::replace(&mut self.has_pinned_targets, is_pinned) && is_pinned {
             info!(
@@ -393,19 +392,19 @@ impl ScrapePool {
     }
 
     /// Records the invalid targets, and logs new errors.
-    fn note_refused(&mut self) {
-        let logged = std::mem::take(&mut self.refused).logged;
+    fn record_rejected(&mut self) {
+        let logged = std::mem::take(&mut self.rejected).logged;
         for (group, instance, e) in self.relabelled.errors() {
             let error = format!("{}{}", limits::shortened(&e.to_string()), e.advice());
             let hash = xxh3_64(error.as_bytes());
-            if self.refused.logged.insert(hash) && !logged.contains(&hash) {
+            if self.rejected.logged.insert(hash) && !logged.contains(&hash) {
                 error!(scrape_pool = self.settings.config.job_name, group = group.source, instance, error = %e,
                     "create target failed{}", e.advice());
             }
-            self.refused.count += 1;
-            if self.refused.examples.len() < JOB_EXAMPLES_MAX {
+            self.rejected.count += 1;
+            if self.rejected.examples.len() < JOB_EXAMPLES_MAX {
                 let source = limits::shortened(&httpclient::without_password(&group.source)).into_owned();
-                self.refused.examples.push(RejectedTarget { source, error });
+                self.rejected.examples.push(RejectedTarget { source, error });
             }
         }
     }
@@ -500,7 +499,7 @@ impl ScrapePool {
         };
         self.covered_count.set(self.scrape_loops().filter(|one| one.covered.lock().is_some()).count());
         let digest = self.tenant.as_ref().map(|tenant| self.settings.digest(tenant));
-        self.shared.coverage.set(JobCoverage { targets, mixes_machines: self.mixes_machines, digest });
+        self.shared.coverage.set(JobCoverage { targets, mixes_hosts: self.mixes_hosts, digest });
     }
 
     fn count_discovered(&self) {
@@ -541,8 +540,8 @@ impl ScrapePool {
         let errors = discovery.iter().flat_map(|discovery| discovery.errors()).take(JOB_EXAMPLES_MAX);
         JobStatus {
             found: self.relabelled.found_count() as u64,
-            refused: self.refused.count,
-            refused_examples: self.refused.examples.clone(),
+            refused: self.rejected.count,
+            refused_examples: self.rejected.examples.clone(),
             discovery_errors: errors.map(|error| limits::shortened(&error).into_owned()).collect(),
             is_discovering: discovery.is_some_and(|discovery| !discovery.known().borrow().is_complete),
         }

@@ -23,7 +23,7 @@ impl Reloader for Scraper {
             let prepared = self.prepare_jobs(config, &monitored.jobs).await?;
             let commit = async move {
                 let errors = self.commit_jobs(prepared).await;
-                ReloadReport { objects: monitored.refusals(&errors), ..ReloadReport::default() }
+                ReloadReport { objects: monitored.rejections(&errors), ..ReloadReport::default() }
             };
             Ok(commit.boxed())
         }
@@ -38,7 +38,7 @@ impl Reloader for Scraper {
         async move {
             let monitored = MonitoredJobs::read(objects.iter(), config);
             let applied = self.apply_config_and(config, &monitored.jobs).await;
-            monitored.refusals(&applied.unwrap_or_else(|error| vec![error]))
+            monitored.rejections(&applied.unwrap_or_else(|error| vec![error]))
         }
         .boxed()
     }
@@ -49,7 +49,7 @@ impl Reloader for Scraper {
 struct MonitoredJobs {
     jobs: Vec<ScrapeConfig>,
     /// Why some objects have no effect.
-    refused: Vec<MonitorRejection>,
+    rejected: Vec<MonitorRejection>,
     /// The object of each job, by the job's name.
     objects: HashMap<String, String>,
 }
@@ -65,30 +65,30 @@ impl MonitoredJobs {
                         monitored.objects.extend(jobs.iter().map(|job| (job.job_name.clone(), name.clone())));
                         monitored.jobs.extend(jobs);
                     }
-                    Err(error) => monitored.refused.push(no_job(name, error)),
+                    Err(error) => monitored.rejected.push(no_job(name, error)),
                 },
                 Contribution::Rules(_) => {}
-                Contribution::Nothing(reason) => monitored.refused.push(no_job(name, reason)),
+                Contribution::Nothing(reason) => monitored.rejected.push(no_job(name, reason)),
             }
         }
         let is_own = |job: &ScrapeConfig| config.scrape_configs.iter().any(|own| own.job_name == job.job_name);
         let taken: Vec<ScrapeConfig> = monitored.jobs.extract_if(.., |job| is_own(job)).collect();
         for ScrapeConfig { job_name, .. } in taken {
-            monitored.refuse_job(&job_name, format_args!("the configuration has a job {job_name:?}, too"));
+            monitored.reject_job(&job_name, format_args!("the configuration has a job {job_name:?}, too"));
         }
         monitored
     }
 
     /// All rejections, including those of jobs that could not start.
-    fn refusals(mut self, errors: &[JobError]) -> Vec<MonitorRejection> {
-        errors.iter().for_each(|error| self.refuse_job(error.job(), error));
-        self.refused
+    fn rejections(mut self, errors: &[JobError]) -> Vec<MonitorRejection> {
+        errors.iter().for_each(|error| self.reject_job(error.job(), error));
+        self.rejected
     }
 
     /// Adds why a job of an object does not run.
-    fn refuse_job(&mut self, job_name: &str, error: impl Display) {
+    fn reject_job(&mut self, job_name: &str, error: impl Display) {
         let object = self.objects.get(job_name).map_or(job_name, String::as_str);
-        self.refused.push(no_job(object, error));
+        self.rejected.push(no_job(object, error));
     }
 }
 
@@ -124,9 +124,9 @@ mod tests {
         assert_eq!(names, ["a"]);
         assert_eq!(monitored.jobs[0].scrape_interval, model::DurationMs::secs(7));
         let expected = ["ServiceMonitor a/bad", "ScrapeConfig a/aws", "Probe a/secret", "ScrapeConfig a/own"];
-        assert_eq!(monitored.refused.len(), expected.len(), "{:?}", monitored.refused);
-        for (refused, expected) in monitored.refused.iter().zip(expected) {
-            assert!(format!("{refused:?}").contains(expected), "{refused:?}");
+        assert_eq!(monitored.rejected.len(), expected.len(), "{:?}", monitored.rejected);
+        for (rejected, expected) in monitored.rejected.iter().zip(expected) {
+            assert!(format!("{rejected:?}").contains(expected), "{rejected:?}");
         }
     }
 }

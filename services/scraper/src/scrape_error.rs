@@ -7,7 +7,7 @@ use httpclient::{BodyError, FetchCause, FetchError};
 use target_status::{ScrapeDetails, ScrapeErrorKind};
 
 use crate::body::BodyReadError;
-use crate::room::BodyMemoryError;
+use crate::body_memory::BodyMemoryError;
 
 /// How much of a response the status of a target repeats.
 const QUOTE_BYTES_MAX: usize = 256;
@@ -34,7 +34,7 @@ pub(crate) enum ScrapeError {
     #[error(transparent)]
     Read(#[from] BodyReadError),
     #[error(transparent)]
-    NoRoom(#[from] BodyMemoryError),
+    BodyMemory(#[from] BodyMemoryError),
     #[error("reading the body panicked")]
     Panicked,
 }
@@ -82,7 +82,7 @@ impl ScrapeError {
             ScrapeError::Status { code: 404, .. } => ScrapeErrorKind::NotFound,
             ScrapeError::Status { .. } => ScrapeErrorKind::HttpStatus,
             ScrapeError::Read(error) => kind_of_read(error, body),
-            ScrapeError::NoRoom(_) => ScrapeErrorKind::Memory,
+            ScrapeError::BodyMemory(_) => ScrapeErrorKind::Memory,
             ScrapeError::Panicked => ScrapeErrorKind::Other,
         }
     }

@@ -16,6 +16,7 @@ use tracing::{debug, info, warn};
 use writer::Writer;
 
 use crate::body::{self, BodyContext, BodyReadError, Rows, ScrapeCounts, TargetBodyState};
+use crate::body_memory::{BodyMemoryLimiter, hold_turn};
 use crate::buffer::ScrapeBuffer;
 use crate::coalesce::{self, PendingWrites, ScrapeWriteOutcome};
 use crate::coverage::ScrapeCoverage;
@@ -26,10 +27,9 @@ use crate::metrics::{GaugePart, ScraperMetrics};
 use crate::next_scrape::FinishedScrape;
 use crate::order::OlderSamples;
 use crate::owners::JobOwners;
-use crate::refusals;
+use crate::rejections;
 use crate::remote_targets::RemoteTargets;
 use crate::report::{ReportSeries, ScrapeReport};
-use crate::room::{BodyMemoryLimiter, hold_turn};
 use crate::sample_rules::SampleRules;
 use crate::schedule::ScrapeSchedule;
 use crate::scrape_error::{ForcedError, ScrapeError};
@@ -91,7 +91,7 @@ pub(crate) struct ScraperShared {
     pub(crate) coverage: ScrapeCoverage,
     pub(crate) pending_writes: PendingWrites,
     pub(crate) buffer: ScrapeBuffer,
-    pub(crate) room: BodyMemoryLimiter,
+    pub(crate) body_memory: BodyMemoryLimiter,
     /// A permit for each request that waits for a scrape.
     pub(crate) waiter_permits: Arc<Semaphore>,
     pub(crate) health: health::ProblemRegistry,
@@ -209,13 +209,13 @@ async fn body_start(mut response: httpclient::Response) -> Option<Vec<u8>> {
     body.finish().ok()
 }
 
-async fn summarize_refusals(scrape: &Arc<Scrape>, written: &Option<ScrapeWriteOutcome>) -> Vec<RejectedSamples> {
-    if scrape.body.len() <= INLINE_BODY_BYTES_MAX || refusals::all(scrape, written.as_ref()).next().is_none() {
-        return refusals::summary(scrape, written.as_ref());
+async fn summarize_rejections(scrape: &Arc<Scrape>, written: &Option<ScrapeWriteOutcome>) -> Vec<RejectedSamples> {
+    if scrape.body.len() <= INLINE_BODY_BYTES_MAX || rejections::all(scrape, written.as_ref()).next().is_none() {
+        return rejections::summary(scrape, written.as_ref());
     }
     let scrape = scrape.clone();
     let written = written.clone();
-    tokio::task::spawn_blocking(move || refusals::summary(&scrape, written.as_ref())).await.unwrap_or_default()
+    tokio::task::spawn_blocking(move || rejections::summary(&scrape, written.as_ref())).await.unwrap_or_default()
 }
 
 /// A scraper's own targets go before those that it covers.
@@ -333,7 +333,7 @@ impl ScrapeLoop {
         let (fetched, turn) = match self.admit(fetched, started, priority).await {
             Ok((response, turn)) => (Ok(response), turn),
             // The lack of memory is not a failure of the target, and its owner may be alive.
-            Err(e @ ScrapeError::NoRoom(_)) if priority == Priority::Covered => {
+            Err(e @ ScrapeError::BodyMemory(_)) if priority == Priority::Covered => {
                 return self.record_missed_cover(&e.to_string());
             }
             Err(e) => (Err(e), None),
@@ -348,7 +348,7 @@ impl ScrapeLoop {
         };
         // Rejected and skipped series are not known to the writer.
         let has_skipped_series = self.memory.lock().newest.has_skipped_series;
-        let last_epoch = self.last_write.lock().as_ref().filter(|last| last.refused.is_none()).map(|last| last.epoch);
+        let last_epoch = self.last_write.lock().as_ref().filter(|last| last.rejected.is_none()).map(|last| last.epoch);
         // The loop is new, after a reload or a handover, or the last scrape is not stored.
         if self.last_write.lock().is_none() {
             self.memory.lock().new_counters.interrupt();
@@ -397,7 +397,7 @@ impl ScrapeLoop {
         self.last_write.lock().clone_from(&written);
         self.status.lock().last_error = self.last_error(&error);
         if error.is_none() && written.is_some() {
-            self.set_refused(summarize_refusals(&scrape, &written).await);
+            self.set_rejected(summarize_rejections(&scrape, &written).await);
         } else {
             self.status.lock().details.refused_samples.clear();
         }
@@ -429,10 +429,10 @@ impl ScrapeLoop {
         let response = fetched?;
         let deadline = started + self.schedule.interval().to_std();
         let mut admitted_bytes = self.memory.lock().admitted_bytes;
-        let room = &self.shared.room;
+        let capacity = &self.shared.body_memory;
         let turn = match priority {
-            Priority::Own => room.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?,
-            Priority::Covered => room.admit_covered(response.bytes.len(), &mut admitted_bytes, deadline).await?,
+            Priority::Own => capacity.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?,
+            Priority::Covered => capacity.admit_covered(response.bytes.len(), &mut admitted_bytes, deadline).await?,
         };
         self.memory.lock().admitted_bytes = admitted_bytes;
         Ok((response, turn))
@@ -449,7 +449,7 @@ impl ScrapeLoop {
                 body.push(part)?;
                 if body.byte_len() > checked_bytes + CHECK_INTERVAL_BYTES {
                     checked_bytes = body.byte_len();
-                    self.shared.room.check(checked_bytes, admitted_bytes)?;
+                    self.shared.body_memory.check(checked_bytes, admitted_bytes)?;
                 }
             }
         }
@@ -537,15 +537,15 @@ impl ScrapeLoop {
 
     fn count(&self, error: &Option<ScrapeError>, rows: &Rows) {
         let metrics = &self.shared.metrics;
-        for refusal in &rows.refusals {
-            match refusal.reason {
+        for rejection in &rows.rejections {
+            match rejection.reason {
                 SampleRejectionReason::Duplicate => metrics.duplicates.inc(),
                 SampleRejectionReason::OutOfOrder => metrics.out_of_order.inc(),
                 _ => metrics.out_of_bounds.inc(),
             };
         }
         match error {
-            Some(ScrapeError::Body(BodyError::TooLong { .. }) | ScrapeError::NoRoom(_)) => {
+            Some(ScrapeError::Body(BodyError::TooLong { .. }) | ScrapeError::BodyMemory(_)) => {
                 metrics.over_body_size.inc();
             }
             Some(ScrapeError::Read(BodyReadError::SampleLimit)) => drop(metrics.over_sample_limit.inc()),
@@ -556,7 +556,7 @@ impl ScrapeLoop {
     }
 
     /// Records the rejected samples, and logs the reasons that begin or end.
-    fn set_refused(&self, now: Vec<RejectedSamples>) {
+    fn set_rejected(&self, now: Vec<RejectedSamples>) {
         let before = std::mem::replace(&mut self.status.lock().details.refused_samples, now.clone());
         let lacks = |all: &[RejectedSamples], one: &RejectedSamples| all.iter().all(|other| other.reason != one.reason);
         for RejectedSamples { reason, count, example } in now.iter().filter(|one| lacks(&before, one)) {
@@ -573,7 +573,7 @@ impl ScrapeLoop {
     }
 
     fn unmasked_error(&self, error: &Option<ScrapeError>) -> String {
-        let refused = || self.last_write.lock().as_ref()?.refused.as_ref().map(|refused| refused.1.clone());
+        let rejected = || self.last_write.lock().as_ref()?.rejected.as_ref().map(|rejected| rejected.1.clone());
         let of_job = self.rules.job.config.limits.body_size.0;
         match error {
             Some(ScrapeError::Body(e @ BodyError::TooLong { limit_bytes }))
@@ -588,7 +588,7 @@ impl ScrapeLoop {
                 )
             }
             Some(error) => error.to_string(),
-            None => refused().unwrap_or_default(),
+            None => rejected().unwrap_or_default(),
         }
     }
 

@@ -19,6 +19,7 @@ use tokio::task::JoinHandle;
 use tracing::{info, warn};
 use writer::Writer;
 
+use crate::body_memory::BodyMemoryLimiter;
 use crate::buffer::ScrapeBuffer;
 use crate::coalesce::PendingWrites;
 use crate::coverage::ScrapeCoverage;
@@ -31,7 +32,6 @@ use crate::owners::JobOwners;
 use crate::pool::{Epoch, ScrapePool};
 use crate::pools::Pools;
 use crate::remote_targets::RemoteTargets;
-use crate::room::BodyMemoryLimiter;
 use crate::scrape_loop::ScraperShared;
 use crate::settings::{JobError, JobSettings};
 use crate::share::{Overlap, ShareInputs, TargetShare, offset_seed};
@@ -125,7 +125,7 @@ pub(crate) struct PreparedJobs {
     jobs: Jobs,
     gone: Vec<String>,
     changes: Vec<(String, Change)>,
-    refused: Vec<JobError>,
+    rejected: Vec<JobError>,
     older_samples: OlderSamples,
 }
 
@@ -181,7 +181,7 @@ impl Scraper {
         let failure_log = process::LineLog::new("scrape_failure_log_file");
         failure_log.report_to(&process.health);
         let health = &process.health;
-        let room = BodyMemoryLimiter::new(&process.memory);
+        let body_memory = BodyMemoryLimiter::new(&process.memory);
         let metrics = ScraperMetrics::new(&process.metrics);
         metrics.sharing_scrapers.set(i64::try_from(share.scrapers()).unwrap_or(i64::MAX));
         let unwritten = sharing.map(|sharing| sharing.covering.unwritten().clone()).unwrap_or_default();
@@ -206,7 +206,7 @@ impl Scraper {
             coverage: ScrapeCoverage::default(),
             pending_writes: PendingWrites::default(),
             buffer,
-            room,
+            body_memory,
             waiter_permits: Arc::new(Semaphore::new(WAITERS_MAX)),
             health: health.clone(),
             failure_log,
@@ -250,11 +250,11 @@ impl Scraper {
                 changes.push((job.job_name.clone(), change));
             }
         }
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         for job in more {
             match self.change(job, jobs.get(&job.job_name)) {
                 Ok(change) => changes.extend(change.map(|change| (job.job_name.clone(), change))),
-                Err(error) => refused.push(error),
+                Err(error) => rejected.push(error),
             }
         }
         let names: HashSet<&String> = config.scrape_configs.iter().chain(more).map(|job| &job.job_name).collect();
@@ -262,12 +262,12 @@ impl Scraper {
         let gone: Vec<String> = jobs.keys().filter(|name| is_gone(name)).cloned().collect();
         let has_window = config.storage.out_of_order_time_window > Some(DurationMs::ZERO);
         let older_samples = if has_window { OlderSamples::Keep } else { OlderSamples::Drop };
-        Ok(PreparedJobs { jobs, gone, changes, refused, older_samples })
+        Ok(PreparedJobs { jobs, gone, changes, rejected, older_samples })
     }
 
     /// Returns the errors of the additional jobs.
     pub(crate) async fn commit_jobs(&self, prepared: PreparedJobs) -> Vec<JobError> {
-        let PreparedJobs { jobs, gone, changes, refused, older_samples } = prepared;
+        let PreparedJobs { jobs, gone, changes, rejected, older_samples } = prepared;
         *self.shared.older_samples.lock() = older_samples;
         // Runs in its own task, so that a caller that is cancelled, such as a reload request, does not interrupt it
         // halfway.
@@ -277,7 +277,7 @@ impl Scraper {
         {
             std::panic::resume_unwind(e.into_panic());
         }
-        refused
+        rejected
     }
 
     /// Stops all loops, and gives running scrapes some time to finish. No series is ended, because a restarted process

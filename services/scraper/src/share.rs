@@ -68,9 +68,9 @@ pub(crate) struct ScraperLayout {
     /// `None` until [`Feature::StableTargets`] is enabled, because scrapers of all versions must agree on owners and times.
     offset_seed: Option<u64>,
     /// The hosts of all-in-one nodes, each with a node that is up there.
-    machines: BTreeMap<Arc<str>, Option<NodeId>>,
+    hosts: BTreeMap<Arc<str>, Option<NodeId>>,
     /// Whether separate scrapers run on several hosts, so that `localhost` changes with the owner of a target.
-    mixes_machines: bool,
+    mixes_hosts: bool,
 }
 
 impl ScraperLayout {
@@ -79,13 +79,13 @@ impl ScraperLayout {
         let is_new = |cluster: &ClusterId| cluster.is_all_in_one() && map.features().is_empty();
         let is_stable = |cluster: &ClusterId| map.features().contains(Feature::StableTargets) || is_new(cluster);
         let offset_seed = map.cluster().filter(is_stable).map(offset_seed);
-        let mut machines = BTreeMap::<Arc<str>, Option<NodeId>>::new();
+        let mut hosts = BTreeMap::<Arc<str>, Option<NodeId>>::new();
         let mut scraper_hosts = BTreeSet::new();
         for (id, node) in map.nodes().filter(|(_, node)| !is_loopback(node.address.as_str())) {
             let (host, _) = split_port(node.address.as_str());
             let is_up = node.state == NodeState::Up;
             if node.is_all_in_one() && (is_up || node.state != NodeState::Left && !map.is_replaced(id)) {
-                let running = machines.entry(host.into()).or_default();
+                let running = hosts.entry(host.into()).or_default();
                 if is_up {
                     running.get_or_insert_with(|| id.clone());
                 }
@@ -93,11 +93,11 @@ impl ScraperLayout {
                 scraper_hosts.insert(host);
             }
         }
-        let mixes_machines = machines.is_empty() && scraper_hosts.len() > 1;
+        let mixes_hosts = hosts.is_empty() && scraper_hosts.len() > 1;
         if offset_seed.is_none() {
-            machines.clear();
+            hosts.clear();
         }
-        ScraperLayout { offset_seed, machines, mixes_machines }
+        ScraperLayout { offset_seed, hosts, mixes_hosts }
     }
 
     fn ring_hash(&self, target: &Target) -> u64 {
@@ -152,11 +152,11 @@ impl TargetShare {
     /// already.
     pub(crate) fn expand(&self, mut targets: Vec<Target>) -> Vec<Target> {
         let TargetShare::Arcs { layout, .. } = self else { return targets };
-        let is_expanded = |target: &mut Target| target.host == TargetHost::Loopback && !layout.machines.is_empty();
+        let is_expanded = |target: &mut Target| target.host == TargetHost::Loopback && !layout.hosts.is_empty();
         let local = Vec::from_iter(targets.extract_if(.., is_expanded));
         if !local.is_empty() {
             let mut known = HashSet::<_>::from_iter(targets.iter().map(Target::page_hash));
-            let copies = local.iter().flat_map(|target| layout.machines.keys().map(|host| target.pinned_to(host)));
+            let copies = local.iter().flat_map(|target| layout.hosts.keys().map(|host| target.pinned_to(host)));
             targets.extend(copies.filter(|copy| known.insert(copy.page_hash())));
         }
         targets
@@ -167,7 +167,7 @@ impl TargetShare {
         let TargetShare::Arcs { me, layout, .. } = self else { return scrape_if(self.is_mine(target.hash)) };
         let is_mine = self.is_mine(layout.ring_hash(target));
         let TargetHost::Pinned(host) = &target.host else { return scrape_if(is_mine) };
-        match layout.machines.get(host).and_then(Option::as_ref) {
+        match layout.hosts.get(host).and_then(Option::as_ref) {
             Some(node) => scrape_if(me.as_ref() == Some(node)),
             None if is_mine => {
                 Duty::ReportDown(format!("the node on {host} is down, and no other reaches its localhost").into())
@@ -191,7 +191,7 @@ impl TargetShare {
         let (TargetShare::Arcs { ring, layout, .. }, TargetHost::Pinned(host)) = (self, &target.host) else {
             return false;
         };
-        layout.machines.get(host).and_then(Option::as_ref).is_some_and(|node| !ring.owners().contains(node))
+        layout.hosts.get(host).and_then(Option::as_ref).is_some_and(|node| !ring.owners().contains(node))
     }
 
     pub(crate) fn schedule(&self, target: &Target) -> ScrapeSchedule {
@@ -203,8 +203,8 @@ impl TargetShare {
         }
     }
 
-    pub(crate) fn mixes_machines(&self) -> bool {
-        matches!(self, TargetShare::Arcs { layout, .. } if layout.mixes_machines)
+    pub(crate) fn mixes_hosts(&self) -> bool {
+        matches!(self, TargetShare::Arcs { layout, .. } if layout.mixes_hosts)
     }
 
     /// Whether there are other scrapers.

@@ -55,7 +55,7 @@ fn the_memory_of_earlier_bodies_does_not_change_the_samples() {
 }
 
 fn older_and_revised(rows: &Rows) -> (usize, usize) {
-    let count = |reason| rows.refusals.iter().filter(|refusal| refusal.reason == reason).count();
+    let count = |reason| rows.rejections.iter().filter(|rejection| rejection.reason == reason).count();
     (count(SampleRejectionReason::OutOfOrder), count(SampleRejectionReason::Duplicate))
 }
 

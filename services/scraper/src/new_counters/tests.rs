@@ -120,11 +120,11 @@ fn an_old_start_prevents_the_zero_although_the_job_drops_it() {
 }
 
 #[test]
-fn a_counter_that_only_a_refused_body_had_gets_no_zero() {
+fn a_counter_that_only_a_rejected_body_had_gets_no_zero() {
     let many = String::from_iter((0..UNSTORED_MAX).map(|n| format!("g{n} 1;")));
-    for refused in ["c 500;g 1;h 1", "g 1;h 1;c 500", "g{a=\"1\",b=\"2\"} 1;c 500", "c 500;{", &(many + "c 500")] {
-        let bodies = ["g 1", refused, "g 1", "# TYPE c counter;c 500;# TYPE d counter;d 1"];
+    for rejected in ["c 500;g 1;h 1", "g 1;h 1;c 500", "g{a=\"1\",b=\"2\"} 1;c 500", "c 500;{", &(many + "c 500")] {
+        let bodies = ["g 1", rejected, "g 1", "# TYPE c counter;c 500;# TYPE d counter;d 1"];
         let found = zeros_of_job("sample_limit: 2, label_limit: 3", FEATURE, HistogramChoice::default(), &bodies);
-        assert_eq!(found, "d@120", "{refused:.30}");
+        assert_eq!(found, "d@120", "{rejected:.30}");
     }
 }

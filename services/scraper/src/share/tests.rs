@@ -199,7 +199,7 @@ fn localhost_doubles_no_target_that_the_job_has_already() {
 
 #[test]
 fn only_separate_scrapers_on_several_hosts_mix_machines() {
-    let mixes = |control_plane: &TestControlPlane| TargetShare::of(&node("s0"), control_plane.map()).mixes_machines();
+    let mixes = |control_plane: &TestControlPlane| TargetShare::of(&node("s0"), control_plane.map()).mixes_hosts();
     let mut control_plane = TestControlPlane::of(&["s0", "s1"]);
     assert!(!mixes(&control_plane) && !mixes(&equal_nodes(None)));
     control_plane.join_as("s2", Roles::one(Role::Scraper), "other:1");

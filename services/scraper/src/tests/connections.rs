@@ -91,8 +91,8 @@ async fn unsupported_options_are_rejected_and_the_old_configuration_stays() {
         ),
         ("    tls_config: {max_version: TLS11}\n", "scrape config \"j\": TLS before 1.2 is not supported"),
     ] {
-        let refused = fixture.scraper.apply_config(&super::support::parse(&job(lines, &["other:1"]))).await;
-        assert_eq!(refused.unwrap_err().to_string(), expected);
+        let rejected = fixture.scraper.apply_config(&super::support::parse(&job(lines, &["other:1"]))).await;
+        assert_eq!(rejected.unwrap_err().to_string(), expected);
     }
     let hits = server.hits();
     until("more scrapes", || server.hits() > hits + 1).await;

@@ -113,16 +113,16 @@ async fn http_discovery_keeps_the_last_good_list() {
     assert_eq!(active.labels.get("x"), Some("y"));
     assert_eq!(active.discovered_labels.get("__meta_url"), Some(format!("http://{}/sd", list.address).as_str()));
     is_bad.store(true, Ordering::SeqCst);
-    let asked = list.hits();
+    let requested = list.hits();
     let scraped = target.hits();
-    until("more of both", || list.hits() > asked + 2 && target.hits() > scraped + 2).await;
+    until("more of both", || list.hits() > requested + 2 && target.hits() > scraped + 2).await;
     assert_eq!(fixture.pool().active.len(), 1);
     // No samples are lost when other targets of the job change.
     let other = TestServer::start(body).await;
     fixture.apply(&format!("{yaml}  static_configs: [{{targets: ['{}']}}]\n", other.address)).await;
-    let asked = list.hits();
+    let requested = list.hits();
     let scraped = target.hits();
-    until("more of all", || list.hits() > asked + 2 && target.hits() > scraped + 2 && other.hits() > 2).await;
+    until("more of all", || list.hits() > requested + 2 && target.hits() > scraped + 2 && other.hits() > 2).await;
     assert_eq!(fixture.pool().active.len(), 2);
 }
 

@@ -106,7 +106,7 @@ async fn a_closed_port_is_told_from_a_closed_proxy() {
 }
 
 #[tokio::test]
-async fn each_line_has_its_fate_and_refused_samples_are_counted() {
+async fn each_line_has_its_fate_and_rejected_samples_are_counted() {
     let now = process::clock::now().0;
     let lines = [
         "# TYPE a gauge",
@@ -153,11 +153,11 @@ async fn each_line_has_its_fate_and_refused_samples_are_counted() {
     assert_eq!(fixture.replica.last("back"), Some(1.0));
     assert_eq!(fixture.replica.last("old"), None);
 
-    let refused =
+    let rejected =
         details(&fixture, "refused samples", |details| !details.refused_samples.is_empty()).await.refused_samples;
     let series = |name: &str| format!(r#"{{__name__="{name}", job="j"}}"#);
     assert_eq!(
-        Vec::from_iter(refused.into_iter().map(|one| (one.reason, one.count, one.example))),
+        Vec::from_iter(rejected.into_iter().map(|one| (one.reason, one.count, one.example))),
         [
             (Duplicate, 1, series("a")),
             (OutOfOrder, 1, series("back")),
@@ -189,14 +189,14 @@ async fn waiting_for_a_scrape_sends_no_request_and_is_limited() {
     let yaml = job("", &[&server.address]).replace("scrape_interval: 100ms", "scrape_interval: 1000w");
     let fixture = ScraperFixture::start(&yaml).await;
     let tenants = [TenantId::anonymous()];
-    let ask = |request| fixture.scraper.next_scrape(&tenants, request);
+    let query = |request| fixture.scraper.next_scrape(&tenants, request);
     let labels = [("instance".to_owned(), "other".to_owned())].into();
-    assert_eq!(ask(NextScrapeRequest { labels, ..request("") }).await, Ok(None));
+    assert_eq!(query(NextScrapeRequest { labels, ..request("") }).await, Ok(None));
     assert_eq!(fixture.scraper.next_scrape(&[TenantId::new("other").unwrap()], request("")).await, Ok(None));
 
     // The second round finds the permits of the cancelled requests.
     for _ in 0..2 {
-        let (first, _, waiting) = futures::future::select_all((0..=WAITERS_MAX).map(|_| ask(request("")))).await;
+        let (first, _, waiting) = futures::future::select_all((0..=WAITERS_MAX).map(|_| query(request("")))).await;
         assert_eq!(first.unwrap_err().0, "8 requests already wait for scrapes; try again later");
         let next = tokio::time::timeout(std::time::Duration::from_millis(100), futures::future::select_all(waiting));
         assert!(next.await.is_err());

@@ -39,7 +39,7 @@ fn native(counts: [u8; 2]) -> SampleValue {
     }))
 }
 
-fn asks_for_messages(request: &Request) -> bool {
+fn accepts_protobuf(request: &Request) -> bool {
     request.headers["accept"].starts_with(
         "application/vnd.google.protobuf;proto=io.prometheus.client.MetricFamily;encoding=delimited;q=0.6,",
     )
@@ -48,7 +48,7 @@ fn asks_for_messages(request: &Request) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn native_histograms_are_requested_and_replace_classic_ones() {
     let server = TestServer::start(|request| {
-        assert!(asks_for_messages(request), "{:?}", request.headers);
+        assert!(accepts_protobuf(request), "{:?}", request.headers);
         Reply::bytes(MESSAGES, messages([3, 1]))
     })
     .await;

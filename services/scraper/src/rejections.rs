@@ -14,10 +14,10 @@ pub(crate) fn all<'a>(
     scrape: &'a Scrape,
     written: Option<&'a ScrapeWriteOutcome>,
 ) -> impl Iterator<Item = SampleRejection> + 'a {
-    let limited = written.and_then(|written| written.refused.as_ref());
+    let limited = written.and_then(|written| written.rejected.as_ref());
     let rows = limited.into_iter().flat_map(|limited| scrape.rows.all().filter(|row| limited.0.contains(&row.id)));
     let of_ingesters = rows.map(|row| SampleRejection { line: row.line, reason: SampleRejectionReason::SeriesLimit });
-    scrape.rows.refusals.iter().copied().chain(of_ingesters)
+    scrape.rows.rejections.iter().copied().chain(of_ingesters)
 }
 
 /// Counts the rejections by reason. Parses the body again, up to the last example.

@@ -115,14 +115,14 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     /// Of a process with 100 MiB, and so 3.125 MiB for bodies.
-    fn room(measure: fn() -> usize) -> BodyMemoryLimiter {
+    fn limiter(measure: fn() -> usize) -> BodyMemoryLimiter {
         BodyMemoryLimiter::new(&Memory::measured_by(MemoryPlan::new(Some(100 << 20), MemoryRole::All), measure))
     }
 
     #[tokio::test]
     async fn a_write_gives_its_turn_up_when_its_group_fails() {
-        let room = room(|| 0);
-        let admit = async |wait: Duration| room.admit(2 * MIB, &mut { 2 * MIB }, Instant::now() + wait).await;
+        let capacity = limiter(|| 0);
+        let admit = async |wait: Duration| capacity.admit(2 * MIB, &mut { 2 * MIB }, Instant::now() + wait).await;
         let turn = admit(Duration::ZERO).await.unwrap();
         assert!(hold_turn(turn, admit(Duration::from_millis(10)), std::future::pending()).await.is_err());
         let turn = admit(Duration::ZERO).await.unwrap();
@@ -131,13 +131,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_own_body_waits_behind_one_covered_body_at_most() {
-        let room = room(|| 0);
+        let capacity = limiter(|| 0);
         let deadline = Instant::now() + Duration::from_secs(60);
         let order = parking_lot::Mutex::new(String::new());
         let read = async |name: char| {
             let _turn = match name {
-                'c' => room.admit_covered(2 * MIB, &mut 0, deadline).await.unwrap(),
-                _ => room.admit(2 * MIB, &mut 0, deadline).await.unwrap(),
+                'c' => capacity.admit_covered(2 * MIB, &mut 0, deadline).await.unwrap(),
+                _ => capacity.admit(2 * MIB, &mut 0, deadline).await.unwrap(),
             };
             order.lock().push(name);
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -147,24 +147,24 @@ mod tests {
     }
 
     #[test]
-    fn growth_is_refused_first_then_known_bodies_and_small_ones_never() {
-        assert!(room(|| 71 << 20).check(MIB, 0).is_ok());
-        assert_eq!(room(|| 73 << 20).check(MIB, 0), Err(BodyMemoryError::Memory { body_bytes: MIB }));
-        assert!(room(|| 89 << 20).check(MIB + SMALL_BYTES_MAX, MIB).is_ok());
-        assert!(room(|| 91 << 20).check(MIB, MIB).is_err());
-        assert!(room(|| 99 << 20).check(SMALL_BYTES_MAX, 0).is_ok());
+    fn growth_is_rejected_first_then_known_bodies_and_small_ones_never() {
+        assert!(limiter(|| 71 << 20).check(MIB, 0).is_ok());
+        assert_eq!(limiter(|| 73 << 20).check(MIB, 0), Err(BodyMemoryError::Memory { body_bytes: MIB }));
+        assert!(limiter(|| 89 << 20).check(MIB + SMALL_BYTES_MAX, MIB).is_ok());
+        assert!(limiter(|| 91 << 20).check(MIB, MIB).is_err());
+        assert!(limiter(|| 99 << 20).check(SMALL_BYTES_MAX, 0).is_ok());
     }
 
     #[tokio::test(start_paused = true)]
     async fn large_bodies_take_turns_and_slow_growth_adds_up() {
-        let room = room(|| 85 << 20);
+        let capacity = limiter(|| 85 << 20);
         let soon = || Instant::now() + Duration::from_secs(1);
         let mut admitted_bytes = 2 * MIB;
-        let turn = room.admit(2 * MIB + SMALL_BYTES_MAX, &mut admitted_bytes, soon()).await.unwrap();
-        assert_eq!(room.admit(2 * MIB, &mut { 2 * MIB }, soon()).await.err(), Some(BodyMemoryError::Busy));
-        assert!(room.admit(SMALL_BYTES_MAX, &mut 0, soon()).await.is_ok());
+        let turn = capacity.admit(2 * MIB + SMALL_BYTES_MAX, &mut admitted_bytes, soon()).await.unwrap();
+        assert_eq!(capacity.admit(2 * MIB, &mut { 2 * MIB }, soon()).await.err(), Some(BodyMemoryError::Busy));
+        assert!(capacity.admit(SMALL_BYTES_MAX, &mut 0, soon()).await.is_ok());
         drop(turn);
-        let grown = room.admit(2 * MIB + SMALL_BYTES_MAX + 1, &mut admitted_bytes, soon()).await;
+        let grown = capacity.admit(2 * MIB + SMALL_BYTES_MAX + 1, &mut admitted_bytes, soon()).await;
         assert!(matches!(grown, Err(BodyMemoryError::Memory { .. })));
     }
 }
