@@ -140,7 +140,7 @@ async fn collect(selected: StoreSeries) -> Result<SelectResult, SelectError> {
     Ok(comparable(batches.into_iter().collect::<Result<Vec<_>, _>>()?))
 }
 
-async fn ask(
+async fn query(
     store: &BlockStore,
     blocks: &[Ulid],
     request: SelectRequest,
@@ -199,7 +199,7 @@ async fn answers_equal_those_of_the_blocks() {
     }
     let (store, _) = place.store(Limits::default());
     let narrow = TimeRange::new(TimestampMs(HOURS_2 - 1000), TimestampMs(HOURS_2 + 1000));
-    for question in [
+    for send in [
         all(),
         request(vec![Matcher::equal("n", "00007")]),
         request(vec![Matcher::equal("parity", "even")]),
@@ -208,10 +208,10 @@ async fn answers_equal_those_of_the_blocks() {
         SelectRequest { samples: WantedSamples::None, ..all() },
         SelectRequest { shard: Shard { index: 1, count: 4 }, ..all() },
     ] {
-        let expected = directly(&place, &blocks, &question).await;
-        let (served, found) = ask(&store, &blocks, question.clone()).await;
+        let expected = directly(&place, &blocks, &send).await;
+        let (served, found) = query(&store, &blocks, send.clone()).await;
         assert_eq!(served, sorted(blocks.clone()));
-        assert!(found.unwrap() == expected, "{question:?}");
+        assert!(found.unwrap() == expected, "{send:?}");
     }
     let tenant = TenantId::anonymous();
     let matcher_sets = vec![vec![Matcher::equal("parity", "odd")]];
@@ -229,9 +229,9 @@ async fn a_query_takes_few_range_requests() {
     let ulid = place.cut(2000, own(0)).await;
     let (store, metrics) = place.store(Limits::default());
     // The header is made, and the chunk file's own head read.
-    ask(&store, &[ulid], request(vec![Matcher::equal("n", "00001")])).await.1.unwrap();
+    query(&store, &[ulid], request(vec![Matcher::equal("n", "00001")])).await.1.unwrap();
     assert_eq!(metrics.headers.get(), 1);
-    for (question, series, reads) in [
+    for (send, series, reads) in [
         // Entries of series, then chunks.
         (request(vec![Matcher::equal("n", "01234")]), 1, 2),
         (request(vec![Matcher::equal("n", "none")]), 0, 0),
@@ -240,21 +240,21 @@ async fn a_query_takes_few_range_requests() {
         (request(vec![Matcher::equal("parity", "odd")]), 1000, 2),
     ] {
         let before = metrics.reads.get();
-        let found = ask(&store, &[ulid], question.clone()).await.1.unwrap();
-        assert_eq!((found.len(), metrics.reads.get() - before), (series, reads), "{question:?}");
+        let found = query(&store, &[ulid], send.clone()).await.1.unwrap();
+        assert_eq!((found.len(), metrics.reads.get() - before), (series, reads), "{send:?}");
     }
     // Another process uses the stored header; a corrupt one is created again.
     let (store, metrics) = place.store(Limits::default());
-    assert_eq!(ask(&store, &[ulid], all()).await.1.unwrap().len(), 2000);
+    assert_eq!(query(&store, &[ulid], all()).await.1.unwrap().len(), 2000);
     assert_eq!((metrics.headers.get(), metrics.reads.get()), (0, 4));
     flip(&place.folder.path().join("headers").join(ulid.to_string()), |len| len / 2);
     let (store, metrics) = place.store(Limits::default());
-    assert_eq!(ask(&store, &[ulid], all()).await.1.unwrap().len(), 2000);
+    assert_eq!(query(&store, &[ulid], all()).await.1.unwrap().len(), 2000);
     assert_eq!(metrics.headers.get(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_damaged_block_is_reported_and_the_others_are_served() {
+async fn a_corrupt_block_is_reported_and_the_others_are_served() {
     let place = TestBucket::new();
     let good = place.cut(10, own(0)).await;
     let bad_chunks = place.cut(10, own(0)).await;
@@ -265,16 +265,16 @@ async fn a_damaged_block_is_reported_and_the_others_are_served() {
     store.refresh().await.unwrap();
     assert_eq!(unreadable(&store).await, []);
     let blocks = [good, bad_chunks, bad_index];
-    let (served, found) = ask(&store, &blocks, all()).await;
+    let (served, found) = query(&store, &blocks, all()).await;
     assert_eq!(served, sorted(vec![good, bad_chunks]), "the index is read first");
     assert!(matches!(found, Err(SelectError::Unreadable { .. })), "the damage shows while the chunks are read");
-    let (served, found) = ask(&store, &blocks, all()).await;
+    let (served, found) = query(&store, &blocks, all()).await;
     assert_eq!((served, found.unwrap().len()), (vec![good], 10));
     assert_eq!(unreadable(&store).await, sorted(vec![bad_chunks, bad_index]));
     // The header may have been corrupt instead. After the second failure it is certainly the block.
     for _ in 0..3 {
         store.refresh().await.unwrap();
-        drop(ask(&store, &blocks, all()).await);
+        drop(query(&store, &blocks, all()).await);
     }
     store.refresh().await.unwrap();
     assert_eq!(unreadable(&store).await, sorted(vec![bad_chunks, bad_index]));
@@ -309,16 +309,16 @@ async fn the_index_has_the_origin_of_blocks() {
 
     // A compacted block replaces its sources. A new block is served even if it was never listed.
     let new = place.cut(3, own(HOURS_2 * 3)).await;
-    let (served, found) = ask(&store, &[Ulid(77), marked, new, Ulid(78), labelled], all()).await;
+    let (served, found) = query(&store, &[Ulid(77), marked, new, Ulid(78), labelled], all()).await;
     assert_eq!(served, sorted(vec![Ulid(77), marked, new]));
     assert_eq!(found.unwrap().len(), 3);
     let stranger = SelectRequest { tenant: TenantId::new("other").unwrap(), ..all() };
-    assert_eq!(ask(&store, &[ours], stranger).await.0, [], "of another tenant");
+    assert_eq!(query(&store, &[ours], stranger).await.0, [], "of another tenant");
 
     // A deleted block is forgotten, and its header removed.
     place.bucket.delete(bucket::DeletionReason::Unlisted.permit(new)).await.unwrap();
     store.refresh().await.unwrap();
-    assert_eq!(ask(&store, &[new], all()).await.0, []);
+    assert_eq!(query(&store, &[new], all()).await.0, []);
     assert!(!place.folder.path().join("headers").join(new.to_string()).exists());
 }
 
@@ -362,10 +362,10 @@ async fn manifests_are_read_by_their_name() {
     let (store, _) = place.store(Limits::default());
     let name = Bucket::manifest_name(CLUSTER, 3, HOURS_2);
     for _ in 0..2 {
-        let answer = store.manifest(TenantId::anonymous(), name.clone()).await.unwrap();
-        assert_eq!((answer.start, answer.blocks, answer.hole), (TimestampMs(HOURS_2), vec![5], false));
-        let answer = store.manifest(TenantId::new("whole").unwrap(), name.clone()).await.unwrap();
-        assert_eq!((answer.blocks, answer.hole), (vec![], true), "lost data is reported");
+        let response = store.manifest(TenantId::anonymous(), name.clone()).await.unwrap();
+        assert_eq!((response.start, response.blocks, response.hole), (TimestampMs(HOURS_2), vec![5], false));
+        let response = store.manifest(TenantId::new("whole").unwrap(), name.clone()).await.unwrap();
+        assert_eq!((response.blocks, response.hole), (vec![], true), "lost data is reported");
     }
     for none in [Bucket::manifest_name(CLUSTER, 3, 0), "../meta.json".to_owned()] {
         assert!(store.manifest(TenantId::anonymous(), none).await.is_err());
@@ -395,8 +395,8 @@ async fn a_manifest_is_read_again_after_its_block_was_deleted() {
             place.bucket.delete(bucket::DeletionReason::Unlisted.permit(ulid)).await.unwrap();
         }
         store.refresh().await.unwrap();
-        let answer = store.manifest(TenantId::anonymous(), name.clone()).await.unwrap();
-        assert_eq!(answer.blocks, [expected.0], "{deleted:?}");
+        let response = store.manifest(TenantId::anonymous(), name.clone()).await.unwrap();
+        assert_eq!(response.blocks, [expected.0], "{deleted:?}");
     }
 }
 
@@ -424,11 +424,11 @@ async fn blocks_that_expired_or_were_emptied_are_not_missing_and_lost_ones_are()
     for ulid in &blocks {
         place.bucket.delete(bucket::DeletionReason::Unlisted.permit(*ulid)).await.unwrap();
     }
-    assert_eq!(ask(&store, &blocks, all()).await.0, sorted(blocks[..2].to_vec()), "before the next listing");
+    assert_eq!(query(&store, &blocks, all()).await.0, sorted(blocks[..2].to_vec()), "before the next listing");
     let (store, _) = place.store(Limits::default());
     for (start, expected) in [(0, vec![]), (HOURS_2, vec![]), (2 * HOURS_2, vec![blocks[2].0])] {
-        let answer = store.manifest(TenantId::anonymous(), Bucket::manifest_name(CLUSTER, 3, start)).await;
-        assert_eq!(answer.unwrap().blocks, expected);
+        let response = store.manifest(TenantId::anonymous(), Bucket::manifest_name(CLUSTER, 3, start)).await;
+        assert_eq!(response.unwrap().blocks, expected);
     }
 }
 
@@ -468,7 +468,7 @@ fn more_blocks_than_threads_are_merged() {
             blocks.push(place.cut(2500, own(part * HOURS_2)).await);
         }
         let (store, _) = place.store(Limits::default());
-        let (served, found) = ask(&store, &blocks, all()).await;
+        let (served, found) = query(&store, &blocks, all()).await;
         assert_eq!((served.len(), found.unwrap().len()), (6, 2500));
     });
 }
@@ -491,7 +491,7 @@ async fn what_a_lost_cluster_has_deleted_is_not_served_from_its_blocks() {
     let (store, _) = place.store(Limits::default());
     store.refresh().await.unwrap();
     for (block, series) in [(own, 4), (lost, 2)] {
-        assert_eq!(ask(&store, &[block], all()).await.1.unwrap().len(), series);
+        assert_eq!(query(&store, &[block], all()).await.1.unwrap().len(), series);
     }
 }
 

@@ -69,7 +69,7 @@ async fn concurrent_queries_fetch_each_byte_once_and_later_ones_none() {
     let (store, metrics) = remote.store();
     let blocks = [ulid];
     let expected = directly(&remote.place, &blocks, &all()).await;
-    let (first, second) = tokio::join!(ask(&store, &blocks, all()), ask(&store, &blocks, all()));
+    let (first, second) = tokio::join!(query(&store, &blocks, all()), query(&store, &blocks, all()));
     assert!(first.1.unwrap() == expected && second.1.unwrap() == expected);
     let counted = metrics.reads.get();
     // `meta.json` and `tombstones` are read whole.
@@ -79,7 +79,7 @@ async fn concurrent_queries_fetch_each_byte_once_and_later_ones_none() {
     assert!(counted <= requests + 2 && bytes >= block_bytes, "{counted} of {requests} requests, {bytes} bytes");
     let small_bytes = remote.len(ulid, "meta.json") + remote.len(ulid, "tombstones");
     assert_eq!(metrics.read_bytes.get(), block_bytes + small_bytes);
-    assert!(ask(&store, &blocks, all()).await.1.unwrap() == expected);
+    assert!(query(&store, &blocks, all()).await.1.unwrap() == expected);
     assert_eq!((remote.take_ranges(), metrics.reads.get()), ((0, 0), counted));
 }
 
@@ -100,20 +100,20 @@ async fn a_query_learns_its_bytes_from_bucket_and_cache() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn bytes_that_were_damaged_on_their_way_into_the_cache_are_fetched_again() {
+async fn bytes_that_were_corrupt_on_their_way_into_the_cache_are_fetched_again() {
     for (file, at) in [("chunks/000001", 100), ("index", 20)] {
         let remote = Remote::new();
         let ulid = remote.cut(100).await;
         let key = format!("{ulid}/{file}");
         let whole = remote.mock.get(&key).unwrap();
-        let mut damaged = whole.to_vec();
-        damaged[at] ^= 0x40;
-        remote.mock.put(&key, damaged);
+        let mut corrupt = whole.to_vec();
+        corrupt[at] ^= 0x40;
+        remote.mock.put(&key, corrupt);
         let source = remote.bucket.cached(ulid, remote.bucket.source(ulid));
         let name = if file == "index" { block::BlockFile::Index } else { block::BlockFile::Segment(1) };
         tokio::task::spawn_blocking(move || source.open(name).unwrap().read(0, 1).unwrap()).await.unwrap();
         remote.mock.put(&key, whole);
-        let (served, found) = ask(&remote.store().0, &[ulid], all()).await;
+        let (served, found) = query(&remote.store().0, &[ulid], all()).await;
         assert!(served == [ulid] && found.unwrap() == directly(&remote.place, &[ulid], &all()).await, "{file}");
     }
 }
@@ -124,7 +124,7 @@ async fn a_block_is_served_although_its_index_header_cannot_be_stored() {
     let ulid = remote.cut(100).await;
     let (store, metrics) = remote.store();
     std::fs::remove_dir(remote.place.folder.path().join("headers")).unwrap();
-    let (served, found) = ask(&store, &[ulid], all()).await;
+    let (served, found) = query(&store, &[ulid], all()).await;
     assert_eq!((served, found.unwrap().len(), metrics.headers.get()), (vec![ulid], 100, 0));
 }
 
@@ -136,7 +136,7 @@ async fn a_listed_block_that_is_not_found_makes_the_store_list_a_large_bucket_wh
     remote.mock.remove(&format!("{old}/meta.json"));
     store.refresh().await.unwrap();
     assert_eq!(metrics.blocks.get(), 1, "the sweep takes longer");
-    assert_eq!(ask(&store, &[old], all()).await.0, [], "the answer names it as missing");
+    assert_eq!(query(&store, &[old], all()).await.0, [], "the answer names it as missing");
     store.refresh().await.unwrap();
     assert_eq!(metrics.blocks.get(), 0);
 }

@@ -62,7 +62,7 @@ async fn headers_of_deleted_blocks_are_removed_although_the_blocks_are_not_open(
     let (store, _) = place.store(Limits { open_max: 1, ..Limits::default() });
     store.refresh().await.unwrap();
     for block in blocks {
-        assert_eq!(ask(&store, &[block], all()).await.0, [block]);
+        assert_eq!(query(&store, &[block], all()).await.0, [block]);
     }
     place.bucket.delete(bucket::DeletionReason::Unlisted.permit(blocks[0])).await.unwrap();
     store.refresh().await.unwrap();
