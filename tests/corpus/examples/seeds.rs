@@ -55,7 +55,7 @@ fn put(target: &str, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
 }
 
 /// `bytes`, its first two thirds, and `bytes` with a bit flipped in the middle.
-fn put_with_damage(target: &str, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
+fn put_with_corruption(target: &str, name: &str, bytes: &[u8]) -> anyhow::Result<()> {
     put(target, name, bytes)?;
     put(target, &format!("{name}_torn"), &bytes[..bytes.len() * 2 / 3])?;
     let mut flipped = bytes.to_vec();
@@ -93,7 +93,7 @@ fn alert_changes() -> anyhow::Result<()> {
         [AlertChange { rule, labels: labels.clone(), alert: Some(alert) }, AlertChange { rule, labels, alert: None }];
     let mut bytes = Vec::new();
     AlertChange::encode_all(changes.iter(), &mut bytes);
-    put_with_damage("rules_changes", "two", &bytes)
+    put_with_corruption("rules_changes", "two", &bytes)
 }
 
 const HEADER: BatchHeader = BatchHeader { group: 3, generation: 7, writer: 0xdead_beef, seq: 42 };
@@ -145,19 +145,19 @@ fn batches() -> anyhow::Result<()> {
     for (name, seed) in batch::fuzzing::compact_seeds() {
         put("batch_compact", name, &seed)?;
     }
-    put_with_damage("batch", "all_columns", &whole_batch(1000))?;
+    put_with_corruption("batch", "all_columns", &whole_batch(1000))?;
     put("batch", "nothing", &finish(BatchBuilder::new()))?;
     let (id, labels) = series("up", "x");
     let mut b = BatchBuilder::new();
     b.define(PartitionId(5), id, labels.as_packed());
-    put_with_damage("batch", "definitions", &finish(b))?;
+    put_with_corruption("batch", "definitions", &finish(b))?;
     let mut b = BatchBuilder::new();
     for (t, v) in [(i64::MIN, f64::NAN), (i64::MAX, f64::INFINITY), (0, -0.0), (5, stale_nan()), (5, 1.0)] {
         b.push(PartitionId(u32::MAX), SeriesId(u128::MAX), t, v);
     }
     let mut other = Vec::new();
     b.finish(HEADER, &TenantId::new("other").expect("a name"), &mut other);
-    put_with_damage("batch", "extreme_floats", &other)?;
+    put_with_corruption("batch", "extreme_floats", &other)?;
     let mut b = BatchBuilder::new();
     (0..40u128).for_each(|i| b.push(PartitionId(0), SeriesId(i % 3), 1000, i as f64));
     put("batch", "runs", &finish(b))?;
@@ -185,7 +185,7 @@ fn batches() -> anyhow::Result<()> {
     let batches: Result<Vec<_>, _> = batches.into_iter().map(|bytes| Batch::parse(bytes.into())).collect();
     let mut joined = Vec::new();
     Batch::join(HEADER, &batches?, &mut joined);
-    put_with_damage("batch", "joined", &joined)
+    put_with_corruption("batch", "joined", &joined)
 }
 
 fn xor(samples: &[(i64, f64)]) -> Vec<u8> {
@@ -224,11 +224,11 @@ fn blocks() -> anyhow::Result<()> {
         let index = fs::read(folder.join("index"))?;
         let segment = fs::read(folder.join("chunks/000001")).unwrap_or_default();
         let tombstones = fs::read(folder.join("tombstones"))?;
-        put_with_damage("block_files", name, &framed(&index, &segment, &tombstones))?;
+        put_with_corruption("block_files", name, &framed(&index, &segment, &tombstones))?;
         put("block_files", &format!("{name}_index_only"), &framed(&index, b"", b""))?;
         let header = dir.path().join("header");
         IndexHeader::write(&LocalBlock::new(&folder), &header)?;
-        put_with_damage("block_header", name, &fs::read(&header)?)?;
+        put_with_corruption("block_header", name, &fs::read(&header)?)?;
         put("block_meta", &format!("of_{name}"), &fs::read(folder.join("meta.json"))?)?;
     }
     Ok(())
@@ -238,7 +238,7 @@ fn skeletons() -> anyhow::Result<()> {
     for (name, divisor) in [("decimals", 10.0), ("floats", 7.0)] {
         let samples: Vec<(i64, f64)> = (0..360).map(|i| (i * 15_000 + i % 5, (i % 200) as f64 / divisor)).collect();
         let chunks: Vec<Chunk> = samples.chunks(120).map(chunk).collect();
-        put_with_damage("chunkenc_skeleton", name, &storage::SkeletonBuilder::default().build(&chunks)[0].data)?;
+        put_with_corruption("chunkenc_skeleton", name, &storage::SkeletonBuilder::default().build(&chunks)[0].data)?;
         let dir = tempfile::tempdir()?;
         for (target, format) in
             [("block_skeletons", block::Format::Prometheus), ("block_pieces", block::Format::CompactParquet)]
@@ -248,7 +248,7 @@ fn skeletons() -> anyhow::Result<()> {
             let mut writer = block::SkeletonWriter::create(&disk, path.clone(), block_ulid(), format)?;
             (3..5).try_for_each(|series| writer.add_series(block::SeriesRef(series), &chunks))?;
             writer.finish()?;
-            put_with_damage(target, name, &fs::read(path)?)?;
+            put_with_corruption(target, name, &fs::read(path)?)?;
         }
     }
     Ok(())
@@ -270,19 +270,19 @@ fn framed(index: &[u8], segment: &[u8], tombstones: &[u8]) -> Vec<u8> {
 }
 
 fn chunks() -> anyhow::Result<()> {
-    put_with_damage("chunkenc_xor", "regular", &xor(&regular(120)))?;
+    put_with_corruption("chunkenc_xor", "regular", &xor(&regular(120)))?;
     put("chunkenc_xor", "nothing", &xor(&[]))?;
     put("chunkenc_xor", "one", &xor(&[(i64::MIN, -0.0)]))?;
     put("chunkenc_xor", "two", &xor(&[(0, 1.0), (1, 1.0)]))?;
-    put_with_damage("chunkenc_xor", "same_value", &xor(&(0..30).map(|i| (i * 1000, 5.0)).collect::<Vec<_>>()))?;
+    put_with_corruption("chunkenc_xor", "same_value", &xor(&(0..30).map(|i| (i * 1000, 5.0)).collect::<Vec<_>>()))?;
     let jumps: Vec<_> = [1, 63, 64, 8191, 8192, 65_535, 65_536, 524_287, 524_288, 1 << 40, i64::MAX]
         .into_iter()
         .scan(0i64, |t, step| Some((std::mem::replace(t, t.wrapping_add(step)), f64::from_bits(step as u64))))
         .collect();
-    put_with_damage("chunkenc_xor", "every_width_of_time", &xor(&jumps))?;
+    put_with_corruption("chunkenc_xor", "every_width_of_time", &xor(&jumps))?;
     let values = [1.0, 1.5, -1.5, f64::NAN, stale_nan(), f64::INFINITY, 0.0, -0.0, f64::MIN_POSITIVE, 1e300, 0.1, 0.2];
     let values: Vec<_> = (0..).zip(values).map(|(i, v)| (i * 1000, v)).collect();
-    put_with_damage("chunkenc_xor", "every_width_of_value", &xor(&values))?;
+    put_with_corruption("chunkenc_xor", "every_width_of_value", &xor(&values))?;
     // Start timestamps: none, one for all samples, one per sample, and only from the third sample on.
     for (name, start) in [
         ("no_start", (|_, _| 0) as fn(i64, i64) -> i64),
@@ -293,7 +293,7 @@ fn chunks() -> anyhow::Result<()> {
         for (of, samples) in [("regular", &regular(60)), ("times", &jumps), ("values", &values)] {
             let mut encoder = Xor2Encoder::new();
             (0..).zip(samples).for_each(|(i, (t, v))| encoder.append(start(i, *t), *t, *v));
-            put_with_damage("chunkenc_xor2", &format!("{of}_{name}"), &encoder.into_bytes())?;
+            put_with_corruption("chunkenc_xor2", &format!("{of}_{name}"), &encoder.into_bytes())?;
         }
     }
     put("chunkenc_xor2", "nothing", &Xor2Encoder::new().into_bytes())?;
@@ -310,14 +310,14 @@ fn rows() -> anyhow::Result<()> {
     ];
     for (name, value) in kinds {
         let chunk = chunkenc::Packer::default().pack(&times, &(0..200).map(value).collect::<Vec<_>>());
-        put_with_damage("chunkenc_packed", name, &chunk)?;
+        put_with_corruption("chunkenc_packed", name, &chunk)?;
         let (values, encoded) = chunkenc::PackedValues::split(&chunk)?;
         let pages = [(name, Page::Values { values, times: 4 }), ("times", Page::Times { count: 200, encoded })];
         for (name, page) in pages {
             for (prefix, format) in [("", block::Format::Parquet), ("compact_", block::Format::CompactParquet)] {
                 let mut bytes = Vec::new();
                 page.put(format, &mut bytes)?;
-                put_with_damage("parquet_page", &format!("{prefix}{name}"), &bytes)?;
+                put_with_corruption("parquet_page", &format!("{prefix}{name}"), &bytes)?;
             }
         }
     }
@@ -374,7 +374,7 @@ fn histogram_chunks() -> anyhow::Result<()> {
     let floats: Vec<_> = integers.iter().map(|(t, h)| (*t, h.to_float())).collect();
     for (kind, chunks) in [("integer", chunks_of(&integers)), ("float", chunks_of(&floats))] {
         for (i, chunk) in chunks.iter().enumerate() {
-            put_with_damage("chunkenc_histograms", &format!("{kind}_{i}"), chunk)?;
+            put_with_corruption("chunkenc_histograms", &format!("{kind}_{i}"), chunk)?;
         }
     }
     put("chunkenc_histograms", "nothing", &[0, 0, 0])?;
@@ -440,7 +440,7 @@ fn control_plane() -> anyhow::Result<()> {
         ("version", record_version()),
     ];
     for (name, command) in commands {
-        put_with_damage("cluster_command", name, &command.encode())?;
+        put_with_corruption("cluster_command", name, &command.encode())?;
         // Reports that a node may send, and reports that it may not.
         put("membership_report", name, &command.encode())?;
     }
@@ -463,24 +463,24 @@ fn control_plane() -> anyhow::Result<()> {
         while let Some(command) = next_step(state.map(), &single) {
             state.apply(state.applied() + 1, &command);
         }
-        put_with_damage("cluster_state", &format!("state_{incarnation}"), &state.encode())?;
+        put_with_corruption("cluster_state", &format!("state_{incarnation}"), &state.encode())?;
         put("cluster_state", &format!("map_{incarnation}"), &state.map().encode())?;
-        put_with_damage("cluster_group", &format!("alone_{incarnation}"), &state.map().groups()[0].encode())?;
+        put_with_corruption("cluster_group", &format!("alone_{incarnation}"), &state.map().groups()[0].encode())?;
         let file = membership::fuzzing::map_file_of(state.map(), TimestampMs(9));
-        put_with_damage("membership_map_file", &format!("map_{incarnation}"), &file)?;
+        put_with_corruption("membership_map_file", &format!("map_{incarnation}"), &file)?;
         state.apply(state.applied() + 1, &ClusterCommand::RecordHole(Hole { group: GroupId(0), range }));
     }
     let seen = state.map().version();
     for command in [ClusterCommand::EnableFeature { feature: Feature::NodeVersions, seen }, record_version()] {
         state.apply(state.applied() + 1, &command);
     }
-    put_with_damage("cluster_state", "with_features", &state.encode())?;
+    put_with_corruption("cluster_state", "with_features", &state.encode())?;
     put("cluster_state", "map_with_features", &state.map().encode())?;
     for (i, record) in (0..).zip(raft::fuzzing::records()) {
-        put_with_damage("raft_record", &format!("record_{i}"), &record)?;
+        put_with_corruption("raft_record", &format!("record_{i}"), &record)?;
     }
     for (i, message) in (0..).zip(raft::fuzzing::messages()) {
-        put_with_damage("raft_message", &format!("message_{i}"), &message)?;
+        put_with_corruption("raft_message", &format!("message_{i}"), &message)?;
     }
     Ok(())
 }
@@ -524,33 +524,33 @@ fn group_of_three() -> anyhow::Result<()> {
         }
     }
     let group = |state: &ReplicatedState| state.map().groups()[0].encode();
-    put_with_damage("cluster_group", "three", &group(&state))?;
+    put_with_corruption("cluster_group", "three", &group(&state))?;
     let leaving = replica("c");
     let joining = replica("d");
     let seen = GenerationNumber::FIRST;
     let replace = ClusterCommand::ReplaceMember { group: GroupId(0), seen, leaving, joining };
     state.apply(state.applied() + 1, &replace);
-    put_with_damage("cluster_group", "three_replaced", &group(&state))?;
-    put_with_damage("cluster_state", "three", &state.encode())?;
+    put_with_corruption("cluster_group", "three_replaced", &group(&state))?;
+    put_with_corruption("cluster_state", "three", &state.encode())?;
     let restore = ClusterCommand::RestoreMap(Box::new(state.map().clone()));
-    put_with_damage("cluster_command", "restore", &restore.encode())?;
+    put_with_corruption("cluster_command", "restore", &restore.encode())?;
     let file = membership::fuzzing::map_file_of(state.map(), TimestampMs::MAX);
-    put_with_damage("membership_map_file", "three", &file)
+    put_with_corruption("membership_map_file", "three", &file)
 }
 
 fn messages() -> anyhow::Result<()> {
     for (name, message) in proto::fuzzing::messages() {
-        put_with_damage("proto_messages", name, &message)?;
+        put_with_corruption("proto_messages", name, &message)?;
     }
     for (name, message) in grpc::fuzzing::requests() {
-        put_with_damage("grpc_questions", name, &message)?;
+        put_with_corruption("grpc_questions", name, &message)?;
     }
     for (name, message) in grpc::fuzzing::responses() {
-        put_with_damage("grpc_answers", name, &message)?;
+        put_with_corruption("grpc_answers", name, &message)?;
     }
-    for (answer, bodies) in grpc::fuzzing::streams().iter().enumerate() {
+    for (response, bodies) in grpc::fuzzing::streams().iter().enumerate() {
         for (i, body) in bodies.iter().enumerate().filter(|(_, body)| body.len() < 10_000) {
-            put_with_damage("grpc_messages", &format!("answer_{answer}_{i}"), body)?;
+            put_with_corruption("grpc_messages", &format!("answer_{response}_{i}"), body)?;
         }
     }
     Ok(())
@@ -601,7 +601,7 @@ fn heads() -> anyhow::Result<()> {
         head.replayed(7);
         disk.list(Path::new("/head/chunks/snapshots"))?.iter().try_for_each(|older| disk.remove(older))?;
         head.write_snapshot(head::SnapshotFormat::Plain, 0, || b"extra".to_vec())?;
-        put_with_damage("head_snapshot", name, &only_file(&disk, "/head/chunks/snapshots")?)?;
+        put_with_corruption("head_snapshot", name, &only_file(&disk, "/head/chunks/snapshots")?)?;
         head.write_snapshot(head::SnapshotFormat::Compact, 0, || b"extra".to_vec())?;
         put("head_snapshot", &format!("{name}_compact"), &only_file(&disk, "/head/chunks/snapshots")?)?;
         let file = disk.open(Path::new("/head/chunks/snapshots/00000000000000000007"))?;
@@ -617,7 +617,7 @@ fn bodies() -> anyhow::Result<()> {
         Ok(encoder.finish()?)
     };
     let body = "up 1\nup{a=\"b\"} 2\n".repeat(20);
-    put_with_damage("httpclient_body", "body", &gzip(body.as_bytes())?)?;
+    put_with_corruption("httpclient_body", "body", &gzip(body.as_bytes())?)?;
     put("httpclient_body", "nothing", &gzip(b"")?)?;
     put("httpclient_body", "bomb", &gzip(&vec![b' '; 1 << 20])?)?;
     put("httpclient_body", "two_members", &[gzip(b"a")?, gzip(b"b")?].concat())?;
@@ -629,7 +629,7 @@ fn ingester() -> anyhow::Result<()> {
     let before_groups = |kind: u8| [&[kind][..], &7_200_000i64.to_le_bytes()].concat();
     let changes = ingester::fuzzing::changes();
     for (name, payload) in &changes {
-        put_with_damage("ingester_change", name, payload)?;
+        put_with_corruption("ingester_change", name, payload)?;
     }
     put("ingester_change", "too_long", &[&changes[2].1[..], b"x"].concat())?;
     put("ingester_change", "before_groups", &before_groups(1))?;
@@ -637,7 +637,7 @@ fn ingester() -> anyhow::Result<()> {
     put("ingester_change", "unknown", &before_groups(99))?;
     put("ingester_change", "batch", &[&[0][..], &own_batch(1000)].concat())?;
     for (name, state) in ingester::fuzzing::states() {
-        put_with_damage("ingester_control", name, &state)?;
+        put_with_corruption("ingester_control", name, &state)?;
         put("ingester_control", &format!("{name}_and_more"), &[&state[..], &[0]].concat())?;
     }
     put("ingester_control", "before_groups", &[1; 17])?;
@@ -675,8 +675,8 @@ fn labels() -> anyhow::Result<()> {
         Labels::from_pairs(pairs.iter().copied()).expect("names are unique").as_packed().to_vec()
     };
     put("model_labels", "nothing", &packed(&[]))?;
-    put_with_damage("model_labels", "three", &packed(&[("__name__", "up"), ("job", "é"), ("zone ü", "z\n")]))?;
-    put_with_damage("model_labels", "long", &packed(&[("a", &"v".repeat(300)), (&"n".repeat(200), "v")]))?;
+    put_with_corruption("model_labels", "three", &packed(&[("__name__", "up"), ("job", "é"), ("zone ü", "z\n")]))?;
+    put_with_corruption("model_labels", "long", &packed(&[("a", &"v".repeat(300)), (&"n".repeat(200), "v")]))?;
     let one = |name: &str| packed(&[(name, "v")]);
     put("model_labels", "not_sorted", &[one("b"), one("a")].concat())?;
     put("model_labels", "twice", &[one("a"), one("a")].concat())
@@ -856,13 +856,13 @@ fn taken_over() -> anyhow::Result<()> {
     let floats = float_record(&[(1, 0, 1.0), (2, 0, 2.0), (1, 7_200_000, 3.0), (2, -5, 4.0)]);
     let records =
         [series.clone(), floats.clone(), histogram_record(2, &histograms()), deletion_record(1, 0, 5), floats];
-    put_with_damage("takeover_log", "all_kinds", &segment_of(&records))?;
+    put_with_corruption("takeover_log", "all_kinds", &segment_of(&records))?;
     for (name, segment) in ["snappy", "zstd"].into_iter().zip(compressed_segments(&series)) {
-        put_with_damage("takeover_log", name, &segment)?;
+        put_with_corruption("takeover_log", name, &segment)?;
     }
     let data = xor(&regular(20)).into();
     let chunk = Chunk { encoding: ChunkEncoding::Xor, mint: TimestampMs(0), maxt: TimestampMs(8_000_000), data };
-    put_with_damage("takeover_chunk_file", "one", &chunk_file_with(chunk))
+    put_with_corruption("takeover_chunk_file", "one", &chunk_file_with(chunk))
 }
 
 fn segments() -> anyhow::Result<()> {
@@ -877,7 +877,7 @@ fn segments() -> anyhow::Result<()> {
         only_file(&disk, "/log")
     };
     let three = log(&[b"one", b"", &[7; 100]])?;
-    put_with_damage("wal_segments", "three", &three)?;
+    put_with_corruption("wal_segments", "three", &three)?;
     put("wal_segments", "nothing", &log(&[])?)?;
     put("wal_segments", "zeros_behind", &[&three[..], &[0; 64]].concat())?;
     put("wal_segments", "no_magic", &three[8..])?;
@@ -887,9 +887,9 @@ fn segments() -> anyhow::Result<()> {
     put("wal_segments", "two_segments", &[front, &three[..8], back].concat())?;
     put("wal_segments", "one_is_gone", &[&front[..8], &back[16..]].concat())?;
     put("wal_segments", "out_of_order", &[&front[..8], &back[..16], &front[8..], &back[16..]].concat())?;
-    let mut damaged = three.clone();
-    damaged[8 + 17] ^= 1;
-    put("wal_segments", "first_damaged", &damaged)?;
+    let mut corrupt = three.clone();
+    corrupt[8 + 17] ^= 1;
+    put("wal_segments", "first_damaged", &corrupt)?;
     let mut far = three.clone();
     far[8 + 8..8 + 16].copy_from_slice(&u64::MAX.to_le_bytes());
     put("wal_segments", "position_without_next", &far)?;

@@ -88,8 +88,8 @@ fn every_target_has_a_corpus_and_a_fuzz_target() {
     let table: BTreeSet<String> = TARGETS.iter().map(|(name, _)| (*name).to_owned()).collect();
     assert_eq!(table.len(), TARGETS.len(), "a name stands twice in the table");
     assert_eq!(names_in(&fuzz.join("corpus")), table, "the folders of fuzz/corpus are not the targets of the table");
-    let programs: BTreeSet<String> = table.iter().map(|name| format!("{name}.rs")).collect();
-    assert_eq!(names_in(&fuzz.join("fuzz_targets")), programs, "fuzz/fuzz_targets are not the targets of the table");
+    let binaries: BTreeSet<String> = table.iter().map(|name| format!("{name}.rs")).collect();
+    assert_eq!(names_in(&fuzz.join("fuzz_targets")), binaries, "fuzz/fuzz_targets are not the targets of the table");
     let manifest = fs::read_to_string(fuzz.join("Cargo.toml")).unwrap();
     let readme = fs::read_to_string(fuzz.join("README.md")).unwrap();
     for name in &table {
