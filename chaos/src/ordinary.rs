@@ -54,7 +54,7 @@ impl Run {
     pub fn perform(&self) -> Result<History> {
         let recorder = Arc::new(Recorder::new(self.layout));
         let first_binary = if self.steps.iter().any(|step| step.kind == Kind::Upgrade) {
-            e2e::released::newest().context("an upgrade needs NARTHEX_RELEASED")?.program()?
+            e2e::released::newest().context("an upgrade needs NARTHEX_RELEASED")?.binary()?
         } else {
             self.binary.clone()
         };

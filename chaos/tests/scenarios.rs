@@ -56,7 +56,7 @@ fn from_newest_version(name: &str) -> Result<()> {
     let Some(released) = released::newest() else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let mut scenario = load(name)?;
-    scenario.released = Some(released.program()?);
+    scenario.released = Some(released.binary()?);
     let row = run(&scenario, folder.path()).with_context(|| released.version.clone())?;
     ensure!(!row.failed && row.verdict == "holds", "{}: {row:?}", released.version);
     Ok(())

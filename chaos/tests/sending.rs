@@ -116,7 +116,7 @@ fn a_backlog_survives_the_upgrade_from_checkpoints_and_the_way_back() -> Result<
     let link = Link::start(&centre)?;
     let queue = "max_samples_per_send: 7, min_shards: 3";
     let new = link.agent(folder.path(), queue)?.with_flag("--storage.remote.flush-deadline=100ms");
-    let old = new.clone().run_by(&released.program()?);
+    let old = new.clone().run_by(&released.binary()?);
     let start_ms = now_ms() - 1000;
     // Each version adds to the backlog, and stops within a batch.
     for (setup, rounds) in [(&old, 0..5), (&new, 5..10)] {

@@ -51,7 +51,7 @@ fn main() -> Result<ExitCode> {
         println!("== {name}: {}, seed {}", scenario.title, scenario.seed);
         if let Some(released) = released {
             std::fs::create_dir_all(&folder).with_context(|| format!("create {}", folder.display()))?;
-            scenario.released = Some(released.program()?);
+            scenario.released = Some(released.binary()?);
         }
         let row = match run::run(&scenario, &folder, &ledger, &mut |line| println!("{line}")) {
             Ok(row) => row,

@@ -94,12 +94,12 @@ impl Alertmanager {
 
 /// Debian's Alertmanager reads its templates below /usr/share, where they are only if it is installed. Writes a copy of
 /// the binary with a relative path of the same length, and returns it with the folder in which it finds them.
-pub fn relocate(program: &Path, folder: &Path) -> Result<(PathBuf, PathBuf)> {
+pub fn relocate(binary: &Path, folder: &Path) -> Result<(PathBuf, PathBuf)> {
     let copy = folder.join("alertmanager.bin");
-    let root = program.ancestors().nth(3).context("the program's folder")?;
+    let root = binary.ancestors().nth(3).context("the program's folder")?;
     // The shell writes the file, because a process cannot execute a file that it has open for writing.
     let script = "sed 's#/usr/share/prometheus/alertmanager#usr/share//prometheus/alertmanager#g' \"$0\" >\"$1\" && chmod +x \"$1\"";
-    let status = Command::new("sh").args(["-c", script]).args([program, &copy]).status().context("run sh")?;
-    ensure!(status.success(), "copy {}: {status}", program.display());
+    let status = Command::new("sh").args(["-c", script]).args([binary, &copy]).status().context("run sh")?;
+    ensure!(status.success(), "copy {}: {status}", binary.display());
     Ok((copy, root.to_path_buf()))
 }

@@ -18,7 +18,7 @@ pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How a server is started.
 #[derive(Clone, Debug)]
 pub struct Setup {
-    program: PathBuf,
+    binary: PathBuf,
     folder: PathBuf,
     /// Whether it is `narthex all` and not a Prometheus.
     is_narthex: bool,
@@ -49,8 +49,8 @@ impl Setup {
     /// Debian's Prometheus 2.42, and the one that `NARTHEX_PROMETHEUS` names, each with its data in its own folder.
     pub fn every_prometheus(folder: &Path) -> Result<Vec<Setup>> {
         let named = harness::peer::named("NARTHEX_PROMETHEUS").map(PathBuf::from);
-        let programs = peer::find("PROMETHEUS")?.into_iter().chain(named);
-        programs.enumerate().map(|(n, path)| Setup::new(path, &folder.join(n.to_string()), false)).collect()
+        let binaries = peer::find("PROMETHEUS")?.into_iter().chain(named);
+        binaries.enumerate().map(|(n, path)| Setup::new(path, &folder.join(n.to_string()), false)).collect()
     }
 
     /// As [`Setup::prometheus`], but `None` for a Prometheus 2, for which the test is reported as skipped.
@@ -63,12 +63,12 @@ impl Setup {
         Ok(None)
     }
 
-    fn new(program: PathBuf, folder: &Path, is_narthex: bool) -> Result<Setup> {
+    fn new(binary: PathBuf, folder: &Path, is_narthex: bool) -> Result<Setup> {
         std::fs::create_dir_all(folder).with_context(|| format!("create {}", folder.display()))?;
         let folder = folder.to_path_buf();
         let config = "global: {}\n".to_string();
         Ok(Setup {
-            program,
+            binary,
             folder,
             is_narthex,
             port: harness::free_port()?,
@@ -89,8 +89,8 @@ impl Setup {
     }
 
     /// Runs another version of the binary.
-    pub fn run_by(mut self, program: &Path) -> Setup {
-        self.program = program.to_path_buf();
+    pub fn run_by(mut self, binary: &Path) -> Setup {
+        self.binary = binary.to_path_buf();
         self
     }
 
@@ -106,8 +106,8 @@ impl Setup {
 
     /// The major and the minor version.
     pub fn prometheus_version(&self) -> Result<(u32, u32)> {
-        let output = Command::new(&self.program).arg("--version").output();
-        let output = output.with_context(|| format!("run {} --version", self.program.display()))?;
+        let output = Command::new(&self.binary).arg("--version").output();
+        let output = output.with_context(|| format!("run {} --version", self.binary.display()))?;
         // Prometheus 2.42 prints its version to stderr.
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
         let version = text.strip_prefix("prometheus, version ").and_then(|rest| rest.split_once('.'));
@@ -115,8 +115,8 @@ impl Setup {
         numbers.with_context(|| format!("the version of a Prometheus: {text}"))
     }
 
-    pub fn program(&self) -> &Path {
-        &self.program
+    pub fn binary(&self) -> &Path {
+        &self.binary
     }
 
     pub fn data(&self) -> PathBuf {
@@ -149,7 +149,7 @@ impl Setup {
     /// As [`Setup::launch`], with another log file.
     pub fn launch_with_log(&self, log: &str) -> Result<Process> {
         self.write_config()?;
-        let mut command = process::command(&self.program);
+        let mut command = process::command(&self.binary);
         command.args(self.arguments()).envs(self.environment.iter().map(|(name, value)| (name, value)));
         Process::start(command, &self.folder.join(log))
     }
@@ -199,8 +199,8 @@ impl Server {
 
     /// Runs an instant query whose result is a scalar or a single sample.
     pub fn number(&mut self, expr: &str, at_ms: i64) -> Result<f64> {
-        let answer = self.query(expr, at_ms)?;
-        answer.number().with_context(|| format!("{expr}: not one value: {answer:?}"))
+        let response = self.query(expr, at_ms)?;
+        response.number().with_context(|| format!("{expr}: not one value: {response:?}"))
     }
 
     /// Kills the process with SIGKILL and starts it again.

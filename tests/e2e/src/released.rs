@@ -29,14 +29,14 @@ pub struct RecordedResponse {
     pub request: String,
     pub headers: Vec<(String, String)>,
     /// A text, if the response is no JSON.
-    pub answer: Value,
+    pub response: Value,
 }
 
 #[derive(Clone, Debug)]
 pub struct FurtherData {
     /// The flags of the binary that gave the responses.
     pub flags: Vec<String>,
-    pub answers: Vec<RecordedResponse>,
+    pub responses: Vec<RecordedResponse>,
 }
 
 const LIST: &str = include_str!("../../released.txt");
@@ -81,7 +81,7 @@ impl Released {
     }
 
     /// The path of the binary. It is unpacked once, beside the running test.
-    pub fn program(&self) -> Result<PathBuf> {
+    pub fn binary(&self) -> Result<PathBuf> {
         let archive = self.folder.join("narthex.xz");
         let name = format!("released-{}-{}", self.version, archive.metadata()?.len());
         let folder = std::env::current_exe()?.with_file_name(name);
@@ -114,12 +114,12 @@ impl Released {
         let flags: Vec<String> = serde_json::from_value(recorded["flags"].clone()).context("the recorded flags")?;
         let in_folder = format!(".file={}/", into.display());
         let flags = flags.iter().map(|flag| flag.replace(".file=", &in_folder)).collect();
-        Ok(Some(FurtherData { flags, answers: parse_answers(&recorded["answers"])? }))
+        Ok(Some(FurtherData { flags, responses: parse_responses(&recorded["answers"])? }))
     }
 
     /// The recorded responses about its data.
-    pub fn answers(&self) -> Result<Vec<RecordedResponse>> {
-        parse_answers(&self.read_json("answers.json")?)
+    pub fn responses(&self) -> Result<Vec<RecordedResponse>> {
+        parse_responses(&self.read_json("answers.json")?)
     }
 
     /// The help texts of its sub-commands, each after a line `== NAME`.
@@ -146,14 +146,14 @@ impl Released {
     }
 }
 
-fn parse_answers(list: &Value) -> Result<Vec<RecordedResponse>> {
-    let answered = |one: &Value| {
+fn parse_responses(list: &Value) -> Result<Vec<RecordedResponse>> {
+    let responded = |one: &Value| {
         let request = one["request"].as_str().context("an answer without its request")?.to_owned();
         let headers = one["headers"].as_object().into_iter().flatten();
         let headers = headers.map(|(name, value)| (name.clone(), value.as_str().unwrap_or_default().to_owned()));
-        Ok(RecordedResponse { request, headers: headers.collect(), answer: one["answer"].clone() })
+        Ok(RecordedResponse { request, headers: headers.collect(), response: one["answer"].clone() })
     };
-    list.as_array().context("the answers are no list")?.iter().map(answered).collect()
+    list.as_array().context("the answers are no list")?.iter().map(responded).collect()
 }
 
 fn run(command: &mut Command) -> Result<()> {

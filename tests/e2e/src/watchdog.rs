@@ -56,10 +56,10 @@ impl Watchdog {
         let slowest_ms = self.slowest_probe_ms.clone();
         std::thread::spawn(move || {
             while Memory::of(id).is_ok() {
-                let asked = Instant::now();
+                let requested = Instant::now();
                 // A process that starts or is killed refuses the connection. Only the wait counts.
                 client.get("/-/healthy").ok();
-                slowest_ms.fetch_max(asked.elapsed().as_millis() as u64, Ordering::Relaxed);
+                slowest_ms.fetch_max(requested.elapsed().as_millis() as u64, Ordering::Relaxed);
                 std::thread::sleep(PROBE_INTERVAL);
             }
         });

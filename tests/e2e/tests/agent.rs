@@ -42,7 +42,7 @@ fn agent_and_receiver(folder: &Path, job: &str) -> Result<(Server, Server)> {
 }
 
 #[test]
-fn an_agent_sends_what_it_scrapes_and_refuses_queries_and_rules() -> Result<()> {
+fn an_agent_sends_what_it_scrapes_and_rejects_queries_and_rules() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (mut agent, mut receiver) = agent_and_receiver(folder.path(), &job()?)?;
     wait::until_ok("the counter arrives with its zero and its metadata", PATIENCE, || {
@@ -55,21 +55,21 @@ fn an_agent_sends_what_it_scrapes_and_refuses_queries_and_rules() -> Result<()> 
     ensure!(receiver.query("orders_created", now_ms())?.is_empty());
 
     for path in ["/api/v1/query?query=up", "/api/v1/label/job/values", "/api/v1/rules", "/federate?match[]=up"] {
-        let answer = agent.client.get(path)?;
-        ensure!(answer.status == 422 && answer.excerpt().contains("unavailable with Prometheus Agent"), "{path}");
+        let response = agent.client.get(path)?;
+        ensure!(response.status == 422 && response.excerpt().contains("unavailable with Prometheus Agent"), "{path}");
     }
     ensure!(api::get(&mut agent.client, "/api/v1/targets")?.to_string().contains("\"scrapePool\":\"j\""));
     let features = api::get(&mut agent.client, "/api/v1/features")?.to_string();
     ensure!(features.contains("\"agent_mode\":true") && !features.contains("promql"), "{features}");
 
     let with_rules = agent.setup.clone().with_config("rule_files: [a]");
-    let refusal = "rule_files is not allowed in agent";
+    let rejection = "rule_files is not allowed in agent";
     with_rules.write_config()?;
     let reloaded = agent.client.post_form("/-/reload", &[])?;
-    ensure!(reloaded.status == 500 && reloaded.excerpt().contains(refusal), "{}", reloaded.excerpt());
+    ensure!(reloaded.status == 500 && reloaded.excerpt().contains(rejection), "{}", reloaded.excerpt());
     agent.stop()?;
-    let mut refused = with_rules.launch_with_log("refused")?;
-    ensure!(!refused.exit(PATIENCE)?.success() && refused.log().contains(refusal), "{}", refused.log_tail());
+    let mut rejected = with_rules.launch_with_log("refused")?;
+    ensure!(!rejected.exit(PATIENCE)?.success() && rejected.log().contains(rejection), "{}", rejected.log_tail());
     Ok(())
 }
 

@@ -91,9 +91,9 @@ fn agree_on(grid: Grid) -> Result<()> {
 
 /// Checks that a server has exactly the written samples.
 fn ensure_stored(server: &mut Server, series: &[write::Series]) -> Result<()> {
-    let answer = server.query("{__name__=~\".+\"}[3h]", BASE_MS + LENGTH_MS)?;
+    let response = server.query("{__name__=~\".+\"}[3h]", BASE_MS + LENGTH_MS)?;
     let mut stored: BTreeMap<&Labels, &[(i64, f64)]> = BTreeMap::new();
-    for one in answer.series() {
+    for one in response.series() {
         ensure!(stored.insert(&one.labels, &one.samples).is_none(), "duplicate series: {:?}", one.labels);
     }
     ensure!(stored.len() == series.len(), "{} series are stored, {} were written", stored.len(), series.len());
@@ -141,31 +141,31 @@ impl Comparison {
     }
 
     fn instant(&mut self, case: &Case, at_ms: i64) -> Result<()> {
-        let answers =
+        let responses =
             [&mut self.ours, &mut self.theirs].map(|server| api::query(&mut server.client, &case.expr, at_ms));
-        self.judge(case, &format!("at {}", seconds(at_ms)), answers, case.order)
+        self.check(case, &format!("at {}", seconds(at_ms)), responses, case.order)
     }
 
     fn range(&mut self, case: &Case, range: &Range) -> Result<()> {
-        let answers =
+        let responses =
             [&mut self.ours, &mut self.theirs].map(|server| api::query_range(&mut server.client, &case.expr, range));
         let [start, end, step] = [range.start_ms, range.end_ms, range.step_ms].map(seconds);
-        self.judge(case, &format!("start={start} end={end} step={step}"), answers, Order::Free)
+        self.check(case, &format!("start={start} end={end} step={step}"), responses, Order::Free)
     }
 
-    fn judge(&mut self, case: &Case, when: &str, answers: [Result<Annotated>; 2], order: Order) -> Result<()> {
+    fn check(&mut self, case: &Case, when: &str, responses: [Result<Annotated>; 2], order: Order) -> Result<()> {
         self.ours.process.ensure_running()?;
-        let why = match &answers {
+        let why = match &responses {
             [Ok(ours), Ok(theirs)] => compare::difference(&ours.answer, &theirs.answer, order)
                 .or_else(|| self.newer.then(|| other_annotations(ours, theirs)).flatten()),
             _ => Some("no answer".to_string()),
         };
         if let Some(why) = why {
-            let [ours, theirs] = answers.each_ref().map(excerpt);
+            let [ours, theirs] = responses.each_ref().map(excerpt);
             self.failures.push(format!("{} {when}\n  {why}\n  ours:   {ours}\n  theirs: {theirs}", case.expr));
         }
         self.compared += 1;
-        let with_content = matches!(&answers[1], Ok(theirs) if !theirs.answer.is_empty());
+        let with_content = matches!(&responses[1], Ok(theirs) if !theirs.answer.is_empty());
         *self.with_content.entry(case.feature).or_default() += usize::from(with_content);
         Ok(())
     }
@@ -197,9 +197,9 @@ fn other_annotations(ours: &Annotated, theirs: &Annotated) -> Option<String> {
     (a != b).then(|| format!("other annotations: {a:?} and {b:?}"))
 }
 
-fn excerpt(answer: &Result<Annotated>) -> String {
-    let text = match answer {
-        Ok(answer) => format!("{answer:?}"),
+fn excerpt(response: &Result<Annotated>) -> String {
+    let text = match response {
+        Ok(response) => format!("{response:?}"),
         Err(e) => format!("{e:#}"),
     };
     text.chars().take(400).collect()

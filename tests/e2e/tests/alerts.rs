@@ -22,12 +22,12 @@ const RULES: &str = "groups:\n- name: rooms\n  rules:\n  - alert: TooHot\n    ex
                      \x20   labels: {severity: page}\n\
                      \x20   annotations: {summary: '{{ $labels.room }} has {{ $value }} °C'}\n";
 
-pub(crate) fn start_alertmanager(program: &Path, folder: &Path, routes: &str) -> Result<(Process, String)> {
+pub(crate) fn start_alertmanager(binary: &Path, folder: &Path, routes: &str) -> Result<(Process, String)> {
     let address = harness::free_address()?;
     let config = folder.join("alertmanager.yml");
     std::fs::write(&config, routes).context("write the configuration")?;
-    let (program, root) = e2e::alertmanager::relocate(program, folder)?;
-    let mut command = process::command(&program);
+    let (binary, root) = e2e::alertmanager::relocate(binary, folder)?;
+    let mut command = process::command(&binary);
     command.current_dir(root);
     command.arg(format!("--config.file={}", config.display()));
     command.arg(format!("--storage.path={}", folder.join("alertmanager").display()));
@@ -56,11 +56,11 @@ fn received(bodies: &Bodies) -> Result<Vec<Value>> {
 
 #[test]
 fn an_alert_is_pending_then_fires_and_is_resolved() -> Result<()> {
-    let Some(program) = peer::find("ALERTMANAGER")? else { return Ok(()) };
+    let Some(binary) = peer::find("ALERTMANAGER")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let (receiver, bodies) = fake_server::start_receiver()?;
     let (_alertmanager, address) =
-        start_alertmanager(&program, folder.path(), &ALERTMANAGER.replace("RECEIVER", &receiver))?;
+        start_alertmanager(&binary, folder.path(), &ALERTMANAGER.replace("RECEIVER", &receiver))?;
     let rules = folder.path().join("rules.yml");
     // As PowerShell writes it.
     let utf_16 = format!("\u{feff}{RULES}").encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>();

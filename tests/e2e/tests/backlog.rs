@@ -32,13 +32,13 @@ fn the_backlog_of_an_outage_of_five_hours_is_stored() -> Result<()> {
         command.env("LD_PRELOAD", &library).env("FAKETIME", "+5h").env("DONT_FAKE_MONOTONIC", "1");
         cluster.launch_command(&name, command)?;
     }
-    let is_refused = || prometheus.process.log().contains("non-recoverable");
+    let is_rejected = || prometheus.process.log().contains("non-recoverable");
     wait::until_ok("the backlog is stored or refused", PATIENCE, || {
         let found = cluster.query("querier-1", "count_over_time(kept[1h] offset -30m)")?.answer;
-        ensure!(found.number() == Some(50.0) || is_refused(), "{found:?}");
+        ensure!(found.number() == Some(50.0) || is_rejected(), "{found:?}");
         Ok(())
     })?;
-    ensure!(!is_refused(), "{}", prometheus.process.log());
+    ensure!(!is_rejected(), "{}", prometheus.process.log());
     cluster.until_says("ingester-1", "NarthexBacklogAccepted").map(drop)
 }
 

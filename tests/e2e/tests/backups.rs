@@ -149,15 +149,15 @@ fn a_restore_keeps_stored_values_and_fails_for_what_a_shorter_retention_leaves_o
     let mut source = source.start()?;
     set_group(&mut source, "saved")?;
     tool(folder, &format!("backup {} backup", url(&source)), 0, "")?;
-    for rights in ["backup,upload,rules", "backup,upload,rules,read"] {
-        let made = tool(folder, &format!("token --name=t --rights={rights}"), 0, "")?;
+    for permissions in ["backup,upload,rules", "backup,upload,rules,read"] {
+        let made = tool(folder, &format!("token --name=t --rights={permissions}"), 0, "")?;
         let mut lines = made.lines();
         std::fs::write(folder.join("token"), lines.next().context("a token")?)?;
         let entry = lines.next().context("its entry")?;
         let file = folder.join("tenants.yml");
         let tenants = format!("tenants:\n  anonymous:\n    tokens:\n      {entry}\n");
         std::fs::write(&file, format!("enabled: true\ntrust_header: true\n{tenants}"))?;
-        let target = setup(folder, rights)?.with_flag("--storage.tsdb.retention.time=5d");
+        let target = setup(folder, permissions)?.with_flag("--storage.tsdb.retention.time=5d");
         backfill(&target.data(), &[now - 2 * DAY_MS], 1)?;
         let target = target.with_flag(&format!("--tenants.file={}", file.display())).start()?;
         let mut client = target.setup.client().with_header("X-Scope-OrgID", "anonymous");
@@ -177,8 +177,8 @@ fn tenants_are_saved_and_restored_apart_and_bad_input_names_its_cause() -> Resul
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
     let mut entries = String::new();
-    for (name, rights) in [("saver", "read,backup"), ("reader", "read")] {
-        let made = tool(folder, &format!("token --name={name} --rights={rights}"), 0, "")?;
+    for (name, permissions) in [("saver", "read,backup"), ("reader", "read")] {
+        let made = tool(folder, &format!("token --name={name} --rights={permissions}"), 0, "")?;
         let mut lines = made.lines();
         std::fs::write(folder.join(name), lines.next().context("a token")?)?;
         entries += &format!("      {}\n", lines.next().context("its entry")?);
@@ -317,8 +317,8 @@ fn corrected_values_replace_deleted_ones_in_the_server_and_its_backup_and_outlas
     server.stop()?;
 
     let mut server = start(&new)?;
-    let refusal = String::from_utf8(server.client.get("/api/v1/backup")?.body)?;
-    ensure!(refusal.contains("not the bucket with the cluster's history"), "{refusal}");
+    let rejection = String::from_utf8(server.client.get("/api/v1/backup")?.body)?;
+    ensure!(rejection.contains("not the bucket with the cluster's history"), "{rejection}");
     let ready = String::from_utf8(server.client.get("/-/ready")?.body)?;
     let command =
         ready.split_once("`narthex tool ").and_then(|(_, rest)| rest.split('`').next()).context("a command")?;

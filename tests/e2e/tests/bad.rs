@@ -70,7 +70,7 @@ fn job(name: &str) -> String {
 const BROKEN: &str = "scrape_configs:\n- job_nam: typo\n";
 
 /// Valid in Prometheus, but not supported.
-const REFUSED_ALERTING: &str = "alerting:\n  alertmanagers:\n  - static_configs: [{targets: ['127.0.0.1:1']}]\n\
+const REJECTED_ALERTING: &str = "alerting:\n  alertmanagers:\n  - static_configs: [{targets: ['127.0.0.1:1']}]\n\
                                 \x20   proxy_url: 'socks4://127.0.0.1:1'\n";
 
 fn scrape_pools(server: &mut Server) -> Result<serde_json::Value> {
@@ -89,7 +89,7 @@ fn a_bad_reload_keeps_the_old_configuration() -> Result<()> {
     let response = reload(&mut server)?;
     ensure!(response.status == 500 && response.excerpt().contains("job_nam"), "{}", response.excerpt());
     ensure!(has_job(&mut server, "first")? && !last_reload_successful(&mut server)?);
-    setup.config = format!("{}{REFUSED_ALERTING}", job("second"));
+    setup.config = format!("{}{REJECTED_ALERTING}", job("second"));
     setup.write_config()?;
     let response = reload(&mut server)?;
     let expected = "alerting: alertmanagers, entry 1: only proxies with an http, https or socks5 URL are supported";
@@ -128,7 +128,7 @@ fn one_sample(name: &str, at_ms: i64, value: f64) -> Vec<Series> {
 }
 
 #[test]
-fn compression_bombs_and_malformed_writes_are_refused_and_take_little_memory() -> Result<()> {
+fn compression_bombs_and_malformed_writes_are_rejected_and_take_little_memory() -> Result<()> {
     const GROWTH_MAX: u64 = 64 << 20;
     let folder = tempfile::tempdir()?;
     let mut server = Setup::narthex(folder.path())?.start()?;
@@ -229,7 +229,7 @@ fn check_bulk(server: &mut Server, base_ms: i64, requests: i64) -> Result<()> {
 }
 
 #[test]
-fn a_full_disk_refuses_writes_answers_reads_and_recovers() -> Result<()> {
+fn a_full_disk_rejects_writes_answers_reads_and_recovers() -> Result<()> {
     const DISK_MIB: u64 = 256;
     const FILLER_MIB: usize = 160;
     let mut random = Random::new(seed("full disk"));
@@ -337,7 +337,7 @@ fn a_torn_log_is_cut_after_its_last_complete_record() -> Result<()> {
 }
 
 #[test]
-fn answers_always_name_damaged_samples() -> Result<()> {
+fn answers_always_name_corrupt_samples() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?;
     let at_ms = now_ms();
@@ -358,8 +358,8 @@ fn answers_always_name_damaged_samples() -> Result<()> {
         let count = server.number("count_over_time(damaged[10m])", at_ms)?;
         ensure!((40.0..50.0).contains(&count), "{count} of 50 samples are there");
         for path in ["query?query=up", "series?match[]=damaged", "labels"] {
-            let answer = server.client.get(&format!("/api/v1/{path}"))?;
-            let text = String::from_utf8_lossy(&answer.body).into_owned();
+            let response = server.client.get(&format!("/api/v1/{path}"))?;
+            let text = String::from_utf8_lossy(&response.body).into_owned();
             ensure!(text.contains("were lost when the log was damaged"), "{start}: {path}: {text}");
             ensure!(canary::reports_loss(&text), "{text}");
         }

@@ -34,8 +34,8 @@ impl Chart {
     }
 
     /// Runs a binary in the test's folder, without access to any Kubernetes. Returns its output.
-    fn run(&self, program: impl AsRef<Path>, arguments: &[&str]) -> Result<String> {
-        let mut command = Command::new(program.as_ref());
+    fn run(&self, binary: impl AsRef<Path>, arguments: &[&str]) -> Result<String> {
+        let mut command = Command::new(binary.as_ref());
         let output = command.args(arguments).current_dir(&self.folder).env("KUBECONFIG", "/dev/null").output()?;
         let errors = String::from_utf8_lossy(&output.stderr);
         // Helm says so of a map whose default is text, although it uses the map.
@@ -213,7 +213,7 @@ fn the_chart_renders_the_manifests() -> Result<()> {
 }
 
 #[test]
-fn wrong_values_are_refused() -> Result<()> {
+fn wrong_values_are_rejected() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let cases = [
         (json!({"retention": {"period": "1y"}}), "period"),
@@ -775,7 +775,7 @@ fn roles_without_data_can_be_left_to_an_autoscaler() -> Result<()> {
 }
 
 #[test]
-fn an_upgrade_that_removes_pods_with_data_is_refused() -> Result<()> {
+fn an_upgrade_that_removes_pods_with_data_is_rejected() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let roles = |count: u32| json!({"cluster": true, "replicas": {"ingester": count}, "tls": {"enabled": false}});
     let six = json!(chart.render(&roles(6))?);

@@ -57,8 +57,8 @@ fn deleted_samples_are_gone_from_every_querier_at_once_and_from_the_bucket_after
     let end = (now_ms() - 24 * HOUR_MS) / 1000;
     let delete = format!("/api/v1/admin/tsdb/delete_series?match[]=deleted_total&end={end}");
     wait::until_ok("the deletion is taken", PATIENCE, || cluster.post("querier-1", &delete))?;
-    let answer = cluster.query("querier-1", &count("deleted_total"))?;
-    ensure!(answer.answer.number() == Some(0.0), "right after the deletion: {answer:?}");
+    let response = cluster.query("querier-1", &count("deleted_total"))?;
+    ensure!(response.answer.number() == Some(0.0), "right after the deletion: {response:?}");
     cluster.until_number("querier-2", &count("deleted_total"), 0.0)?;
 
     // A shorter window closes the ranges into blocks.

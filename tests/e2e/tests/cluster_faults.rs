@@ -32,7 +32,7 @@ fn incarnation(cluster: &Cluster, node: &str) -> Result<serde_json::Value> {
 }
 
 #[test]
-fn a_damaged_ingester_comes_back_as_another_and_copies_the_samples_of_its_group() -> Result<()> {
+fn a_corrupt_ingester_comes_back_as_another_and_copies_the_samples_of_its_group() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 3)?;
     cluster.start_all()?;
@@ -44,7 +44,7 @@ fn a_damaged_ingester_comes_back_as_another_and_copies_the_samples_of_its_group(
         ensure!(bytes >= LOG_BYTES, "{bytes} bytes of log");
         Ok(())
     })?;
-    let damaged = incarnation(&cluster, "ingester-3")?;
+    let corrupt = incarnation(&cluster, "ingester-3")?;
     cluster.kill("ingester-3")?;
     cluster.damage_log("ingester-3")?;
 
@@ -55,7 +55,7 @@ fn a_damaged_ingester_comes_back_as_another_and_copies_the_samples_of_its_group(
     cluster.launch("ingester-3")?;
     cluster.write("querier-1", &series("between"))?;
     cluster.until_says("ingester-3", "\nrepaired")?;
-    ensure!(incarnation(&cluster, "ingester-3")? != damaged, "the group counts on the damaged directory");
+    ensure!(incarnation(&cluster, "ingester-3")? != corrupt, "the group counts on the damaged directory");
 
     // So the group survives the loss of another member.
     cluster.kill("ingester-2")?;
@@ -89,10 +89,10 @@ fn a_group_that_lost_two_disks_takes_no_writes_and_its_answers_say_what_may_be_m
     // The response comes before the client's timeout of two minutes.
     let status = cluster.push("querier-1", &series("never"))?;
     ensure!(status == 503, "a write to a group that lost two disks: status {status}");
-    let answer = cluster.query("querier-1", "count(before)")?;
+    let response = cluster.query("querier-1", "count(before)")?;
     let is_named = |text: &String| text.contains("group 0: samples between") && text.contains("no quorum");
-    ensure!(answer.annotations.iter().any(is_named), "{answer:?}");
-    ensure!(answer.answer.number() == Some(SERIES as f64), "{answer:?}");
+    ensure!(response.annotations.iter().any(is_named), "{response:?}");
+    ensure!(response.answer.number() == Some(SERIES as f64), "{response:?}");
     Ok(())
 }
 
@@ -128,7 +128,7 @@ fn a_machine_that_went_down_before_the_log_was_synced_costs_the_directory_and_a_
 }
 
 /// Checks that a rejected node exits, and that its logs and those of the ruler have the reason.
-fn check_refused(cluster: &mut Cluster, name: &str, on_record: &str, reason: &str) -> Result<()> {
+fn check_rejected(cluster: &mut Cluster, name: &str, on_record: &str, reason: &str) -> Result<()> {
     let code = cluster.until_ended(name)?;
     ensure!(code == Some(1), "{name} ended with {code:?}");
     cluster.until_logged(name, &["the cluster refuses this node", reason])?;
@@ -136,7 +136,7 @@ fn check_refused(cluster: &mut Cluster, name: &str, on_record: &str, reason: &st
 }
 
 #[test]
-fn a_wrong_cluster_name_and_a_wrong_zone_are_refused_with_the_reason_on_both_sides() -> Result<()> {
+fn a_wrong_cluster_name_and_a_wrong_zone_are_rejected_with_the_reason_on_both_sides() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     cluster.start_all()?;
@@ -154,7 +154,7 @@ fn a_wrong_cluster_name_and_a_wrong_zone_are_refused_with_the_reason_on_both_sid
     ensure!(reason == Some(1), "{other} ended with {reason:?}");
     cluster.until_logged(&other, &["the cluster refuses this node", r#"this is cluster \"c\", not \"another\""#])?;
     cluster.until_logged("ruler-1", &["a node of another cluster was refused", "another"])?;
-    check_refused(&mut cluster, "ingester-1", "a node was refused", "is in zone z1, not z9")?;
+    check_rejected(&mut cluster, "ingester-1", "a node was refused", "is in zone z1, not z9")?;
     // In its old zone it is accepted.
     cluster.move_to("ingester-1", "z1");
     cluster.start("ingester-1")?;
@@ -163,7 +163,7 @@ fn a_wrong_cluster_name_and_a_wrong_zone_are_refused_with_the_reason_on_both_sid
 }
 
 #[test]
-fn of_two_nodes_of_one_name_one_is_refused_with_the_reason_on_both_sides() -> Result<()> {
+fn of_two_nodes_of_one_name_one_is_rejected_with_the_reason_on_both_sides() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     cluster.start_all()?;
@@ -171,10 +171,15 @@ fn of_two_nodes_of_one_name_one_is_refused_with_the_reason_on_both_sides() -> Re
     cluster.rename(&second, "querier-1");
     cluster.launch(&second)?;
     // Usually the second node is rejected. If the machine was blocked for longer than a lease, it can be the first one.
-    let refused = wait::until("one of the two ends", PATIENCE, || {
+    let rejected = wait::until("one of the two ends", PATIENCE, || {
         Ok(["querier-1", &second].into_iter().find(|name| cluster.has_ended(name)).map(str::to_owned))
     })?;
-    check_refused(&mut cluster, &refused, "a node was refused", "node id querier-1 is in use by the node at 127.0.0.1:")
+    check_rejected(
+        &mut cluster,
+        &rejected,
+        "a node was refused",
+        "node id querier-1 is in use by the node at 127.0.0.1:",
+    )
 }
 
 #[test]

@@ -129,15 +129,18 @@ fn losses_of_a_single_replica_are_named_at_once_and_always() -> Result<()> {
     // No ruler can record the loss. Writes continue, and responses have a warning.
     cluster.write("querier-1", &series("m", 50, 10))?;
     cluster.until_says("ingester-1", "were lost, and the control plane does not know it yet")?;
-    let answer = cluster.query("querier-1", "sum(count_over_time(m[1h]))")?;
-    ensure!(answer.annotations.iter().any(|text| text.contains("group 0")), "{answer:?}");
+    let response = cluster.query("querier-1", "sum(count_over_time(m[1h]))")?;
+    ensure!(response.annotations.iter().any(|text| text.contains("group 0")), "{response:?}");
 
     cluster.start("ruler-1")?;
     wait::until_ok("the loss is named", PATIENCE, || {
-        let answer = cluster.query("querier-1", "sum(count_over_time(m[1h]))")?;
+        let response = cluster.query("querier-1", "sum(count_over_time(m[1h]))")?;
         let is_named = |text: &String| text.contains("group 0") && text.contains("acknowledged samples were lost");
-        ensure!(answer.annotations.iter().all(is_named) && answer.annotations.len() == 1, "{answer:?}");
-        ensure!(answer.answer.number().is_some_and(|count| count > 0.0), "the other samples are missing: {answer:?}");
+        ensure!(response.annotations.iter().all(is_named) && response.annotations.len() == 1, "{response:?}");
+        ensure!(
+            response.answer.number().is_some_and(|count| count > 0.0),
+            "the other samples are missing: {response:?}"
+        );
         Ok(())
     })?;
     let map = cluster.data_of("ruler-1", "/api/v1/status/cluster")?;
@@ -206,10 +209,10 @@ impl PartialRequest {
     /// Sends the rest and returns the response.
     fn finish(mut self) -> Result<String> {
         self.stream.write_all(&self.rest)?;
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         // A server that stops closes the connection after the response.
-        self.stream.read_to_end(&mut answer)?;
-        Ok(String::from_utf8_lossy(&answer).into_owned())
+        self.stream.read_to_end(&mut response)?;
+        Ok(String::from_utf8_lossy(&response).into_owned())
     }
 }
 
@@ -227,8 +230,8 @@ fn nodes_finish_open_requests_before_they_stop_and_all_logs_have_the_request_id(
     let write = PartialRequest::send(cluster.http(&distributor), "/api/v1/write", headers, &body)?;
     cluster.process(&distributor)?.signal(Signal::Term)?;
     cluster.until_logged(&distributor, &["stopping"])?;
-    let answer = write.finish()?;
-    ensure!(answer.starts_with("HTTP/1.1 204") && answer.contains("x-request-id: my-write\r\n"), "{answer}");
+    let response = write.finish()?;
+    ensure!(response.starts_with("HTTP/1.1 204") && response.contains("x-request-id: my-write\r\n"), "{response}");
     cluster.until_logged(&distributor, &["request_id=my-write request_path=/api/v1/write"])?;
     cluster.until_logged("ingester-1", &["request_id=my-write request_path=/narthex.v1.Ingester/Push"])?;
     ensure!(cluster.until_ended(&distributor)? == Some(0), "{}", cluster.log(&distributor));
@@ -243,8 +246,8 @@ fn nodes_finish_open_requests_before_they_stop_and_all_logs_have_the_request_id(
     )?;
     cluster.process("querier-1")?.signal(Signal::Term)?;
     cluster.until_logged("querier-1", &["stopping"])?;
-    let answer = query.finish()?;
-    ensure!(answer.starts_with("HTTP/1.1 200") && answer.contains(r#""20""#), "{answer}");
+    let response = query.finish()?;
+    ensure!(response.starts_with("HTTP/1.1 200") && response.contains(r#""20""#), "{response}");
     cluster.until_logged("querier-1", &["request_id=my-query request_path=/api/v1/query"])?;
     cluster.until_logged("ingester-1", &["request_id=my-query request_path=/narthex.v1.Ingester/Select"])?;
     ensure!(cluster.until_ended("querier-1")? == Some(0), "{}", cluster.log("querier-1"));

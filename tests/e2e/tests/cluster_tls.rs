@@ -19,7 +19,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use serde_json::Value;
 
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 const ROLES: [&str; 6] = ["ruler", "ingester", "store", "distributor", "querier", "scraper"];
 /// The connection preface of an HTTP/2 client, with empty settings (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -69,8 +69,8 @@ impl Authority {
 
 fn connect(address: &str, tls: &Tls) -> Result<StreamOwned<ClientConnection, TcpStream>> {
     let stream = TcpStream::connect(address)?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    stream.set_write_timeout(Some(ANSWER_TIMEOUT))?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    stream.set_write_timeout(Some(RESPONSE_TIMEOUT))?;
     let connection = ClientConnection::new(tls.clone(), ServerName::try_from("127.0.0.1")?)?;
     Ok(StreamOwned::new(connection, stream))
 }
@@ -81,18 +81,18 @@ fn http(address: &str, tls: &Tls, method: &str, path: &str, kind: &str, body: &[
     let head = format!("{method} {path} HTTP/1.0\r\nHost: {address}\r\nContent-Length: {}\r\n{kind}\r\n", body.len());
     stream.write_all(head.as_bytes())?;
     stream.write_all(body)?;
-    let mut answer = Vec::new();
-    match stream.read_to_end(&mut answer) {
+    let mut response = Vec::new();
+    match stream.read_to_end(&mut response) {
         Ok(_) => {}
         // The server closed without a TLS alert. The length is checked below.
-        Err(e) if e.kind() == ErrorKind::UnexpectedEof && !answer.is_empty() => {}
+        Err(e) if e.kind() == ErrorKind::UnexpectedEof && !response.is_empty() => {}
         Err(e) => return Err(e.into()),
     }
-    let end = answer.windows(4).position(|four| four == b"\r\n\r\n").context("no end of the head")?;
-    let head = String::from_utf8_lossy(&answer[..end]).to_ascii_lowercase();
+    let end = response.windows(4).position(|four| four == b"\r\n\r\n").context("no end of the head")?;
+    let head = String::from_utf8_lossy(&response[..end]).to_ascii_lowercase();
     let status = head.split(' ').nth(1).and_then(|code| code.parse().ok()).context("no status")?;
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
-    let body = answer.split_off(end + 4);
+    let body = response.split_off(end + 4);
     ensure!(length.is_none_or(|length| length.parse() == Ok(body.len())), "{} bytes, not {length:?}", body.len());
     Ok(Response { status, headers: Vec::new(), body })
 }
@@ -122,9 +122,9 @@ fn query(address: &str, tls: &Tls, expr: &str) -> Result<Value> {
 
 fn until_number(address: &str, tls: &Tls, expr: &str, expected: &str) -> Result<()> {
     wait::until_ok(expr, PATIENCE, || {
-        let answer = query(address, tls, expr)?;
-        ensure!(answer.get("warnings").is_none(), "{answer}");
-        ensure!(answer["data"]["result"][0]["value"][1] == expected, "{answer}");
+        let response = query(address, tls, expr)?;
+        ensure!(response.get("warnings").is_none(), "{response}");
+        ensure!(response["data"]["result"][0]["value"][1] == expected, "{response}");
         Ok(())
     })
 }
@@ -180,7 +180,7 @@ fn voters(cluster: &Cluster, flags: &[String]) -> Result<std::process::Output> {
 }
 
 #[test]
-fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Result<()> {
+fn all_six_roles_use_mutual_tls_and_reject_clients_without_a_certificate() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let authority = Authority::new()?;
     let other = Authority::new()?;
@@ -192,9 +192,9 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
     for name in cluster.names() {
         wait::until_ok(&format!("{name} is ready"), PATIENCE, || {
             let ended = cluster.has_ended(&name);
-            let answer = get(cluster.http(&name), &web, "/-/ready");
-            let answer = answer.with_context(|| format!("ended: {ended}\n{}", cluster.log(&name)))?;
-            ensure!(answer.status == 200, "{}", answer.excerpt());
+            let response = get(cluster.http(&name), &web, "/-/ready");
+            let response = response.with_context(|| format!("ended: {ended}\n{}", cluster.log(&name)))?;
+            ensure!(response.status == 200, "{}", response.excerpt());
             Ok(())
         })?;
     }
@@ -208,7 +208,7 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
         wait::until_ok(&format!("{node} acknowledges"), PATIENCE, || {
             match http(cluster.http(node), &web, "POST", "/api/v1/write", kind, &body)? {
                 Response { status: 204, .. } => Ok(()),
-                answer => bail!("status {}: {}", answer.status, answer.excerpt()),
+                response => bail!("status {}: {}", response.status, response.excerpt()),
             }
         })?;
     }
@@ -224,14 +224,14 @@ fn all_six_roles_use_mutual_tls_and_refuse_clients_without_a_certificate() -> Re
         {
             let page = get(page, &authority.client(shown, b"http/1.1")?, "/-/healthy");
             ensure!(
-                page.is_ok_and(|answer| answer.status == 200) == is_accepted,
+                page.is_ok_and(|response| response.status == 200) == is_accepted,
                 "{name} over HTTP, certificate: {who}"
             );
             let nodes = http2(nodes, &authority.client(shown, b"h2")?);
             ensure!(nodes.is_ok() == is_accepted, "{name} over gRPC, certificate: {who}: {nodes:?}");
         }
         for address in [page, nodes] {
-            let clear = harness::Client::new(address, ANSWER_TIMEOUT).get("/-/healthy");
+            let clear = harness::Client::new(address, RESPONSE_TIMEOUT).get("/-/healthy");
             ensure!(clear.is_err(), "{name} without TLS: {clear:?}");
         }
     }

@@ -40,7 +40,7 @@ fn check(output: &Output, expected: &[&str]) -> Result<BTreeMap<String, String>>
     Ok(ids)
 }
 
-fn check_refused(output: &Output, reason: &str) -> Result<()> {
+fn check_rejected(output: &Output, reason: &str) -> Result<()> {
     let said = String::from_utf8_lossy(&output.stderr).into_owned();
     ensure!(output.status.code() == Some(1) && said.contains(reason), "{output:?}, not {reason:?}");
     Ok(())
@@ -79,7 +79,7 @@ fn an_operator_adds_and_removes_voters_and_a_wiped_ruler_comes_back_as_a_new_one
     check_node_can_join(&mut cluster, &fourth)?;
 
     // One of the first rulers is removed and stopped. The others continue.
-    check_refused(&admin(&cluster, &["ruler-2"], &["remove-voter", "ruler-9"])?, "there is no voter ruler-9")?;
+    check_rejected(&admin(&cluster, &["ruler-2"], &["remove-voter", "ruler-9"])?, "there is no voter ruler-9")?;
     let rest = ["ruler-2", "ruler-3", "ruler-4"];
     check(&admin(&cluster, &["ruler-2", "ruler-3"], &["remove-voter", "ruler-1"])?, &rest)?;
     cluster.kill("ruler-1")?;
@@ -90,8 +90,8 @@ fn an_operator_adds_and_removes_voters_and_a_wiped_ruler_comes_back_as_a_new_one
     cluster.kill("ruler-2")?;
     std::fs::remove_dir_all(cluster.data("ruler-2"))?;
     // Meanwhile, the other two cannot be removed.
-    let refused = admin(&cluster, &["ruler-3", "ruler-4"], &["remove-voter", "ruler-3"])?;
-    check_refused(&refused, "without a majority the control plane would stand still")?;
+    let rejected = admin(&cluster, &["ruler-3", "ruler-4"], &["remove-voter", "ruler-3"])?;
+    check_rejected(&rejected, "without a majority the control plane would stand still")?;
     cluster.start("ruler-2")?;
     let anew = check(&admin(&cluster, &["ruler-3", "ruler-4"], &["voters"])?, &rest)?;
     ensure!(anew["ruler-2"] != first["ruler-2"], "the wiped ruler votes as before: {anew:?}");

@@ -171,10 +171,10 @@ fn fake_api(pod: &'static str) -> Result<(String, mpsc::Receiver<String>)> {
             pods.clear();
         }
         let result = Vec::from_iter(pods.iter().map(|pod| json!({"metric": {"pod": pod}, "values": [[1, "1"]]})));
-        let answer = json!({"status": "success", "data": {"resultType": "matrix", "result": result}});
+        let response = json!({"status": "success", "data": {"resultType": "matrix", "result": result}});
         let is_known = head.contains("/query") && !(pod == "a" && body.contains("broken"));
         let status = if is_known { "200 OK" } else { "404 Not Found" };
-        Page { status, content_type: "application/json", body: answer.to_string().into() }
+        Page { status, content_type: "application/json", body: response.to_string().into() }
     })?;
     Ok((address, requests))
 }

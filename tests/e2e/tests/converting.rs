@@ -15,8 +15,8 @@ use harness::now_ms;
 const DAY_MS: i64 = 86_400_000;
 
 /// Runs a binary in `folder`, and returns its output.
-fn run(program: &Path, folder: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<String> {
-    let mut command = process::command(program);
+fn run(binary: &Path, folder: &Path, arguments: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<String> {
+    let mut command = process::command(binary);
     let output = command.args(arguments).current_dir(folder).output()?;
     ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
@@ -77,7 +77,7 @@ fn queries_and_exports_are_the_same_from_both_formats() -> Result<()> {
 }
 
 #[test]
-fn a_damaged_page_is_a_warning() -> Result<()> {
+fn a_corrupt_page_is_a_warning() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
     write_blocks(folder)?;

@@ -60,8 +60,8 @@ fn a_thousand_deletions_hold_through_a_restart_and_a_snapshot_and_spare_a_backfi
     let mut server = setup.start()?;
     ensure!(total(&mut server)? == 15.0, "after the backfill");
 
-    let answer: serde_json::Value = serde_json::from_slice(&admin(&mut server, "snapshot")?)?;
-    let snapshot = setup.data().join("snapshots").join(answer["data"]["name"].as_str().context("a name")?);
+    let response: serde_json::Value = serde_json::from_slice(&admin(&mut server, "snapshot")?)?;
+    let snapshot = setup.data().join("snapshots").join(response["data"]["name"].as_str().context("a name")?);
     server.stop()?;
     let other = tempfile::tempdir()?;
     let restored = Setup::narthex(other.path())?.with_flag("--storage.tsdb.retention.time=0s");

@@ -20,16 +20,16 @@ use e2e::write;
 use harness::Random;
 use serde_json::Value;
 
-mod answers;
 mod grammar;
 mod panics;
+mod responses;
 mod samples;
 mod since;
 mod starts;
 mod stats;
 
-use answers::{FullResponse, Order, Strictness, When};
 use grammar::{Choice, Expression, Free, Grammar};
+use responses::{FullResponse, Order, Strictness, When};
 use samples::{BASE_MS, LENGTH_MS};
 use since::Language;
 
@@ -185,7 +185,7 @@ fn names(server: &mut Server) -> Result<Vec<String>> {
 struct Tally {
     names: Vec<String>,
     constructs: BTreeMap<&'static str, usize>,
-    asked: usize,
+    queried: usize,
     empty: usize,
     errors: usize,
     annotated: usize,
@@ -260,9 +260,9 @@ impl Servers<'_> {
                 None => (line, whens.to_vec()),
             };
             for when in whens {
-                let (ours, theirs) = self.ask_both(text, when)?;
+                let (ours, theirs) = self.query_both(text, when)?;
                 let expression = Expression { text: text.to_owned(), ..Expression::default() };
-                if answers::difference(&ours, &theirs, strictness(self.language, &expression, when)).is_some() {
+                if responses::difference(&ours, &theirs, strictness(self.language, &expression, when)).is_some() {
                     tally.differing.insert(line);
                 }
             }
@@ -288,7 +288,7 @@ impl Servers<'_> {
 
     fn compare_and_count(&mut self, expression: &Expression, when: When, tally: &mut Tally) -> Result<()> {
         let theirs = self.compare(expression, when, tally)?;
-        tally.asked += 1;
+        tally.queried += 1;
         tally.empty += usize::from(theirs.is_empty());
         tally.errors += usize::from(theirs.is_error());
         tally.annotated += usize::from(!theirs.annotations().is_empty());
@@ -301,16 +301,16 @@ impl Servers<'_> {
 
     /// Compares the results of an expression, and returns that of Prometheus.
     fn compare(&mut self, expression: &Expression, when: When, tally: &mut Tally) -> Result<FullResponse> {
-        let theirs = match answers::ask(&mut self.theirs, &expression.text, when) {
+        let theirs = match responses::run_query(&mut self.theirs, &expression.text, when) {
             // With a float and a histogram of the same time, these functions never end in Prometheus.
             Err(error) if ENDLESS.iter().any(|name| expression.text.contains(name)) => {
                 eprintln!("Prometheus does not end: {error:#}");
                 self.theirs.replace()?;
                 FullResponse::timed_out()
             }
-            answered => answered?,
+            responded => responded?,
         };
-        let ours = answers::ask(&mut self.ours, &expression.text, when);
+        let ours = responses::run_query(&mut self.ours, &expression.text, when);
         self.ours.process.ensure_running().with_context(|| expression.text.clone())?;
         let ours = ours.with_context(|| expression.text.clone())?;
         if theirs.has_timed_out() {
@@ -320,7 +320,7 @@ impl Servers<'_> {
             return Ok(theirs);
         }
         let strictness = strictness(self.language, expression, when);
-        let Some(why) = answers::difference(&ours, &theirs, strictness) else { return Ok(theirs) };
+        let Some(why) = responses::difference(&ours, &theirs, strictness) else { return Ok(theirs) };
         if theirs.has_panicked() && self.agrees_after_rewriting(expression, when, &ours, tally)? {
             tally.rewritten += 1;
             return Ok(theirs);
@@ -372,14 +372,14 @@ impl Servers<'_> {
     ) -> Result<bool> {
         let mut repeated: Vec<FullResponse> = Vec::new();
         for _ in 0..REPEATS {
-            let again = answers::ask(&mut self.theirs, &expression.text, when)?;
-            if answers::difference(ours, &again, strictness).is_none() {
+            let again = responses::run_query(&mut self.theirs, &expression.text, when)?;
+            if responses::difference(ours, &again, strictness).is_none() {
                 return Ok(true);
             }
             repeated.push(again);
         }
-        let varies = repeated.iter().any(|again| answers::difference(&repeated[0], again, strictness).is_some());
-        Ok(varies && answers::is_among(ours, &repeated))
+        let varies = repeated.iter().any(|again| responses::difference(&repeated[0], again, strictness).is_some());
+        Ok(varies && responses::is_among(ours, &repeated))
     }
 
     /// Whether Prometheus gives our result if the query also has a selector that adds nothing but reads further back.
@@ -396,8 +396,8 @@ impl Servers<'_> {
             return Ok(false);
         }
         let widened = format!("({}) unless on () last_over_time(there_is_no_such_series[1h])", expression.text);
-        let again = answers::ask(&mut self.theirs, &widened, when)?;
-        Ok(answers::difference(ours, &again, strictness).is_none())
+        let again = responses::run_query(&mut self.theirs, &widened, when)?;
+        Ok(responses::difference(ours, &again, strictness).is_none())
     }
 
     /// Whether both agree if no histogram has an empty bucket. In a chunk, each histogram has the buckets of all
@@ -411,8 +411,8 @@ impl Servers<'_> {
         if filled == bare {
             return Ok(false);
         }
-        let (ours, theirs) = self.ask_both(&filled, when)?;
-        Ok(answers::difference(&ours, &theirs, strictness).is_none())
+        let (ours, theirs) = self.query_both(&filled, when)?;
+        Ok(responses::difference(&ours, &theirs, strictness).is_none())
     }
 
     /// Whether the results differ only because aggregations made other valid choices. Without the choices, the
@@ -429,8 +429,8 @@ impl Servers<'_> {
                 continue;
             }
             for when in [when, whole] {
-                let (ours, theirs) = self.ask_both(&choice.text, when)?;
-                if answers::difference(&ours, &theirs, FREE).is_none() {
+                let (ours, theirs) = self.query_both(&choice.text, when)?;
+                if responses::difference(&ours, &theirs, FREE).is_none() {
                     continue;
                 }
                 if !self.may_choose(choice, when, &ours, &theirs)? {
@@ -448,32 +448,32 @@ impl Servers<'_> {
         }
         let whole = Expression { text, choices: Vec::new(), ..expression.clone() };
         let strictness = strictness(self.language, &whole, when);
-        let (ours, theirs) = self.ask_both(&whole.text, when)?;
-        Ok(answers::difference(&ours, &theirs, strictness).is_none()
+        let (ours, theirs) = self.query_both(&whole.text, when)?;
+        Ok(responses::difference(&ours, &theirs, strictness).is_none()
             || self.agrees_after_repeats(&whole, when, &ours, strictness)?)
     }
 
     /// Whether both results of a choice are valid.
     fn may_choose(&mut self, choice: &Choice, when: When, ours: &FullResponse, theirs: &FullResponse) -> Result<bool> {
         if choice.free == Free::OfEqualValues {
-            return Ok(answers::same_values(ours, theirs));
+            return Ok(responses::same_values(ours, theirs));
         }
         let mut varies = false;
-        let mut has_as_many = answers::same_counts(ours, theirs);
+        let mut has_as_many = responses::same_counts(ours, theirs);
         for _ in 0..REPEATS {
-            let again = answers::ask(&mut self.theirs, &choice.text, when)?;
-            varies |= answers::difference(theirs, &again, FREE).is_some();
+            let again = responses::run_query(&mut self.theirs, &choice.text, when)?;
+            varies |= responses::difference(theirs, &again, FREE).is_some();
             // With delayed name removal, some choices are errors.
-            has_as_many |= answers::same_counts(ours, &again);
+            has_as_many |= responses::same_counts(ours, &again);
         }
         // With delayed name removal, the whole vector can be an error even if a part of it is not.
-        let all = answers::ask(&mut self.theirs, &choice.vector, when)?;
-        let is_chosen = all.is_error() || answers::is_part_of(ours, &all);
+        let all = responses::run_query(&mut self.theirs, &choice.vector, when)?;
+        let is_chosen = all.is_error() || responses::is_part_of(ours, &all);
         Ok(varies && is_chosen && has_as_many)
     }
 
-    fn ask_both(&mut self, text: &str, when: When) -> Result<(FullResponse, FullResponse)> {
-        Ok((answers::ask(&mut self.ours, text, when)?, answers::ask(&mut self.theirs, text, when)?))
+    fn query_both(&mut self, text: &str, when: When) -> Result<(FullResponse, FullResponse)> {
+        Ok((responses::run_query(&mut self.ours, text, when)?, responses::run_query(&mut self.theirs, text, when)?))
     }
 }
 
@@ -520,10 +520,10 @@ impl Tally {
     }
 
     fn verdict(&self, language: Language, expected: usize) -> Result<()> {
-        let Tally { asked, empty, errors, annotated, histograms, rewritten, allowed, .. } = self;
+        let Tally { queried, empty, errors, annotated, histograms, rewritten, allowed, .. } = self;
         let Allowed { ties, endless, unstable, by_range_read, by_chunks } = allowed;
         eprintln!(
-            "differential: {asked} expressions, {empty} empty, {errors} errors, {annotated} with annotations, {histograms} \
+            "differential: {queried} expressions, {empty} empty, {errors} errors, {annotated} with annotations, {histograms} \
              with histograms, {} constructs; {rewritten} make Prometheus panic and were \
              rewritten; allowed differences: {ties} by choices, {endless} without an answer, {unstable} vary, {by_range_read} depend on \
              the range that is read, {by_chunks} on chunks; {} have a different answer",
@@ -532,11 +532,11 @@ impl Tally {
         );
         let most = if language.is_newer() { 0 } else { since::DIFFERING_MAX };
         ensure!(self.failures <= most, "{} have a different answer", self.failures);
-        ensure!(*asked == expected, "{asked} of {expected} expressions were compared");
-        ensure!(empty * 100 <= asked * EMPTY_PERCENT_MAX, "{empty} of {asked} are empty");
-        ensure!(errors * 100 <= asked * ERROR_PERCENT_MAX, "{errors} of {asked} are errors");
+        ensure!(*queried == expected, "{queried} of {expected} expressions were compared");
+        ensure!(empty * 100 <= queried * EMPTY_PERCENT_MAX, "{empty} of {queried} are empty");
+        ensure!(errors * 100 <= queried * ERROR_PERCENT_MAX, "{errors} of {queried} are errors");
         ensure!(
-            (ties + endless + unstable + by_range_read + by_chunks) * 1000 <= asked * ALLOWED_PER_MILLE_MAX,
+            (ties + endless + unstable + by_range_read + by_chunks) * 1000 <= queried * ALLOWED_PER_MILLE_MAX,
             "more than {ALLOWED_PER_MILLE_MAX} of a thousand have an allowed difference"
         );
         if language.is_newer() {

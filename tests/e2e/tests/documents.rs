@@ -42,8 +42,8 @@ impl Drop for KillOnDrop<'_> {
 
 fn run(folder: &Path, line: &str) -> Result<()> {
     let program = binary()?;
-    let programs = program.parent().context("the binary lies in a folder")?;
-    let line = format!("export PATH='{}':\"$PATH\"; {line}", programs.display());
+    let binaries = program.parent().context("the binary lies in a folder")?;
+    let line = format!("export PATH='{}':\"$PATH\"; {line}", binaries.display());
     let status = Command::new("sh").args(["-c", &line]).current_dir(folder).status()?;
     ensure!(status.success(), "{line}: {status}");
     Ok(())
@@ -51,8 +51,8 @@ fn run(folder: &Path, line: &str) -> Result<()> {
 
 /// Checks that each metric of a node has a row in the page.
 fn check_metrics(http: &str) -> Result<()> {
-    let answer = Client::new(http, PATIENCE).get("/metrics")?.success("metrics")?;
-    let text = String::from_utf8(answer.body)?;
+    let response = Client::new(http, PATIENCE).get("/metrics")?.success("metrics")?;
+    let text = String::from_utf8(response.body)?;
     let kinds = text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' '));
     let names: Vec<String> = kinds
         .map(

@@ -31,9 +31,9 @@ impl Drills<'_> {
     /// Runs commands with the functions of the page. Returns what they print.
     fn run(&self, commands: &str) -> Result<String> {
         let program = binary()?;
-        let programs = program.parent().context("the binary lies in a folder")?.display();
+        let binaries = program.parent().context("the binary lies in a folder")?.display();
         let functions = scripts("Preparation")?[0];
-        let text = format!("set -e\nexport PATH='{programs}':\"$PATH\" no_proxy='*'\n{functions}{commands}");
+        let text = format!("set -e\nexport PATH='{binaries}':\"$PATH\" no_proxy='*'\n{functions}{commands}");
         let mut command = process::command(Path::new("sh"));
         command.args(["-c", &text.replace("127.0.0.1", &self.host)]).current_dir(self.folder);
         let mut shell = Process::start(command, &self.folder.join("drills.log"))?;

@@ -288,8 +288,8 @@ fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_
     cluster.start_all()?;
     let retention = |time: &str| format!("storage: {{tsdb: {{retention: {{time: {time}}}}}}}");
     std::fs::write(cluster.config_file("all-3"), retention("1d"))?;
-    let refused = cluster.post("all-3", "/-/reload").err().context("a retention of one day is accepted")?;
-    ensure!(refused.to_string().contains("less than 2d"), "{refused}");
+    let rejected = cluster.post("all-3", "/-/reload").err().context("a retention of one day is accepted")?;
+    ensure!(rejected.to_string().contains("less than 2d"), "{rejected}");
     std::fs::write(cluster.config_file("all-3"), retention("40d"))?;
     cluster.post("all-3", "/-/reload")?;
     let differing = "different retentions: 15d on all-2; 3d on all-1; 40d on all-3. The longest applies: 40d.";
@@ -459,17 +459,17 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
     lost.iter().try_for_each(|name| std::fs::remove_dir_all(cluster.data(name)))?;
 
     cluster.launch(lost[0])?;
-    let refuses = |cluster: &Cluster, name, reason: &str| {
+    let rejects = |cluster: &Cluster, name, reason: &str| {
         wait::until_ok("the command refuses", PATIENCE, || {
             let error = admin(cluster, &["recover", name]).err().context("it has succeeded")?;
             ensure!(error.to_string().contains(reason), "{error}");
             Ok(())
         })
     };
-    refuses(&cluster, survivor, &format!("{} does not answer", cluster.grpc(lost[1])))?;
+    rejects(&cluster, survivor, &format!("{} does not answer", cluster.grpc(lost[1])))?;
     cluster.launch(lost[1])?;
     cluster.until_says(survivor, "run `narthex admin recover NODE`")?;
-    refuses(&cluster, lost[1], "all-3 is empty, but all-1 has kept its disk")?;
+    rejects(&cluster, lost[1], "all-3 is empty, but all-1 has kept its disk")?;
     admin(&cluster, &["recover", survivor, "--timeout=4m"])?;
     cluster.ensure_running()?;
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;

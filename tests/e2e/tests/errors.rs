@@ -21,7 +21,7 @@ const REQUESTS: &str = include_str!("errors/requests.txt");
 const AT_MS: i64 = 1_772_322_300_000;
 /// The minimum number of compared requests, and of rejected ones among them.
 const REQUESTS_MIN: usize = 700;
-const REFUSED_MIN: usize = 500;
+const REJECTED_MIN: usize = 500;
 /// A low limit, so that queries can exceed it.
 const SAMPLES_MAX: &str = "--query.max-samples=2000";
 
@@ -36,21 +36,25 @@ fn errors_and_warnings_are_those_of_prometheus() -> Result<()> {
     for server in [&mut ours, &mut theirs] {
         write::push(&mut server.client, &samples())?;
     }
-    let mut refused = 0;
+    let mut rejected = 0;
     let mut failures = Vec::new();
     let requests = requests();
     for request in &requests {
         let outcomes = (outcome(&mut ours, request)?, outcome(&mut theirs, request)?);
         ours.process.ensure_running()?;
-        refused += usize::from(outcomes.1.status != 200);
+        rejected += usize::from(outcomes.1.status != 200);
         if outcomes.0 != outcomes.1 {
             failures.push(format!("{request}\n  ours:   {:?}\n  theirs: {:?}", outcomes.0, outcomes.1));
         }
     }
-    eprintln!("errors: {} requests, {refused} are refused, {} differ", requests.len(), failures.len());
+    eprintln!("errors: {} requests, {rejected} are refused, {} differ", requests.len(), failures.len());
     failures.iter().take(60).for_each(|failure| eprintln!("{failure}"));
     ensure!(failures.is_empty(), "{} of {} requests differ", failures.len(), requests.len());
-    ensure!(requests.len() >= REQUESTS_MIN && refused >= REFUSED_MIN, "{} requests, {refused} refused", requests.len());
+    ensure!(
+        requests.len() >= REQUESTS_MIN && rejected >= REJECTED_MIN,
+        "{} requests, {rejected} refused",
+        requests.len()
+    );
     Ok(())
 }
 

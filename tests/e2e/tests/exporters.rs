@@ -25,19 +25,19 @@ fn until_value(server: &mut Server, expr: &str, expected: f64) -> Result<()> {
     let mut last = None;
     let came = wait::until(&format!("{expr} is {expected}"), TIMEOUT, || {
         server.process.ensure_running()?;
-        let answer = server.query(expr, now_ms())?;
-        last = Some(format!("{answer:?}"));
-        Ok((answer.number() == Some(expected)).then_some(()))
+        let response = server.query(expr, now_ms())?;
+        last = Some(format!("{response:?}"));
+        Ok((response.number() == Some(expected)).then_some(()))
     });
     came.with_context(|| format!("{last:?}\n{}", server.process.log_tail()))
 }
 
 #[test]
 fn a_pushgateway_keeps_the_labels_that_were_pushed() -> Result<()> {
-    let Some(program) = peer::find("PUSHGATEWAY")? else { return Ok(()) };
+    let Some(binary) = peer::find("PUSHGATEWAY")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let address = harness::free_address()?;
-    let mut command = process::command(&program);
+    let mut command = process::command(&binary);
     command.arg(format!("--web.listen-address={address}"));
     let _gateway = start(command, folder.path(), &address, "/-/ready")?;
     let pushed = "# TYPE batch_rows_total counter\nbatch_rows_total{kind=\"new\"} 17\n";
@@ -67,7 +67,7 @@ fn a_pushgateway_keeps_the_labels_that_were_pushed() -> Result<()> {
 
 #[test]
 fn a_blackbox_exporter_probes_what_relabelling_names() -> Result<()> {
-    let Some(program) = peer::find("BLACKBOX_EXPORTER")? else { return Ok(()) };
+    let Some(binary) = peer::find("BLACKBOX_EXPORTER")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let site = fake_server::start(|request| {
         let status = if request.starts_with("get /broken") { "503 No" } else { "200 OK" };
@@ -78,7 +78,7 @@ fn a_blackbox_exporter_probes_what_relabelling_names() -> Result<()> {
     let module =
         "modules:\n  http_2xx:\n    prober: http\n    timeout: 200ms\n    http: {preferred_ip_protocol: ip4}\n";
     std::fs::write(&modules, module).context("write the modules")?;
-    let mut command = process::command(&program);
+    let mut command = process::command(&binary);
     command.arg(format!("--config.file={}", modules.display())).arg(format!("--web.listen-address={address}"));
     let _exporter = start(command, folder.path(), &address, "/-/healthy")?;
     let config = format!(

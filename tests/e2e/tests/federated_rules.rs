@@ -160,8 +160,8 @@ fn check_previews(address: &str) -> Result<()> {
     }
     ensure!(!until_shown(address, "platform", &path(""), r#""a":"sre""#)?.contains("amber"));
     for sources in ["amber", "platform, secret", "unknown"] {
-        let refused = send(address, "platform", "GET", &path(sources), &[])?;
-        ensure!(refused.status == 400 && refused.excerpt().contains("does not read"), "{}", refused.excerpt());
+        let rejected = send(address, "platform", "GET", &path(sources), &[])?;
+        ensure!(rejected.status == 400 && rejected.excerpt().contains("does not read"), "{}", rejected.excerpt());
     }
     Ok(())
 }
@@ -238,7 +238,7 @@ fn a_released_version_evaluates_aligned_groups_and_rejects_a_directory_after_a_g
     let setup = setup.with_flag(&format!("--tenants.file={}", file.display()));
     let address = setup.address();
     let store = |group: &str| send(&address, "platform", "POST", "/config/v1/rules/n", group.as_bytes());
-    let earlier = setup.clone().run_by(&released.program()?);
+    let earlier = setup.clone().run_by(&released.binary()?);
     earlier.start()?.stop()?;
 
     let server = setup.start()?;

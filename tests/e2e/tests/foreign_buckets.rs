@@ -123,8 +123,8 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
             (r#"count({job="j"})"#, end_ms, 4.0),
             (r#"sum(count_over_time(patchy[100y]))"#, now_ms(), 421.0),
         ] {
-            let answer = complete(&mut client, expr, at_ms)?;
-            ensure!(answer.number() == Some(expected), "{expr}: {answer:?}");
+            let response = complete(&mut client, expr, at_ms)?;
+            ensure!(response.number() == Some(expected), "{expr}: {response:?}");
         }
         ensure!(api::get(&mut client, "/api/v1/labels")? == json!(["__name__", "job", "site"]));
     }
@@ -141,8 +141,8 @@ pub(crate) fn start_thanos(thanos: &Path, folder: &Path, part: &str, flags: &[&s
     Ok((Process::start(command, &folder.join(format!("{part}.log")))?, address))
 }
 
-fn sorted(answer: &QueryData) -> Vec<api::Points> {
-    let mut series = answer.series().to_vec();
+fn sorted(response: &QueryData) -> Vec<api::Points> {
+    let mut series = response.series().to_vec();
     series.sort_by(|a, b| a.labels.cmp(&b.labels));
     series
 }

@@ -16,13 +16,13 @@ use crate::object_store::{CLOSE_TIMEOUT, HOUR_MS, LONG_WINDOW, NO_WINDOW, histor
 const S3_ADDRESS: &str = "127.0.0.1:3900";
 
 /// Returns the process and the address of its S3.
-fn start_garage(program: &Path, home: &Path) -> Result<(Process, String)> {
+fn start_garage(binary: &Path, home: &Path) -> Result<(Process, String)> {
     let rpc = free_address()?;
     let s3 = free_address()?;
     let config = code_after(PAGE, "`garage.toml`", "toml")?.replace("HOST:3901", &rpc).replace("[::]:3901", &rpc);
     fs::create_dir(home)?;
     fs::write(home.join("garage.toml"), config.replace("SECRET", &"a".repeat(64)).replace(S3_ADDRESS, &s3))?;
-    let mut command = process::command(program);
+    let mut command = process::command(binary);
     command.args(["-c", "garage.toml", "server"]).current_dir(home);
     let process = Process::start(command, &home.join("log"))?;
     for address in [&rpc, &s3] {
@@ -34,9 +34,9 @@ fn start_garage(program: &Path, home: &Path) -> Result<(Process, String)> {
 }
 
 /// Runs the script that follows `text` in the guide.
-fn run_on_a(program: &Path, folder: &Path, text: &str) -> Result<()> {
-    let programs = program.parent().context("the program lies in a folder")?.display();
-    let steps = format!("PATH='{programs}':\"$PATH\"; ssh() {{ (cd ../$1; shift; \"$@\"); }}\n{}", script(text)?);
+fn run_on_a(binary: &Path, folder: &Path, text: &str) -> Result<()> {
+    let binaries = binary.parent().context("the program lies in a folder")?.display();
+    let steps = format!("PATH='{binaries}':\"$PATH\"; ssh() {{ (cd ../$1; shift; \"$@\"); }}\n{}", script(text)?);
     let output = process::command(Path::new("sh")).args(["-ec", &steps]).current_dir(folder.join("a")).output()?;
     ensure!(output.status.success(), "{output:?}");
     Ok(())
@@ -45,11 +45,11 @@ fn run_on_a(program: &Path, folder: &Path, text: &str) -> Result<()> {
 #[test]
 fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_replace_it() -> Result<()> {
     harness::use_real_clock();
-    let Some(program) = peer::find("GARAGE")? else { return Ok(()) };
+    let Some(binary) = peer::find("GARAGE")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let garages = ["a", "b", "c"].into_iter().map(|host| start_garage(&program, &folder.path().join(host)));
+    let garages = ["a", "b", "c"].into_iter().map(|host| start_garage(&binary, &folder.path().join(host)));
     let mut garages = garages.collect::<Result<Vec<_>>>()?;
-    run_on_a(&program, folder.path(), "this joins them")?;
+    run_on_a(&binary, folder.path(), "this joins them")?;
 
     let bucket = fs::read_to_string(folder.path().join("a/bucket.yml"))?;
     let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
@@ -86,8 +86,8 @@ fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_re
 
     fs::remove_dir_all(folder.path().join("c"))?;
     fs::remove_dir_all(cluster.data("all-3"))?;
-    garages[2] = start_garage(&program, &folder.path().join("c"))?;
-    run_on_a(&program, folder.path(), "replace the node")?;
+    garages[2] = start_garage(&binary, &folder.path().join("c"))?;
+    run_on_a(&binary, folder.path(), "replace the node")?;
     cluster.config = NO_WINDOW.to_owned();
     cluster.bucket_config = bucket.replace(S3_ADDRESS, &garages[2].1);
     cluster.launch("all-3")?;

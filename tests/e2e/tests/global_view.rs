@@ -115,8 +115,8 @@ fn a_single_process_reads_a_pair_by_store_api_with_tls_and_a_third_by_remote_rea
     let found = api::query(&mut global.client, "count(latency)", now)?;
     ensure!(found.annotations.len() == 1 && found.annotations[0].contains("but its replica"), "{found:?}");
     third.kill()?;
-    let refused = global.client.post_form("/api/v1/query", &[("query", "latency"), ("partial_response", "false")])?;
-    ensure!(refused.status == 503 && refused.excerpt().contains("remote_read"), "{}", refused.excerpt());
+    let rejected = global.client.post_form("/api/v1/query", &[("query", "latency"), ("partial_response", "false")])?;
+    ensure!(rejected.status == 503 && rejected.excerpt().contains("remote_read"), "{}", rejected.excerpt());
     let page = String::from_utf8(global.client.get("/-/ready")?.body)?;
     ensure!(page.contains("NarthexEndpointFailing"), "{page}");
     Ok(())

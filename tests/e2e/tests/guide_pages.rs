@@ -62,10 +62,10 @@ impl Examples {
     }
 
     /// Starts a shell command with the folder of `program` in its path.
-    fn launch(&self, program: &Path, line: &str, log: &str) -> Result<Process> {
-        let programs = program.parent().context("the program is in a folder")?.display();
+    fn launch(&self, binary: &Path, line: &str, log: &str) -> Result<Process> {
+        let binaries = binary.parent().context("the program is in a folder")?.display();
         let mut command = process::command(Path::new("sh"));
-        command.args(["-c", &format!("PATH='{programs}':\"$PATH\"; exec {}", self.localise(line))]);
+        command.args(["-c", &format!("PATH='{binaries}':\"$PATH\"; exec {}", self.localise(line))]);
         command.current_dir(self.tool.path("")).env("HOME", self.tool.path("")).env("no_proxy", "*");
         fs::write(self.tool.path(log), "")?;
         Process::start(command, &self.tool.path(log))

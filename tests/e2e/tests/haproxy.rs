@@ -22,13 +22,13 @@ fn serve_dns(socket: &UdpSocket, host: &AtomicU8) -> Result<()> {
     let mut query = [0; 512];
     loop {
         let (_, from) = socket.recv_from(&mut query)?;
-        let question_bytes = query[12..].iter().position(|byte| *byte == 0).context("a name")? + 5;
-        let mut reply = query[..12 + question_bytes].to_vec();
+        let request_bytes = query[12..].iter().position(|byte| *byte == 0).context("a name")? + 5;
+        let mut reply = query[..12 + request_bytes].to_vec();
         let host = host.load(Ordering::Relaxed);
-        let has_answer = host > 0 && reply.ends_with(&[0, 1, 0, 1]);
+        let has_response = host > 0 && reply.ends_with(&[0, 1, 0, 1]);
         let code = if host > 0 { 0x80 } else { 0x83 };
-        reply[2..12].copy_from_slice(&[0x81, code, 0, 1, 0, has_answer.into(), 0, 0, 0, 0]);
-        if has_answer {
+        reply[2..12].copy_from_slice(&[0x81, code, 0, 1, 0, has_response.into(), 0, 0, 0, 0]);
+        if has_response {
             reply.extend([0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 1, 0, 4, 127, 0, 0, host]);
         }
         socket.send_to(&reply, from)?;
@@ -51,7 +51,7 @@ struct Proxy {
 }
 
 impl Proxy {
-    fn start(program: &Path, config: &str, node_port: &str) -> Result<Proxy> {
+    fn start(binary: &Path, config: &str, node_port: &str) -> Result<Proxy> {
         let dns = UdpSocket::bind("127.0.0.1:0")?;
         let address = free_address()?;
         let config = config.replace("parse-resolv-conf", &format!("nameserver test {}", dns.local_addr()?));
@@ -65,7 +65,7 @@ impl Proxy {
         let folder = tempfile::tempdir()?;
         std::fs::write(folder.path().join("config"), config)?;
         let mut command = process::command(Path::new("sh"));
-        command.args(["-c", "ulimit -n 512 && exec \"$0\" -db -f config"]).arg(program).current_dir(folder.path());
+        command.args(["-c", "ulimit -n 512 && exec \"$0\" -db -f config"]).arg(binary).current_dir(folder.path());
         let process = Process::start(command, &folder.path().join("log"))?;
         let proxy = Proxy { process, address, resolved, _folder: folder };
         wait::until_ok("HAProxy has started", PATIENCE, || proxy.get("/"))?;
@@ -87,7 +87,7 @@ impl Proxy {
 
 /// Each step has the DNS response, and the host that must then get requests.
 fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
-    let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
+    let Some(binary) = peer::find("HAPROXY")? else { return Ok(()) };
     let write_status = if config == COMPOSE { 503 } else { 404 };
     let node = free_address()?;
     let (_, port) = node.rsplit_once(':').context("a port")?;
@@ -103,9 +103,9 @@ fn check(config: &str, steps: &[(u8, u8)]) -> Result<()> {
             }
         });
     }
-    let proxy = Proxy::start(&program, config, port)?;
-    for (answer, host) in steps {
-        proxy.resolved.store(*answer, Ordering::Relaxed);
+    let proxy = Proxy::start(&binary, config, port)?;
+    for (reply, host) in steps {
+        proxy.resolved.store(*reply, Ordering::Relaxed);
         for (path, status) in [("/", 200), ("/api/v1/write", write_status)] {
             wait::until_ok(&format!("host {host} gets {path}"), PATIENCE, || {
                 let response = proxy.get(path)?;
@@ -163,7 +163,7 @@ fn check_status(mut stream: &TcpStream, expected: u16) -> Result<()> {
 }
 
 fn check_sessions(config: &str) -> Result<()> {
-    let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
+    let Some(binary) = peer::find("HAPROXY")? else { return Ok(()) };
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let port = listener.local_addr()?.port().to_string();
     let state = Arc::new(AtomicU8::new(READY));
@@ -171,7 +171,7 @@ fn check_sessions(config: &str) -> Result<()> {
     let (slow, pending) = mpsc::channel();
     std::thread::spawn(move || serve_node(&listener, &node_state, &slow));
     let config = config.replace("inter 2s", "inter 50ms").replace("check 5s", "check 300ms");
-    let proxy = Proxy::start(&program, &config.replace("keep-alive 12s", "keep-alive 500ms"), &port)?;
+    let proxy = Proxy::start(&binary, &config.replace("keep-alive 12s", "keep-alive 500ms"), &port)?;
     proxy.resolved.store(1, Ordering::Relaxed);
     wait::until_ok("the node gets requests", PATIENCE, || check_status(&proxy.send("/")?, 200))?;
 
@@ -186,7 +186,7 @@ fn check_sessions(config: &str) -> Result<()> {
     let finishing = proxy.send("/slow")?;
     let at_node = pending.recv_timeout(PATIENCE)?;
     let hanging = proxy.send("/slow")?;
-    let _unanswered = pending.recv_timeout(PATIENCE)?;
+    let _failed = pending.recv_timeout(PATIENCE)?;
     state.store(NOT_READY, Ordering::Relaxed);
     // Twenty health checks.
     std::thread::sleep(Duration::from_secs(1));
@@ -204,11 +204,11 @@ fn haproxy_accepts_long_urls_and_closes_only_idle_and_hung_sessions() -> Result<
 
 /// `config` has a node at 127.0.0.1, and one at 127.0.0.2 that the test pauses.
 fn check_rotation(config: &str) -> Result<()> {
-    let Some(program) = peer::find("HAPROXY")? else { return Ok(()) };
+    let Some(binary) = peer::find("HAPROXY")? else { return Ok(()) };
     let address = free_address()?;
     let port = address.rsplit(':').next().context("a port")?;
     let state = Arc::new(AtomicU8::new(READY));
-    let (slow, _unanswered) = mpsc::channel();
+    let (slow, _failed) = mpsc::channel();
     for (host, state) in [(1, Arc::new(AtomicU8::new(READY))), (2, state.clone())] {
         let listener = TcpListener::bind(format!("127.0.0.{host}:{port}"))?;
         let slow = slow.clone();
@@ -218,7 +218,7 @@ fn check_rotation(config: &str) -> Result<()> {
     // `leastconn` would hide that the paused node is in the rotation.
     let config = config.replace("leastconn", "roundrobin");
     // The cutoff never comes.
-    let proxy = Proxy::start(&program, &config.replace("fall 6", "fall 100000"), port)?;
+    let proxy = Proxy::start(&binary, &config.replace("fall 6", "fall 100000"), port)?;
     // Until a node has passed a health check, a single failure marks it down.
     std::thread::sleep(Duration::from_millis(300));
     state.store(PAUSED, Ordering::Relaxed);

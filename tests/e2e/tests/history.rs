@@ -95,7 +95,7 @@ fn wait_until_closed(server: &mut Server, oldest_ms: i64, window_ms: i64) -> Res
 }
 
 /// Runs queries over all samples, and returns queries and results.
-fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, QueryData)>> {
+fn query_results(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, QueryData)>> {
     let raw = ["history_total[4w]", "history_ratio{job=\"b\"}[4w]", "{n=~\"1.\"}[6h] offset 12h"];
     let instant =
         ["count_over_time(history_ratio[4w])", "sum by (job) (sum_over_time(history_total[2w]))", "history_total"];
@@ -116,8 +116,8 @@ fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(Stri
     for expr in ranged {
         all.push((expr.to_string(), server.query_range(expr, &range)?));
     }
-    for (expr, answer) in &all {
-        ensure!(!answer.is_empty(), "{expr}: nothing");
+    for (expr, response) in &all {
+        ensure!(!response.is_empty(), "{expr}: nothing");
     }
     Ok(all)
 }
@@ -144,15 +144,15 @@ fn promtool_and_prometheus_read_the_blocks_and_answers_stay_the_same() -> Result
 
     let mut server = setup.start()?;
     write::push_in_slices(&mut server.client, &series, HOUR_MS)?;
-    let before = answers(&mut server, from_ms, until_ms)?;
+    let before = query_results(&mut server, from_ms, until_ms)?;
     ensure!(blocks(&setup.data())?.is_empty(), "blocks while the window is open");
     server.stop()?;
 
     setup.config = NO_WINDOW.to_string();
     let mut server = setup.start()?;
-    ensure_same(&before, &answers(&mut server, from_ms, until_ms)?, "while ranges are being closed")?;
+    ensure_same(&before, &query_results(&mut server, from_ms, until_ms)?, "while ranges are being closed")?;
     let closed_before = wait_until_closed(&mut server, from_ms, DEFAULT_WINDOW_MS)?;
-    ensure_same(&before, &answers(&mut server, from_ms, until_ms)?, "from blocks")?;
+    ensure_same(&before, &query_results(&mut server, from_ms, until_ms)?, "from blocks")?;
     // All old ranges are closed, and the head has the newest samples.
     ensure!(closed_before < until_ms && closed_before > until_ms - 8 * HOUR_MS, "{closed_before}");
     let bucket = setup.data().join("bucket");
@@ -168,7 +168,7 @@ fn promtool_and_prometheus_read_the_blocks_and_answers_stay_the_same() -> Result
     analyze(&promtool, &copy, &found, series.len())?;
     ensure_dumped(&promtool, &copy, &series, closed_before)?;
     let mut server = setup.start()?;
-    ensure_same(&before, &answers(&mut server, from_ms, until_ms)?, "after kill -9")?;
+    ensure_same(&before, &query_results(&mut server, from_ms, until_ms)?, "after kill -9")?;
     server.stop()?;
     prometheus_reads(&copy, &folder.path().join("prometheus"), &before, &series, closed_before)
 }
@@ -225,8 +225,8 @@ fn prometheus_reads(
     let mut raw: BTreeMap<Labels, Vec<(i64, f64)>> = BTreeMap::new();
     for name in names {
         // The end of a block is exclusive, and that of a query inclusive.
-        let answer = server.query(&format!("{name}[4w]"), before_ms - 1)?;
-        raw.extend(answer.series().iter().map(|one| (one.labels.clone(), one.samples.clone())));
+        let response = server.query(&format!("{name}[4w]"), before_ms - 1)?;
+        raw.extend(response.series().iter().map(|one| (one.labels.clone(), one.samples.clone())));
     }
     ensure!(raw.len() == series.len());
     for one in series {
@@ -248,7 +248,7 @@ fn kills_during_closing_change_no_answer() -> Result<()> {
     let from_ms = until_ms - 26 * HOUR_MS;
     let mut server = setup.start()?;
     write::push_in_slices(&mut server.client, &history(&mut random, 30, from_ms, until_ms), HOUR_MS)?;
-    let before = answers(&mut server, from_ms, until_ms)?;
+    let before = query_results(&mut server, from_ms, until_ms)?;
     server.kill()?;
 
     setup.config = NO_WINDOW.to_string();
@@ -263,7 +263,7 @@ fn kills_during_closing_change_no_answer() -> Result<()> {
     eprintln!("kills while closing: blocks after each: {moments:?}");
     let mut server = setup.start()?;
     wait_until_closed(&mut server, from_ms, DEFAULT_WINDOW_MS)?;
-    ensure_same(&before, &answers(&mut server, from_ms, until_ms)?, "after kills")?;
+    ensure_same(&before, &query_results(&mut server, from_ms, until_ms)?, "after kills")?;
     server.stop()
 }
 
@@ -278,7 +278,7 @@ fn kills_while_blocks_are_merged_change_no_answer() -> Result<()> {
     let from_ms = until_ms - 56 * HOUR_MS;
     let mut server = setup.start()?;
     write::push_in_slices(&mut server.client, &history(&mut random, 30, from_ms, until_ms), 4 * HOUR_MS)?;
-    let before = answers(&mut server, from_ms, until_ms)?;
+    let before = query_results(&mut server, from_ms, until_ms)?;
     server.stop()?;
 
     setup.config = NO_WINDOW.to_string();
@@ -301,7 +301,7 @@ fn kills_while_blocks_are_merged_change_no_answer() -> Result<()> {
         server.process.ensure_running()?;
         Ok((merged(&setup.data())? >= 2).then_some(()))
     })?;
-    ensure_same(&before, &answers(&mut server, from_ms, until_ms)?, "from merged blocks")?;
+    ensure_same(&before, &query_results(&mut server, from_ms, until_ms)?, "from merged blocks")?;
     server.stop()
 }
 
@@ -328,12 +328,12 @@ fn deleted_series_are_gone_from_answers_for_good_and_a_snapshot_has_all_blocks()
     server.client.request("POST", path, &[], &[])?.success("delete series")?;
     let left = series.iter().filter(|one| !one.labels.iter().any(|(_, value)| value == "history_total")).count();
     ensure!(left > 0 && left < series.len() && count(&mut server)? == left, "{left} of {}", series.len());
-    let answer = server.client.request("POST", "/api/v1/admin/tsdb/snapshot", &[], &[])?.success("snapshot")?;
+    let response = server.client.request("POST", "/api/v1/admin/tsdb/snapshot", &[], &[])?.success("snapshot")?;
     server.kill()?;
     let mut server = setup.start()?;
     ensure!(count(&mut server)? == left, "after a restart");
-    let answer: serde_json::Value = serde_json::from_slice(&answer.body)?;
-    let name = answer["data"]["name"].as_str().context("a snapshot has a name")?;
+    let response: serde_json::Value = serde_json::from_slice(&response.body)?;
+    let name = response["data"]["name"].as_str().context("a snapshot has a name")?;
     let copied = std::fs::read_dir(setup.data().join("snapshots").join(name))?.count();
     ensure!(copied > 3, "{copied} blocks in the snapshot");
     server.stop()
@@ -374,9 +374,9 @@ fn blocks_older_than_the_retention_are_deleted() -> Result<()> {
     .with_context(|| format!("{left:?}\n{}", server.process.log_tail()))?;
     ensure!(!first.path.join("index").exists(), "its meta.json is gone, but not the block");
     // Samples within the retention are unchanged.
-    let answer = server.query("{n=~\".+\"}[19h]", until_ms)?;
-    ensure!(answer.series().len() == series.len());
-    for one in answer.series() {
+    let response = server.query("{n=~\".+\"}[19h]", until_ms)?;
+    ensure!(response.series().len() == series.len());
+    for one in response.series() {
         let named: Vec<_> = one.labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let source = series.iter().find(|series| series.labels == named).context("a series that was not written")?;
         let expected = source.samples.iter().filter(|sample| sample.0 > until_ms - 19 * HOUR_MS);
@@ -440,8 +440,8 @@ fn thanos_finds_no_fault_in_blocks_of_all_lengths() -> Result<()> {
     wait::until_ok("Thanos returns the written samples", PATIENCE, || {
         for (n, written) in series.iter().enumerate() {
             let expr = format!("merged{{n='{n}',tenant_id='anonymous'}}[9d]");
-            let answer = api::query(&mut client, &expr, until_ms)?.answer;
-            ensure!(matches!(answer.series(), [read] if read.samples == written.samples), "{expr} differs");
+            let response = api::query(&mut client, &expr, until_ms)?.answer;
+            ensure!(matches!(response.series(), [read] if read.samples == written.samples), "{expr} differs");
         }
         Ok(())
     })?;

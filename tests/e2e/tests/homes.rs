@@ -206,17 +206,17 @@ fn homes_wait_for_a_released_node_and_leave_the_way_back_open() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = cluster(folder.path(), 2, "a: {}")?;
     for name in cluster.names() {
-        cluster.run_by(&name, released.program()?);
+        cluster.run_by(&name, released.binary()?);
     }
     cluster.start_all()?;
-    for (program, tenants, value) in
-        [(e2e::narthex::binary()?, "a: {groups: 1}", 1.0), (released.program()?, "a: {}", 2.0)]
+    for (binary, tenants, value) in
+        [(e2e::narthex::binary()?, "a: {groups: 1}", 1.0), (released.binary()?, "a: {}", 2.0)]
     {
         // The querier stays, and rejects the file with `groups`.
         set_tenants(folder.path(), tenants)?;
         for name in ["ruler-1", "ingester-1", "ingester-2"] {
             cluster.stop(name)?;
-            cluster.run_by(name, program.clone());
+            cluster.run_by(name, binary.clone());
             cluster.start(name)?;
         }
         wait::until_ok("only the querier holds up homes", PATIENCE, || {

@@ -147,9 +147,9 @@ fn text_is_imported_once_and_only_after_the_retention_was_accepted() -> Result<(
 #[test]
 fn bad_input_ends_an_import_with_its_cause_and_the_next_run_continues() -> Result<()> {
     let tool = Tool::new()?;
-    let token = |name: &str, rights: &str| -> Result<String> {
+    let token = |name: &str, permissions: &str| -> Result<String> {
         fs::write(tool.path(name), name)?;
-        Ok(format!("{{sha256: {}, rights: [{rights}]}}", harness::hex(&Sha256::digest(name))))
+        Ok(format!("{{sha256: {}, rights: [{permissions}]}}", harness::hex(&Sha256::digest(name))))
     };
     let tokens = [token("both", "read, upload")?, token("reader", "read")?, token("uploader", "upload")?].join(", ");
     let of_b = token("of-b", "read, upload")?;
@@ -184,9 +184,9 @@ fn bad_input_ends_an_import_with_its_cause_and_the_next_run_continues() -> Resul
 
     let chunks = blocks(&tool.path("data"))?[0].join("chunks/000001");
     let whole = fs::read(&chunks)?;
-    let mut damaged = whole.clone();
-    damaged[12] ^= 1;
-    fs::write(&chunks, damaged)?;
+    let mut corrupt = whole.clone();
+    corrupt[12] ^= 1;
+    fs::write(&chunks, corrupt)?;
     tool.check(&import, 1, &["FAILED: block ", "chunks/000001", "3 blocks with"])?;
     fs::write(&chunks, whole)?;
     tool.check(&import, 0, &["1 blocks with", "8 of the 8 samples"])?;
@@ -206,18 +206,18 @@ fn a_narthex_and_a_mock_of_mimir_are_read_also_if_they_fail_midway() -> Result<(
     let countdown = failing_at.clone();
     let behind = first.setup.address();
     let mimir = fake_server::listen(move |head, body| {
-        let refusal = |status| Page { status, content_type: "text/plain", body: b"no".to_vec() };
+        let rejection = |status| Page { status, content_type: "text/plain", body: b"no".to_vec() };
         let path = head.split(' ').nth(1).and_then(|path| path.strip_prefix("/prometheus")).unwrap_or_default();
         let mut client = Client::new(&behind, PATIENCE);
         let (content_type, response) = match path.split('?').next() {
-            _ if !head.contains("x-scope-orgid: team") => return refusal("401 Unauthorized"),
+            _ if !head.contains("x-scope-orgid: team") => return rejection("401 Unauthorized"),
             Some("/api/v1/labels") => ("application/json", client.get(path)),
-            Some("/api/v1/read") if countdown.load(Ordering::Relaxed) == 0 => return refusal("500 Failed"),
+            Some("/api/v1/read") if countdown.load(Ordering::Relaxed) == 0 => return rejection("500 Failed"),
             Some("/api/v1/read") => (
                 "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse",
                 client.request("POST", "/api/v1/read", &[], body),
             ),
-            _ => return refusal("404 Not Found"),
+            _ => return rejection("404 Not Found"),
         };
         let body = response.map(|response| response.body).unwrap_or_default();
         if path.starts_with("/api/v1/read") && !body.is_empty() {
@@ -266,16 +266,16 @@ fn two_years_move_from_a_prometheus_into_a_cluster_while_processes_are_killed() 
 
 #[test]
 fn two_years_move_from_a_victoria_metrics_into_a_cluster_while_processes_are_killed() -> Result<()> {
-    let Some(program) = peer::find("VICTORIA_METRICS")? else { return Ok(()) };
+    let Some(binary) = peer::find("VICTORIA_METRICS")? else { return Ok(()) };
     let tool = Tool::new()?;
-    let (_victoria, address) = victoria(&tool, &program, &[], history("m", two_years(), 1000).as_bytes())?;
+    let (_victoria, address) = victoria(&tool, &binary, &[], history("m", two_years(), 1000).as_bytes())?;
     move_into_cluster(&tool, &address)
 }
 
 /// Returns its address when it has the samples of `text`, whose values end with `.5`.
-fn victoria(tool: &Tool, program: &Path, flags: &[&str], text: &[u8]) -> Result<(Process, String)> {
+fn victoria(tool: &Tool, binary: &Path, flags: &[&str], text: &[u8]) -> Result<(Process, String)> {
     let address = free_address()?;
-    let mut command = process::command(program);
+    let mut command = process::command(binary);
     command.arg(format!("-httpListenAddr={address}")).arg("-retentionPeriod=5y").args(flags);
     command.arg("-storageDataPath").arg(tool.path("victoria"));
     let mut victoria = Process::start(command, &tool.path("victoria.log"))?;
@@ -304,11 +304,11 @@ fn minutes(series: usize, offset_s: i64, per_second: i64) -> String {
 
 #[test]
 fn a_victoria_metrics_is_read_within_each_limit_and_without_its_invalid_series() -> Result<()> {
-    let Some(program) = peer::find("VICTORIA_METRICS")? else { return Ok(()) };
+    let Some(binary) = peer::find("VICTORIA_METRICS")? else { return Ok(()) };
     let tool = Tool::new()?;
     let time = format!("{}\n", now_ms() - 2 * DAY_S * 1000);
     let text = [minutes(12, 0, 1000).as_bytes(), b"m{i=\"caf\xe9\"} 1.5 ", time.as_bytes()].concat();
-    let (mut unlimited, address) = victoria(&tool, &program, &[], &text)?;
+    let (mut unlimited, address) = victoria(&tool, &binary, &[], &text)?;
     let nameless = format!(r#"{{"metric":{{"job":"nameless"}},"values":[1],"timestamps":[{}]}}"#, time.trim_end());
     Client::new(&address, PATIENCE).request("POST", "/api/v1/import", &[], nameless.as_bytes())?.success("import")?;
     // It has the samples only in memory.
@@ -316,7 +316,7 @@ fn a_victoria_metrics_is_read_within_each_limit_and_without_its_invalid_series()
     unlimited.exit(PATIENCE)?;
     for limit in ["maxSamplesPerQuery=1000", "maxSamplesPerSeries=100", "maxExportSeries=4"] {
         let flags = [&format!("-search.{limit}"), "-search.maxUniqueTimeseries=4", "-search.maxSeries=4"];
-        let (mut source, address) = victoria(&tool, &program, &flags, b"")?;
+        let (mut source, address) = victoria(&tool, &binary, &flags, b"")?;
         let mut server = tool.server(limit, &[])?;
         let import = format!("import --url={} --from=http://{address}", server.setup.address());
         let said = ["FAILED: left out the series", "caf", "has no metric name", "2880 of the 2880 samples"];

@@ -18,7 +18,7 @@ fn run(command: &mut Command) -> Result<String> {
 }
 
 /// Starts an installed binary with a command line of Prometheus. It scrapes itself and serves queries.
-fn check_program(program: &Path, folder: &Path) -> Result<()> {
+fn check_binary(binary: &Path, folder: &Path) -> Result<()> {
     harness::use_real_clock();
     let address = harness::free_address()?;
     let job = format!("scrape_configs: [{{job_name: own, static_configs: [{{targets: ['{address}']}}]}}]");
@@ -26,7 +26,7 @@ fn check_program(program: &Path, folder: &Path) -> Result<()> {
         folder.join("prometheus.yml"),
         format!("global: {{scrape_interval: 1s, scrape_timeout: 1s}}\n{job}"),
     )?;
-    let mut command = process::command(program);
+    let mut command = process::command(binary);
     command.current_dir(folder).env_clear().args([
         "--config.file=prometheus.yml",
         "--storage.tsdb.path",
@@ -87,7 +87,7 @@ fn the_debian_package_has_what_its_unit_names_and_works() -> Result<()> {
         run(Command::new("sh").arg("-n").arg(control.join(script)))?;
     }
     ensure!(std::fs::metadata(&root)?.mode() & 0o777 == 0o755, "the package leaves the mode of / alone");
-    check_program(&program, folder.path())
+    check_binary(&program, folder.path())
 }
 
 #[test]

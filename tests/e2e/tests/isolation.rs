@@ -59,14 +59,14 @@ fn one_process_keeps_tenants_apart_on_every_route() -> Result<()> {
     walk.check_blocks()?;
 
     server.kill()?;
-    walk.damage_block(0, "index")?;
+    walk.corrupt_block(0, "index")?;
     let server = setup.start()?;
-    walk.check_beside_damaged_index()?;
+    walk.check_beside_corrupt_index()?;
 
     server.kill()?;
-    walk.damage_block(1, "meta.json")?;
+    walk.corrupt_block(1, "meta.json")?;
     let _server = setup.start()?;
-    walk.check_beside_damaged_meta()
+    walk.check_beside_corrupt_meta()
 }
 
 #[test]
@@ -109,14 +109,14 @@ fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
     walk.check_blocks()?;
 
     cluster.stop("store-1")?;
-    walk.damage_block(0, "index")?;
+    walk.corrupt_block(0, "index")?;
     cluster.start("store-1")?;
-    walk.check_beside_damaged_index()?;
+    walk.check_beside_corrupt_index()?;
 
     cluster.stop("store-1")?;
-    walk.damage_block(1, "meta.json")?;
+    walk.corrupt_block(1, "meta.json")?;
     cluster.start("store-1")?;
-    walk.check_beside_damaged_meta()
+    walk.check_beside_corrupt_meta()
 }
 
 /// The ids of the complete blocks of a tenant, by its stored name.

@@ -183,9 +183,9 @@ type Stored = BTreeMap<String, BTreeMap<String, Vec<i64>>>;
 
 /// Reads raw samples and compares them with the ledgers.
 fn raw(server: &mut Server, base_ms: i64, end_ms: i64, ledgers: &[Ledger]) -> Result<Stored> {
-    let answer = server.query("kill_test[1h]", end_ms)?;
+    let response = server.query("kill_test[1h]", end_ms)?;
     let mut stored = Stored::new();
-    for one in answer.series() {
+    for one in response.series() {
         let ledger = &ledgers[one.labels["sender"].parse::<usize>()?];
         let mut numbers = Vec::with_capacity(one.samples.len());
         for (at_ms, value) in &one.samples {

@@ -34,8 +34,8 @@ fn a_query_ends_at_the_limits_of_the_flags() -> Result<()> {
     ] {
         let folder = tempfile::tempdir()?;
         let mut server = Setup::narthex(folder.path())?.with_flag(flag).start()?;
-        let refused = format!("{:#}", server.query(query, AT_MS).err().unwrap_or_else(|| anyhow::anyhow!("answered")));
-        ensure!(refused.contains(expected), "{flag}: {refused}");
+        let rejected = format!("{:#}", server.query(query, AT_MS).err().unwrap_or_else(|| anyhow::anyhow!("answered")));
+        ensure!(rejected.contains(expected), "{flag}: {rejected}");
         ensure!(server.number("1 + 1", AT_MS)? == 2.0, "{flag}: the server does not answer");
         server.stop()?;
     }
@@ -54,9 +54,9 @@ fn a_range_query_over_short_lived_series_takes_memory_for_its_points() -> Result
         |n: i64| Series { samples: vec![(now - n / 4 * 1000, n as f64)], ..Series::new("m", &[("n", &n.to_string())]) };
     write::push(&mut server.client, &(0..SERIES).rev().map(one).collect::<Vec<_>>())?;
     let range = api::Range { start_ms: now - 8640 * 1000, end_ms: now, step_ms: 1000 };
-    let answer = server.query_range("2 * last_over_time(m[3s] offset 1s)", &range)?;
-    ensure!(answer.series().len() == 9996, "{} series", answer.series().len());
-    for series in answer.series() {
+    let response = server.query_range("2 * last_over_time(m[3s] offset 1s)", &range)?;
+    ensure!(response.series().len() == 9996, "{} series", response.series().len());
+    for series in response.series() {
         let n: i64 = series.labels["n"].parse()?;
         let times = (1..=3).map(|later| now + (later - n / 4) * 1000).filter(|at| *at <= now);
         ensure!(series.samples == times.map(|at| (at, 2.0 * n as f64)).collect::<Vec<_>>(), "{series:?}");
@@ -91,7 +91,7 @@ fn a_query_is_listed_can_be_cancelled_and_is_logged() -> Result<()> {
 }
 
 #[test]
-fn requests_just_past_their_limits_are_refused_within_the_memory() -> Result<()> {
+fn requests_just_past_their_limits_are_rejected_within_the_memory() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let watchdog = Watchdog::new(512);
     let mut server = Setup::narthex(folder.path())?.with_flag(&watchdog.flag()).start()?;
@@ -158,7 +158,7 @@ fn an_answer_of_a_discovery_ends_at_its_limit() -> Result<()> {
 }
 
 #[test]
-fn a_file_whose_aliases_repeat_too_much_is_refused() -> Result<()> {
+fn a_file_whose_aliases_repeat_too_much_is_rejected() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let config = format!("rule_files: [&a {}{}]", "a".repeat(1 << 20), ", *a".repeat(65));
     let mut process = Setup::narthex(folder.path())?.with_config(&config).launch()?;
@@ -168,7 +168,7 @@ fn a_file_whose_aliases_repeat_too_much_is_refused() -> Result<()> {
 }
 
 #[test]
-fn a_ruler_refuses_more_rule_groups_than_a_cluster_evaluates() -> Result<()> {
+fn a_ruler_rejects_more_rule_groups_than_a_cluster_evaluates() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::new(folder.path(), 1)?;
     let groups: Vec<_> = (0..=7000).map(|n| format!("- {{name: g{n}, rules: [{{record: r, expr: up}}]}}\n")).collect();

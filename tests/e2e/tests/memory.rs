@@ -54,10 +54,10 @@ fn a_sum_over_many_series_takes_little_memory_and_decodes_each_sample_once() -> 
     let before = settled(&server)?;
     let began = Instant::now();
     let (data, peak) = with_peak(&mut server, base_ms, steps)?;
-    let asked = began.elapsed();
+    let requested = began.elapsed();
     let growth = peak.saturating_sub(before);
     eprintln!(
-        "memory: {series} series, {steps} steps: loaded in {loaded:?}, answered in {asked:?}, {growth} bytes more anonymous \
+        "memory: {series} series, {steps} steps: loaded in {loaded:?}, answered in {requested:?}, {growth} bytes more anonymous \
          memory (bound {GROWTH_MAX})"
     );
 

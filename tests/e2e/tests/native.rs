@@ -27,14 +27,14 @@ const SCRAPES: f64 = 40.0;
 /// Starts a target with a protobuf page and a text page. Returns its address, and a flag that is set if a scrape of the protobuf page
 /// prefers another format.
 fn start_target(base_ms: i64) -> Result<(String, Arc<AtomicBool>)> {
-    let asked_for_text = Arc::new(AtomicBool::new(false));
-    let asked = Arc::clone(&asked_for_text);
+    let requested_for_text = Arc::new(AtomicBool::new(false));
+    let requested = Arc::clone(&requested_for_text);
     let pages = [AtomicI64::new(0), AtomicI64::new(0)];
     let address = fake_server::start(move |request| {
         let accept = request.lines().find_map(|line| line.strip_prefix("accept:")).unwrap_or_default().trim();
         let is_messages = request.starts_with("get /messages ");
         if is_messages && !accept.starts_with("application/vnd.google.protobuf") {
-            asked.store(true, Ordering::SeqCst);
+            requested.store(true, Ordering::SeqCst);
         }
         let n = pages[usize::from(is_messages)].fetch_add(1, Ordering::SeqCst).min(PAGES_MAX);
         let at_ms = base_ms + n * STEP_MS;
@@ -42,7 +42,7 @@ fn start_target(base_ms: i64) -> Result<(String, Arc<AtomicBool>)> {
             if is_messages { (MESSAGES, messages(n, at_ms)) } else { ("text/plain; version=0.0.4", text(n, at_ms)) };
         Page { status: "200 OK", content_type, body }
     })?;
-    Ok((address, asked_for_text))
+    Ok((address, requested_for_text))
 }
 
 /// The protobuf page of scrape `n`. It has a histogram with `n + 1` observations in the bucket above 1, also as classic buckets, and a
@@ -109,13 +109,13 @@ const QUERIES: [&str; 6] = [
 ];
 
 /// Runs queries over the first half of the scrapes, which is complete, and returns queries and results.
-fn answers(server: &mut Server, base_ms: i64) -> Result<Vec<(String, QueryData)>> {
+fn query_results(server: &mut Server, base_ms: i64) -> Result<Vec<(String, QueryData)>> {
     let end_ms = base_ms + SCRAPES as i64 * STEP_MS / 2;
     let range = Range { start_ms: base_ms, end_ms, step_ms: STEP_MS };
     let one = |expr: &str| {
-        let answer = server.query_range(expr, &range)?;
-        ensure!(!answer.is_empty(), "{expr}: nothing");
-        Ok((expr.to_string(), answer))
+        let response = server.query_range(expr, &range)?;
+        ensure!(!response.is_empty(), "{expr}: nothing");
+        Ok((expr.to_string(), response))
     };
     QUERIES.into_iter().map(one).collect()
 }
@@ -150,7 +150,7 @@ fn queries_of_scraped_native_histograms_return_the_same_after_kills_and_from_a_b
     let folder = tempfile::tempdir()?;
     // A day ago, within the two hours of one block. Pages have timestamps.
     let base_ms = (now_ms() / BLOCK_MS - 12) * BLOCK_MS + 600_000;
-    let (address, asked_for_text) = start_target(base_ms)?;
+    let (address, requested_for_text) = start_target(base_ms)?;
     let mut setup = Setup::narthex(folder.path())?.with_config(&format!(
         "global:\n  scrape_interval: 250ms\n  scrape_timeout: 250ms\n\
          storage:\n  tsdb:\n    out_of_order_time_window: 4y\n\
@@ -172,24 +172,24 @@ fn queries_of_scraped_native_histograms_return_the_same_after_kills_and_from_a_b
         Ok(Some(()))
     })
     .with_context(|| server.process.log_tail())?;
-    ensure!(!asked_for_text.load(Ordering::SeqCst), "the scraper does not prefer protobuf");
-    let before = answers(&mut server, base_ms)?;
+    ensure!(!requested_for_text.load(Ordering::SeqCst), "the scraper does not prefer protobuf");
+    let before = query_results(&mut server, base_ms)?;
     check_values(&mut server, base_ms)?;
     server.kill()?;
 
     setup.config = "global: {}\n".to_string();
     let mut server = setup.start()?;
-    ensure_same(&before, &answers(&mut server, base_ms)?, "after kill -9")?;
+    ensure_same(&before, &query_results(&mut server, base_ms)?, "after kill -9")?;
     let until_ms = base_ms + SCRAPES as i64 * STEP_MS / 2;
     wait::until("a block", PATIENCE, || {
         server.process.ensure_running()?;
         Ok(is_in_a_block(&setup.data(), base_ms, until_ms)?.then_some(()))
     })
     .with_context(|| server.process.log_tail())?;
-    ensure_same(&before, &answers(&mut server, base_ms)?, "from a block")?;
+    ensure_same(&before, &query_results(&mut server, base_ms)?, "from a block")?;
     server.kill()?;
     let mut server = setup.start()?;
-    ensure_same(&before, &answers(&mut server, base_ms)?, "from a block after kill -9")?;
+    ensure_same(&before, &query_results(&mut server, base_ms)?, "from a block after kill -9")?;
     check_values(&mut server, base_ms)?;
     server.stop()?;
     prometheus_reads(&setup.data().join("bucket"), &folder.path().join("prometheus"), &before, base_ms)

@@ -31,10 +31,10 @@ pub(crate) fn history(from_ms: i64, until_ms: i64) -> Vec<Series> {
 }
 
 /// Checks that a query returns all samples before `before_ms`.
-fn ensure_answered(server: &mut Server, series: &[Series], before_ms: i64) -> Result<()> {
-    let answer = server.query("s3_test[1w]", before_ms - 1)?;
-    ensure!(answer.series().len() == series.len(), "{} series: {answer:?}", answer.series().len());
-    for one in answer.series() {
+fn ensure_returned(server: &mut Server, series: &[Series], before_ms: i64) -> Result<()> {
+    let response = server.query("s3_test[1w]", before_ms - 1)?;
+    ensure!(response.series().len() == series.len(), "{} series: {response:?}", response.series().len());
+    for one in response.series() {
         let named: Vec<_> = one.labels.iter().map(|(name, value)| (name.clone(), value.clone())).collect();
         let source = series.iter().find(|series| series.labels == named).context("a series that was not written")?;
         let expected: Vec<_> = source.samples.iter().copied().filter(|sample| sample.0 < before_ms).collect();
@@ -49,8 +49,8 @@ fn warnings(server: &mut Server, expr: &str) -> Result<String> {
     Ok(json["warnings"].to_string())
 }
 
-fn start_moto(program: &Path, port: u16, folder: &Path) -> Result<Process> {
-    let mut command = process::command(program);
+fn start_moto(binary: &Path, port: u16, folder: &Path) -> Result<Process> {
+    let mut command = process::command(binary);
     command.args(["-H", "127.0.0.1", "-p", &port.to_string()]);
     let mut moto = Process::start(command, &folder.join("moto.log"))?;
     moto.until_ready(&format!("127.0.0.1:{port}"), "/moto-api/", Duration::from_secs(60))?;
@@ -96,7 +96,7 @@ fn setup(folder: &Path, port: u16) -> Result<Setup> {
 
 #[test]
 fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()> {
-    let Some(program) = peer::find("MOTO_SERVER")? else { return Ok(()) };
+    let Some(binary) = peer::find("MOTO_SERVER")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let port = harness::free_port()?;
     let mut setup = setup(folder.path(), port)?.with_config(LONG_WINDOW);
@@ -107,7 +107,7 @@ fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()>
     // At first, the bucket cannot be reached.
     let mut server = setup.start()?;
     write::push_in_slices(&mut server.client, &series, HOUR_MS)?;
-    ensure_answered(&mut server, &series, until_ms)?;
+    ensure_returned(&mut server, &series, until_ms)?;
     server.stop()?;
     setup.config = NO_WINDOW.to_string();
     let mut server = setup.start()?;
@@ -118,37 +118,37 @@ fn queries_read_blocks_from_s3_and_an_outage_only_delays_closing() -> Result<()>
     let mut fresh = Series::new("fresh", &[]);
     fresh.samples.push((now_ms(), 1.0));
     write::push(&mut server.client, &[fresh]).context("write while ranges cannot be closed")?;
-    ensure_answered(&mut server, &series, until_ms)?;
+    ensure_returned(&mut server, &series, until_ms)?;
     let named = warnings(&mut server, "s3_test")?;
     ensure!(named.contains("the bucket could not be listed yet"), "{named}");
 
     // When the bucket can be reached, the ranges are closed.
-    let mut moto = start_moto(&program, port, folder.path())?;
+    let mut moto = start_moto(&binary, port, folder.path())?;
     let mut store = Client::new(&format!("127.0.0.1:{port}"), Duration::from_secs(30));
     store.request("PUT", "/blocks", &[], &[])?.success("create the bucket")?;
     let closed_before = wait_until_closed(&mut server, &mut store, from_ms)?;
-    ensure_answered(&mut server, &series, until_ms)?;
+    ensure_returned(&mut server, &series, until_ms)?;
     let named = warnings(&mut server, "s3_test")?;
     ensure!(named == "null", "{named}");
     server.kill()?;
     let mut server = setup.start()?;
-    ensure_answered(&mut server, &series, until_ms)?;
+    ensure_returned(&mut server, &series, until_ms)?;
     server.stop()?;
 
     // Another node with the same bucket and no other data.
     let mut another = self::setup(&folder.path().join("another"), port)?.start()?;
-    ensure_answered(&mut another, &series, closed_before)?;
+    ensure_returned(&mut another, &series, closed_before)?;
     let later = another.query("s3_test[1w]", until_ms)?;
     let last = later.series().iter().flat_map(|one| one.samples.last()).map(|sample| sample.0).max();
     ensure!(last.is_some_and(|last| last < closed_before), "{last:?} is not before {closed_before}");
     // The same query again is served from the cache.
     moto.kill()?;
-    ensure_answered(&mut another, &series, closed_before)?;
+    ensure_returned(&mut another, &series, closed_before)?;
     another.stop()
 }
 
 #[test]
-fn an_invalid_bucket_configuration_is_refused_with_a_reason() -> Result<()> {
+fn an_invalid_bucket_configuration_is_rejected_with_a_reason() -> Result<()> {
     for (config, expected) in [
         ("bucket: b, http_config: {tls_config: {server_name: x}}", "server_name of an S3 bucket is not supported"),
         ("insecure: true", "no s3 bucket in config file"),

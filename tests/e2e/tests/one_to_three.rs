@@ -56,22 +56,22 @@ impl Site {
         Ok(Site { cluster, flags })
     }
 
-    fn launch_alone(&mut self, program: &Path) -> Result<()> {
+    fn launch_alone(&mut self, binary: &Path) -> Result<()> {
         let node = self.cluster.node(OLD);
-        let mut command = process::command(program);
+        let mut command = process::command(binary);
         command.arg("all").args(&self.flags).arg(format!("--web.listen-address={}", node.http));
         command.arg(format!("--storage.path={}", node.data.display()));
         command.arg(format!("--config.file={}", node.config_file.display()));
         self.cluster.launch_command(OLD, command)
     }
 
-    fn start_alone(&mut self, program: &Path) -> Result<()> {
-        self.launch_alone(program)?;
+    fn start_alone(&mut self, binary: &Path) -> Result<()> {
+        self.launch_alone(binary)?;
         self.cluster.until_ready(OLD)
     }
 
     /// The process on the old machine ends with an error, and its last line has these words.
-    fn until_refused(&mut self, words: &str) -> Result<()> {
+    fn until_rejected(&mut self, words: &str) -> Result<()> {
         let code = self.cluster.until_ended(OLD)?;
         let log = self.cluster.log(OLD);
         ensure!(code != Some(0) && log.trim_end().lines().last().is_some_and(|line| line.contains(words)), "{log}");
@@ -159,17 +159,23 @@ fn alert_starts(client: &mut Client, count: usize) -> Result<Vec<String>> {
 }
 
 /// Compares a released version's recorded responses about samples and stored rule groups.
-fn check_recorded(client: &mut Client, answers: &[RecordedResponse]) -> Result<()> {
+fn check_recorded(client: &mut Client, responses: &[RecordedResponse]) -> Result<()> {
     let is_kept = |request: &str| !request.contains("exemplars") && !request.contains("metadata");
-    for RecordedResponse { request, headers, answer } in answers.iter().filter(|answered| is_kept(&answered.request)) {
+    for RecordedResponse { request, headers, response } in
+        responses.iter().filter(|responded| is_kept(&responded.request))
+    {
         let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let body = client.request("GET", request, &headers, &[])?.success(request)?.body;
-        let is_same = match answer {
+        let is_same = match response {
             // The test has added a namespace.
             Value::String(text) => String::from_utf8_lossy(&body).contains(text),
-            _ => same(&serde_json::from_slice(&body)?, answer),
+            _ => same(&serde_json::from_slice(&body)?, response),
         };
-        ensure!(is_same, "{request} {headers:?}\n  now:      {}\n  released: {answer}", String::from_utf8_lossy(&body));
+        ensure!(
+            is_same,
+            "{request} {headers:?}\n  now:      {}\n  released: {response}",
+            String::from_utf8_lossy(&body)
+        );
     }
     Ok(())
 }
@@ -255,19 +261,19 @@ fn samples_deletions_and_alerts_last_from_one_released_process_to_six_nodes() ->
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     released.unpack_data(&folder.path().join(OLD))?;
-    site.start_alone(&released.program()?)?;
+    site.start_alone(&released.binary()?)?;
     site.write_and_delete()?;
     let starts = raise_alerts(&mut site.client(OLD), 2)?;
-    let answers = released.answers()?;
+    let responses = released.responses()?;
     // The head of the single process spans the recorded times and the present, and lists all its labels for both.
-    let mut without_labels = answers.clone();
-    without_labels.retain(|answered| !answered.request.starts_with("/api/v1/label"));
+    let mut without_labels = responses.clone();
+    without_labels.retain(|responded| !responded.request.starts_with("/api/v1/label"));
     let check = |ledger: Ledger, site: &Site, name: &str, stage: &str| -> Result<Ledger> {
         let ledger = ledger.until_served_by(site, name).with_context(|| stage.to_owned())?;
         let found = alert_starts(&mut site.client(name), 2).with_context(|| stage.to_owned())?;
         ensure!(found == starts, "{stage}: the alerts started at {found:?}, not at {starts:?}");
-        let answers = if name == OLD { &without_labels } else { &answers };
-        check_recorded(&mut site.client(name), answers).with_context(|| stage.to_owned())?;
+        let responses = if name == OLD { &without_labels } else { &responses };
+        check_recorded(&mut site.client(name), responses).with_context(|| stage.to_owned())?;
         Ok(ledger)
     };
     let ledger = check(Ledger::start(&site), &site, OLD, "released")?;
@@ -340,7 +346,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
             .with_context(|| site.cluster.log(OLD))?;
         site.cluster.kill(OLD)?;
         site.launch_alone(&binary()?)?;
-        site.until_refused("belongs to `narthex all --cluster.control-plane`").with_context(|| step.to_owned())
+        site.until_rejected("belongs to `narthex all --cluster.control-plane`").with_context(|| step.to_owned())
     };
     let node = site.cluster.data(OLD).join("node");
     for file in ["incarnation", "takeover/blocks"] {
@@ -370,7 +376,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     let made_up = format!("ALERTS[{}ms]", stopped_ms - 2000);
     let made_up = api::query(&mut site.client(OLD), &made_up, killed + stopped_ms - 2000)?;
     ensure!(made_up.answer.is_empty(), "rules were evaluated for the time without scrapes: {made_up:?}");
-    check_recorded(&mut site.client(EMPTY[1]), &recorded.answers)?;
+    check_recorded(&mut site.client(EMPTY[1]), &recorded.responses)?;
     let page = site.cluster.until_says(OLD, "You can delete its directories")?;
     ensure!(!page.contains("NarthexClusterNotAdopted"), "{page}");
     ensure!(site.old_files()? == files, "files of the single process have changed");
@@ -385,7 +391,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
 }
 
 #[test]
-fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_continues_after_it() -> Result<()> {
+fn a_backlog_another_bucket_or_an_old_copy_rejects_the_takeover_and_a_backup_continues_after_it() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let is_up = Arc::new(AtomicBool::new(false));
     let received = Arc::new(Mutex::new(Vec::new()));
@@ -420,7 +426,7 @@ fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_con
     site.cluster.launch(OLD)?;
     site.cluster.until_logged(OLD, &["taking over"])?;
     ensure!(site.cluster.get(OLD, "/-/healthy")?.status == 200, "a probe would end the takeover");
-    site.until_refused(&format!("remote_write has samples left for http://{destination}/, which took none for 3s"))?;
+    site.until_rejected(&format!("remote_write has samples left for http://{destination}/, which took none for 3s"))?;
     site.start_alone(&binary()?)?;
     let second = owed("second");
     site.cluster.write(OLD, std::slice::from_ref(&second))?;
@@ -429,7 +435,7 @@ fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_con
     is_up.store(true, Ordering::SeqCst);
     let right = std::mem::replace(&mut site.cluster.bucket_config, other_bucket(folder.path()));
     site.cluster.launch(OLD)?;
-    site.until_refused("lacks the cluster's mark")?;
+    site.until_rejected("lacks the cluster's mark")?;
     site.cluster.bucket_config = right;
 
     let state = site.cluster.bucket().join(format!("closed/{}/state.json", site.predecessor()?));
@@ -438,7 +444,7 @@ fn a_backlog_another_bucket_or_an_old_copy_refuses_the_takeover_and_a_backup_con
     later["versions"]["rules"] = 1000.into();
     std::fs::write(&state, later.to_string())?;
     site.cluster.launch(OLD)?;
-    site.until_refused("the directory is older than the state in the bucket")?;
+    site.until_rejected("the directory is older than the state in the bucket")?;
     std::fs::write(&state, written)?;
     received.lock().expect("no holder panics").clear();
 
@@ -462,7 +468,7 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     let folder = tempfile::tempdir()?;
     let mut site = Site::new(folder.path(), &[])?;
     let sample = |name| [Series::new(name, &[]).with_sample(now_ms(), 1.0)];
-    let earlier = released.program()?;
+    let earlier = released.binary()?;
     site.start_alone(&earlier)?;
     site.cluster.stop(OLD)?;
     site.start_alone(&binary()?)?;
@@ -518,7 +524,7 @@ fn a_takeover_names_what_a_cluster_does_differently_before_it_begins() -> Result
     let retention = site.cluster.config.clone() + "storage: {tsdb: {retention: {time: 1d}}}\n";
     let config = std::mem::replace(&mut site.cluster.config, retention);
     site.cluster.launch(OLD)?;
-    site.until_refused("the takeover has not begun")?;
+    site.until_rejected("the takeover has not begun")?;
     ensure!(site.cluster.log(OLD).contains("is less than 2d"), "{}", site.cluster.log(OLD));
     ensure!(!site.cluster.data(OLD).join("node").exists() && site.old_files()? == files);
 

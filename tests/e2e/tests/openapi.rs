@@ -28,7 +28,7 @@ const PROXIED: &str = "/federate /api/v1/query /api/v1/query_range /api/v1/query
 const NOT_SENT: [&str; 3] = ["liveNotifications", "quit", "quitPut"];
 
 /// Their examples name a query that does not run, or a block that is stored already.
-const REFUSED: [&str; 5] = ["cancelQuery", "cancelQueryPut", "startUpload", "uploadFile", "finishUpload"];
+const REJECTED: [&str; 5] = ["cancelQuery", "cancelQueryPut", "startUpload", "uploadFile", "finishUpload"];
 
 struct Description {
     root: Value,
@@ -130,7 +130,7 @@ impl Description {
             let is_unknown = response.status == 404 && NOT_LOGGED.iter().any(|path| target.starts_with(path));
             ensure!(response.status == 405 || is_unknown, "the method is not described: {shown}");
             return Ok(());
-        } else if REFUSED.contains(&id) {
+        } else if REJECTED.contains(&id) {
             ensure!(response.status / 100 == 4 && response.status != 405, "{shown}");
             &operation["responses"]["default"]
         } else {
@@ -139,7 +139,7 @@ impl Description {
         let types = &self.resolve(expected)["content"];
         ensure!(!types.is_null() || response.body.is_empty(), "the body is not described");
         match (types.get("application/json"), serde_json::from_slice(&response.body)) {
-            (Some(content), Ok(answer)) => self.validate(&content["schema"], &answer),
+            (Some(content), Ok(reply)) => self.validate(&content["schema"], &reply),
             (Some(_), Err(error)) if types.get("text/plain").is_none() => Err(error.into()),
             _ => Ok(()),
         }

@@ -99,8 +99,8 @@ fn one_reload_reaches_the_nodes_with_the_same_files_and_the_others_are_named() -
     until_scraped(&cluster, "all-1")?;
     let changed = cluster.config.replace("job_name: j,", "job_name: j, scrape_timeout: 1900ms,");
     ["all-1", "all-2"].iter().try_for_each(|name| std::fs::write(cluster.config_file(name), &changed))?;
-    let answer = String::from_utf8(cluster.post("all-1", "/-/reload")?.body)?;
-    ensure!(answer == "all-2: reloaded\nall-3: not reloaded: its files differ\n", "{answer}");
+    let response = String::from_utf8(cluster.post("all-1", "/-/reload")?.body)?;
+    ensure!(response == "all-2: reloaded\nall-3: not reloaded: its files differ\n", "{response}");
     ensure!(cluster.text("all-2", "/api/v1/status/config")?.contains("1s900ms"));
     cluster.until_says("all-3", "different versions of prometheus.yml: one on all-1, all-2, and another on all-3.")?;
     // Each target has kept its scraper.
@@ -224,8 +224,8 @@ fn replace_gives_the_named_machine_the_samples_and_the_vote_of_one_that_runs() -
     }
     NODES.iter().try_for_each(|name| cluster.until_repaired(name))?;
     for (new, reason) in [("all-9", "is not another running machine"), ("all-2", "has a vote already")] {
-        let refused = admin(&cluster, &["replace", "all-1", new]).err().context("it is accepted")?;
-        ensure!(refused.to_string().contains(&format!("{new} {reason}")), "{refused}");
+        let rejected = admin(&cluster, &["replace", "all-1", new]).err().context("it is accepted")?;
+        ensure!(rejected.to_string().contains(&format!("{new} {reason}")), "{rejected}");
     }
     let swapped = admin(&cluster, &["replace", "all-5", "all-1"]).err().context("swapped names are accepted")?;
     ensure!(swapped.to_string().contains("all-5 holds neither samples nor a vote"), "{swapped}");

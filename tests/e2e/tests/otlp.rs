@@ -167,8 +167,8 @@ fn the_port_of_grpc_has_the_tls_of_the_web_file() -> Result<()> {
         let response = export("https", identity)?;
         // A rejection has no message. Some versions of curl do not print the trailer with the status.
         ensure!(response.starts_with("HTTP/2 200") && response.contains("\r\n\r\n\0\0\0\0\0"), "{response}");
-        let answer = curl(&setup.address(), "https://narthex-node/api/v1/query?query=m", identity)?;
-        ensure!(answer.contains(r#","7"]"#), "{answer}");
+        let reply = curl(&setup.address(), "https://narthex-node/api/v1/query?query=m", identity)?;
+        ensure!(reply.contains(r#","7"]"#), "{reply}");
         Ok(())
     })?;
     for (scheme, flags) in [("https", ""), ("http", "--http2-prior-knowledge")] {

@@ -172,8 +172,8 @@ fn many_large_targets_stay_within_the_memory_and_show_why_they_are_down() -> Res
         watchdog.check()?;
         let targets = api::get(&mut server.client, "/api/v1/targets")?["activeTargets"].take();
         let mut errors = targets.as_array().into_iter().flatten().filter_map(|target| target["lastError"].as_str());
-        let is_refused = errors.any(|error| error.contains("too little of --memory.limit left"));
-        Ok((is_refused && Instant::now() >= until).then_some(()))
+        let is_rejected = errors.any(|error| error.contains("too little of --memory.limit left"));
+        Ok((is_rejected && Instant::now() >= until).then_some(()))
     })?;
     let other = [Series { samples: vec![(now_ms(), 1.0)], ..Series::new("other", &[]) }];
     wait::until_ok("a write of another job", PATIENCE, || write::push(&mut server.client, &other))?;
@@ -245,9 +245,9 @@ fn rules_and_probes_go_on_beside_twenty_heavy_queries() -> Result<()> {
     let wanted = metric("prometheus_rule_evaluations_total")? + if is_full_size() { 60.0 } else { 3.0 };
     let mut slowest = Duration::ZERO;
     wait::until("evaluations", PATIENCE, || {
-        let asked = Instant::now();
+        let requested = Instant::now();
         setup.client().get("/-/healthy")?.success("healthy")?;
-        slowest = slowest.max(asked.elapsed());
+        slowest = slowest.max(requested.elapsed());
         Ok((metric("prometheus_rule_evaluations_total")? >= wanted).then_some(()))
     })?;
     if let Some(ended) = queries.iter().position(std::thread::JoinHandle::is_finished) {

@@ -61,8 +61,8 @@ fn two_prometheus_servers_are_stored_once_and_without_a_gap_or_a_resolved_alert_
     cluster.start_all()?;
 
     let stored = || -> Result<Vec<(i64, f64)>> {
-        let answer = cluster.query("querier-1", "events_total[10m]")?.answer;
-        let [series] = answer.series() else { anyhow::bail!("not one series: {answer:?}") };
+        let response = cluster.query("querier-1", "events_total[10m]")?.answer;
+        let [series] = response.series() else { anyhow::bail!("not one series: {response:?}") };
         ensure!(series.labels["cluster"] == "eu" && !series.labels.contains_key("__replica__"), "{:?}", series.labels);
         Ok(series.samples.clone())
     };
@@ -205,9 +205,9 @@ fn ten_clusters_of_two_shards_get_a_list_of_labels_and_fail_over_one_by_one_with
 /// Waits until each shard has one copy of its samples up to a time, and no gap longer than that of a failover.
 fn until_fleet_is_stored(server: &mut Server, until_ms: i64) -> Result<()> {
     wait::until_ok("all shards are stored", PATIENCE, || {
-        let answer = server.query("up{cluster!=''}[10m]", now_ms())?;
-        ensure!(answer.series().len() == 20, "{answer:?}");
-        for series in answer.series() {
+        let response = server.query("up{cluster!=''}[10m]", now_ms())?;
+        ensure!(response.series().len() == 20, "{response:?}");
+        for series in response.series() {
             let is_even = series.samples.array_windows().all(|[a, b]| (500..=3000).contains(&(b.0 - a.0)));
             ensure!(is_even && series.samples.last().is_some_and(|last| last.0 > until_ms), "{series:?}");
         }

@@ -79,7 +79,7 @@ fn raw(client: &mut Client, window: &Range) -> Result<Vec<Value>> {
 }
 
 /// The raw samples, and each panel on the plain path, in tasks, and twice for the result cache.
-fn answers(client: &mut Client, window: &Range) -> Result<String> {
+fn query_results(client: &mut Client, window: &Range) -> Result<String> {
     let mut text = format!("{:?}\n", raw(client, window)?);
     for panel in PANELS {
         let plain = api::plain_query_range(client, panel, window)?;
@@ -156,7 +156,7 @@ fn queries_store_api_remote_read_export_and_deletions_agree_over_both_formats_an
     let [mut original, mut converted] = twins(folder, &window)?;
     let expected = raw(&mut original.client, &window)?;
     ensure!(expected.len() == 4, "{expected:?}");
-    ensure!(answers(&mut converted.client, &window)? == answers(&mut original.client, &window)?);
+    ensure!(query_results(&mut converted.client, &window)? == query_results(&mut original.client, &window)?);
 
     let store_api = converted.setup.flags.last().context("a flag")?.replace("--thanos.listen-address", "--endpoint");
     let remote_read =
@@ -188,16 +188,16 @@ fn queries_store_api_remote_read_export_and_deletions_agree_over_both_formats_an
         server.client.request("POST", &delete, &[], &[])?.success("delete")?;
     }
     ensure!(raw(&mut original.client, &window)? != expected, "nothing is deleted");
-    let expected = answers(&mut original.client, &window)?;
-    ensure!(answers(&mut converted.client, &window)? == expected, "right after the deletion");
+    let expected = query_results(&mut original.client, &window)?;
+    ensure!(query_results(&mut converted.client, &window)? == expected, "right after the deletion");
     converted.client.request("POST", "/api/v1/admin/tsdb/clean_tombstones", &[], &[])?.success("clean")?;
     until_block(&mut converted.client, 3, left)?;
-    ensure!(answers(&mut converted.client, &window)? == expected, "after the block was written anew");
+    ensure!(query_results(&mut converted.client, &window)? == expected, "after the block was written anew");
 
     converted.stop()?;
     let mut back = setup(folder, "converted")?.with_flag(PROMETHEUS).start()?;
     until_block(&mut back.client, 1, left)?;
-    ensure!(answers(&mut back.client, &window)? == expected, "after the way back");
+    ensure!(query_results(&mut back.client, &window)? == expected, "after the way back");
     Ok(())
 }
 
@@ -266,7 +266,7 @@ fn a_cluster_enables_the_feature_for_the_flag_and_answers_the_same_from_parquet_
         ensure!(blocks.count() == 4);
         Ok(())
     })?;
-    let expected = wait::until_ok("complete answers", PATIENCE, || answers(&mut client, &window))?;
+    let expected = wait::until_ok("complete answers", PATIENCE, || query_results(&mut client, &window))?;
     let has_feature = |cluster: &Cluster| {
         anyhow::Ok(
             features::enabled(&cluster.data_of("querier-1", "/api/v1/status/cluster")?).contains("parquet-blocks"),
@@ -286,7 +286,7 @@ fn a_cluster_enables_the_feature_for_the_flag_and_answers_the_same_from_parquet_
     let blocks = fs::read_dir(cluster.bucket())?.flatten().filter(|block| block.path().join("meta.json").exists());
     ensure!(blocks.count() == 1, "the answers must come from the Parquet block");
     wait::until_ok("the same answers", PATIENCE, || {
-        let found = answers(&mut client, &window)?;
+        let found = query_results(&mut client, &window)?;
         ensure!(found == expected, "{found}");
         Ok(())
     })
@@ -328,19 +328,19 @@ fn check_is_whole(block: &Path) -> Result<()> {
 }
 
 #[test]
-fn the_last_release_refuses_the_directory_and_deletes_no_parquet_block_of_a_shared_bucket() -> Result<()> {
+fn the_last_release_rejects_the_directory_and_deletes_no_parquet_block_of_a_shared_bucket() -> Result<()> {
     let Some(released) = released::version("0.3") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let folder = folder.path();
-    let program = released.program()?;
+    let binary = released.binary()?;
     let (setup, block) = with_parquet_block(folder)?;
-    let mut old = Setup::narthex(&folder.join("new"))?.run_by(&program).launch_with_log("old.log")?;
+    let mut old = Setup::narthex(&folder.join("new"))?.run_by(&binary).launch_with_log("old.log")?;
     ensure!(!old.exit(START_TIMEOUT)?.success(), "{}", old.log_tail());
     check_is_whole(&block)?;
     ensure!(setup.start()?.number("sum_over_time(sales[30d])", now_ms())?.to_bits() == 7_f64.to_bits());
 
     let (file, copy) = shared_bucket(folder, &block)?;
-    let sharing = Setup::narthex(&folder.join("sharing"))?.run_by(&program).with_flag("--objstore.compact");
+    let sharing = Setup::narthex(&folder.join("sharing"))?.run_by(&binary).with_flag("--objstore.compact");
     let sharing = sharing.with_flag(&format!("--objstore.config-file={}", file.display()));
     let mut server = sharing.with_flag("--storage.tsdb.retention.time=2d").start()?;
     wait::until_ok("its compactor has had a round", PATIENCE, || {
@@ -348,8 +348,8 @@ fn the_last_release_refuses_the_directory_and_deletes_no_parquet_block_of_a_shar
         ensure!(status["compactors"][0]["lastRound"].is_number(), "{status}");
         Ok(())
     })?;
-    let answer = api::query(&mut server.client, "sum_over_time(sales[30d])", now_ms())?;
-    ensure!(answer.annotations.iter().any(|warning| warning.contains("cannot be read")), "{answer:?}");
+    let response = api::query(&mut server.client, "sum_over_time(sales[30d])", now_ms())?;
+    ensure!(response.annotations.iter().any(|warning| warning.contains("cannot be read")), "{response:?}");
     check_is_whole(&copy)
 }
 

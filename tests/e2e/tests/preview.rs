@@ -102,7 +102,7 @@ fn a_closed_output_fails_only_the_commands_that_write() -> Result<()> {
 fn the_status_of_rules_travels_to_and_from_a_version_without_empty_selectors() -> Result<()> {
     let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let old = released.program()?;
+    let old = released.binary()?;
     let new = Cluster::new(folder.path(), 0)?.program().to_owned();
     let mut cluster = Cluster::of_program(&old, folder.path(), 1)?;
     cluster.flag("ruler-1", "--cluster.replication-factor=1".to_owned());

@@ -78,7 +78,7 @@ fn profiles_need_the_flag_and_an_operator() -> Result<()> {
 }
 
 #[test]
-fn a_profile_is_refused_if_it_would_use_up_the_memory() -> Result<()> {
+fn a_profile_is_rejected_if_it_would_use_up_the_memory() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-pprof").with_flag("--memory.limit=300MB");
     let mut server = setup.start()?;

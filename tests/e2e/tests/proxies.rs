@@ -22,10 +22,10 @@ const PAGE: &str = include_str!("../../../docs/operate/security.md");
 const UPSTREAM: &str = "127.0.0.1:9090";
 
 /// Runs a command of the page with `program` in the place of its first word.
-fn start_proxy(program: &str, line: &str, folder: &Path, address: &str) -> Result<Process> {
+fn start_proxy(binary: &str, line: &str, folder: &Path, address: &str) -> Result<Process> {
     let (_, flags) = line.split_once(' ').context("the command has flags")?;
     let mut command = process::command(Path::new("sh"));
-    command.args(["-c", &format!("exec '{program}' {flags}")]).current_dir(folder);
+    command.args(["-c", &format!("exec '{binary}' {flags}")]).current_dir(folder);
     let proxy = Process::start(command, &folder.join("proxy.log"))?;
     wait::until_ok("the proxy listens", PATIENCE, || {
         std::net::TcpStream::connect(address).with_context(|| proxy.log())
@@ -65,7 +65,7 @@ fn bearer(folder: &Path, claims: &Value) -> Result<String> {
 
 #[test]
 fn behind_prom_label_proxy_a_team_sees_only_its_own_series() -> Result<()> {
-    let Some(program) = harness::peer::named("NARTHEX_LABEL_PROXY") else {
+    let Some(binary) = harness::peer::named("NARTHEX_LABEL_PROXY") else {
         harness::skip("prom-label-proxy (NARTHEX_LABEL_PROXY)");
         return Ok(());
     };
@@ -82,7 +82,7 @@ fn behind_prom_label_proxy_a_team_sees_only_its_own_series() -> Result<()> {
     })?;
     let address = free_address()?;
     let line = code_after(PAGE, "Rights by label", "sh")?.replace(UPSTREAM, &server.setup.address());
-    let _proxy = start_proxy(&program, &line.replace(":8080", &address), folder.path(), &address)?;
+    let _proxy = start_proxy(&binary, &line.replace(":8080", &address), folder.path(), &address)?;
     let end = now_ms() / 1000 + 1;
     let group = harness::percent("{name: g, interval: 1m, rules: [{alert: A, expr: revenue}]}");
     let form = format!("query=revenue&match[]=revenue&start={}&end={end}&step=60&group={group}", end - 300);
@@ -100,7 +100,7 @@ fn behind_prom_label_proxy_a_team_sees_only_its_own_series() -> Result<()> {
 
 #[test]
 fn behind_oauth2_proxy_a_user_gets_the_tenant_of_a_claim_and_nothing_without_one() -> Result<()> {
-    let Some(program) = harness::peer::named("NARTHEX_OAUTH2_PROXY") else {
+    let Some(binary) = harness::peer::named("NARTHEX_OAUTH2_PROXY") else {
         harness::skip("oauth2-proxy (NARTHEX_OAUTH2_PROXY)");
         return Ok(());
     };
@@ -117,7 +117,7 @@ fn behind_oauth2_proxy_a_user_gets_the_tenant_of_a_claim_and_nothing_without_one
         folder.join("oauth2.yml"),
         config.replace(":4180", &address).replace("https://sso.example.com", &issuer),
     )?;
-    let _proxy = start_proxy(&program, code_after(PAGE, "`oauth2.yml`", "sh")?, folder, &address)?;
+    let _proxy = start_proxy(&binary, code_after(PAGE, "`oauth2.yml`", "sh")?, folder, &address)?;
     for (tenant, expected) in [(Some("shop"), [200, 403]), (None, [401, 401]), (Some("operators"), [200, 200])] {
         let mut claims = json!({"iss": issuer, "aud": "narthex", "sub": "u", "email": "u@example.com", "exp": now_ms() / 1000 + 600});
         if let Some(tenant) = tenant {
@@ -183,9 +183,9 @@ fn flags_close_the_paths_that_a_label_proxy_passes_on_and_the_writes_of_foreign_
         }
         let warnings = server.process.log().matches("until you set --web.behind-label-proxy").count();
         ensure!(warnings == usize::from(!is_guarded), "{warnings} warnings");
-        for (origin, is_refused) in [("https://grafana", false), ("https://other", is_guarded)] {
+        for (origin, is_rejected) in [("https://grafana", false), ("https://other", is_guarded)] {
             let status = server.client.request("POST", "/api/v1/write", &[("Origin", origin)], b"")?.status;
-            ensure!((status == 403) == is_refused, "{origin}: {status}");
+            ensure!((status == 403) == is_rejected, "{origin}: {status}");
         }
         server.stop()?;
     }

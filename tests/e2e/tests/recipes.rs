@@ -279,7 +279,7 @@ fn the_recipes_work_for_a_tenant_of_a_cluster() -> Result<()> {
 }
 
 #[test]
-fn a_blocked_selector_is_refused_in_remote_read() -> Result<()> {
+fn a_blocked_selector_is_rejected_in_remote_read() -> Result<()> {
     let tool = Tool::new()?;
     let entries = r#"[{pattern: 'a{job="j"}'}, {pattern: '{__name__="b"}'}, {pattern: '.*user.*', regex: true}]"#;
     std::fs::write(tool.path("tenants.yml"), format!("defaults: {{blocked_queries: {entries}}}"))?;

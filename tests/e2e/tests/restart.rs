@@ -20,9 +20,9 @@ fn some_series(at_ms: i64) -> Vec<Series> {
 }
 
 fn sum_is_right(client: &mut Client, at_ms: i64) -> Result<()> {
-    let answer = e2e::api::query(client, "sum(sum_over_time(restart_test[10m]))", at_ms)?.answer;
+    let response = e2e::api::query(client, "sum(sum_over_time(restart_test[10m]))", at_ms)?.answer;
     let expected = (49 * 50 / 2 * 99 * 100 / 2) as f64;
-    ensure!(answer.number() == Some(expected), "{answer:?}, not {expected}");
+    ensure!(response.number() == Some(expected), "{response:?}, not {expected}");
     Ok(())
 }
 
@@ -57,7 +57,7 @@ fn sigterm_stops_the_server_and_no_sample_is_lost() -> Result<()> {
 }
 
 #[test]
-fn a_second_process_on_the_same_directory_is_refused() -> Result<()> {
+fn a_second_process_on_the_same_directory_is_rejected() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?;
     let at_ms = now_ms();

@@ -82,9 +82,9 @@ fn run(folder: &Path, prometheus: Setup) -> Result<bool> {
     let wait = u64::try_from(last + INTERVAL_MS - now_ms()).unwrap_or(0);
     std::thread::sleep(Duration::from_millis(wait));
     let compared = wait::until_ok("both have written the same", Duration::from_secs(3), || {
-        let answers = (written(&mut ours, first, last)?, written(&mut theirs, first, last)?);
-        match compare::difference(&answers.0, &answers.1, Order::Free) {
-            None => Ok(answers.1),
+        let responses = (written(&mut ours, first, last)?, written(&mut theirs, first, last)?);
+        match compare::difference(&responses.0, &responses.1, Order::Free) {
+            None => Ok(responses.1),
             Some(difference) => bail!("{difference}"),
         }
     });
@@ -97,17 +97,17 @@ fn run(folder: &Path, prometheus: Setup) -> Result<bool> {
 }
 
 /// Each rule that can write has done so, and one that always does has written at each evaluation.
-fn ensure_complete(answer: &QueryData) -> Result<()> {
+fn ensure_complete(response: &QueryData) -> Result<()> {
     let find = |name: &str, value: &str| -> Vec<&Points> {
-        answer.series().iter().filter(|one| one.labels.get(name).is_some_and(|v| v == value)).collect()
+        response.series().iter().filter(|one| one.labels.get(name).is_some_and(|v| v == value)).collect()
     };
     for name in ["job:requests:rate", "heat:hot_rooms", "alerts:firing", "limited:hot", "ALERTS_FOR_STATE"] {
-        ensure!(!find("__name__", name).is_empty(), "no {name}: {answer:?}");
+        ensure!(!find("__name__", name).is_empty(), "no {name}: {response:?}");
     }
     for alert in ["Hot", "StaysHot", "KeepsFiring", "Gone", "LimitedHot"] {
-        ensure!(!find("alertname", alert).is_empty(), "no {alert}: {answer:?}");
+        ensure!(!find("alertname", alert).is_empty(), "no {alert}: {response:?}");
     }
-    ensure!(find("alertstate", "pending").len() >= 2, "no pending alerts: {answer:?}");
+    ensure!(find("alertstate", "pending").len() >= 2, "no pending alerts: {response:?}");
     let times = find("__name__", "heat:hot_rooms")[0].samples.len();
     ensure!(i64::try_from(times)? == EVALUATIONS, "{times} evaluations, not {EVALUATIONS}");
     Ok(())

@@ -127,7 +127,7 @@ fn mimirtool_and_grafana_change_rules_and_a_restart_keeps_them() -> Result<()> {
 }
 
 #[test]
-fn invalid_groups_and_web_pages_are_refused() -> Result<()> {
+fn invalid_groups_and_web_pages_are_rejected() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let mut server = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api").start()?;
     let long = format!("name: g\nrules: [{{record: r, expr: '{}'}}]\n", "1+".repeat(40_000));

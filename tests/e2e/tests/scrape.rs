@@ -15,9 +15,9 @@ const SCRAPE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Starts `node_exporter` and returns its address. `None` if it is not installed.
 fn node_exporter(folder: &Path) -> Result<Option<(Process, String)>> {
-    let Some(program) = peer::find("NODE_EXPORTER")? else { return Ok(None) };
+    let Some(binary) = peer::find("NODE_EXPORTER")? else { return Ok(None) };
     let address = harness::free_address()?;
-    let mut command = process::command(&program);
+    let mut command = process::command(&binary);
     // Only the collectors that these tests need, because the others are slow on a busy machine.
     command.args(["--collector.disable-defaults", "--collector.cpu", "--collector.loadavg", "--collector.meminfo"]);
     command.arg(format!("--web.listen-address={address}"));
@@ -59,16 +59,16 @@ fn wait_for_rates(server: &mut Server) -> Result<(i64, QueryData)> {
     let found = wait::until("rates of node_cpu_seconds_total", SCRAPE_TIMEOUT, || {
         server.process.ensure_running()?;
         let at_ms = now_ms() - 500;
-        let answer = server.query(CPU, at_ms)?;
-        let has = |mode: &str| answer.series().iter().any(|one| one.labels.get("mode").is_some_and(|m| m == mode));
+        let response = server.query(CPU, at_ms)?;
+        let has = |mode: &str| response.series().iter().any(|one| one.labels.get("mode").is_some_and(|m| m == mode));
         let complete = ["user", "system", "idle"].into_iter().all(has);
-        Ok(complete.then_some((at_ms, answer)))
+        Ok(complete.then_some((at_ms, response)))
     });
-    let (at_ms, answer) = found.with_context(|| server.process.log_tail())?;
-    for one in answer.series() {
+    let (at_ms, response) = found.with_context(|| server.process.log_tail())?;
+    for one in response.series() {
         ensure!(one.labels.len() == 1 && one.samples[0].1 >= 0.0, "{one:?}");
     }
-    Ok((at_ms, answer))
+    Ok((at_ms, response))
 }
 
 fn same(a: &QueryData, b: &QueryData) -> bool {
@@ -146,13 +146,13 @@ fn samples_of_a_prometheus_that_writes_during_a_kill_are_complete() -> Result<()
     let mut compared = 0;
     for expr in QUERIES {
         let range = Range { start_ms: at_ms - 2000, end_ms: at_ms, step_ms: 1000 };
-        let answers = [(ours.query(expr, at_ms)?, theirs.query(expr, at_ms)?)];
+        let responses = [(ours.query(expr, at_ms)?, theirs.query(expr, at_ms)?)];
         // Range queries take no range vectors.
         let ranged = match expr.ends_with(']') {
             true => None,
             false => Some((ours.query_range(expr, &range)?, theirs.query_range(expr, &range)?)),
         };
-        for (a, b) in answers.into_iter().chain(ranged) {
+        for (a, b) in responses.into_iter().chain(ranged) {
             compared += 1;
             ensure!(!b.is_empty(), "{expr}: Prometheus has nothing");
             let differs = compare::difference(&a, &b, Order::Free);
@@ -206,9 +206,9 @@ fn labels_of_a_target_are_as_in_prometheus() -> Result<()> {
     let mut sets = Vec::new();
     for server in &mut both {
         let labels: Vec<Labels> = wait::until("a scrape", SCRAPE_TIMEOUT, || {
-            let answer = server.query("{job=\"node\",quantile=\"\",le=\"\"}", now_ms())?;
+            let response = server.query("{job=\"node\",quantile=\"\",le=\"\"}", now_ms())?;
             // Prometheus 3 writes the values of `quantile` and `le` as floats, 2 as they were scraped: left out above.
-            let mut labels: Vec<Labels> = answer.series().iter().map(|one| one.labels.clone()).collect();
+            let mut labels: Vec<Labels> = response.series().iter().map(|one| one.labels.clone()).collect();
             labels.sort();
             // In one of the servers, the metrics about the scrape are visible later than the samples of the target.
             let complete = labels.iter().any(|one| one["__name__"] == "scrape_series_added");

@@ -48,8 +48,8 @@ fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> 
     let mixed = [numbered("api", 0..10), numbered("api", 900_000..900_010), numbered("node", 0..100)].concat();
     ensure!(post(&mut server, &mixed)? == 400);
     ensure!(server.number(r#"count(requests{job="node"})"#, now_ms())? == 100.0);
-    let refused = &api::get(&mut server.client, "/api/v1/status/limits")?["groups"][0]["refused"][0];
-    ensure!(refused["job"] == "api" && refused["label"] == "request_id", "{refused}");
+    let rejected = &api::get(&mut server.client, "/api/v1/status/limits")?["groups"][0]["refused"][0];
+    ensure!(rejected["job"] == "api" && rejected["label"] == "request_id", "{rejected}");
 
     // Each of these queries holds a list of all series.
     let queries = (0..20).map(|_| {
@@ -73,7 +73,7 @@ fn series_stop_below_the_memory_limit_and_a_deletion_makes_room() -> Result<()> 
 }
 
 #[test]
-fn a_target_whose_series_are_refused_is_up_and_shows_why() -> Result<()> {
+fn a_target_whose_series_are_rejected_is_up_and_shows_why() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?.with_flag("--storage.max-series=100");
     let config = "scrape_configs: [{job_name: self, scrape_interval: 1s, static_configs: [{targets: ['@']}]}, \
@@ -83,8 +83,8 @@ fn a_target_whose_series_are_refused_is_up_and_shows_why() -> Result<()> {
     until("the refusal", || {
         let target = &api::get(&mut server.client, "/api/v1/targets?details=true")?["activeTargets"][0];
         let error = target["lastError"].as_str().unwrap_or_default();
-        let refused = &target["details"]["refusedSamples"][0];
-        let is_counted = refused["reason"] == "seriesLimit" && refused["example"].to_string().contains("self");
+        let rejected = &target["details"]["refusedSamples"][0];
+        let is_counted = rejected["reason"] == "seriesLimit" && rejected["example"].to_string().contains("self");
         Ok(target["health"] == "up" && is_counted && error.contains("--storage.max-series=100"))
     })?;
     until("samples of up", || Ok(server.query("min(count_over_time(up[1m])) > 3", now_ms())?.number().is_some()))?;

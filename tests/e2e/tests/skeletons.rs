@@ -58,7 +58,7 @@ impl History {
     /// Compares all queries with the plain path, and returns their results. `reason` is a part of what `explain` says
     /// if it must not use skeletons.
     fn check(&self, get: Get<'_>, pushdown: &str, reason: Option<&str>) -> Result<Vec<Value>> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         for query in QUERIES {
             let parameters = self.parameters(query, "1h");
             let plain = get(&format!("/api/v1/query_range?{parameters}&pushdown=false"))?;
@@ -74,9 +74,9 @@ impl History {
                 Some(reason) => execution["skeletonReason"].as_str().is_some_and(|said| said.contains(reason)),
             };
             ensure!(is_expected, "{query}: {execution}");
-            answers.push(plain);
+            responses.push(plain);
         }
-        Ok(answers)
+        Ok(responses)
     }
 }
 
@@ -113,7 +113,7 @@ fn one_process_and_a_cluster_read_skeletons_and_others_read_their_block() -> Res
     let history = History::write(&setup.data())?;
     let mut server = setup.start()?;
     let get: Get<'_> = &mut |path| api::get(&mut server.client, path);
-    let answers = wait::until_ok("skeletons are read", PATIENCE, || history.check(get, "true", None))?;
+    let responses = wait::until_ok("skeletons are read", PATIENCE, || history.check(get, "true", None))?;
     let unaligned = get(&format!("/api/v1/explain?{}", history.parameters("sum(sales)", "50m")))?;
     ensure!(unaligned["execution"]["skeletonReason"].to_string().contains("half hour"), "{unaligned}");
     server.stop()?;
@@ -124,7 +124,9 @@ fn one_process_and_a_cluster_read_skeletons_and_others_read_their_block() -> Res
     skeletons[20] ^= 1;
     std::fs::write(block.join("skeletons"), skeletons)?;
     let mut server = setup.start()?;
-    ensure!(history.check(&mut |path| api::get(&mut server.client, path), "true", Some("no merged block"))? == answers);
+    ensure!(
+        history.check(&mut |path| api::get(&mut server.client, path), "true", Some("no merged block"))? == responses
+    );
     server.stop()?;
 
     // The compactor writes a file that is missing.
@@ -134,11 +136,11 @@ fn one_process_and_a_cluster_read_skeletons_and_others_read_their_block() -> Res
     wait::until_ok("skeletons are added", PATIENCE, || history.check(get, "true", None))?;
     server.stop()?;
 
-    in_a_cluster(&folder.path().join("cluster"), &kept, &history, &answers)?;
-    by_other_programs(folder.path(), &kept, &history, &answers)
+    in_a_cluster(&folder.path().join("cluster"), &kept, &history, &responses)?;
+    by_other_binaries(folder.path(), &kept, &history, &responses)
 }
 
-fn in_a_cluster(folder: &Path, block: &Path, history: &History, answers: &[Value]) -> Result<()> {
+fn in_a_cluster(folder: &Path, block: &Path, history: &History, responses: &[Value]) -> Result<()> {
     std::fs::create_dir(folder)?;
     let mut cluster = Cluster::of_factor(folder, 1)?;
     copy(block, &cluster.bucket())?;
@@ -151,26 +153,26 @@ fn in_a_cluster(folder: &Path, block: &Path, history: &History, answers: &[Value
         ensure!(wait::until_ok("tasks evaluate", PATIENCE, || history.check(get, "always", reason))? == fetched);
         Ok(fetched)
     };
-    ensure!(check(&cluster, None)? == answers);
+    ensure!(check(&cluster, None)? == responses);
     ensure!(cluster.metric(&store, "narthex_tasks_completed_total")?[0] > 0.0);
 
     backfill(&cluster.bucket(), &[history.start_ms + 3 * HOUR_MS - 100_000], 100_000)?;
     // It lists the bucket when it starts.
     cluster.stop(&store)?;
     cluster.start(&store)?;
-    ensure!(check(&cluster, Some("several blocks"))? != answers);
+    ensure!(check(&cluster, Some("several blocks"))? != responses);
     Ok(())
 }
 
-fn by_other_programs(folder: &Path, block: &Path, history: &History, answers: &[Value]) -> Result<()> {
+fn by_other_binaries(folder: &Path, block: &Path, history: &History, responses: &[Value]) -> Result<()> {
     if let Some(released) = released::newest() {
-        let setup = Setup::narthex(&folder.join("released"))?.run_by(&released.program()?);
+        let setup = Setup::narthex(&folder.join("released"))?.run_by(&released.binary()?);
         copy(block, &setup.data().join("bucket"))?;
         let mut server = setup.start()?;
         let path = format!("/api/v1/query_range?{}", history.parameters(QUERIES[0], "1h"));
         wait::until_ok("the released version answers", PATIENCE, || {
             let found = api::get(&mut server.client, &path)?;
-            ensure!(found["result"] == answers[0]["result"], "{found}");
+            ensure!(found["result"] == responses[0]["result"], "{found}");
             Ok(())
         })?;
         server.stop()?;

@@ -60,11 +60,11 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
     let mut read = 0;
     wait::until("all blocks are known", READY_MAX, || {
         server.process.ensure_running()?;
-        let answer = api::query(&mut server.client, "fresh", now_ms())?;
-        ensure!(answer.answer.series().len() == 1, "{answer:?}");
+        let response = api::query(&mut server.client, "fresh", now_ms())?;
+        ensure!(response.answer.series().len() == 1, "{response:?}");
         let is_meta = |request: &s3mock::Request| request.key.ends_with("/meta.json");
         read += mock.take_requests().iter().filter(|request| is_meta(request)).count();
-        Ok(answer.annotations.is_empty().then_some(()))
+        Ok(response.annotations.is_empty().then_some(()))
     })?;
     eprintln!("{BLOCKS} blocks at {DELAY:?} a request: ready after {ready:?}, all known after {:?}", began.elapsed());
     ensure!(ready < READY_MAX, "ready after {ready:?}");
@@ -115,20 +115,20 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
     let mut whole = None;
     wait::until("the samples are there", CLOSE_TIMEOUT, || {
         reader.process.ensure_running()?;
-        let answer = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;
-        match (answer.annotations.is_empty(), answer.answer.number()) {
+        let response = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;
+        match (response.annotations.is_empty(), response.answer.number()) {
             (true, count) => whole = count,
             (false, _) => warned += 1,
         }
-        ensure!(answer.annotations.is_empty() == whole.is_some(), "neither samples nor a warning: {answer:?}");
+        ensure!(response.annotations.is_empty() == whole.is_some(), "neither samples nor a warning: {response:?}");
         Ok(whole)
     })?;
     ensure!(warned > 0 && whole == Some(20.0), "{warned} warnings, then {whole:?}");
 
     // The page cache has what was read.
     late.take_requests();
-    let answer = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;
+    let response = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;
     let ranges = late.take_requests().iter().filter(|request| !request.header("range").is_empty()).count();
-    ensure!(answer.answer.number() == whole && ranges == 0, "{ranges} requests for {answer:?}");
+    ensure!(response.answer.number() == whole && ranges == 0, "{ranges} requests for {response:?}");
     reader.stop()
 }

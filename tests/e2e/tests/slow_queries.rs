@@ -21,7 +21,7 @@ fn a_query_that_hangs_is_listed_and_cancelled_at_another_querier_and_logged_once
     cluster.process("ingester-1")?.signal(Signal::Stop)?;
 
     let mut client = Client::new(cluster.http("querier-2"), PATIENCE).with_header("X-Request-Id", "mine");
-    let answer = std::thread::scope(|scope| {
+    let response = std::thread::scope(|scope| {
         let query = scope.spawn(|| client.get("/api/v1/query?query=m"));
         let id = wait::until("the query is listed", PATIENCE, || {
             let running = &cluster.data_of("querier-1", LISTS)?["running"][0];
@@ -30,7 +30,7 @@ fn a_query_that_hangs_is_listed_and_cancelled_at_another_querier_and_logged_once
         cluster.post("querier-1", &format!("{LISTS}/{id}/cancel"))?.success("cancel")?;
         query.join().unwrap()
     })?;
-    ensure!(answer.excerpt().contains("canceled"), "{}", answer.excerpt());
+    ensure!(response.excerpt().contains("canceled"), "{}", response.excerpt());
 
     let log = cluster.log("querier-1") + &cluster.log("querier-2");
     let lines = Vec::from_iter(log.lines().filter(|line| line.contains("slow query")));

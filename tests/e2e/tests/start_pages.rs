@@ -55,10 +55,10 @@ fn run_page(page: &str) -> Result<usize> {
     fs::write(folder.join(".curlrc"), "fail\nsilent\nshow-error\nnoproxy = \"*\"\n")?;
     std::os::unix::fs::symlink(harness::checkout().join("deploy"), folder.join("deploy"))?;
     let program = binary()?;
-    let programs = program.parent().context("the binary lies in a folder")?.display();
+    let binaries = program.parent().context("the binary lies in a folder")?.display();
     let shell = |line: &str, log: &str| {
         let mut command = process::command(Path::new("sh"));
-        command.args(["-c", &format!("PATH='{programs}':\"$PATH\"; {line}")]).current_dir(folder).env("HOME", folder);
+        command.args(["-c", &format!("PATH='{binaries}':\"$PATH\"; {line}")]).current_dir(folder).env("HOME", folder);
         fs::write(folder.join(log), "")?;
         Process::start(command, &folder.join(log))
     };

@@ -56,7 +56,7 @@ fn history(from_ms: i64, until_ms: i64) -> Vec<Series> {
 }
 
 /// Runs queries over all samples. No sample is at the edge of a window, which versions of Prometheus treat differently.
-fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, QueryData)>> {
+fn query_results(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(String, QueryData)>> {
     let raw = ["{__name__=~'requests_total|late'}[1d]", "count_over_time({__name__=~'.+'}[1d])", "requests_total"];
     let ranged = [
         "sum by (zone) (rate(requests_total[5m]))",
@@ -76,8 +76,8 @@ fn answers(server: &mut Server, from_ms: i64, until_ms: i64) -> Result<Vec<(Stri
     for expr in ranged {
         all.push((expr.to_owned(), server.query_range(expr, &range)?));
     }
-    for (expr, answer) in &all {
-        ensure!(!answer.is_empty(), "{expr}: nothing");
+    for (expr, response) in &all {
+        ensure!(!response.is_empty(), "{expr}: nothing");
     }
     Ok(all)
 }
@@ -114,7 +114,7 @@ fn check(prometheus: Setup) -> Result<()> {
     write::push(&mut server.client, &[late.clone()])?;
     late.samples = (1..=400).map(|n| (until_ms - n * 20_000, n as f64)).rev().collect();
     write::push(&mut server.client, &[late])?;
-    let expected = answers(&mut server, from_ms, until_ms)?;
+    let expected = query_results(&mut server, from_ms, until_ms)?;
     let mut secret = Series::new("secret", &[]);
     secret.samples.push((until_ms + 30_000, 1.0));
     write::push(&mut server.client, &[secret])?;
@@ -123,9 +123,9 @@ fn check(prometheus: Setup) -> Result<()> {
     let narthex = Setup::narthex(data.parent().context("a data directory in a folder")?)?;
     // The oldest released version imports nothing. If it was started on the directory, it has left its own files there.
     if let Some(released) = released::version("0.1") {
-        let program = released.program()?;
+        let binary = released.binary()?;
         server.kill()?;
-        narthex.clone().run_by(&program).start()?.stop()?;
+        narthex.clone().run_by(&binary).start()?.stop()?;
         ensure!(blocks(&data.join("bucket"))? == 0, "{} has imported the directory already", released.version);
         server = prometheus.start()?;
     }
@@ -136,7 +136,7 @@ fn check(prometheus: Setup) -> Result<()> {
     server.kill()?;
 
     let mut server = narthex.clone().with_flag("--web.enable-admin-api").start()?;
-    ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("after the import")?;
+    ensure_same(&query_results(&mut server, from_ms, until_ms)?, &expected).context("after the import")?;
     let log = server.process.plain_log();
     ensure!(log.contains("can be removed"), "{log}");
     let imported = blocks(&data.join("bucket"))?;
@@ -149,14 +149,14 @@ fn check(prometheus: Setup) -> Result<()> {
     let moved = Command::new("sh").args(["-c", script]).current_dir(&data).status()?;
     ensure!(moved.success(), "{script}: {moved}");
     let mut server = prometheus.start()?;
-    ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("back in Prometheus")?;
+    ensure_same(&query_results(&mut server, from_ms, until_ms)?, &expected).context("back in Prometheus")?;
     let mut newer = Series::new("newer", &[]);
     newer.samples.push((now_ms(), 1.0));
     write::push(&mut server.client, &[newer])?;
     server.kill()?;
 
     let mut server = narthex.start()?;
-    ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("after a second import")?;
+    ensure_same(&query_results(&mut server, from_ms, until_ms)?, &expected).context("after a second import")?;
     ensure!(!server.query("newer", now_ms())?.is_empty(), "the sample that Prometheus got in between is missing");
     ensure!(!has_secret(&mut server)?, "a deleted sample has come back from the log of Prometheus");
     server.stop()?;
@@ -171,7 +171,7 @@ fn check(prometheus: Setup) -> Result<()> {
         }
     }
     let mut server = narthex.start()?;
-    ensure_same(&answers(&mut server, from_ms, until_ms)?, &expected).context("without Prometheus' files")?;
+    ensure_same(&query_results(&mut server, from_ms, until_ms)?, &expected).context("without Prometheus' files")?;
     server.stop()
 }
 

@@ -118,19 +118,19 @@ fn groups_share_the_series_of_a_tenant_and_distributors_its_rate() -> Result<()>
     ensure!(status == 400 && why.contains("max_series of 1000"), "{why}");
     let own = limits(&mut querier, Some("a"))?;
     let series = own["tenants"][0]["series"].as_u64().unwrap_or(0);
-    let refused = &own["tenants"][0]["refused"];
-    ensure!((1000..1005).contains(&series) && refused[0]["series"] == series && refused[1].is_null(), "{own}");
+    let rejected = &own["tenants"][0]["refused"];
+    ensure!((1000..1005).contains(&series) && rejected[0]["series"] == series && rejected[1].is_null(), "{own}");
     ensure!(post(&mut distributor, "slow", "j", 0..500)?.0 == 204);
-    let mut until_refused_with = |end: &str| {
+    let mut until_rejected_with = |end: &str| {
         wait::until_ok(end, PATIENCE, || {
             let (status, why) = post(&mut distributor, "slow", "j", 0..1)?;
             ensure!(status == 503 && why.ends_with(end), "{why}");
             Ok(())
         })
     };
-    until_refused_with("max_samples_per_second of 1")?;
+    until_rejected_with("max_samples_per_second of 1")?;
     ensure!(post(&mut client("distributor-2"), "slow", "j", 0..500)?.0 == 204);
-    until_refused_with("of which this node admits 0.5")?;
+    until_rejected_with("of which this node admits 0.5")?;
 
     cluster.kill("distributor-2")?;
     let url = format!("--url=http://{}", cluster.http("querier-1"));

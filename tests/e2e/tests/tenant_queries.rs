@@ -50,9 +50,9 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
     }
 
     let value = |client: &mut Client, tenants: &str, expr: &str| -> Result<Value> {
-        let answer = call(client, "GET", tenants, &format!("query?pushdown=always&query={}", percent(expr)))?;
-        ensure!(answer["warnings"].is_null(), "{answer}");
-        Ok(answer.get("error").unwrap_or(&answer["data"]["result"][0]["value"][1]).clone())
+        let response = call(client, "GET", tenants, &format!("query?pushdown=always&query={}", percent(expr)))?;
+        ensure!(response["warnings"].is_null(), "{response}");
+        Ok(response.get("error").unwrap_or(&response["data"]["result"][0]["value"][1]).clone())
     };
     let all = format!("a|b|{}", teams.join("|"));
     for (tenants, expr, expected) in [
@@ -85,9 +85,9 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
         std::fs::write(&endpoints, format!("endpoints: [{{addresses: ['{store_api}'], {header}}}]\n"))?;
         reader.client.post_form("/-/reload", &[])?.success("reload")?;
         wait::until_ok("StoreAPI answers for the tenant", PATIENCE, || {
-            let answer = call(&mut reader.client, "GET", "", "query?query=sum(x)&partial_response=true")?;
-            let found = answer.get("warnings").unwrap_or(&answer["data"]["result"][0]["value"][1]);
-            ensure!(found.to_string().contains(expected), "{tenant}: {answer}");
+            let response = call(&mut reader.client, "GET", "", "query?query=sum(x)&partial_response=true")?;
+            let found = response.get("warnings").unwrap_or(&response["data"]["result"][0]["value"][1]);
+            ensure!(found.to_string().contains(expected), "{tenant}: {response}");
             Ok(())
         })?;
     }

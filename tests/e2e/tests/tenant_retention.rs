@@ -73,8 +73,8 @@ fn tenants_keep_their_own_history_through_imports_expiry_and_a_snapshot() -> Res
         backfill(&source, &[now - 100 * DAY_MS, now - 10 * DAY_MS, now - DAY_MS], 1)?;
         ensure!(import(&source, &setup.data(), tenant)?.is_none());
     }
-    let refused = import(folder.path(), &setup.data(), "long")?.context("imported from a folder without blocks")?;
-    ensure!(refused.ends_with("of a Prometheus\n") && !refused.contains("ERROR"), "{refused}");
+    let rejected = import(folder.path(), &setup.data(), "long")?.context("imported from a folder without blocks")?;
+    ensure!(rejected.ends_with("of a Prometheus\n") && !rejected.contains("ERROR"), "{rejected}");
 
     let mut server = start(&setup, &file, LISTED)?;
     until_samples(&mut server, &[2, 3, 3])?;
@@ -86,12 +86,12 @@ fn tenants_keep_their_own_history_through_imports_expiry_and_a_snapshot() -> Res
     skip_a_day(&setup.data())?;
     let mut server = start(&setup, &file, LISTED)?;
     until_samples(&mut server, &[2, 1, 3])?;
-    let answer = server.client.request("POST", "/api/v1/admin/tsdb/snapshot", &[], &[])?.success("snapshot")?;
-    let answer: Value = serde_json::from_slice(&answer.body)?;
+    let response = server.client.request("POST", "/api/v1/admin/tsdb/snapshot", &[], &[])?.success("snapshot")?;
+    let response: Value = serde_json::from_slice(&response.body)?;
     server.stop()?;
 
     let restored = Setup::narthex(&folder.path().join("restored"))?;
-    let snapshot = setup.data().join("snapshots").join(answer["data"]["name"].as_str().context("a name")?);
+    let snapshot = setup.data().join("snapshots").join(response["data"]["name"].as_str().context("a name")?);
     std::fs::create_dir_all(folder.path().join("restored"))?;
     std::fs::rename(snapshot, restored.data())?;
     let mut server = start(&restored, &file, &format!("{LISTED}  unlisted: {{}}\n"))?;

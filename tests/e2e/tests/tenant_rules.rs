@@ -116,8 +116,8 @@ fn check_separation(surroundings: &Surroundings, address: &str, ruler: &str) -> 
             send(address, tenant, "POST /config/v1/rules/n", STORED)?.success("store")
         })?;
     }
-    let refused = send(address, "a", "POST /config/v1/rules/other", STORED)?;
-    ensure!(refused.status == 400 && refused.excerpt().contains("max_rule_groups"), "{}", refused.excerpt());
+    let rejected = send(address, "a", "POST /config/v1/rules/other", STORED)?;
+    ensure!(rejected.status == 400 && rejected.excerpt().contains("max_rule_groups"), "{}", rejected.excerpt());
     wait::until_ok("the alerts", TIMEOUT, || {
         let received = Vec::from_iter(surroundings.received.lock().unwrap_or_else(PoisonError::into_inner).clone());
         ensure!(received == ["own b null jb", "shared a a ja", "shared anonymous null jd"], "{received:?}");

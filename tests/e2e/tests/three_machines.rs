@@ -36,11 +36,11 @@ impl Machines {
 
     fn shell(&self, machine: &str, script: &str, log: &str) -> Result<Process> {
         let program = binary()?;
-        let programs = program.parent().context("the binary lies in a folder")?.display();
+        let binaries = program.parent().context("the binary lies in a folder")?.display();
         let with_host = |text: String, name| text.replace(&format!("{name}:909"), &format!("{}:909", host(name)));
         let script = MACHINES.into_iter().fold(script.replace("$host:", "../$host").replace("scp", "cp"), with_host);
         let mut command = process::command(Path::new("sh"));
-        command.args(["-ec", &format!("export PATH='{programs}':\"$PATH\" no_proxy='*'\n{script}")]);
+        command.args(["-ec", &format!("export PATH='{binaries}':\"$PATH\" no_proxy='*'\n{script}")]);
         command.current_dir(self.folder(machine));
         Process::start(command, &self.folder(machine).join(log))
     }

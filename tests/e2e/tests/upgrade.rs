@@ -43,8 +43,8 @@ fn in_order(values: &[Value]) -> Vec<&Value> {
     values
 }
 
-pub(crate) fn check_answers(server: &mut Server, answers: &[RecordedResponse]) -> Result<()> {
-    for RecordedResponse { request, headers, answer } in answers {
+pub(crate) fn check_responses(server: &mut Server, responses: &[RecordedResponse]) -> Result<()> {
+    for RecordedResponse { request, headers, response: answer } in responses {
         let headers: Vec<_> = headers.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         let response = server.client.request("GET", request, &headers, &[])?.success(request)?;
         let found = match answer {
@@ -111,15 +111,15 @@ pub(crate) fn setup_on_data(released: &Released, folder: &Path) -> Result<Setup>
 
 fn check_data(released: &Released) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let answers = released.answers()?;
-    ensure!(!answers.is_empty(), "no answers to compare with");
+    let responses = released.responses()?;
+    ensure!(!responses.is_empty(), "no answers to compare with");
     // The data gets older every day, but blocks expire by their distance from the newest block, so none is deleted.
     let setup = setup_on_data(released, folder.path())?;
     let bucket = setup.data().join("bucket");
     let released_end = blocks_end(&bucket)?;
     let marked: Vec<Block> = blocks(&bucket)?.into_iter().filter(Block::is_marked).collect();
     let mut server = setup.start()?;
-    check_answers(&mut server, &answers).context("right after the start")?;
+    check_responses(&mut server, &responses).context("right after the start")?;
     let problems = api::get(&mut server.client, "/api/v1/status/problems")?.to_string();
     for name in ["NarthexWrongBucket", "NarthexDirectoryPutBack", "NarthexRemovalWaiting", "NarthexPresentClosed"] {
         ensure!(!problems.contains(name), "{problems}");
@@ -138,10 +138,10 @@ fn check_data(released: &Released) -> Result<()> {
         server.process.ensure_running()?;
         Ok((blocks_end(&bucket)? > released_end).then_some(()))
     })?;
-    check_answers(&mut server, &answers).context("from blocks")?;
+    check_responses(&mut server, &responses).context("from blocks")?;
     server.stop()?;
     let mut server = setup.start()?;
-    check_answers(&mut server, &answers).context("after another start")?;
+    check_responses(&mut server, &responses).context("after another start")?;
     check_stored_rules(&mut server, released)?;
     server.stop()?;
     for block in marked {
@@ -172,13 +172,13 @@ fn released_parquet_blocks_open_and_a_released_backup_restores() -> Result<()> {
         };
         let is_parquet = |block: &Block| matches!(block.meta["version"].as_u64(), Some(2 | 3));
         ensure!(blocks(&folder.path().join("data/bucket"))?.iter().any(is_parquet), "no Parquet block");
-        check_answers(&mut start(folder.path(), &[])?, &history.answers).context("from its directory")?;
+        check_responses(&mut start(folder.path(), &[])?, &history.responses).context("from its directory")?;
 
         // The backup gets older every day.
         let mut restored = start(&folder.path().join("restored"), &["--storage.tsdb.retention.time=100y"])?;
         crate::parquet::tool(folder.path(), &format!("restore backup --url=http://{}", restored.setup.address()))?;
-        wait::until_ok("the backup is restored", PATIENCE, || check_answers(&mut restored, &history.answers))?;
-        checked += history.answers.len();
+        wait::until_ok("the backup is restored", PATIENCE, || check_responses(&mut restored, &history.responses))?;
+        checked += history.responses.len();
     }
     ensure!(versions.is_empty() || checked > 0, "no released version has Parquet blocks and a backup");
     Ok(())
@@ -202,7 +202,7 @@ fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
         std::fs::remove_dir_all(&rewritten.folder)?;
         std::fs::remove_file(original.folder.join(DELETION_MARK))?;
         let mut server = setup.start()?;
-        check_answers(&mut server, &released.answers()?).with_context(|| released.version.clone())?;
+        check_responses(&mut server, &released.responses()?).with_context(|| released.version.clone())?;
         server.stop()?;
         deletions += 1;
     }
@@ -211,11 +211,11 @@ fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
 }
 
 /// The features that a binary knows, as a cluster of that binary lists them.
-fn features_of(program: &Path) -> Result<BTreeSet<String>> {
+fn features_of(binary: &Path) -> Result<BTreeSet<String>> {
     let folder = tempfile::tempdir()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     for name in cluster.names() {
-        cluster.run_by(&name, program.to_path_buf());
+        cluster.run_by(&name, binary.to_path_buf());
     }
     cluster.start_all_unsettled()?;
     Ok(features::listed(&cluster.data_of("querier-1", "/api/v1/status/cluster")?))
@@ -237,7 +237,7 @@ fn check_way_back(released: &Released) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let current = Setup::narthex(folder.path())?;
-    let earlier = current.clone().run_by(&released.program()?);
+    let earlier = current.clone().run_by(&released.binary()?);
     let push = |server: &mut Server, name: &str, text: &str| {
         let mut series = Series::new(name, &[("text", text)]);
         series.samples.push((now, 1.0));
@@ -277,13 +277,13 @@ fn check_way_back(released: &Released) -> Result<()> {
 }
 
 #[test]
-fn after_the_downgrade_window_a_released_version_refuses_the_directory_and_harms_nothing() -> Result<()> {
+fn after_the_downgrade_window_a_released_version_rejects_the_directory_and_harms_nothing() -> Result<()> {
     const NO_WAY_BACK: &str = "earlier versions cannot open this directory any more";
     let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let now = now_ms();
     let current = Setup::narthex(folder.path())?;
-    let earlier = current.clone().run_by(&released.program()?);
+    let earlier = current.clone().run_by(&released.binary()?);
     let push = |server: &mut Server, when: &str| {
         write::push(&mut server.client, &[Series::new("orders", &[("when", when)]).with_sample(now, 1.0)])
     };
@@ -297,8 +297,8 @@ fn after_the_downgrade_window_a_released_version_refuses_the_directory_and_harms
     push(&mut server, "after")?;
     server.kill()?;
 
-    let mut refused = earlier.launch()?;
-    ensure!(!refused.exit(PATIENCE)?.success(), "{}", refused.log_tail());
+    let mut rejected = earlier.launch()?;
+    ensure!(!rejected.exit(PATIENCE)?.success(), "{}", rejected.log_tail());
     let mut server = current.start()?;
     ensure!(server.number("count(orders)", now)? == 3.0);
     server.stop()
@@ -310,8 +310,8 @@ fn a_new_directory_has_no_downgrade_window() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let current = Setup::narthex(folder.path())?;
     current.start()?.stop()?;
-    let mut refused = current.run_by(&released.program()?).launch()?;
-    ensure!(!refused.exit(PATIENCE)?.success(), "{}", refused.log_tail());
+    let mut rejected = current.run_by(&released.binary()?).launch()?;
+    ensure!(!rejected.exit(PATIENCE)?.success(), "{}", rejected.log_tail());
     Ok(())
 }
 
@@ -319,8 +319,8 @@ fn a_new_directory_has_no_downgrade_window() -> Result<()> {
 fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<()> {
     for released in released::all() {
         let folder = tempfile::tempdir()?;
-        let program = released.program()?;
-        let known = features_of(&program)?;
+        let binary = released.binary()?;
+        let known = features_of(&binary)?;
         let mut cluster = Cluster::of_factor(folder.path(), 1)?;
         cluster.start_all_unsettled()?;
         let enabled = wait::until_ok("a new cluster uses its features", PATIENCE, || {
@@ -332,16 +332,16 @@ fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<
         })?;
         if enabled.is_subset(&known) {
             let late = cluster.add("distributor", "z1")?;
-            cluster.run_by(&late, program);
+            cluster.run_by(&late, binary);
             cluster.start(&late).with_context(|| released.version.clone())?;
             continue;
         }
         for role in ["distributor", "ruler"] {
             let late = cluster.add(role, "z1")?;
-            cluster.run_by(&late, program.clone());
+            cluster.run_by(&late, binary.clone());
             cluster.launch(&late)?;
-            let refused = format!("which the program of {late} does not read: run a newer version of Narthex there");
-            cluster.until_says(&late, &refused).with_context(|| released.version.clone())?;
+            let rejected = format!("which the program of {late} does not read: run a newer version of Narthex there");
+            cluster.until_says(&late, &rejected).with_context(|| released.version.clone())?;
         }
     }
     Ok(())

@@ -12,7 +12,7 @@ use e2e::{features, wait};
 use harness::{Client, Response, now_ms};
 use serde_json::{Value, json};
 
-use crate::upgrade::{check_answers, check_stored_rules, same, setup_on_data};
+use crate::upgrade::{check_responses, check_stored_rules, same, setup_on_data};
 
 const TENANTS: &str = "trust_header: true\ndefault_tenant: main\ntenants: {team-a: {}}\n";
 
@@ -55,16 +55,16 @@ fn check_metrics(address: &str, tenant: Option<&str>, expected: &[&str]) -> Resu
 
 fn check_default_tenant(released: &Released) -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let answers = released.answers()?;
+    let responses = released.responses()?;
     let setup = setup_on_data(released, folder.path())?.with_flag(&tenants_flag(folder.path(), true)?);
     let mut server = setup.start()?;
     let address = setup.address();
-    check_answers(&mut server, &answers).context("without a header")?;
+    check_responses(&mut server, &responses).context("without a header")?;
     check_stored_rules(&mut server, released)?;
     check_metrics(&address, Some("team-a"), &[])?;
-    for RecordedResponse { request, answer, .. } in &answers {
+    for RecordedResponse { request, response, .. } in &responses {
         let found = get(&address, Some("main"), request)?;
-        ensure!(same(&found, answer), "{request}\n  main:     {found}\n  released: {answer}");
+        ensure!(same(&found, response), "{request}\n  main:     {found}\n  released: {response}");
     }
     let rules = get(&address, Some("team-a"), "/api/v1/rules")?;
     ensure!(rules["data"]["groups"] == json!([]), "team-a has {rules}");
@@ -93,11 +93,11 @@ fn each_tenant_of_a_released_version_gets_the_same_answers() -> Result<()> {
         setup.flags.extend(data.flags);
         for start in ["first", "second"] {
             let mut server = setup.start()?;
-            check_answers(&mut server, &data.answers)
+            check_responses(&mut server, &data.responses)
                 .with_context(|| format!("{}, {start} start", released.version))?;
             server.stop()?;
         }
-        checked += data.answers.len();
+        checked += data.responses.len();
     }
     ensure!(versions.is_empty() || checked > 0, "no released version has data of tenants");
     Ok(())
@@ -110,7 +110,7 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
     let setup = Setup::narthex(folder.path())?.with_flag("--web.enable-rules-api");
     let address = setup.address();
     let tenant = Some("team-a");
-    let earlier = setup.clone().run_by(&released.program()?);
+    let earlier = setup.clone().run_by(&released.binary()?);
     earlier.start()?.stop()?;
     let server = setup.with_flag(&tenants_flag(folder.path(), false)?).start()?;
     until_pushed(&address, tenant, "orders")?;
@@ -137,9 +137,9 @@ fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result
     let last = cluster.add("distributor", "z1")?;
 
     // A released ruler creates the cluster. A new one would enable its features at once, and reject the released node.
-    let program = released.program()?;
-    cluster.run_by("ruler-1", program.clone());
-    cluster.run_by(&last, program);
+    let binary = released.binary()?;
+    cluster.run_by("ruler-1", binary.clone());
+    cluster.run_by(&last, binary);
     cluster.start_all_unsettled()?;
     wait::until("the released node has joined", PATIENCE, || {
         let nodes = cluster.data_of("ruler-1", "/api/v1/status/cluster")?["nodes"].to_string();
@@ -158,15 +158,15 @@ fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result
     let distributor = &address[&last];
     until_pushed(distributor, Some("team-a"), "before")?;
     tenants_flag(folder.path(), true)?;
-    let refusal = wait::until("the querier has read the file", PATIENCE, || {
+    let rejection = wait::until("the querier has read the file", PATIENCE, || {
         let response = send(querier, Some("team-a"), "GET", "/api/v1/labels", &[])?;
         Ok((response.status != 200).then_some(response))
     })?;
     ensure!(
-        refusal.status == 503 && refusal.excerpt().contains("tenants"),
+        rejection.status == 503 && rejection.excerpt().contains("tenants"),
         "{}: {}",
-        refusal.status,
-        refusal.excerpt()
+        rejection.status,
+        rejection.excerpt()
     );
     let response = push(querier, Some("team-a"), "refused")?;
     ensure!(response.status == 503, "a named tenant got {}: {}", response.status, response.excerpt());

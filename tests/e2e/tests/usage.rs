@@ -313,10 +313,10 @@ fn nothing_is_unused_while_a_node_of_an_earlier_version_runs() -> Result<()> {
     // That flag came with usage.
     let Some(released) = released::version("0.3") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let program = released.program()?;
+    let binary = released.binary()?;
     let mut cluster = Cluster::of_factor(folder.path(), 1)?;
     for node in ["ruler-1", "ingester-1"] {
-        cluster.run_by(node, program.clone());
+        cluster.run_by(node, binary.clone());
     }
     cluster.start_all_unsettled()?;
     cluster.write("querier-1", &[Series::new("idle", &[]).with_sample(now_ms(), 1.0)])?;

@@ -20,7 +20,7 @@ fn only_users_of_the_web_file_have_access() -> Result<()> {
     let mut client = setup.client();
     wait::until("alice has access", START_TIMEOUT, || {
         process.ensure_running()?;
-        Ok(client.request("GET", "/-/ready", &[ALICE], &[]).ok().filter(|answer| answer.status == 200))
+        Ok(client.request("GET", "/-/ready", &[ALICE], &[]).ok().filter(|response| response.status == 200))
     })
     .with_context(|| process.log_tail())?;
     for (headers, expected) in [(&[][..], 401), (&[ALICE], 200), (&[("Authorization", "Basic YWxpY2U6eA==")], 401)] {
@@ -33,7 +33,7 @@ fn only_users_of_the_web_file_have_access() -> Result<()> {
 }
 
 #[test]
-fn an_invalid_web_file_is_refused_with_a_reason() -> Result<()> {
+fn an_invalid_web_file_is_rejected_with_a_reason() -> Result<()> {
     for (text, expected) in [
         ("rate_limit: {burst: 1, interval: 1s}", "rate_limit is not supported by this version"),
         ("tls_server_config: {cert_file: x, key_file: y}", "No such file or directory"),

@@ -77,8 +77,8 @@ fn without_lookups_the_hook_is_opt_in() -> Result<()> {
 fn the_override_holds_for_one_pod_template() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let live = json!(chart.render(&roles(&json!({})))?);
-    let refused = chart.upgrade(&live, &roles(&json!({"image": "repair"})))?;
-    let hash = hook_variable(&refused, "OVERRIDE").strip_prefix("--set upgradeCheck.skipFor=").unwrap();
+    let rejected = chart.upgrade(&live, &roles(&json!({"image": "repair"})))?;
+    let hash = hook_variable(&rejected, "OVERRIDE").strip_prefix("--set upgradeCheck.skipFor=").unwrap();
     for (image, expected) in [("repair", false), ("later", true)] {
         let objects = chart.upgrade(&live, &roles(&json!({"image": image, "upgradeCheck": {"skipFor": hash}})))?;
         assert_eq!(objects.contains_key("Job/upgrade-check"), expected, "{image}");
@@ -87,7 +87,7 @@ fn the_override_holds_for_one_pod_template() -> Result<()> {
 }
 
 #[test]
-fn a_refusal_prints_the_steps_of_a_repair() -> Result<()> {
+fn a_rejection_prints_the_steps_of_a_repair() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     for (mut values, voters) in [(json!({}), "ruler"), (json!({"cluster": false, "replicas": {"all": 3}}), "narthex")] {
         let live = json!(chart.render(&roles(&values))?);
@@ -139,7 +139,7 @@ fn ingesters_with_the_probe_of_0_8_are_not_rolled_by_kubernetes_1_37() -> Result
 }
 
 #[test]
-fn the_hook_refuses_a_restart_while_a_stateful_pod_terminates() -> Result<()> {
+fn the_hook_rejects_a_restart_while_a_stateful_pod_terminates() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let mut live = json!(chart.render(&roles(&json!({})))?);
     // An earlier upgrade has removed ingester-3.
@@ -197,7 +197,7 @@ fn a_confirmation_holds_for_one_drain_which_the_hook_verifies() -> Result<()> {
 }
 
 #[test]
-fn a_conflict_with_kubectl_scale_is_refused_before_anything_is_applied() -> Result<()> {
+fn a_conflict_with_kubectl_scale_is_rejected_before_anything_is_applied() -> Result<()> {
     let Some(chart) = Chart::new()? else { return Ok(()) };
     let mut live = json!(chart.render(&roles(&json!({})))?);
     for (operation, count, expected) in [("Apply", 6, true), ("Apply", 3, false), ("Update", 6, false)] {
@@ -223,8 +223,8 @@ fn on_delete_needs_a_patch_if_helm_does_not_own_the_partition() -> Result<()> {
         let patch = "patch statefulset ingester -p";
         let error = chart.upgrade(&live, &roles(&json!({"updateStrategy": "OnDelete"}))).err();
         assert_eq!(error.map(|error| error.to_string().contains(patch)), expected.then_some(true));
-        let refusal = hook_output(&chart, &chart.upgrade(&live, &roles(&json!({"image": "new"})))?, 1)?;
-        assert_eq!(refusal.contains(patch), expected, "{refusal}");
+        let rejection = hook_output(&chart, &chart.upgrade(&live, &roles(&json!({"image": "new"})))?, 1)?;
+        assert_eq!(rejection.contains(patch), expected, "{rejection}");
     }
     Ok(())
 }

@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use anyhow::Result;
 use serde_json::{Map, Value};
 
-use super::answers::{self, FullResponse, When};
 use super::grammar::{Choice, Expression};
+use super::responses::{self, FullResponse, When};
 use super::samples::{BASE_MS, LENGTH_MS};
 use super::{FREE, Servers, Tally, strictness};
 
@@ -35,10 +35,10 @@ impl Servers<'_> {
         if other.text != expression.text {
             // This counts a difference between the results of the rewritten expression.
             self.compare(&other, when, tally)?;
-            let again = answers::ask(&mut self.ours, &other.text, when)?.with_label_renamed(NAME, "");
+            let again = responses::run_query(&mut self.ours, &other.text, when)?.with_label_renamed(NAME, "");
             // `limit_ratio` chooses series by a hash that includes label names.
             let is_chosen_by_name = ["limit_ratio(", UNNAMED].iter().all(|part| expression.text.contains(part));
-            return Ok(is_chosen_by_name || answers::difference(ours, &again, FREE).is_none());
+            return Ok(is_chosen_by_name || responses::difference(ours, &again, FREE).is_none());
         }
         if ours.is_error() {
             return Ok(ours.status == 422);
@@ -53,7 +53,7 @@ impl Servers<'_> {
     fn agrees_per_series(&mut self, selector: &str, window: &str, when: When, ours: &FullResponse) -> Result<bool> {
         let end = e2e::api::seconds(BASE_MS + LENGTH_MS);
         let all = format!("last_over_time({selector}[{LENGTH_MS}ms] @ {end})");
-        let all = answers::ask(&mut self.theirs, &all, when)?;
+        let all = responses::run_query(&mut self.theirs, &all, when)?;
         let all: Vec<&Map<String, Value>> = all.series().filter_map(|one| one["metric"].as_object()).collect();
         let names: BTreeSet<&String> = all.iter().flat_map(|metric| metric.keys()).collect();
         let mut found = 0;
@@ -61,10 +61,10 @@ impl Servers<'_> {
             let matcher = |name: &&String| format!("{name:?}={}", metric.get(*name).unwrap_or(&Value::from("")));
             let matchers: Vec<String> = names.iter().map(matcher).collect();
             let one = Expression { text: format!("{{{}}}{window}", matchers.join(",")), ..Expression::default() };
-            let (ours, theirs) = self.ask_both(&one.text, when)?;
+            let (ours, theirs) = self.query_both(&one.text, when)?;
             let is_alike = match theirs.has_panicked() {
                 true => ours.is_empty(),
-                false => answers::difference(&ours, &theirs, strictness(self.language, &one, when)).is_none(),
+                false => responses::difference(&ours, &theirs, strictness(self.language, &one, when)).is_none(),
             };
             if !is_alike {
                 return Ok(false);

@@ -12,7 +12,7 @@ use e2e::{blocks, wait};
 use harness::protobuf::{put_bytes, put_double, put_label, put_varint, put_whole, zigzag};
 use harness::{Random, now_ms};
 
-use super::answers::{self, Order, Strictness, When};
+use super::responses::{self, Order, Strictness, When};
 
 const STORAGE: &str = "--enable-feature=st-storage,xor2-encoding,histograms-st-encoding";
 const LANGUAGE: &str =
@@ -123,10 +123,10 @@ fn start_timestamps_give_the_same_results_as_in_prometheus() -> Result<()> {
     let mut random = Random::new(harness::seed("starts"));
     let base_ms = (now_ms() - 60_000) / 1000 * 1000 - PAGES as i64 * STEP_MS;
     let series: Vec<_> = (0..SERIES).map(|_| readings(&mut random, base_ms)).collect();
-    let asked = std::sync::Arc::new(AtomicUsize::new(0));
-    let scrapes = std::sync::Arc::clone(&asked);
+    let requested = std::sync::Arc::new(AtomicUsize::new(0));
+    let scrapes = std::sync::Arc::clone(&requested);
     let address = fake_server::start(move |_| {
-        let n = asked.fetch_add(1, Ordering::SeqCst);
+        let n = requested.fetch_add(1, Ordering::SeqCst);
         let readings: Vec<_> = series.iter().filter_map(|pages| pages.get(n).copied()).collect();
         let body = page(&readings, base_ms + n as i64 * STEP_MS);
         Page { status: "200 OK", content_type: MESSAGES, body }
@@ -153,12 +153,12 @@ fn start_timestamps_give_the_same_results_as_in_prometheus() -> Result<()> {
     let whens = [range(base_ms - 60_000, 15_000), range(base_ms + 3_300, 37_000), range(base_ms + 1000, 300_000)];
     for expression in expressions() {
         for when in whens {
-            let said = answers::ask(&mut theirs, &expression, when)?;
+            let said = responses::run_query(&mut theirs, &expression, when)?;
             ensure!(!said.is_error(), "{expression}: {}", said.excerpt());
-            let answer = answers::ask(&mut ours, &expression, when)?;
+            let response = responses::run_query(&mut ours, &expression, when)?;
             let strictness = Strictness { texts: true, order: Order::OfSeries };
-            if let Some(why) = answers::difference(&answer, &said, strictness) {
-                anyhow::bail!("{expression} {}: {why}\nours: {}", when.text(), answer.excerpt());
+            if let Some(why) = responses::difference(&response, &said, strictness) {
+                anyhow::bail!("{expression} {}: {why}\nours: {}", when.text(), response.excerpt());
             }
             let tells_starts = expression.starts_with("start_timestamp");
             ensure!(!tells_starts || !said.is_empty(), "{expression}: no start timestamp");

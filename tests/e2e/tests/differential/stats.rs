@@ -5,7 +5,7 @@ use e2e::api;
 use e2e::narthex::Server;
 use serde_json::Value;
 
-use super::answers::When;
+use super::responses::When;
 
 /// Only histograms without empty buckets: a chunk stores the union of its histograms' buckets for each of them, so the size
 /// of others depends on where chunks begin.

@@ -4,7 +4,7 @@ use sha2::{Digest, Sha256};
 
 pub(super) type Headers = Vec<(&'static str, String)>;
 
-pub(super) const RIGHTS: [&str; 5] = ["read", "write", "rules", "admin", "backup"];
+pub(super) const PERMISSIONS: [&str; 5] = ["read", "write", "rules", "admin", "backup"];
 
 /// How a tenant identifies itself.
 #[derive(Clone, Copy, Debug)]
@@ -77,14 +77,14 @@ impl Tenant {
     /// The list `tokens` of the file.
     pub(super) fn tokens(&self) -> String {
         let entry = |name: &str, lacking: &str| {
-            let rights = Vec::from_iter(RIGHTS.into_iter().filter(|right| *right != lacking)).join(", ");
+            let permissions = Vec::from_iter(PERMISSIONS.into_iter().filter(|right| *right != lacking)).join(", ");
             format!(
-                "{{name: {name}-of-{}, sha256: '{}', rights: [{rights}]}}",
+                "{{name: {name}-of-{}, sha256: '{}', rights: [{permissions}]}}",
                 self.word,
                 harness::hex(&Sha256::digest(self.token(name)))
             )
         };
-        let partial = RIGHTS.map(|right| entry(&format!("no-{right}"), right));
+        let partial = PERMISSIONS.map(|right| entry(&format!("no-{right}"), right));
         format!("[{}, {}]", entry("all", ""), partial.join(", "))
     }
 

@@ -1,7 +1,7 @@
 //! Sends the requests of every route to every node, as each tenant and with bad credentials.
 
 mod changes;
-mod refusals;
+mod rejections;
 
 use std::collections::BTreeSet;
 use std::path::PathBuf;
@@ -136,11 +136,11 @@ impl Walk {
     /// Writes the data of the tenants, and checks every route while all samples are in heads.
     pub(super) fn check_heads(&self) -> Result<()> {
         self.tenants.iter().try_for_each(|tenant| self.write_data(tenant))?;
-        self.each_route(|node, route, check| self.check_refusals(node, route, check))?;
+        self.each_route(|node, route, check| self.check_rejections(node, route, check))?;
         self.each_route(|node, route, check| self.check_changes(node, route, check))?;
         self.tenants.iter().try_for_each(|tenant| self.check_reads(tenant))?;
-        self.check_store_api_refusals()?;
-        self.check_nothing_refused_is_stored()?;
+        self.check_store_api_rejections()?;
+        self.check_nothing_rejected_is_stored()?;
         self.check_counts()?;
         self.check_across_tenants()
     }
@@ -175,12 +175,12 @@ impl Walk {
     }
 
     /// Corrupts a file of one of the two blocks of the second tenant.
-    pub(super) fn damage_block(&self, block: usize, file: &str) -> Result<()> {
+    pub(super) fn corrupt_block(&self, block: usize, file: &str) -> Result<()> {
         Ok(std::fs::write(self.bucket.join(&self.tenants[1].blocks[block]).join(file), "damaged")?)
     }
 
     /// The owner gets a warning, and the other tenants read their data as before.
-    pub(super) fn check_beside_damaged_index(&self) -> Result<()> {
+    pub(super) fn check_beside_corrupt_index(&self) -> Result<()> {
         let [first, owner, default] = &self.tenants;
         let request = Request::new("GET", OLD_SAMPLES);
         wait::until("the owner gets a warning", PATIENCE, || {
@@ -193,7 +193,7 @@ impl Walk {
     /// A block without a readable `meta.json` may be any tenant's, so no response about its time is known to be
     /// complete. Remote read has no warnings, so it may reject the request. No response to the other tenants names the
     /// block.
-    pub(super) fn check_beside_damaged_meta(&self) -> Result<()> {
+    pub(super) fn check_beside_corrupt_meta(&self) -> Result<()> {
         let [first, _, default] = &self.tenants;
         let request = Request::new("GET", OLD_SAMPLES);
         for tenant in [first, default] {
@@ -225,8 +225,8 @@ impl Walk {
     }
 
     fn querier(&self) -> &Node {
-        let answers_queries = |node: &&Node| node.routes.iter().any(|(route, _)| route == "/api/v1/query");
-        self.nodes.iter().find(answers_queries).expect("a node answers queries")
+        let responses_queries = |node: &&Node| node.routes.iter().any(|(route, _)| route == "/api/v1/query");
+        self.nodes.iter().find(responses_queries).expect("a node answers queries")
     }
 
     /// Reports all routes that fail.
@@ -321,7 +321,7 @@ impl Walk {
 
     /// A request that names something of another tenant gets the response for something that does not exist.
     fn check_as_if_missing(&self, node: &Node, tenant: &Tenant, request: impl Fn(&str) -> Request) -> Result<()> {
-        let answer = |word: &str| -> Result<(u16, String)> {
+        let reply = |word: &str| -> Result<(u16, String)> {
             let response = node.send(&tenant.headers(), &request(word))?;
             Ok((response.status, String::from_utf8_lossy(&response.body).replace(word, NOBODY)))
         };
@@ -329,7 +329,7 @@ impl Walk {
             // A warning may come or go between two requests.
             let mut last = Default::default();
             for _ in 0..3 {
-                last = [answer(other.word)?, answer(NOBODY)?];
+                last = [reply(other.word)?, reply(NOBODY)?];
                 if last[0] == last[1] {
                     break;
                 }

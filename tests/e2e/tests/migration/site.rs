@@ -38,7 +38,7 @@ impl Site {
             harness::skip("Thanos (NARTHEX_THANOS)");
             return Ok(None);
         };
-        let Some(prometheus) = Setup::prometheus_3(folder)?.map(|setup| setup.program().to_owned()) else {
+        let Some(prometheus) = Setup::prometheus_3(folder)?.map(|setup| setup.binary().to_owned()) else {
             return Ok(None);
         };
         let mut addresses = BTreeMap::new();

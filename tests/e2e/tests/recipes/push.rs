@@ -52,8 +52,8 @@ pub(super) fn check(site: &Site) -> Result<()> {
         ("/metrics/job@base64/YS9i/empty@base64/=", b"grouped{empty=\"x\"} 1", 200, "grouped{job='a/b',empty=''}"),
     ];
     for (target, body, status, stored) in good {
-        let answer = push(target, &[], body)?;
-        ensure!(answer == (status, String::new()), "{stored}: {answer:?}");
+        let reply = push(target, &[], body)?;
+        ensure!(reply == (status, String::new()), "{stored}: {reply:?}");
         site.until_number(stored, 1.0)?;
     }
     ensure!(push("?extra_label=z=2", &[("Content-Encoding", "gzip")], &zipped)?.0 == 204);
@@ -84,8 +84,8 @@ pub(super) fn check(site: &Site) -> Result<()> {
         ensure!(status == 400 && text.contains(expected), "{target} {body:?}: {status} {text}");
     }
     for empty in ["", "# TYPE a gauge\n", "# EOF\n", "# HELP a b\n# TYPE a gauge\n"] {
-        let answer = push("", &[], empty.as_bytes())?;
-        ensure!(answer == (204, String::new()), "{empty:?}: {answer:?}");
+        let reply = push("", &[], empty.as_bytes())?;
+        ensure!(reply == (204, String::new()), "{empty:?}: {reply:?}");
     }
     let over_limit = format!("partly 1\nrefused{{a=\"{}\"}} 1", "a".repeat(300_000));
     let (status, text) = push("", &[], over_limit.as_bytes())?;

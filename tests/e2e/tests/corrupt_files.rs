@@ -9,7 +9,7 @@ use e2e::write::{self, Series};
 use harness::now_ms;
 
 #[test]
-fn the_advice_for_a_damaged_file_keeps_the_samples() -> Result<()> {
+fn the_advice_for_a_corrupt_file_keeps_the_samples() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let setup = Setup::narthex(folder.path())?;
     let mut server = setup.start()?;
@@ -20,9 +20,9 @@ fn the_advice_for_a_damaged_file_keeps_the_samples() -> Result<()> {
         ("raft/db/CURRENT", "delete this folder and the file `owner`", "rm -r raft owner"),
     ] {
         fs::write(setup.data().join(file), "")?;
-        let refused = Command::new(setup.program()).args(setup.arguments()).output()?;
-        let error = String::from_utf8_lossy(&refused.stderr);
-        ensure!(!refused.status.success() && error.contains(advice), "{file}: {error}");
+        let rejected = Command::new(setup.binary()).args(setup.arguments()).output()?;
+        let error = String::from_utf8_lossy(&rejected.stderr);
+        ensure!(!rejected.status.success() && error.contains(advice), "{file}: {error}");
         ensure!(Command::new("sh").args(["-c", command]).current_dir(setup.data()).status()?.success());
         let mut server = setup.start()?;
         ensure!(server.number("pushed", now_ms())? == 7.0, "{file}");

@@ -145,11 +145,11 @@ impl FullResponse {
     }
 }
 
-pub(crate) fn ask(server: &mut Server, expr: &str, when: When) -> Result<FullResponse> {
-    ask_client(&mut server.client, expr, when).with_context(|| format!("{expr}\n{}", when.text()))
+pub(crate) fn run_query(server: &mut Server, expr: &str, when: When) -> Result<FullResponse> {
+    query_client(&mut server.client, expr, when).with_context(|| format!("{expr}\n{}", when.text()))
 }
 
-fn ask_client(client: &mut Client, expr: &str, when: When) -> Result<FullResponse> {
+fn query_client(client: &mut Client, expr: &str, when: When) -> Result<FullResponse> {
     let response = match when {
         When::At(at) => client.post_form("/api/v1/query", &[("query", expr), ("time", &api::seconds(at))])?,
         When::Over(range) => {
@@ -188,11 +188,11 @@ pub(crate) fn difference(ours: &FullResponse, theirs: &FullResponse, strictness:
 /// Errors must have the same text, except for the series that they name.
 pub(crate) fn is_among(ours: &FullResponse, others: &[FullResponse]) -> bool {
     if ours.is_error() {
-        let words = |answer: &FullResponse| without_series(answer.body["error"].as_str().unwrap_or_default());
+        let words = |response: &FullResponse| without_series(response.body["error"].as_str().unwrap_or_default());
         return others.iter().any(|other| other.status == ours.status && words(other) == words(ours));
     }
-    let in_order = |answer: &FullResponse| {
-        let mut data = answer.body["data"].clone();
+    let in_order = |response: &FullResponse| {
+        let mut data = response.body["data"].clone();
         if let Some(series) = data["result"].as_array_mut().filter(|list| list.iter().all(Value::is_object)) {
             series.sort_by_key(|one| name_of(&one["metric"]));
         }
@@ -247,9 +247,9 @@ pub(crate) fn is_part_of(part: &FullResponse, whole: &FullResponse) -> bool {
 
 /// Whether both have the same number of samples at each time.
 pub(crate) fn same_counts(ours: &FullResponse, theirs: &FullResponse) -> bool {
-    let counts = |answer: &FullResponse| {
+    let counts = |response: &FullResponse| {
         let mut counts: BTreeMap<String, usize> = BTreeMap::new();
-        answer.samples().into_keys().for_each(|(at, _)| *counts.entry(at).or_default() += 1);
+        response.samples().into_keys().for_each(|(at, _)| *counts.entry(at).or_default() += 1);
         counts
     };
     counts(ours) == counts(theirs)

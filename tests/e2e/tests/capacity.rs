@@ -67,8 +67,8 @@ fn a_full_cluster_grows_and_shrinks_only_by_force() -> Result<()> {
         command.args(flags);
         Process::start(command, &folder.path().join("drain.log"))
     };
-    let mut refused = drain(&[])?;
-    ensure!(!refused.exit(PATIENCE)?.success() && refused.log().contains("group 0 would take"), "{}", refused.log());
+    let mut rejected = drain(&[])?;
+    ensure!(!rejected.exit(PATIENCE)?.success() && rejected.log().contains("group 0 would take"), "{}", rejected.log());
     let forced = drain(&["--force"])?;
     wait::until("the end of the drain is known", PATIENCE, || {
         Ok(forced.log().find("holds samples until about").map(drop))

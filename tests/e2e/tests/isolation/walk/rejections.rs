@@ -20,46 +20,46 @@ struct Rejection {
 }
 
 impl Walk {
-    pub(super) fn check_refusals(&self, node: &Node, route: &str, check: &Check) -> Result<()> {
+    pub(super) fn check_rejections(&self, node: &Node, route: &str, check: &Check) -> Result<()> {
         let tenant = &self.tenants[0];
-        let refuses = |right, request: Request| self.check_refused(node, right, &request);
+        let rejects = |right, request: Request| self.check_rejected(node, right, &request);
         match check {
             Check::NoData => Ok(()),
             Check::Operator(method) if route.ends_with("/next_scrape") => self.check_next_scrape(node, method, route),
             Check::Operator(method) => self.check_for_operators(node, &Request::new(method, route)),
             // This route lists the permissions of any caller.
             Check::Reads(reads) if route.ends_with("/status/tenants") => {
-                refuses(None, self.request_of(route, &reads[0], tenant.word))
+                rejects(None, self.request_of(route, &reads[0], tenant.word))
             }
-            Check::Reads(reads) => refuses(Some("read"), self.request_of(route, &reads[0], tenant.word)),
+            Check::Reads(reads) => rejects(Some("read"), self.request_of(route, &reads[0], tenant.word)),
             Check::Writes(protocols) => protocols
                 .iter()
-                .try_for_each(|one| refuses(Some("write"), Request::post(route, one.write(tenant, "refused")))),
+                .try_for_each(|one| rejects(Some("write"), Request::post(route, one.write(tenant, "refused")))),
             Check::StoredRules(read, changes) => {
                 let request = self.request_of(route, read, tenant.word);
-                refuses(Some("read"), request.clone())?;
+                rejects(Some("read"), request.clone())?;
                 if *changes == Changes::Groups {
                     let namespace = format!("{}refused", route.split('{').next().unwrap_or_default());
-                    refuses(Some("rules"), Request::post(&namespace, stored_group(tenant)))?;
-                    refuses(Some("rules"), Request { method: "DELETE", ..request })?;
+                    rejects(Some("rules"), Request::post(&namespace, stored_group(tenant)))?;
+                    rejects(Some("rules"), Request { method: "DELETE", ..request })?;
                 }
                 Ok(())
             }
-            Check::Backup(method, _) => refuses(Some("backup"), Request::new(method, route)),
-            Check::BackupOfBlock => refuses(Some("backup"), Request::for_block(route, NO_BLOCK)),
+            Check::Backup(method, _) => rejects(Some("backup"), Request::new(method, route)),
+            Check::BackupOfBlock => rejects(Some("backup"), Request::for_block(route, NO_BLOCK)),
             Check::DeletesSeries | Check::Admin | Check::CancelsQuery => {
-                refuses(Some("admin"), Request::new("POST", &format!("{}?match[]=equal", path_of(route, "1"))))
+                rejects(Some("admin"), Request::new("POST", &format!("{}?match[]=equal", path_of(route, "1"))))
             }
         }
     }
 
-    pub(super) fn check_store_api_refusals(&self) -> Result<()> {
+    pub(super) fn check_store_api_rejections(&self) -> Result<()> {
         for call in store_api::calls().iter().filter(|call| !call.shows.is_empty()) {
-            for Rejection { headers, .. } in self.refusals(Some("read")) {
+            for Rejection { headers, .. } in self.rejections(Some("read")) {
                 let response = call.send(&self.store_api, &headers)?;
                 let text = String::from_utf8_lossy(&response);
-                let is_refused = text.contains("grpc-message: ") && !text.contains("grpc-status: 0");
-                ensure!(is_refused, "{} with {headers:?}: {text}", call.path);
+                let is_rejected = text.contains("grpc-message: ") && !text.contains("grpc-status: 0");
+                ensure!(is_rejected, "{} with {headers:?}: {text}", call.path);
                 self.ensure_no_data(call.path, &response)?;
             }
         }
@@ -67,7 +67,7 @@ impl Walk {
     }
 
     /// Rejected deletions are checked when the tenants find their data.
-    pub(super) fn check_nothing_refused_is_stored(&self) -> Result<()> {
+    pub(super) fn check_nothing_rejected_is_stored(&self) -> Result<()> {
         for tenant in &self.tenants {
             for target in ["/api/v1/label/__name__/values", "/api/v1/metadata", "/config/v1/rules"] {
                 let body = self.until_shown(self.querier(), tenant, &Request::new("GET", target), &[])?;
@@ -78,44 +78,44 @@ impl Walk {
     }
 
     /// All are about the first tenant. With `right`, one has a token that lacks it.
-    fn refusals(&self, right: Option<&str>) -> Vec<Rejection> {
+    fn rejections(&self, right: Option<&str>) -> Vec<Rejection> {
         let [first, second, _] = &self.tenants;
         let naming = |mut headers: Headers, name: &str| {
             headers.push(("X-Scope-OrgID", name.to_owned()));
             headers
         };
-        let refusal = |headers, status, reason: &str| Rejection { headers, status, reason: reason.to_owned() };
+        let rejection = |headers, status, reason: &str| Rejection { headers, status, reason: reason.to_owned() };
         let of_second = || vec![bearer(&second.token("all"))];
         let mut all = vec![
-            refusal(naming(self.operator.clone(), UNLISTED), 403, UNLISTED),
-            refusal(naming(self.operator.clone(), "../a"), 400, "X-Scope-OrgID"),
-            refusal(naming(vec![bearer("wrong")], &first.name), 401, "token"),
-            refusal(vec![bearer("wrong")], 401, "token"),
-            refusal(naming(of_second(), &first.name), 403, "token"),
-            refusal(naming(of_second(), "@all"), 403, "token"),
+            rejection(naming(self.operator.clone(), UNLISTED), 403, UNLISTED),
+            rejection(naming(self.operator.clone(), "../a"), 400, "X-Scope-OrgID"),
+            rejection(naming(vec![bearer("wrong")], &first.name), 401, "token"),
+            rejection(vec![bearer("wrong")], 401, "token"),
+            rejection(naming(of_second(), &first.name), 403, "token"),
+            rejection(naming(of_second(), "@all"), 403, "token"),
         ];
         if right.is_some() {
-            all.push(refusal(naming(Vec::new(), "@all"), 401, ""));
+            all.push(rejection(naming(Vec::new(), "@all"), 401, ""));
         }
         if !self.operator.is_empty() && right.is_some_and(|right| right != "read") {
-            all.push(refusal(naming(self.operator.clone(), "@all"), 400, "only reads"));
+            all.push(rejection(naming(self.operator.clone(), "@all"), 400, "only reads"));
         }
         if right == Some("read") {
-            all.push(refusal(naming(of_second(), &format!("{}|{}", second.name, first.name)), 403, "token"));
+            all.push(rejection(naming(of_second(), &format!("{}|{}", second.name, first.name)), 403, "token"));
         }
         // With users in the web file, the header is not trusted and requests need credentials.
         if !self.operator.is_empty() && right.is_some() {
-            all.push(refusal(naming(Vec::new(), &first.name), 401, ""));
+            all.push(rejection(naming(Vec::new(), &first.name), 401, ""));
         }
-        all.extend(right.map(|right| refusal(vec![bearer(&first.token(&format!("no-{right}")))], 403, right)));
+        all.extend(right.map(|right| rejection(vec![bearer(&first.token(&format!("no-{right}")))], 403, right)));
         all
     }
 
-    fn check_refused(&self, node: &Node, right: Option<&str>, request: &Request) -> Result<()> {
+    fn check_rejected(&self, node: &Node, right: Option<&str>, request: &Request) -> Result<()> {
         // An operator with a password may list and delete the rule groups of an unlisted tenant.
         let accepts_unlisted =
             !self.operator.is_empty() && request.target.contains("/config/v1/rules") && request.method != "POST";
-        for Rejection { headers, status, reason } in self.refusals(right) {
+        for Rejection { headers, status, reason } in self.rejections(right) {
             let response = node.send(&headers, request)?;
             let method = request.method;
             let text = response.excerpt();
@@ -125,8 +125,8 @@ impl Walk {
                 ensure!(is_empty, "{method} {} of an unlisted tenant: {} {text}", request.target, response.status);
                 continue;
             }
-            let is_refused = response.status == status && text.contains(&reason);
-            ensure!(is_refused, "{method} with {headers:?}: not {status} with {reason:?}: {} {text}", response.status);
+            let is_rejected = response.status == status && text.contains(&reason);
+            ensure!(is_rejected, "{method} with {headers:?}: not {status} with {reason:?}: {} {text}", response.status);
             self.ensure_no_data(&request.target, &response.body)?;
         }
         Ok(())
@@ -159,8 +159,8 @@ impl Walk {
     fn check_for_operators(&self, node: &Node, request: &Request) -> Result<()> {
         for tenant in &self.tenants {
             let response = self.send(node, tenant, request)?;
-            let is_refused = response.status == 403 && response.excerpt().contains("operator");
-            ensure!(is_refused, "{} gets {}: {}", tenant.name, response.status, response.excerpt());
+            let is_rejected = response.status == 403 && response.excerpt().contains("operator");
+            ensure!(is_rejected, "{} gets {}: {}", tenant.name, response.status, response.excerpt());
         }
         if request.method == "GET" {
             // A role without a configuration responds with 404 for it.
