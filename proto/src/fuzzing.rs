@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn mutated_messages_do_no_harm() {
         let seeds: Vec<Vec<u8>> = messages().into_iter().map(|(_, message)| message).collect();
-        for bytes in harness::damaged(&seeds, 0x9e37_79b9_7f4a_7c15).take(8000) {
+        for bytes in harness::corrupted(&seeds, 0x9e37_79b9_7f4a_7c15).take(8000) {
             fuzz_messages(&bytes);
         }
     }

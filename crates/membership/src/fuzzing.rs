@@ -49,7 +49,7 @@ mod tests {
             replica: Replica { node: NodeId::new("a").unwrap(), incarnation: Incarnation(1) },
         };
         let seeds = [map_file::encode(&map(5), TimestampMs(9)), filled.encode()];
-        for bytes in harness::damaged(&seeds, 0x2545_f491_4f6c_dd1d).take(6000) {
+        for bytes in harness::corrupted(&seeds, 0x2545_f491_4f6c_dd1d).take(6000) {
             fuzz_map_file(&bytes);
             fuzz_report(&bytes);
         }

@@ -311,7 +311,7 @@ fn corrupt_logs_and_chunk_files_never_panic() {
         let seeds = fs::read_dir(format!("../../fuzz/corpus/{target}")).unwrap();
         let seeds: Vec<Vec<u8>> = seeds.map(|seed| fs::read(seed.unwrap().path()).unwrap()).collect();
         seeds.iter().for_each(|seed| run(seed));
-        harness::damaged(&seeds, 1).take(5000).for_each(|corrupt| run(&corrupt));
+        harness::corrupted(&seeds, 1).take(5000).for_each(|corrupt| run(&corrupt));
     }
 }
 

@@ -216,7 +216,7 @@ fn corrupt_messages_cause_no_panic() {
     remote_read::put_frames(&mut of_prometheus, 0, &series(), 1 << 20);
     // Without the length and the checksum, which the fuzz target adds.
     let messages = [of_thanos, of_prometheus.split_off(6)];
-    for bytes in harness::damaged(&messages, harness::seed("read-protocol")).take(500) {
+    for bytes in harness::corrupted(&messages, harness::seed("read-protocol")).take(500) {
         crate::fuzzing::fuzz_store_api(&bytes);
         crate::fuzzing::fuzz_remote_read(&bytes);
     }

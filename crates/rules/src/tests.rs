@@ -176,7 +176,7 @@ fn corrupt_changes_are_rejected_or_read_and_never_panic() {
     let deleted = AlertChange { alert: None, ..changes[0].clone() };
     assert_eq!(deleted.to_entry(), (key, None));
     assert_eq!(AlertChange::decode_all(&bytes), Ok(changes));
-    harness::damaged(&[bytes], 7).take(5000).for_each(|bytes| crate::fuzzing::fuzz_alert_changes(&bytes));
+    harness::corrupted(&[bytes], 7).take(5000).for_each(|bytes| crate::fuzzing::fuzz_alert_changes(&bytes));
     assert!(AlertChange::decode_all(&u32::MAX.to_le_bytes()).is_err(), "a count without changes");
 }
 

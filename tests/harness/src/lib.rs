@@ -4,7 +4,7 @@
 
 mod clock;
 pub mod conformance;
-mod damage;
+mod corruption;
 mod environment;
 mod generated;
 mod growth;
@@ -16,7 +16,7 @@ mod random;
 mod skip;
 
 pub use clock::{clock_behind_ms, now_ms, use_real_clock};
-pub use damage::damaged;
+pub use corruption::corrupted;
 pub use environment::{checkout, variable};
 pub use generated::check_generated;
 pub use growth::takes_linear_time;

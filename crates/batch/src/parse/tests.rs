@@ -271,7 +271,7 @@ fn histograms_that_do_not_fit_into_a_chunk_are_rejected() {
 
 #[test]
 fn parsing_corrupt_batches_never_panics() {
-    harness::damaged(&[sample_batch()], 7).take(4000).for_each(|bytes| crate::fuzzing::fuzz_batch(&bytes));
+    harness::corrupted(&[sample_batch()], 7).take(4000).for_each(|bytes| crate::fuzzing::fuzz_batch(&bytes));
 }
 
 proptest! {

@@ -321,7 +321,7 @@ fn corrupt_chunks_fail_without_large_allocations() {
             whole.push(chunk);
         }
     }
-    harness::damaged(&whole, 1).take(40 * whole.len()).for_each(|bytes| fuzz_histograms(&bytes));
+    harness::corrupted(&whole, 1).take(40 * whole.len()).for_each(|bytes| fuzz_histograms(&bytes));
     // 2^25 spans in a few bytes.
     let huge = [0, 1, 0, 0, 0b0111_1111, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff];
     assert!(matches!(decode(false, &huge), Err(DecodeError::LayoutCount { .. })));

@@ -166,5 +166,5 @@ proptest! {
 #[test]
 fn decoding_corrupt_chunks_never_panics() {
     let chunks: Vec<Vec<u8>> = vectors().into_iter().map(|(_, _, chunk)| chunk).collect();
-    harness::damaged(&chunks, 1).take(4000).for_each(|bytes| fuzz_xor2(&bytes));
+    harness::corrupted(&chunks, 1).take(4000).for_each(|bytes| fuzz_xor2(&bytes));
 }

@@ -797,7 +797,7 @@ fn corrupt_bytes_are_rejected_or_are_another_legal_value() {
         ]
         .map(|c| c.encode()),
     );
-    for bytes in harness::damaged(&seeds, 0x9e37_79b9_7f4a_7c15).take(6000) {
+    for bytes in harness::corrupted(&seeds, 0x9e37_79b9_7f4a_7c15).take(6000) {
         fuzzing::fuzz_command(&bytes);
         fuzzing::fuzz_snapshot(&bytes);
     }

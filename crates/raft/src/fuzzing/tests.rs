@@ -74,7 +74,7 @@ fn entries_with_a_gap_are_rejected() {
 #[test]
 fn mutated_bytes_do_no_harm() {
     let seeds = [records(), messages()].concat();
-    for bytes in harness::damaged(&seeds, 0x2545_f491_4f6c_dd1d).take(8000) {
+    for bytes in harness::corrupted(&seeds, 0x2545_f491_4f6c_dd1d).take(8000) {
         fuzz_record(&bytes);
         fuzz_message(&bytes);
     }

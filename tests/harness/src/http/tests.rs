@@ -7,13 +7,13 @@ use super::*;
 
 /// Sends `requests` requests to a server that accepts one connection per entry of `answers` and then closes it. `|`
 /// separates the responses of a connection.
-fn check(answers: &'static [&'static str], requests: usize) -> Vec<Result<(u16, String)>> {
+fn check(responses: &'static [&'static str], requests: usize) -> Vec<Result<(u16, String)>> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap().to_string();
     let server = thread::spawn(move || {
-        for answer in answers {
+        for response in responses {
             let (mut stream, _) = listener.accept().unwrap();
-            for part in answer.split('|') {
+            for part in response.split('|') {
                 let mut reader = BufReader::new(stream.try_clone().unwrap());
                 while read_line(&mut reader).unwrap() != "" {}
                 stream.write_all(part.as_bytes()).unwrap();
@@ -29,12 +29,12 @@ fn check(answers: &'static [&'static str], requests: usize) -> Vec<Result<(u16, 
 
 #[test]
 fn a_body_ends_by_length_by_chunks_or_by_close() {
-    for answer in [
+    for response in [
         &["HTTP/1.1 200 OK\r\nContent-Length: 5\r\n\r\nhello"][..],
         &["HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n2\r\nhe\r\n3;x=y\r\nllo\r\n0\r\n\r\n"][..],
         &["HTTP/1.0 200 OK\r\n\r\nhello"][..],
     ] {
-        let results = check(answer, 1);
+        let results = check(response, 1);
         assert_eq!(results[0].as_ref().unwrap(), &(200, "hello".to_string()));
     }
 }

@@ -4,7 +4,7 @@ use crate::Random;
 
 /// Endless copies of the samples, in turn, each with a few bytes or bits changed or its end cut off. The same `seed`
 /// gives the same corruption. No sample is empty.
-pub fn damaged(samples: &[Vec<u8>], seed: u64) -> impl Iterator<Item = Vec<u8>> {
+pub fn corrupted(samples: &[Vec<u8>], seed: u64) -> impl Iterator<Item = Vec<u8>> {
     let mut random = Random::new(seed);
     samples.iter().cycle().map(move |sample| {
         let mut bytes = sample.clone();
