@@ -137,7 +137,7 @@ fn read_samples(address: &str, selector: &str, since_ms: i64) -> Result<Vec<Poin
         let now = now_ms();
         let found = api::query(&mut Client::new(address, PATIENCE), &format!("{selector}[{}ms]", now - since_ms), now)?;
         ensure!(found.annotations.is_empty(), "the result has warnings: {:?}", found.annotations);
-        Ok(found.answer.series().to_vec())
+        Ok(found.result.series().to_vec())
     })
 }
 

@@ -113,5 +113,5 @@ fn read(site: &Site, range: &Range) -> Result<(Vec<Series>, Vec<Series>)> {
 
 fn complete(found: api::Annotated) -> Result<QueryData> {
     ensure!(found.annotations.is_empty(), "the answer warns: {:?}", found.annotations);
-    Ok(found.answer)
+    Ok(found.result)
 }

@@ -315,7 +315,7 @@ impl Runner<'_> {
         let found = rig::api::query(&mut Client::new(&address, rest), &expr, now_ms())?;
         ensure!(found.annotations.is_empty(), "{name}: {:?}", found.annotations);
         let expected = (plan.connections * plan.series) as f64;
-        ensure!(found.answer.number() == Some(expected), "{name}: {:?}, not {expected} series", found.answer);
+        ensure!(found.result.number() == Some(expected), "{name}: {:?}, not {expected} series", found.result);
         self.log(&format!("{name} answers"));
         Ok(())
     }

@@ -92,7 +92,7 @@ fn the_last_node_answers_queries_through_the_load_balancer() -> Result<()> {
         let has_no_ready_node = balancer.process.log().contains("backend 'ready' has no server available");
         ensure!(has_no_ready_node, "{}", balancer.process.log_tail());
         let found = api::query(&mut client, "m", written_ms)?;
-        ensure!(found.answer.number() == Some(7.0), "{found:?}");
+        ensure!(found.result.number() == Some(7.0), "{found:?}");
         Ok(())
     })
 }

@@ -60,7 +60,7 @@ fn written(client: &mut Client, start_ms: i64) -> Result<BTreeMap<Labels, Vec<(i
     let expr = format!("{{__name__=~\"g.*|ALERTS.*\"}}[{SAMPLES_S}s]");
     let found = api::query(client, &expr, start_ms + SAMPLES_S * 1000)?;
     ensure!(found.annotations.is_empty(), "{:?}", found.annotations);
-    Ok(found.answer.series().iter().map(|series| (series.labels.clone(), series.samples.clone())).collect())
+    Ok(found.result.series().iter().map(|series| (series.labels.clone(), series.samples.clone())).collect())
 }
 
 struct Rulers {

@@ -72,7 +72,7 @@ fn check_leader(sync_ms: i32) -> Result<()> {
     let rulers = cluster.names();
     let addresses: Vec<String> = rulers.iter().map(|name| cluster.grpc(name).to_owned()).collect();
     for name in &rulers {
-        let mut command = process::command(cluster.program());
+        let mut command = process::command(cluster.binary());
         command.args(cluster.node(name).arguments(&addresses)).args(&cluster.flags);
         command.env("LD_PRELOAD", &library).env("CHAOS_SYNC_DELAY", delay_file(name));
         cluster.launch_command(name, command)?;

@@ -38,7 +38,7 @@ fn queries_avoid_a_slow_replica_and_tasks_run_between_distant_zones() -> Result<
             let began = Instant::now();
             let found = cluster.query("querier-1", "count(last_over_time(m[1h]))")?;
             times.push(began.elapsed());
-            ensure!(found.annotations.is_empty() && found.answer.number() == Some(SERIES as f64), "{found:?}");
+            ensure!(found.annotations.is_empty() && found.result.number() == Some(SERIES as f64), "{found:?}");
         }
         ensure!(times.iter().filter(|time| **time >= ROUND_TRIP).count() < times.len() / 10, "{times:?}");
         Ok(())

@@ -128,7 +128,7 @@ impl Run {
         cluster.start_all()?;
         fleet.start(RECEIVERS.map(|name| cluster.http(name)))?;
         wait_for("the alerts of all sites", PATIENCE, || {
-            let firing = cluster.query(QUERIER, "count(ALERTS{alertname='Errors'})")?.answer.number();
+            let firing = cluster.query(QUERIER, "count(ALERTS{alertname='Errors'})")?.result.number();
             ensure!(firing == Some(4.0), "{firing:?} fire");
             Ok(())
         })?;
@@ -139,7 +139,7 @@ impl Run {
         match kind {
             // The targets recover once the event is recorded.
             Kind::Recover => wait_for("the alerts of the lagging sites", PATIENCE, || {
-                let firing = self.cluster.query(QUERIER, "count(ALERTS{alertname='LongFault'})")?.answer.number();
+                let firing = self.cluster.query(QUERIER, "count(ALERTS{alertname='LongFault'})")?.result.number();
                 ensure!(firing == Some(LAGGING.len() as f64), "{firing:?} fire");
                 Ok(())
             }),

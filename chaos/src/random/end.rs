@@ -131,7 +131,7 @@ fn compare(run: &Run, querier: &(String, String), prometheus: &str) -> Result<Ve
         let response = api::query_range(&mut Client::new(address, run.patience), expression, &range)?;
         ensure!(!response.annotations.iter().any(|text| text.contains("may be missing")), "{:?}", response.annotations);
         Ok(response
-            .answer
+            .result
             .series()
             .iter()
             .map(|series| (format!("{:?}", series.labels), series.samples.clone()))

@@ -120,7 +120,7 @@ fn reads_skeletons(client: &mut Client, expression: &str, range: &Range) -> bool
 fn points(response: Annotated) -> Result<BTreeMap<(String, i64), f64>> {
     ensure!(response.annotations.is_empty(), "{:?}", response.annotations);
     let mut points = BTreeMap::new();
-    for series in response.answer.series() {
+    for series in response.result.series() {
         let labels = format!("{:?}", series.labels);
         points.extend(series.samples.iter().map(|(at_ms, value)| ((labels.clone(), *at_ms), *value)));
     }

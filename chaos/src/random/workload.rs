@@ -276,7 +276,7 @@ fn read_with(mut client: Client, querier: &str, stream: Stream, length_ms: i64) 
     let metric = stream.metric();
     let response = api::query(&mut client, &format!("{metric}[{length_ms}ms]"), sent_ms)?;
     let mut samples = Vec::new();
-    for series in response.answer.series() {
+    for series in response.result.series() {
         for (at_ms, value) in &series.samples {
             let id = series.labels.get("i").and_then(|i| SampleId::of(metric, i, *at_ms));
             samples.push((id.with_context(|| format!("unknown series {:?}", series.labels))?, *value));

@@ -189,12 +189,12 @@ pub struct Server {
 impl Server {
     /// Runs an instant query.
     pub fn query(&mut self, expr: &str, at_ms: i64) -> Result<api::QueryData> {
-        api::query(&mut self.client, expr, at_ms).map(|annotated| annotated.answer)
+        api::query(&mut self.client, expr, at_ms).map(|annotated| annotated.result)
     }
 
     /// Runs a range query.
     pub fn query_range(&mut self, expr: &str, range: &api::Range) -> Result<api::QueryData> {
-        api::query_range(&mut self.client, expr, range).map(|annotated| annotated.answer)
+        api::query_range(&mut self.client, expr, range).map(|annotated| annotated.result)
     }
 
     /// Runs an instant query whose result is a scalar or a single sample.

@@ -30,7 +30,7 @@ fn recommended(cluster: &Cluster, node: &str, words: &str) -> Result<String> {
 fn run(cluster: &Cluster, command: &str) -> Result<()> {
     let script = command.replacen("narthex", "\"$0\"", 1);
     wait::until_ok(command, PATIENCE, || {
-        let output = process::command(Path::new("sh")).args(["-c", &script]).arg(cluster.program()).output()?;
+        let output = process::command(Path::new("sh")).args(["-c", &script]).arg(cluster.binary()).output()?;
         ensure!(output.status.success(), "{output:?}");
         Ok(())
     })
@@ -117,11 +117,11 @@ fn recover_group_works_with_and_without_a_survivor_and_the_canary_reports_the_lo
     run(&cluster, &recommended(&cluster, "querier-1", "recover-group ingester-3")?)?;
     cluster.until_repaired("ingester-3")?;
 
-    let mut command = process::command(cluster.program());
+    let mut command = process::command(cluster.binary());
     command.args(["tool", "canary", "--grace=0s", "--url", cluster.http("querier-1")]).env("NO_PROXY", "*");
     let mut canary = Process::start(command, &folder.path().join("canary.log"))?;
     wait::until("the canary has written twice", PATIENCE, || {
-        Ok(cluster.query("querier-1", "sum(count_over_time(narthex_canary[1h])) >= 200")?.answer.number())
+        Ok(cluster.query("querier-1", "sum(count_over_time(narthex_canary[1h])) >= 200")?.result.number())
     })?;
     wipe(&mut cluster, &["ingester-1", "ingester-2", "ingester-3"])?;
     cluster.until_says("querier-1", "--force`")?;

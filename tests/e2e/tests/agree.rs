@@ -156,7 +156,7 @@ impl Comparison {
     fn check(&mut self, case: &Case, when: &str, responses: [Result<Annotated>; 2], order: Order) -> Result<()> {
         self.ours.process.ensure_running()?;
         let why = match &responses {
-            [Ok(ours), Ok(theirs)] => compare::difference(&ours.answer, &theirs.answer, order)
+            [Ok(ours), Ok(theirs)] => compare::difference(&ours.result, &theirs.result, order)
                 .or_else(|| self.newer.then(|| other_annotations(ours, theirs)).flatten()),
             _ => Some("no answer".to_string()),
         };
@@ -165,7 +165,7 @@ impl Comparison {
             self.failures.push(format!("{} {when}\n  {why}\n  ours:   {ours}\n  theirs: {theirs}", case.expr));
         }
         self.compared += 1;
-        let with_content = matches!(&responses[1], Ok(theirs) if !theirs.answer.is_empty());
+        let with_content = matches!(&responses[1], Ok(theirs) if !theirs.result.is_empty());
         *self.with_content.entry(case.feature).or_default() += usize::from(with_content);
         Ok(())
     }

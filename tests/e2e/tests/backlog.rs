@@ -27,14 +27,14 @@ fn the_backlog_of_an_outage_of_five_hours_is_stored() -> Result<()> {
     write::push(&mut prometheus.client, &[Series { samples, ..Series::new("kept", &[("a", "b")]) }])?;
 
     for name in cluster.names() {
-        let mut command = process::command(cluster.program());
+        let mut command = process::command(cluster.binary());
         command.args(cluster.node(&name).arguments(&[cluster.grpc("ruler-1").to_owned()])).args(&cluster.flags);
         command.env("LD_PRELOAD", &library).env("FAKETIME", "+5h").env("DONT_FAKE_MONOTONIC", "1");
         cluster.launch_command(&name, command)?;
     }
     let is_rejected = || prometheus.process.log().contains("non-recoverable");
     wait::until_ok("the backlog is stored or refused", PATIENCE, || {
-        let found = cluster.query("querier-1", "count_over_time(kept[1h] offset -30m)")?.answer;
+        let found = cluster.query("querier-1", "count_over_time(kept[1h] offset -30m)")?.result;
         ensure!(found.number() == Some(50.0) || is_rejected(), "{found:?}");
         Ok(())
     })?;

@@ -51,7 +51,7 @@ fn has_group(server: &mut Server, expr: &str) -> Result<bool> {
 fn check(client: &mut Client, expected: f64) -> Result<()> {
     let sums = ["sales", "early", "late"].map(|name| format!("(sum(sum_over_time({name}[1y])) or vector(0))"));
     let found = api::query(client, &sums.join(" + "), now_ms())?;
-    ensure!(found.answer.number() == Some(expected), "not {expected}: {found:?}");
+    ensure!(found.result.number() == Some(expected), "not {expected}: {found:?}");
     Ok(())
 }
 

@@ -62,7 +62,7 @@ fn a_full_cluster_grows_and_shrinks_only_by_force() -> Result<()> {
     ensure!(admin(&cluster, &["status"])?.contains("FULLEST"));
 
     let drain = |flags: &[&str]| {
-        let mut command = process::command(cluster.program());
+        let mut command = process::command(cluster.binary());
         command.args(["admin", "drain", "--group=1", "--cluster.name=c", &control_plane_flag(cluster.control_plane())]);
         command.args(flags);
         Process::start(command, &folder.path().join("drain.log"))

@@ -58,7 +58,7 @@ fn deleted_samples_are_gone_from_every_querier_at_once_and_from_the_bucket_after
     let delete = format!("/api/v1/admin/tsdb/delete_series?match[]=deleted_total&end={end}");
     wait::until_ok("the deletion is taken", PATIENCE, || cluster.post("querier-1", &delete))?;
     let response = cluster.query("querier-1", &count("deleted_total"))?;
-    ensure!(response.answer.number() == Some(0.0), "right after the deletion: {response:?}");
+    ensure!(response.result.number() == Some(0.0), "right after the deletion: {response:?}");
     cluster.until_number("querier-2", &count("deleted_total"), 0.0)?;
 
     // A shorter window closes the ranges into blocks.

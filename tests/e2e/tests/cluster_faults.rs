@@ -46,7 +46,7 @@ fn a_corrupt_ingester_comes_back_as_another_and_copies_the_samples_of_its_group(
     })?;
     let corrupt = incarnation(&cluster, "ingester-3")?;
     cluster.kill("ingester-3")?;
-    cluster.damage_log("ingester-3")?;
+    cluster.corrupt_wal("ingester-3")?;
 
     // It moves its data away and ends. After another start, it is a new ingester, and takes its own place.
     cluster.launch("ingester-3")?;
@@ -92,7 +92,7 @@ fn a_group_that_lost_two_disks_takes_no_writes_and_its_answers_say_what_may_be_m
     let response = cluster.query("querier-1", "count(before)")?;
     let is_named = |text: &String| text.contains("group 0: samples between") && text.contains("no quorum");
     ensure!(response.annotations.iter().any(is_named), "{response:?}");
-    ensure!(response.answer.number() == Some(SERIES as f64), "{response:?}");
+    ensure!(response.result.number() == Some(SERIES as f64), "{response:?}");
     Ok(())
 }
 

@@ -31,7 +31,7 @@ fn until_counted(cluster: &Cluster, name: &str, samples: i64) -> Result<()> {
 fn until_scraped_since(cluster: &Cluster, since_ms: i64) -> Result<()> {
     wait::until_ok("a newer scrape", PATIENCE, || {
         let found = cluster.query("querier-1", "max(timestamp(up))")?;
-        let newest = found.answer.number().context("nothing was scraped")?;
+        let newest = found.result.number().context("nothing was scraped")?;
         ensure!(found.annotations.is_empty() && newest * 1000.0 > since_ms as f64, "{found:?}");
         Ok(())
     })
@@ -124,7 +124,7 @@ fn losses_of_a_single_replica_are_named_at_once_and_always() -> Result<()> {
     }
     cluster.kill("ruler-1")?;
     cluster.kill("ingester-1")?;
-    cluster.damage_log("ingester-1")?;
+    cluster.corrupt_wal("ingester-1")?;
     cluster.start("ingester-1")?;
     // No ruler can record the loss. Writes continue, and responses have a warning.
     cluster.write("querier-1", &series("m", 50, 10))?;
@@ -138,7 +138,7 @@ fn losses_of_a_single_replica_are_named_at_once_and_always() -> Result<()> {
         let is_named = |text: &String| text.contains("group 0") && text.contains("acknowledged samples were lost");
         ensure!(response.annotations.iter().all(is_named) && response.annotations.len() == 1, "{response:?}");
         ensure!(
-            response.answer.number().is_some_and(|count| count > 0.0),
+            response.result.number().is_some_and(|count| count > 0.0),
             "the other samples are missing: {response:?}"
         );
         Ok(())

@@ -195,7 +195,7 @@ impl ScrapingCluster {
         let found = self.nodes.query("querier-1", &format!("x[{seconds}s]"))?;
         ensure!(found.annotations.is_empty(), "{:?}", found.annotations);
         let of = |one: &api::Points| one.samples.iter().map(|sample| sample.0).filter(|at| *at >= since_ms).collect();
-        Ok(found.answer.series().iter().map(|one| (one.labels["n"].clone(), of(one))).collect())
+        Ok(found.result.series().iter().map(|one| (one.labels["n"].clone(), of(one))).collect())
     }
 
     /// Waits until each target has this number of scrapes since `since_ms`.
@@ -250,7 +250,7 @@ fn stopping_a_scraper_causes_no_gap() -> Result<()> {
             let mut client = Client::new(cluster.nodes.http("querier-2"), PATIENCE);
             api::query_range(&mut client, "rate(x[16s])", &range)
         })?;
-        let whole = rates.answer.series().iter().filter(|one| one.samples.len() == steps).count();
+        let whole = rates.result.series().iter().filter(|one| one.samples.len() == steps).count();
         let stall_ms = cluster.delays.take_longest_ms();
         let is_whole = gap_ms == INTERVAL_MS && whole == TARGETS;
         ensure!(
@@ -322,8 +322,8 @@ fn a_scraper_that_was_paused_beyond_its_lease_stores_no_scrape_twice() -> Result
     let most = window_s * 1000 / INTERVAL_MS + 1;
     let expr = format!("count_over_time(x[{window_s}s])");
     let counts = wait::until_ok("counts", PATIENCE, || cluster.nodes.query("querier-2", &expr))?;
-    ensure!(counts.answer.series().len() == TARGETS, "{counts:?}");
-    for one in counts.answer.series() {
+    ensure!(counts.result.series().len() == TARGETS, "{counts:?}");
+    for one in counts.result.series() {
         ensure!(one.samples[0].1 <= most as f64, "{one:?}, {most} at most");
     }
     Ok(())

@@ -89,7 +89,7 @@ fn a_corrupt_page_is_a_warning() -> Result<()> {
     let mut server = with_blocks(folder, "parquet")?.start()?;
     let found = api::query(&mut server.client, "changes(requests[5d])", now_ms())?;
     let name = block.file_name().to_string_lossy().into_owned();
-    ensure!(found.answer.is_empty(), "{:?}", found.answer);
+    ensure!(found.result.is_empty(), "{:?}", found.result);
     ensure!(found.annotations.iter().any(|warning| warning.contains(&name)), "{:?}", found.annotations);
     Ok(())
 }

@@ -78,7 +78,7 @@ fn the_cluster_of_the_documentation_starts_scrapes_itself_turns_tls_on_and_stops
     let querier = format!("127.0.0.1:{ports}041");
     wait::until_ok("all nodes are up", PATIENCE, || {
         let found = api::query(&mut Client::new(&querier, PATIENCE), "sum(up)", now_ms())?;
-        ensure!(found.annotations.is_empty() && found.answer.number() == Some(11.0), "{found:?}");
+        ensure!(found.annotations.is_empty() && found.result.number() == Some(11.0), "{found:?}");
         Ok(())
     })?;
     for node in ["001", "011", "021", "031", "041", "051", "061"] {
@@ -109,7 +109,7 @@ fn turn_tls_on(folder: &Path, querier: &str) -> Result<()> {
     let all_are_up = |when: &str, at| {
         let query = format!("sum(up and timestamp(up) {when})");
         let found = api::query(&mut Client::new(querier, PATIENCE), &query, at)?;
-        ensure!(found.annotations.is_empty() && found.answer.number() == Some(11.0), "{found:?}");
+        ensure!(found.annotations.is_empty() && found.result.number() == Some(11.0), "{found:?}");
         Ok(())
     };
     let before = now_ms();

@@ -57,7 +57,7 @@ impl Drills<'_> {
             let found = api::query(&mut self.querier(), name, at_ms)?;
             let warns = |words| found.annotations.iter().all(|text| text.contains(words));
             ensure!(found.annotations.is_empty() == warning.is_none() && warning.is_none_or(warns), "{found:?}");
-            ensure!(found.answer.number() == value, "{found:?}");
+            ensure!(found.result.number() == value, "{found:?}");
             Ok(())
         })
     }

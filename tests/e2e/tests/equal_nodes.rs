@@ -26,7 +26,7 @@ pub(crate) fn sample(number: usize) -> [Series; 1] {
 }
 
 pub(crate) fn admin(cluster: &Cluster, words: &[&str]) -> Result<String> {
-    let mut command = process::command(cluster.program());
+    let mut command = process::command(cluster.binary());
     command.arg("admin").args(words).args(["--cluster.name=c", &control_plane_flag(cluster.control_plane())]);
     let output = command.output()?;
     ensure!(output.status.success(), "{output:?}");
@@ -426,7 +426,7 @@ fn a_node_whose_clock_jumps_ahead_scrapes_by_the_time_of_the_others() -> Result<
     let (mut cluster, _alertmanager) = monitoring(folder.path())?;
     let clock = folder.path().join("clock-offset");
     set_ahead(&clock, 0)?;
-    let mut command = process::command(cluster.program());
+    let mut command = process::command(cluster.binary());
     command.args(cluster.node("all-3").arguments(cluster.control_plane())).args(&cluster.flags);
     command.env("LD_PRELOAD", &library).env("FAKETIME_TIMESTAMP_FILE", &clock);
     command.env("FAKETIME_NO_CACHE", "1").env("DONT_FAKE_MONOTONIC", "1");
@@ -477,6 +477,6 @@ fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result
     ensure!(repeated.contains("nothing is left to recover"), "{repeated}");
     cluster.write(lost[0], &sample(1))?;
     let found = cluster.query(lost[1], COUNT)?;
-    ensure!(found.answer.series().iter().map(|one| one.samples[0].1).eq([2.0]), "{found:?}");
+    ensure!(found.result.series().iter().map(|one| one.samples[0].1).eq([2.0]), "{found:?}");
     Ok(())
 }

@@ -75,7 +75,7 @@ fn complete(client: &mut Client, expr: &str, at_ms: i64) -> Result<QueryData> {
     wait::until_ok(expr, PATIENCE, || {
         let found = api::query(client, expr, at_ms)?;
         ensure!(found.annotations.is_empty(), "{:?}", found.annotations);
-        Ok(found.answer)
+        Ok(found.result)
     })
 }
 
@@ -204,7 +204,7 @@ fn answers_over_a_bucket_that_thanos_compacts_equal_those_of_its_store_gateway()
     querier.until_ready(&http, "/-/ready", PATIENCE)?;
     let mut theirs = Client::new(&http, PATIENCE);
     wait::until("Thanos has its store", PATIENCE, || {
-        Ok((!api::query(&mut theirs, "steady", end_ms)?.answer.is_empty()).then_some(()))
+        Ok((!api::query(&mut theirs, "steady", end_ms)?.result.is_empty()).then_some(()))
     })?;
     let at = api::seconds(end_ms);
     // Thanos leaves out some samples where it changes between replicas, so merged series are compared without gaps.

@@ -99,7 +99,7 @@ fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_re
     garages[0].0.kill()?;
     wait::until_ok("the new machine reads the closed range", PATIENCE, || {
         let found = cluster.query("all-3", "sum(count_over_time(s3_test[2d]))")?;
-        ensure!(found.answer.number() == Some(samples as f64), "{:?} {:?}", found.answer, found.annotations);
+        ensure!(found.result.number() == Some(samples as f64), "{:?} {:?}", found.result, found.annotations);
         Ok(())
     })
 }

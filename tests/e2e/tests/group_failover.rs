@@ -99,7 +99,7 @@ fn check_sums(address: &str, range: &Range, expected: &[usize]) -> Result<()> {
             ensure!(found.annotations.is_empty(), "{found:?}");
             Ok(found)
         })?;
-        let sums = found.answer.series().iter().flat_map(|series| &series.samples).map(|sample| sample.1);
+        let sums = found.result.series().iter().flat_map(|series| &series.samples).map(|sample| sample.1);
         ensure!(sums.eq(expected.iter().map(|sum| *sum as f64)), "not {expected:?}: {found:?}");
     }
     Ok(())
@@ -192,11 +192,11 @@ fn a_disk_that_returns_after_a_recovery_with_one_spare_brings_its_samples() -> R
 
     wait::until_ok("the group is recovered", PATIENCE, || admin(&cluster, &["recover-group", "ingester-3"]))?;
     cluster.write(QUERIER, &sales(&range, 2..3))?;
-    let count = || Ok(cluster.query(QUERIER, "sum(count_over_time(sales[1h]))")?.answer.number());
+    let count = || Ok(cluster.query(QUERIER, "sum(count_over_time(sales[1h]))")?.result.number());
     ensure!(wait::until("a result", PATIENCE, count)? == 2.0 * SERIES as f64);
     cluster.start("ingester-2")?;
     wait::until("the samples return", Duration::from_secs(120), || {
-        Ok(cluster.query(QUERIER, &format!("sum(count_over_time(sales[1h])) == {}", 3 * SERIES))?.answer.number())
+        Ok(cluster.query(QUERIER, &format!("sum(count_over_time(sales[1h])) == {}", 3 * SERIES))?.result.number())
     })?;
     Ok(())
 }

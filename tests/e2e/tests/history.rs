@@ -440,7 +440,7 @@ fn thanos_finds_no_fault_in_blocks_of_all_lengths() -> Result<()> {
     wait::until_ok("Thanos returns the written samples", PATIENCE, || {
         for (n, written) in series.iter().enumerate() {
             let expr = format!("merged{{n='{n}',tenant_id='anonymous'}}[9d]");
-            let response = api::query(&mut client, &expr, until_ms)?.answer;
+            let response = api::query(&mut client, &expr, until_ms)?.result;
             ensure!(matches!(response.series(), [read] if read.samples == written.samples), "{expr} differs");
         }
         Ok(())

@@ -47,7 +47,7 @@ fn push(cluster: &Cluster, tenant: &str, at_ms: i64, value: f64) -> Result<()> {
 fn check(cluster: &Cluster, tenant: &str, expr: &str, expected: f64) -> Result<()> {
     let found = api::query(&mut client(cluster, tenant), expr, now_ms())?;
     ensure!(
-        found.annotations.is_empty() && found.answer.number() == Some(expected),
+        found.annotations.is_empty() && found.result.number() == Some(expected),
         "{tenant}, not {expected}: {found:?}"
     );
     Ok(())
@@ -120,7 +120,7 @@ fn changes_of_homes_lose_nothing_and_a_home_makes_one_block() -> Result<()> {
     let group = groups_of(&cluster, "drained")?[0];
     set_tenants(folder.path(), &file([2, 1, 0, 1]))?;
     wait::until("the reload", PATIENCE, || Ok(cluster.log("ruler-1").find("tenants file reloaded")))?;
-    let mut command = process::command(cluster.program());
+    let mut command = process::command(cluster.binary());
     command.args(["admin", "drain", &format!("--group={group}"), "--cluster.name=c"]);
     command.arg(control_plane_flag(cluster.control_plane()));
     let drain = Process::start(command, &folder.path().join("drain.log"))?;

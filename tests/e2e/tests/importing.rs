@@ -490,7 +490,7 @@ fn move_into_cluster(tool: &Tool, source: &str) -> Result<()> {
 
     let mut querier = Client::new(cluster.http("querier-1"), PATIENCE);
     let found = api::query(&mut querier, "m[800d]", now_ms())?;
-    let series = found.answer.series();
+    let series = found.result.series();
     ensure!(series.len() == 2 && series.iter().all(|one| one.labels.len() == 2), "{found:?}");
     let values = series.iter().flat_map(|one| &one.samples).map(|(_, value)| value);
     ensure!(values.sum::<f64>() == two_years().map(|ago| 4.0 * (ago as f64 + 0.5)).sum::<f64>());

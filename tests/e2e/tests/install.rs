@@ -41,7 +41,7 @@ fn check_binary(binary: &Path, folder: &Path) -> Result<()> {
     process.until_ready(&address, "/-/ready", START_TIMEOUT)?;
     let mut client = Client::new(&address, REQUEST_TIMEOUT);
     wait::until("it scrapes itself", START_TIMEOUT, || {
-        Ok(api::query(&mut client, "up", now_ms())?.answer.number().filter(|up| *up == 1.0))
+        Ok(api::query(&mut client, "up", now_ms())?.result.number().filter(|up| *up == 1.0))
     })
     .with_context(|| process.log_tail())?;
     for path in ["/api/v1/query?query=up", "/prometheus/api/v1/query?query=up", "/prometheus/graph"] {

@@ -228,7 +228,7 @@ impl History {
         let has_gap = matches!(self.mistake, OldDirectory | ClonedDirectory);
         site::until("the samples are those of the model", || {
             let found = self.site.query("m[3y]")?;
-            let series = found.answer.series().iter();
+            let series = found.result.series().iter();
             let samples: BTreeSet<_> =
                 series.flat_map(|s| s.samples.iter().map(|(at_ms, _)| (s.labels["n"].clone(), *at_ms))).collect();
             ensure!(

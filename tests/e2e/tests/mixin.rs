@@ -106,7 +106,7 @@ fn every_expression_of_alerts_and_dashboards_finds_its_series() -> Result<()> {
             let expr = expr.strip_suffix(" > 0").unwrap_or(&expr);
             wait::until_ok(expr, PATIENCE, || {
                 let found = cluster.query("querier-1", expr)?;
-                ensure!(found.annotations.is_empty() && !found.answer.is_empty(), "{found:?}");
+                ensure!(found.annotations.is_empty() && !found.result.is_empty(), "{found:?}");
                 Ok(())
             })?;
         }

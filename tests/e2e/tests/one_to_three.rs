@@ -246,11 +246,11 @@ fn take_turn(client: &mut Client, acknowledged: &mut BTreeSet<i64>) -> Result<bo
         acknowledged.insert(at);
     }
     let Ok(found) = api::query(client, "ledger[1h]", now_ms()) else { return Ok(false) };
-    let times: BTreeSet<i64> = found.answer.series().iter().flat_map(|of| &of.samples).map(|(at, _)| *at).collect();
+    let times: BTreeSet<i64> = found.result.series().iter().flat_map(|of| &of.samples).map(|(at, _)| *at).collect();
     let lacking: Vec<_> = acknowledged.difference(&times).collect();
     ensure!(lacking.is_empty() || !found.annotations.is_empty(), "no warning, and no samples at {lacking:?}");
     if let Ok(deleted) = api::query(client, "deleted[1h]", now_ms()) {
-        ensure!(deleted.answer.is_empty(), "a deleted sample is back: {deleted:?}");
+        ensure!(deleted.result.is_empty(), "a deleted sample is back: {deleted:?}");
     }
     Ok(is_written && found.annotations.is_empty())
 }
@@ -375,7 +375,7 @@ fn a_takeover_of_tenants_can_be_killed_at_each_step_and_changes_no_old_file() ->
     // The first evaluation of the cluster can have a time that is one interval before its start.
     let made_up = format!("ALERTS[{}ms]", stopped_ms - 2000);
     let made_up = api::query(&mut site.client(OLD), &made_up, killed + stopped_ms - 2000)?;
-    ensure!(made_up.answer.is_empty(), "rules were evaluated for the time without scrapes: {made_up:?}");
+    ensure!(made_up.result.is_empty(), "rules were evaluated for the time without scrapes: {made_up:?}");
     check_recorded(&mut site.client(EMPTY[1]), &recorded.responses)?;
     let page = site.cluster.until_says(OLD, "You can delete its directories")?;
     ensure!(!page.contains("NarthexClusterNotAdopted"), "{page}");
@@ -509,7 +509,7 @@ fn a_takeover_waits_for_a_shared_bucket_and_is_repeated_after_a_released_version
     site.cluster.until_says(OLD, "You can delete its directories")?;
     wait::until_ok("the samples of both runs", PATIENCE, || {
         let found = site.cluster.query(EMPTY[0], "last_over_time(first[1h]) + last_over_time(second[1h])")?;
-        ensure!(found.answer.number() == Some(2.0), "{found:?}");
+        ensure!(found.result.number() == Some(2.0), "{found:?}");
         Ok(())
     })
 }

@@ -84,7 +84,7 @@ impl Explosion {
         let found = wait::until_ok("a complete answer", PATIENCE, || {
             let found = api::query(&mut Client::new(reads, PATIENCE), "sum(count_over_time(old[2h]))", now_ms())?;
             ensure!(found.annotations.is_empty(), "{found:?}");
-            Ok(found.answer.number())
+            Ok(found.result.number())
         })?;
         ensure!(found == Some(f64::from(OLD_SERIES * (self.requests + 2))), "{found:?} samples of old series");
         eprintln!("at most {} MiB", self.watchdog.peak_mebibytes());

@@ -61,7 +61,7 @@ fn two_prometheus_servers_are_stored_once_and_without_a_gap_or_a_resolved_alert_
     cluster.start_all()?;
 
     let stored = || -> Result<Vec<(i64, f64)>> {
-        let response = cluster.query("querier-1", "events_total[10m]")?.answer;
+        let response = cluster.query("querier-1", "events_total[10m]")?.result;
         let [series] = response.series() else { anyhow::bail!("not one series: {response:?}") };
         ensure!(series.labels["cluster"] == "eu" && !series.labels.contains_key("__replica__"), "{:?}", series.labels);
         Ok(series.samples.clone())
@@ -97,7 +97,7 @@ fn two_prometheus_servers_are_stored_once_and_without_a_gap_or_a_resolved_alert_
     let first = samples[0].0;
     let last = samples[samples.len() - 1].0;
     let rate = format!("sum(rate(events_total[{}ms] @ {}))", last - first, api::seconds(last));
-    let rate = cluster.query("querier-1", &rate)?.answer.number().context("no rate")?;
+    let rate = cluster.query("querier-1", &rate)?.result.number().context("no rate")?;
     ensure!((8.0..12.0).contains(&rate), "the rate is {rate}, not 10");
     ensure!(sum("narthex_distributor_pair_failovers_total")? >= 2.0);
     ensure!(alertmanager.resolved().is_empty() && alertmanager.alerts().len() == 1, "{:?}", alertmanager.alerts());

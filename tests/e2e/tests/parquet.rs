@@ -83,7 +83,7 @@ fn query_results(client: &mut Client, window: &Range) -> Result<String> {
     let mut text = format!("{:?}\n", raw(client, window)?);
     for panel in PANELS {
         let plain = api::plain_query_range(client, panel, window)?;
-        ensure!(plain.annotations.is_empty() && !plain.answer.is_empty(), "{panel}: {plain:?}");
+        ensure!(plain.annotations.is_empty() && !plain.result.is_empty(), "{panel}: {plain:?}");
         let others = [api::query_range_with_tasks, api::query_range, api::query_range];
         for query in others {
             text += &format!("{:?}\n", query(client, panel, window)?);

@@ -73,12 +73,12 @@ fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_chan
     std::fs::write(&changed, RULES.replace("3m", "1m"))?;
     let url = format!("--url=http://{}", cluster.http("querier-1"));
     let arguments = ["tool", "preview", "rules", &url, "--start=-20m", "--max-firings=1"];
-    let output = e2e::process::command(cluster.program()).args(arguments).arg(&changed).output()?;
+    let output = e2e::process::command(cluster.binary()).args(arguments).arg(&changed).output()?;
     ensure!(output.stdout == b"Long: 2 times, now 1; for 5m in all, now 2m\nOptional: never, now 0\n", "{output:?}");
     ensure!(output.status.code() == Some(3), "{output:?}");
     ensure!(String::from_utf8_lossy(&output.stderr).contains("queue has no samples from the start"), "{output:?}");
 
-    let output = e2e::process::command(cluster.program()).args(["tool", "changes", &url, r#"{a="c"}"#]).output()?;
+    let output = e2e::process::command(cluster.binary()).args(["tool", "changes", &url, r#"{a="c"}"#]).output()?;
     ensure!(String::from_utf8_lossy(&output.stdout).contains("1 series of other began."), "{output:?}");
     Ok(())
 }
@@ -103,7 +103,7 @@ fn the_status_of_rules_travels_to_and_from_a_version_without_empty_selectors() -
     let Some(released) = released::version("0.4") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let old = released.binary()?;
-    let new = Cluster::new(folder.path(), 0)?.program().to_owned();
+    let new = Cluster::new(folder.path(), 0)?.binary().to_owned();
     let mut cluster = Cluster::of_program(&old, folder.path(), 1)?;
     cluster.flag("ruler-1", "--cluster.replication-factor=1".to_owned());
     cluster.flag("ruler-1", "--cluster.bootstrap-ingesters=1".to_owned());

@@ -119,7 +119,7 @@ impl Site {
     }
 
     fn number_at(&self, expr: &str, at_ms: i64) -> Result<Option<f64>> {
-        Ok(api::query(&mut self.client(), expr, at_ms)?.answer.number())
+        Ok(api::query(&mut self.client(), expr, at_ms)?.result.number())
     }
 
     fn until_number(&self, expr: &str, expected: f64) -> Result<()> {

@@ -101,7 +101,7 @@ impl Dashboard {
     fn until_shown(&mut self, value: f64, expected: bool) -> Result<()> {
         wait::until_ok(&format!("{value} is shown: {expected}"), PATIENCE, || {
             let plain = api::plain_query_range(&mut self.client, PANELS[0], &self.range)?;
-            let is_shown = plain.answer.series().iter().flat_map(|series| &series.samples).any(|s| s.1 >= value);
+            let is_shown = plain.result.series().iter().flat_map(|series| &series.samples).any(|s| s.1 >= value);
             ensure!(plain.annotations.is_empty() && is_shown == expected, "{plain:?}");
             Ok(())
         })

@@ -61,7 +61,7 @@ fn ten_thousand_blocks_of_another_cluster_delay_nothing_and_are_kept() -> Result
     wait::until("all blocks are known", READY_MAX, || {
         server.process.ensure_running()?;
         let response = api::query(&mut server.client, "fresh", now_ms())?;
-        ensure!(response.answer.series().len() == 1, "{response:?}");
+        ensure!(response.result.series().len() == 1, "{response:?}");
         let is_meta = |request: &s3mock::Request| request.key.ends_with("/meta.json");
         read += mock.take_requests().iter().filter(|request| is_meta(request)).count();
         Ok(response.annotations.is_empty().then_some(()))
@@ -116,7 +116,7 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
     wait::until("the samples are there", CLOSE_TIMEOUT, || {
         reader.process.ensure_running()?;
         let response = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;
-        match (response.annotations.is_empty(), response.answer.number()) {
+        match (response.annotations.is_empty(), response.result.number()) {
             (true, count) => whole = count,
             (false, _) => warned += 1,
         }
@@ -129,6 +129,6 @@ fn until_the_bucket_can_be_reached_answers_have_a_warning() -> Result<()> {
     late.take_requests();
     let response = api::query(&mut reader.client, "count(count_over_time(s3_test[12h]))", until_ms)?;
     let ranges = late.take_requests().iter().filter(|request| !request.header("range").is_empty()).count();
-    ensure!(response.answer.number() == whole && ranges == 0, "{ranges} requests for {response:?}");
+    ensure!(response.result.number() == whole && ranges == 0, "{ranges} requests for {response:?}");
     reader.stop()
 }

@@ -119,7 +119,7 @@ fn three_machines_become_a_cluster_in_five_steps_and_each_can_be_replaced() -> R
     wait::until_ok("the sample is kept, and scrapes go on", PATIENCE, || {
         for (query, at, expected) in [("kept", written, 7.0), (&is_scraped, now_ms(), 1.0)] {
             let found = api::query(&mut client("d"), query, at)?;
-            ensure!(found.annotations.is_empty() && found.answer.number() == Some(expected), "{query}: {found:?}");
+            ensure!(found.annotations.is_empty() && found.result.number() == Some(expected), "{query}: {found:?}");
         }
         Ok(())
     })?;

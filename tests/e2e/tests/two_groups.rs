@@ -36,7 +36,7 @@ fn a_query_reads_both_groups_after_each_has_lost_an_ingester() -> Result<()> {
     cluster.kill("ingester-2")?;
     cluster.write(&querier, &Vec::from_iter((101..=200).map(one)))?;
     let found = cluster.query(&querier, "sum(m)")?;
-    ensure!(found.annotations.is_empty() && found.answer.number() == Some(20_100.0), "{found:?}");
+    ensure!(found.annotations.is_empty() && found.result.number() == Some(20_100.0), "{found:?}");
     Ok(())
 }
 
@@ -69,7 +69,7 @@ fn writes_of_several_tenants_share_a_call() -> Result<()> {
         calls(&cluster, &querier, "PushMany")
     })?;
     for client in &mut clients {
-        ensure!(api::query(client, "sum(m)", now_ms())?.answer.number() == Some(100.0));
+        ensure!(api::query(client, "sum(m)", now_ms())?.result.number() == Some(100.0));
     }
     Ok(())
 }

@@ -28,7 +28,7 @@ pub enum QueryData {
 
 #[derive(Clone, Debug, PartialEq)]
 pub struct Annotated {
-    pub answer: QueryData,
+    pub result: QueryData,
     /// Warnings and infos, sorted.
     pub annotations: Vec<String>,
 }
@@ -77,20 +77,24 @@ pub fn seconds(at_ms: i64) -> String {
 
 /// Runs an instant query.
 pub fn query(client: &mut Client, expr: &str, at_ms: i64) -> Result<Annotated> {
-    answer(client, "/api/v1/query", &[("query", expr), ("time", &seconds(at_ms))])
+    fetch_annotated(client, "/api/v1/query", &[("query", expr), ("time", &seconds(at_ms))])
 }
 
 /// Runs a range query.
 pub fn query_range(client: &mut Client, expr: &str, range: &Range) -> Result<Annotated> {
     let [start, end, step] = [range.start_ms, range.end_ms, range.step_ms].map(seconds);
-    answer(client, "/api/v1/query_range", &[("query", expr), ("start", &start), ("end", &end), ("step", &step)])
+    fetch_annotated(
+        client,
+        "/api/v1/query_range",
+        &[("query", expr), ("start", &start), ("end", &end), ("step", &step)],
+    )
 }
 
 /// Runs a range query with tasks, even if few series match.
 pub fn query_range_with_tasks(client: &mut Client, expr: &str, range: &Range) -> Result<Annotated> {
     let [start, end, step] = [range.start_ms, range.end_ms, range.step_ms].map(seconds);
     let fields = [("query", expr), ("start", &start), ("end", &end), ("step", &step), ("pushdown", "always")];
-    answer(client, "/api/v1/query_range", &fields)
+    fetch_annotated(client, "/api/v1/query_range", &fields)
 }
 
 /// Runs a range query without tasks and without the result cache.
@@ -134,14 +138,14 @@ fn parse(request: &str, response: &Response) -> Result<Value> {
 }
 
 /// Callers recognise missing data by the warnings, also if no series could be read.
-fn answer(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Annotated> {
+fn fetch_annotated(client: &mut Client, path: &str, fields: &[(&str, &str)]) -> Result<Annotated> {
     annotated(&body(client, path, &[fields, &[("partial_response", "true")]].concat())?)
 }
 
 fn annotated(body: &Value) -> Result<Annotated> {
     let data = &body["data"];
     let result = &data["result"];
-    let answer = match data["resultType"].as_str().context("no resultType")? {
+    let response = match data["resultType"].as_str().context("no resultType")? {
         "vector" => QueryData::Vector(all_points(result)?),
         "matrix" => QueryData::Matrix(all_points(result)?),
         "scalar" => {
@@ -154,7 +158,7 @@ fn annotated(body: &Value) -> Result<Annotated> {
         }
         other => bail!("an answer of type {other}"),
     };
-    Ok(Annotated { answer, annotations: annotations(body) })
+    Ok(Annotated { result: response, annotations: annotations(body) })
 }
 
 fn all_points(result: &Value) -> Result<Vec<Points>> {

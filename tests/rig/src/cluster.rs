@@ -19,18 +19,18 @@ use crate::{api, features, wait};
 
 /// How long tests wait for a condition: ten times what it takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(240);
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(120);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Member {
     node: Node,
     /// Replaces the cluster's binary.
-    program: Option<PathBuf>,
+    binary: Option<PathBuf>,
     process: Option<Process>,
 }
 
 pub struct Cluster {
     folder: PathBuf,
-    program: PathBuf,
+    binary: PathBuf,
     /// gRPC addresses of the first rulers.
     control_plane: Vec<String>,
     /// By name, as `ruler-1`.
@@ -55,10 +55,10 @@ impl Cluster {
     }
 
     /// As [`Cluster::new`], with another binary than the one under test, and real timers.
-    pub fn of_program(program: &Path, folder: &Path, rulers: usize) -> Result<Cluster> {
+    pub fn of_program(binary: &Path, folder: &Path, rulers: usize) -> Result<Cluster> {
         let mut cluster = Cluster {
             folder: folder.to_owned(),
-            program: program.to_owned(),
+            binary: binary.to_owned(),
             control_plane: Vec::new(),
             members: BTreeMap::new(),
             has_short_timers: false,
@@ -129,7 +129,7 @@ impl Cluster {
             config_file: self.config_file(&name),
             flags: Vec::new(),
         };
-        self.members.insert(name.clone(), Member { node, program: None, process: None });
+        self.members.insert(name.clone(), Member { node, binary: None, process: None });
         Ok(name)
     }
 
@@ -152,8 +152,8 @@ impl Cluster {
     }
 
     /// Sets the binary of a node for its next start.
-    pub fn run_by(&mut self, name: &str, program: PathBuf) {
-        self.member_mut(name).program = Some(program);
+    pub fn run_by(&mut self, name: &str, binary: PathBuf) {
+        self.member_mut(name).binary = Some(binary);
     }
 
     /// Sets the zone of a node for its next start.
@@ -166,8 +166,8 @@ impl Cluster {
         self.node_mut(name).id = node_id.to_owned();
     }
 
-    pub fn program(&self) -> &Path {
-        &self.program
+    pub fn binary(&self) -> &Path {
+        &self.binary
     }
 
     pub fn names(&self) -> Vec<String> {
@@ -234,7 +234,7 @@ impl Cluster {
     }
 
     /// Changes bytes in the middle of an ingester's log. The ingester must not run.
-    pub fn damage_log(&self, name: &str) -> Result<()> {
+    pub fn corrupt_wal(&self, name: &str) -> Result<()> {
         let path = self.log_segment(name)?;
         let file = File::options().read(true).write(true).open(&path).context("open a log")?;
         let middle = file.metadata()?.len() / 2;
@@ -255,7 +255,7 @@ impl Cluster {
         node.flags.splice(..0, self.flags.iter().cloned());
         let mut arguments = node.arguments(&self.control_plane);
         change(&mut arguments);
-        let mut command = process::command(self.members[name].program.as_ref().unwrap_or(&self.program));
+        let mut command = process::command(self.members[name].binary.as_ref().unwrap_or(&self.binary));
         command.args(arguments).envs(self.environment.clone());
         if self.has_short_timers {
             command.env(process::SHORT_TIMERS, "1");
@@ -381,14 +381,14 @@ impl Cluster {
 
     /// Sends a GET request to a node.
     pub fn get(&self, name: &str, path: &str) -> Result<Response> {
-        Client::new(self.http(name), ANSWER_TIMEOUT).get(path)
+        Client::new(self.http(name), RESPONSE_TIMEOUT).get(path)
     }
 
     /// Sends a POST request without a body to a node. The status must be 2xx.
     pub fn post(&self, name: &str, path: &str) -> Result<Response> {
-        let answered = Client::new(self.http(name), ANSWER_TIMEOUT).request("POST", path, &[], &[])?;
-        ensure!(answered.status / 100 == 2, "{path}: status {}: {}", answered.status, answered.excerpt());
-        Ok(answered)
+        let responded = Client::new(self.http(name), RESPONSE_TIMEOUT).request("POST", path, &[], &[])?;
+        ensure!(responded.status / 100 == 2, "{path}: status {}: {}", responded.status, responded.excerpt());
+        Ok(responded)
     }
 
     /// The body of the response to a GET request, whatever its status.
@@ -454,7 +454,7 @@ impl Cluster {
 
     /// Sends series once, and returns the status.
     pub fn push(&self, name: &str, series: &[Series]) -> Result<u16> {
-        write::post(&mut Client::new(self.http(name), ANSWER_TIMEOUT), &write::body(series))
+        write::post(&mut Client::new(self.http(name), RESPONSE_TIMEOUT), &write::body(series))
     }
 
     /// Sends series until they are acknowledged, as a remote write sender does.
@@ -470,14 +470,14 @@ impl Cluster {
         wait::until_ok(&format!("{expr} is {expected} at {name}"), PATIENCE, || {
             let found = self.query(name, expr)?;
             ensure!(found.annotations.is_empty(), "{:?}", found.annotations);
-            ensure!(found.answer.number() == Some(expected), "{:?}", found.answer);
+            ensure!(found.result.number() == Some(expected), "{:?}", found.result);
             Ok(())
         })
     }
 
     /// Runs an instant query at the current time.
     pub fn query(&self, name: &str, expr: &str) -> Result<api::Annotated> {
-        api::query(&mut Client::new(self.http(name), ANSWER_TIMEOUT), expr, now_ms())
+        api::query(&mut Client::new(self.http(name), RESPONSE_TIMEOUT), expr, now_ms())
     }
 }
 

@@ -20,8 +20,8 @@ pub struct Page {
 }
 
 /// Starts a server that runs until the test process ends, and returns its address. `answer` gets the head of a request in lower case.
-pub fn start(answer: impl Fn(&str) -> Page + Send + Sync + 'static) -> Result<String> {
-    listen(move |head, _| answer(head))
+pub fn start(response: impl Fn(&str) -> Page + Send + Sync + 'static) -> Result<String> {
+    listen(move |head, _| response(head))
 }
 
 /// The bodies of all requests that a server has got.
@@ -39,21 +39,21 @@ pub fn start_receiver() -> Result<(String, Bodies)> {
 }
 
 /// As [`start`], and `answer` also gets the body.
-pub fn listen(answer: impl Fn(&str, &[u8]) -> Page + Send + Sync + 'static) -> Result<String> {
+pub fn listen(response: impl Fn(&str, &[u8]) -> Page + Send + Sync + 'static) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("listen")?;
     let address = listener.local_addr()?.to_string();
-    let answer = Arc::new(answer);
+    let response = Arc::new(response);
     std::thread::spawn(move || {
         for stream in listener.incoming().flatten() {
-            let answer = Arc::clone(&answer);
+            let response = Arc::clone(&response);
             // The client notices a broken connection.
-            std::thread::spawn(move || serve(stream, &*answer).ok());
+            std::thread::spawn(move || serve(stream, &*response).ok());
         }
     });
     Ok(address)
 }
 
-fn serve(mut stream: TcpStream, answer: &dyn Fn(&str, &[u8]) -> Page) -> std::io::Result<()> {
+fn serve(mut stream: TcpStream, response: &dyn Fn(&str, &[u8]) -> Page) -> std::io::Result<()> {
     let mut request = Vec::new();
     let mut buffer = [0; 4096];
     let end = loop {
@@ -75,7 +75,7 @@ fn serve(mut stream: TcpStream, answer: &dyn Fn(&str, &[u8]) -> Page) -> std::io
             n => sent.extend_from_slice(&buffer[..n]),
         }
     }
-    let Page { status, content_type, body } = answer(&head, &sent);
+    let Page { status, content_type, body } = response(&head, &sent);
     let length = body.len();
     let head = format!("Content-Type: {content_type}\r\nContent-Length: {length}\r\nConnection: close");
     stream.write_all(format!("HTTP/1.1 {status}\r\n{head}\r\n\r\n").as_bytes())?;

@@ -30,12 +30,12 @@ pub fn built_binary(name: &str) -> Result<PathBuf> {
 
 /// A command that the kernel kills when the thread that started it ends. `setpriv` execs, so the process id is that of
 /// the binary. A Narthex that it starts has the clock of the test.
-pub fn command(program: &Path) -> Command {
+pub fn command(binary: &Path) -> Command {
     let setpriv = Path::new("/usr/bin/setpriv");
-    let mut command = Command::new(program);
+    let mut command = Command::new(binary);
     if setpriv.exists() {
         command = Command::new(setpriv);
-        command.args(["--pdeathsig", "KILL", "--"]).arg(program);
+        command.args(["--pdeathsig", "KILL", "--"]).arg(binary);
     }
     command.env("NARTHEX_CLOCK_BEHIND_MS", harness::clock_behind_ms().to_string());
     command

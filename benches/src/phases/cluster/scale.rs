@@ -207,7 +207,7 @@ pub(super) fn check_panels(client: Client, instances: impl Iterator<Item = usize
     let range = api::Range { start_ms: now_ms() - range_ms, end_ms: now_ms(), step_ms: range_ms / PANEL_STEPS };
     for instance in instances {
         let found = api::query_range(&mut client, &query_of(instance), &range)?;
-        let values = found.answer.series().iter().flat_map(|series| &series.samples).map(|point| point.1);
+        let values = found.result.series().iter().flat_map(|series| &series.samples).map(|point| point.1);
         let is_right = values.eq((0..=PANEL_STEPS).map(|_| SERIES_PER_INSTANCE as f64));
         ensure!(is_right && found.annotations.is_empty(), "{found:?}");
     }

@@ -71,7 +71,7 @@ pub(in crate::random) fn read_all(fronts: &Fronts, timeout: Duration, recorder: 
     let mut client = WITH_PAIR.client(&fronts.queriers[0].1, timeout);
     let response = api::query(&mut client, &format!("{METRIC}[{EVERYTHING_MS}ms]"), now_ms())?;
     ensure!(response.annotations.is_empty(), "{:?}", response.annotations);
-    let series = response.answer.series().iter().map(|series| (format!("{:?}", series.labels), series.samples.clone()));
+    let series = response.result.series().iter().map(|series| (format!("{:?}", series.labels), series.samples.clone()));
     recorder.lock().pair.end = Some(series.collect());
     Ok(())
 }

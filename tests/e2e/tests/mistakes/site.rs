@@ -77,7 +77,7 @@ impl Site {
     }
 
     fn command(&self) -> Command {
-        let mut command = process::command(self.nodes.program());
+        let mut command = process::command(self.nodes.binary());
         command.current_dir(&self.folder).env("LD_PRELOAD", &self.faketime).env("DONT_FAKE_MONOTONIC", "1");
         command.env("FAKETIME", format!("+{}h", self.hours_ahead)).env(process::SHORT_TIMERS, "1");
         command

@@ -115,7 +115,7 @@ fn write_quietly(site: &Site, watchdog: &Watchdog, writes: &mut u32, is_done: im
 }
 
 fn check(site: &Site, writes: u32) -> Result<()> {
-    let found = api::query(&mut site.client(QUIET), "count_over_time(steady[1h])", now_ms())?.answer.number();
+    let found = api::query(&mut site.client(QUIET), "count_over_time(steady[1h])", now_ms())?.result.number();
     ensure!(found == Some(f64::from(writes)), "{found:?} of {writes} samples");
     let page = String::from_utf8(site.setup.client().get("/metrics")?.success("metrics")?.body)?;
     let metric = |name: &str| -> Result<u64> {

@@ -95,7 +95,7 @@ impl Nodes {
     /// Starts a process of another system. `add_arguments` gets its addresses and its data folder.
     pub(super) fn start(&mut self, role: &'static str, add_arguments: impl FnOnce(&mut Command, &Node)) -> Result<()> {
         let name = self.cluster.add(role, ZONE)?;
-        let mut command = process::command(self.cluster.program());
+        let mut command = process::command(self.cluster.binary());
         add_arguments(&mut command, self.cluster.node(&name));
         self.cluster.launch_command(&name, command)
     }

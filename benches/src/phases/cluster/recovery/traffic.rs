@@ -195,7 +195,7 @@ impl LiveTraffic {
             if !result.annotations.is_empty() {
                 continue;
             }
-            let found = result.answer.number().unwrap_or_default();
+            let found = result.result.number().unwrap_or_default();
             ensure!(found >= acknowledged as f64, "a result without a warning has {found} of {acknowledged} scrapes");
             outages.without_complete_result = outages.without_complete_result.max(now - progress.last_complete_result);
             progress.last_complete_result = now;

@@ -44,7 +44,7 @@ fn reads_of_long_blocks_and_their_episodes_reserve_their_memory() -> Result<()> 
     for (window_ms, at_ms) in [(60 * STEP_MS, end_ms - BLOCK_MS - 1), (2 * BLOCK_MS, end_ms - 1)] {
         let query = format!("sum(changes(ALERTS[{window_ms}ms]) + 1)");
         let found = api::query(&mut client, &query, at_ms)?;
-        ensure!(found.answer.number() == Some((SERIES as i64 * window_ms / STEP_MS) as f64), "{query}: {found:?}");
+        ensure!(found.result.number() == Some((SERIES as i64 * window_ms / STEP_MS) as f64), "{query}: {found:?}");
         check(&query)?;
     }
     // Each sample is an episode.
