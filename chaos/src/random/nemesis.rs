@@ -199,7 +199,7 @@ impl<'a, 'run> Nemesis<'a, 'run> {
             Kind::CutBucket => bucket_proxy.cut_off(name),
             Kind::BucketAway => bucket_proxy.set(Mode::Refuse),
             Kind::BucketFlaky => {
-                s3.doom(Trouble::LoseAnswer, 2, |request| request.method != "GET");
+                s3.doom(Trouble::LoseResponse, 2, |request| request.method != "GET");
                 s3.doom(Trouble::SlowDown, 5, |_| true);
             }
             Kind::ReceiverAway => self.surroundings.take_receiver_away(),

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use crate::State;
-use crate::answer::{error, response};
+use crate::handler::{error, response};
 use crate::http::{Request, Response, decoded};
 
 /// Objects are read as in S3.
@@ -12,7 +12,7 @@ pub(crate) fn handles(request: &Request) -> bool {
     request.headers.contains_key("x-ms-version") && !reads_object
 }
 
-pub(crate) fn answer(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
+pub(crate) fn respond(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
     let query = |name: &str| request.query.get(name).map_or("", String::as_str);
     let key = request.key.clone();
     match (request.method.as_str(), query("comp")) {

@@ -8,8 +8,8 @@
 //! It also serves the XML API of Google Cloud Storage, which differs in one header, and Azure Blob Storage.
 #![allow(clippy::disallowed_methods, reason = "tests start their own tasks")]
 
-mod answer;
 mod azure;
+mod handler;
 mod http;
 
 use std::collections::BTreeMap;
@@ -35,7 +35,7 @@ pub enum Trouble {
     /// 403 `AccessDenied`.
     Denied,
     /// The request takes effect, but the connection closes without a response.
-    LoseAnswer,
+    LoseResponse,
 }
 
 /// Settings that apply to all requests.
@@ -66,7 +66,7 @@ pub enum Conditions {
     Honoured,
     Ignored,
     /// With this status.
-    Refused(u16),
+    Rejected(u16),
 }
 
 impl Default for Nature {
@@ -152,7 +152,7 @@ impl MockS3 {
                 }
                 let shared = of_connections.clone();
                 // The client may close the connection at any time.
-                std::thread::spawn(move || drop(answer::serve(&shared, &connection)));
+                std::thread::spawn(move || drop(handler::serve(&shared, &connection)));
             }
         });
         Ok(MockS3 { address, shared })

@@ -65,7 +65,7 @@ async fn after_a_conflict_creating_a_manifest_is_retried() {
 async fn a_lost_response_does_not_change_who_created_a_manifest() {
     let mock = MockS3::start().unwrap();
     let bucket = bucket(&mock, "");
-    mock.doom(Trouble::LoseAnswer, 1, |request| request.method == "PUT");
+    mock.doom(Trouble::LoseResponse, 1, |request| request.method == "PUT");
     assert_eq!(bucket.create_manifest(&manifest(0, &[])).await.unwrap(), CreateOutcome::Ours);
 }
 
@@ -203,7 +203,7 @@ async fn a_listing_of_an_old_server_is_complete_or_fails() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_manifest_is_created_without_conditional_writes_and_then_kept() {
-    for conditions in [Conditions::Refused(501), Conditions::Refused(400), Conditions::Ignored] {
+    for conditions in [Conditions::Rejected(501), Conditions::Rejected(400), Conditions::Ignored] {
         let mock = MockS3::start().unwrap();
         mock.change(|nature| nature.conditions = conditions);
         let first = manifest(0, &[Ulid::generate()]);
@@ -227,7 +227,7 @@ async fn the_probe_names_what_a_bucket_lacks() {
     for (conditions, denied, expected) in [
         (Conditions::Honoured, "", vec![]),
         (Conditions::Ignored, "", vec![]),
-        (Conditions::Refused(501), "DELETE", vec!["delete debug/"]),
+        (Conditions::Rejected(501), "DELETE", vec!["delete debug/"]),
         (Conditions::Honoured, "PUT", vec!["put debug/"]),
         (Conditions::Honoured, "GET", vec!["get debug/"]),
     ] {

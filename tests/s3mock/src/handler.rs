@@ -48,8 +48,8 @@ pub(crate) fn serve(shared: &Shared, connection: &TcpStream) -> io::Result<()> {
             }
             Some(Trouble::Denied) => error(403, "AccessDenied", "Access Denied"),
             Some(Trouble::SlowDown) => error(503, "SlowDown", "Please reduce your request rate."),
-            Some(Trouble::StallInBody | Trouble::LoseAnswer) | None => {
-                refusal(&request, &nature).unwrap_or_else(|| answer(&mut shared.state(), &request, body))
+            Some(Trouble::StallInBody | Trouble::LoseResponse) | None => {
+                rejection(&request, &nature).unwrap_or_else(|| respond(&mut shared.state(), &request, body))
             }
         };
         {
@@ -60,7 +60,7 @@ pub(crate) fn serve(shared: &Shared, connection: &TcpStream) -> io::Result<()> {
             }
         }
         match trouble {
-            Some(Trouble::LoseAnswer) => return Ok(()),
+            Some(Trouble::LoseResponse) => return Ok(()),
             Some(Trouble::StallInBody) => {
                 response.write(connection, is_head, response.body.len() / 2)?;
                 while !shared.is_stopped() {
@@ -92,7 +92,7 @@ pub(crate) fn error(status: u16, code: &str, message: &str) -> Response {
 }
 
 /// Returns the error for requests that the server always rejects with these settings.
-fn refusal(request: &Request, nature: &Nature) -> Option<Response> {
+fn rejection(request: &Request, nature: &Nature) -> Option<Response> {
     // "AWS4-HMAC-SHA256 Credential=KEY/20260102/us-east-1/s3/aws4_request, …"
     let signed_for = request.header("authorization").split('/').nth(2);
     if let Some(region) = nature.region.as_deref().filter(|region| signed_for != Some(region)) {
@@ -108,18 +108,18 @@ fn refusal(request: &Request, nature: &Nature) -> Option<Response> {
         return Some(error(400, "InvalidRequest", what));
     }
     match nature.conditions {
-        Conditions::Refused(status) if request.header("if-none-match") == "*" => {
+        Conditions::Rejected(status) if request.header("if-none-match") == "*" => {
             Some(error(status, "NotImplemented", ""))
         }
         _ => None,
     }
 }
 
-fn answer(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
+fn respond(state: &mut State, request: &Request, body: Vec<u8>) -> Response {
     let query = |name: &str| request.query.get(name);
     let key = &request.key;
     if azure::handles(request) {
-        return azure::answer(state, request, body);
+        return azure::respond(state, request, body);
     }
     let only_creates = request.header("if-none-match") == "*" || request.header("x-goog-if-generation-match") == "0";
     let only_creates = only_creates && state.nature.conditions == Conditions::Honoured;
