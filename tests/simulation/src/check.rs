@@ -51,7 +51,7 @@ pub(crate) struct Ledger {
     seen: BTreeMap<ReplicaId, LastState>,
     /// Samples that a replica has copied from a peer's snapshot, with the bits of their values.
     copied: BTreeSet<(Key, u64)>,
-    pub(crate) complete_answers: u64,
+    pub(crate) complete_results: u64,
 }
 
 impl Ledger {
@@ -323,23 +323,23 @@ impl Simulation {
     }
 
     /// Assertion 9: checks a complete result of a query that began after `acks` acknowledgements.
-    pub(crate) fn check_answer(&mut self, group: GroupId, answer: &BTreeMap<Key, f64>, acks: u64) -> Checked {
-        self.ledger.complete_answers += 1;
+    pub(crate) fn check_result(&mut self, group: GroupId, response: &BTreeMap<Key, f64>, acks: u64) -> Checked {
+        self.ledger.complete_results += 1;
         if let Some(acked) = self.ledger.acked.get(&group) {
             for (key, of_key) in acked {
                 for ack in of_key.iter().filter(|ack| ack.number <= acks) {
-                    let has_value = answer.get(key).is_some_and(|held| wins(*held, ack.value));
+                    let has_value = response.get(key).is_some_and(|held| wins(*held, ack.value));
                     expect(has_value, || {
                         format!(
                             "assertion 9: a complete answer of group {group} has {:?} for {key:?}, acknowledged as {}",
-                            answer.get(key),
+                            response.get(key),
                             ack.value
                         )
                     })?;
                 }
             }
         }
-        for (key, value) in answer {
+        for (key, value) in response {
             let written = self.ledger.written.get(key);
             let known = written.is_some_and(|values| values.iter().any(|v| v.to_bits() == value.to_bits()));
             expect(known, || format!("assertion 9: {key:?} = {value} was never written"))?;

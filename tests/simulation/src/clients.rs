@@ -51,7 +51,7 @@ struct Query {
     id: u64,
     group: GroupId,
     core: GroupReader,
-    answer: BTreeMap<Key, f64>,
+    result: BTreeMap<Key, f64>,
     /// Number of acknowledgements before the query began.
     acks: u64,
 }
@@ -243,29 +243,33 @@ impl Simulation {
         let mut preferred = replication::live_members(core.entry());
         let turn = self.random.index(preferred.len());
         preferred.rotate_left(turn);
-        let asks = if self.random.permille(500) { core.begin_alone(&preferred) } else { core.begin(&preferred) };
+        let requests = if self.random.permille(500) { core.begin_alone(&preferred) } else { core.begin(&preferred) };
         event!(self, "reader {r} begins query {id} of group {group}");
-        let query = Query { id, group, core, answer: BTreeMap::new(), acks: self.ledger.acks };
+        let query = Query { id, group, core, result: BTreeMap::new(), acks: self.ledger.acks };
         self.readers[r].query = Some(query);
-        self.query_asks(r, id, asks);
+        self.send_query_requests(r, id, requests);
     }
 
-    fn query_asks(&mut self, r: usize, id: u64, asks: Vec<reader::ReaderRequest>) {
+    fn send_query_requests(&mut self, r: usize, id: u64, requests: Vec<reader::ReaderRequest>) {
         let Some(query) = &self.readers[r].query else { return };
         let group = query.group;
-        for ask in asks {
-            match ask {
+        for request in requests {
+            match request {
                 reader::ReaderRequest::Replica { to, entry, alone } => {
                     self.send(Endpoint::Reader(r), Endpoint::Replica(to), Message::Read { query: id, entry, alone });
                 }
                 reader::ReaderRequest::Manifest { start, .. } => {
-                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadManifest { group, start });
+                    self.send_store_request(
+                        Endpoint::Reader(r),
+                        Tag::Query(id),
+                        StoreRequest::ReadManifest { group, start },
+                    );
                 }
                 reader::ReaderRequest::Index => {
-                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadIndex { group })
+                    self.send_store_request(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadIndex { group })
                 }
                 reader::ReaderRequest::Block(block) => {
-                    self.ask_store(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadBlock(block));
+                    self.send_store_request(Endpoint::Reader(r), Tag::Query(id), StoreRequest::ReadBlock(block));
                 }
             }
         }
@@ -280,9 +284,9 @@ impl Simulation {
                 }
                 let Some(open) = self.readers[r].query.as_mut().filter(|open| open.id == query) else { return Ok(()) };
                 if open.core.on_reply(&from, &reply, &vouched) {
-                    self.counted.answered_alone += u64::from(!vouched.is_empty() && open.core.replicas_done());
+                    self.counted.served_alone += u64::from(!vouched.is_empty() && open.core.replicas_done());
                     let all: &Arc<Vec<(Key, f64)>> = &samples;
-                    all.iter().for_each(|(key, value)| join_into(&mut open.answer, *key, *value));
+                    all.iter().for_each(|(key, value)| join_into(&mut open.result, *key, *value));
                 }
             }
             Message::Stored { tag, reply } => {
@@ -292,7 +296,7 @@ impl Simulation {
                 match reply {
                     StoreReply::Manifest(Some(manifest)) => open.core.manifest_read(&manifest),
                     StoreReply::Block(Some(block)) => {
-                        block.samples.iter().for_each(|(key, value)| join_into(&mut open.answer, *key, *value));
+                        block.samples.iter().for_each(|(key, value)| join_into(&mut open.result, *key, *value));
                         open.core.block_read(block.name);
                     }
                     StoreReply::Index(index) => open.core.index_read(index),
@@ -311,10 +315,10 @@ impl Simulation {
             *held = entry.clone();
         }
         let Some(open) = reading.query.as_mut().filter(|open| open.group == entry.id()) else { return };
-        if let Some(asks) = open.core.learn(entry) {
-            open.answer.clear();
+        if let Some(requests) = open.core.learn(entry) {
+            open.result.clear();
             let id = open.id;
-            self.query_asks(r, id, asks);
+            self.send_query_requests(r, id, requests);
         }
     }
 
@@ -331,7 +335,7 @@ impl Simulation {
         let wanted = open.core.blocks_wanted();
         // Not after each reply. The reader repeats lost requests when it acts.
         if self.random.permille(400) || self.is_quiet {
-            self.query_asks(r, id, wanted);
+            self.send_query_requests(r, id, wanted);
         }
         Ok(())
     }
@@ -339,7 +343,7 @@ impl Simulation {
     fn end_query(&mut self, r: usize) -> Checked {
         let Some(query) = self.readers[r].query.take() else { return Ok(()) };
         event!(self, "reader {r}: query {} is answered, complete", query.id);
-        self.check_answer(query.group, &query.answer, query.acks)
+        self.check_result(query.group, &query.result, query.acks)
     }
 
     /// Lets one writer and one reader act on their timers.
@@ -368,7 +372,7 @@ impl Simulation {
     fn reader_turn(&mut self, r: usize) -> Checked {
         let now = self.now;
         let Some(open) = &mut self.readers[r].query else { return Ok(()) };
-        let (mut asks, give_up) = open.core.tick(now);
+        let (mut requests, give_up) = open.core.tick(now);
         let id = open.id;
         if give_up && !self.is_quiet {
             let missing = open.core.missing(&[]);
@@ -381,9 +385,9 @@ impl Simulation {
             };
         }
         if self.is_quiet && !open.core.replicas_done() {
-            asks.extend(open.core.hedge());
+            requests.extend(open.core.hedge());
         }
-        self.query_asks(r, id, asks);
+        self.send_query_requests(r, id, requests);
         if self.is_quiet && self.readers[r].query.as_ref().is_some_and(|open| !open.core.replicas_done()) {
             // A reader does not repeat requests that were lost. Start a new query.
             let group = self.readers[r].query.as_ref().map(|open| open.group);
@@ -395,13 +399,13 @@ impl Simulation {
     }
 
     /// After the repair, a query must get a complete result.
-    pub(crate) fn ask_everything(&mut self, group: GroupId) -> Checked {
-        let before = self.ledger.complete_answers;
+    pub(crate) fn query_everything(&mut self, group: GroupId) -> Checked {
+        let before = self.ledger.complete_results;
         self.reader_adopts(0, &self.entries[&group].clone());
         self.begin_query(0, group);
         for _ in 0..20 {
             self.round()?;
-            if self.readers[0].query.is_none() && self.ledger.complete_answers > before {
+            if self.readers[0].query.is_none() && self.ledger.complete_results > before {
                 return Ok(());
             }
         }

@@ -133,7 +133,7 @@ pub(crate) fn wins(held: f64, value: f64) -> bool {
 }
 
 /// Adds a sample to a query result.
-pub(crate) fn join_into(answer: &mut BTreeMap<Key, f64>, key: Key, value: f64) {
-    let held = answer.entry(key).or_insert(value);
+pub(crate) fn join_into(response: &mut BTreeMap<Key, f64>, key: Key, value: f64) {
+    let held = response.entry(key).or_insert(value);
     *held = join_values(*held, value);
 }

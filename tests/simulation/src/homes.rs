@@ -27,9 +27,9 @@ const WINDOW: DurationMs = DurationMs(30);
 enum Rule {
     ReadersFirst,
     ReportedWhenStored,
-    OthersRefused,
+    OthersRejected,
     RepliesNameChanges,
-    FormerGroupsAsked,
+    FormerGroupsQueried,
     VacatedByAll,
     ListedBlocksCount,
     /// Of `docs/internals/group-failover.md`.
@@ -283,7 +283,7 @@ impl Simulation {
         let missed = members_of(group).start + self.random.index(4);
         let accepts = |number: &usize| {
             let map = &self.members[*number].map;
-            let is_unchecked = !self.enforces(Rule::OthersRefused) && map.homes().get(&tenant).is_some();
+            let is_unchecked = !self.enforces(Rule::OthersRejected) && map.homes().get(&tenant).is_some();
             *number != missed && (is_unchecked || self.owner(&tenant, id, at, map) == Some(group))
         };
         let accepting = Vec::from_iter(members_of(group).filter(accepts));
@@ -315,7 +315,7 @@ impl Simulation {
         }
         let group = GroupId(number as u32 / 3);
         let holds = |tenant: &TenantId| {
-            self.enforces(Rule::FormerGroupsAsked)
+            self.enforces(Rule::FormerGroupsQueried)
                 && head.iter().any(|index| self.acknowledged[*index].tenant == *tenant)
         };
         let vacated = map.homes().iter().filter(|(tenant, home)| home.former.contains(&group) && !holds(tenant));
@@ -382,7 +382,7 @@ impl Simulation {
     fn read(&self, map: &ClusterMap) -> Result<(), String> {
         let homes = map.homes();
         for sample in &self.acknowledged {
-            let is_asked = |group: &GroupId| !map.is_drained(*group) && homes.may_hold(&sample.tenant, *group);
+            let is_requested = |group: &GroupId| !map.is_drained(*group) && homes.may_hold(&sample.tenant, *group);
             let is_listed = || {
                 map.is_drained(sample.group)
                     || self.enforces(Rule::ListedBlocksCount) && Some(sample.at) < homes.listed_before(&sample.tenant)
@@ -392,8 +392,8 @@ impl Simulation {
                 self.enforces(Rule::RepliesNameChanges)
                     && self.members[members_of(group)].iter().all(|member| member.map.homes().widened() > map.version())
             };
-            let is_found = is_asked(&sample.group) || sample.is_in_block && is_listed();
-            if !is_found && !(0..GROUPS).map(GroupId).filter(is_asked).any(warns) {
+            let is_found = is_requested(&sample.group) || sample.is_in_block && is_listed();
+            if !is_found && !(0..GROUPS).map(GroupId).filter(is_requested).any(warns) {
                 return Err(format!("a reader with map {} misses {sample:?}", map.version()));
             }
         }
@@ -446,9 +446,9 @@ fn each_rule_of_homes_that_is_left_out_hides_a_sample() {
     for rule in [
         Rule::ReadersFirst,
         Rule::ReportedWhenStored,
-        Rule::OthersRefused,
+        Rule::OthersRejected,
         Rule::RepliesNameChanges,
-        Rule::FormerGroupsAsked,
+        Rule::FormerGroupsQueried,
         Rule::VacatedByAll,
         Rule::ListedBlocksCount,
         Rule::SubstitutesAtHome,

@@ -41,7 +41,7 @@ use crate::scheduler::Simulation;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Report {
     pub acknowledged: u64,
-    pub complete_answers: u64,
+    pub complete_results: u64,
     /// Ranges that have a manifest.
     pub closed_ranges: u64,
     /// Ranges for which blocks were uploaded, counted for each tenant.
@@ -71,7 +71,7 @@ pub struct Report {
     /// Batches sent again with definitions.
     pub defined: u64,
     /// Queries that one replica served on behalf of a quorum.
-    pub answered_alone: u64,
+    pub served_alone: u64,
 }
 
 /// A violation of the protocol, or of what it promises.
@@ -130,7 +130,7 @@ fn attempt(seed: u64, rules: ProtocolRules, traced: bool) -> Result<Report, Fail
 impl Report {
     pub fn add(&mut self, other: Report) {
         self.acknowledged += other.acknowledged;
-        self.complete_answers += other.complete_answers;
+        self.complete_results += other.complete_results;
         self.closed_ranges += other.closed_ranges;
         self.blocks += other.blocks;
         self.uploaded_again += other.uploaded_again;
@@ -148,7 +148,7 @@ impl Report {
         self.watermarks += other.watermarks;
         self.sealed += other.sealed;
         self.defined += other.defined;
-        self.answered_alone += other.answered_alone;
+        self.served_alone += other.served_alone;
     }
 }
 

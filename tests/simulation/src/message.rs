@@ -40,7 +40,7 @@ pub(crate) enum Message {
     Held { query: u64, from: ReplicaId, reply: ReadReply, vouched: Vouched, samples: Arc<Vec<(Key, f64)>> },
     Vouch { read: u64, entry: GroupEntry, after: Position },
     Voucher { read: u64, from: ReplicaId, voucher: Voucher },
-    Store { tag: u64, ask: StoreRequest },
+    Store { tag: u64, request: StoreRequest },
     Stored { tag: u64, reply: StoreReply },
     Map { entry: GroupEntry },
 }
@@ -150,11 +150,11 @@ impl fmt::Display for Envelope {
             Message::Held { query, reply, vouched, samples, .. } => {
                 write!(f, "read {query}: {} samples, {reply:?}, for {vouched:?}", samples.len())
             }
-            Message::Store { tag, ask: StoreRequest::Upload(blocks) } => {
+            Message::Store { tag, request: StoreRequest::Upload(blocks) } => {
                 let names: Vec<_> = blocks.iter().map(|b| (b.name, b.start, b.samples.len())).collect();
                 write!(f, "bucket {tag}: upload {names:?}")
             }
-            Message::Store { tag, ask } => write!(f, "bucket {tag}: {ask:?}"),
+            Message::Store { tag, request: ask } => write!(f, "bucket {tag}: {ask:?}"),
             Message::Stored { tag, reply: StoreReply::Block(block) } => {
                 write!(f, "bucket {tag}: block {:?}", block.as_ref().map(|b| b.name))
             }

@@ -45,7 +45,7 @@ impl Simulation {
         process.quorum_reads.push(OpenQuorumRead { id, reader, query, entry, core, voucher: None });
         if process.quorum_reads.len() > QUORUM_READS_MAX {
             let oldest = process.quorum_reads.remove(0);
-            self.answer_quorum_read(index, oldest)?;
+            self.serve_quorum_read(index, oldest)?;
         }
         self.continue_quorum_read(index, id)
     }
@@ -85,10 +85,10 @@ impl Simulation {
             return Ok(());
         }
         let open = process.quorum_reads.remove(at);
-        self.answer_quorum_read(index, open)
+        self.serve_quorum_read(index, open)
     }
 
-    fn answer_quorum_read(&mut self, index: usize, open: OpenQuorumRead) -> Checked {
+    fn serve_quorum_read(&mut self, index: usize, open: OpenQuorumRead) -> Checked {
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
         let token = RequestToken(self.calls.len() as u64);
         let (until, vouched) = open.core.finish();

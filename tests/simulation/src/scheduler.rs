@@ -160,10 +160,10 @@ impl Simulation {
         self.pool.push(Envelope { from, to, message });
     }
 
-    pub(crate) fn ask_store(&mut self, from: Endpoint, tag: Tag, ask: StoreRequest) {
+    pub(crate) fn send_store_request(&mut self, from: Endpoint, tag: Tag, request: StoreRequest) {
         self.tags.push(tag);
         let tag = self.tags.len() as u64 - 1;
-        self.send(from, Endpoint::Store, Message::Store { tag, ask });
+        self.send(from, Endpoint::Store, Message::Store { tag, request });
     }
 
     fn site(&self, to: &Endpoint) -> Option<usize> {
@@ -282,12 +282,12 @@ impl Simulation {
     }
 
     fn on_store_message(&mut self, envelope: Envelope) -> Checked {
-        let Message::Store { tag, ask } = envelope.message else { return Ok(()) };
+        let Message::Store { tag, request } = envelope.message else { return Ok(()) };
         if !self.store_is_up {
             return Ok(());
         }
-        let reply = self.store.answer(&ask);
-        match &ask {
+        let reply = self.store.respond(&request);
+        match &request {
             StoreRequest::Create(manifest) => self.check_manifest(manifest.group, manifest.start.0)?,
             StoreRequest::Delete(_) => {
                 let groups: Vec<GroupId> = self.entries.keys().copied().collect();
@@ -349,7 +349,7 @@ impl Simulation {
         for group in groups {
             self.check_acked(group)?;
             self.check_equal(group)?;
-            self.ask_everything(group)?;
+            self.query_everything(group)?;
         }
         if self.profile.is_healthy { self.check_uploaded_once() } else { Ok(()) }
     }
@@ -425,7 +425,7 @@ impl Simulation {
     pub(crate) fn report(&self) -> Report {
         Report {
             acknowledged: self.ledger.acks,
-            complete_answers: self.ledger.complete_answers,
+            complete_results: self.ledger.complete_results,
             closed_ranges: self.store.manifests.len() as u64,
             blocks: self.store.uploads.len() as u64,
             uploaded_again: self.store.uploads.values().filter(|count| **count > 1).count() as u64,

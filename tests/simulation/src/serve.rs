@@ -28,7 +28,7 @@ impl Simulation {
         let now = self.nodes[index].clock(self.now);
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
         let token = RequestToken(self.calls.len() as u64);
-        let (asked, effects) = match message {
+        let (requested, effects) = match message {
             Message::Push { entry, mut batch } => {
                 let state = process.replica.appended_state();
                 let sealed_before = state.sealed_before;
@@ -38,8 +38,8 @@ impl Simulation {
                 }
                 let unknown = batch.unknown(process.head.defined, |at| !state.discards(at));
                 let sealed = batch.bounds().is_some_and(|(mint, _)| mint < sealed_before);
-                let asked = PendingCall::Push { group: entry.id(), seq: batch.key.seq, sealed };
-                (asked, process.replica.push(token, &entry, batch, unknown))
+                let requested = PendingCall::Push { group: entry.id(), seq: batch.key.seq, sealed };
+                (requested, process.replica.push(token, &entry, batch, unknown))
             }
             Message::Pull { id, puller, entry, request } => match request {
                 PullRequest::List { from: position } => {
@@ -52,8 +52,8 @@ impl Simulation {
                     // A pull is served at any generation. Take the newer entry.
                     let own = &process.replica.durable().entry;
                     let at = if replication::is_newer(&entry, own) { entry } else { own.clone() };
-                    let asked = PendingCall::Snapshot { id: SnapshotFor::Pull(id) };
-                    (asked, process.replica.snapshot_for(token, &at))
+                    let requested = PendingCall::Snapshot { id: SnapshotFor::Pull(id) };
+                    (requested, process.replica.snapshot_for(token, &at))
                 }
                 PullRequest::Fetch { positions, define } => {
                     self.fetch(index, from, id, &positions, bits_of(&define));
@@ -68,8 +68,8 @@ impl Simulation {
             }
             Message::Read { query, entry, alone: true } => return self.start_quorum_read(index, from, query, entry),
             Message::Read { query, entry, alone: false } => {
-                let asked = PendingCall::Read { query, vouched: Vec::new() };
-                (asked, process.replica.read(token, &entry, ALL_TIME.0, ALL_TIME.1, 0))
+                let requested = PendingCall::Read { query, vouched: Vec::new() };
+                (requested, process.replica.read(token, &entry, ALL_TIME.0, ALL_TIME.1, 0))
             }
             Message::Vouch { read, entry, after } => {
                 (PendingCall::Vouch { read }, process.replica.vouch(token, &entry, ALL_TIME.0, ALL_TIME.1, after))
@@ -80,7 +80,7 @@ impl Simulation {
             }
             other => return Err(format!("the simulation sent {other:?} to a replica")),
         };
-        self.calls.push((from, asked));
+        self.calls.push((from, requested));
         self.carry_out(index, effects, None)
     }
 
@@ -140,11 +140,11 @@ impl Simulation {
 
     fn send_reply(&mut self, index: usize, token: RequestToken, reply: ReplicaReply) -> Checked {
         let at = usize::try_from(token.0).expect("tokens are indices");
-        let (to, asked) = self.calls[at].clone();
+        let (to, requested) = self.calls[at].clone();
         let node = &self.nodes[index];
         let Some(process) = &node.process else { return Ok(()) };
         let from = node.id.clone();
-        let message = match (reply, asked) {
+        let message = match (reply, requested) {
             (ReplicaReply::Push(reply), PendingCall::Push { group, seq, sealed }) => {
                 if let PushReply::Ok(generation) = reply {
                     if sealed {
@@ -175,7 +175,7 @@ impl Simulation {
                     if served { self.content(index).ranges.into_values().flatten().collect() } else { Vec::new() };
                 Message::Held { query, from, reply, vouched, samples: Arc::new(samples) }
             }
-            (reply, asked) => return Err(format!("the replica answers {asked:?} with {reply:?}")),
+            (reply, requested) => return Err(format!("the replica answers {requested:?} with {reply:?}")),
         };
         let here = Endpoint::Process(index, self.nodes[index].epoch);
         self.send(here, to, message);
@@ -191,7 +191,7 @@ impl Simulation {
     }
 
     /// A reply to a request of this process.
-    pub(crate) fn on_answer(&mut self, index: usize, message: Message) -> Checked {
+    pub(crate) fn on_response(&mut self, index: usize, message: Message) -> Checked {
         let now = self.nodes[index].clock(self.now);
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
         let (peer, step) = match message {
@@ -228,7 +228,7 @@ impl Simulation {
             other => return Err(format!("the simulation sent {other:?} to a process")),
         };
         if let Some((id, request)) = step.request {
-            self.ask_peer(index, peer, id, request);
+            self.send_peer_request(index, peer, id, request);
         }
         self.carry_out(index, step.effects, None)
     }
@@ -270,7 +270,7 @@ impl Simulation {
         self.carry_out(index, effects, None)
     }
 
-    fn ask_peer(&mut self, index: usize, peer: cluster::Replica, id: u64, request: PullRequest) {
+    fn send_peer_request(&mut self, index: usize, peer: cluster::Replica, id: u64, request: PullRequest) {
         let node = &self.nodes[index];
         let Some(process) = &node.process else { return };
         let entry = process.replica.durable().entry.clone();
@@ -282,7 +282,7 @@ impl Simulation {
     pub(crate) fn pull(&mut self, index: usize, peer: cluster::Replica) {
         let Some(process) = &mut self.nodes[index].process else { return };
         let (id, request) = process.puller.start(&process.replica, &peer);
-        self.ask_peer(index, peer, id, request);
+        self.send_peer_request(index, peer, id, request);
     }
 
     /// Pulls from one peer, chosen at random.
@@ -299,10 +299,10 @@ impl Simulation {
     pub(crate) fn continue_fill(&mut self, index: usize) -> Checked {
         let Some(process) = &mut self.nodes[index].process else { return Ok(()) };
         let effects = process.filler.finish(&mut process.replica);
-        let ask = process.filler.snapshot_sources(&process.replica);
+        let request = process.filler.snapshot_sources(&process.replica);
         let entry = process.replica.durable().entry.clone();
         let here = Endpoint::Process(index, self.nodes[index].epoch);
-        for to in ask {
+        for to in request {
             self.send(here.clone(), Endpoint::Replica(to), Message::Fill { entry: entry.clone() });
         }
         self.carry_out(index, effects, None)
@@ -319,13 +319,13 @@ impl Simulation {
     fn carry_out_close(&mut self, index: usize, step: closer::CloserStep<SimBatch>) -> Checked {
         let closer::CloserStep { requests, attempt, effects } = step;
         self.carry_out(index, effects, None)?;
-        for ask in requests {
+        for request in requests {
             let here = Endpoint::Process(index, self.nodes[index].epoch);
             let Some(process) = &self.nodes[index].process else { return Ok(()) };
             let group = process.replica.durable().entry.id();
-            match ask {
+            match request {
                 CloserRequest::ReadManifest { start } => {
-                    self.ask_store(here, Tag::Manifest(attempt), StoreRequest::ReadManifest { group, start })
+                    self.send_store_request(here, Tag::Manifest(attempt), StoreRequest::ReadManifest { group, start })
                 }
                 CloserRequest::Seal { to, entry, start } => {
                     self.send(here, Endpoint::Replica(to), Message::Seal { attempt, entry, start });
@@ -337,15 +337,17 @@ impl Simulation {
                 }
                 CloserRequest::Cut { start } => {
                     let blocks = self.cut(index, start);
-                    self.ask_store(here, Tag::Upload(attempt), StoreRequest::Upload(blocks));
+                    self.send_store_request(here, Tag::Upload(attempt), StoreRequest::Upload(blocks));
                 }
                 CloserRequest::Create(manifest) => {
-                    self.ask_store(here, Tag::Create(attempt), StoreRequest::Create(manifest))
+                    self.send_store_request(here, Tag::Create(attempt), StoreRequest::Create(manifest))
                 }
                 CloserRequest::FindMetas(blocks) => {
-                    self.ask_store(here, Tag::Metas(attempt), StoreRequest::FindMetas(blocks))
+                    self.send_store_request(here, Tag::Metas(attempt), StoreRequest::FindMetas(blocks))
                 }
-                CloserRequest::Delete(blocks) => self.ask_store(here, Tag::Delete, StoreRequest::Delete(blocks)),
+                CloserRequest::Delete(blocks) => {
+                    self.send_store_request(here, Tag::Delete, StoreRequest::Delete(blocks))
+                }
             }
         }
         Ok(())
@@ -449,7 +451,7 @@ impl Simulation {
         }
         match envelope.to {
             Endpoint::Process(_, epoch) if epoch != self.nodes[index].epoch => Ok(()),
-            Endpoint::Process(..) => self.on_answer(index, envelope.message),
+            Endpoint::Process(..) => self.on_response(index, envelope.message),
             _ => self.on_request(index, envelope.from, envelope.message),
         }
     }

@@ -59,8 +59,8 @@ pub(crate) struct Store {
 }
 
 impl Store {
-    pub(crate) fn answer(&mut self, ask: &StoreRequest) -> StoreReply {
-        match ask {
+    pub(crate) fn respond(&mut self, request: &StoreRequest) -> StoreReply {
+        match request {
             StoreRequest::ReadManifest { group, start } => {
                 StoreReply::Manifest(self.manifests.get(&(*group, start.0)).cloned())
             }

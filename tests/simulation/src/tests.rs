@@ -20,7 +20,7 @@ fn the_protocol_passes_and_everything_happens() {
     // The result says nothing about events that never happened.
     let happened = [
         total.acknowledged,
-        total.complete_answers,
+        total.complete_results,
         total.closed_ranges,
         total.uploaded_again,
         total.generations,
@@ -36,7 +36,7 @@ fn the_protocol_passes_and_everything_happens() {
         total.watermarks,
         total.sealed,
         total.defined,
-        total.answered_alone,
+        total.served_alone,
     ];
     assert!(happened.iter().all(|count| *count > SEEDS / 50), "{total:?}");
 }
