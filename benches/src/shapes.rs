@@ -73,7 +73,7 @@ pub enum Class {
 }
 
 impl Class {
-    pub fn of(reads: Reads, form: Form) -> Class {
+    pub fn new(reads: Reads, form: Form) -> Class {
         match (form, reads) {
             (Form::Instant, _) => Class::Instant,
             (Form::Fine | Form::Coarse, Reads::Many) => Class::ManyOverRange,
@@ -190,7 +190,7 @@ pub fn memory_metric(shape: &str, form: Form) -> String {
 pub const MEMORY_METRIC: &str = "RssAnon above before the first query, at its peak";
 
 pub fn classes() -> impl Iterator<Item = (&'static str, Form, Class)> {
-    TABLE.iter().flat_map(|&(name, reads, _)| Form::ALL.map(|form| (name, form, Class::of(reads, form))))
+    TABLE.iter().flat_map(|&(name, reads, _)| Form::ALL.map(|form| (name, form, Class::new(reads, form))))
 }
 
 #[cfg(test)]
@@ -259,7 +259,7 @@ mod tests {
 
     #[test]
     fn each_query_has_a_class() {
-        let check = |reads, form, class| assert_eq!(Class::of(reads, form), class);
+        let check = |reads, form, class| assert_eq!(Class::new(reads, form), class);
         check(Reads::Many, Form::Fine, Class::ManyOverRange);
         check(Reads::Many, Form::Coarse, Class::ManyOverRange);
         check(Reads::Many, Form::Instant, Class::Instant);

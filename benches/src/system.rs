@@ -171,7 +171,7 @@ impl System {
         Ok(System { kind, binary, version, year })
     }
 
-    pub fn of_kind(&self, kind: Kind) -> System {
+    pub fn with_kind(&self, kind: Kind) -> System {
         System { kind, ..self.clone() }
     }
 

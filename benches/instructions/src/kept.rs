@@ -49,7 +49,7 @@ impl Kept {
         format!("# {}\n{}", self.rustc, self.counts.iter().map(line).collect::<String>())
     }
 
-    fn of(&self, name: &str) -> Option<&Count> {
+    fn find(&self, name: &str) -> Option<&Count> {
         self.counts.iter().find(|count| count.name == name)
     }
 
@@ -58,7 +58,7 @@ impl Kept {
     pub(crate) fn problems(&self, counts: &[Count], all: bool) -> Vec<String> {
         let mut problems = Vec::new();
         for count in counts {
-            match self.of(&count.name) {
+            match self.find(&count.name) {
                 None => problems.push(format!("{} was never kept: run with --keep", count.name)),
                 Some(kept) if count.per_unit > kept.per_unit * MORE_MAX => problems.push(format!(
                     "{} takes {:.2} instructions {}, {:.2} were kept: over a tenth more",
@@ -78,7 +78,7 @@ impl Kept {
 /// Formats a line of the printed table.
 pub(crate) fn line(count: &Count, kept: Option<&Kept>) -> String {
     let mut line = format!("{:20} {:10.2} {}", count.name, count.per_unit, count.unit);
-    if let Some(kept) = kept.and_then(|kept| kept.of(&count.name)) {
+    if let Some(kept) = kept.and_then(|kept| kept.find(&count.name)) {
         let ratio = count.per_unit / kept.per_unit;
         line.push_str(&format!(", {:+.1} % of what was kept", (ratio - 1.0) * 100.0));
         if ratio < LESS_MIN {

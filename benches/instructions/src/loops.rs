@@ -91,7 +91,7 @@ impl Loop {
 struct Numbers(u64);
 
 impl Numbers {
-    fn of(seed: u64) -> Numbers {
+    fn from_seed(seed: u64) -> Numbers {
         Numbers(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1)
     }
 
@@ -106,7 +106,7 @@ impl Numbers {
 /// A series of one hour: a counter with integer values and occasional resets.
 pub(crate) fn counter(labels: &[(&str, &str)], seed: u64) -> Series {
     let labels = Labels::from_pairs(labels.iter().copied()).expect("names are unique");
-    let mut numbers = Numbers::of(seed);
+    let mut numbers = Numbers::from_seed(seed);
     let mut value = 0u64;
     let phase = numbers.below(15_000) as i64;
     let mut chunks = Vec::new();
@@ -193,7 +193,7 @@ fn deriv(rounds: u64) {
 /// A series of one hour with a native histogram, all of whose buckets grow.
 fn native(n: u64) -> Series {
     let labels = Labels::from_pairs([("__name__", "x"), ("n", &*n.to_string())]).expect("names are unique");
-    let mut numbers = Numbers::of(n + 1);
+    let mut numbers = Numbers::from_seed(n + 1);
     let mut counts = [0i64; BUCKETS as usize];
     let positive_spans = vec![Span { offset: 1, length: BUCKETS as u32 }];
     let mut chunks = Vec::new();
@@ -276,7 +276,7 @@ fn match_values(rounds: u64) {
 fn parse_batch(rounds: u64) {
     let mut builder = BatchBuilder::new();
     let tenant = TenantId::anonymous();
-    let mut numbers = Numbers::of(1);
+    let mut numbers = Numbers::from_seed(1);
     for n in 0..BATCH_SAMPLES {
         let at_ms = 1_700_000_000_000 + numbers.below(15_000) as i64;
         let id = SeriesId(u128::from(n + 1) << 64 | u128::from(numbers.below(1 << 60)));

@@ -136,7 +136,7 @@ fn main() -> Result<ExitCode> {
         bench.run(run, &phases, &mut report)?;
     }
     let mut shown = bench.systems.clone();
-    shown.extend([Kind::Parquet, Kind::Cluster3, Kind::Groups].map(|kind| bench.narthex.of_kind(kind)));
+    shown.extend([Kind::Parquet, Kind::Cluster3, Kind::Groups].map(|kind| bench.narthex.with_kind(kind)));
     shown.extend(bench.baseline.clone());
     if phases.contains(&Phase::ObjectStore) {
         shown.extend(System::find(Kind::Gateway, &bench.narthex.binary));
@@ -181,7 +181,7 @@ fn find_systems(requested: &[Kind], narthex: &std::path::Path) -> Result<Vec<Sys
 
 /// Narthex, and those of its peers that are installed.
 fn find_clusters(narthex: &System, peers: &[Kind]) -> Vec<System> {
-    let mut clusters = vec![narthex.of_kind(Kind::Cluster3)];
+    let mut clusters = vec![narthex.with_kind(Kind::Cluster3)];
     for &kind in peers {
         match System::find(kind, &narthex.binary) {
             Ok(system) => clusters.push(system),

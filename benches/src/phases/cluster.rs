@@ -80,7 +80,7 @@ pub(super) fn measure(bench: &Bench, run: usize, phase: Phase, report: &mut Repo
     let series_per_request = if phase == Phase::Cluster500 { SERIES_PER_STOCK_REQUEST } else { SERIES_PER_REQUEST };
     let history = History::recent(if phase == Phase::Cluster500 { flat } else { flat + 2 * paced });
     let fleet = bench.fleet(bench.scale.targets);
-    let systems = [Kind::Narthex, Kind::Cluster3].map(|kind| bench.narthex.of_kind(kind));
+    let systems = [Kind::Narthex, Kind::Cluster3].map(|kind| bench.narthex.with_kind(kind));
     let report = RefCell::new(report);
     let mut subjects = Vec::new();
     for system in &systems {

@@ -40,7 +40,7 @@ pub(super) fn during<T>(processes: &[&Process], work: impl FnOnce() -> Result<T>
 }
 
 /// The result of a query, and its mean CPU time in milliseconds while it is repeated for `time` after a warm-up.
-pub(super) fn of_query<T>(
+pub(super) fn measure_query<T>(
     processes: &[&Process],
     time: Duration,
     mut request: impl FnMut() -> Result<T>,

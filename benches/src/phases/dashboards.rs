@@ -105,7 +105,7 @@ fn measure_system(
     for (name, is_range, query) in PANELS {
         let query = query.replace("$pods", "site, namespace, pod");
         let request = || run_query(&mut client, &query, start_ms, end_ms, is_range.then_some(INTERVAL_MS));
-        let (reply, cpu_ms) = cpu::of_query(&[&running.process], bench.scale.repeat_time, request)?;
+        let (reply, cpu_ms) = cpu::measure_query(&[&running.process], bench.scale.repeat_time, request)?;
         responses.push(reply.with_series()?);
         all_ms += cpu_ms;
         note(&format!("CPU of {name}"), cpu_ms)?;
@@ -115,7 +115,7 @@ fn measure_system(
     let [start, end] = [start_ms, end_ms].map(seconds);
     let path = format!("/api/v1/label/{label}/values?match[]={}&start={start}&end={end}", percent(selector));
     let request = || client.get(&path)?.success("label values");
-    let (values, cpu_ms) = cpu::of_query(&[&running.process], bench.scale.repeat_time, request)?;
+    let (values, cpu_ms) = cpu::measure_query(&[&running.process], bench.scale.repeat_time, request)?;
     ensure!(String::from_utf8_lossy(&values.body).contains("\"app-1-1\""), "a pod is missing: {}", values.excerpt());
     note("CPU of a variable", cpu_ms)?;
     Ok(responses)

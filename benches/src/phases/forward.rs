@@ -23,7 +23,7 @@ pub(super) fn measure(bench: &Bench, run: usize, system: &System, report: &mut R
     let fleet = bench.fleet(bench.scale.targets);
     // Another kind than the sender's, because each kind has one folder.
     let kind = if system.kind == Kind::NarthexInterval { Kind::Narthex } else { Kind::NarthexInterval };
-    let receiving = bench.narthex.of_kind(kind);
+    let receiving = bench.narthex.with_kind(kind);
     let mut receiver = Running::start(bench, &receiving, &fleet, &Purpose::default())?;
     let to_receiver = Purpose { remote_write: Some(receiver.address.clone()), ..Purpose::default() };
     let sender = Running::start(bench, system, &fleet, &to_receiver)?;

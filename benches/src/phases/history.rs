@@ -59,7 +59,7 @@ struct Run<'a> {
 pub(super) fn measure(bench: &Bench, number: usize, report: &mut Report) {
     let mut systems: Vec<System> =
         bench.systems.iter().filter(|system| system.kind != Kind::NarthexInterval).cloned().collect();
-    systems.push(bench.narthex.of_kind(Kind::Parquet));
+    systems.push(bench.narthex.with_kind(Kind::Parquet));
     systems.extend(bench.baseline.clone());
     systems.sort_by_key(|system| system.kind != Kind::Prometheus);
     let day_ms = bench.scale.day_hours * HOUR_MS;
@@ -179,7 +179,7 @@ impl Run<'_> {
         let mut client = loaded.running.client();
         let request =
             || run_query(&mut client, &query.text, query.start_ms, query.end_ms, query.step_ms)?.with_series();
-        let (response, cpu_ms) = cpu::of_query(&[&loaded.running.process], self.bench.scale.repeat_time, request)?;
+        let (response, cpu_ms) = cpu::measure_query(&[&loaded.running.process], self.bench.scale.repeat_time, request)?;
         self.note(system, &query.name, cpu_ms, Unit::Millis)?;
         match (system.kind, &*expected) {
             (Kind::Prometheus, _) => *expected = Some(response),
@@ -195,7 +195,7 @@ impl Run<'_> {
 
     fn note_differences(&mut self) -> Result<()> {
         for (kind, count) in std::mem::take(&mut self.different) {
-            self.note(&self.bench.narthex.of_kind(kind), names::DIFFERENT, f64::from(count), Unit::Number)?;
+            self.note(&self.bench.narthex.with_kind(kind), names::DIFFERENT, f64::from(count), Unit::Number)?;
         }
         Ok(())
     }

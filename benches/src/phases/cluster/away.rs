@@ -19,7 +19,7 @@ const AWAY_MINUTES: u64 = 8;
 const COPY_TIME_MAX: Duration = Duration::from_secs(900);
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
-    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let system = bench.narthex.with_kind(Kind::Cluster3);
     let targets = bench.scale.away_targets;
     eprintln!("{}: {}", Phase::Away.id(), system.title());
     let fleet = bench.fleet(targets);

@@ -15,7 +15,7 @@ pub(crate) const FILL_RATE: &str = "samples that it copies per second";
 const LOST: &str = "ingester-2";
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
-    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let system = bench.narthex.with_kind(Kind::Cluster3);
     eprintln!("{}: {}", Phase::Fill.id(), system.title());
     let fleet = bench.fleet(bench.scale.targets);
     let history = History::recent(bench.scale.minutes);

@@ -54,7 +54,7 @@ struct Run<'a> {
 }
 
 pub(super) fn measure(bench: &Bench, number: usize, report: &mut Report) -> Result<()> {
-    let system = bench.narthex.of_kind(Kind::Groups);
+    let system = bench.narthex.with_kind(Kind::Groups);
     let folder = bench.work.join(Kind::Groups.id());
     let mut run = Run { bench, number, system, report, folder, title: String::new(), worst: BTreeMap::new() };
     for size in &bench.scale.groups_sizes {

@@ -37,7 +37,7 @@ const WORKS: [(&str, Work); 3] = [
 ];
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
-    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let system = bench.narthex.with_kind(Kind::Cluster3);
     let mut note = |metric: &str, value, unit| report.note(run, &system, Phase::Homes.id(), metric, value, unit);
     let mut calls_of_one = BTreeMap::new();
     for groups in [1, if bench.scale.name == "small" { 3 } else { 16 }] {

@@ -71,7 +71,7 @@ struct Run<'a> {
 }
 
 pub(super) fn measure(bench: &Bench, number: usize, report: &mut Report) -> Result<()> {
-    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let system = bench.narthex.with_kind(Kind::Cluster3);
     let RecoverySize { targets, minutes, scrape_interval } = bench.scale.recovery_size;
     let fleet = bench.fleet(targets);
     eprintln!("{}: {}, {targets} targets, {minutes} min of history", Phase::Recovery.id(), system.title());

@@ -164,7 +164,7 @@ impl Run<'_> {
 
     fn cost(&self, report: &mut Report, shape: &Shape, ours: &mut BTreeMap<&'static str, Vec<u8>>) -> Result<f64> {
         let mut client = self.subject.processes.client();
-        let (response, cpu_ms) = cpu::of_query(&self.all(), self.bench.scale.repeat_time, || {
+        let (response, cpu_ms) = cpu::measure_query(&self.all(), self.bench.scale.repeat_time, || {
             self.run_query(&mut client, &shape.query, shape.range)
         })?;
         self.note(report, &format!("CPU of a range query: {}", shape.name), cpu_ms, Unit::Millis)?;

@@ -53,7 +53,7 @@ pub(super) struct Cost {
 }
 
 pub(super) fn measure(bench: &Bench, run: usize, report: &mut Report) -> Result<()> {
-    let system = bench.narthex.of_kind(Kind::Cluster3);
+    let system = bench.narthex.with_kind(Kind::Cluster3);
     let mut lines = WORKS.map(|(name, _)| Line { name: name.to_owned(), points: Vec::new() });
     for groups in GROUPS {
         eprintln!("{}: {groups} groups", Phase::Scale.id());

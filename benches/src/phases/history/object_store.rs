@@ -46,7 +46,7 @@ pub(in crate::phases) fn measure(bench: &Bench, number: usize, report: &mut Repo
     let mut run = Run { bench, number, report, samples: &samples };
     let merged = run.merge();
     run.report.attempt("object-store: a merge", merged);
-    for narthex in [Kind::Narthex, Kind::Parquet].map(|kind| bench.narthex.of_kind(kind)) {
+    for narthex in [Kind::Narthex, Kind::Parquet].map(|kind| bench.narthex.with_kind(kind)) {
         let s3 = MockS3::start()?;
         for block in &loading::load(bench, &narthex, &samples, &blocks)?.folders {
             s3.put_folder(&format!("{}/", block.file_name().context("a block")?.display()), block)?;
@@ -183,7 +183,7 @@ impl Run<'_> {
         } else {
             let flags = &["--memory.limit=512MiB", "--storage.tsdb.retention.time=2y"];
             // It only reads, so it gets no flag for the format.
-            let reader = system.of_kind(Kind::Narthex);
+            let reader = system.with_kind(Kind::Narthex);
             let mut all =
                 reader.command(folder, address, self.samples.fleet, &Purpose { flags, ..Purpose::default() })?;
             all.arg(&bucket);

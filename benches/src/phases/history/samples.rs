@@ -59,7 +59,7 @@ impl Samples<'_> {
             let disk = Arc::new(LocalDirectory);
             let mut writer = Writer::create(disk, folder, ulid, range, symbols.finish(), WriterLimits::default())?;
             for series in all {
-                let samples = self.of(series);
+                let samples = self.for_series(series);
                 let parts = samples.chunk_by(|a, b| a.0 / CHUNK_ALIGN_MS == b.0 / CHUNK_ALIGN_MS);
                 writer.add_series(&series.labels, &parts.map(chunk).collect::<Vec<_>>())?;
             }
@@ -76,7 +76,10 @@ impl Samples<'_> {
             all.iter().try_for_each(|series| {
                 let labels =
                     series.labels.iter().map(|label| (label.name.to_owned(), label.value.to_owned())).collect();
-                write::push(&mut client, &[write::Series { labels, samples: self.of(series), ..Default::default() }])
+                write::push(
+                    &mut client,
+                    &[write::Series { labels, samples: self.for_series(series), ..Default::default() }],
+                )
             })
         })
     }
@@ -117,7 +120,7 @@ impl Samples<'_> {
         Ok(all)
     }
 
-    fn of(&self, series: &Series<'_>) -> Vec<(i64, f64)> {
+    fn for_series(&self, series: &Series<'_>) -> Vec<(i64, f64)> {
         let stream = self.fleet.stream(series.target, series.template);
         let sample = |due_ms| {
             let value = self.fleet.value(series.template, stream, series.generation, due_ms);
@@ -147,7 +150,7 @@ mod tests {
         let samples = Samples { fleet: &fleet, templates: vec![&fleet.templates()[0]], time: BLOCK_MS..2 * BLOCK_MS };
         let all = samples.series(samples.time.clone()).unwrap();
         assert!(all.len() >= 10, "{} series", all.len());
-        assert_eq!(all.iter().map(|series| samples.of(series).len() as u64).sum::<u64>(), 2 * 11_520);
+        assert_eq!(all.iter().map(|series| samples.for_series(series).len() as u64).sum::<u64>(), 2 * 11_520);
         assert_eq!(samples.count(), 2 * 11_520);
     }
 }

@@ -102,7 +102,7 @@ impl Nodes {
 
     /// Closes all ranges, of which each group has `ranges`, and merges the blocks of each group.
     pub(super) fn close_and_merge(&mut self, ranges: u64) -> Result<()> {
-        for node in self.of("ingester") {
+        for node in self.with_role("ingester") {
             std::fs::write(&node.config_file, config("1h")).context("write a configuration")?;
             client(node).request("POST", "/-/reload", &[], &[])?.success("reload")?;
         }
@@ -157,7 +157,7 @@ impl Nodes {
 
     /// The mean cost of `ask`, which gets the number of its turn.
     pub(super) fn cost(&self, turns: usize, request: impl FnMut(usize) -> Result<()>) -> Result<Cost> {
-        let read_traffic = || Traffic::to(self.of("ingester").chain(self.of("store")));
+        let read_traffic = || Traffic::to(self.with_role("ingester").chain(self.with_role("store")));
         let traffic = read_traffic()?;
         let before = self.cpu_times()?;
         (0..turns).try_for_each(request)?;
@@ -172,19 +172,19 @@ impl Nodes {
 
     /// The sum of all series of a metric in the processes of a role.
     pub(super) fn metric(&self, role: &'static str, metric: &str) -> Result<f64> {
-        self.of(role).map(|node| Ok(self.cluster.metric(&node.id, metric)?.iter().sum::<f64>())).sum()
+        self.with_role(role).map(|node| Ok(self.cluster.metric(&node.id, metric)?.iter().sum::<f64>())).sum()
     }
 
-    fn of(&self, role: &'static str) -> impl Iterator<Item = &Node> {
+    fn with_role(&self, role: &'static str) -> impl Iterator<Item = &Node> {
         self.cluster.running_as(role).map(|(node, _)| node)
     }
 
     pub(super) fn first(&self, role: &'static str) -> Result<&Node> {
-        self.of(role).next().with_context(|| format!("there is no {role}"))
+        self.with_role(role).next().with_context(|| format!("there is no {role}"))
     }
 
     pub(super) fn count(&self, role: &'static str) -> usize {
-        self.of(role).count()
+        self.with_role(role).count()
     }
 
     /// A client of the querier.

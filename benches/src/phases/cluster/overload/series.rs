@@ -28,10 +28,10 @@ pub(super) struct Shard {
 
 impl Shard {
     pub(super) fn new(number: usize) -> Shard {
-        Shard::of_metric("backlog_total", number, SAMPLES_PER_SERIES)
+        Shard::for_metric("backlog_total", number, SAMPLES_PER_SERIES)
     }
 
-    fn of_metric(name: &str, number: usize, samples_per_series: usize) -> Shard {
+    fn for_metric(name: &str, number: usize, samples_per_series: usize) -> Shard {
         let mut request = ReusableRequest::default();
         let slots = Vec::from_iter((0..SERIES_PER_SHARD).map(|series| {
             let labels = [
@@ -66,7 +66,7 @@ impl Shard {
 /// Writes the hour before `end_ms` that panels and rules read.
 pub(super) fn write_history(address: &str, end_ms: i64) -> Result<()> {
     let mut client = Client::new(address, Duration::from_secs(60));
-    let shard = |number| Shard::of_metric("requests_total", number, HISTORY_STEPS_PER_REQUEST);
+    let shard = |number| Shard::for_metric("requests_total", number, HISTORY_STEPS_PER_REQUEST);
     let mut shards = Vec::from_iter((0..PANEL_SHARDS).map(shard));
     for first_ms in (end_ms - PANEL_RANGE_MS..end_ms).step_by(HISTORY_STEPS_PER_REQUEST * STEP_MS as usize) {
         for shard in &mut shards {
