@@ -35,7 +35,7 @@ impl Owners {
     }
 
     /// The name of the process that connected from `client` to `server`. `None` if it is unknown or has closed the connection.
-    pub fn of(&self, client: SocketAddr, server: SocketAddr) -> Option<String> {
+    pub fn process_name(&self, client: SocketAddr, server: SocketAddr) -> Option<String> {
         let (SocketAddr::V4(client), SocketAddr::V4(server)) = (client, server) else { return None };
         let socket = PathBuf::from(format!("socket:[{}]", inode(client, server)?));
         let has_socket = |id: &u32| {
@@ -100,11 +100,11 @@ mod tests {
         let stream = TcpStream::connect(server).unwrap();
         let client = stream.local_addr().unwrap();
         let owners = Owners::default();
-        assert_eq!(owners.of(client, server), None, "no process is known");
+        assert_eq!(owners.process_name(client, server), None, "no process is known");
         owners.set("another", 1);
         owners.set("this", std::process::id());
-        assert_eq!(owners.of(client, server).as_deref(), Some("this"));
+        assert_eq!(owners.process_name(client, server).as_deref(), Some("this"));
         drop((stream, listener));
-        assert_eq!(owners.of(client, server), None, "the connection is closed");
+        assert_eq!(owners.process_name(client, server), None, "the connection is closed");
     }
 }

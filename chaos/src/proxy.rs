@@ -63,7 +63,7 @@ impl Connection {
             return false;
         }
         if self.owner.get().is_none()
-            && let Some(name) = self.state.owners.of(self.client, self.state.address)
+            && let Some(name) = self.state.owners.process_name(self.client, self.state.address)
         {
             // The thread of the other direction may have set it.
             self.owner.get_or_init(|| name);

@@ -103,7 +103,7 @@ fn parse_sample(line: &str) -> Option<(SampleId, f64)> {
     let mut words = line.rsplit(' ');
     let at_ms = words.next()?.parse().ok()?;
     let value = words.next()?.parse().ok()?;
-    Some((SampleId::of(label("__name__")?, label(" i")?, at_ms)?, value))
+    Some((SampleId::from_labels(label("__name__")?, label(" i")?, at_ms)?, value))
 }
 
 pub(super) fn output(command: &mut Command) -> Result<String> {

@@ -78,7 +78,7 @@ pub struct SampleId {
 
 impl SampleId {
     /// The sample with these labels, if it belongs to a stream.
-    pub fn of(metric: &str, i: &str, at_ms: i64) -> Option<SampleId> {
+    pub fn from_labels(metric: &str, i: &str, at_ms: i64) -> Option<SampleId> {
         let stream = Stream::ALL.into_iter().find(|stream| stream.metric() == metric)?;
         Some(SampleId { stream, series: i.parse().ok()?, at_ms })
     }

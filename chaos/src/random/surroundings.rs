@@ -141,7 +141,9 @@ impl Routes {
         let mut samples = Vec::new();
         for series in write::decode(&request.body)? {
             let label = |name| series.labels.iter().find(|label| label.0 == name).map_or("", |label| &label.1);
-            samples.extend(series.samples.iter().filter_map(|one| SampleId::of(label("__name__"), label("i"), one.0)));
+            samples.extend(
+                series.samples.iter().filter_map(|one| SampleId::from_labels(label("__name__"), label("i"), one.0)),
+            );
         }
         let mut prometheus = self.prometheus.lock().unwrap_or_else(PoisonError::into_inner);
         let reply = request.relay(&mut prometheus)?;

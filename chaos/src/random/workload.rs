@@ -278,7 +278,7 @@ fn read_with(mut client: Client, querier: &str, stream: Stream, length_ms: i64) 
     let mut samples = Vec::new();
     for series in response.result.series() {
         for (at_ms, value) in &series.samples {
-            let id = series.labels.get("i").and_then(|i| SampleId::of(metric, i, *at_ms));
+            let id = series.labels.get("i").and_then(|i| SampleId::from_labels(metric, i, *at_ms));
             samples.push((id.with_context(|| format!("unknown series {:?}", series.labels))?, *value));
         }
     }
