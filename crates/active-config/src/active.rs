@@ -144,7 +144,7 @@ impl ActiveConfig {
         work.summary.get_or_insert_default().files_digest = digests.total(self.scope());
         work.files = digests.files(self.scope()).cloned().collect();
         if work.files.len() > digests.files(DigestScope::WithoutRules).count() {
-            work.rule_paths_digest = crate::digests::of_rule_paths(&self.config());
+            work.rule_paths_digest = crate::digests::hash_rule_paths(&self.config());
         }
     }
 

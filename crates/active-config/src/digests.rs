@@ -49,7 +49,7 @@ impl Digests {
 }
 
 /// Digest of the entries of `rule_files`, after they are resolved relative to the configuration file.
-pub(crate) fn of_rule_paths(config: &Config) -> u64 {
+pub(crate) fn hash_rule_paths(config: &Config) -> u64 {
     if config.rule_files.is_empty() { 0 } else { xxh3_64(config.rule_files.join("\n").as_bytes()) }
 }
 
