@@ -45,7 +45,7 @@ fn put_section(base: i64, sections: &[(PartitionId, Section<'_>)], floats: &mut 
         out.extend_from_slice(alone.bytes);
         return;
     }
-    for wanted in kind::of(columns) {
+    for wanted in kind::in_section(columns) {
         let parts = || sections.iter().filter_map(|(_, section)| column_of(section, wanted));
         if wanted == kind::FLOATS {
             floats.begin(base);

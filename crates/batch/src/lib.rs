@@ -67,7 +67,7 @@ pub(crate) mod kind {
     pub(crate) const COUNT: u8 = 6;
 
     /// The kinds in a section, in order.
-    pub(crate) fn of(columns: u8) -> impl Iterator<Item = u8> {
+    pub(crate) fn in_section(columns: u8) -> impl Iterator<Item = u8> {
         (0..COUNT).filter(move |kind| columns >> kind & 1 == 1)
     }
 }

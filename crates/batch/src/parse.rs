@@ -153,7 +153,7 @@ impl Batch {
         }
         let at = |c: &BatchCursor<'_>| u32::try_from(bytes_len - c.0.len()).expect("a batch is at most 1 MiB");
         let begin = at(c);
-        for k in kind::of(columns) {
+        for k in kind::in_section(columns) {
             let column = c.sized_by_uvarint().ok_or(ParseError::Malformed("section"))?;
             self.check_column(k, column, scratch)?;
         }

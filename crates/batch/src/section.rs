@@ -63,7 +63,7 @@ impl<'a> Section<'a> {
     /// Kind and bytes of each column.
     pub(crate) fn raw_columns(&self) -> impl Iterator<Item = (u8, &'a [u8])> + use<'a> {
         let mut c = BatchCursor(self.bytes);
-        kind::of(self.columns).map(move |k| (k, c.sized_by_uvarint().expect("checked by Batch::parse")))
+        kind::in_section(self.columns).map(move |k| (k, c.sized_by_uvarint().expect("checked by Batch::parse")))
     }
 
     pub fn has_definitions(&self) -> bool {

@@ -92,7 +92,7 @@ pub(super) fn take(c: &mut BatchCursor<'_>, streams: &mut StreamReader, plain_le
         let columns = decoder.layout.u8()?;
         put_uvarint(&mut plain, u64::from(partition));
         plain.push(columns);
-        for k in kind::of(columns) {
+        for k in kind::in_section(columns) {
             if k == kind::FLOATS {
                 id_columns.push((PartitionId(partition), decoder.floats(&mut plain, plain_len)?));
             } else {

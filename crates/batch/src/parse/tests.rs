@@ -188,7 +188,7 @@ fn repeated_partitions_are_rejected() {
 }
 
 /// A batch with these samples: partition, series, timestamp.
-fn of_floats(samples: &[(u32, u128, i64)]) -> Batch {
+fn float_batch(samples: &[(u32, u128, i64)]) -> Batch {
     let mut b = BatchBuilder::new();
     let mut out = Vec::new();
     samples.iter().for_each(|(p, id, t)| b.push(PartitionId(*p), SeriesId(*id), *t, 1.0));
@@ -206,7 +206,7 @@ fn joined(batches: &[Batch]) -> Batch {
 #[test]
 fn joined_batches_keep_the_order_of_each_series() {
     let check = |batches: &[&[(u32, u128, i64)]], expected: &[(u32, u128, i64)]| {
-        let batch = joined(&batches.iter().map(|samples| of_floats(samples)).collect::<Vec<_>>());
+        let batch = joined(&batches.iter().map(|samples| float_batch(samples)).collect::<Vec<_>>());
         let found: Vec<_> = floats(&batch).into_iter().map(|(_, p, id, t, _)| (p, id.0, t)).collect();
         assert_eq!((found, batch.header().seq), (expected.to_vec(), 43));
         assert_eq!(batch.sample_count(), expected.len());
@@ -225,7 +225,7 @@ fn joined_batches_keep_the_order_of_each_series() {
 #[test]
 fn joined_batches_keep_every_kind_of_column() {
     let whole = Batch::parse(sample_batch().into()).unwrap();
-    let other = of_floats(&[(5, 9, 77), (6, 9, 78)]);
+    let other = float_batch(&[(5, 9, 77), (6, 9, 78)]);
     let batch = joined(&[other.clone(), whole.clone(), whole]);
     let mut found = Vec::new();
     for section in batch.sections() {
@@ -299,7 +299,7 @@ proptest! {
             proptest::collection::vec((0u32..4, 0u128..3, prop_oneof![3 => 0i64..3, 1 => any::<i64>()]), 0..40), 1..6,
         ),
     ) {
-        let batch = joined(&batches.iter().map(|samples| of_floats(samples)).collect::<Vec<_>>());
+        let batch = joined(&batches.iter().map(|samples| float_batch(samples)).collect::<Vec<_>>());
         let mut expected: Vec<_> = batches.concat();
         expected.sort_by_key(|sample| sample.0);
         let found: Vec<_> = floats(&batch).into_iter().map(|(_, p, id, t, _)| (p, id.0, t)).collect();
