@@ -39,7 +39,7 @@ impl Format {
         }
     }
 
-    pub fn of_version(version: u32) -> Option<Format> {
+    pub fn from_version(version: u32) -> Option<Format> {
         Format::ALL.into_iter().find(|format| format.version() == version)
     }
 

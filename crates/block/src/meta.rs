@@ -50,7 +50,7 @@ impl BlockMeta {
     }
 
     pub fn format(&self) -> Format {
-        Format::of_version(self.version).unwrap_or_default()
+        Format::from_version(self.version).unwrap_or_default()
     }
 
     /// The size of a file in bytes, if `meta.json` contains it.

@@ -176,7 +176,7 @@ impl Block {
         let index = OpenFile::open(&*source, BlockFile::Index, checksums)?.content(meta.format())?;
         let tables = Tables::read(&index, &index, read_toc(&index)?)?;
         let tombstones = Tombstones::read(&*source, checksums)?;
-        Ok(Block::of_parts(meta, source, checksums, index, tables, tombstones))
+        Ok(Block::from_parts(meta, source, checksums, index, tables, tombstones))
     }
 
     /// Opens a block whose `meta.json` is known. For a remote block this takes one read if the index is small, and
@@ -198,10 +198,10 @@ impl Block {
         // Tools that delete samples from a block update this count.
         let has_tombstones = index.is_mapped() || meta.thanos.is_none() || meta.stats.num_tombstones > 0;
         let tombstones = if has_tombstones { Tombstones::read(&*source, checksums)? } else { Tombstones::default() };
-        Ok(Block::of_parts(meta, source, checksums, index, tables, tombstones))
+        Ok(Block::from_parts(meta, source, checksums, index, tables, tombstones))
     }
 
-    fn of_parts(
+    fn from_parts(
         meta: Arc<BlockMeta>,
         source: Arc<dyn BlockSource>,
         checksums: Checksums,

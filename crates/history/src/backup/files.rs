@@ -65,7 +65,7 @@ pub(crate) fn of_meta(meta: &BlockMeta) -> BlockFileSizes {
 
 /// Rejects a block of a later version, which [`check`] would report as corrupt.
 pub(crate) fn check_version(meta: &BlockMeta) -> Result<(), Error> {
-    match block::Format::of_version(meta.version) {
+    match block::Format::from_version(meta.version) {
         Some(_) => Ok(()),
         None => Err(Error::NewerBlock { block: meta.ulid, version: meta.version }),
     }
