@@ -29,7 +29,7 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    pub(crate) fn of(blocks: &Blocks, tenant: &TenantId) -> Held {
+    pub(crate) fn collect(blocks: &Blocks, tenant: &TenantId) -> Held {
         let mut metas = blocks.all_metas();
         metas.retain(|meta| bucket::belongs(meta, tenant));
         let names = metas.iter().flat_map(|meta| sources(meta).iter().chain([&meta.ulid])).copied().collect();

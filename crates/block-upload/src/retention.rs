@@ -20,7 +20,7 @@ pub(crate) enum AcceptedLoss {
 }
 
 impl AcceptedLoss {
-    pub(crate) fn of(headers: &HeaderMap) -> AcceptedLoss {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> AcceptedLoss {
         match headers.get("x-narthex-accept-retention").and_then(|value| value.to_str().ok()) {
             Some("age") => AcceptedLoss::Age,
             Some("any") => AcceptedLoss::Any,

@@ -112,7 +112,7 @@ async fn start(
             };
         }
         uploads
-            .start(tenant, meta, query.as_of.map(TimestampMs), AcceptedLoss::of(&head.headers))
+            .start(tenant, meta, query.as_of.map(TimestampMs), AcceptedLoss::from_headers(&head.headers))
             .await
             .map(|()| Value::Null)
     };

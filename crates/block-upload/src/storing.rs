@@ -47,7 +47,7 @@ impl Uploads {
         }
         let blocks = &self.options.blocks;
         let bucket = blocks.bucket();
-        let held = Held::of(blocks, tenant);
+        let held = Held::collect(blocks, tenant);
         if !held.has(&upload.meta) {
             // Other uploads may have used the space since this one began.
             self.check_retention(tenant, upload).await?;

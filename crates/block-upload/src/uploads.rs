@@ -177,7 +177,7 @@ impl Uploads {
             blocks.bucket().check_binding().await?;
         }
         tokio::time::timeout(LISTING_TIMEOUT, blocks.until_refreshed()).await.map_err(|_| Error::NotReady)?;
-        Ok(Held::of(blocks, tenant))
+        Ok(Held::collect(blocks, tenant))
     }
 
     /// Starts or restarts an upload.
