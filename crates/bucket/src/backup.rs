@@ -218,7 +218,7 @@ impl Bucket {
         let mut buckets = Vec::new();
         while !config.prefix.is_empty() && !matches!(config.bucket, Kind::Filesystem { .. }) {
             config.prefix.truncate(config.prefix.rfind('/').unwrap_or(0));
-            buckets.push(Bucket::of_config(file, &config, variable)?);
+            buckets.push(Bucket::from_config(file, &config, variable)?);
         }
         Ok(buckets)
     }
@@ -237,7 +237,7 @@ impl Bucket {
             return Bucket::local(&folder.join(tenant.as_str()));
         }
         let prefix = Key::parse(tenant.as_str()).expect("the name of a tenant is a valid key");
-        Ok(Bucket::of_store(Arc::new(PrefixStore::new(self.objects().clone(), prefix))))
+        Ok(Bucket::from_store(Arc::new(PrefixStore::new(self.objects().clone(), prefix))))
     }
 
     /// The tenants that may have a folder in a backup.

@@ -299,7 +299,7 @@ impl Blocks {
     /// Warnings about blocks of other systems in the range.
     pub fn foreign(&self, tenant: &TenantId, range: TimeRange) -> Vec<String> {
         let tenancy = self.0.bucket.tenancy();
-        self.0.known.read().foreign.of(tenant, range, tenancy).iter().map(ToString::to_string).collect()
+        self.0.known.read().foreign.missing_for(tenant, range, tenancy).iter().map(ToString::to_string).collect()
     }
 
     /// The blocks that a query reads.

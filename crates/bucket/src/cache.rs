@@ -74,7 +74,7 @@ struct Space {
 
 impl Space {
     /// A disk of unknown size counts as large enough.
-    fn of(file: &File) -> Space {
+    fn measure(file: &File) -> Space {
         let Ok(disk) = rustix::fs::fstatvfs(file) else { return Space { free: 0, disk: 0 } };
         Space { free: disk.f_bavail.saturating_mul(disk.f_frsize), disk: disk.f_blocks.saturating_mul(disk.f_frsize) }
     }

@@ -96,7 +96,7 @@ impl ForeignBlockIndex {
     }
 
     /// The foreign blocks that a query result for this range lacks: one entry for each cause.
-    pub fn of(&self, tenant: &TenantId, range: TimeRange, tenancy: BucketTenancy) -> Vec<ForeignBlocks> {
+    pub fn missing_for(&self, tenant: &TenantId, range: TimeRange, tenancy: BucketTenancy) -> Vec<ForeignBlocks> {
         let sees_all = tenancy == BucketTenancy::Off && tenant.is_anonymous();
         // Mimir names a folder after its tenant.
         let folders = self.folders.0.iter().filter(|(name, _)| sees_all || *name == tenant.as_str());
@@ -155,7 +155,7 @@ mod tests {
             (120, vec![ForeignCause::Tenant]),
             (130, vec![ForeignCause::ExternalLabels]),
         ] {
-            let found = foreign.of(
+            let found = foreign.missing_for(
                 &TenantId::anonymous(),
                 TimeRange::new(TimestampMs(mint), TimestampMs(mint + 10)),
                 BucketTenancy::Off,
@@ -163,9 +163,9 @@ mod tests {
             assert_eq!(found.iter().map(|blocks| blocks.cause).collect::<Vec<_>>(), expected, "{mint}");
         }
         let always = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-        assert_eq!(foreign.of(&TenantId::new("other").unwrap(), always, BucketTenancy::Off), []);
+        assert_eq!(foreign.missing_for(&TenantId::new("other").unwrap(), always, BucketTenancy::Off), []);
         let with_tenants = |tenant| {
-            let found = foreign.of(&TenantId::new(tenant).unwrap(), always, BucketTenancy::On);
+            let found = foreign.missing_for(&TenantId::new(tenant).unwrap(), always, BucketTenancy::On);
             found.iter().map(|blocks| blocks.cause).collect::<Vec<_>>()
         };
         assert_eq!(with_tenants("anonymous"), [ForeignCause::ExternalLabels, ForeignCause::Downsampled]);

@@ -93,7 +93,7 @@ impl HttpService for Service {
         if request.uri().authority().is_none_or(|of| of.as_str() != self.requests.authority) {
             return self.inner.execute(request).await;
         }
-        let mut listing = request.uri().query().and_then(ListingRequest::of);
+        let mut listing = request.uri().query().and_then(ListingRequest::from_query);
         if listing == Some(ListingRequest::ByToken) && self.requests.lists_by_marker {
             *request.uri_mut() = listing::by_marker(&request.uri().to_string()).parse().map_err(lasting)?;
             listing = Some(ListingRequest::ByMarker);

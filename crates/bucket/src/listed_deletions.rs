@@ -41,11 +41,11 @@ impl ListedDeletions {
     }
 
     pub fn series(&self, meta: &BlockMeta) -> DeletedSeries {
-        self.of_block(meta).into_iter().collect()
+        self.for_block(meta).into_iter().collect()
     }
 
     /// The deletions of which a block may still have samples.
-    pub(crate) fn of_block(&self, meta: &BlockMeta) -> Vec<&DeletedRange> {
+    pub(crate) fn for_block(&self, meta: &BlockMeta) -> Vec<&DeletedRange> {
         let owner = owner(meta);
         let applied = applied_deletions(meta);
         let imported = imported_block(meta);

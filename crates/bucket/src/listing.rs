@@ -31,7 +31,7 @@ pub(crate) enum ListingPageError {
 
 impl ListingRequest {
     /// The kind of listing that the library requests with this query string.
-    pub(crate) fn of(query: &str) -> Option<ListingRequest> {
+    pub(crate) fn from_query(query: &str) -> Option<ListingRequest> {
         query.split('&').find_map(|pair| match pair {
             "list-type=2" => Some(ListingRequest::ByToken),
             "comp=list" => Some(ListingRequest::Azure),

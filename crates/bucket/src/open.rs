@@ -29,17 +29,17 @@ pub enum OpenError {
 impl Bucket {
     /// The bucket of an object store configuration. `variable` reads the environment.
     pub fn from_file(file: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Bucket, OpenError> {
-        Bucket::of_config(file, &read_config(file)?, variable)
+        Bucket::from_config(file, &read_config(file)?, variable)
     }
 
     /// As [`Bucket::from_file`], for the content of such a file. `origin` names it in messages.
     pub fn from_text(origin: &str, text: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Bucket, OpenError> {
         let config = config::parse_object_store(text).map_err(|e| OpenError::Parse(origin.into(), e))?;
-        Bucket::of_config(Path::new(origin), &config, variable)
+        Bucket::from_config(Path::new(origin), &config, variable)
     }
 
     /// `file` names the configuration in messages.
-    pub(crate) fn of_config(
+    pub(crate) fn from_config(
         file: &Path,
         config: &ObjectStoreConfig,
         variable: &dyn Fn(&str) -> Option<String>,
@@ -56,7 +56,7 @@ impl Bucket {
         for key in ignored {
             warn!(key, file = %file.display(), "this key of the object store is not acted on");
         }
-        stores.map(Bucket::of_stores).map_err(|e| OpenError::Client(file.into(), e.into()))
+        stores.map(Bucket::from_clients).map_err(|e| OpenError::Client(file.into(), e.into()))
     }
 }
 

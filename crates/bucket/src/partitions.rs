@@ -40,14 +40,14 @@ pub fn without_partitions(mut extensions: Value) -> Value {
 
 impl BlockPartitions {
     /// The partitions of these series, out of `count`, which is a power of two. `None` without series.
-    pub fn of_series(count: u32, series: impl IntoIterator<Item = SeriesId>) -> Option<BlockPartitions> {
+    pub fn from_series(count: u32, series: impl IntoIterator<Item = SeriesId>) -> Option<BlockPartitions> {
         let mut has_series = vec![false; count as usize];
         series.into_iter().for_each(|id| has_series[id.partition(count).0 as usize] = true);
         BlockPartitions::new(count, (0..count).filter(|id| has_series[*id as usize]).map(PartitionId).collect())
     }
 
     /// The partitions of a block that is merged from these. `None` if one of them has no list, or one of another count.
-    pub fn of_merged<'a>(metas: impl IntoIterator<Item = &'a BlockMeta>) -> Option<BlockPartitions> {
+    pub fn from_merged<'a>(metas: impl IntoIterator<Item = &'a BlockMeta>) -> Option<BlockPartitions> {
         let lists: Vec<BlockPartitions> = metas.into_iter().map(partitions).collect::<Option<_>>()?;
         let count =
             lists.first().map(BlockPartitions::count).filter(|count| lists.iter().all(|l| l.count == *count))?;
@@ -136,11 +136,11 @@ mod tests {
     fn the_list_has_the_partitions_of_the_series() {
         let series = [0xf, 0x1, 0x2, 0x3, 0x2, 0x8].map(|top: u128| SeriesId(top << 124 | 77));
         let mut extensions = json!({ "narthex": { "group": 1 } });
-        BlockPartitions::of_series(16, series).unwrap().write_to(&mut extensions);
+        BlockPartitions::from_series(16, series).unwrap().write_to(&mut extensions);
         let listed = json!({ "narthex": { "group": 1, "partitions": { "count": 16, "ids": "1-3,8,15" } } });
         assert_eq!(extensions, listed);
         assert_eq!(without_partitions(extensions), json!({ "narthex": { "group": 1 } }));
-        assert_eq!(BlockPartitions::of_series(16, []), None);
+        assert_eq!(BlockPartitions::from_series(16, []), None);
     }
 
     #[test]
@@ -159,7 +159,7 @@ mod tests {
 
     #[test]
     fn a_merged_block_has_a_list_if_all_of_its_blocks_have_one() {
-        let with = |other| text(BlockPartitions::of_merged([&meta("narthex", 1, 64, "0-3"), &other]));
+        let with = |other| text(BlockPartitions::from_merged([&meta("narthex", 1, 64, "0-3"), &other]));
         assert_eq!(with(meta("narthex", 1, 64, "2,4,9")).as_deref(), Some("0-4,9"));
         assert_eq!((with(meta("narthex", 1, 16, "2")), with(meta("compactor", 1, 64, "2"))), (None, None));
     }

@@ -27,7 +27,7 @@ impl ReadOnlyBucket {
             let path = Path::new(directory).join(&config.prefix);
             std::fs::read_dir(&path).map_err(|e| OpenError::Read(path.clone(), e))?;
         }
-        Bucket::of_config(file, &config, variable).map(ReadOnlyBucket)
+        Bucket::from_config(file, &config, variable).map(ReadOnlyBucket)
     }
 
     /// Keeps what queries read of a remote bucket in `cache`.

@@ -55,7 +55,7 @@ struct Location {
 
 impl SqlView {
     /// `place` is the folder of a bucket, or a file that describes one. `variable` reads the environment. Writes nothing.
-    pub async fn of(
+    pub async fn collect(
         place: &Path,
         tenant: &TenantId,
         now: TimestampMs,
@@ -76,7 +76,7 @@ impl SqlView {
             parquet.iter().copied().filter(has_chunks).collect(),
         );
         let deletions = ListedDeletions::read(&bucket).await?;
-        let has_deleted = |meta: &&BlockMeta| meta.stats.num_tombstones > 0 || !deletions.of_block(meta).is_empty();
+        let has_deleted = |meta: &&BlockMeta| meta.stats.num_tombstones > 0 || !deletions.for_block(meta).is_empty();
         warn("the view may show deleted samples", parquet.iter().copied().filter(has_deleted).collect());
         let is_unknown = |meta: &&BlockMeta| !deletions.is_current(meta, now);
         warn(
@@ -99,7 +99,7 @@ async fn open(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result
         Kind::Azure(store) => (format!("az://{}", store.container), "type azure, connection_string '...'".to_owned()),
     };
     let written = std::mem::take(&mut config.prefix);
-    let objects = Bucket::of_config(place, &config, variable)?.objects().clone();
+    let objects = Bucket::from_config(place, &config, variable)?.objects().clone();
     let chosen = spelling(&objects, &written).await;
     let prefix = chosen.map_err(|source| Error::Store { action: "list", key: written, source })?;
     let root = format!("{root}/{prefix}").trim_end_matches('/').to_owned();
@@ -108,7 +108,7 @@ async fn open(place: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result
         return Err(SqlViewError::Path(root.into()));
     }
     let secret = Some(format!("create secret ({secret});"));
-    Ok((Bucket::of_store(Arc::new(PrefixStore::new(objects, prefix))), Location { root, secret }))
+    Ok((Bucket::from_store(Arc::new(PrefixStore::new(objects, prefix))), Location { root, secret }))
 }
 
 fn open_folder(folder: &Path) -> Result<(Bucket, Location), SqlViewError> {
@@ -213,7 +213,7 @@ mod tests {
     }
 
     async fn view(place: &Path, tenant: &str) -> Result<SqlView, SqlViewError> {
-        SqlView::of(place, &TenantId::new(tenant).unwrap(), TimestampMs(0), &|_| None).await
+        SqlView::collect(place, &TenantId::new(tenant).unwrap(), TimestampMs(0), &|_| None).await
     }
 
     #[tokio::test]
@@ -261,7 +261,7 @@ mod tests {
             check("b", expected).await;
         }
         let later = TimestampMs(0) + ClusterState::FRESH_FOR;
-        let stale = SqlView::of(folder, &TenantId::new("b").unwrap(), later, &|_| None).await.unwrap().warnings;
+        let stale = SqlView::collect(folder, &TenantId::new("b").unwrap(), later, &|_| None).await.unwrap().warnings;
         assert!(stale.len() == 1 && stale[0].contains("does not list the deletions"), "{stale:?}");
         assert!(matches!(view(folder, "c").await, Err(SqlViewError::NoFiles { blocks: 0, .. })));
     }

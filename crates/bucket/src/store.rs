@@ -154,16 +154,16 @@ impl Bucket {
     /// are used if the configuration has no credentials. Must be called within a runtime, which then runs the
     /// requests.
     pub fn s3(s3: &S3Config, prefix: &str, variable: &dyn Fn(&str) -> Option<String>) -> Result<Bucket, Error> {
-        Ok(Bucket::of_stores(s3::stores(s3, prefix, variable)?))
+        Ok(Bucket::from_clients(s3::stores(s3, prefix, variable)?))
     }
 
-    pub(crate) fn of_stores(stores: BucketClients) -> Bucket {
+    pub(crate) fn from_clients(stores: BucketClients) -> Bucket {
         let BucketClients { store, reads, part_bytes } = stores;
         Bucket::new(store, None, Some(RemoteReads::new(reads, Handle::current())), part_bytes)
     }
 
     /// A bucket in any store, treated as remote. Must be called within a runtime, which then runs the requests.
-    pub fn of_store(store: Arc<dyn ObjectStore>) -> Bucket {
+    pub fn from_store(store: Arc<dyn ObjectStore>) -> Bucket {
         let reads = RemoteReads::new(store.clone(), Handle::current());
         Bucket::new(store, None, Some(reads), PART_BYTES)
     }

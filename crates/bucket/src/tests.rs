@@ -227,7 +227,7 @@ fn manifest(start: i64, blocks: &[Ulid]) -> Manifest {
 #[tokio::test(flavor = "multi_thread")]
 async fn meta_json_is_put_last_and_deleted_first() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let ulid = put(&bucket, 0, "a").await;
     let files = |of: &str| -> Vec<String> {
         let done = store.done.lock();
@@ -300,7 +300,7 @@ async fn check_bucket(bucket: &Bucket) {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_one_of_two_concurrent_creations_of_a_manifest_succeeds() {
     let folder = tempfile::tempdir().unwrap();
-    for bucket in [Bucket::local(folder.path()).unwrap(), Bucket::of_store(RecordingStore::new())] {
+    for bucket in [Bucket::local(folder.path()).unwrap(), Bucket::from_store(RecordingStore::new())] {
         for start in (0..50).map(|n| n * HOURS_2) {
             let both = [manifest(start, &[Ulid::generate()]), manifest(start, &[Ulid::generate()])];
             let create = |m: Manifest| {
@@ -325,7 +325,7 @@ async fn only_one_of_two_concurrent_creations_of_a_manifest_succeeds() {
 async fn a_folder_and_an_object_store_satisfy_the_contract() {
     let folder = tempfile::tempdir().unwrap();
     check_bucket(&Bucket::local(folder.path()).unwrap()).await;
-    check_bucket(&Bucket::of_store(RecordingStore::new())).await;
+    check_bucket(&Bucket::from_store(RecordingStore::new())).await;
     for is_network in [|_: &Path| false, |_: &Path| true] {
         check_bucket(&Bucket::shared(tempfile::tempdir().unwrap().path(), is_network).unwrap()).await;
     }
@@ -337,7 +337,7 @@ async fn a_folder_and_an_object_store_satisfy_the_contract() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_retention_of_a_node_is_read_again_only_if_it_has_changed() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let node = cluster::NodeId::new("a").unwrap();
     for (round, time_ms) in [(1, Some(1)), (2, Some(2))] {
         let retention = crate::NodeRetention { time_ms, bytes: None };
@@ -468,7 +468,7 @@ async fn a_query_over_its_series_limit_does_not_make_the_block_unreadable() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_unreachable_store_is_reported_and_its_blocks_come_back() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let ulid = put(&bucket, 0, "a").await;
     let blocks = Blocks::new(bucket.clone());
     store.down.store(true, Ordering::SeqCst);
@@ -478,7 +478,7 @@ async fn an_unreachable_store_is_reported_and_its_blocks_come_back() {
     blocks.refresh().await.unwrap();
     assert_eq!((read(&blocks).await.unwrap().len(), missing(&blocks)), (1, Vec::new()));
     for is_open in [false, true] {
-        let blocks = Blocks::new(Bucket::of_store(store.clone()));
+        let blocks = Blocks::new(Bucket::from_store(store.clone()));
         blocks.refresh().await.unwrap();
         if is_open {
             blocks.label_names(every_label()).await.unwrap();
@@ -502,7 +502,7 @@ fn every_label() -> LabelQuery {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_listed_block_that_is_not_open_is_reported_as_missing() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let ulid = put(&bucket, 0, "a").await;
     let blocks = Blocks::new(bucket.clone());
     // Only its name is known, so it may have samples of any time.
@@ -539,7 +539,7 @@ async fn a_listed_block_that_is_not_open_is_reported_as_missing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refresh_that_reads_a_new_block_changes_no_answer_meanwhile() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let old = put(&bucket, 0, "a").await;
     let blocks = Blocks::new(bucket.clone());
     blocks.refresh().await.unwrap();
@@ -565,7 +565,7 @@ async fn a_refresh_that_reads_a_new_block_changes_no_answer_meanwhile() {
 #[tokio::test(flavor = "multi_thread")]
 async fn an_upload_in_progress_is_not_reported_as_missing() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let ulid = put(&bucket, 0, "a").await;
     let meta = Key::from(format!("{ulid}/meta.json"));
     let bytes = store.inner.get(&meta).await.unwrap().bytes().await.unwrap();
@@ -586,7 +586,7 @@ async fn an_upload_in_progress_is_not_reported_as_missing() {
     // Now it is being deleted.
     store.inner.delete_one(meta.as_ref()).await;
     store.inner.delete_one(&format!("{ulid}/chunks/000001")).await;
-    let blocks = Blocks::new(Bucket::of_store(store.clone()));
+    let blocks = Blocks::new(Bucket::from_store(store.clone()));
     blocks.refresh().await.unwrap();
     assert_eq!((read(&blocks).await.unwrap().len(), missing(&blocks)), (0, Vec::new()));
 }
@@ -594,7 +594,7 @@ async fn an_upload_in_progress_is_not_reported_as_missing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_deleted_by_others_is_reported_as_missing_until_the_next_refresh() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let [deleted, corrupt] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await];
     let blocks = Blocks::new(bucket);
     blocks.refresh().await.unwrap();
@@ -614,7 +614,7 @@ async fn a_block_deleted_by_others_is_reported_as_missing_until_the_next_refresh
 #[tokio::test(flavor = "multi_thread")]
 async fn a_block_whose_file_was_away_between_two_refreshes_is_not_corrupt() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let key = Key::from(format!("{}/chunks/000001", put(&bucket, 0, "a").await));
     let blocks = Blocks::load(bucket).await.unwrap();
     let bytes = store.inner.get(&key).await.unwrap().bytes().await.unwrap();
@@ -629,7 +629,7 @@ async fn a_block_whose_file_was_away_between_two_refreshes_is_not_corrupt() {
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_ignore_downsampled_copies() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone());
+    let bucket = Bucket::from_store(store.clone());
     let [raw, coarse] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await];
     let key = Key::from(format!("{coarse}/meta.json"));
     let json = store.inner.get(&key).await.unwrap().bytes().await.unwrap();

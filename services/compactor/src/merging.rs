@@ -253,7 +253,7 @@ fn corrupt_block(e: &MergeError) -> Option<Ulid> {
 fn hash(job: &CompactionJob) -> u64 {
     let labels = job.blocks[0].thanos.as_ref().map(|thanos| &thanos.labels);
     // Without partitions it is the hash of earlier versions, so that they share the work.
-    let partitions = bucket::BlockPartitions::of_merged(job.blocks.iter().map(|meta| &**meta));
+    let partitions = bucket::BlockPartitions::from_merged(job.blocks.iter().map(|meta| &**meta));
     let lowest = partitions.map_or(0, |list| list.ids()[0].0);
     xxh3_64_with_seed(format!("{} {labels:?}", job.window.mint).as_bytes(), lowest.into())
 }

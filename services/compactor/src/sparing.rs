@@ -46,7 +46,7 @@ impl AppliedDeletions {
         let concerned = deletions.iter().filter(|deleted| metas.iter().any(|meta| concerns(deleted, meta)));
         let ids: Vec<u64> = concerned.map(|deleted| deleted.id).collect();
         let mut extensions = bucket::merged_by(cluster, &ids, &spared_by);
-        if let Some(partitions) = BlockPartitions::of_merged(metas.iter().map(|meta| &**meta)) {
+        if let Some(partitions) = BlockPartitions::from_merged(metas.iter().map(|meta| &**meta)) {
             partitions.write_to(&mut extensions);
         }
         if let Some(id) = inherited_expiry(metas) {

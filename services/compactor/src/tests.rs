@@ -118,7 +118,7 @@ impl Place {
     }
 
     fn bucket(&self) -> Bucket {
-        Bucket::of_store(self.objects.clone())
+        Bucket::from_store(self.objects.clone())
     }
 
     async fn put(&mut self, cut: Cut) -> Ulid {
@@ -267,7 +267,7 @@ async fn a_compactor_that_is_killed_at_any_step_leaves_each_sample_readable_once
         }
         let store = Store::new(place.objects.clone());
         store.stop_at(stop_at);
-        let (mut compactor, _) = place.compactor(Bucket::of_store(Arc::new(store.clone())), "a", policy());
+        let (mut compactor, _) = place.compactor(Bucket::from_store(Arc::new(store.clone())), "a", policy());
         let killed = tokio::select! {
             () = place.finish(&mut compactor) => false,
             () = store.stopped() => true,

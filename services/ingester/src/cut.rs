@@ -149,7 +149,7 @@ impl BlockCut<'_> {
             return Ok(CutOutcome { block: None, skipped_chunks });
         }
         let mut extensions = self.extensions.clone();
-        if let Some(partitions) = bucket::BlockPartitions::of_series(self.partition_count, known) {
+        if let Some(partitions) = bucket::BlockPartitions::from_series(self.partition_count, known) {
             partitions.write_to(&mut extensions);
         }
         let origin = Origin {

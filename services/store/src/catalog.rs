@@ -242,7 +242,7 @@ impl Catalog {
         }
         entries.sort_unstable_by_key(|entry| entry.block);
         imported.sort_unstable_by_key(|imported| imported.block);
-        Some(TenantBlockIndex { entries, age, imported, foreign: known.foreign.of(tenant, range, tenancy) })
+        Some(TenantBlockIndex { entries, age, imported, foreign: known.foreign.missing_for(tenant, range, tenancy) })
     }
 
     /// Whether the last listing had each of these blocks, or a compacted block that contains it.

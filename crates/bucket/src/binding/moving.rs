@@ -121,7 +121,7 @@ impl Binding {
     /// Opens the binding of a single process that is configured with `bucket`. `newest` is the last closed range in its
     /// WAL.
     #[inline(never)]
-    pub fn of_single_process<'a>(
+    pub fn for_single_process<'a>(
         storage: &'a Path,
         cluster: &'a str,
         newest: Option<ManifestId>,
@@ -357,7 +357,7 @@ impl Bucket {
         newest: Option<ManifestId>,
     ) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
-            let (binding, moving) = Binding::of_single_process(storage, cluster, newest, self).await?;
+            let (binding, moving) = Binding::for_single_process(storage, cluster, newest, self).await?;
             let State { record, local, .. } = binding.0.state.lock().clone();
             // Without a mark, a copy that was interrupted looks complete.
             let lacks_copy = match local {

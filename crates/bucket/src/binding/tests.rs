@@ -30,7 +30,8 @@ impl Site {
     async fn start(&self, name: &str, newest: Option<i64>) -> (Bucket, Option<Move>) {
         let bucket = self.bucket(name);
         let newest = newest.map(|start| ManifestId { start, group: 0 });
-        let (binding, moving) = Binding::of_single_process(&self.path("data"), CLUSTER, newest, &bucket).await.unwrap();
+        let (binding, moving) =
+            Binding::for_single_process(&self.path("data"), CLUSTER, newest, &bucket).await.unwrap();
         (bucket.with_binding(&binding), moving)
     }
 

@@ -65,7 +65,7 @@ impl BucketCache {
     pub(crate) async fn release_space(&self) {
         let cache = self.cache.clone();
         // The panic hook has already logged any panic.
-        drop(tokio::task::spawn_blocking(move || cache.release_space(Space::of)).await);
+        drop(tokio::task::spawn_blocking(move || cache.release_space(Space::measure)).await);
     }
 }
 
@@ -233,7 +233,7 @@ impl ClaimedPages<'_> {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof)).inspect_err(|e| self.fail(e));
             }
             cache.0.metrics.fetched_bytes.inc_by(bytes.len() as u64);
-            let space = Space::of(disk);
+            let space = Space::measure(disk);
             for (number, fetch) in run {
                 let page = bytes.split_to(bytes.len().min(PAGE_BYTES));
                 fetch.get_or_init(|| Ok(page.clone()));

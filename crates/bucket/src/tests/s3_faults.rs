@@ -13,7 +13,7 @@ fn bucket(mock: &MockS3, more: &str) -> Bucket {
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let parsed = config::parse_object_store(&mock.config(more)).unwrap();
     let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
-    Bucket::of_stores(s3::stores_with(&s3, &parsed.prefix, &|_| None, STALLED_AFTER).unwrap())
+    Bucket::from_clients(s3::stores_with(&s3, &parsed.prefix, &|_| None, STALLED_AFTER).unwrap())
 }
 
 /// A server with one block for each of `ns`, and the blocks as a queryable.
@@ -88,7 +88,7 @@ async fn a_read_has_64_requests_under_way_and_a_slow_one_gets_a_copy_before_it_s
     let parsed = config::parse_object_store(&mock.config("")).unwrap();
     let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
-    let bucket = Bucket::of_stores(s3::stores_with(&s3, "", &|_| None, Duration::from_secs(3600)).unwrap());
+    let bucket = Bucket::from_clients(s3::stores_with(&s3, "", &|_| None, Duration::from_secs(3600)).unwrap());
     let bytes = Vec::from_iter(0..=255);
     mock.put(&format!("{}/index", Ulid(1)), bytes.clone());
     let file = bucket.source(Ulid(1)).open_sized(block::BlockFile::Index, 256).unwrap();
@@ -115,7 +115,7 @@ async fn a_read_without_a_response_does_not_fail_the_query() {
     let config::object_store::BucketBackend::S3(s3) = parsed.bucket else { panic!("S3") };
     rustls::crypto::aws_lc_rs::default_provider().install_default().ok();
     let stalled_after = Duration::from_millis(20);
-    let bucket = Bucket::of_stores(s3::stores_with(&s3, "", &|_| None, stalled_after).unwrap());
+    let bucket = Bucket::from_clients(s3::stores_with(&s3, "", &|_| None, stalled_after).unwrap());
     let ulid = put(&bucket, 0, "a").await;
     let blocks = Blocks::new(bucket);
     blocks.refresh().await.unwrap();

@@ -49,7 +49,7 @@ async fn with_tenants_no_warning_names_the_block_of_another() {
 #[tokio::test(flavor = "multi_thread")]
 async fn with_tenants_blocks_that_are_not_read_yet_are_not_named() {
     let store = RecordingStore::new();
-    let bucket = Bucket::of_store(store.clone()).with_tenancy(|| BucketTenancy::On);
+    let bucket = Bucket::from_store(store.clone()).with_tenancy(|| BucketTenancy::On);
     put(&bucket, 0, "a").await;
     store.holds.send_replace(true);
     let blocks = Blocks::new(bucket);

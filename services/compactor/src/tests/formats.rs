@@ -40,7 +40,7 @@ impl Place {
     async fn run_until(&self, step: u64, policy: CompactorPolicy) -> bool {
         let store = Store::new(self.objects.clone());
         store.stop_at(step);
-        let (mut compactor, _) = self.compactor(Bucket::of_store(Arc::new(store.clone())), "a", policy);
+        let (mut compactor, _) = self.compactor(Bucket::from_store(Arc::new(store.clone())), "a", policy);
         tokio::select! {
             () = self.finish(&mut compactor) => false,
             () = store.stopped() => true,

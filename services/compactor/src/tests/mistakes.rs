@@ -87,7 +87,7 @@ impl History {
             Mistake::EmptyBucket => {
                 server.place.map.send_replace(map_with(r#"{n="of group 1"}"#, 0, 90 * 24));
                 server.place.written.remove("of group 1");
-                server.bucket = Bucket::of_store(Arc::new(InMemory::new()));
+                server.bucket = Bucket::from_store(Arc::new(InMemory::new()));
             }
         }
         server.restart().await;

@@ -509,7 +509,7 @@ async fn sources_stay_if_their_merged_block_is_corrupt_while_they_wait() {
 async fn a_bucket_that_rejects_deletions_does_not_have_its_merged_blocks_read_in_each_round() {
     let mut server = Server::new(Shape::Cluster, &[60, 60]).await;
     let store = Store::new(server.place.objects.clone());
-    server.bucket = Bucket::of_store(Arc::new(store.clone()));
+    server.bucket = Bucket::from_store(Arc::new(store.clone()));
     server.restart().await;
     store.lock_blocks(true);
     assert_eq!([server.blocks_after(2).await, server.blocks_after(2).await], [4, 4]);

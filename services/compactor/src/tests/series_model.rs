@@ -141,7 +141,7 @@ impl World {
             let store = Store::new(self.place.objects.clone());
             store.stop_at(2 + self.random.below(30));
             let number = self.turn.load(Ordering::SeqCst) % 2;
-            let mut doomed = self.start(number, Bucket::of_store(Arc::new(store.clone())));
+            let mut doomed = self.start(number, Bucket::from_store(Arc::new(store.clone())));
             tokio::select! {
                 () = async { while doomed.run_round().await.unwrap() {} } => {}
                 () = store.stopped() => {}

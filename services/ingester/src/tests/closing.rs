@@ -227,7 +227,7 @@ impl Closers {
 
     fn closer(&self, n: usize) -> (Arc<FaultyStore>, Arc<RangeCloser>) {
         let store = FaultyStore::new(self.objects.clone());
-        let bucket = Bucket::of_store(store.clone());
+        let bucket = Bucket::from_store(store.clone());
         let blocks = Arc::new(Blocks::new(bucket));
         let members = Arc::new(MembersFrom { network: self.group.network.clone(), from: n });
         let scratch = self.scratch.path().join(n.to_string());
@@ -313,7 +313,7 @@ impl Closers {
         let manifests: Vec<_> = objects.iter().filter(|o| o.location.as_ref().starts_with("closed/")).collect();
         assert_eq!(manifests.len(), self.written.len(), "{what}: a manifest for each range");
         let mut listed = BTreeSet::new();
-        let bucket = Bucket::of_store(self.objects.clone());
+        let bucket = Bucket::from_store(self.objects.clone());
         let blocks = Blocks::new(bucket.clone());
         blocks.refresh().await.unwrap();
         for (start, samples) in &self.written {
@@ -613,7 +613,7 @@ async fn a_range_whose_block_was_deleted_is_kept_with_an_error() {
 async fn a_range_whose_blocks_were_merged_or_have_expired_is_dropped() {
     for is_merged in [true, false] {
         let closers = Closers::with_closed_ranges().await;
-        let bucket = Bucket::of_store(closers.objects.clone());
+        let bucket = Bucket::from_store(closers.objects.clone());
         for start in closers.written.keys() {
             let manifest = bucket.manifest(&format!("{:032x}", 7), 0, start.0).await.unwrap().unwrap();
             for block in manifest.blocks {
@@ -716,7 +716,7 @@ async fn a_chunk_that_no_member_can_read_is_a_hole_and_the_rest_is_in_a_block() 
     closers.group.set_clock(closers.due(4));
     closers.close_all(&[0]).await;
     let (first, written) = closers.written.first_key_value().unwrap();
-    let bucket = Bucket::of_store(closers.objects.clone());
+    let bucket = Bucket::from_store(closers.objects.clone());
     let manifest = bucket.manifest(&format!("{:032x}", 7), 0, first.0).await.unwrap().unwrap();
     assert_eq!((manifest.blocks.len(), manifest.holes), (1, vec!["anonymous".to_owned()]));
     let blocks = Blocks::new(bucket);
@@ -748,7 +748,7 @@ async fn head_begins(recent: &RecentQueryable) -> Option<TimestampMs> {
 #[tokio::test(flavor = "multi_thread")]
 async fn ranges_that_are_in_blocks_are_not_read_from_the_head() {
     let mut closers = Closers::new().await;
-    let blocks = Arc::new(Blocks::new(Bucket::of_store(closers.objects.clone())));
+    let blocks = Arc::new(Blocks::new(Bucket::from_store(closers.objects.clone())));
     let recent = |closers: &Closers| RecentQueryable {
         ingester: closers.group.node(0),
         blocks: blocks.clone(),
@@ -790,7 +790,7 @@ async fn a_range_without_blocks_is_read_from_the_head() {
     closers.put_manifest(first, 7, Vec::new(), vec!["anonymous".to_owned()]).await;
     closers.close_all(&[0]).await;
     closers.closers[0].run().await.unwrap();
-    let blocks = Arc::new(Blocks::new(Bucket::of_store(closers.objects.clone())));
+    let blocks = Arc::new(Blocks::new(Bucket::from_store(closers.objects.clone())));
     blocks.refresh().await.unwrap();
     let recent = RecentQueryable { ingester: closers.group.node(0), blocks, closed: closers.closers[0].closed() };
     assert_eq!(head_begins(&recent).await, Some(TimestampMs(NOW)));

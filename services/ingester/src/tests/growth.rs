@@ -165,7 +165,7 @@ impl Growing {
         let limits =
             PullLimits { interval: Duration::from_millis(5), delay: Duration::from_millis(1), ..PullLimits::default() };
         drop(tokio::spawn(ingester.clone().pull_loop(self.network.clone(), limits, stopped)));
-        let blocks = Arc::new(Blocks::new(Bucket::of_store(self.bucket.clone())));
+        let blocks = Arc::new(Blocks::new(Bucket::from_store(self.bucket.clone())));
         let scratch = self.scratch.path().join(replica.node.as_str());
         let record = Arc::new(|range| panic!("samples {range} are lost"));
         let closer = RangeCloser::new(ingester.clone(), self.network.clone(), blocks, scratch, ClusterId(7), record);
@@ -263,7 +263,7 @@ impl Growing {
     /// Checks that a reader with a map of the last rounds finds every acknowledged sample.
     async fn check(&mut self) {
         let map = self.maps[self.random.index(self.maps.len())].clone();
-        let blocks = Blocks::new(Bucket::of_store(self.objects.clone()));
+        let blocks = Blocks::new(Bucket::from_store(self.objects.clone()));
         blocks.refresh().await.unwrap();
         let mut found = times(blocks.select(everything())).await;
         for group in map.groups_with_samples() {

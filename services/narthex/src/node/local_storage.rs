@@ -271,7 +271,7 @@ async fn bind(
     }
     let storage = &inputs.flags.storage.path;
     let (binding, moving) =
-        Binding::of_single_process(storage, &cluster.to_string(), ingester.newest_manifest(cluster), &bucket).await?;
+        Binding::for_single_process(storage, &cluster.to_string(), ingester.newest_manifest(cluster), &bucket).await?;
     binding.report_to(&inputs.process.health);
     Ok((bucket.with_binding(&binding), moving))
 }

@@ -24,7 +24,7 @@ pub(super) struct SqlViewFlags {
 impl SqlViewFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
         startup::block_on(async {
-            let view = SqlView::of(&self.bucket, &self.tenant, clock::now(), &environment::variable).await?;
+            let view = SqlView::collect(&self.bucket, &self.tenant, clock::now(), &environment::variable).await?;
             for warning in &view.warnings {
                 writeln!(io::stderr(), "WARNING: {warning}")?;
             }

@@ -13,7 +13,7 @@ async fn start(closers: &Closers, storage: &Path, bucket: &str) -> (RangeCloser,
     let node = closers.group.node(0);
     let bucket = Bucket::local(&storage.join(bucket)).unwrap();
     let newest = node.newest_manifest(ClusterId(7));
-    let (binding, _) = Binding::of_single_process(storage, &ClusterId(7).to_string(), newest, &bucket).await.unwrap();
+    let (binding, _) = Binding::for_single_process(storage, &ClusterId(7).to_string(), newest, &bucket).await.unwrap();
     let blocks = Blocks::load(bucket.with_binding(&binding)).await.unwrap();
     let members = Arc::new(MembersFrom { network: closers.group.network.clone(), from: 0 });
     let losses = closers.losses.clone();

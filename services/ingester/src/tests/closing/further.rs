@@ -13,7 +13,7 @@ fn closer_with_health(closers: &Closers, n: usize) -> (Arc<RangeCloser>, impl Fn
 
 /// The number of samples in each block that no manifest lists.
 async fn further_samples(closers: &Closers) -> Vec<u64> {
-    let blocks = Blocks::new(Bucket::of_store(closers.objects.clone()));
+    let blocks = Blocks::new(Bucket::from_store(closers.objects.clone()));
     blocks.refresh().await.unwrap();
     let mut metas = blocks.metas();
     metas.retain(|meta| meta.thanos.as_ref().unwrap().extensions.as_ref().unwrap()["narthex"]["range"].is_null());
@@ -33,7 +33,7 @@ async fn samples_of_a_range_that_a_clone_has_closed_become_further_blocks_withou
     let selector = r#"{__name__=~".+"}"#.to_owned();
     let deletion = cluster::Deletion { id: 1, tenant: tenant.clone(), selector, range, requested: None };
     let past = vec![bucket::StoredDeletion::new(&deletion)];
-    Bucket::of_store(clone.objects.clone()).add_past_deletions(&format!("{:032x}", 7), &tenant, past).await.unwrap();
+    Bucket::from_store(clone.objects.clone()).add_past_deletions(&format!("{:032x}", 7), &tenant, past).await.unwrap();
 
     // The first attempt fails after its seal.
     original.group.set_clock(original.due(0));

@@ -59,7 +59,7 @@ async fn a_lost_block_does_not_count_as_expired_by_the_retention_of_another_tena
     let mut closers = Closers::new().await;
     write_tenants(&mut closers, 2).await;
     closers.close_all(&[0]).await;
-    let bucket = Bucket::of_store(closers.objects.clone());
+    let bucket = Bucket::from_store(closers.objects.clone());
     let first = *closers.written.keys().next().unwrap();
     let manifest = bucket.manifest(CLUSTER, 0, first.0).await.unwrap().unwrap();
     let block = manifest.blocks.iter().find(|block| block.tenant == "t1").unwrap();
@@ -80,7 +80,7 @@ async fn a_query_leaves_the_head_out_although_the_blocks_of_other_tenants_are_no
     write_tenants(&mut closers, 2).await;
     closers.close_all(&[0]).await;
     closers.closers[0].run().await.unwrap();
-    let blocks = Arc::new(Blocks::new(Bucket::of_store(closers.objects.clone())));
+    let blocks = Arc::new(Blocks::new(Bucket::from_store(closers.objects.clone())));
     blocks.refresh().await.unwrap();
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
     blocks
