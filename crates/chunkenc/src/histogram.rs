@@ -47,11 +47,11 @@ pub enum CounterReset {
 
 impl CounterReset {
     /// Reads the information from a chunk without start timestamps. Returns `Unknown` if the chunk is too short.
-    pub fn of_chunk(bytes: &[u8]) -> CounterReset {
+    pub fn from_chunk(bytes: &[u8]) -> CounterReset {
         Header::Plain.counter_reset(bytes)
     }
 
-    fn of_byte(byte: u8) -> CounterReset {
+    fn from_byte(byte: u8) -> CounterReset {
         match byte >> 6 {
             0 => CounterReset::Unknown,
             1 => CounterReset::NotReset,

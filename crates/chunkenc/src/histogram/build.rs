@@ -73,7 +73,7 @@ impl<H: ChunkHistogram> Builder<H> {
     pub fn from_bytes(bytes: &[u8]) -> Result<Builder<H>, DecodeError> {
         let mut reader = Reader::<H::Field>::new(Header::Plain, bytes);
         while reader.advance()? {}
-        let mut builder = Builder::new(CounterReset::of_chunk(bytes));
+        let mut builder = Builder::new(CounterReset::from_chunk(bytes));
         let position_bits = reader.position_bits();
         let Some((layout, state)) = reader.into_parts() else { return Ok(builder) };
         let used = position_bits.div_ceil(8);

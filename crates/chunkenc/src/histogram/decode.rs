@@ -175,15 +175,15 @@ enum Either<'a> {
 impl<'a> HistogramSamples<'a> {
     /// Decodes a chunk of float histograms (encoding 3) or integer histograms (encoding 2).
     pub fn new(is_float: bool, bytes: &'a [u8]) -> HistogramSamples<'a> {
-        HistogramSamples::of(is_float, Header::Plain, bytes)
+        HistogramSamples::from_header(is_float, Header::Plain, bytes)
     }
 
     /// Like [`HistogramSamples::new`], for a chunk with start timestamps (encodings 6 and 5).
     pub fn with_starts(is_float: bool, bytes: &'a [u8]) -> HistogramSamples<'a> {
-        HistogramSamples::of(is_float, Header::WithStarts, bytes)
+        HistogramSamples::from_header(is_float, Header::WithStarts, bytes)
     }
 
-    fn of(is_float: bool, header: Header, bytes: &'a [u8]) -> HistogramSamples<'a> {
+    fn from_header(is_float: bool, header: Header, bytes: &'a [u8]) -> HistogramSamples<'a> {
         let reader = match is_float {
             true => Either::Float(Reader::new(header, bytes)),
             false => Either::Integer(Reader::new(header, bytes)),

@@ -51,7 +51,7 @@ impl Header {
     }
 
     pub(super) fn counter_reset(self, bytes: &[u8]) -> CounterReset {
-        CounterReset::of_byte(bytes.get(self.reset_at()).copied().unwrap_or(0))
+        CounterReset::from_byte(bytes.get(self.reset_at()).copied().unwrap_or(0))
     }
 
     /// The header of an empty chunk.

@@ -205,8 +205,8 @@ fn float_chunks_are_those_of_prometheus() {
 /// Encoding a decoded chunk again must give the same bytes. A staleness marker is no gauge, so it ends a chunk of
 /// gauges.
 fn check_reencoding<H: ChunkHistogram>(name: &str, chunk: &[u8], read: &[(i64, H)]) {
-    let mut again = Builder::<H>::new(CounterReset::of_chunk(chunk));
-    let gauges = CounterReset::of_chunk(chunk) == CounterReset::Gauge;
+    let mut again = Builder::<H>::new(CounterReset::from_chunk(chunk));
+    let gauges = CounterReset::from_chunk(chunk) == CounterReset::Gauge;
     for (t, h) in read {
         if gauges && h.counts().is_stale() {
             let not_first = again.sample_count() > 0;
@@ -237,7 +237,7 @@ fn hints_are_only_known_within_a_chunk() {
     let hints: Vec<_> = decode(false, builder.bytes()).unwrap().iter().map(|(_, h)| h.counter_reset_hint).collect();
     use CounterResetHint::{Gauge, NotReset, Unknown};
     assert_eq!(hints, [Unknown, NotReset, NotReset, Unknown]);
-    assert_eq!(CounterReset::of_chunk(builder.bytes()), CounterReset::Reset);
+    assert_eq!(CounterReset::from_chunk(builder.bytes()), CounterReset::Reset);
     let mut gauges = HistogramBuilder::default();
     for t in 0..2 {
         gauges.push(t, &Histogram { counter_reset_hint: Gauge, ..counter(5, &[5]) }).unwrap();

@@ -35,7 +35,7 @@ pub fn decode_skeleton(
     values: &mut Vec<f64>,
     omitted: &mut Vec<Omitted>,
 ) -> Result<usize, DecodeError> {
-    let parts = Parts::of(skeleton).ok_or(DecodeError::Skeleton)?;
+    let parts = Parts::parse(skeleton).ok_or(DecodeError::Skeleton)?;
     let first_cell = omitted.len();
     let decoded = DECODER.with_borrow_mut(|decoder| {
         decoder.samples(&parts, ts, values, omitted)?;
@@ -58,7 +58,7 @@ struct Parts<'a> {
 }
 
 impl Parts<'_> {
-    fn of(mut rest: &[u8]) -> Option<Parts<'_>> {
+    fn parse(mut rest: &[u8]) -> Option<Parts<'_>> {
         let scale = |digits: u8| if digits == NO_SCALE { Some(None) } else { Scale::new(digits).map(Some) };
         let kept = usize::from(u16::from_be_bytes(take(&mut rest)?));
         let [flags, digits, digits_of_sums] = take(&mut rest)?;
