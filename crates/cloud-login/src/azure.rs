@@ -24,7 +24,12 @@ pub fn azure_tokens(
         .with_retry(LoginTransport::retry());
     let builder = match identity {
         AzureIdentity::Environment { tenant_id } => {
-            return azure_tokens(&of_environment(tenant_id.clone(), environment)?, cloud, scope, environment);
+            return azure_tokens(
+                &identity_from_environment(tenant_id.clone(), environment)?,
+                cloud,
+                scope,
+                environment,
+            );
         }
         AzureIdentity::WorkloadOfEnvironment => {
             let ids = environment.get("AZURE_CLIENT_ID").zip(environment.get("AZURE_TENANT_ID"));
@@ -84,7 +89,10 @@ fn authority(cloud: AzureCloud) -> &'static str {
 
 /// Selects the identity in the order of Azure's SDKs: an application's secret, a pod's service account, the managed
 /// identity.
-fn of_environment(tenant_id: Option<String>, environment: &LoginEnvironment) -> Result<AzureIdentity, Error> {
+fn identity_from_environment(
+    tenant_id: Option<String>,
+    environment: &LoginEnvironment,
+) -> Result<AzureIdentity, Error> {
     let client_id = environment.get("AZURE_CLIENT_ID");
     let ids = client_id.clone().zip(tenant_id.or_else(|| environment.get("AZURE_TENANT_ID")));
     if let Some(secret) = environment.get("AZURE_CLIENT_SECRET") {

@@ -48,14 +48,14 @@ impl AwsIdentity {
             return Ok(credential);
         }
         let profile = self.shared_config().load(context).await?;
-        if let Some(credential) = of_profile(context, region, &profile).await? {
+        if let Some(credential) = profile_credential(context, region, &profile).await? {
             return Ok(credential);
         }
         // A profile that only selects a region is meant to be used with the workload's role.
         if self.profile.is_some() && profile.get("region").is_none() {
             return Err(Error::Profile(profile.name().to_owned()));
         }
-        of_workload(context).await?.ok_or(Error::NotFound)
+        workload_credential(context).await?.ok_or(Error::NotFound)
     }
 }
 
@@ -73,7 +73,7 @@ impl AssumedRole {
     }
 }
 
-async fn of_profile(context: &Context, region: &str, profile: &Profile) -> Result<Option<Credential>, Error> {
+async fn profile_credential(context: &Context, region: &str, profile: &Profile) -> Result<Option<Credential>, Error> {
     let name = profile.name();
     // `reqsign` assumes only roles whose source is another profile.
     if let Some(arn) = profile.get("role_arn").filter(|_| profile.get("source_profile").is_none_or(|of| of == name)) {
@@ -99,7 +99,7 @@ async fn of_profile(context: &Context, region: &str, profile: &Profile) -> Resul
 }
 
 /// The role of the service account, else of the task or pod, else of the instance.
-async fn of_workload(context: &Context) -> reqsign::Result<Option<Credential>> {
+async fn workload_credential(context: &Context) -> reqsign::Result<Option<Credential>> {
     if let Some(credential) = AssumeRoleWithWebIdentityCredentialProvider::default().provide_credential(context).await?
     {
         return Ok(Some(credential));
