@@ -138,7 +138,7 @@ impl<'a> Decoder<'a> {
     }
 
     /// Reads the version byte of a record that has several layouts, numbered from 1, and rejects all above `newest`.
-    pub fn of_versions(bytes: &'a [u8], record: &'static str, newest: u8) -> Result<(u8, Decoder<'a>), DecodeError> {
+    pub fn with_versions(bytes: &'a [u8], record: &'static str, newest: u8) -> Result<(u8, Decoder<'a>), DecodeError> {
         let mut decoder = Decoder { bytes, at: 0 };
         let found = decoder.u8()?;
         if (1..=newest).contains(&found) { Ok((found, decoder)) } else { Err(DecodeError::Version { record, found }) }

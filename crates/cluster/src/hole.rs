@@ -33,7 +33,7 @@ impl Holes {
     }
 
     /// The holes of a group, by time.
-    pub fn of(&self, group: GroupId) -> &[TimeRange] {
+    pub fn for_group(&self, group: GroupId) -> &[TimeRange] {
         self.by_group.get(&group).map_or(&[], Vec::as_slice)
     }
 
@@ -99,7 +99,7 @@ mod tests {
             holes.insert(Hole { group: GroupId(0), range: TimeRange::new(TimestampMs(*mint), TimestampMs(*maxt)) });
             assert_eq!(holes.check(), Ok(()));
         }
-        let found: Vec<_> = holes.of(GroupId(0)).iter().map(|r| (r.mint.0, r.maxt.0)).collect();
+        let found: Vec<_> = holes.for_group(GroupId(0)).iter().map(|r| (r.mint.0, r.maxt.0)).collect();
         assert_eq!(found, expected, "{ranges:?}");
     }
 

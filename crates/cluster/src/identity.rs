@@ -14,7 +14,7 @@ impl ClusterId {
     const ORIGIN_MASK: u128 = (1 << 48) - 1;
 
     /// Creates the id of a cluster that all-in-one nodes found.
-    pub fn of_equal_nodes(random: u128) -> ClusterId {
+    pub fn new_all_in_one(random: u128) -> ClusterId {
         ClusterId(random & !ClusterId::ORIGIN_MASK | ClusterId::ALL_IN_ONE)
     }
 
@@ -121,7 +121,7 @@ impl Zone {
     const HOST_PREFIX: &str = "host.";
 
     /// The zone of the nodes on one host.
-    pub fn of_host(name: &str) -> Option<Zone> {
+    pub fn for_host(name: &str) -> Option<Zone> {
         Zone::new(&format!("{}{name}", Zone::HOST_PREFIX))
     }
 
@@ -220,7 +220,7 @@ impl Roles {
     }
 
     /// `None` if there are no roles.
-    pub fn of(roles: impl IntoIterator<Item = Role>) -> Option<Roles> {
+    pub fn from_roles(roles: impl IntoIterator<Item = Role>) -> Option<Roles> {
         roles
             .into_iter()
             .fold(None, |set: Option<Roles>, role| Some(set.map_or(Roles::one(role), |set| set.with(role))))
@@ -285,8 +285,11 @@ mod tests {
         assert_eq!(roles.to_string(), "scraper+ruler");
         assert!(!roles.contains(Role::Ingester));
         assert!(Role::ALL.into_iter().all(|role| Roles::ALL.contains(role)));
-        assert_eq!(Roles::of(roles.iter()), Some(roles));
-        assert_eq!((Roles::of([]), Role::from_name("ruler"), Role::from_name("x")), (None, Some(Role::Ruler), None));
+        assert_eq!(Roles::from_roles(roles.iter()), Some(roles));
+        assert_eq!(
+            (Roles::from_roles([]), Role::from_name("ruler"), Role::from_name("x")),
+            (None, Some(Role::Ruler), None)
+        );
         assert_eq!(Roles::from_bits(0), None);
         assert_eq!(Roles::from_bits(0x80), None);
         assert_eq!(Roles::from_bits(roles.bits()), Some(roles));

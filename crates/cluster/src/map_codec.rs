@@ -152,7 +152,7 @@ impl ClusterMap {
 
     /// Decodes what [`ClusterMap::encode`] wrote, and checks all invariants of a map.
     pub fn decode(bytes: &[u8]) -> Result<ClusterMap, DecodeError> {
-        let (layout, mut d) = Decoder::of_versions(bytes, "cluster map", VERSION_WITH_FEATURES)?;
+        let (layout, mut d) = Decoder::with_versions(bytes, "cluster map", VERSION_WITH_FEATURES)?;
         let version = MapVersion(d.u64()?);
         let fixed = get_settings(&mut d)?;
         let nodes = get_nodes(&mut d)?;
@@ -227,7 +227,7 @@ impl Group {
 
     /// Decodes what [`Group::encode`] wrote, and checks all invariants of a group.
     pub fn decode(bytes: &[u8]) -> Result<Group, DecodeError> {
-        let (layout, mut d) = Decoder::of_versions(bytes, "group", GROUP_VERSION_WITH_LEARNER)?;
+        let (layout, mut d) = Decoder::with_versions(bytes, "group", GROUP_VERSION_WITH_LEARNER)?;
         let id = d.u32()?;
         let mut group = get_group(&mut d, usize::try_from(id).expect("usize has at least 32 bits here"))?;
         if layout == GROUP_VERSION_WITH_LEARNER {

@@ -61,7 +61,7 @@ pub fn next_move(
     if starts.max().is_some_and(|latest| latest + DurationMs(lead.0 / STEPS) > since) {
         return Ok(None);
     }
-    let mut loads = Loads::of(map);
+    let mut loads = Loads::from_map(map);
     let mut owners = BTreeMap::new();
     while owners.len() < (map.placement.len() / PART_AT_ONCE).max(1) {
         let Some((from, to)) = loads.next() else { break };
@@ -83,7 +83,7 @@ pub fn next_move(
 /// How many partitions each group gains by the moves that are still to come, if `drained` is drained too. A loss is
 /// negative.
 pub fn planned_gains(map: &ClusterMap, drained: Option<GroupId>) -> BTreeMap<GroupId, i32> {
-    let mut loads = Loads::of(map);
+    let mut loads = Loads::from_map(map);
     if let Some((group, load)) = drained.and_then(|group| loads.taking.remove_entry(&group)) {
         loads.draining.insert(group, load);
     }
@@ -103,7 +103,7 @@ struct Loads {
 }
 
 impl Loads {
-    fn of(map: &ClusterMap) -> Loads {
+    fn from_map(map: &ClusterMap) -> Loads {
         let is_draining = |group: &GroupId| map.drains.contains_key(group);
         let mut loads: BTreeMap<GroupId, usize> = map.groups().iter().map(|group| (group.id(), 0)).collect();
         map.owners().for_each(|group| *loads.entry(group).or_default() += 1);

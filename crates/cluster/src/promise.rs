@@ -17,7 +17,7 @@ pub enum Promise {
 
 impl Promise {
     /// The promise of this cluster. `None` before the cluster is created.
-    pub fn of(map: &ClusterMap) -> Option<Promise> {
+    pub fn from_map(map: &ClusterMap) -> Option<Promise> {
         match map.replication_factor() {
             1 => Some(Promise::OneDisk),
             2 => Some(Promise::BothOrNothing),

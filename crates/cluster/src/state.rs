@@ -266,7 +266,7 @@ impl ReplicatedState {
 
     /// Decodes what [`State::encode`] wrote, and checks all invariants of the state.
     pub fn decode(bytes: &[u8]) -> Result<ReplicatedState, DecodeError> {
-        let (layout, mut d) = Decoder::of_versions(bytes, "snapshot", SNAPSHOT_VERSION_RESTORED)?;
+        let (layout, mut d) = Decoder::with_versions(bytes, "snapshot", SNAPSHOT_VERSION_RESTORED)?;
         let applied = d.u64()?;
         let version_offset = if layout == SNAPSHOT_VERSION_RESTORED { d.u64()? } else { 0 };
         let map = ClusterMap::decode(d.bytes()?)?;

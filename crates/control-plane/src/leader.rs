@@ -290,7 +290,7 @@ impl Leader {
             let ClusterSettings { partition_count, replication_factor, bootstrap_ingesters, has_all_roles } =
                 self.settings;
             let cluster =
-                if has_all_roles { ClusterId::of_equal_nodes(rand::random()) } else { ClusterId(rand::random()) };
+                if has_all_roles { ClusterId::new_all_in_one(rand::random()) } else { ClusterId(rand::random()) };
             self.propose(ClusterCommand::CreateCluster {
                 cluster,
                 partition_count,

@@ -226,7 +226,7 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
         let range = self.request.range();
         let tenant = self.request.tenant();
         for group in self.map.groups().iter().map(Group::id).filter(|group| is_drained_for(self.map, tenant, *group)) {
-            let holes = self.map.holes().of(group).iter().filter(|hole| hole.overlaps(&range));
+            let holes = self.map.holes().for_group(group).iter().filter(|hole| hole.overlaps(&range));
             let missing = |hole: &TimeRange| {
                 let range = TimeRange::new(hole.mint.max(range.mint), hole.maxt.min(range.maxt));
                 MissingData { group: Some(group), range, reason: MissingReason::Hole }
@@ -282,7 +282,7 @@ impl<Q: FanoutRequest> SourceCollector<'_, Q> {
             readers.iter_mut().for_each(|reader| reader.block_read(*block));
         }
         for reader in &readers {
-            let holes = self.map.holes().of(reader.entry().id());
+            let holes = self.map.holes().for_group(reader.entry().id());
             for mut missing in reader.missing(holes).into_iter().map(MissingData::from) {
                 if missing.reason == MissingReason::Replicas && missing.group == failed_over {
                     missing.reason = MissingReason::FailedOver;

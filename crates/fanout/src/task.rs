@@ -131,7 +131,7 @@ impl Task for ClusterTask {
 fn holes(shared: &FanoutState, group: GroupId, range: TimeRange) -> Vec<String> {
     let within = |hole: &TimeRange| TimeRange::new(hole.mint.max(range.mint), hole.maxt.min(range.maxt));
     let text = |range| MissingData { group: Some(group), range, reason: MissingReason::Hole }.to_string();
-    shared.map().holes().of(group).iter().filter(|hole| hole.overlaps(&range)).map(within).map(text).collect()
+    shared.map().holes().for_group(group).iter().filter(|hole| hole.overlaps(&range)).map(within).map(text).collect()
 }
 
 /// Leaves out the series of other tasks. Since the tasks were made, a partition may have moved into a head, or a store may

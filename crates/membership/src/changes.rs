@@ -106,7 +106,7 @@ impl LastLogged {
             return Vec::new();
         }
         let mut changes = Vec::new();
-        let promise = Promise::of(map);
+        let promise = Promise::from_map(map);
         if promise != self.promise {
             self.promise = promise;
             changes.extend(promise.map(Change::Promise));

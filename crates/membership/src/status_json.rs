@@ -163,7 +163,7 @@ pub fn map_as_json(map: &ClusterMap, age: Option<Duration>, upgrade: Option<&pro
         "bootstrapIngesters": map.bootstrap_ingesters(),
         "partitions": map.partition_count(),
         "partitionsWithoutOwner": map.unplaced().count(),
-        "promise": Promise::of(map).map(|promise| promise.to_string()),
+        "promise": Promise::from_map(map).map(|promise| promise.to_string()),
         "shortcomings": shortcomings(map).iter().map(ToString::to_string).collect::<Vec<_>>(),
         "nodes": nodes.collect::<Vec<_>>(),
         "groups": map.groups().iter().map(|g| group(map, g, owned.get(&g.id()).copied().unwrap_or(0))).collect::<Vec<_>>(),

@@ -65,7 +65,7 @@ pub fn joining(request: v1::JoinRequest) -> Result<JoiningNode, Status> {
     let RequestSender { replica, address, binary } = sender(request.node)?;
     let zone = Zone::new(&request.zone).ok_or_else(|| invalid("the zone"))?;
     let roles = request.roles.iter().map(|name| Role::from_name(name).ok_or_else(|| invalid("a role")));
-    let roles = Roles::of(roles.collect::<Result<Vec<_>, _>>()?).ok_or_else(|| invalid("the list of roles"))?;
+    let roles = Roles::from_roles(roles.collect::<Result<Vec<_>, _>>()?).ok_or_else(|| invalid("the list of roles"))?;
     Ok(JoiningNode { node: replica.node, roles, zone, address, incarnation: replica.incarnation, binary })
 }
 

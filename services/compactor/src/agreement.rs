@@ -256,7 +256,7 @@ mod tests {
         }
 
         fn join(&mut self, name: &str) {
-            let zone = Zone::of_host(name).unwrap();
+            let zone = Zone::for_host(name).unwrap();
             let address = Address::new(name).unwrap();
             self.apply(ClusterCommand::Join {
                 node: id(name),
@@ -295,7 +295,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_longest_retention_holds_also_after_its_node_has_left() {
-        let mut fixture = Fixture::new(ClusterId::of_equal_nodes(7));
+        let mut fixture = Fixture::new(ClusterId::new_all_in_one(7));
         assert_eq!(fixture.start("a", 30).await, "for ever", "that of b is not known");
         assert_eq!(fixture.start("b", 15).await, "30d");
         assert_eq!(fixture.start("a", 3).await, "15d");
@@ -310,7 +310,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_record_of_a_new_node_is_read_before_the_next_interval() {
-        let mut fixture = Fixture::new(ClusterId::of_equal_nodes(7));
+        let mut fixture = Fixture::new(ClusterId::new_all_in_one(7));
         fixture.start("b", 15).await;
         let a = fixture.started("a", 15).await;
         let wake = Arc::new(Notify::new());
@@ -324,7 +324,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_node_without_a_record_suspends_the_retention_and_leaves_the_recorded_one() {
-        let agreement = Fixture::new(ClusterId::of_equal_nodes(7)).started("a", 30).await;
+        let agreement = Fixture::new(ClusterId::new_all_in_one(7)).started("a", 30).await;
         let of_flags =
             CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
         let policy = agreement.apply_to(of_flags);
@@ -333,7 +333,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_default_holds_only_in_a_cluster_that_equal_nodes_have_founded() {
-        for (cluster, expected) in [(ClusterId::of_equal_nodes(7), "15d"), (ClusterId(7), "for ever")] {
+        for (cluster, expected) in [(ClusterId::new_all_in_one(7), "15d"), (ClusterId(7), "for ever")] {
             let fixture = Fixture::new(cluster);
             fixture.start("a", 15).await;
             assert_eq!(fixture.start("b", 3).await, expected);

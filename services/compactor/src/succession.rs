@@ -115,7 +115,7 @@ impl StateKeeper {
         let Some(group) = map.groups().first().map(cluster::Group::id) else { return Ok(()) };
         for (mint, maxt) in holes.into_iter().filter(|(mint, maxt)| mint < maxt) {
             let range = TimeRange::new(TimestampMs(mint), TimestampMs(maxt));
-            if !map.holes().of(group).iter().any(|hole| hole.mint <= range.mint && range.maxt <= hole.maxt) {
+            if !map.holes().for_group(group).iter().any(|hole| hole.mint <= range.mint && range.maxt <= hole.maxt) {
                 self.propose(ClusterCommand::RecordHole(Hole { group, range })).await?;
             }
         }

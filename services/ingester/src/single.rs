@@ -30,7 +30,7 @@ impl SingleMember {
     ) -> Result<RecordLoss, RpcError> {
         let ingester = self.0.clone();
         let group = self.0.entry().id();
-        let copy_holes = move || ingester.set_holes(map.borrow().holes().of(group).to_vec());
+        let copy_holes = move || ingester.set_holes(map.borrow().holes().for_group(group).to_vec());
         copy_holes();
         let record: RecordLoss = Arc::new(move |range| {
             let recorded = propose(ClusterCommand::RecordHole(Hole { group, range }));

@@ -42,8 +42,8 @@ fn a_later_group_owns_nothing_which_endangers_no_promise() {
 
 #[test]
 fn the_factor_says_what_is_promised() {
-    assert_eq!(Promise::of(TestCluster::default().map()), None);
-    let promises: Vec<_> = [1, 2, 3].map(|f| Promise::of(TestCluster::new(16, f, 3).map()).unwrap()).to_vec();
+    assert_eq!(Promise::from_map(TestCluster::default().map()), None);
+    let promises: Vec<_> = [1, 2, 3].map(|f| Promise::from_map(TestCluster::new(16, f, 3).map()).unwrap()).to_vec();
     assert_eq!(promises, [Promise::OneDisk, Promise::BothOrNothing, Promise::AnyOneLoss]);
     assert!(promises[0].to_string().contains("not the loss of a disk"));
 }

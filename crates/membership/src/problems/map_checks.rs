@@ -10,7 +10,7 @@ const ROLE_DOWN: ProblemName = ProblemName::RoleDown;
 /// The promise of the cluster, unless a group cannot keep it now.
 pub fn promise_in_force(map: &ClusterMap) -> Option<Promise> {
     let factor = usize::from(map.replication_factor());
-    Promise::of(map).filter(|_| map.groups_in_use().all(|group| complete_copies(map, group) >= factor))
+    Promise::from_map(map).filter(|_| map.groups_in_use().all(|group| complete_copies(map, group) >= factor))
 }
 
 pub fn groups_without_quorum(map: &ClusterMap) -> Vec<GroupId> {

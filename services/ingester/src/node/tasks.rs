@@ -140,7 +140,7 @@ impl MemberTasks {
                 tokio::time::sleep(REPORT_INTERVAL).await;
             }
             let covers = |hole: &TimeRange| hole.mint <= lost.mint && lost.maxt <= hole.maxt;
-            if map.wait_for(|map| map.holes().of(group).iter().any(covers)).await.is_ok() {
+            if map.wait_for(|map| map.holes().for_group(group).iter().any(covers)).await.is_ok() {
                 slot.on_loss_recorded();
                 snapshot_after_loss(&ingester).await;
             }

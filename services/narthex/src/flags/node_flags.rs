@@ -92,7 +92,7 @@ impl ClusterFlags {
             (None, Some(node)) => read_zone_label(node).await,
             (None, None) => {
                 let host = server::host_name();
-                Zone::of_host(&host)
+                Zone::for_host(&host)
                     .with_context(|| format!("the host's name {host:?} makes no zone: give --cluster.zone"))
             }
         }

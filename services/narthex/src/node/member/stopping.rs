@@ -22,7 +22,7 @@ pub(super) async fn stop(node: RunningNode, host: Host, presence: Option<Presenc
     let serving_time = node.process.timers.serving;
     let RunningNode { roles, parts, mut map, .. } = node;
     // Ingesters and rulers stay in the cluster map, because they come back with what they hold.
-    let kept = Roles::of(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
+    let kept = Roles::from_roles(roles.iter().filter(|role| matches!(role, Role::Ingester | Role::Ruler)));
     let kept = kept.filter(|_| !parts.is_replaced.as_ref().is_some_and(|is_replaced| is_replaced()));
     member.skips_handover.send_replace(presence.is_none());
     let (skip_serving, mut skips_serving) = watch::channel(presence.is_none());
