@@ -62,7 +62,7 @@ pub enum AzureIdentity {
 }
 
 impl CloudLogin {
-    pub(crate) fn of_remote_write(raw: &RawRemoteWrite) -> Option<CloudLogin> {
+    pub(crate) fn from_remote_write(raw: &RawRemoteWrite) -> Option<CloudLogin> {
         let sigv4 = raw.sigv4.as_ref().map(SigV4::from_raw).map(CloudLogin::SigV4);
         let azure = raw.azuread.as_ref().and_then(|raw| raw.supported()).map(CloudLogin::AzureAd);
         let google =

@@ -31,7 +31,7 @@ pub struct EndpointConfig {
 
 impl EndpointConfig {
     /// An address without TLS or credentials.
-    pub fn of_address(address: &str) -> EndpointConfig {
+    pub fn from_address(address: &str) -> EndpointConfig {
         let raw = RawEndpoint { addresses: vec![address.to_owned()], ..RawEndpoint::defaults() };
         raw.to_config().expect("there is no rule that could be invalid")
     }

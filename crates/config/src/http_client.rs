@@ -48,7 +48,7 @@ pub enum ValueSource<T> {
 }
 
 impl<T> ValueSource<T> {
-    fn of(inline: Option<T>, file: &str, reference: &str) -> Option<ValueSource<T>> {
+    fn from_fields(inline: Option<T>, file: &str, reference: &str) -> Option<ValueSource<T>> {
         match inline {
             Some(value) => Some(ValueSource::Inline(value)),
             None if !file.is_empty() => Some(ValueSource::File(file.to_owned())),
@@ -239,8 +239,8 @@ fn given_secret(secret: &Secret) -> Option<Secret> {
 impl BasicAuth {
     fn from_raw(raw: &RawBasicAuth) -> BasicAuth {
         BasicAuth {
-            username: ValueSource::of(given(&raw.username), &raw.username_file, &raw.username_ref),
-            password: ValueSource::of(given_secret(&raw.password), &raw.password_file, &raw.password_ref),
+            username: ValueSource::from_fields(given(&raw.username), &raw.username_file, &raw.username_ref),
+            password: ValueSource::from_fields(given_secret(&raw.password), &raw.password_file, &raw.password_ref),
         }
     }
 }
@@ -249,7 +249,11 @@ impl Authorization {
     fn from_raw(raw: &RawAuthorization) -> Authorization {
         Authorization {
             scheme: raw.kind.clone(),
-            credentials: ValueSource::of(given_secret(&raw.credentials), &raw.credentials_file, &raw.credentials_ref),
+            credentials: ValueSource::from_fields(
+                given_secret(&raw.credentials),
+                &raw.credentials_file,
+                &raw.credentials_ref,
+            ),
         }
     }
 }
@@ -258,12 +262,12 @@ impl OAuth2 {
     fn from_raw(raw: &RawOAuth2) -> OAuth2 {
         OAuth2 {
             client_id: raw.client_id.clone(),
-            client_secret: ValueSource::of(
+            client_secret: ValueSource::from_fields(
                 given_secret(&raw.client_secret),
                 &raw.client_secret_file,
                 &raw.client_secret_ref,
             ),
-            client_certificate_key: ValueSource::of(
+            client_certificate_key: ValueSource::from_fields(
                 given_secret(&raw.client_certificate_key),
                 &raw.client_certificate_key_file,
                 &raw.client_certificate_key_ref,
@@ -286,9 +290,9 @@ impl OAuth2 {
 impl TlsConfig {
     pub(crate) fn from_raw(raw: &RawTls) -> TlsConfig {
         TlsConfig {
-            ca: ValueSource::of(given(&raw.ca), &raw.ca_file, &raw.ca_ref),
-            cert: ValueSource::of(given(&raw.cert), &raw.cert_file, &raw.cert_ref),
-            key: ValueSource::of(given_secret(&raw.key), &raw.key_file, &raw.key_ref),
+            ca: ValueSource::from_fields(given(&raw.ca), &raw.ca_file, &raw.ca_ref),
+            cert: ValueSource::from_fields(given(&raw.cert), &raw.cert_file, &raw.cert_ref),
+            key: ValueSource::from_fields(given_secret(&raw.key), &raw.key_file, &raw.key_ref),
             server_name: given(&raw.server_name),
             insecure_skip_verify: raw.insecure_skip_verify,
             min_version: TlsVersion::parse(&raw.min_version.0),

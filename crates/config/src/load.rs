@@ -154,7 +154,7 @@ pub fn load(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result
 fn load_files(file: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<Config, LoadError> {
     let text = (outside.read)(Path::new(file)).map_err(|source| LoadError::Read { file: file.to_owned(), source })?;
     let main = |source| LoadError::Main { file: file.to_owned(), source };
-    let loading = MainFile::of_text(&text, &go::dir_of(file), defaults, outside).map_err(main)?;
+    let loading = MainFile::parse(&text, &go::dir_of(file), defaults, outside).map_err(main)?;
     let imported = loading.imported(outside)?;
     loading.finish(imported).map_err(|rejection| main(unplaced(rejection)))
 }
@@ -173,7 +173,7 @@ pub fn parse(
         expanded_variable: None,
         working_directory: "",
     };
-    MainFile::of_text(text, dir, defaults, &outside)?.finish(Vec::new()).map_err(unplaced)
+    MainFile::parse(text, dir, defaults, &outside)?.finish(Vec::new()).map_err(unplaced)
 }
 
 fn unplaced(rejection: RecordRejection) -> TextError {
@@ -190,7 +190,7 @@ struct MainFile {
 }
 
 impl MainFile {
-    fn of_text(text: &str, dir: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<MainFile, TextError> {
+    fn parse(text: &str, dir: &str, defaults: &Defaults, outside: &FileAccess<'_>) -> Result<MainFile, TextError> {
         let mut raw = RawConfig::defaults();
         let doc = variables::parse(text, outside.expanded_variable)?;
         read_document(&doc, &mut raw)?;

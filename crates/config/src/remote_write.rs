@@ -96,7 +96,7 @@ impl RemoteWriteConfig {
             send_exemplars: raw.send_exemplars,
             send_native_histograms: raw.send_native_histograms,
             http_client: HttpClientConfig::from_raw(&raw.http_client),
-            login: CloudLogin::of_remote_write(raw),
+            login: CloudLogin::from_remote_write(raw),
             queue: QueueConfig::from_raw(&raw.queue_config),
             metadata: raw.metadata_config.send.then(|| MetadataConfig::from_raw(&raw.metadata_config)),
         })

@@ -30,7 +30,7 @@ pub enum TargetFormat {
 
 impl TargetFormat {
     /// The format for the extension of a file name, ignoring case.
-    pub fn of_file(name: &str) -> Option<TargetFormat> {
+    pub fn from_file_name(name: &str) -> Option<TargetFormat> {
         match name.rsplit_once('.')?.1.to_ascii_lowercase().as_str() {
             "json" => Some(TargetFormat::Json),
             "yml" | "yaml" => Some(TargetFormat::Yaml),

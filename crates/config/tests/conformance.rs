@@ -126,7 +126,7 @@ fn promtool_target_files_are_read() {
     let Some(folder) = conformance::path("promtool") else { return };
     let read = |name: &str| {
         let text = fs::read_to_string(folder.join(name)).unwrap();
-        parse_target_groups(&text, TargetFormat::of_file(name).unwrap())
+        parse_target_groups(&text, TargetFormat::from_file_name(name).unwrap())
     };
     let group = |targets: &[&str], job: &[&str]| TargetGroup {
         targets: targets.iter().map(|t| (*t).to_owned()).collect(),
@@ -137,7 +137,7 @@ fn promtool_target_files_are_read() {
         assert_eq!(read(yaml).unwrap(), [group(&[], &["node"]), group(&["localhost:9100"], &[])]);
     }
     assert!(read("bad-sd-file-format.yml").is_err());
-    assert_eq!(TargetFormat::of_file("bad-sd-file-extension.nonexistent"), None);
+    assert_eq!(TargetFormat::from_file_name("bad-sd-file-extension.nonexistent"), None);
 }
 
 #[test]

@@ -243,7 +243,7 @@ fn why_no_files(pattern: &str) -> String {
 }
 
 fn read(file: &str) -> Result<Vec<DiscoveredGroup>, ReadError> {
-    let format = TargetFormat::of_file(file).ok_or(ReadError::Extension)?;
+    let format = TargetFormat::from_file_name(file).ok_or(ReadError::Extension)?;
     let length = std::fs::metadata(file)?.len();
     if length > FILE_BYTES_MAX {
         return Err(ReadError::TooLong);

@@ -212,7 +212,7 @@ impl Endpoints {
         let single = addresses.iter().map(|address| (address, None));
         let of_flags = single.chain(groups.iter().map(|address| (address, Some(address.clone()))));
         let entry = |(address, group): (&String, _)| {
-            (address.clone(), EndpointConfig { group, ..EndpointConfig::of_address(address) })
+            (address.clone(), EndpointConfig { group, ..EndpointConfig::from_address(address) })
         };
         let mut entries: Vec<_> = of_flags.map(entry).collect();
         let mut is_file_blank = false;

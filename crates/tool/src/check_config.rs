@@ -284,7 +284,7 @@ fn check_alertmanagers(group: &TargetGroup, config: &AlertmanagerConfig) -> Resu
 
 fn target_groups(file: &str) -> Result<Vec<TargetGroup>, String> {
     let text = files::read(file)?;
-    let Some(format) = TargetFormat::of_file(file) else {
+    let Some(format) = TargetFormat::from_file_name(file) else {
         let extension = Path::new(file).extension().map(|e| format!(".{}", e.to_string_lossy())).unwrap_or_default();
         return Err(format!("invalid file extension: {}", Quoted(extension.as_bytes())));
     };

@@ -173,7 +173,7 @@ macro_rules! ec2_fields {
 
 impl ProviderDiscovery {
     pub(super) fn from_raw(raw: &RawDiscoveries) -> Vec<ProviderDiscovery> {
-        let mut out = Vec::from_iter(raw.aws_sd_configs.iter().flatten().filter_map(Self::of_aws));
+        let mut out = Vec::from_iter(raw.aws_sd_configs.iter().flatten().filter_map(Self::from_aws));
         for sd in raw.digitalocean_sd_configs.iter().flatten() {
             let provider = if sd.role.0 == "databases" {
                 DiscoveryProvider::DigitalOceanDatabases
@@ -205,14 +205,14 @@ impl ProviderDiscovery {
                 DiscoveryProvider::Linode { region: sd.region.clone(), tag_separator: sd.tag_separator.clone() };
             out.push(Self::new(provider, sd.port, sd.refresh_interval, &sd.http_client));
         }
-        out.extend(raw.openstack_sd_configs.iter().flatten().map(Self::of_openstack));
-        out.extend(raw.ovhcloud_sd_configs.iter().flatten().map(Self::of_ovhcloud));
+        out.extend(raw.openstack_sd_configs.iter().flatten().map(Self::from_openstack));
+        out.extend(raw.ovhcloud_sd_configs.iter().flatten().map(Self::from_ovhcloud));
         for sd in raw.puppetdb_sd_configs.iter().flatten() {
             let puppet =
                 PuppetDb { url: sd.url.clone(), query: sd.query.clone(), include_parameters: sd.include_parameters };
             out.push(Self::new(DiscoveryProvider::PuppetDb(puppet), sd.port, sd.refresh_interval, &sd.http_client));
         }
-        out.extend(raw.scaleway_sd_configs.iter().flatten().map(Self::of_scaleway));
+        out.extend(raw.scaleway_sd_configs.iter().flatten().map(Self::from_scaleway));
         for sd in raw.vultr_sd_configs.iter().flatten() {
             out.push(Self::new(DiscoveryProvider::Vultr, sd.port, sd.refresh_interval, &sd.http_client));
         }
@@ -220,7 +220,7 @@ impl ProviderDiscovery {
     }
 
     /// `None` if the role is not supported.
-    pub(crate) fn of_aws(sd: &AwsSd) -> Option<ProviderDiscovery> {
+    pub(crate) fn from_aws(sd: &AwsSd) -> Option<ProviderDiscovery> {
         let mut ec2 = Ec2Sd { filters: sd.filters.clone(), ..ec2_fields!(sd) };
         if sd.port != 0 {
             ec2.port = sd.port;
@@ -239,7 +239,7 @@ impl ProviderDiscovery {
         Some(Self::new(provider, ec2.port, ec2.refresh_interval, &sd.http_client))
     }
 
-    fn of_openstack(sd: &OpenStackSd) -> ProviderDiscovery {
+    fn from_openstack(sd: &OpenStackSd) -> ProviderDiscovery {
         let role = match sd.role.0.as_str() {
             "hypervisor" => OpenStackRole::Hypervisor,
             "instance" => OpenStackRole::Instance,
@@ -276,7 +276,7 @@ impl ProviderDiscovery {
         discovery
     }
 
-    fn of_ovhcloud(sd: &OvhCloudSd) -> ProviderDiscovery {
+    fn from_ovhcloud(sd: &OvhCloudSd) -> ProviderDiscovery {
         let ovh = OvhCloud {
             endpoint: sd.endpoint.clone(),
             application_key: sd.application_key.clone(),
@@ -294,7 +294,7 @@ impl ProviderDiscovery {
         discovery
     }
 
-    fn of_scaleway(sd: &ScalewaySd) -> ProviderDiscovery {
+    fn from_scaleway(sd: &ScalewaySd) -> ProviderDiscovery {
         let scaleway = Scaleway {
             api_url: sd.api_url.clone(),
             zone: sd.zone.clone(),

@@ -144,7 +144,7 @@ pub(crate) const BUILT: [&str; 24] = [
 impl RawDiscoveries {
     /// The keys of entries that do nothing.
     pub(crate) fn unsupported(&self) -> impl Iterator<Item = &'static str> {
-        let has_other_role = self.aws_sd_configs.iter().flatten().any(|sd| ProviderDiscovery::of_aws(sd).is_none());
+        let has_other_role = self.aws_sd_configs.iter().flatten().any(|sd| ProviderDiscovery::from_aws(sd).is_none());
         self.used().into_iter().filter(move |key| !BUILT.contains(key) || *key == "aws_sd_configs" && has_other_role)
     }
 }

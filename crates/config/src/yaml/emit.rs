@@ -294,7 +294,7 @@ impl Emitter {
     }
 
     fn style(&self, text: &str, wanted: Style, place: Place) -> Style {
-        let can = ScalarStyles::of(text);
+        let can = ScalarStyles::analyze(text);
         let mut style = wanted;
         if place.simple_key && can.multiline {
             style = Style::Double;

@@ -36,14 +36,14 @@ impl Scalar {
     /// a tag. The text of an error follows `yaml: `.
     pub(crate) fn resolve(tag: Option<&str>, value: &str, plain: bool) -> Result<Scalar, String> {
         match tag {
-            None if plain => Ok(of_plain(value, true)),
+            None if plain => Ok(resolve_plain(value, true)),
             None | Some("!!str") => Ok(Scalar::Str),
             Some("!!binary") => match decode_base64(value) {
                 Some(bytes) => Ok(Scalar::Binary(bytes)),
                 None => Err("!!binary value contains invalid base64 data".to_owned()),
             },
             Some(tag @ ("!!bool" | "!!int" | "!!float" | "!!null" | "!!timestamp")) => {
-                match (tag, of_plain(value, tag == "!!timestamp")) {
+                match (tag, resolve_plain(value, tag == "!!timestamp")) {
                     #[expect(clippy::cast_precision_loss, reason = "what Go's conversion does")]
                     ("!!float", Scalar::Int(i)) => Ok(Scalar::Float(i as f64)),
                     (_, scalar) if scalar.tag() == tag => Ok(scalar),
@@ -55,7 +55,7 @@ impl Scalar {
     }
 }
 
-fn of_plain(value: &str, timestamps: bool) -> Scalar {
+fn resolve_plain(value: &str, timestamps: bool) -> Scalar {
     let Some(first) = value.bytes().next() else { return Scalar::Null };
     if let Some(known) = known_word(value) {
         return known;

@@ -43,7 +43,7 @@ pub(super) struct ScalarStyles {
 }
 
 impl ScalarStyles {
-    pub(super) fn of(text: &str) -> ScalarStyles {
+    pub(super) fn analyze(text: &str) -> ScalarStyles {
         let (Some(first), Some(last)) = (text.chars().next(), text.chars().next_back()) else {
             return ScalarStyles {
                 multiline: false,
