@@ -30,10 +30,10 @@ impl TenantsFiles {
     }
 
     pub(crate) fn reply(&self, map: &ClusterMap) -> proto::v1::TenantsFiles {
-        self.of_nodes(map.nodes().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id))
+        self.summarize(map.nodes().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id))
     }
 
-    fn of_nodes<'a>(&self, nodes: impl Iterator<Item = &'a NodeId>) -> proto::v1::TenantsFiles {
+    fn summarize<'a>(&self, nodes: impl Iterator<Item = &'a NodeId>) -> proto::v1::TenantsFiles {
         let reports = self.0.lock();
         let mut files = proto::v1::TenantsFiles { is_complete: true, ..Default::default() };
         for node in nodes {
@@ -77,7 +77,7 @@ mod tests {
         let files = TenantsFiles::default();
         let nodes = ["a", "b", "c"].map(|name| NodeId::new(name).unwrap());
         let reply = || {
-            let reply = files.of_nodes(nodes.iter());
+            let reply = files.summarize(nodes.iter());
             (reply.checksums, reply.are_enabled, reply.is_complete)
         };
         let off = TenantsReport { checksum: 1, ..TenantsReport::default() };

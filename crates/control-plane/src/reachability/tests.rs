@@ -24,7 +24,7 @@ fn address() -> Address {
 }
 
 impl Cluster {
-    fn of(names: &str) -> Cluster {
+    fn with_nodes(names: &str) -> Cluster {
         let mut state = ReplicatedState::default();
         let cluster = ClusterId(1);
         state.apply(
@@ -90,7 +90,7 @@ impl Cluster {
 
 #[test]
 fn a_scraper_that_is_cut_off_is_down_until_it_recovers_whoever_leads() {
-    let mut cluster = Cluster::of("scraper1 scraper2");
+    let mut cluster = Cluster::with_nodes("scraper1 scraper2");
     cluster.run_scrapers(9, 0, 0);
     cluster.run_scrapers(3, 1, 0);
     assert!(cluster.replies["scraper2"].loses_scrapes);
@@ -109,7 +109,7 @@ fn a_scraper_that_is_cut_off_is_down_until_it_recovers_whoever_leads() {
 
 #[test]
 fn a_scraper_that_returns_from_a_partition_loses_no_scrapes_unless_it_still_lacks_a_group() {
-    let mut cluster = Cluster::of("scraper1 scraper2");
+    let mut cluster = Cluster::with_nodes("scraper1 scraper2");
     cluster.run_scrapers(9, 0, 0);
     cluster.run(21, &[("scraper2", Some(0))]);
     for loses_scrapes in [false, false, true] {
@@ -120,7 +120,7 @@ fn a_scraper_that_returns_from_a_partition_loses_no_scrapes_unless_it_still_lack
 
 #[test]
 fn nothing_moves_if_all_are_cut_off_and_notice_it_at_different_times() {
-    let mut cluster = Cluster::of("scraper1 scraper2");
+    let mut cluster = Cluster::with_nodes("scraper1 scraper2");
     for (seconds, first, second) in [(9, 0, 0), (9, 1, 0), (120, 1, 1), (9, 0, 1), (60, 0, 0)] {
         cluster.run_scrapers(seconds, first, second);
         assert_eq!(cluster.replies["scraper2"].loses_scrapes, first + second > 0);
@@ -137,7 +137,7 @@ fn a_node_stands_by_only_for_one_of_its_role_that_is_known_to_lack_less() {
         ("querier2", None, false),
         ("ruler1", Some(0), false),
     ] {
-        let mut cluster = Cluster::of(&format!("querier1 {other}"));
+        let mut cluster = Cluster::with_nodes(&format!("querier1 {other}"));
         cluster.run(60, &[("querier1", Some(2)), (other, lacking)]);
         assert_eq!((cluster.stands_by("querier1"), cluster.stands_by(other)), (expected, false), "{other} {lacking:?}");
         assert_eq!(cluster.changes, [""; 0]);
@@ -152,7 +152,7 @@ fn the_leader_hands_over_only_to_a_ruler_that_hears_more() {
         cluster.reachability.on_heartbeat(cluster.state.map(), &replica("ruler2"), None, redirected, cluster.now);
         cluster.reachability.take_better_leader("ruler1", cluster.now).map(|ruler| ruler.to_string())
     };
-    let mut cluster = Cluster::of("ruler1 ruler2 store1 store2 store3");
+    let mut cluster = Cluster::with_nodes("ruler1 ruler2 store1 store2 store3");
     assert_eq!(better(&mut cluster, 3), None, "the nodes have just looked for the new leader");
     cluster.run(30, &[("ruler1", None), ("store1", None)]);
     assert_eq!(better(&mut cluster, 0), None, "the others are dead");
