@@ -28,7 +28,8 @@ impl Network {
     /// Adds a scraper, or replaces its process. The caller runs the result.
     pub fn add(&self, me: &NodeId, process: u64, map: watch::Receiver<Arc<ClusterMap>>, clock: Clock) -> Covering {
         let map = Arc::new(CurrentMap(map));
-        let covering = Covering::new(CoveringInputs { me: me.clone(), process, map, transport: self.of(me), clock });
+        let covering =
+            Covering::new(CoveringInputs { me: me.clone(), process, map, transport: self.transport_for(me), clock });
         self.scrapers.lock().insert(me.clone(), covering.clone());
         covering
     }
@@ -50,7 +51,7 @@ impl Network {
     }
 
     /// The transport of a node.
-    pub fn of(&self, caller: &NodeId) -> Arc<dyn CoveringTransport> {
+    pub fn transport_for(&self, caller: &NodeId) -> Arc<dyn CoveringTransport> {
         Arc::new(Caller { network: self.clone(), id: caller.clone() })
     }
 }

@@ -429,7 +429,7 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
         map: connection.follow(simulated.map.subscribe(), |_| true),
         rule_groups: connection.follow(simulated.rule_groups.subscribe(), |connection| !connection.is_without_leader()),
         control_plane: Arc::new(connection.clone()),
-        scrapers: simulated.scrapers.of(&replica(name).node),
+        scrapers: simulated.scrapers.transport_for(&replica(name).node),
         propose: connection.propose(),
         clock: clock.clone(),
     };
