@@ -111,7 +111,7 @@ impl Discovery {
 
     /// The current errors of the job's mechanisms, one sentence each.
     pub fn errors(&self) -> Vec<String> {
-        let problems = self.feeds.iter().flat_map(|feed| feed.problems.of_job(&self.job));
+        let problems = self.feeds.iter().flat_map(|feed| feed.problems.for_job(&self.job));
         BTreeSet::from_iter(problems.map(|problem| problem.description)).into_iter().collect()
     }
 

@@ -81,18 +81,18 @@ impl Docker {
                 let containers: Vec<Container> = api.get("/containers/json", filtered).await?;
                 let rules =
                     ContainerRules { host_networking_host, match_first_network: *match_first_network, port: *port };
-                targets::of_containers(&containers, &api.networks().await?, &rules)
+                targets::container_targets(&containers, &api.networks().await?, &rules)
             }
-            DockerRole::Nodes => targets::of_nodes(&api.get::<Vec<Node>>("/nodes", filtered).await?, *port),
+            DockerRole::Nodes => targets::node_targets(&api.get::<Vec<Node>>("/nodes", filtered).await?, *port),
             DockerRole::Services => {
                 let services: Vec<Service> = api.get("/services", filtered).await?;
-                targets::of_services(&services, &api.networks().await?, *port)
+                targets::service_targets(&services, &api.networks().await?, *port)
             }
             DockerRole::Tasks => {
                 let tasks: Vec<Task> = api.get("/tasks", filtered).await?;
                 let services: Vec<Service> = api.get("/services", "").await?;
                 let nodes: Vec<Node> = api.get("/nodes", "").await?;
-                targets::of_tasks(&tasks, &services, &nodes, &api.networks().await?, *port)
+                targets::task_targets(&tasks, &services, &nodes, &api.networks().await?, *port)
             }
         })
     }
@@ -151,9 +151,9 @@ pub(crate) fn targets_in(body: &[u8]) -> Vec<Labels> {
     }
     let networks = list(body);
     let rules = ContainerRules { host_networking_host: "h", match_first_network: false, port: 80 };
-    let mut all = targets::of_containers(&list(body), &networks, &rules);
-    all.extend(targets::of_nodes(&list(body), 80));
-    all.extend(targets::of_services(&list(body), &networks, 80));
-    all.extend(targets::of_tasks(&list(body), &list(body), &list(body), &networks, 80));
+    let mut all = targets::container_targets(&list(body), &networks, &rules);
+    all.extend(targets::node_targets(&list(body), 80));
+    all.extend(targets::service_targets(&list(body), &networks, 80));
+    all.extend(targets::task_targets(&list(body), &list(body), &list(body), &networks, 80));
     all
 }

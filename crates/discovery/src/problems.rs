@@ -73,7 +73,7 @@ impl Problems {
     }
 
     /// The problems of one job. They name no other job, because that may belong to another tenant.
-    pub(crate) fn of_job(&self, job: &Arc<str>) -> Vec<Problem> {
+    pub(crate) fn for_job(&self, job: &Arc<str>) -> Vec<Problem> {
         self.list(|_| BTreeSet::from([job.clone()]))
     }
 

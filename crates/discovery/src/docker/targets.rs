@@ -58,7 +58,11 @@ pub(super) struct ContainerRules<'a> {
     pub(super) port: i64,
 }
 
-pub(super) fn of_containers(containers: &[Container], known: &[Network], rules: &ContainerRules<'_>) -> Vec<Labels> {
+pub(super) fn container_targets(
+    containers: &[Container],
+    known: &[Network],
+    rules: &ContainerRules<'_>,
+) -> Vec<Labels> {
     let known = networks(DOCKER, known);
     let by_id: HashMap<&str, &Container> = containers.iter().map(|c| (c.id.as_str(), c)).collect();
     let mut targets = Vec::new();
@@ -138,7 +142,7 @@ fn node_pairs(node: &Node) -> Pairs {
     all
 }
 
-pub(super) fn of_nodes(nodes: &[Node], port: i64) -> Vec<Labels> {
+pub(super) fn node_targets(nodes: &[Node], port: i64) -> Vec<Labels> {
     let target = |node: &Node| {
         let mut labels = LabelsBuilder::default();
         set_all(&mut labels, Some(&node_pairs(node)));
@@ -176,7 +180,7 @@ fn tcp_ports(ports: &Option<Vec<PublishedPort>>) -> impl Iterator<Item = &Publis
     ports.iter().flatten().filter(|port| port.protocol == "tcp")
 }
 
-pub(super) fn of_services(services: &[Service], known: &[Network], port: i64) -> Vec<Labels> {
+pub(super) fn service_targets(services: &[Service], known: &[Network], port: i64) -> Vec<Labels> {
     let known = networks(SWARM, known);
     let mut targets = Vec::new();
     for service in services {
@@ -208,7 +212,7 @@ pub(super) fn of_services(services: &[Service], known: &[Network], port: i64) ->
     targets
 }
 
-pub(super) fn of_tasks(
+pub(super) fn task_targets(
     tasks: &[Task],
     services: &[Service],
     nodes: &[Node],

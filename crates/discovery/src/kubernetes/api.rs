@@ -186,7 +186,7 @@ impl KubernetesError {
     }
 
     /// An error as the API server describes it.
-    pub(super) fn of_status(status: Status, verb: Verb, selection: &ObjectSelection) -> KubernetesError {
+    pub(super) fn from_status(status: Status, verb: Verb, selection: &ObjectSelection) -> KubernetesError {
         let Status { code, message, reason, details, .. } = status;
         let too_new = |details: StatusDetails| details.causes.iter().any(|c| c.reason == "ResourceVersionTooLarge");
         match (code, reason.as_str()) {
@@ -342,7 +342,7 @@ impl KubernetesApi {
         if status.message.is_empty() {
             status.message = code.canonical_reason().unwrap_or_default().to_owned();
         }
-        let error = KubernetesError::of_status(status, verb, selection);
+        let error = KubernetesError::from_status(status, verb, selection);
         if let (KubernetesError::Unauthorized(_), KubernetesAccess::Kubeconfig(_)) = (&error, &self.access) {
             // The kubeconfig file or its credential plugin may have a new token.
             let mut state = self.connection.lock().await;
@@ -377,7 +377,7 @@ impl KubernetesApi {
             let ConnectionState::Pending(task) = state else {
                 let file = file.to_owned();
                 let identity = self.identity.clone();
-                let task = tokio::task::spawn_blocking(move || Connection::of_kubeconfig(&file, &identity));
+                let task = tokio::task::spawn_blocking(move || Connection::from_kubeconfig(&file, &identity));
                 *state = ConnectionState::Pending(task);
                 continue;
             };
@@ -413,7 +413,7 @@ mod tests {
             ),
         ] {
             let status = Status { code: 403, message: "no".to_owned(), ..Status::default() };
-            let error = KubernetesError::of_status(status, verb, &selection(kind, namespace)).to_string();
+            let error = KubernetesError::from_status(status, verb, &selection(kind, namespace)).to_string();
             assert!(error.contains(&format!("no right to {expected}.")), "{error}");
         }
     }
@@ -424,7 +424,7 @@ mod tests {
             [(ResourceKind::Probes, "Install the definitions"), (ResourceKind::Pods, "HTTP status 404: no")]
         {
             let status = Status { code: 404, message: "no".to_owned(), ..Status::default() };
-            let error = KubernetesError::of_status(status, Verb::List, &selection(kind, None)).to_string();
+            let error = KubernetesError::from_status(status, Verb::List, &selection(kind, None)).to_string();
             assert!(error.contains(expected), "{error}");
         }
     }

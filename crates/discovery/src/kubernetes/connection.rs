@@ -63,7 +63,7 @@ impl Connection {
     }
 
     /// Blocks while it reads the file and runs its credential plugin. Must be called within a Tokio runtime.
-    pub(super) fn of_kubeconfig(file: &str, identity: &ClientIdentity) -> Result<Connection, KubeconfigError> {
+    pub(super) fn from_kubeconfig(file: &str, identity: &ClientIdentity) -> Result<Connection, KubeconfigError> {
         let kubeconfig = Kubeconfig::read_from(file)?;
         let (cluster, user) = current_context(&kubeconfig)?;
         if user.exec.is_none() && user.auth_provider.is_none() && user.impersonate.is_none() {

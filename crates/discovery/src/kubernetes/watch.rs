@@ -337,7 +337,7 @@ impl Reflector {
             "BOOKMARK" => EventKind::Bookmark,
             "ERROR" => {
                 let status: Status = serde_json::from_str(event.object.get()).map_err(SplitError::from)?;
-                return Err(KubernetesError::of_status(status, Verb::Watch, &self.selection));
+                return Err(KubernetesError::from_status(status, Verb::Watch, &self.selection));
             }
             _ => return Ok(None),
         };
