@@ -147,7 +147,7 @@ impl Inquiry {
                 continue;
             }
             let matchers = query.matchers.iter().filter(|matcher| matcher.name() != METRIC_NAME).cloned().collect();
-            let measure = Measure::of(metric, &metrics, &query.metadata);
+            let measure = Measure::infer(metric, &metrics, &query.metadata);
             wanted.push(self.assess_metric(Curves { metric: metric.clone(), measure, matchers, steps }));
         }
         if !left_out.is_empty() {
@@ -314,7 +314,7 @@ impl Steps {
 
 impl Measure {
     /// Selects the measure by the metric's metadata, or else by its suffix.
-    fn of(metric: &str, metrics: &BTreeMap<String, Listed>, metadata: &BTreeMap<String, Vec<Metadata>>) -> Measure {
+    fn infer(metric: &str, metrics: &BTreeMap<String, Listed>, metadata: &BTreeMap<String, Vec<Metadata>>) -> Measure {
         let has_sibling = |own: &str, other: &str| {
             metric.strip_suffix(own).is_some_and(|stem| metrics.contains_key(&format!("{stem}{other}")))
         };

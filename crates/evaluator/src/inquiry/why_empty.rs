@@ -186,11 +186,11 @@ impl Search<'_> {
             let findings = match &part.kind {
                 _ if self.depth > DEPTH_MAX => Err(Obstacle(format!("it lies more than {DEPTH_MAX} levels deep"))),
                 ExprKind::Paren(inner) | ExprKind::Unary(_, inner) => Ok(self.why(inner, at).await),
-                ExprKind::Vector(_) | ExprKind::Matrix(_) => Box::pin(self.of_selector(part, at)).await,
-                ExprKind::Subquery(subquery) => Box::pin(self.of_subquery(part, subquery, at)).await,
-                ExprKind::Aggregate(aggregate) => Box::pin(self.of_aggregation(part, aggregate, at)).await,
-                ExprKind::Call(call) => Box::pin(self.of_call(part, call, at)).await,
-                ExprKind::Binary(binary) => Box::pin(self.of_operator(part, binary, at)).await,
+                ExprKind::Vector(_) | ExprKind::Matrix(_) => Box::pin(self.explain_selector(part, at)).await,
+                ExprKind::Subquery(subquery) => Box::pin(self.explain_subquery(part, subquery, at)).await,
+                ExprKind::Aggregate(aggregate) => Box::pin(self.explain_aggregation(part, aggregate, at)).await,
+                ExprKind::Call(call) => Box::pin(self.explain_call(part, call, at)).await,
+                ExprKind::Binary(binary) => Box::pin(self.explain_operator(part, binary, at)).await,
                 ExprKind::Number(_) | ExprKind::String(_) => Err(Obstacle::unexplained()),
             };
             self.depth -= 1;
@@ -199,7 +199,7 @@ impl Search<'_> {
     }
 
     /// An empty subquery is explained at its last step.
-    async fn of_subquery(&mut self, part: &Expr, subquery: &Subquery, at: TimestampMs) -> Findings {
+    async fn explain_subquery(&mut self, part: &Expr, subquery: &Subquery, at: TimestampMs) -> Findings {
         let end = self.modified_time(at, subquery.at, subquery.offset.as_ref())?;
         let (range, step) = self.range_and_step(subquery)?;
         let since_step = DurationMs(end.0.rem_euclid(step.0));
@@ -209,7 +209,7 @@ impl Search<'_> {
         self.why_if_empty(&subquery.expr, end - since_step).await?.ok_or_else(Obstacle::unexplained)
     }
 
-    async fn of_aggregation(&mut self, part: &Expr, aggregate: &Aggregate, at: TimestampMs) -> Findings {
+    async fn explain_aggregation(&mut self, part: &Expr, aggregate: &Aggregate, at: TimestampMs) -> Findings {
         use AggregateOp::{Avg, Bottomk, Max, Min, Quantile, Stddev, Stdvar, Sum, Topk};
         if let Some(findings) = self.why_if_empty(&aggregate.expr, at).await? {
             return Ok(findings);
@@ -228,7 +228,7 @@ impl Search<'_> {
         }
     }
 
-    async fn of_call(&mut self, part: &Expr, function: &Call, at: TimestampMs) -> Findings {
+    async fn explain_call(&mut self, part: &Expr, function: &Call, at: TimestampMs) -> Findings {
         let name = function.function;
         let has_series = |argument: &&Expr| matches!(argument.value_type(), ValueType::Vector | ValueType::Matrix);
         let operand = without_parentheses(function.args.iter().find(has_series).ok_or_else(Obstacle::unexplained)?);
@@ -242,7 +242,7 @@ impl Search<'_> {
         if NEED_TWO_SAMPLES.contains(&name) {
             let most = aggregate(AggregateOp::Max, None, call("count_over_time", plain(operand)));
             if self.series(&most, at).await?.samples.iter().all(|count| count.value < 2.0) {
-                return self.of_single_samples(operand, at).await;
+                return self.explain_single_samples(operand, at).await;
             }
         }
         let found = self.series(operand, at).await?;
@@ -269,9 +269,9 @@ impl Search<'_> {
     }
 
     /// Explains a `range_vector` in which no series has more than one sample.
-    async fn of_single_samples(&mut self, range_vector: &Expr, at: TimestampMs) -> Findings {
+    async fn explain_single_samples(&mut self, range_vector: &Expr, at: TimestampMs) -> Findings {
         let ExprKind::Subquery(subquery) = &range_vector.kind else {
-            return self.of_sparse_window(range_vector, at).await;
+            return self.explain_sparse_window(range_vector, at).await;
         };
         let (range, step) = self.range_and_step(subquery)?;
         if range.0 / 2 < step.0 {

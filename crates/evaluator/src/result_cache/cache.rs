@@ -157,7 +157,7 @@ impl ResultCache {
         query: CacheQuery<'_>,
     ) -> Result<(QueryOutcome, Reuse), EvaluateError> {
         let CacheQuery { tenant, expr, params, timeout } = query;
-        let Some(key) = ResultKey::of(tenant, &params).filter(|_| self.options.bytes_max > 0) else {
+        let Some(key) = ResultKey::for_query(tenant, &params).filter(|_| self.options.bytes_max > 0) else {
             let reuse = if self.options.bytes_max > 0 { Reuse::Small } else { Reuse::Off };
             return Ok((evaluator.evaluate(tenant, expr, params, timeout).await?, reuse));
         };
@@ -281,11 +281,11 @@ impl CacheRun<'_> {
 
     async fn reads(&self) -> Result<Option<QueryReads>, EvaluateError> {
         if engine::is_quick_to_plan(self.expr, &self.params) {
-            return Ok(QueryReads::of(self.expr, self.params.clone())?);
+            return Ok(QueryReads::from_expr(self.expr, self.params.clone())?);
         }
         let expr = self.expr.clone();
         let params = self.params.clone();
-        self.on_pool(move || QueryReads::of(&expr, params)).await
+        self.on_pool(move || QueryReads::from_expr(&expr, params)).await
     }
 
     async fn revision(&self, reads: &QueryReads, entry: Option<&CachedResult>) -> Option<Revision> {

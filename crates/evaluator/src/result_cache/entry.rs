@@ -36,7 +36,7 @@ pub(crate) struct ResultKey {
 
 impl ResultKey {
     /// `None` for an instant query, and for one with too few steps to reuse any.
-    pub(crate) fn of(tenant: &TenantId, params: &QueryParams) -> Option<ResultKey> {
+    pub(crate) fn for_query(tenant: &TenantId, params: &QueryParams) -> Option<ResultKey> {
         (params.step > DurationMs::ZERO && step_count(params) > EVALUATED_STEPS_MIN).then(|| ResultKey {
             tenant: tenant.clone(),
             text: params.text.clone(),

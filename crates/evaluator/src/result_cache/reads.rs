@@ -14,7 +14,7 @@ pub(crate) struct QueryReads {
 
 impl QueryReads {
     /// `None` if the query is not step-local, or has no selector.
-    pub(crate) fn of(expr: &Expr, params: QueryParams) -> Result<Option<QueryReads>, QueryError> {
+    pub(crate) fn from_expr(expr: &Expr, params: QueryParams) -> Result<Option<QueryReads>, QueryError> {
         let plan = engine::plan(expr, params)?;
         let ranges = plan.leaves().iter().map(|leaf| leaf.range);
         let range = ranges.reduce(|a, b| TimeRange::new(a.mint.min(b.mint), a.maxt.max(b.maxt)));

@@ -24,7 +24,7 @@ struct CountingStore {
 }
 
 impl CountingStore {
-    fn of(count: usize) -> Arc<CountingStore> {
+    fn with_series(count: usize) -> Arc<CountingStore> {
         let selections = AtomicUsize::new(0);
         let fails = AtomicBool::new(false);
         let missing = Missing::new();
@@ -88,7 +88,7 @@ fn evaluator(store: &Arc<CountingStore>, reads: &Arc<SharedReads>) -> Evaluator 
 
 #[tokio::test]
 async fn tenants_share_no_reads() {
-    let store = CountingStore::of(1);
+    let store = CountingStore::with_series(1);
     let reads = Arc::new(SharedReads::new([x()]));
     let evaluator = evaluator(&store, &reads);
     let expr = parse_expr("x", &ParseOptions::STABLE).unwrap();
@@ -102,7 +102,7 @@ async fn tenants_share_no_reads() {
 
 #[tokio::test]
 async fn a_selector_is_read_once_for_each_range_until_it_is_forgotten() {
-    let store = CountingStore::of(2500);
+    let store = CountingStore::with_series(2500);
     let reads = Arc::new(SharedReads::new([x()]));
     let evaluator = evaluator(&store, &reads);
     let complete = Ok((2500.0, vec!["node a".to_owned()]));
@@ -127,7 +127,7 @@ async fn a_selector_is_read_once_for_each_range_until_it_is_forgotten() {
 #[tokio::test]
 #[expect(clippy::disallowed_methods, reason = "five queries at once are the test")]
 async fn queries_at_the_same_time_wait_for_the_first() {
-    let store = CountingStore::of(100);
+    let store = CountingStore::with_series(100);
     let reads = Arc::new(SharedReads::new([x()]));
     let evaluator = evaluator(&store, &reads);
     let results = futures::future::join_all((0..5).map(|_| evaluate(&evaluator, "x"))).await;
@@ -137,7 +137,7 @@ async fn queries_at_the_same_time_wait_for_the_first() {
 
 #[tokio::test]
 async fn a_failed_read_is_repeated_and_a_large_one_is_not_kept() {
-    let store = CountingStore::of(10);
+    let store = CountingStore::with_series(10);
     let reads = Arc::new(SharedReads::new([x()]));
     store.fails.store(true, Ordering::Relaxed);
     let of_few = evaluator(&store, &reads);
@@ -145,7 +145,7 @@ async fn a_failed_read_is_repeated_and_a_large_one_is_not_kept() {
     assert!(evaluate(&of_few, "x").await.is_ok());
     assert_eq!(store.selections(), 2);
 
-    let store = CountingStore::of(SERIES_MAX + 1);
+    let store = CountingStore::with_series(SERIES_MAX + 1);
     let reads = Arc::new(SharedReads::new([x()]));
     let of_many = evaluator(&store, &reads);
     for _ in 0..2 {
@@ -156,7 +156,7 @@ async fn a_failed_read_is_repeated_and_a_large_one_is_not_kept() {
 
 #[tokio::test]
 async fn data_that_may_come_back_is_told_apart_and_read_again() {
-    let store = CountingStore::of(1);
+    let store = CountingStore::with_series(1);
     let reads = Arc::new(SharedReads::new([x()]));
     let evaluator = evaluator(&store, &reads);
     let expr = parse_expr("x", &ParseOptions::STABLE).unwrap();

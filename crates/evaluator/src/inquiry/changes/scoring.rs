@@ -36,9 +36,9 @@ struct Excess {
 
 pub(super) fn assess(curves: &Curves, series: &[RangeSeries]) -> MetricAssessment {
     let steps = curves.steps;
-    let all: Vec<Curve> = series.iter().map(|series| Curve::of(series, steps)).collect();
-    let lives: Vec<Curve> = series.iter().map(|series| Curve::of_life(series, steps)).collect();
-    let changes = of_values(curves, &all).into_iter().chain(of_presence(curves, &lives));
+    let all: Vec<Curve> = series.iter().map(|series| Curve::from_values(series, steps)).collect();
+    let lives: Vec<Curve> = series.iter().map(|series| Curve::from_presence(series, steps)).collect();
+    let changes = value_change(curves, &all).into_iter().chain(presence_change(curves, &lives));
     MetricAssessment {
         change: changes.max_by(|a, b| a.score.total_cmp(&b.score)),
         has_baseline: all.iter().any(|curve| present(&curve.values[..steps.baseline]).len() >= BASELINE_VALUES_MIN),
@@ -61,7 +61,7 @@ pub(super) fn rank(mut changes: Vec<MetricChange>) -> Vec<MetricChange> {
 }
 
 impl Curve {
-    fn of(series: &RangeSeries, steps: Steps) -> Curve {
+    fn from_values(series: &RangeSeries, steps: Steps) -> Curve {
         let mut values = vec![f64::NAN; steps.count];
         for (at, value) in series.points.iter().filter(|(_, value)| value.is_finite()) {
             values[steps.index(at)] = value;
@@ -70,7 +70,7 @@ impl Curve {
     }
 
     /// Builds a curve that is 1 wherever the series has a sample, even a NaN or infinite one.
-    fn of_life(series: &RangeSeries, steps: Steps) -> Curve {
+    fn from_presence(series: &RangeSeries, steps: Steps) -> Curve {
         let mut values = vec![f64::NAN; steps.count];
         series.points.iter().for_each(|(at, _)| values[steps.index(at)] = 1.0);
         Curve { labels: series.labels.without_metric_name(), values }
@@ -153,7 +153,7 @@ impl Curves {
 }
 
 /// The series that has risen or fallen most.
-fn of_values(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
+fn value_change(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
     let steps = curves.steps;
     let excess_of = |curve: &Curve| {
         let mut values = curve.values.clone();
@@ -233,7 +233,7 @@ fn excess(values: &[f64], steps: Steps, noise: impl Fn(f64) -> f64) -> Option<Ex
 }
 
 /// Finds series that have begun or ended. Where such churn is usual, only the number of series is scored.
-fn of_presence(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
+fn presence_change(curves: &Curves, all: &[Curve]) -> Option<MetricChange> {
     // A mean also has gaps wherever there are no observations.
     if curves.is_mean() {
         return None;

@@ -30,10 +30,10 @@ struct Pair {
 }
 
 impl Search<'_> {
-    pub(super) async fn of_operator(&mut self, part: &Expr, binary: &Binary, at: TimestampMs) -> Findings {
+    pub(super) async fn explain_operator(&mut self, part: &Expr, binary: &Binary, at: TimestampMs) -> Findings {
         let has_scalar = [&binary.lhs, &binary.rhs].iter().any(|side| side.value_type() == ValueType::Scalar);
         if has_scalar {
-            return self.of_vector_and_scalar(part, binary, at).await;
+            return self.explain_vector_and_scalar(part, binary, at).await;
         }
         if binary.op == BinaryOp::Unless {
             if let Some(findings) = self.why_if_empty(&binary.lhs, at).await? {
@@ -50,7 +50,7 @@ impl Search<'_> {
         let left = self.why_if_empty(&binary.lhs, at).await?;
         let right = self.why_if_empty(&binary.rhs, at).await?;
         let (left, right) = match (left, right) {
-            (Some(left), Some(right)) if spares_left && spares_right => return Ok(of_alternatives(left, right)),
+            (Some(left), Some(right)) if spares_left && spares_right => return Ok(merge_alternatives(left, right)),
             (left, right) => (left.filter(|_| !spares_left), right.filter(|_| !spares_right)),
         };
         let findings: Vec<Finding> = left.into_iter().chain(right).flatten().collect();
@@ -58,7 +58,7 @@ impl Search<'_> {
             return if findings.is_empty() { Err(Obstacle::unexplained()) } else { Ok(findings) };
         }
         if findings.is_empty() {
-            return Ok(vec![self.of_two_vectors(part, binary, at).await?]);
+            return Ok(vec![self.explain_two_vectors(part, binary, at).await?]);
         }
         // A false comparison hides a broken join.
         let may_hide = |finding: &Finding| matches!(finding.kind, "comparison" | "unless" | "noOverlap");
@@ -72,14 +72,14 @@ impl Search<'_> {
         Ok(findings)
     }
 
-    async fn of_vector_and_scalar(&mut self, part: &Expr, binary: &Binary, at: TimestampMs) -> Findings {
+    async fn explain_vector_and_scalar(&mut self, part: &Expr, binary: &Binary, at: TimestampMs) -> Findings {
         let is_vector_left = binary.lhs.value_type() == ValueType::Vector;
         let (vector, scalar) = if is_vector_left { (&binary.lhs, &binary.rhs) } else { (&binary.rhs, &binary.lhs) };
         if let Some(findings) = self.why_if_empty(vector, at).await? {
             let is_well =
                 findings.iter().all(|finding| finding.kind == "comparison" && finding.verdict == Verdict::Well);
             let is_blind = is_well && is_total(vector) && self.accepts_zero(binary, is_vector_left, at).await?;
-            return Ok(if is_blind { vec![self.of_empty_total(vector).await] } else { findings });
+            return Ok(if is_blind { vec![self.explain_empty_total(vector).await] } else { findings });
         }
         let found = self.series(vector, at).await?;
         if found.has_only_histograms() {
@@ -115,14 +115,19 @@ impl Search<'_> {
     }
 
     /// Explains an empty count or sum. `count(up == 1) < 1` is empty exactly when it should not be.
-    async fn of_empty_total(&mut self, total: &Expr) -> Finding {
+    async fn explain_empty_total(&mut self, total: &Expr) -> Finding {
         let text = "No series meets the condition, and the count or sum of nothing is nothing, not 0.".to_owned();
         let fix = self.editing("Add or vector(0)".to_owned(), total.pos, &format!("({total} or vector(0))")).await;
         Finding { fixes: Vec::from_iter(fix), ..Finding::new("notZero", self.absent(), total, text) }
     }
 
     /// Explains an empty operator whose sides both have series.
-    async fn of_two_vectors(&mut self, part: &Expr, binary: &Binary, at: TimestampMs) -> Result<Finding, Obstacle> {
+    async fn explain_two_vectors(
+        &mut self,
+        part: &Expr,
+        binary: &Binary,
+        at: TimestampMs,
+    ) -> Result<Finding, Obstacle> {
         let op = binary.op;
         let mut finding = match self.pairing(binary, at).await?.ok_or_else(Obstacle::unexplained)? {
             Pairing::Pairs { count, nearest: Some(pair) } if is_filter(binary) => {
@@ -251,7 +256,7 @@ fn corrected_matchings(binary: &Binary, example: &Labels, differing: &[String]) 
 }
 
 /// Joins the findings of two alternatives. One working alternative is enough, so the other may lack series.
-fn of_alternatives(left: Vec<Finding>, right: Vec<Finding>) -> Vec<Finding> {
+fn merge_alternatives(left: Vec<Finding>, right: Vec<Finding>) -> Vec<Finding> {
     let is_well = |side: &[Finding]| side.iter().all(|finding| finding.verdict == Verdict::Well);
     let has_working_side = is_well(&left) || is_well(&right);
     left.into_iter().chain(right).filter(|finding| !has_working_side || finding.verdict != Verdict::Absent).collect()

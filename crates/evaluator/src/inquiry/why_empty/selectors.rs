@@ -74,20 +74,20 @@ impl Use<'_> {
 }
 
 impl Search<'_> {
-    pub(super) async fn of_selector(&mut self, part: &Expr, at: TimestampMs) -> Findings {
+    pub(super) async fn explain_selector(&mut self, part: &Expr, at: TimestampMs) -> Findings {
         let used = self.use_of(part, at)?;
         if reads_alerts(used.selector) {
-            if let Some(finding) = self.of_mistyped_alert(used).await {
+            if let Some(finding) = self.explain_mistyped_alert(used).await {
                 return Ok(vec![finding]);
             }
             let text = format!("All is well: no alert matches {}.", used.text());
             return Ok(vec![Finding::new("noAlerts", Verdict::Well, part, text)]);
         }
-        if let Some(finding) = self.of_errors(used).await {
+        if let Some(finding) = self.explain_absent_errors(used).await {
             return Ok(vec![finding]);
         }
         if let Some(newest) = self.newest(used, SEARCHES[0]).await? {
-            return Ok(vec![self.of_gap(used, newest).await]);
+            return Ok(vec![self.explain_gap(used, newest).await]);
         }
         if self.query.may_be_empty {
             let text = format!("{} finds nothing now, and the rule may be empty.", used.text());
@@ -95,7 +95,7 @@ impl Search<'_> {
         }
         for search in &SEARCHES[1..] {
             match self.newest(used, *search).await {
-                Ok(Some(newest)) => return Ok(vec![self.of_gap(used, newest).await]),
+                Ok(Some(newest)) => return Ok(vec![self.explain_gap(used, newest).await]),
                 Ok(None) => {}
                 // The other reasons are only about the window.
                 Err(_) => break,
@@ -103,16 +103,16 @@ impl Search<'_> {
         }
         let names = used.name_matchers();
         if is_selective(&names) && !self.has_series(&used.with(names), at).await? {
-            return Ok(vec![self.of_metric(used).await]);
+            return Ok(vec![self.explain_metric(used).await]);
         }
-        Ok(vec![self.of_matchers(used).await?])
+        Ok(vec![self.explain_matchers(used).await?])
     }
 
     /// Explains a range selector `part` in which no series has more than one sample.
-    pub(super) async fn of_sparse_window(&mut self, part: &Expr, at: TimestampMs) -> Findings {
+    pub(super) async fn explain_sparse_window(&mut self, part: &Expr, at: TimestampMs) -> Findings {
         let used = self.use_of(part, at)?;
         let newest = self.newest(used, SEARCHES[0]).await?.ok_or_else(Obstacle::unexplained)?;
-        Ok(vec![self.of_gap(used, newest).await])
+        Ok(vec![self.explain_gap(used, newest).await])
     }
 
     fn use_of<'e>(&self, part: &'e Expr, at: TimestampMs) -> Result<Use<'e>, Obstacle> {
@@ -126,7 +126,7 @@ impl Search<'_> {
     }
 
     /// A finding if no rule has the selected `alertname`, and a rule has a similar one.
-    async fn of_mistyped_alert(&mut self, used: Use<'_>) -> Option<Finding> {
+    async fn explain_mistyped_alert(&mut self, used: Use<'_>) -> Option<Finding> {
         let matchers = &used.selector.matchers;
         let index = matchers.iter().position(|m| m.name() == "alertname" && m.op() == MatchOp::Equal)?;
         let name = matchers[index].value();
@@ -148,7 +148,7 @@ impl Search<'_> {
     }
 
     /// A series that counts errors exists only after the first one. If series of successes exist, the other matchers are correct.
-    async fn of_errors(&mut self, used: Use<'_>) -> Option<Finding> {
+    async fn explain_absent_errors(&mut self, used: Use<'_>) -> Option<Finding> {
         for (index, matcher) in used.selector.matchers.iter().enumerate() {
             let matches = |value: &&str| matcher.matches(value);
             let wanted = OUTCOMES.iter().filter(|(good, bad)| !good.iter().all(matches) && bad.iter().any(matches));
@@ -197,7 +197,7 @@ impl Search<'_> {
     }
 
     /// Explains a selector that has samples, but too few or none in its window.
-    async fn of_gap(&mut self, used: Use<'_>, newest: Newest) -> Finding {
+    async fn explain_gap(&mut self, used: Use<'_>, newest: Newest) -> Finding {
         let Use { part, window, at, .. } = used;
         let name = used.text();
         let age = used.end - newest.at;
@@ -259,7 +259,7 @@ impl Search<'_> {
         Some(format!(" {}", site.describe(at)))
     }
 
-    async fn of_metric(&mut self, used: Use<'_>) -> Finding {
+    async fn explain_metric(&mut self, used: Use<'_>) -> Finding {
         let Some(metric) = metric_of(&used.selector.matchers) else {
             let text = format!("No metric matches {} at this time.", text_of(used.name_matchers()));
             return Finding::new("noMetric", self.absent(), used.part, text);
@@ -305,13 +305,13 @@ impl Search<'_> {
     }
 
     /// Finds the matchers that make a selector empty. The metric has series, or the selector names no metric.
-    async fn of_matchers(&mut self, used: Use<'_>) -> Result<Finding, Obstacle> {
+    async fn explain_matchers(&mut self, used: Use<'_>) -> Result<Finding, Obstacle> {
         let matchers = &used.selector.matchers;
         let conditions = Vec::from_iter((0..matchers.len()).filter(|index| matchers[*index].name() != METRIC_NAME));
         for index in &conditions {
             let alone = [used.name_matchers(), vec![matchers[*index].clone()]].concat();
             if is_selective(&alone) && !self.has_series(&used.with(alone), used.at).await? {
-                return self.of_matcher(used, *index).await;
+                return self.explain_matcher(used, *index).await;
             }
         }
         let text = format!("No series meets all conditions of {} together.", used.text());
@@ -325,7 +325,7 @@ impl Search<'_> {
     }
 
     /// Explains a matcher that no series of the metric satisfies.
-    async fn of_matcher(&mut self, used: Use<'_>, index: usize) -> Result<Finding, Obstacle> {
+    async fn explain_matcher(&mut self, used: Use<'_>, index: usize) -> Result<Finding, Obstacle> {
         let matcher = &used.selector.matchers[index];
         let label = matcher.name();
         let names = used.name_matchers();
