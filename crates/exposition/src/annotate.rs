@@ -204,7 +204,7 @@ mod tests {
     }
 
     fn check(format: ExpositionFormat, annotations: Annotations, body: &str, expected: &[&str]) {
-        assert_eq!(series(format, &annotate(format, Lines::of_text(body.into()), annotations)), expected);
+        assert_eq!(series(format, &annotate(format, Lines::from_text(body.into()), annotations)), expected);
     }
 
     #[test]

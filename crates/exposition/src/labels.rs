@@ -81,7 +81,7 @@ impl LabelsScratch {
         metric_type: MetricType,
     ) -> Result<(), LabelsError> {
         self.clear();
-        for (name, value) in Parts::of_series(text, dialect) {
+        for (name, value) in Parts::from_series(text, dialect) {
             let name = match name {
                 None => self.push(METRIC_NAME.as_bytes())?,
                 Some(name) => self.push_unescaped(name)?,
@@ -103,7 +103,7 @@ impl LabelsScratch {
     /// Parses the labels of an accepted exemplar.
     pub(crate) fn read_exemplar(&mut self, text: &[u8]) -> Result<(), LabelsError> {
         self.clear();
-        for (name, value) in Parts::of_exemplar(text) {
+        for (name, value) in Parts::from_exemplar(text) {
             let name = self.push(name.unwrap_or_default())?;
             let value = self.push(value)?;
             self.pairs.push((name, value));
@@ -186,7 +186,7 @@ struct Parts<'a> {
 }
 
 impl<'a> Parts<'a> {
-    fn of_series(text: &'a [u8], dialect: Dialect) -> Parts<'a> {
+    fn from_series(text: &'a [u8], dialect: Dialect) -> Parts<'a> {
         let mut cursor = Cursor { bytes: text, end: text.len(), at: 0, token: 0 };
         if dialect == Dialect::Text {
             cursor.skip_blanks();
@@ -199,7 +199,7 @@ impl<'a> Parts<'a> {
         Parts { cursor, dialect, values: QuoteRules { newline: true, zeros: true }, bare_name }
     }
 
-    fn of_exemplar(text: &'a [u8]) -> Parts<'a> {
+    fn from_exemplar(text: &'a [u8]) -> Parts<'a> {
         let cursor = Cursor { bytes: text, end: text.len(), at: 0, token: 0 };
         let values = QuoteRules { newline: false, zeros: false };
         Parts { cursor, dialect: Dialect::OpenMetrics, values, bare_name: None }

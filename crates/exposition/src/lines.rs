@@ -64,7 +64,7 @@ pub struct Lines {
 
 impl Lines {
     /// A body that consists of lines already.
-    pub fn of_text(text: Vec<u8>) -> Lines {
+    pub fn from_text(text: Vec<u8>) -> Lines {
         Lines { text, histograms: Vec::new(), exemplars: Vec::new(), starts: Vec::new(), error: None }
     }
 }

@@ -121,7 +121,7 @@ enum Kind {
 }
 
 impl Kind {
-    fn of(number: u64) -> Option<Kind> {
+    fn from_number(number: u64) -> Option<Kind> {
         use Kind::{Counter, Gauge, GaugeHistogram, Histogram, Summary, Untyped};
         [Counter, Gauge, Summary, Untyped, Histogram, GaugeHistogram].get(usize::try_from(number).ok()?).copied()
     }
@@ -167,7 +167,7 @@ fn family<'a>(
     let in_words = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let name = message::text(name).filter(|n| !n.is_empty()).ok_or_else(|| ProtobufError::Name(in_words(name)))?;
     let help = std::str::from_utf8(help).map_err(|_| ProtobufError::Help(name.to_owned()))?;
-    let kind = Kind::of(kind).ok_or_else(|| ProtobufError::Type { name: name.to_owned(), kind })?;
+    let kind = Kind::from_number(kind).ok_or_else(|| ProtobufError::Type { name: name.to_owned(), kind })?;
     out.family(name, kind.metric_type(), help, std::str::from_utf8(unit).unwrap_or_default())?;
     let mut fields = Fields::new(message);
     while let Some((number, content)) = fields.next()? {

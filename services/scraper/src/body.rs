@@ -293,7 +293,7 @@ impl LineExtras {
 fn as_lines(body: Vec<u8>, format: ExpositionFormat, context: &BodyContext<'_>) -> Lines {
     let choice = context.histograms.choice;
     let lines = match format {
-        _ if !choice.changes(format) => Lines::of_text(body),
+        _ if !choice.changes(format) => Lines::from_text(body),
         ExpositionFormat::Protobuf => exposition::protobuf::lines(&body, choice),
         ExpositionFormat::Text | ExpositionFormat::OpenMetrics => {
             let classic = if choice.classic_too { ClassicLines::Keep } else { ClassicLines::Drop };
