@@ -21,24 +21,24 @@ impl Cluster {
     /// group that did not respond. A replica may be a second behind its group.
     pub async fn cardinality(&self, tenant: TenantId) -> (Vec<HeadCardinality>, Vec<String>) {
         let (found, warnings) =
-            self.of_each_group(std::slice::from_ref(&tenant), |member| member.cardinality(tenant.clone())).await;
+            self.call_each_group(std::slice::from_ref(&tenant), |member| member.cardinality(tenant.clone())).await;
         (found.into_iter().map(|(_, cardinality)| cardinality).collect(), warnings)
     }
 
     /// The usage of the series limits from one replica per group, and a warning for each group that did not respond.
     pub async fn limits(&self) -> (Vec<(GroupId, LimitStatus)>, Vec<String>) {
-        self.of_each_group(&[], |member| member.limits()).await
+        self.call_each_group(&[], |member| member.limits()).await
     }
 
     /// Like [`Cluster::limits`], for these tenants, or for all if the list is empty. A tenant is listed once for each
     /// group.
     pub async fn tenant_limits(&self, tenants: Vec<TenantId>) -> (Vec<TenantStatus>, Vec<String>) {
-        let (found, warnings) = self.of_each_group(&tenants, |member| member.tenant_limits(tenants.clone())).await;
+        let (found, warnings) = self.call_each_group(&tenants, |member| member.tenant_limits(tenants.clone())).await;
         (found.into_iter().flat_map(|(_, tenants)| tenants).collect(), warnings)
     }
 
     /// Calls one replica in each group of these tenants, or in all groups if the list is empty.
-    async fn of_each_group<T>(
+    async fn call_each_group<T>(
         &self,
         tenants: &[TenantId],
         call: impl Fn(&dyn Member) -> RpcFuture<T>,
@@ -51,7 +51,7 @@ impl Cluster {
         let mut requests = Vec::with_capacity(map.groups().len());
         for group in map.groups_with_samples() {
             if tenants.is_empty() || tenants.iter().any(|tenant| map.homes().may_hold(tenant, group.id())) {
-                requests.push(async { (group.id(), self.of_group(group, &call).await) });
+                requests.push(async { (group.id(), self.call_group(group, &call).await) });
             }
         }
         let mut found = Vec::new();
@@ -65,7 +65,7 @@ impl Cluster {
         (found, warnings)
     }
 
-    async fn of_group<T>(&self, group: &Group, call: &impl Fn(&dyn Member) -> RpcFuture<T>) -> Option<T> {
+    async fn call_group<T>(&self, group: &Group, call: &impl Fn(&dyn Member) -> RpcFuture<T>) -> Option<T> {
         let shared = self.shared();
         let is_filled = |id: &_| group.newest().members.iter().any(|m| m.replica == *id && m.filled);
         for replica in shared.preferred(group, &[]).into_iter().filter(is_filled) {

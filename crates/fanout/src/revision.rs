@@ -33,13 +33,13 @@ pub(crate) async fn revision(shared: Arc<FanoutState>, request: RevisionRequest)
     let changes = Changes { request: ChangesRequest { tenant, range, since }, unsupported: Arc::default() };
     // Cancel-safe because they only read.
     tokio::select! {
-        revision = of_all_groups(&shared, &changes) => revision,
+        revision = cluster_revision(&shared, &changes) => revision,
         () = changes.unsupported.notified() => None,
         () = tokio::time::sleep(VALIDATION_TIMEOUT) => None,
     }
 }
 
-async fn of_all_groups(shared: &FanoutState, changes: &Changes) -> Option<Revision> {
+async fn cluster_revision(shared: &FanoutState, changes: &Changes) -> Option<Revision> {
     let gathered = gather(shared, changes).await;
     if !gathered.missing.is_empty() || !gathered.foreign.is_empty() {
         return None;

@@ -86,7 +86,7 @@ pub(crate) fn select_gathered(
     gathered: ResponseSources<SeriesStream>,
 ) -> Selection {
     let missing = Missing::new();
-    let streaming = ResponseStream::of(shared, Select(request), missing.clone(), gathered);
+    let streaming = ResponseStream::from_sources(shared, Select(request), missing.clone(), gathered);
     Selection::new(series(State::Streaming(Box::new(streaming))), missing)
 }
 
@@ -144,10 +144,10 @@ fn series(start: State) -> SeriesStream {
 impl ResponseStream {
     async fn begin(shared: Arc<FanoutState>, request: Select, missing: Missing) -> ResponseStream {
         let gathered = gather(&shared, &request).await;
-        ResponseStream::of(shared, request, missing, gathered)
+        ResponseStream::from_sources(shared, request, missing, gathered)
     }
 
-    fn of(
+    fn from_sources(
         shared: Arc<FanoutState>,
         request: Select,
         missing: Missing,
