@@ -175,7 +175,7 @@ impl Endpoints {
         let replica_labels = self.dependencies.replica_labels.clone();
         let shared = SourceDependencies { limits: self.options.limits, metrics: self.metrics.clone(), replica_labels };
         for (name, entry) in entries {
-            for (name, settings) in SourceSettings::of_entry(entry, &name)? {
+            for (name, settings) in SourceSettings::from_entry(entry, &name)? {
                 if next.sources.iter().any(|source| source.settings == settings) {
                     continue;
                 }

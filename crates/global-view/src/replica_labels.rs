@@ -15,7 +15,7 @@ pub struct ReplicaLabels {
 
 impl ReplicaLabels {
     /// The replica labels of a tenant, sorted and unique.
-    pub(crate) fn of(&self, tenant: &TenantId) -> Vec<String> {
+    pub(crate) fn for_tenant(&self, tenant: &TenantId) -> Vec<String> {
         let file = self.tenants.current();
         let mut names = self.common.clone();
         if let Some(settings) = file.tenants.get(tenant).filter(|_| file.enabled || tenant.is_anonymous()) {
@@ -28,7 +28,7 @@ impl ReplicaLabels {
 
     /// Removes the labels from the series. An exemplar that several replicas have is returned once.
     pub fn merge_exemplars(&self, tenant: &TenantId, found: Vec<ExemplarSeries>) -> Vec<ExemplarSeries> {
-        let names = self.of(tenant);
+        let names = self.for_tenant(tenant);
         if names.is_empty() {
             return found;
         }

@@ -127,7 +127,7 @@ impl GlobalView {
 
     fn replica_labels(&self, tenant: &TenantId) -> Vec<String> {
         match self.scope {
-            ViewScope::Query | ViewScope::Federation => self.external.replica_labels.of(tenant),
+            ViewScope::Query | ViewScope::Federation => self.external.replica_labels.for_tenant(tenant),
             ViewScope::Replicas | ViewScope::Served | ViewScope::ServedRaw => Vec::new(),
         }
     }

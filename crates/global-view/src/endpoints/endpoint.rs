@@ -162,7 +162,7 @@ impl Endpoint {
 
     /// Records the endpoint's `up` series, if it announces a replica label. Returns the time until that is due again.
     async fn refresh_targets(&self, scope: &EndpointScope) -> Duration {
-        let names = self.replica_labels.of(&TenantId::anonymous());
+        let names = self.replica_labels.for_tenant(&TenantId::anonymous());
         let is_replica = scope.label_sets.iter().any(|labels| names.iter().any(|name| labels.get(name).is_some()));
         // A store gateway would read its bucket for each of these calls.
         if !is_replica || scope.component == "store" {

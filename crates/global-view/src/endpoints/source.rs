@@ -92,7 +92,7 @@ pub(crate) struct SourceSettings {
 
 impl SourceSettings {
     /// The sources of an entry, each with a name for messages.
-    pub(crate) fn of_entry(
+    pub(crate) fn from_entry(
         mut entry: EndpointConfig,
         name: &str,
     ) -> Result<Vec<(String, SourceSettings)>, AddressError> {
