@@ -33,7 +33,7 @@ pub(crate) fn are_wanted<M>(request: &Request<M>) -> bool {
     request.metadata().contains_key(HEADER)
 }
 
-pub(crate) fn of(status: &[RulerStatus]) -> Deliveries {
+pub(crate) fn collect(status: &[RulerStatus]) -> Deliveries {
     let none = Arc::<str>::from("");
     let fields = |alert: &Alert| match alert.delivery.get() {
         None => (0_u8, none.clone(), none.clone()),

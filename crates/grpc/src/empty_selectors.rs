@@ -34,7 +34,7 @@ pub(crate) fn with_header<M>(mut request: Request<M>) -> Request<M> {
 }
 
 impl Extras {
-    pub(crate) fn of<M>(request: &Request<M>) -> Option<Extras> {
+    pub(crate) fn from_request<M>(request: &Request<M>) -> Option<Extras> {
         let version = request.metadata().get(HEADER)?;
         Some(if version == "1" { Extras::EmptySelectors } else { Extras::Diagnoses })
     }

@@ -35,7 +35,7 @@ pub(crate) struct NamedEntry {
 }
 
 impl NamedEntry {
-    pub(crate) fn of(entry: &GroupEntry) -> NamedEntry {
+    pub(crate) fn from_entry(entry: &GroupEntry) -> NamedEntry {
         let frame = proto::seal(Bytes::from(entry.encode()));
         NamedEntry { name: name_of(entry, frame.crc32c), frame, entry: entry.clone() }
     }
@@ -62,7 +62,7 @@ impl SentEntry {
                 (named.clone(), *is_known)
             }
             _ => {
-                let named = Arc::new(NamedEntry::of(entry));
+                let named = Arc::new(NamedEntry::from_entry(entry));
                 *last = Some((named.clone(), false));
                 (named, false)
             }

@@ -221,7 +221,7 @@ mod tests {
             [Delivery::Taken { alertmanager: "a".into() }, failed, Delivery::Dropped, Delivery::NoAlertmanager]
         {
             delivery_of(&status).set(std::time::Instant::now(), delivery.clone());
-            let wrapped = deliveries::wrap(Some(deliveries::of(std::slice::from_ref(&status))), encode(&status));
+            let wrapped = deliveries::wrap(Some(deliveries::collect(std::slice::from_ref(&status))), encode(&status));
             let (sent, reply) = deliveries::unwrap(&[wrapped]).unwrap();
             assert_eq!(reply, bytes, "released versions read this record");
             let read = [decode::<RulerStatus>(&reply).unwrap()];

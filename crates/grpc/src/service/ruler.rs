@@ -41,12 +41,12 @@ impl Rules for RulesService {
     type ConfigureTenantStream = ReplyStream;
 
     async fn status(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let extras = Extras::of(&request);
+        let extras = Extras::from_request(&request);
         let with_deliveries = deliveries::are_wanted(&request);
         let (mut call, _) = self.gate.admit::<bool>(request)?;
         let mut status = call.wait(self.ruler.status(&[TenantId::anonymous()])).await?;
         add_reply_fields(&mut call, &status);
-        let sent = with_deliveries.then(|| deliveries::of(&status));
+        let sent = with_deliveries.then(|| deliveries::collect(&status));
         reply_status(call, extras.is_none(), sent, move || match extras {
             None => encode(&status.pop().unwrap_or_default()),
             Some(extras) => extras.encode(status),
@@ -55,12 +55,12 @@ impl Rules for RulesService {
     }
 
     async fn status_of_tenants(&self, request: Request<PeerRequest>) -> Result<Response<ReplyStream>, Status> {
-        let extras = Extras::of(&request);
+        let extras = Extras::from_request(&request);
         let with_deliveries = deliveries::are_wanted(&request);
         let (mut call, tenants) = self.gate.admit::<Vec<TenantId>>(request)?;
         let status = call.wait(self.ruler.status(&tenants)).await?;
         add_reply_fields(&mut call, &status);
-        let sent = with_deliveries.then(|| deliveries::of(&status));
+        let sent = with_deliveries.then(|| deliveries::collect(&status));
         reply_status(call, extras.is_none(), sent, move || match extras {
             None => encode(&status),
             Some(extras) => extras.encode(status),

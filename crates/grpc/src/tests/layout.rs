@@ -182,5 +182,5 @@ fn equal_entries_have_equal_names() {
     let (_, one) = group_of_a("x:1");
     let (_, two) = group_of_a("y:1");
     assert!(!Arc::ptr_eq(&one, &two));
-    assert_eq!(crate::entries::NamedEntry::of(&one).name, crate::entries::NamedEntry::of(&two).name);
+    assert_eq!(crate::entries::NamedEntry::from_entry(&one).name, crate::entries::NamedEntry::from_entry(&two).name);
 }

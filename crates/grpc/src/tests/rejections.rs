@@ -61,7 +61,7 @@ fn to_a() -> Option<Recipient> {
 /// A valid push.
 fn good() -> PushRequest {
     let (_, entry) = group_of_a("x:1");
-    let named = NamedEntry::of(&entry);
+    let named = NamedEntry::from_entry(&entry);
     PushRequest {
         to: to_a(),
         group: named.name.group,
