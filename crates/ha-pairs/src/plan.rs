@@ -53,7 +53,7 @@ pub(crate) enum SenderRule {
 }
 
 impl SenderIndex {
-    pub(crate) fn of(survey: &RequestSurvey<'_>) -> Arc<SenderIndex> {
+    pub(crate) fn from_survey(survey: &RequestSurvey<'_>) -> Arc<SenderIndex> {
         Arc::new(SenderIndex {
             cluster_labels: survey.settings.cluster_labels.to_vec(),
             replica_label: survey.settings.replica_label.to_owned(),

@@ -91,7 +91,7 @@ impl SurveyedSender {
 
 impl<'a> RequestSurvey<'a> {
     /// `accepted` is the time range in which the writer accepts samples. `Err` describes what is malformed.
-    pub fn of(
+    pub fn collect(
         source: &impl SampleSource,
         settings: PairSettings<'a>,
         accepted: TimeRange,

@@ -192,7 +192,7 @@ impl<R: Clone> Tracker<R> {
             drops |= rule != SenderRule::PairLimit && !keeps_all(&rule, sender);
             rules.push(rule);
         }
-        let senders = SenderIndex::of(survey);
+        let senders = SenderIndex::from_survey(survey);
         if !parts.is_empty() {
             let senders = senders.clone();
             let sender_count = rules.len();

@@ -127,7 +127,7 @@ impl<'a> PairRequest<'a> {
             timeout: labels.failover_timeout,
         };
         let accepted = distributor.accepted(now);
-        let survey = RequestSurvey::of(source, settings, accepted, now).map_err(AppendError::Malformed)?;
+        let survey = RequestSurvey::collect(source, settings, accepted, now).map_err(AppendError::Malformed)?;
         if survey.is_without_pairs() {
             return Ok(());
         }

@@ -92,7 +92,7 @@ impl Fleet {
                 self.trackers[number].follow(self.state.map());
                 self.trackers[number].review(now);
                 for due in self.trackers[number].due() {
-                    self.store(Written::of(&due.request, &due.plan));
+                    self.store(Written::from_plan(&due.request, &due.plan));
                     self.trackers[number].on_written(&due);
                 }
             }
@@ -109,7 +109,7 @@ impl Fleet {
     /// Returns false if the sender has to retry.
     pub(crate) fn send(&mut self, to: usize, request: &Request) -> bool {
         let plan = admit_by(self.settings[to], &mut self.trackers[to], request, self.now * 1000);
-        plan.map(|plan| self.store(Written::of(request, &plan))).is_ok()
+        plan.map(|plan| self.store(Written::from_plan(request, &plan))).is_ok()
     }
 
     /// Retries each second.

@@ -161,7 +161,7 @@ impl World {
 
     fn store(&mut self, request: &Request, plan: &DedupPlan) {
         let replica = REPLICAS[usize::from(request.0[0].labels.get("__replica__") == Some("b"))];
-        for Item { labels, at, value } in Written::of(request, plan).items {
+        for Item { labels, at, value } in Written::from_plan(request, plan).items {
             let (Some(series), Value::Sample(SampleValue::Float(value))) = (labels.metric_name(), value) else {
                 panic!("{labels} was not sent");
             };

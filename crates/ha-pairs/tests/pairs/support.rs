@@ -56,7 +56,7 @@ pub(crate) struct Written {
 }
 
 impl Written {
-    pub(crate) fn of(source: &Request, plan: &DedupPlan) -> Written {
+    pub(crate) fn from_plan(source: &Request, plan: &DedupPlan) -> Written {
         let mut written = Written::default();
         FilteredRequest { source, plan: Some(plan) }.walk(&mut written).expect("valid input");
         written
@@ -129,7 +129,7 @@ pub(crate) fn admit_by(
     };
     let now = TimestampMs(now);
     let accepted = TimeRange::new(now - DurationMs::hours(3), now + DurationMs::mins(10));
-    let survey = RequestSurvey::of(request, settings, accepted, now).expect("a valid request");
+    let survey = RequestSurvey::collect(request, settings, accepted, now).expect("a valid request");
     tracker.admit(&TenantId::anonymous(), &survey, REQUEST_BYTES, || request.clone())
 }
 
