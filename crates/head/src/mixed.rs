@@ -57,7 +57,7 @@ impl Head {
                 let capacity = SERIES_PER_PARTITION_MAX.min(SERIES_MAX - candidates.len());
                 let partition = tenant.lock(number as u32);
                 let refs = rotated(partition.series().len(), seed / partition_count).map(|r| r as SeriesRef);
-                let found = refs.filter_map(|r| Candidate::of(&partition, r, since)).take(capacity);
+                let found = refs.filter_map(|r| Candidate::from_series(&partition, r, since)).take(capacity);
                 candidates.extend(found.map(|candidate| (id, candidate)));
             }
         }
@@ -84,7 +84,7 @@ fn rotated(len: usize, seed: u32) -> impl DoubleEndedIterator<Item = usize> {
 
 impl Candidate {
     /// `None` unless the series is a counter with late samples from `since` on.
-    fn of(partition: &Partition, r: SeriesRef, since: i64) -> Option<Candidate> {
+    fn from_series(partition: &Partition, r: SeriesRef, since: i64) -> Option<Candidate> {
         let series = partition.get(r);
         let late = series.rare.as_deref().filter(|_| !series.had_histograms)?;
         let is_recent = |chunk: &&SealedChunk| chunk.maxt() >= since;

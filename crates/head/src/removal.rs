@@ -105,8 +105,8 @@ impl Rebuild {
         let mut postings = Postings::default();
         copy_labels(&old.postings, &kept, &mut postings);
         let ids = Vec::from_iter(kept.iter().map(|r| old_ids[*r as usize]));
-        let old_usage = Usage::of_series(old.scope, &old.postings, &old_ids, 0);
-        let usage = Usage::of_series(old.scope, &postings, &ids, 0);
+        let old_usage = Usage::from_series(old.scope, &old.postings, &old_ids, 0);
+        let usage = Usage::from_series(old.scope, &postings, &ids, 0);
         Some(Rebuild { old, old_ids, old_usage, marked, kept, postings, usage })
     }
 
@@ -124,9 +124,9 @@ impl Rebuild {
         kept.extend(marked.extract_if(.., |r| !index.is_removable(*r)));
         kept.extend(index.bounds().added_since(old.bounds)?);
         copy_labels(index.postings(), &kept[prepared..], &mut postings);
-        old_usage.merge(&Usage::of_index(&index, old_ids.len()));
+        old_usage.merge(&Usage::from_index(&index, old_ids.len()));
         index.retain(&kept, postings);
-        usage.merge(&Usage::of_index(&index, prepared));
+        usage.merge(&Usage::from_index(&index, prepared));
         tenant.usage.lock().replace(&old_usage, &usage);
         head.usage.lock().replace(&old_usage, &usage);
         drop(index);

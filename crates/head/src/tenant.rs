@@ -219,7 +219,7 @@ impl Tenant {
         let parts = std::mem::take(&mut *shared).split(self.partition_count);
         let mut usage = Usage::keyed();
         for ((number, part), bounds) in (0..).zip(&parts).zip(&self.bounds) {
-            usage.merge(&Usage::of_series(Scope::One(PartitionId(number)), part.postings(), part.ids(), 0));
+            usage.merge(&Usage::from_series(Scope::One(PartitionId(number)), part.postings(), part.ids(), 0));
             bounds.store(part.bounds().to_bits(), Ordering::Relaxed);
         }
         let mut own_usage = self.usage.lock();

@@ -426,7 +426,7 @@ fn series_share_their_labels_also_after_a_restart_and_a_collection() {
     assert_eq!((stored_labels(&after), after.size(), recovered.covered), (stored_labels(&head), head.size(), 7));
     assert_eq!([(); 2].map(|()| after.collect_garbage(TimestampMs(2))), [0, 9000]);
     assert!(stored_labels(&after) <= 16 * 110, "{}", stored_labels(&after));
-    assert_eq!(after.size_of(&tenant(), crate::UsageKey::of_metric(&series[0])).series, 100);
+    assert_eq!(after.size_of(&tenant(), crate::UsageKey::for_metric(&series[0])).series, 100);
 }
 
 proptest! {

@@ -72,15 +72,15 @@ pub struct TenantUsage {
 pub struct UsageKey(u64);
 
 impl UsageKey {
-    pub fn of_job(labels: &Labels) -> UsageKey {
-        UsageKey::of_job_and_metric(labels.packed())[0]
+    pub fn for_job(labels: &Labels) -> UsageKey {
+        UsageKey::for_job_and_metric(labels.packed())[0]
     }
 
-    pub fn of_metric(labels: &Labels) -> UsageKey {
-        UsageKey::of_job_and_metric(labels.packed())[1]
+    pub fn for_metric(labels: &Labels) -> UsageKey {
+        UsageKey::for_job_and_metric(labels.packed())[1]
     }
 
-    fn of_job_and_metric(labels: PackedLabels<'_>) -> [UsageKey; 2] {
+    fn for_job_and_metric(labels: PackedLabels<'_>) -> [UsageKey; 2] {
         let [job, metric] = ["job", METRIC_NAME].map(|name| labels.iter().find(|l| l.name == name).map(|l| l.value));
         [FixedState::default().hash_one(job), FixedState::default().hash_one((job, metric.unwrap_or_default()))]
             .map(UsageKey)
@@ -110,13 +110,13 @@ impl Usage {
         self.add_by_key(labels, size);
     }
 
-    pub(crate) fn of_index(index: &Index<'_>, first: usize) -> Usage {
-        Usage::of_series(index.scope, index.postings(), index.ids(), first)
+    pub(crate) fn from_index(index: &Index<'_>, first: usize) -> Usage {
+        Usage::from_series(index.scope, index.postings(), index.ids(), first)
     }
 
     /// The usage of the series of an index from number `first` on. Reads the text of labels only once for each job and
     /// metric.
-    pub(crate) fn of_series(scope: Scope, postings: &Postings, ids: &[SeriesId], first: usize) -> Usage {
+    pub(crate) fn from_series(scope: Scope, postings: &Postings, ids: &[SeriesId], first: usize) -> Usage {
         let mut usage = Usage::keyed();
         let job_name = postings.find_name("job");
         let metric_name = postings.find_name(METRIC_NAME);
@@ -146,7 +146,7 @@ impl Usage {
 
     fn add_by_key(&mut self, labels: PackedLabels<'_>, size: Size) {
         let Some(by_key) = &mut self.by_key else { return };
-        for key in UsageKey::of_job_and_metric(labels) {
+        for key in UsageKey::for_job_and_metric(labels) {
             *by_key.entry(key).or_default() += size;
         }
     }
@@ -208,7 +208,7 @@ impl Head {
         let Some(tenant) = self.tenant(tenant) else { return Size::default() };
         let is_counted = tenant.usage.lock().by_key.is_some();
         if !is_counted && let Some(all) = tenant.lock_shared() {
-            *tenant.usage.lock() = Usage::of_index(&all, 0);
+            *tenant.usage.lock() = Usage::from_index(&all, 0);
         }
         let usage = tenant.usage.lock();
         usage.by_key.as_ref().and_then(|by_key| by_key.get(&key)).copied().unwrap_or_default()

@@ -43,7 +43,7 @@ pub(crate) fn note(_: impl FnOnce(&mut Work)) {}
 
 /// Runs `f`, and returns its result and its work.
 #[cfg(test)]
-pub(crate) fn of<T>(f: impl FnOnce() -> T) -> (T, Work) {
+pub(crate) fn measure<T>(f: impl FnOnce() -> T) -> (T, Work) {
     DONE.take();
     (f(), DONE.take())
 }

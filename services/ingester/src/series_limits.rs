@@ -347,7 +347,7 @@ fn rejected_series(
     let mut rejected = Vec::new();
     for NewSeries { id, labels, size } in new {
         let labels = labels.to_labels();
-        let keys = [UsageKey::of_metric(&labels), UsageKey::of_job(&labels)];
+        let keys = [UsageKey::for_metric(&labels), UsageKey::for_job(&labels)];
         let [metric, job] = keys.map(|key| *sizes.entry(key).or_insert_with(|| head.size_of(tenant, key) + pending));
         let is_vital = matches!(labels.metric_name(), Some("up" | "ALERTS" | "ALERTS_FOR_STATE"));
         match budgets.iter().find(|budget| !budget.admits(added, SeriesCounts { metric, job, is_vital })) {

@@ -81,7 +81,7 @@ pub(super) fn read_index(f: &mut Fields<'_>, head: &Head, tenant: &Tenant) -> Op
         tenant.set_applied(partition, f.u64()?);
     }
     *index = read_series(f)?;
-    let usage = Usage::of_index(&index, 0);
+    let usage = Usage::from_index(&index, 0);
     tenant.usage.lock().merge(&usage);
     head.usage.lock().merge(&usage);
     reserve_file_numbers(&head.files, index.series());

@@ -79,7 +79,7 @@ pub(super) fn read_partition(f: &mut Fields<'_>, head: &Head, tenant: &Tenant, r
     tenant.set_applied(p, applied);
     let first = partition.series().len();
     read_series(f, count, read_open, &mut partition)?;
-    let usage = Usage::of_index(&partition, first);
+    let usage = Usage::from_index(&partition, first);
     tenant.usage.lock().merge(&usage);
     head.usage.lock().merge(&usage);
     reserve_file_numbers(&head.files, &partition.series()[first..]);

@@ -32,7 +32,7 @@ fn a_small_tenant_with_long_shared_labels_is_split_early_and_charged_for_the_cop
         write(&head, &tenant, &[with_text(n, &text)], 1);
     }
     assert!(head.size().bytes > 16 * 2 * 200_000, "{:?}", head.size());
-    assert_eq!(head.size_of(&tenant, UsageKey::of_job(&labels("up", 0))), head.size());
+    assert_eq!(head.size_of(&tenant, UsageKey::for_job(&labels("up", 0))), head.size());
 }
 
 proptest! {
@@ -51,7 +51,7 @@ proptest! {
             prop_assert_eq!(head.size(), planned);
             head.drop_before(TimestampMs(t));
             head.remove_marked(|_, _, _| {});
-            let [m, n] = ["m", "n"].map(|name| head.size_of(&tenant, UsageKey::of_metric(&labels(name, 0))));
+            let [m, n] = ["m", "n"].map(|name| head.size_of(&tenant, UsageKey::for_metric(&labels(name, 0))));
             prop_assert_eq!(m + n, head.size());
         }
         let (replica, _) = open(&SimDisk::new());

@@ -119,7 +119,7 @@ fn either_format_restores_indexes_usage_and_positions() {
         check_indexes(&again);
         for tenant in head.tenants() {
             assert_eq!(again.usage_of(&tenant, &[PartitionId(1)]), head.usage_of(&tenant, &[PartitionId(1)]));
-            for key in pods(60).iter().flat_map(|labels| [UsageKey::of_job(labels), UsageKey::of_metric(labels)]) {
+            for key in pods(60).iter().flat_map(|labels| [UsageKey::for_job(labels), UsageKey::for_metric(labels)]) {
                 let [restored, size] = [again.size_of(&tenant, key), head.size_of(&tenant, key)];
                 // A plain snapshot orders a shared index by partitions, so other series are the first with a label.
                 assert!(

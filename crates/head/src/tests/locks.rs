@@ -47,7 +47,7 @@ fn labels_are_searched_counted_and_rebuilt_without_a_lock() {
     let head = head_with(2000);
     let pattern = vec![Matcher::new("instance", MatchOp::Regex, ".*7").unwrap()];
     let check = |what: &str, expected: usize, walk: &dyn Fn() -> usize| {
-        let (count, work) = work::of(walk);
+        let (count, work) = work::measure(walk);
         assert!(count == expected && work.visits >= 1800 && work.locked_visits == 0, "{what}: {count}, {work:?}");
     };
     check("status", 2, &|| head.label_values_counted(&tenant()).len());
@@ -64,7 +64,7 @@ fn a_limit_keeps_the_first_values_and_reads_few_series() {
     for limit in [1, 7, 1000, 2001] {
         assert_eq!(instances(&head, Some(limit)), all[..limit.min(2000)]);
     }
-    let (_, work) = work::of(|| instances(&head, Some(7)));
+    let (_, work) = work::measure(|| instances(&head, Some(7)));
     assert!(work.locks < 200, "{work:?}");
 }
 
@@ -75,7 +75,7 @@ fn a_repeated_selector_locks_only_the_partitions_with_its_series_or_with_new_one
     let select = || (head.knows_few(&request, 1), head.select(&request, Order::Id).unwrap().series_count());
     assert_eq!(select(), (false, 1));
     for locks in [1, 2] {
-        let (found, work) = work::of(select);
+        let (found, work) = work::measure(select);
         assert_eq!((found, work.locks), ((true, 1), locks));
         write(&head, 200..201, 2);
     }

@@ -86,7 +86,7 @@ fn a_small_tenant_stores_each_label_once_and_is_selected_by_shards() {
     assert_eq!(shards.map(|(id, _)| id).collect::<Vec<_>>(), ids);
     let of_b = storage::PartitionSet::of(16, (0..3).map(|n| id_of(&named("b"), n).partition(16)));
     assert_eq!(head.partitions(&named("b"), ALL_TIME), of_b);
-    let key = UsageKey::of_metric(&labels("up", 0));
+    let key = UsageKey::for_metric(&labels("up", 0));
     assert_eq!([&a, &named("b")].map(|tenant| head.size_of(tenant, key).series), [1000, 3]);
     write(&head, &a, 1000..1010, 1);
     assert_eq!(head.size_of(&a, key).series, 1010);
@@ -116,7 +116,7 @@ fn a_tenant_that_grows_is_split_under_its_readers_and_writers() {
     });
     for head in [head, plain, compact] {
         assert_eq!([(); 2].map(|()| head.collect_garbage(TimestampMs(2))), [0, SHARED_SERIES_MAX]);
-        assert_eq!(head.size_of(&a, UsageKey::of_metric(&labels("up", 0))).series, 100);
+        assert_eq!(head.size_of(&a, UsageKey::for_metric(&labels("up", 0))).series, 100);
     }
 }
 

@@ -64,13 +64,13 @@ fn selectors() -> impl Strategy<Value = Vec<Matcher>> {
 proptest! {
     #[test]
     fn ten_times_as_many_unrelated_series_add_no_work(matchers in selectors()) {
-        let [few, many] = HEADS.each_ref().map(|head| work::of(|| read(head, matchers.clone(), ALL_TIME)));
+        let [few, many] = HEADS.each_ref().map(|head| work::measure(|| read(head, matchers.clone(), ALL_TIME)));
         prop_assert_eq!(few.0, many.0);
         prop_assert!(many.1.visits <= few.1.visits, "{:?} against {:?}", many.1, few.1);
 
         // Which series are probed first depends on the head, so only the bound is the same.
         for name in ["namespace", "pod"] {
-            let [few, many] = HEADS.each_ref().map(|head| work::of(|| values(head, name, &matchers)));
+            let [few, many] = HEADS.each_ref().map(|head| work::measure(|| values(head, name, &matchers)));
             prop_assert_eq!(few.0, many.0);
             prop_assert!(many.1.visits <= 16 * RELATED as usize, "{name}: {:?}", many.1);
         }
@@ -81,7 +81,7 @@ proptest! {
 fn the_values_of_many_series_cost_what_the_values_cost() {
     // Building the head counts as work too.
     let head = &HEADS[1];
-    let (found, work) = work::of(|| values(head, "namespace", &[Matcher::equal("job", "kubelet")]));
+    let (found, work) = work::measure(|| values(head, "namespace", &[Matcher::equal("job", "kubelet")]));
     assert_eq!(found, ["n0", "n1"]);
     // Each of 16 partitions looks at the job and at both values. The first also looks at a series of each.
     assert_eq!(work.visits, 16 * 3 + 2);
@@ -90,7 +90,7 @@ fn the_values_of_many_series_cost_what_the_values_cost() {
 #[test]
 fn partitions_share_what_a_pattern_matches() {
     let matchers = vec![Matcher::equal("__name__", "up"), matcher("container", MatchOp::Regex, "a[a-z]+")];
-    let (found, work) = work::of(|| read(&HEADS[0], matchers, ALL_TIME));
+    let (found, work) = work::measure(|| read(&HEADS[0], matchers, ALL_TIME));
     assert_eq!((found.len(), work.pattern_runs), (21, 2));
 }
 
@@ -99,7 +99,7 @@ fn a_repeated_selector_checks_only_the_series_that_were_added() {
     let head = head_with(3000);
     let matchers = vec![Matcher::equal("namespace", "n0"), matcher("pod", MatchOp::Regex, "web-.+|db-900[0-9]")];
     let count_and_visits = || {
-        let (found, work) = work::of(|| read(&head, matchers.clone(), ALL_TIME));
+        let (found, work) = work::measure(|| read(&head, matchers.clone(), ALL_TIME));
         (found.len(), work.visits)
     };
     let (count, first_visits) = count_and_visits();
@@ -123,12 +123,12 @@ fn held_ranges_are_searched_again_only_when_a_range_begins() {
     let head = head_with(100);
     let visits = |position, t| {
         apply(&head, position, &batch_of(&[(&series(0), t, 1.0), (&series(1000 + position as u32), t, 1.0)]));
-        work::of(|| head.range_starts(TimestampMs::MIN, HOUR)).1.visits
+        work::measure(|| head.range_starts(TimestampMs::MIN, HOUR)).1.visits
     };
     assert_eq!([visits(2, 20), visits(3, 30), visits(4, 5)], [165, 0, 0]);
     assert!(visits(5, HOUR.0) > 0);
     head.drop_before(TimestampMs(HOUR.0));
-    let (starts, work) = work::of(|| head.range_starts(TimestampMs(HOUR.0), HOUR));
+    let (starts, work) = work::measure(|| head.range_starts(TimestampMs(HOUR.0), HOUR));
     assert_eq!((starts, work.visits), ([TimestampMs(HOUR.0)].into(), 0));
 }
 
@@ -137,7 +137,7 @@ fn chunk_references_are_counted_by_range_without_visiting_series_again() {
     let (head, _) = open(&SimDisk::new());
     let up = labels("up", 0);
     let count = || {
-        let (bytes, work) = work::of(|| head.chunk_reference_bytes(HOUR));
+        let (bytes, work) = work::measure(|| head.chunk_reference_bytes(HOUR));
         (Vec::from_iter(bytes.into_iter().map(|(start, bytes)| (start.0 / HOUR.0, bytes))), work.visits)
     };
     apply(&head, 1, &batch_of(&[0, 1, 2].map(|half_hours| (&up, half_hours * HOUR.0 / 2, 1.0))));

@@ -127,7 +127,7 @@ impl TenantCulprits {
         let SeriesRejection { tenant, name, limit, series: rejected } = *rejection;
         *self.counts.entry(limit.as_str()).or_default() += rejected.len() as u64;
         let mut by_metric: HashMap<UsageKey, Vec<&Labels>> = HashMap::new();
-        rejected.iter().for_each(|(_, labels)| by_metric.entry(UsageKey::of_metric(labels)).or_default().push(labels));
+        rejected.iter().for_each(|(_, labels)| by_metric.entry(UsageKey::for_metric(labels)).or_default().push(labels));
         let Some((key, series)) = by_metric.iter().max_by_key(|(_, series)| (series.len(), series[0])) else {
             return String::new();
         };
