@@ -56,7 +56,7 @@ pub(crate) fn first_missing<'a>(expected: &'a BlockFileSizes, listed: Option<&Bl
 }
 
 /// The files whose sizes a `meta.json` has. Prometheus writes none.
-pub(crate) fn of_meta(meta: &BlockMeta) -> BlockFileSizes {
+pub(crate) fn listed_in_meta(meta: &BlockMeta) -> BlockFileSizes {
     let named = meta.thanos.iter().flat_map(|thanos| &thanos.files);
     let sized = named
         .filter(|file| file.size_bytes > 0 && file.rel_path != "meta.json" && bucket::is_block_file(&file.rel_path));

@@ -98,7 +98,14 @@ pub(crate) struct Restorable<'a> {
 
 impl SavedBlock {
     fn new(kind: BackupBlockKind, meta: BlockMeta, deletions: BTreeSet<String>) -> SavedBlock {
-        SavedBlock { kind, files: files::of_meta(&meta), meta, deletions, compared: None, is_removal_recorded: false }
+        SavedBlock {
+            kind,
+            files: files::listed_in_meta(&meta),
+            meta,
+            deletions,
+            compared: None,
+            is_removal_recorded: false,
+        }
     }
 }
 

@@ -195,7 +195,7 @@ impl<'a> Run<'a> {
             scratch,
             &mut restored.account,
         );
-        destination.by_series = DestinationSeriesRetentions::of(&server.blocks)?;
+        destination.by_series = DestinationSeriesRetentions::fetch(&server.blocks)?;
         let total = samples(&blocks);
         let batches = intake::overlapping(blocks, |block| block.meta.range());
 

@@ -62,7 +62,7 @@ pub fn save(server: &mut BackupServer, backup: &Backup, vanished: Vanished, on_t
         let ended = server.contents().and_then(|contents| {
             backup.check_outside(&contents.cluster)?;
             report.warnings.extend(contents.foreign.iter().map(|warning| format!("not saved: {warning}")));
-            let store = backup.of(&report.tenant)?;
+            let store = backup.for_tenant(&report.tenant)?;
             let what = format!("backup of {}", report.tenant);
             Run { server, store, what, expected: BTreeMap::new(), saved: &mut saved, report: &mut report }
                 .run(contents, vanished)
@@ -175,7 +175,7 @@ impl Run<'_> {
         for mut saved in std::mem::take(&mut next.blocks) {
             let block = saved.meta.ulid;
             let listed = listing.remove(&block);
-            let expected = self.expected.remove(&block).unwrap_or_else(|| files::of_meta(&saved.meta));
+            let expected = self.expected.remove(&block).unwrap_or_else(|| files::listed_in_meta(&saved.meta));
             if let Some(name) = files::first_missing(&expected, listed.as_ref()) {
                 let error = Error::Corrupt { block, source: Box::new(BackupCorruption::File(name.to_owned())) };
                 if saved.kind != BackupBlockKind::Kept {

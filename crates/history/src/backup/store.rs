@@ -67,7 +67,7 @@ impl Backup {
         // manifest.
         let tenants = backup.runtime.block_on(backup.bucket.backup_tenants())?;
         if let Some(closed) = tenants.iter().find(|name| name.as_str() == "closed")
-            && matches!(backup.of(closed)?.manifest(), Ok(None))
+            && matches!(backup.for_tenant(closed)?.manifest(), Ok(None))
         {
             return Err(Error::ForeignBlocks);
         }
@@ -95,7 +95,7 @@ impl Backup {
     pub(crate) fn tenants(&self) -> Result<Vec<TenantId>, Error> {
         let mut tenants = Vec::new();
         for tenant in self.runtime.block_on(self.bucket.backup_tenants())? {
-            let own = self.of(&tenant)?;
+            let own = self.for_tenant(&tenant)?;
             if !matches!(own.manifest(), Ok(None)) || !own.block_ids()?.is_empty() {
                 tenants.push(tenant);
             }
@@ -103,14 +103,14 @@ impl Backup {
         if tenants.is_empty() { Err(Error::NoBackup(self.place.clone())) } else { Ok(tenants) }
     }
 
-    pub(crate) fn of(&self, tenant: &TenantId) -> Result<TenantBackup<'_>, Error> {
+    pub(crate) fn for_tenant(&self, tenant: &TenantId) -> Result<TenantBackup<'_>, Error> {
         let _within = self.runtime.enter();
         Ok(TenantBackup { bucket: self.bucket.backup_of(tenant)?, runtime: &self.runtime })
     }
 
     /// The part of a tenant, with the manifest of its last complete run.
     pub(crate) fn complete(&self, tenant: &TenantId) -> Result<(TenantBackup<'_>, BackupManifest), Error> {
-        let own = self.of(tenant)?;
+        let own = self.for_tenant(tenant)?;
         let manifest = own.manifest()?.filter(|manifest| manifest.time.is_some());
         Ok((own, manifest.ok_or_else(|| Error::NotSaved(tenant.clone()))?))
     }

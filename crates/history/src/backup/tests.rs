@@ -165,7 +165,14 @@ impl Place {
     }
 
     fn names(&self) -> Vec<u128> {
-        self.backup().of(&TenantId::anonymous()).unwrap().block_ids().unwrap().iter().map(|name| name.0).collect()
+        self.backup()
+            .for_tenant(&TenantId::anonymous())
+            .unwrap()
+            .block_ids()
+            .unwrap()
+            .iter()
+            .map(|name| name.0)
+            .collect()
     }
 }
 

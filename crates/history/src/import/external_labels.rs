@@ -15,7 +15,7 @@ use crate::import::run::print_line;
 const RULE_LISTS_MAX: usize = 8;
 
 /// Reads the server's external labels from its configuration. A server without this API, such as Mimir, has none.
-pub(crate) fn of(connection: &Connection) -> Result<Labels, Error> {
+pub(crate) fn fetch(connection: &Connection) -> Result<Labels, Error> {
     match api_data(connection, "/api/v1/status/config") {
         Err(transfer::Error::Rejected { status: 404, .. }) => Ok(Labels::empty()),
         status => in_configuration(status?["yaml"].as_str().unwrap_or_default()),

@@ -33,7 +33,7 @@ struct Sorted<'a> {
 
 /// The files of a source: the source itself, or those that `narthex tool export` has written into it. Empty if it has
 /// blocks. `warn` gets a line for each entry of a folder that is left out.
-pub(crate) fn of(from: &Path, mut warn: impl FnMut(&str)) -> Vec<PathBuf> {
+pub(crate) fn list(from: &Path, mut warn: impl FnMut(&str)) -> Vec<PathBuf> {
     let Ok(entries) = from.read_dir() else { return vec![from.to_owned()] };
     let has_blocks =
         entries.flatten().any(|entry| entry.file_name() == "wal" || entry.path().join("meta.json").exists());
@@ -117,7 +117,7 @@ impl OriginSamples for Sorted<'_> {
         }
         progress.advance(length(day), builder.added);
         let skipped = vec![(SkipReason::Duplicate, self.count(day) - builder.added)];
-        Ok(Loaded { batch: IntakeBatch::of(day, builder.finish()?)?, skipped })
+        Ok(Loaded { batch: IntakeBatch::from_block(day, builder.finish()?)?, skipped })
     }
 
     fn count(&self, day: TimeRange) -> u64 {
@@ -141,7 +141,7 @@ mod tests {
             std::fs::write(path, "").unwrap();
         }
         let mut warnings = Vec::new();
-        let files = of(folder.path(), |line| warnings.push(line.to_owned()));
+        let files = list(folder.path(), |line| warnings.push(line.to_owned()));
         assert_eq!(files, Vec::from_iter(read.iter().map(|name| folder.path().join(name))));
         assert_eq!(warnings.len(), left_out.len(), "{warnings:?}");
         for (warning, name) in warnings.iter().zip(left_out) {

@@ -102,7 +102,7 @@ impl HistoryImport<'_> {
         let scratch = scratch.path();
         let origins = match source {
             ImportSource::Server(source) => vec![SourceServer::open(source, scratch)?],
-            ImportSource::Path(path) => match &files::of(path, print_line)[..] {
+            ImportSource::Path(path) => match &files::list(path, print_line)[..] {
                 [] => folder::open(path, scratch, retention, &mut summary.account)?,
                 paths => vec![files::open(paths, scratch, self.now)?],
             },
@@ -115,7 +115,7 @@ impl HistoryImport<'_> {
         let mut destination =
             IntakeDestination::new(stored, &upload, self.options, known_name, retention, scratch, &mut summary.account);
         destination.chosen = LabelFlag::added(self.labels);
-        destination.by_series = DestinationSeriesRetentions::of(self.uploads)?;
+        destination.by_series = DestinationSeriesRetentions::fetch(self.uploads)?;
         let mut run = Run { import: self, retention, scratch, destination, continuation: None };
         let imported = run.import(origins);
         summary.continuation =
@@ -237,7 +237,7 @@ impl Run<'_> {
 
     /// Whether the server has taken the place of the source. Only operators may read its configuration.
     fn has_external_labels(&self, labels: &Labels) -> bool {
-        let own = external_labels::of(self.import.queries).unwrap_or_default();
+        let own = external_labels::fetch(self.import.queries).unwrap_or_default();
         labels.iter().all(|label| own.get(label.name) == Some(label.value))
     }
 

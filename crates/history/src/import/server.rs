@@ -37,10 +37,10 @@ impl<'a> SourceServer<'a> {
         let view = view_of(source)?;
         let external = match view {
             SeriesView::Served if !source.keeps_external_labels => {
-                external_labels::of(connection).map_err(|e| Error::NoExternalLabels(Box::new(e)))?
+                external_labels::fetch(connection).map_err(|e| Error::NoExternalLabels(Box::new(e)))?
             }
             // A tenant may lack permission to request the configuration.
-            SeriesView::Stored => external_labels::of(connection).unwrap_or_default(),
+            SeriesView::Stored => external_labels::fetch(connection).unwrap_or_default(),
             SeriesView::Served | SeriesView::Victoria => Labels::empty(),
         };
         let removed = if view == SeriesView::Served { external.clone() } else { Labels::empty() };
@@ -81,7 +81,7 @@ impl OriginSamples for SourceServer<'_> {
         for gap in reader.take_gaps() {
             progress.print_line(&format!("WARNING: the source says: {gap}"));
         }
-        let batch = IntakeBatch::of(day, builder.finish()?)?;
+        let batch = IntakeBatch::from_block(day, builder.finish()?)?;
         let kept: u64 = batch.blocks.iter().map(|block| block.samples).sum();
         Ok(Loaded { batch, skipped: vec![(SkipReason::Duplicate, read - kept + reader.take_duplicates())] })
     }

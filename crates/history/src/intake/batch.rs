@@ -101,7 +101,7 @@ impl Indexed {
 }
 
 impl IntakeBatch {
-    pub(crate) fn of(range: TimeRange, part: Option<IntakeBlock>) -> Result<IntakeBatch, ReadError> {
+    pub(crate) fn from_block(range: TimeRange, part: Option<IntakeBlock>) -> Result<IntakeBatch, ReadError> {
         Ok(IntakeBatch { range, blocks: Vec::from_iter(part.map(Indexed::open).transpose()?) })
     }
 

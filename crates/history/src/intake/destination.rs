@@ -190,7 +190,7 @@ impl<'a> IntakeDestination<'a> {
         let mut builder = IntakeBlockBuilder::new(self.scratch)?;
         let names = BTreeSet::from_iter(batch.blocks.iter().flat_map(|block| &block.names).map(String::as_str));
         self.read(&names, range, &mut |series| builder.add(series))?;
-        Ok(IntakeBatch::of(range, builder.finish()?)?)
+        Ok(IntakeBatch::from_block(range, builder.finish()?)?)
     }
 
     /// A part of a block has the name of the whole, so that the server knows it again after a deletion.

@@ -25,7 +25,7 @@ pub(crate) struct RetentionPreview {
 }
 
 impl DestinationSeriesRetentions {
-    pub(crate) fn of(uploads: &Connection) -> Result<DestinationSeriesRetentions, Error> {
+    pub(crate) fn fetch(uploads: &Connection) -> Result<DestinationSeriesRetentions, Error> {
         let mut entries = Vec::new();
         for (selector, retention) in transfer::series_retentions(uploads)? {
             let parsed = promql::parse_selectors(Some(selector).filter(|text| !text.is_empty()));
