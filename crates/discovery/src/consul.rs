@@ -86,7 +86,7 @@ impl Consul {
             }
         }
         let client = Arc::new(match access::socket(&discovery) {
-            Some(path) => Client::of_socket(&discovery.http_client, path, &dependencies.user_agent)?,
+            Some(path) => Client::for_socket(&discovery.http_client, path, &dependencies.user_agent)?,
             None => dependencies.client(&discovery.http_client)?,
         });
         let retry_delay = dependencies.delays.consul_retry;

@@ -50,7 +50,7 @@ impl Docker {
         let host = discovery.host.trim_end_matches('/');
         let (server, client) = match host.split_once("://") {
             Some(("unix", path)) => {
-                ("http://docker".to_owned(), Client::of_socket(&discovery.http_client, path, user_agent)?)
+                ("http://docker".to_owned(), Client::for_socket(&discovery.http_client, path, user_agent)?)
             }
             scheme => {
                 let server = match scheme {

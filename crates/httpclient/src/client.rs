@@ -237,7 +237,7 @@ impl Client {
     }
 
     /// A client whose `http` URLs all lead to a Unix socket.
-    pub fn of_socket(config: &HttpClientConfig, path: &str, user_agent: &str) -> Result<Client, UnsupportedOption> {
+    pub fn for_socket(config: &HttpClientConfig, path: &str, user_agent: &str) -> Result<Client, UnsupportedOption> {
         let client = Client::new(config, &EnvironmentProxy::default(), user_agent)?;
         let connector =
             Connector { proxy: ProxyRule::default(), socket: Some(path.to_owned()), ..client.connector(None) };
@@ -363,7 +363,7 @@ impl Client {
         if uri.scheme_str() != Some("https") && !proxy_speaks_tls {
             return Ok(self.plain.clone());
         }
-        let stamp = TlsFilesStamp::of(&self.config.tls);
+        let stamp = TlsFilesStamp::from_config(&self.config.tls);
         let mut made = self.with_tls.lock();
         if let Some((made_of, client)) = made.as_ref()
             && *made_of == stamp

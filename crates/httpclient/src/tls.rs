@@ -50,7 +50,7 @@ pub(crate) struct Tls {
 pub(crate) struct TlsFilesStamp(Vec<Option<(SystemTime, u64)>>);
 
 impl TlsFilesStamp {
-    pub(crate) fn of(config: &TlsConfig) -> TlsFilesStamp {
+    pub(crate) fn from_config(config: &TlsConfig) -> TlsFilesStamp {
         fn file<T>(source: &Option<ValueSource<T>>) -> Option<&str> {
             match source {
                 Some(ValueSource::File(file)) => Some(file),
