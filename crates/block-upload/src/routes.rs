@@ -96,7 +96,7 @@ async fn start(
         let (tenant, ulid) = target(&caller, &block)?;
         let _permit = uploads.starting.acquire(tenant, 1).await;
         let (head, body) = request.into_parts();
-        let budget = uploads.bodies.of_tenant(tenant);
+        let budget = uploads.bodies.for_tenant(tenant);
         let text = read_body(&head.extensions, body, META_BYTES_MAX, &budget).await?;
         let _parsed = budget.reserve(parsed_bytes(&text)).map_err(BodyError::Memory)?;
         let mut meta = BlockMeta { ulid, ..BlockMeta::parse(&text)? };

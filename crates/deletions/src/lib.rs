@@ -173,7 +173,7 @@ impl Deletions {
         parsed.deletions = deletions.clone();
         parsed.reservations.clear();
         for (tenant, bytes) in bytes {
-            let budget = self.budget.of_tenant(tenant);
+            let budget = self.budget.for_tenant(tenant);
             let mut reservation = budget.reservation();
             // An earlier version may have stored far more than the budget. That must not cause deletions of other
             // tenants to be rejected.
@@ -188,7 +188,7 @@ impl Deletions {
     pub fn reserve(&self, request: &DeletionRequest) -> Result<Reservation, RequestError> {
         let bytes = request.memory()?;
         self.current();
-        Ok(self.budget.of_tenant(&request.tenant).reserve(bytes)?)
+        Ok(self.budget.for_tenant(&request.tenant).reserve(bytes)?)
     }
 }
 

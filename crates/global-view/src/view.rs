@@ -157,7 +157,7 @@ impl GlobalView {
         }
         let (memory, infos) = match &self.account {
             Account::Query(query) => (ViewMemory::new(Reservation::new(&query.memory)), query.infos.clone()),
-            Account::Rules(memory) => (ViewMemory::for_rule(&memory.of_tenant(tenant)), Arc::default()),
+            Account::Rules(memory) => (ViewMemory::for_rule(&memory.for_tenant(tenant)), Arc::default()),
         };
         let context =
             ViewContext { replica_labels, scope: self.scope, memory, missing: Missing::new(), infos, sources: None };

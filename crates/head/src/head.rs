@@ -119,7 +119,7 @@ impl Head {
         let new = || {
             let tenant = Tenant::new(id, self.limits.partition_count);
             if let Some(budget) = self.metadata_budget.get() {
-                tenant.reserve_from(&budget.of_tenant(id));
+                tenant.reserve_from(&budget.for_tenant(id));
             }
             Arc::new(tenant)
         };
@@ -141,7 +141,7 @@ impl Head {
     pub fn limit_memory(&self, budget: Budget) {
         let budget = self.metadata_budget.get_or_init(|| budget);
         for (id, tenant) in self.all_tenants() {
-            tenant.reserve_from(&budget.of_tenant(&id));
+            tenant.reserve_from(&budget.for_tenant(&id));
         }
     }
 

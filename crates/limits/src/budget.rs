@@ -58,7 +58,7 @@ impl Budget {
     }
 
     /// The share of a tenant: three quarters of what other tenants leave, or everything while multi-tenancy is off.
-    pub fn of_tenant(&self, tenant: &TenantId) -> Budget {
+    pub fn for_tenant(&self, tenant: &TenantId) -> Budget {
         Budget { memory: self.memory.clone(), purpose: self.purpose, tenant: Some(tenant.clone()) }
     }
 
@@ -274,10 +274,10 @@ mod tests {
     #[test]
     fn a_newcomer_finds_room_and_nobody_has_a_share_while_tenants_are_off() {
         let budget = Budget::new(MemoryPurpose::Alerts, 64);
-        assert!(budget.of_tenant(&tenant("a")).reserve(64).is_ok());
+        assert!(budget.for_tenant(&tenant("a")).reserve(64).is_ok());
         budget.memory().share_among(Sharing::new(|| true));
         let fill = |name| {
-            let mut held = budget.of_tenant(&tenant(name)).reservation();
+            let mut held = budget.for_tenant(&tenant(name)).reservation();
             while held.grow(1).is_ok() {}
             held
         };

@@ -37,7 +37,7 @@ impl FairBudget {
 
     /// An empty reservation.
     pub fn reservation(&self, tenant: &TenantId) -> FairReservation {
-        let reservation = self.budget.of_tenant(tenant).reservation();
+        let reservation = self.budget.for_tenant(tenant).reservation();
         FairReservation { tenant: tenant.clone(), reservation, permits: Vec::new() }
     }
 

@@ -119,7 +119,7 @@ impl MemoryPlan {
         MemoryPlan {
             role,
             limit_bytes,
-            parts: MemoryPurpose::ALL.map(|purpose| PurposePlan::of(purpose, limit_bytes, role)),
+            parts: MemoryPurpose::ALL.map(|purpose| PurposePlan::new(purpose, limit_bytes, role)),
         }
     }
 
@@ -201,7 +201,7 @@ impl MemoryPlan {
 }
 
 impl PurposePlan {
-    fn of(purpose: MemoryPurpose, limit_bytes: Option<usize>, role: MemoryRole) -> PurposePlan {
+    fn new(purpose: MemoryPurpose, limit_bytes: Option<usize>, role: MemoryRole) -> PurposePlan {
         let has_series = matches!(role, MemoryRole::All | MemoryRole::Ingester);
         let one_in = |parts: usize| limit_bytes.map_or(usize::MAX, |bytes| bytes / parts);
         let percent = |percent: usize| limit_bytes.map_or(usize::MAX, |bytes| bytes / 100 * percent);

@@ -360,7 +360,7 @@ impl Notifier {
     ) {
         let is_enabled = state.tenants.enabled;
         let bytes = alerts.iter().map(memory_of).sum();
-        let mut memory = state.budget.of_tenant(tenant).reservation();
+        let mut memory = state.budget.for_tenant(tenant).reservation();
         let fits = memory.resize_urgently(bytes).is_ok();
         memory.force(bytes);
         let memory = Arc::new(memory);

@@ -90,7 +90,7 @@ impl DeltaTotals {
         state.sweep(now);
         let bytes_max = self.budget.bytes_max().unwrap_or(usize::MAX);
         let empty =
-            || TenantDeltaTotals { totals: HashMap::default(), memory: self.budget.of_tenant(tenant).reservation() };
+            || TenantDeltaTotals { totals: HashMap::default(), memory: self.budget.for_tenant(tenant).reservation() };
         let own = state.by_tenant.entry(tenant.clone()).or_insert_with(empty);
         while grown_bytes <= capacity_bytes
             && let Some((index, layout)) = deltas.pop()

@@ -752,7 +752,7 @@ impl GroupLoop {
     async fn act_on(&mut self, rule: usize, at: TimeNs, result: Result<Value, StorageError>, has_queries: bool) {
         let holds = self.holds_of(rule, at);
         let result = RuleResult::new(Arc::clone(self.group.definition()), rule, at, result).with_holds(holds);
-        let result = result.within(&self.shared.alerts_budget.of_tenant(&self.tenant), &self.group);
+        let result = result.within(&self.shared.alerts_budget.for_tenant(&self.tenant), &self.group);
         let decision = self.decide(result, at, has_queries).await;
         let has_changes = !decision.changes.is_empty();
         self.store(decision.changes.clone()).await;

@@ -68,7 +68,7 @@ impl StoredGroups {
         loaded.retain(|key, group| group.text == text_of(key) && group.settings == settings);
         let mut definitions = Vec::new();
         for key in keys {
-            let budget = self.budget.of_tenant(&key.0);
+            let budget = self.budget.for_tenant(&key.0);
             let stays = |group: &LoadedGroup| group.wanted_bytes.is_none_or(|bytes| reserve(&budget, bytes).is_err());
             let group = loaded.remove(&key).filter(stays).unwrap_or_else(|| {
                 let options = LoadOptions { tenant: key.0.clone(), ..options.clone() };

@@ -130,7 +130,7 @@ impl TaskNode for Runner {
 impl Shared {
     async fn outcome(self: Arc<Shared>, request: TaskRequest, usage: Arc<Usage>) -> Outcome {
         // Even rules leave the memory of a full process to writes.
-        let memory = Reservation::new(&self.memory.of_tenant(&request.tenant));
+        let memory = Reservation::new(&self.memory.for_tenant(&request.tenant));
         let evaluated = self.evaluate(request, memory.clone(), &usage).await;
         self.metrics.cpu_seconds.inc_by(usage.cpu.get().as_secs_f64());
         let (counter, message) = match evaluated {

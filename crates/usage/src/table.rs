@@ -238,7 +238,7 @@ impl UsageEntries {
     /// Returns the tenant's entries. If there is no memory for a new tenant, notes that a use at `at` is lost.
     fn of_tenant(&mut self, tenant: &TenantId, at: i64) -> Option<&mut TenantUses> {
         if !self.tenants.contains_key(tenant) {
-            let mut memory = self.budget.of_tenant(tenant).reservation();
+            let mut memory = self.budget.for_tenant(tenant).reservation();
             if memory.resize_urgently(OVERHEAD_BYTES).is_err() {
                 self.times.dropped_until = self.times.dropped_until.max(at);
                 return None;

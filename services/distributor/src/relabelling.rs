@@ -86,7 +86,7 @@ impl Relabelling {
             name: name.to_owned(),
             drops_all: relabel::drops_all_pushed(&rules, name),
             rules,
-            known: RwLock::new(KnownResults::new(self.budget.of_tenant(tenant).reservation())),
+            known: RwLock::new(KnownResults::new(self.budget.for_tenant(tenant).reservation())),
         });
         by_tenant.insert(tenant.clone(), new.clone());
         Ok(Some(new))

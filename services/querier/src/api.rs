@@ -447,7 +447,7 @@ impl Api {
     }
 
     fn bodies(&self, caller: &Caller) -> Budget {
-        self.sources.process.memory.budget(MemoryPurpose::ReadBodies).of_tenant(caller.account())
+        self.sources.process.memory.budget(MemoryPurpose::ReadBodies).for_tenant(caller.account())
     }
 
     /// A memory reservation for a response that the evaluator does not build.

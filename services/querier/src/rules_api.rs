@@ -80,7 +80,7 @@ impl ClusterRulesApi {
         let mut is_disabled = false;
         for (name, ruler) in self.rulers.rulers().unwrap_or_default() {
             match timeout(REQUEST_TIMEOUT, ruler.configure(tenant, request.clone())).await {
-                Ok(Ok(Some(response))) => return response_of(response, &self.bodies.of_tenant(tenant)),
+                Ok(Ok(Some(response))) => return response_of(response, &self.bodies.for_tenant(tenant)),
                 Ok(Ok(None)) => is_disabled = true,
                 Ok(Err(error)) => failures.push(error.to_string()),
                 Err(_) => failures.push(format!("{name}: no answer within {REQUEST_TIMEOUT:?}")),
@@ -102,7 +102,7 @@ async fn serve(State(api): State<Arc<ClusterRulesApi>>, caller: Caller, request:
         Err(denied) => return text(denied.status(), &denied.to_string()),
     };
     let (parts, body) = request.into_parts();
-    let body = match server::read_body(&parts.extensions, body, BODY_BYTES_MAX, &api.bodies.of_tenant(tenant)).await {
+    let body = match server::read_body(&parts.extensions, body, BODY_BYTES_MAX, &api.bodies.for_tenant(tenant)).await {
         Ok(body) => String::from_utf8(body.into()),
         Err(BodyError::TooLong) => {
             return text(StatusCode::PAYLOAD_TOO_LARGE, "the rule group is too long: split it into several");

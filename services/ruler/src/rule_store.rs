@@ -110,7 +110,7 @@ impl RuleStore {
     /// All groups by namespace, or those of one namespace, as YAML.
     pub(crate) async fn list(&self, tenant: TenantId, namespace: Option<String>) -> Result<Bytes, StoreError> {
         let stored = self.stored();
-        let budget = self.responses.of_tenant(&tenant);
+        let budget = self.responses.for_tenant(&tenant);
         let owner = tenant.clone();
         let print = move || {
             let mut namespaces: BTreeMap<String, Vec<config::RuleGroup>> = BTreeMap::new();

@@ -95,7 +95,8 @@ async fn set(
         return rejection;
     }
     let bytes_max = StoredRules::GROUP_BYTES_MAX;
-    let group = match server::read_body(&parts.extensions, body, bytes_max, &store.responses.of_tenant(&tenant)).await {
+    let group = match server::read_body(&parts.extensions, body, bytes_max, &store.responses.for_tenant(&tenant)).await
+    {
         Ok(body) => String::from_utf8(body.into()),
         Err(BodyError::TooLong) => {
             let problem = format!("the rule group is longer than {bytes_max} bytes: split it into several");

@@ -126,7 +126,7 @@ impl ScrapeBuffer {
             series: SeriesTable::default(),
             scrapes: BTreeMap::new(),
             scrape_bytes: 0,
-            reservation: self.memory.budget(MemoryPurpose::ScrapeBuffer).of_tenant(&scrape.tenant).reservation(),
+            reservation: self.memory.budget(MemoryPurpose::ScrapeBuffer).for_tenant(&scrape.tenant).reservation(),
             halved_at: None,
         });
         let samples = buffer.series.record(scrape);

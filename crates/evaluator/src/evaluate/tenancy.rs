@@ -33,7 +33,7 @@ impl Evaluator {
 
     /// The tenant's view of the query memory budget.
     pub fn memory_of(&self, tenant: &TenantId) -> Budget {
-        self.memory.of_tenant(tenant)
+        self.memory.for_tenant(tenant)
     }
 
     /// Lowers the limits to those of the tenant. [`Evaluator::evaluate`] does this itself.

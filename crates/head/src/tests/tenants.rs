@@ -223,7 +223,7 @@ fn metadata_stays_within_its_budget_and_what_is_stored_already_stays() {
     assert_eq!(send("old", 20_000), Some(20_000));
     let budget = limits::Budget::new(limits::MemoryPurpose::Metadata, 10_000);
     head.limit_memory(budget.clone());
-    assert!(budget.of_tenant(&tenant).used_bytes() > 20_000);
+    assert!(budget.for_tenant(&tenant).used_bytes() > 20_000);
     assert_eq!(send("new", 1), None);
     assert_eq!(send("old", 5000), Some(5000));
     assert_eq!(send("new", 1), Some(1));

@@ -73,7 +73,7 @@ impl Api {
     }
 
     fn parser_budget(&self, caller: &Caller) -> Budget {
-        self.sources.process.memory.budget(MemoryPurpose::Patterns).of_tenant(caller.account())
+        self.sources.process.memory.budget(MemoryPurpose::Patterns).for_tenant(caller.account())
     }
 
     /// Like [`Api::parse_reserved`], for parameters of `form`, which keeps the reservation.
