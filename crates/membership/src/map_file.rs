@@ -45,7 +45,7 @@ pub struct MapFile(PathBuf);
 
 impl MapFile {
     /// The file `map` of a data directory.
-    pub fn of(storage: &Path) -> MapFile {
+    pub fn in_directory(storage: &Path) -> MapFile {
         MapFile(storage.join("map"))
     }
 
@@ -112,7 +112,7 @@ mod tests {
     #[test]
     fn what_was_saved_is_loaded() {
         let dir = tempfile::tempdir().unwrap();
-        let file = MapFile::of(dir.path());
+        let file = MapFile::in_directory(dir.path());
         assert!(file.load().unwrap().is_none());
         for version in [3, 4] {
             file.save(&map(version), TimestampMs(77)).unwrap();
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn a_corrupt_file_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        let file = MapFile::of(dir.path());
+        let file = MapFile::in_directory(dir.path());
         file.save(&map(3), TimestampMs(77)).unwrap();
         let good = fs::read(dir.path().join("map")).unwrap();
         for at in 0..good.len() {

@@ -134,7 +134,7 @@ fn joining(name: &str) -> JoiningNode {
 
 async fn follow(rulers: &Rulers, dialer: &Dialer, file: &Path) -> MapFollower {
     let own = NodeId::new("q").unwrap();
-    let file = MapFile::of(file);
+    let file = MapFile::in_directory(file);
     MapFollower::start("c", own, &rulers.grpc, dialer.clone(), Some(file), process::clock::now).await
 }
 
@@ -180,7 +180,7 @@ async fn check_map_outlives_rulers(tls: Option<(PathBuf, ClientTls)>) {
 
     // With all rulers down, the follower still has the map, also on disk.
     wait_for("the copy on disk is as new", || {
-        let (kept, _) = MapFile::of(storage.path()).load().unwrap()?;
+        let (kept, _) = MapFile::in_directory(storage.path()).load().unwrap()?;
         (kept == **follower.held().map().borrow()).then_some(())
     });
     (0..3).for_each(|i| rulers.kill(i));

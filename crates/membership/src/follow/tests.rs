@@ -64,7 +64,7 @@ async fn until(what: &str, mut holds: impl FnMut() -> bool) {
 async fn each_newer_map_arrives_and_is_saved() {
     let peer = Peer::start("c", Arc::default()).await;
     let dir = tempfile::tempdir().unwrap();
-    let follower = follow(&[&peer.address], Some(MapFile::of(dir.path()))).await;
+    let follower = follow(&[&peer.address], Some(MapFile::in_directory(dir.path()))).await;
     for version in [1, 2, 7] {
         peer.held.adopt(map(version), Duration::from_secs(100)).unwrap();
         wait_for_version(&follower, version).await;
@@ -75,13 +75,13 @@ async fn each_newer_map_arrives_and_is_saved() {
     peer.held.confirm(MapVersion(7), Duration::ZERO);
     until("a newer confirmation", || follower.held().age().unwrap() < Duration::from_secs(50)).await;
     until("the copy on disk", || {
-        MapFile::of(dir.path()).load().unwrap().is_some_and(|(kept, _)| kept.version() == MapVersion(7))
+        MapFile::in_directory(dir.path()).load().unwrap().is_some_and(|(kept, _)| kept.version() == MapVersion(7))
     })
     .await;
     drop(follower);
     // If no peer responds, the follower has the copy, with its age.
     peer.stop.send_replace(true);
-    let without_peers = follow(&["127.0.0.1:1"], Some(MapFile::of(dir.path()))).await;
+    let without_peers = follow(&["127.0.0.1:1"], Some(MapFile::in_directory(dir.path()))).await;
     assert_eq!(without_peers.held().map().borrow().version(), MapVersion(7));
     assert!(without_peers.held().age().unwrap() >= Duration::from_secs(100));
 }

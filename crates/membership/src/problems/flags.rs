@@ -29,7 +29,7 @@ pub fn flags_problem(flags: &[UnusedFlag]) -> Option<Problem> {
 }
 
 /// One problem about the unused flags of all nodes that are up.
-pub(super) fn of_cluster(map: &ClusterMap, reports: &BTreeMap<NodeId, GivenFlags>) -> Option<Problem> {
+pub(super) fn cluster_problem(map: &ClusterMap, reports: &BTreeMap<NodeId, GivenFlags>) -> Option<Problem> {
     let up = Vec::from_iter(map.nodes().filter(|(_, node)| node.state == NodeState::Up).map(|(id, _)| id));
     let known = Vec::from_iter(up.iter().filter_map(|id| Some((id.as_str(), reports.get(*id)?))));
     let used = BTreeSet::from_iter(known.iter().flat_map(|(_, flags)| &flags.used));

@@ -36,8 +36,8 @@ pub fn problems_of(map: &ClusterMap) -> Vec<Problem> {
     }
     let short = shortcomings(map);
     let mut problems = Vec::from_iter(incomplete(&short));
-    problems.extend(map.groups_in_use().filter_map(|group| of_group(map, group, &short)));
-    problems.extend(if map.has_only_all_in_one_nodes() { of_machines(map) } else { of_roles(map) });
+    problems.extend(map.groups_in_use().filter_map(|group| group_problem(map, group, &short)));
+    problems.extend(if map.has_only_all_in_one_nodes() { all_in_one_problems(map) } else { all_role_problems(map) });
     problems.extend(idle_ingesters(map));
     problems.extend(map.holes().iter().map(|hole| {
         Problem::info(
@@ -61,7 +61,7 @@ fn idle_ingesters(map: &ClusterMap) -> Option<Problem> {
 
 /// Problems of failed all-in-one nodes that are in no group. Members are checked with their groups, and voters by the
 /// leader.
-fn of_machines(map: &ClusterMap) -> Vec<Problem> {
+fn all_in_one_problems(map: &ClusterMap) -> Vec<Problem> {
     let problem = |id: &NodeId| {
         let description = format!("The node {id} is down. It holds no samples, and the others do its work.");
         let advice = "Start it again. If it is permanently lost, the cluster forgets it after an hour.";
@@ -70,8 +70,8 @@ fn of_machines(map: &ClusterMap) -> Vec<Problem> {
     failed(map, Role::Ingester).into_iter().map(problem).collect()
 }
 
-fn of_roles(map: &ClusterMap) -> Vec<Problem> {
-    let mut problems = Vec::from_iter(Role::ALL.into_iter().flat_map(|role| of_role(map, role)));
+fn all_role_problems(map: &ClusterMap) -> Vec<Problem> {
+    let mut problems = Vec::from_iter(Role::ALL.into_iter().flat_map(|role| role_problems(map, role)));
     if map.deletions().next().is_some() && nodes(map, Role::Compactor).all(|(_, state)| state == NodeState::Left) {
         let description = "No compactor runs, so the bucket has no copy of deletions and stored rule groups.";
         problems.push(Problem::info(ProblemName::BucketStateOutdated, "", description, "Start a compactor."));
@@ -101,7 +101,7 @@ fn complete_copies(map: &ClusterMap, group: &Group) -> usize {
     members.filter(|member| member.filled).filter(runs).map(|member| &member.replica).collect::<BTreeSet<_>>().len()
 }
 
-fn of_group(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Problem> {
+fn group_problem(map: &ClusterMap, group: &Group, short: &[Shortcoming]) -> Option<Problem> {
     let id = group.id();
     let factor = usize::from(map.replication_factor());
     let reasons = sentence(short.iter().filter(|one| one.group() == Some(id)));
@@ -188,13 +188,13 @@ fn failed(map: &ClusterMap, role: Role) -> Vec<&NodeId> {
     nodes(map, role).filter(has_failed).map(|(id, _)| id).collect()
 }
 
-fn of_role(map: &ClusterMap, role: Role) -> Vec<Problem> {
+fn role_problems(map: &ClusterMap, role: Role) -> Vec<Problem> {
     let failed = failed(map, role);
     let is_up = nodes(map, role).any(|(_, state)| state == NodeState::Up);
     // An all-in-one node is listed once. The map does not show whether it votes, so the leader reports that.
     let is_listed =
         |id: &&NodeId| role == Role::Ingester || map.node(id).is_some_and(|node| !node.roles.contains(Role::Ingester));
-    match RoleOutage::of(role).filter(|_| !is_up) {
+    match RoleOutage::for_role(role).filter(|_| !is_up) {
         Some(outage) => Vec::from_iter(outage.problem(map, role, &failed)),
         None => failed.into_iter().filter(is_listed).map(|node| node_down(role, node)).collect(),
     }
@@ -233,7 +233,7 @@ struct RoleOutage {
 
 impl RoleOutage {
     /// `None` for the roles that have a quorum.
-    fn of(role: Role) -> Option<RoleOutage> {
+    fn for_role(role: Role) -> Option<RoleOutage> {
         use Severity::{Critical, Info, Warning};
         let outage = |effect, failed, left, is_expected| Some(RoleOutage { effect, failed, left, is_expected });
         match role {

@@ -80,7 +80,7 @@ impl ProblemReports {
             reports.flags.retain(|node, _| reports.nodes.contains_key(node));
             reports.work.nodes.retain(|node, _| reports.nodes.contains_key(node));
             let mut found = reports.work.problems(map, now);
-            found.extend(flags::of_cluster(map, &reports.flags));
+            found.extend(flags::cluster_problem(map, &reports.flags));
             let mut list = reports.onsets.update(found, now);
             work::raise_lasting(&mut list, now);
             list.extend(reports.nodes.values().flat_map(|(_, problems)| problems.iter().cloned()));

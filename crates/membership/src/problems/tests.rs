@@ -17,7 +17,7 @@ struct Cluster(cluster::ReplicatedState);
 
 impl Cluster {
     /// A cluster with these nodes, each in its own zone. One that is not named after a role has all.
-    fn of(names: &str) -> Cluster {
+    fn with_nodes(names: &str) -> Cluster {
         let mut this = Cluster(cluster::ReplicatedState::default());
         let cluster = ClusterId(1);
         this.apply(&ClusterCommand::CreateCluster {
@@ -39,7 +39,7 @@ impl Cluster {
     }
 
     fn whole() -> Cluster {
-        Cluster::of("ingester1 ingester2 ingester3 ruler1 ruler2 querier1 querier2 scraper1 store1 compactor1")
+        Cluster::with_nodes("ingester1 ingester2 ingester3 ruler1 ruler2 querier1 querier2 scraper1 store1 compactor1")
     }
 
     fn apply(&mut self, command: &ClusterCommand) {
@@ -91,7 +91,7 @@ fn a_group_loses_its_redundancy_and_then_its_quorum() {
     assert_eq!(cluster.problems(), ["warning NarthexGroupNotRepaired group 0"]);
     assert_eq!(promise_in_force(cluster.0.map()), None);
     assert_eq!(cluster.with("ingester2", NodeState::Lost).problems(), ["critical NarthexGroupWithoutQuorum group 0"]);
-    assert_eq!(Cluster::of("ingester1").problems(), ["critical NarthexClusterIncomplete"]);
+    assert_eq!(Cluster::with_nodes("ingester1").problems(), ["critical NarthexClusterIncomplete"]);
 }
 
 #[test]
@@ -173,8 +173,9 @@ fn flags_that_no_node_uses_are_one_problem() {
         let unused = names(unused).into_iter().map(|name| v1::UnusedFlag { reason: reason(&name), name });
         v1::GivenFlags { used: names(used), unused: unused.collect() }
     };
-    let cluster = Cluster::of("querier1 store1 compactor1");
-    let text = |reports: &_| flags::of_cluster(cluster.0.map(), reports).map(|it| it.description + " " + &it.advice);
+    let cluster = Cluster::with_nodes("querier1 store1 compactor1");
+    let text =
+        |reports: &_| flags::cluster_problem(cluster.0.map(), reports).map(|it| it.description + " " + &it.advice);
     let mut reports = [(id("querier1"), given("", "retention")), (id("store1"), given("", "retention"))].into();
     assert_eq!(text(&reports), None, "the compactor has not reported");
     reports.insert(id("compactor1"), given("retention", ""));
@@ -197,7 +198,7 @@ fn messages_are_bounded_and_may_hold_anything() {
 
 #[test]
 fn problems_of_all_in_one_nodes_name_no_role() {
-    let cluster = Cluster::of("a b c d").with("a", NodeState::Down).with("d", NodeState::Down);
+    let cluster = Cluster::with_nodes("a b c d").with("a", NodeState::Down).with("d", NodeState::Down);
     assert_eq!(cluster.problems(), ["warning NarthexGroupNotRepaired group 0", "info NarthexNodeDown d"]);
     let cluster = cluster.with("b", NodeState::Down).with("c", NodeState::Down);
     assert_eq!(cluster.problems(), ["critical NarthexGroupWithoutQuorum group 0", "info NarthexNodeDown d"]);
@@ -207,7 +208,7 @@ fn problems_of_all_in_one_nodes_name_no_role() {
 
 /// The problems after `a`, `b` and `c` have reported `work(node, second)` every three seconds for this long.
 async fn after_reports(seconds: u32, work: impl Fn(u32, u32) -> v1::Work) -> Vec<String> {
-    let cluster = Cluster::of("a b c");
+    let cluster = Cluster::with_nodes("a b c");
     let leader = ProblemReports::default();
     let mut list = Vec::new();
     for second in (0..=seconds).step_by(3) {
@@ -300,7 +301,7 @@ async fn a_node_that_is_rejected_as_a_duplicate_does_not_miss_a_leader() {
 
 #[tokio::test(start_paused = true)]
 async fn a_voter_with_a_slow_disk_and_no_leader_names_the_disk() {
-    let node = Cluster::of("a b c").node("a", || NOW);
+    let node = Cluster::with_nodes("a b c").node("a", || NOW);
     node.registry.add_source(|| Some(Problem::warning(ProblemName::RaftLogSlow, "", "", "")));
     tokio::time::sleep(Duration::from_secs(16)).await;
     node.report();

@@ -169,7 +169,7 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     let (server_tls, dialer) = cluster.grpc_tls(process)?;
     let http = listen_http(&flags.web, access, process).await?.behind_load_balancer();
 
-    let file = (data.is_some() && *roles != RULER).then(|| MapFile::of(storage));
+    let file = (data.is_some() && *roles != RULER).then(|| MapFile::in_directory(storage));
     let had_map = file.as_ref().is_some_and(MapFile::exists);
     // The follower reports a corrupt file.
     let on_disk = file.as_ref().and_then(|file| file.load().ok()?).map(|(map, _)| map).unwrap_or_default();

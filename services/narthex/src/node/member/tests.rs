@@ -251,7 +251,7 @@ async fn an_ingester_keeps_its_incarnation_and_other_roles_leave_when_they_stop(
             ran.unwrap();
             cluster.wait_for_state(name, state).await;
             if kind == INGESTER {
-                let kept = MapFile::of(&cluster.dirs.path().join(name)).load().unwrap();
+                let kept = MapFile::in_directory(&cluster.dirs.path().join(name)).load().unwrap();
                 assert!(kept.is_some_and(|(map, _)| map.cluster().is_some()), "the map is on disk");
             }
         }
