@@ -238,7 +238,7 @@ fn check_definitions(bytes: &[u8], tenant: &TenantId, scratch: &mut Vec<u8>) -> 
         scratch.clear();
         SeriesId::put_tenant(tenant, scratch);
         scratch.extend_from_slice(packed);
-        if SeriesId::of_packed(scratch) != id {
+        if SeriesId::from_packed(scratch) != id {
             return Err(ParseError::Malformed("a definition's labels have another id"));
         }
     }

@@ -152,7 +152,7 @@ impl Iterator for MetadataIter<'_> {
     type Item = MetadataEntry;
     fn next(&mut self) -> Option<MetadataEntry> {
         let mut c = BatchCursor(self.0);
-        let metric_type = MetricType::of_code(u64::from(c.u8()?));
+        let metric_type = MetricType::from_code(u64::from(c.u8()?));
         let mut text = || std::str::from_utf8(c.sized()?).ok().map(str::to_owned);
         let name = text()?;
         let help = text()?;

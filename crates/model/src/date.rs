@@ -26,7 +26,7 @@ pub struct Date {
 
 impl Date {
     /// The date this many days after 1970-01-01.
-    pub fn of_days(days: i64) -> Date {
+    pub fn from_days(days: i64) -> Date {
         let era = (days + EPOCH_DAYS).div_euclid(146_097);
         let of_era = (days + EPOCH_DAYS).rem_euclid(146_097);
         let year_of_era = (of_era - of_era / 1460 + of_era / 36_524 - of_era / 146_096) / 365;
@@ -68,7 +68,7 @@ impl Date {
 
 /// `2023-11-14T22:20:00.25Z`
 pub fn format(at: TimestampMs) -> String {
-    let Date { year, month, day } = Date::of_days(at.0.div_euclid(DAY_MS));
+    let Date { year, month, day } = Date::from_days(at.0.div_euclid(DAY_MS));
     let of_day = at.0.rem_euclid(DAY_MS);
     let hour = of_day / 3_600_000;
     let minute = of_day / 60_000 % 60;

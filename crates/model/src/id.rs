@@ -60,7 +60,7 @@ impl SeriesId {
         scratch.clear();
         SeriesId::put_tenant(tenant, scratch);
         scratch.extend_from_slice(labels.as_packed());
-        SeriesId::of_packed(scratch)
+        SeriesId::from_packed(scratch)
     }
 
     /// Appends the part of the hashed text before the packed labels.
@@ -71,7 +71,7 @@ impl SeriesId {
 
     /// Computes the id from a tenant (see [`SeriesId::put_tenant`]) followed by packed labels (see
     /// [`Labels::as_packed`]).
-    pub fn of_packed(tenant_and_labels: &[u8]) -> SeriesId {
+    pub fn from_packed(tenant_and_labels: &[u8]) -> SeriesId {
         SeriesId(xxh3_128(tenant_and_labels))
     }
 

@@ -14,7 +14,7 @@ const KEY_BYTES_MAX: usize = 4 << 10;
 ///
 /// Copies the differing parts of the sets into one buffer, in which they can be compared byte by byte.
 pub fn sort_by_labels<T>(items: &mut [T], labels: impl Fn(&T) -> &Labels) {
-    let copied = if items.len() < COPIED_MIN { None } else { Keys::of(items, &labels) };
+    let copied = if items.len() < COPIED_MIN { None } else { Keys::collect(items, &labels) };
     match copied {
         Some(keys) => put_in_order(items, keys.order()),
         None => items.sort_by(|a, b| labels(a).cmp(labels(b))),
@@ -37,7 +37,7 @@ struct Key {
 
 impl Keys {
     /// Returns `None` if a text contains a zero, or if there is too much to copy.
-    fn of<T>(items: &[T], labels: &impl Fn(&T) -> &Labels) -> Option<Keys> {
+    fn collect<T>(items: &[T], labels: &impl Fn(&T) -> &Labels) -> Option<Keys> {
         let first = labels(items.first()?).as_packed();
         let same = items.iter().map(|item| common_prefix(first, labels(item).as_packed())).min()?;
         // Skip texts that all sets have in common.

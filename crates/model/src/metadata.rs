@@ -27,7 +27,7 @@ pub enum MetricType {
 impl MetricType {
     /// Returns the type with this number in remote write 1.0 and 2.0 and in batches, which all use the same numbers.
     /// Unknown numbers give `Unknown`. Source: `MetricType` of `prompb/types.proto`.
-    pub fn of_code(code: u64) -> MetricType {
+    pub fn from_code(code: u64) -> MetricType {
         match code {
             1 => MetricType::Counter,
             2 => MetricType::Gauge,

@@ -105,7 +105,7 @@ impl DeltaTotals {
             SeriesId::put_tenant(tenant, &mut key);
             row.pack(text, &mut key);
             let delta_bytes = row.value.as_ref().map_or(0, bytes);
-            match own.add(SeriesId::of_packed(&key), row, layout, now, bytes_max) {
+            match own.add(SeriesId::from_packed(&key), row, layout, now, bytes_max) {
                 Ok(()) => report.late_deltas += u64::from(row.value.is_none()),
                 Err(error) => {
                     report.invalid_points += 1;

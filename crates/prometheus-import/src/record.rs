@@ -105,7 +105,7 @@ fn exemplars(rest: &mut Reader<'_>, f: &mut impl FnMut(RecordEntry)) -> Option<(
 fn metadata(rest: &mut Reader<'_>, f: &mut impl FnMut(RecordEntry)) -> Option<()> {
     while !rest.is_empty() {
         let id = rest.uvarint()?;
-        let metric_type = MetricType::of_code(rest.u8()?.into());
+        let metric_type = MetricType::from_code(rest.u8()?.into());
         let fields = rest.pairs()?;
         let field = |name| fields.iter().find(|(field, _)| *field == name).map_or("", |(_, text)| text).to_owned();
         let help = field("HELP");

@@ -145,7 +145,7 @@ pub(crate) fn any_at_step(rows: &[Row], n: usize, ticker: &mut Ticker) -> Result
 
 /// A 128-bit hash of the labels, so that collisions can be ignored.
 fn identity(labels: &Labels) -> u128 {
-    SeriesId::of_packed(labels.as_packed()).0
+    SeriesId::from_packed(labels.as_packed()).0
 }
 
 /// What is forbidden for rows with the same labels.

@@ -14,7 +14,7 @@ fn absolute(seconds: i64) -> u64 {
 
 /// The date of a Unix timestamp in seconds.
 pub(crate) fn date_of(seconds: i64) -> Date {
-    Date::of_days((absolute(seconds) / DAY).cast_signed() - UNIX_TO_ABSOLUTE / DAY.cast_signed())
+    Date::from_days((absolute(seconds) / DAY).cast_signed() - UNIX_TO_ABSOLUTE / DAY.cast_signed())
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -286,6 +286,6 @@ impl<'a> Reader<'a> {
     pub(crate) fn histogram_sum(&mut self) -> Result<HistogramSum, TaskError> {
         let sums = self.histogram()?;
         let lost = self.counts(sums.clone())?;
-        Ok(HistogramSum::of_terms(&sums, &lost))
+        Ok(HistogramSum::from_terms(&sums, &lost))
     }
 }

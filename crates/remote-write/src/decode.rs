@@ -262,7 +262,7 @@ fn read_metadata(bytes: &[u8]) -> Result<(String, Metadata), Malformed> {
     let mut fields = Fields::new(bytes);
     while let Some((number, content)) = fields.next()? {
         match (number, content) {
-            (1, Content::Varint(n)) => metadata.metric_type = MetricType::of_code(n),
+            (1, Content::Varint(n)) => metadata.metric_type = MetricType::from_code(n),
             (2, Content::Bytes(b)) => name = text(b),
             (4, Content::Bytes(b)) => metadata.help = text(b),
             (5, Content::Bytes(b)) => metadata.unit = text(b),

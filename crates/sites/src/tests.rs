@@ -33,7 +33,7 @@ impl Queryable for Outside {
         self.selections.fetch_add(1, Ordering::Relaxed);
         let series = self.up.lock().clone().into_iter().map(|(labels, mut samples)| {
             samples.retain(|(at, _)| request.range.contains(TimestampMs(*at)));
-            Series { id: SeriesId::of_packed(labels.as_packed()), labels, chunks: storage::chunks::encode(samples) }
+            Series { id: SeriesId::from_packed(labels.as_packed()), labels, chunks: storage::chunks::encode(samples) }
         });
         let batch = Vec::from_iter(series);
         Selection::new(

@@ -98,7 +98,7 @@ impl Time {
     }
 
     pub(crate) fn date(self) -> Date {
-        Date::of_days(self.days())
+        Date::from_days(self.days())
     }
 
     /// Counted from 1.

@@ -315,7 +315,7 @@ impl<'a> SampleSink<'a> {
         self.defined_now = None;
         self.scratch.truncate(self.tenant_bytes);
         write_packed(&mut self.scratch);
-        SeriesId::of_packed(&self.scratch)
+        SeriesId::from_packed(&self.scratch)
     }
 
     #[inline]

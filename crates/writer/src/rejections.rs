@@ -137,7 +137,7 @@ impl Appender for OutlierFinder {
 
     fn series(&mut self, labels: &Labels, _: u64) -> Option<SeriesId> {
         self.current = Some(labels.clone());
-        Some(SeriesId::of_packed(labels.as_packed()))
+        Some(SeriesId::from_packed(labels.as_packed()))
     }
 
     fn packed_series(

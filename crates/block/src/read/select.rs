@@ -175,7 +175,7 @@ impl Block {
             entry.labels(None, &mut labels)?;
             text.truncate(tenant_bytes);
             text.extend_from_slice(labels.as_packed());
-            let id = SeriesId::of_packed(&text);
+            let id = SeriesId::from_packed(&text);
             if request.shard.contains(id) {
                 entries_bytes += entry.body().len();
                 if entries.len() < ENTRIES_MAX && entries_bytes <= ENTRIES_BYTES_MAX {

@@ -31,7 +31,7 @@ impl FloatHistogram {
     }
 
     fn combine(&mut self, other: &FloatHistogram, negative: bool) -> Result<CombineOutcome, MixedSchemas> {
-        let mut parts: HistogramParts<f64> = HistogramParts::of(self);
+        let mut parts: HistogramParts<f64> = HistogramParts::from_histogram(self);
         let combined = parts.combine(other, negative)?;
         *self = parts.map(|v| *v);
         Ok(combined)
@@ -53,16 +53,16 @@ pub(super) struct HistogramParts<C> {
 }
 
 impl<C: Cell> HistogramParts<C> {
-    pub(super) fn of(h: &FloatHistogram) -> HistogramParts<C> {
+    pub(super) fn from_histogram(h: &FloatHistogram) -> HistogramParts<C> {
         HistogramParts {
             hint: h.counter_reset_hint,
             schema: h.schema,
             zero_threshold: h.zero_threshold,
-            zero: C::of(h.zero_count),
-            count: C::of(h.count),
-            sum: C::of(h.sum),
-            positive: Side::of(&h.positive_spans, &h.positive_buckets),
-            negative: Side::of(&h.negative_spans, &h.negative_buckets),
+            zero: C::from_count(h.zero_count),
+            count: C::from_count(h.count),
+            sum: C::from_count(h.sum),
+            positive: Side::new(&h.positive_spans, &h.positive_buckets),
+            negative: Side::new(&h.negative_spans, &h.negative_buckets),
             custom_values: h.custom_values.clone(),
         }
     }
@@ -104,7 +104,7 @@ impl<C: Cell> HistogramParts<C> {
         if self.is_custom() != other.is_custom() {
             return Err(MixedSchemas);
         }
-        let signed = |v: f64| C::of(if negative { -v } else { v });
+        let signed = |v: f64| C::from_count(if negative { -v } else { v });
         let resets_collide = self.join_hint(other.counter_reset_hint);
         if !self.is_custom() {
             let zero_count = self.reconcile_zero(other);
@@ -179,7 +179,7 @@ impl<C: Cell> HistogramParts<C> {
             return false;
         }
         let common = common_bounds(&self.custom_values, &other.custom_values);
-        let mut cells = vec![C::of(0.0); common.len() + 1];
+        let mut cells = vec![C::from_count(0.0); common.len() + 1];
         for (index, cell) in side::indexed(&self.positive.spans, &self.positive.cells) {
             cells[place_in(&common, &self.custom_values, index)].add(cell);
         }
@@ -187,7 +187,7 @@ impl<C: Cell> HistogramParts<C> {
             cells[place_in(&common, &other.custom_values, index)].add(cell);
         }
         let length = u32::try_from(cells.len()).unwrap_or(u32::MAX);
-        self.positive = Side::of(&[super::Span { offset: 0, length }], &[]);
+        self.positive = Side::new(&[super::Span { offset: 0, length }], &[]);
         self.positive.cells = cells;
         side::compact(&mut self.positive.spans, &mut self.positive.cells, 0);
         self.custom_values = common;
@@ -210,7 +210,7 @@ impl<C: Cell> HistogramParts<C> {
         for _ in 0..rounds {
             if self.zero_threshold > threshold {
                 // Computed from the original buckets, so this includes the count of earlier rounds.
-                (count, threshold) = HistogramParts::<f64>::of(other).widened_zero(self.zero_threshold);
+                (count, threshold) = HistogramParts::<f64>::from_histogram(other).widened_zero(self.zero_threshold);
             }
             if threshold > self.zero_threshold {
                 (self.zero, self.zero_threshold) = self.widened_zero(threshold);
@@ -266,7 +266,7 @@ impl<C: Cell> HistogramParts<C> {
                 if bounds::exponential(place.index.wrapping_sub(1), schema) >= threshold {
                     break;
                 }
-                *cell = C::of(0.0);
+                *cell = C::from_count(0.0);
             }
             side::compact(&mut side.spans, &mut side.cells, 0);
         }

@@ -28,7 +28,7 @@ pub(super) struct CompensatedCount {
 }
 
 impl Cell for CompensatedCount {
-    fn of(count: f64) -> CompensatedCount {
+    fn from_count(count: f64) -> CompensatedCount {
         // Adding negative zero never changes a value, not even the sign of zero.
         CompensatedCount { sum: count, c: -0.0 }
     }
@@ -54,7 +54,7 @@ pub struct HistogramSum {
 impl HistogramSum {
     /// The sum of a single histogram.
     pub fn new(first: &FloatHistogram) -> HistogramSum {
-        HistogramSum { parts: HistogramParts::of(first) }
+        HistogramSum { parts: HistogramParts::from_histogram(first) }
     }
 
     /// Adds a histogram. An error leaves the sum unchanged.
@@ -104,8 +104,8 @@ impl HistogramSum {
     }
 
     /// The inverse of [`HistogramSum::to_terms`]. The layout is that of `sums`.
-    pub fn of_terms(sums: &FloatHistogram, lost: &FloatHistogram) -> HistogramSum {
-        let mut parts: HistogramParts<CompensatedCount> = HistogramParts::of(sums);
+    pub fn from_terms(sums: &FloatHistogram, lost: &FloatHistogram) -> HistogramSum {
+        let mut parts: HistogramParts<CompensatedCount> = HistogramParts::from_histogram(sums);
         (parts.zero.c, parts.count.c, parts.sum.c) = (lost.zero_count, lost.count, lost.sum);
         parts.positive.cells.iter_mut().zip(&lost.positive_buckets).for_each(|(cell, c)| cell.c = *c);
         parts.negative.cells.iter_mut().zip(&lost.negative_buckets).for_each(|(cell, c)| cell.c = *c);

@@ -33,7 +33,7 @@ impl FloatHistogram {
         if self.is_custom() {
             return self.lost_any(previous, |h| (&h.positive_spans, &h.positive_buckets));
         }
-        let (zero, threshold) = HistogramParts::<f64>::of(previous).widened_zero(self.zero_threshold);
+        let (zero, threshold) = HistogramParts::<f64>::from_histogram(previous).widened_zero(self.zero_threshold);
         threshold != self.zero_threshold
             || self.zero_count < zero
             || self.lost_any(previous, |h| (&h.positive_spans, &h.positive_buckets))

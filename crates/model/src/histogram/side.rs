@@ -4,13 +4,13 @@ use crate::Span;
 
 /// The content of a bucket.
 pub(crate) trait Cell: Copy {
-    fn of(count: f64) -> Self;
+    fn from_count(count: f64) -> Self;
     fn add(&mut self, other: Self);
     fn is_zero(self) -> bool;
 }
 
 impl Cell for f64 {
-    fn of(count: f64) -> f64 {
+    fn from_count(count: f64) -> f64 {
         count
     }
 
@@ -25,7 +25,7 @@ impl Cell for f64 {
 
 /// An absolute count, not a difference from the previous bucket.
 impl Cell for i64 {
-    fn of(count: f64) -> i64 {
+    fn from_count(count: f64) -> i64 {
         count as i64
     }
 
@@ -83,8 +83,8 @@ impl<C: Cell> Side<C> {
     }
 
     /// Creates a side without changes.
-    pub(super) fn of(spans: &[Span], counts: &[f64]) -> Side<C> {
-        Side { spans: spans.to_vec(), cells: counts.iter().map(|v| C::of(*v)).collect(), next: 0 }
+    pub(super) fn new(spans: &[Span], counts: &[f64]) -> Side<C> {
+        Side { spans: spans.to_vec(), cells: counts.iter().map(|v| C::from_count(*v)).collect(), next: 0 }
     }
 
     fn continues(&self, index: i32) -> bool {
@@ -206,7 +206,7 @@ pub(crate) fn compact<C: Cell>(spans: &mut Vec<Span>, cells: &mut Vec<C>, empty_
         let gap = index.wrapping_sub(out.next);
         if !out.spans.is_empty() && usize::try_from(gap).is_ok_and(|gap| gap <= empty_max.min(GAP_MAX)) {
             for _ in 0..gap {
-                out.push(out.next, C::of(0.0), false);
+                out.push(out.next, C::from_count(0.0), false);
             }
         }
         out.push(index, cell, false);

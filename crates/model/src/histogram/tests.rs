@@ -151,7 +151,7 @@ proptest! {
 
     #[test]
     fn adding_in_place_gives_the_same_spans_and_counts(a in any_side(), b in any_side(), c in any_side()) {
-        let mut whole: side::Side<f64> = side::Side::of(&a.0, &a.1);
+        let mut whole: side::Side<f64> = side::Side::new(&a.0, &a.1);
         whole.add(side::indexed(&b.0, &b.1));
         let mut compacted = a.clone();
         side::compact(&mut compacted.0, &mut compacted.1, 0);

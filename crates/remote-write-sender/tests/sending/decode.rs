@@ -170,7 +170,7 @@ fn read_family(family: &[u8]) -> Family {
     let mut found = Family::default();
     found[1] = MetricType::Unknown.to_string();
     each_field(family, |number, content| match number {
-        1 => found[1] = MetricType::of_code(integer(content).cast_unsigned()).to_string(),
+        1 => found[1] = MetricType::from_code(integer(content).cast_unsigned()).to_string(),
         2 => found[0] = text(content),
         4 => found[2] = text(content),
         5 => found[3] = text(content),

@@ -32,7 +32,7 @@ impl<'a> Symbols<'a> {
             family.map_or((MetricType::Unknown, "", ""), |family| (family.metric_type, &family.help, &family.unit));
         for label in labels.iter().take_while(|label| label.name <= "__unit__") {
             if label.name == "__type__" {
-                let named = (1..=7).map(MetricType::of_code).find(|known| known.as_str() == label.value);
+                let named = (1..=7).map(MetricType::from_code).find(|known| known.as_str() == label.value);
                 metric_type = named.unwrap_or(metric_type);
             } else if label.name == "__unit__" {
                 unit = label.value;

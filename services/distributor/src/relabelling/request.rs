@@ -89,7 +89,7 @@ impl<A: Appender> Relabeller<'_, A> {
         }
         self.hashed.truncate(self.tenant_bytes);
         self.hashed.extend_from_slice(stored.as_packed());
-        let id = SeriesId::of_packed(&self.hashed);
+        let id = SeriesId::from_packed(&self.hashed);
         self.new.push(KnownResult::new(sent, Some(id)));
         self.appender.known_series(id, || Some(stored), count)
     }
@@ -115,7 +115,7 @@ impl<A: Appender> Appender for Relabeller<'_, A> {
     ) -> Option<SeriesId> {
         self.hashed.truncate(self.tenant_bytes);
         write_packed(&mut self.hashed);
-        let sent = SeriesId::of_packed(&self.hashed);
+        let sent = SeriesId::from_packed(&self.hashed);
         let packed = &self.hashed[self.tenant_bytes..];
         let Some(result) = self.known.get(sent, &mut self.cursor) else {
             let why = match (check(packed), PackedLabels::check(packed).map(PackedLabels::to_labels)) {

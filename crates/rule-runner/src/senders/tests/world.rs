@@ -345,7 +345,7 @@ impl Storage for World {
 impl Queryable for World {
     fn select(&self, request: SelectRequest) -> Selection {
         let series = self.read("up", request.range).into_iter().map(|(labels, samples)| Series {
-            id: SeriesId::of_packed(labels.as_packed()),
+            id: SeriesId::from_packed(labels.as_packed()),
             labels,
             chunks: storage::chunks::encode(samples),
         });
