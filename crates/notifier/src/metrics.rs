@@ -82,7 +82,7 @@ impl NotifierMetrics {
     }
 
     /// The metrics of the Alertmanager at `url`. Calls with the same URL and owner share the metrics.
-    pub(crate) fn of(&self, url: &str, owner: Option<&TenantId>) -> AlertmanagerMetrics {
+    pub(crate) fn for_alertmanager(&self, url: &str, owner: Option<&TenantId>) -> AlertmanagerMetrics {
         let mut label = vec![("alertmanager", url.to_owned())];
         label.extend(owner.filter(|owner| !owner.is_anonymous()).map(|owner| ("tenant", owner.to_string())));
         *self.users.lock().entry(label.clone()).or_default() += 1;

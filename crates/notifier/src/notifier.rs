@@ -604,7 +604,9 @@ impl DiscoveryFollower {
                     burst_max: self.options.burst_max,
                     burst_budget: self.owner.as_ref().map(|(_, budget)| budget.clone()).unwrap_or_default(),
                     batch_size: self.options.batch_size,
-                    metrics: Arc::new(self.metrics.of(url, self.owner.as_ref().map(|(tenant, _)| tenant))),
+                    metrics: Arc::new(
+                        self.metrics.for_alertmanager(url, self.owner.as_ref().map(|(tenant, _)| tenant)),
+                    ),
                 })
             });
         }

@@ -28,7 +28,7 @@ pub(crate) struct DiscoveredUrls {
 pub(crate) fn find(groups: &[Arc<DiscoveredGroup>], config: &AlertmanagerConfig, rules: &[Rule]) -> DiscoveredUrls {
     let mut found = DiscoveredUrls::default();
     for group in groups {
-        match of_group(group, config, rules) {
+        match group_urls(group, config, rules) {
             Ok(of_group) => {
                 add_new(&mut found.active, of_group.active);
                 add_new(&mut found.dropped, of_group.dropped);
@@ -51,7 +51,7 @@ fn add_new(all: &mut Vec<String>, urls: Vec<String>) {
     }
 }
 
-fn of_group(group: &DiscoveredGroup, config: &AlertmanagerConfig, rules: &[Rule]) -> Result<DiscoveredUrls, String> {
+fn group_urls(group: &DiscoveredGroup, config: &AlertmanagerConfig, rules: &[Rule]) -> Result<DiscoveredUrls, String> {
     let mut found = DiscoveredUrls::default();
     for target in &group.targets {
         let mut labels = LabelsBuilder::default();
