@@ -87,7 +87,7 @@ impl From<Invalid> for TranslationError {
 pub(crate) struct Excerpt(Vec<u8>);
 
 impl Excerpt {
-    pub(crate) fn of(name: &[u8]) -> Excerpt {
+    pub(crate) fn new(name: &[u8]) -> Excerpt {
         Excerpt(name[..name.len().min(EXCERPT_BYTES_MAX)].to_vec())
     }
 

@@ -14,7 +14,7 @@ pub(crate) fn put_label_name(out: &mut Vec<u8>, key: &[u8], config: &OtlpConfig)
     }
     if !config.escapes_names {
         out.extend_from_slice(key);
-        return if is_blank(key) { Err(Invalid::OnlyUnderscores(Excerpt::of(key))) } else { Ok(()) };
+        return if is_blank(key) { Err(Invalid::OnlyUnderscores(Excerpt::new(key))) } else { Ok(()) };
     }
     let escaped = |b: &u8| if b.is_ascii_alphanumeric() { *b } else { b'_' };
     if !config.keeps_multiple_underscores {
@@ -34,7 +34,7 @@ pub(crate) fn put_label_name(out: &mut Vec<u8>, key: &[u8], config: &OtlpConfig)
     let prefix: &[u8] = match &out[start..] {
         [b'0'..=b'9', ..] => b"key_",
         [b'_', rest @ ..] if config.prefixes_underscore && rest.first() != Some(&b'_') => b"key",
-        name if is_blank(name) => return Err(Invalid::LabelName(Excerpt::of(key), Excerpt::of(name))),
+        name if is_blank(name) => return Err(Invalid::LabelName(Excerpt::new(key), Excerpt::new(name))),
         _ => return Ok(()),
     };
     out.splice(start..start, prefix.iter().copied());
@@ -67,10 +67,10 @@ impl MetricNaming {
             (false, false) => self.name.push_str(&name),
         }
         if self.name.is_empty() {
-            return Err(Invalid::EmptyMetricName(Excerpt::of(metric.name)));
+            return Err(Invalid::EmptyMetricName(Excerpt::new(metric.name)));
         }
         if self.name != name && self.name.bytes().all(|b| b == b'_') {
-            return Err(Invalid::MetricName(Excerpt::of(metric.name), Excerpt::of(self.name.as_bytes())));
+            return Err(Invalid::MetricName(Excerpt::new(metric.name), Excerpt::new(self.name.as_bytes())));
         }
         Ok(())
     }

@@ -85,7 +85,7 @@ impl TextSpan {
     }
 
     #[inline]
-    fn of(self, text: &[u8]) -> &[u8] {
+    fn slice(self, text: &[u8]) -> &[u8] {
         &text[self.start as usize..self.end as usize]
     }
 }
@@ -120,7 +120,7 @@ impl OtlpSampleRow {
     #[inline]
     pub(crate) fn pack(&self, text: &[u8], out: &mut Vec<u8>) {
         let PointLabels { start, name_at, before_bound, after_bound, end } = self.labels;
-        let mut put = |part: TextSpan| out.extend_from_slice(part.of(text));
+        let mut put = |part: TextSpan| out.extend_from_slice(part.slice(text));
         put(TextSpan { start, end: name_at });
         put(self.name);
         if self.bound.len() == 0 {
@@ -152,10 +152,10 @@ impl<'a> OtlpSamples<'a> {
 impl FamilyParts<'_> {
     fn resolve<'t>(&'t self, text: &'t [u8]) -> FamilyMetadata<'t> {
         FamilyMetadata {
-            name: self.name.of(text),
+            name: self.name.slice(text),
             metric_type: self.metric_type,
             help: self.help,
-            unit: self.unit.of(text),
+            unit: self.unit.slice(text),
         }
     }
 }

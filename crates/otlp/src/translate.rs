@@ -179,7 +179,7 @@ impl<'a> Translation<'a, '_, '_> {
 
     /// Checks a metric and translates its names.
     fn stream(&mut self, metric: &Metric<'a>) -> Result<Stream, TranslationError> {
-        let name = || Excerpt::of(metric.name);
+        let name = || Excerpt::new(metric.name);
         let kind = metric.kind.ok_or_else(|| Invalid::NoType(name()))?;
         match (metric.temporality, self.settings.deltas) {
             (Temporality::Cumulative, _) | (Temporality::Delta, Deltas::Stored | Deltas::Summed) => {}
@@ -242,7 +242,7 @@ impl<'a> Translation<'a, '_, '_> {
                 Some(self.native(buckets::custom(point)?, stream, point)?)
             }
             MetricDataKind::Gauge | MetricDataKind::Sum if point.values.number.is_none() && !point.values.is_stale => {
-                return Err(Invalid::NoValue(Excerpt::of(self.names.name.as_bytes())).into());
+                return Err(Invalid::NoValue(Excerpt::new(self.names.name.as_bytes())).into());
             }
             MetricDataKind::Gauge | MetricDataKind::Sum | MetricDataKind::Histogram | MetricDataKind::Summary => None,
         };
