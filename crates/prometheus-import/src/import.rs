@@ -100,7 +100,7 @@ pub struct Salts {
 }
 
 impl Salts {
-    fn of(&self, meta: &BlockMeta) -> u64 {
+    fn for_block(&self, meta: &BlockMeta) -> u64 {
         let of_source = sources(meta).iter().find_map(|source| self.of_sources.get(source));
         let of_source = of_source.filter(|_| blocks::named_tenant(meta).is_none());
         *self.of_blocks.get(&meta.ulid).or(of_source).unwrap_or(&self.rest)
@@ -183,7 +183,7 @@ impl PrometheusImport {
             if self.finished.contains(&meta.ulid.to_string()) {
                 continue;
             }
-            let salt = self.salts.of(meta);
+            let salt = self.salts.for_block(meta);
             let meta = blocks::renamed(meta, salt);
             if sources(&meta).is_subset(&held) {
                 imported.held += usize::from(sources(&meta).is_subset(&self.held));
