@@ -22,12 +22,12 @@ fn special(f: f64) -> Option<&'static str> {
 
 /// Prints like Go's `strconv.FormatFloat(f, 'f', -1, 64)`: the fewest digits that parse to `f`, without exponent.
 pub fn format_f(f: f64) -> String {
-    special(f).map_or_else(|| whole(f).unwrap_or_else(|| Shortest::of(f).plain()), str::to_owned)
+    special(f).map_or_else(|| whole(f).unwrap_or_else(|| Shortest::from_float(f).plain()), str::to_owned)
 }
 
 /// Prints like Go's `strconv.FormatFloat(f, 'e', -1, 64)`: `1.5e-07`.
 pub fn format_e(f: f64) -> String {
-    special(f).map_or_else(|| Shortest::of(f).scientific(), str::to_owned)
+    special(f).map_or_else(|| Shortest::from_float(f).scientific(), str::to_owned)
 }
 
 /// Prints like Go's `strconv.FormatFloat(f, 'g', -1, 64)`, which equals `%v`: with an exponent below 1e-4 and from
@@ -36,7 +36,7 @@ pub fn format_g(f: f64) -> String {
     if let Some(text) = special(f) {
         return text.to_owned();
     }
-    let shortest = Shortest::of(f);
+    let shortest = Shortest::from_float(f);
     if (-4..6).contains(&shortest.exponent) { shortest.plain() } else { shortest.scientific() }
 }
 
@@ -57,7 +57,7 @@ struct Shortest {
 }
 
 impl Shortest {
-    fn of(f: f64) -> Shortest {
+    fn from_float(f: f64) -> Shortest {
         let shortest = Shortest::read(&format!("{f:e}"));
         // A number with fewer digits cannot lie midway between two candidates.
         const TIES_FROM: usize = 15;
