@@ -310,7 +310,7 @@ struct NameDrop {
 }
 
 impl NameDrop {
-    fn of(first: usize, key: &Key, column: View<'_>) -> NameDrop {
+    fn new(first: usize, key: &Key, column: View<'_>) -> NameDrop {
         let at = (0..column.values.len()).rev().find(|i| column.has(*i)).map(|i| first + i);
         NameDrop { at, is_due: key.drop_name || key.was_dropped }
     }
@@ -426,7 +426,7 @@ impl Aggregator {
             self.groups.push(Totals { columns, hists, name_drop: NameDrop::default() });
         }
         if self.may_have_names {
-            self.groups[at].name_drop.join(NameDrop::of(first, key, column));
+            self.groups[at].name_drop.join(NameDrop::new(first, key, column));
         }
         self.groups[at].columns.add(first, column);
         let mut held = if is_new { Columns::cost(self.op, self.n) } else { 0 };

@@ -127,7 +127,7 @@ impl Annotations {
     }
 
     /// The annotations of one severity, ordered by text.
-    pub fn of(&self, severity: Severity) -> Vec<&Annotation> {
+    pub fn with_severity(&self, severity: Severity) -> Vec<&Annotation> {
         let mut out: Vec<&Annotation> = self.by_text.values().filter(|a| a.severity == severity).collect();
         out.sort_by(|a, b| a.text.cmp(&b.text));
         out
@@ -135,7 +135,7 @@ impl Annotations {
 
     /// Texts with positions, as in the HTTP API: at most `max`, followed by the number of omitted ones.
     pub fn render(&self, severity: Severity, query: &str, max: usize) -> Vec<String> {
-        let all = self.of(severity);
+        let all = self.with_severity(severity);
         let mut out: Vec<String> = all.iter().take(max).map(|a| a.with_position(query)).collect();
         if all.len() > max {
             let word = match severity {

@@ -285,7 +285,7 @@ impl Sides {
             cost: 0,
             out: Vec::new(),
         };
-        let fills = Fills::of(self, node, join.ticker)?;
+        let fills = Fills::new(self, node, join.ticker)?;
         let mut matched_steps = MatchedSteps::default();
         for pair in fills.pairs(self) {
             let has_duplicates =
@@ -319,7 +319,7 @@ impl Sides {
         #[cfg(test)]
         super::work::note(|work| work.pairs += 1);
         join.ticker.tick(node.grid.count)?;
-        let labels = work.labels.of(&many.key.labels, &one.key.labels);
+        let labels = work.labels.for_pair(&many.key.labels, &one.key.labels);
         let (lhs, rhs) = if self.swapped { (one, many) } else { (many, one) };
         let mut hists = Hists::default();
         let mut matched = Vec::new();
@@ -474,7 +474,7 @@ impl ResultLabels {
         ResultLabels { without, names: sorted(&names), included: sorted(&matching.include) }
     }
 
-    fn of(&self, many: &Labels, one: &Labels) -> Labels {
+    fn for_pair(&self, many: &Labels, one: &Labels) -> Labels {
         let kept = selected_labels(many, self.without, &self.names);
         if self.included.is_empty() {
             return kept;

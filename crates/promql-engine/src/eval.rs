@@ -241,7 +241,7 @@ impl<'a> Evaluator<'a> {
                 self.plan.budget.limits().check_column(*n)?;
                 let number = scalar.numbers();
                 let values = (0..*n).map(|i| number.at(i)).collect();
-                let rows = vec![Row::of_floats(Key::new(Labels::empty()), values)];
+                let rows = vec![Row::from_floats(Key::new(Labels::empty()), values)];
                 let out = self.hold(&rows)?;
                 self.load = Load::stepwise(&[Load::numbers(*n)], out);
                 Ok(rows)
@@ -284,7 +284,7 @@ impl<'a> Evaluator<'a> {
                     sort_in_storage_order(&mut rows, self.ticker)?;
                 }
                 sort::sort(&mut rows, by, *descending, self.ticker)?;
-                self.load = Load::stepwise(&[self.load], Count::of_rows(&rows, self.ticker)?);
+                self.load = Load::stepwise(&[self.load], Count::from_rows(&rows, self.ticker)?);
                 Ok(rows)
             }
             Node::LimitRatio { input, ratio, groups } => {
@@ -309,7 +309,7 @@ impl<'a> Evaluator<'a> {
         let mut rows = Vec::with_capacity(series.len());
         for RangeSeries { labels, points } in series {
             self.ticker.tick(grid.count)?;
-            let mut row = Row::of_floats(Key::new(labels.clone()), vec![ABSENT; grid.count].into());
+            let mut row = Row::from_floats(Key::new(labels.clone()), vec![ABSENT; grid.count].into());
             points.write_floats(grid, &mut row.values);
             for (at, h) in points.histograms().take_while(|(at, _)| at.0 <= grid.last()) {
                 row.hists.set(grid.count_before(at.0), grid.count, Arc::clone(h));
@@ -329,7 +329,7 @@ impl<'a> Evaluator<'a> {
         let mut held = 0;
         for row in rows {
             self.ticker.tick(row.values.len())?;
-            let one = Count::of(row.view(), 0);
+            let one = Count::from_column(row.view(), 0);
             held += column_cost(usize::try_from(one.points).unwrap_or(usize::MAX), row.values.len());
             out.add(one);
         }
@@ -427,7 +427,7 @@ impl<'a> Evaluator<'a> {
             }
             Some(Uniqueness::Strict) => check_unique(&out, self.ticker)?,
         }
-        let count = Count { window, ..Count::of_rows(&out, self.ticker)? };
+        let count = Count { window, ..Count::from_rows(&out, self.ticker)? };
         self.load = load.step(&op, count, step.grid.count);
         Ok(out)
     }
@@ -451,7 +451,7 @@ impl<'a> Evaluator<'a> {
         self.add_rows(rows, &mut sink, grid)?;
         match sink.finish(&spec, &self.plan.budget, &mut self.diagnostics.annotations, self.ticker)? {
             SinkOutput::Rows(rows) => {
-                self.load = load.sink(&spec, Count::of_rows(&rows, self.ticker)?, grid.count);
+                self.load = load.sink(&spec, Count::from_rows(&rows, self.ticker)?, grid.count);
                 Ok(rows)
             }
             SinkOutput::Raw(_) | SinkOutput::Points(_) => {

@@ -26,7 +26,7 @@ pub(crate) struct Counts {
 
 impl Even {
     /// `None` if there are fewer than three samples, or if any gap differs.
-    pub(crate) fn of(ts: &[i64]) -> Option<Even> {
+    pub(crate) fn detect(ts: &[i64]) -> Option<Even> {
         let [first, second, .., last] = ts else { return None };
         let gap = second.checked_sub(*first).filter(|gap| *gap > 0)?;
         let count = i64::try_from(ts.len()).ok()?;
@@ -80,7 +80,7 @@ mod tests {
 
     #[test]
     fn samples_are_even_if_all_gaps_are_equal() {
-        let gap = |ts: &[i64]| Even::of(ts).map(Even::gap);
+        let gap = |ts: &[i64]| Even::detect(ts).map(Even::gap);
         assert_eq!(gap(&[0, 15, 30, 45]), Some(15));
         assert_eq!(gap(&[i64::MIN, -1, i64::MAX - 1]), None);
         for odd in [&[0, 15][..], &[], &[0, 15, 31], &[0, 15, 29, 45], &[0, 0, 0], &[30, 15, 0], &[0, 10, 40, 30]] {
@@ -93,7 +93,7 @@ mod tests {
         for at in 0..70 {
             let mut ts: Vec<i64> = (0..70).map(|i| i * 15).collect();
             ts[at] += 1;
-            assert!(Even::of(&ts).is_none() && is_ascending(&ts), "{at}");
+            assert!(Even::detect(&ts).is_none() && is_ascending(&ts), "{at}");
             ts[at] += 14;
             assert_eq!(is_ascending(&ts), at == 69, "{at}");
         }
@@ -108,7 +108,7 @@ mod tests {
         ) {
             let ts: Vec<i64> = (0..n).map(|i| first + i * gap).collect();
             let grid = Grid { start: 7, step: stride * gap, count, is_instant: false };
-            let counts = Even::of(&ts).unwrap().counts(start, grid).unwrap();
+            let counts = Even::detect(&ts).unwrap().counts(start, grid).unwrap();
             let computed = (0..count).map(|i| match i.checked_sub(counts.before) {
                 None => 0,
                 Some(i) if i < counts.within => counts.first + i * counts.stride,

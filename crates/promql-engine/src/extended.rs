@@ -160,7 +160,7 @@ pub(crate) fn run(
     let divisor = if function == WindowFn::Rate { call.spec.secs() } else { 1.0 };
     for (i, o) in out.iter_mut().enumerate() {
         let (lo, hi) = call.windows.at(i);
-        let end = call.spec.end.of(call.grid.at(i));
+        let end = call.spec.end.for_step(call.grid.at(i));
         let start = end.saturating_sub(call.spec.reach);
         let is_smoothed = extension.is_smoothed();
         let window = Window { ts: &ts[lo..hi], values: &values[lo..hi], start, end, is_smoothed };
@@ -220,7 +220,7 @@ pub(crate) fn points(samples: Samples<'_>, grid: Grid, spec: WindowSpec, extensi
         return nothing();
     }
     let (lo, hi) = windows.at(0);
-    let end = spec.end.of(grid.start);
+    let end = spec.end.for_step(grid.start);
     let start = end.saturating_sub(spec.range);
     let is_smoothed = extension.is_smoothed();
     let window = Window { ts: &samples.ts[lo..hi], values: &samples.values[lo..hi], start, end, is_smoothed };
@@ -239,7 +239,7 @@ pub(crate) fn smooth(samples: Samples<'_>, grid: Grid, end: WindowEnd, lookback:
     let mut next = 0;
     for (i, out) in column.iter_mut().enumerate() {
         *out = ABSENT;
-        let t = end.of(grid.at(i));
+        let t = end.for_step(grid.at(i));
         // Finds the first sample at or after `t`. Steps ascend or stay the same.
         while next < ts.len() && ts[next] < t {
             next += 1;

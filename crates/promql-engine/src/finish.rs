@@ -139,7 +139,7 @@ fn finish_sinks(
         let load = load.steps(&pipeline.steps, &state.step_counts);
         let output = state.sink.finish(&pipeline.sink, &plan.budget, annotations, ticker)?;
         let out = match &output {
-            SinkOutput::Rows(rows) => Count::of_rows(rows, ticker)?,
+            SinkOutput::Rows(rows) => Count::from_rows(rows, ticker)?,
             SinkOutput::Raw(_) | SinkOutput::Points(_) => Count::default(),
         };
         let load = load.sink(&pipeline.sink, out, pipeline.out_grid().count);
@@ -316,7 +316,7 @@ impl QueryFinisher {
             let SinkOutput::Rows(rows) = output else {
                 return Err(QueryError::Malformed("a sink of series within an expression"));
             };
-            let load = load.sink(&part.sink, Count::of_rows(&rows, ticker)?, part.grid.count);
+            let load = load.sink(&part.sink, Count::from_rows(&rows, ticker)?, part.grid.count);
             self.pipelines.partitioned.push((rows, load));
         }
         let mut evaluator = Evaluator::new(plan, self.pipelines, self.diagnostics, ticker);

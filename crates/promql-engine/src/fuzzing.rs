@@ -60,7 +60,10 @@ pub fn fuzz_query(bytes: &[u8]) {
             Ok(result) => {
                 let held = result.stats.held_samples;
                 assert!(held <= limits.samples_max, "{held} samples held");
-                drop((result.annotations.of(Severity::Warning), result.annotations.of(Severity::Info)));
+                drop((
+                    result.annotations.with_severity(Severity::Warning),
+                    result.annotations.with_severity(Severity::Info),
+                ));
                 assert!(!is_range || matches!(result.value, Value::Matrix(_)), "a range query returns series");
             }
         }

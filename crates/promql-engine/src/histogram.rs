@@ -298,7 +298,7 @@ impl Call<'_> {
 fn dropped(labels: Labels, values: Box<[f64]>) -> Row {
     let mut key = Key::new(labels);
     key.drop_name = true;
-    Row::of_floats(key, values)
+    Row::from_floats(key, values)
 }
 
 /// Adds warnings for quantiles outside of [0, 1].

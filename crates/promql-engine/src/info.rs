@@ -66,13 +66,13 @@ pub(crate) fn evaluate(
         env.ticker.tick(1)?;
         ignored.push(is_info(row));
     }
-    let infos = of_targets(&rows, &ignored, infos, env.ticker)?;
+    let infos = matching_infos(&rows, &ignored, infos, env.ticker)?;
     if let Some(info) = infos.iter().find(|info| !info.hists.is_empty()) {
         return Err(QueryError::InfoHistogram(info.key.labels.clone()));
     }
     let any_row = any_at_step(&rows, node.grid.count, env.ticker)?;
     let mut first = FirstError::default();
-    let newest = Newest::of(&infos, &any_row, &mut first, env.ticker)?;
+    let newest = Newest::collect(&infos, &any_row, &mut first, env.ticker)?;
     let mut out = Vec::new();
     let mut cost = 0;
     for (row, ignored) in rows.iter().zip(ignored) {
@@ -112,7 +112,7 @@ impl FirstError {
 }
 
 /// The info series whose identifying labels occur in any row.
-fn of_targets(
+fn matching_infos(
     rows: &[Row],
     ignored: &[bool],
     mut infos: Vec<Row>,
@@ -145,7 +145,7 @@ struct Newest<'a> {
 
 impl<'a> Newest<'a> {
     /// Two samples with the same timestamp are an error at steps at which `any_row` is true.
-    fn of(
+    fn collect(
         infos: &'a [Row],
         any_row: &[bool],
         first: &mut FirstError,
@@ -208,7 +208,7 @@ fn enrich(node: &InfoNode, row: &Row, infos: &[Row], newest: &Newest<'_>, first:
                 };
                 let at = labels.map(|labels| {
                     let values = vec![ABSENT; row.values.len()].into_boxed_slice();
-                    rows.push(Row::of_floats(Key::derived_from(&row.key, labels, false), values));
+                    rows.push(Row::from_floats(Key::derived_from(&row.key, labels, false), values));
                     rows.len() - 1
                 });
                 row_by_infos.insert(joined.clone(), at);

@@ -67,7 +67,7 @@ pub(crate) fn contains(expr: &Expr, is_wanted: fn(&ExprKind) -> bool) -> bool {
 }
 
 impl Invariants {
-    pub(crate) fn of(expr: &Expr) -> Invariants {
+    pub(crate) fn from_expr(expr: &Expr) -> Invariants {
         let mut invariants = Invariants::default();
         invariants.visit(expr);
         invariants.mark_outermost(expr, false);

@@ -155,7 +155,7 @@ struct Moments {
 impl Moments {
     /// Computes the sums. With `X`, also those that depend only on timestamps.
     #[inline(always)]
-    fn of<const X: bool>(windows: Four<'_>, origins: [i64; LANES]) -> Moments {
+    fn compute<const X: bool>(windows: Four<'_>, origins: [i64; LANES]) -> Moments {
         let mut sums = Moments::default();
         for (t, y) in windows.times().zip(windows.values()) {
             let x = lanes(|l| secs(t[l].wrapping_sub(origins[l])));
@@ -203,10 +203,10 @@ pub(crate) fn line(
             call.windows.is_even() && (1..LANES).all(|l| windows.ts[l][0].wrapping_sub(origins[l]) == to_first);
         let known = last.get().filter(|last| are_alike && (last.to_first, last.len) == (to_first, len));
         let (x, xx, y, xy) = if let Some(Times { x, xx, .. }) = known {
-            let sums = Moments::of::<false>(windows, origins);
+            let sums = Moments::compute::<false>(windows, origins);
             ([x; LANES], [xx; LANES], sums.y.total(), sums.xy.total())
         } else {
-            let sums = Moments::of::<true>(windows, origins);
+            let sums = Moments::compute::<true>(windows, origins);
             let x = sums.x.total();
             let xx = sums.xx.total();
             last.set(are_alike.then_some(Times { to_first, len, x: x[0], xx: xx[0] }));

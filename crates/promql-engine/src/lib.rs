@@ -256,7 +256,7 @@ pub fn plan(expr: &Expr, params: QueryParams) -> Result<Plan, QueryError> {
 /// have no position, `@` gives rows another order, and `histogram_count` would drop the buckets.
 pub fn is_independent(vector: &Expr) -> bool {
     let has_stats =
-        |kind: &ExprKind| matches!(kind, ExprKind::Call(call) if HistogramStat::of_name(call.function).is_some());
+        |kind: &ExprKind| matches!(kind, ExprKind::Call(call) if HistogramStat::from_name(call.function).is_some());
     !invariant::has_subquery(vector)
         && !invariant::contains(vector, has_stats)
         && vector.selectors().iter().all(|selector| selector.at.is_none())

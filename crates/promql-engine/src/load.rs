@@ -25,15 +25,15 @@ pub(crate) struct Count {
 }
 
 impl Count {
-    pub(crate) fn of(column: View<'_>, window: u64) -> Count {
+    pub(crate) fn from_column(column: View<'_>, window: u64) -> Count {
         Count { points: column.weight() as u64, last: column.last_weight() as u64, window }
     }
 
-    pub(crate) fn of_rows(rows: &[Row], ticker: &mut Ticker) -> Result<Count, QueryError> {
+    pub(crate) fn from_rows(rows: &[Row], ticker: &mut Ticker) -> Result<Count, QueryError> {
         let mut all = Count::default();
         for row in rows {
             ticker.tick(row.values.len())?;
-            all.add(Count::of(row.view(), 0));
+            all.add(Count::from_column(row.view(), 0));
         }
         Ok(all)
     }

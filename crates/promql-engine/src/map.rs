@@ -174,7 +174,7 @@ pub(crate) fn apply(
         }
         MapOp::HistogramStat(stat) => {
             column.fill(ABSENT);
-            work.hists.iter().for_each(|(i, h)| column[i] = stat.of(h));
+            work.hists.iter().for_each(|(i, h)| column[i] = stat.compute(h));
             left = !work.hists.is_empty();
             work.hists.clear();
             if env.delayed {

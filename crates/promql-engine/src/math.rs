@@ -36,7 +36,7 @@ pub(crate) enum MathFn {
 }
 
 impl MathFn {
-    pub(crate) fn of_name(name: &str) -> Option<MathFn> {
+    pub(crate) fn from_name(name: &str) -> Option<MathFn> {
         Some(match name {
             "abs" => MathFn::Abs,
             "ceil" => MathFn::Ceil,

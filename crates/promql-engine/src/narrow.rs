@@ -53,7 +53,7 @@ pub(crate) fn check_assumed(matchers: &[Matcher], rows: &[Row], ticker: &mut Tic
 /// Narrows the joins within `node`. Returns matchers that all of its rows satisfy.
 fn visit(node: &mut Node, planned: &mut PlanTree) -> Vec<Matcher> {
     match node {
-        Node::Pipeline(at) => of_pipeline(&planned.pipelines[*at], planned),
+        Node::Pipeline(at) => pipeline_matchers(&planned.pipelines[*at], planned),
         Node::Map { input, step, .. } => retained(visit(input, planned), |name| !sets_label(step, name)),
         Node::Reduce { input, spec, .. } => retained(visit(input, planned), |name| keeps_label(spec, name)),
         Node::Sort { input, .. } | Node::LimitRatio { input, .. } | Node::WithWarning(_, input) => {
@@ -62,7 +62,7 @@ fn visit(node: &mut Node, planned: &mut PlanTree) -> Vec<Matcher> {
         Node::Binary(join) => {
             let sides = [visit(&mut join.lhs, planned), visit(&mut join.rhs, planned)];
             narrow_join(join, &sides, planned);
-            of_join(join, sides)
+            join_matchers(join, sides)
         }
         Node::Histogram(histogram) => retained(visit(&mut histogram.input, planned), |_| false),
         Node::Info(info) => retained(visit(&mut info.input, planned), |_| false),
@@ -78,7 +78,7 @@ fn retained(mut matchers: Vec<Matcher>, keeps: impl Fn(&str) -> bool) -> Vec<Mat
 }
 
 #[inline(never)]
-fn of_pipeline(pipeline: &Pipeline, planned: &PlanTree) -> Vec<Matcher> {
+fn pipeline_matchers(pipeline: &Pipeline, planned: &PlanTree) -> Vec<Matcher> {
     let is_kept = |name: &str| {
         !METADATA_LABELS.contains(&name)
             && !pipeline.steps.iter().any(|step| sets_label(step, name))
@@ -88,7 +88,7 @@ fn of_pipeline(pipeline: &Pipeline, planned: &PlanTree) -> Vec<Matcher> {
 }
 
 #[inline(never)]
-fn of_join(join: &BinaryNode, [left, right]: [Vec<Matcher>; 2]) -> Vec<Matcher> {
+fn join_matchers(join: &BinaryNode, [left, right]: [Vec<Matcher>; 2]) -> Vec<Matcher> {
     let matching = &join.matching;
     if join.op == BinaryOp::Or || is_filled(matching) {
         return Vec::new();

@@ -182,7 +182,7 @@ pub(crate) fn plan(
         params,
         buckets,
         times: QueryTimes { start, end, step: if is_instant { 0 } else { params.step.0 } },
-        invariants: Invariants::of(expr),
+        invariants: Invariants::from_expr(expr),
         leaves: Vec::new(),
         leaf_plans: Vec::new(),
         pipelines: Vec::new(),
@@ -256,7 +256,7 @@ fn wants_newest(pipeline: &Pipeline, range: TimeRange) -> bool {
     };
     let is_one_moment = pipeline.grid.count == 1 || matches!(end, WindowEnd::At(_));
     let takes_all = matches!(pipeline.sink, SinkSpec::Raw | SinkSpec::Points(..));
-    is_one_moment && !takes_all && end.of(pipeline.grid.start).saturating_add(1) == range.maxt.0
+    is_one_moment && !takes_all && end.for_step(pipeline.grid.start).saturating_add(1) == range.maxt.0
 }
 
 impl Planner<'_> {

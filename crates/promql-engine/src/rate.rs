@@ -43,7 +43,7 @@ pub(crate) fn extrapolated(
     let mut first_reset = 0;
     let mut next_reset = 0;
     let mut shape = Shape::default();
-    let end = call.spec.end.of(call.grid.start);
+    let end = call.spec.end.for_step(call.grid.start);
     let step = match call.spec.end {
         WindowEnd::Before(_) => call.grid.step,
         WindowEnd::At(_) => 0,
@@ -110,7 +110,7 @@ pub(crate) fn extrapolated(
 /// is random. A wrong prediction of that costs more than computing every shape.
 fn uneven_changes(call: &Call<'_>, is_counter: bool, divisor: f64, step: i64, out: &mut [f64]) {
     let Samples { ts, values } = call.samples;
-    let mut next_end = call.spec.end.of(call.grid.start);
+    let mut next_end = call.spec.end.for_step(call.grid.start);
     for ((o, lo), hi) in out.iter_mut().zip(&call.windows.lo).zip(&call.windows.hi) {
         let end = next_end;
         next_end = end.wrapping_add(step);

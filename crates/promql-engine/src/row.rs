@@ -100,7 +100,7 @@ pub(crate) struct Row {
 
 impl Row {
     /// A row of floats.
-    pub(crate) fn of_floats(key: Key, values: Box<[f64]>) -> Row {
+    pub(crate) fn from_floats(key: Key, values: Box<[f64]>) -> Row {
         Row { key, values, hists: Hists::default() }
     }
 

@@ -108,7 +108,7 @@ pub(crate) fn all_windows(source: &Source, grid: Grid, params: &QueryParams) -> 
         Source::Start { .. } | Source::Smoothed { .. } | Source::Info { .. } => return None,
     };
     let count = if matches!(end, WindowEnd::At(_)) { grid.count.min(1) } else { grid.count };
-    StepWindows::new(end.of(grid.start), grid.step, i64::try_from(count).ok()?, width, skeletons)
+    StepWindows::new(end.for_step(grid.start), grid.step, i64::try_from(count).ok()?, width, skeletons)
 }
 
 fn skeleton_use(function: WindowFn) -> SkeletonUse {

@@ -144,7 +144,7 @@ fn run_uncounted(
     let column = &mut work.column;
     if !hists.ts.is_empty() {
         let seen = mixed_instant(samples, starts, hists, grid, Reach { end, lookback }, field, work);
-        let out = Count::of(work.view(), 0);
+        let out = Count::from_column(work.view(), 0);
         return Ok((seen > 0, SamplesSeen { seen, read: seen, out }));
     }
     let seen = match field {
@@ -178,7 +178,7 @@ fn smoothed(
     let name = work.key.labels.metric_name().unwrap_or("");
     let mut notes = Notes { annotations: env.annotations, ticker: env.ticker, pos, name };
     window::smooth_histograms(floats, hists, grid, reach, column, &mut work.hists, &mut notes)?;
-    let out = Count::of(work.view(), 0);
+    let out = Count::from_column(work.view(), 0);
     Ok((out.points > 0, SamplesSeen { out, ..SamplesSeen::default() }))
 }
 
@@ -216,7 +216,7 @@ fn mixed_instant(
     let mut seen = 0;
     for i in 0..grid.count {
         work.column[i] = ABSENT;
-        let t = end.of(grid.at(i));
+        let t = end.for_step(grid.at(i));
         let is_before = |at: Option<&i64>| at.is_some_and(|at| *at <= t);
         while is_before(floats.ts.get(float)) {
             float += 1;
@@ -266,7 +266,7 @@ fn instant(
 ) -> u64 {
     let ts = samples.ts;
     if let (WindowEnd::Before(offset), false) = (end, has_markers) {
-        let even = Even::of(ts).filter(|even| even.gap() <= lookback);
+        let even = Even::detect(ts).filter(|even| even.gap() <= lookback);
         if let Some(counts) = even.and_then(|even| even.counts(grid.start.saturating_sub(offset), grid)) {
             let last_old = ts[ts.len() - 1].saturating_add(lookback).saturating_add(offset);
             return even_instant(samples, counts, column, |i| grid.at(i) < last_old, value_of);
@@ -403,7 +403,7 @@ pub(crate) fn windows(
         what.run(call.function, column, hists, Notes { annotations: env.annotations, ticker: env.ticker, pos, name })?;
     }
     let view = View { values: column, hists };
-    let out = Count::of(view, totals.largest_end);
+    let out = Count::from_column(view, totals.largest_end);
     if any_present(column) {
         annotate(call, key, column, env);
     }

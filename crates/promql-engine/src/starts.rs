@@ -74,7 +74,7 @@ pub(crate) fn run(
         let (lo, hi) = call.windows.at(i);
         let samples = Samples { ts: &call.samples.ts[lo..hi], values: &call.samples.values[lo..hi] };
         let starts = &starts[lo..hi];
-        let end = call.spec.end.of(call.grid.at(i));
+        let end = call.spec.end.for_step(call.grid.at(i));
         let found = match function {
             WindowFn::Irate => irate(samples, starts),
             WindowFn::Resets => resets(samples, starts, ticker)?,

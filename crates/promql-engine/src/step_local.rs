@@ -29,7 +29,7 @@ impl Plan {
         }
         let check = Check {
             times: QueryTimes { start: params.start.0, end: params.end.0, step: params.step.0 },
-            invariants: Invariants::of(expr),
+            invariants: Invariants::from_expr(expr),
             lookback: params.lookback.0,
             subquery_step: params.subquery_step.0,
         };

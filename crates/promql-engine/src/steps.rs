@@ -46,7 +46,7 @@ impl StepStats {
     pub(crate) fn add_read(&mut self, read: &[u64], readers: Option<&Readers>) {
         let Some(last) = self.read.len().checked_sub(1) else { return };
         for (i, n) in read.iter().enumerate() {
-            if let Some(at) = readers.map_or(Some(i), |readers| readers.of(i)) {
+            if let Some(at) = readers.map_or(Some(i), |readers| readers.first_reader(i)) {
                 self.read[at.min(last)] += n;
             }
         }
@@ -81,7 +81,7 @@ impl Readers {
     }
 
     /// The step that reads step `i` of the subquery first; `None` if it lies in a gap between windows.
-    fn of(&self, i: usize) -> Option<usize> {
+    fn first_reader(&self, i: usize) -> Option<usize> {
         let outer = self.outer;
         let (offset, range) = self.window;
         let t = self.inner.at(i).saturating_add(offset);
@@ -94,12 +94,12 @@ impl Readers {
                 return None;
             }
         }
-        self.around.as_ref().map_or(Some(at), |around| around.of(at))
+        self.around.as_ref().map_or(Some(at), |around| around.first_reader(at))
     }
 
     /// Sum of `read` over the points that are in any window.
     pub(crate) fn read_of(&self, read: &[u64]) -> u64 {
-        read.iter().enumerate().filter(|(i, n)| **n > 0 && self.of(*i).is_some()).map(|(_, n)| n).sum()
+        read.iter().enumerate().filter(|(i, n)| **n > 0 && self.first_reader(*i).is_some()).map(|(_, n)| n).sum()
     }
 }
 

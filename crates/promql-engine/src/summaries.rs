@@ -179,7 +179,7 @@ impl Plan {
             narrowed_by: of_leaf.narrowed_by.clone(),
             has_falls: windows.any(|windows| windows.skeletons == SkeletonUse::Falls),
             has_sums: pipelines().any(|pipeline| needs_sums(&pipeline.source)),
-            last_histograms: WindowEdges::of(&self.state, leaf).map(|edges| edges.last_count),
+            last_histograms: WindowEdges::for_leaf(&self.state, leaf).map(|edges| edges.last_count),
         }
     }
 }
@@ -267,7 +267,7 @@ impl Recording {
         if self.lock().is_none() {
             return;
         }
-        let summary = Summary::of(series, decoded, self.mint, self.reduced, self.keeps_falls);
+        let summary = Summary::from_series(series, decoded, self.mint, self.reduced, self.keeps_falls);
         let mut recorded = self.lock();
         let Some(summaries) = &mut *recorded else { return };
         let Some(summary) = summary else { return *recorded = None };

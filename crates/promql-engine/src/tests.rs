@@ -17,7 +17,7 @@ struct FakeStorage {
 
 impl FakeStorage {
     /// Splits series into chunks of 120 samples, like a head.
-    fn of(series: impl IntoIterator<Item = (Labels, Vec<(i64, f64)>)>) -> FakeStorage {
+    fn from_series(series: impl IntoIterator<Item = (Labels, Vec<(i64, f64)>)>) -> FakeStorage {
         FakeStorage::in_chunks(120, series)
     }
 

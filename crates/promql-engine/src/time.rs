@@ -30,7 +30,7 @@ pub(crate) enum TimeFn {
 }
 
 impl TimeFn {
-    pub(crate) fn of_name(name: &str) -> Option<TimeFn> {
+    pub(crate) fn from_name(name: &str) -> Option<TimeFn> {
         Some(match name {
             "minute" => TimeFn::Minute,
             "hour" => TimeFn::Hour,

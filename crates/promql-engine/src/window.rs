@@ -63,7 +63,7 @@ pub(crate) enum WindowEnd {
 impl WindowEnd {
     /// The end of the window of the step at `t`.
     #[inline(always)]
-    pub(crate) fn of(self, t: i64) -> i64 {
+    pub(crate) fn for_step(self, t: i64) -> i64 {
         match self {
             WindowEnd::Before(offset) => t.saturating_sub(offset),
             WindowEnd::At(at) => at,
@@ -169,7 +169,7 @@ impl Windows {
             }
             WindowEnd::Before(offset) => {
                 let end = grid.start.saturating_sub(offset);
-                let even = Even::of(ts);
+                let even = Even::detect(ts);
                 self.stride = even
                     .filter(|even| grid.step % even.gap() == 0)
                     .map_or(0, |even| usize::try_from(grid.step / even.gap()).unwrap_or(0));
@@ -190,7 +190,7 @@ impl Windows {
     /// Only subqueries have both at one time. Called on the windows of histograms.
     pub(crate) fn drop_at_shared_end(&mut self, ts: &[i64], floats: (&[i64], &Windows), grid: Grid, end: WindowEnd) {
         for i in 0..grid.count {
-            let end = end.of(grid.at(i));
+            let end = end.for_step(grid.at(i));
             let is_at_end = |ts: &[i64], (lo, hi): (usize, usize)| lo < hi && ts[hi - 1] == end;
             if is_at_end(ts, self.at(i)) && is_at_end(floats.0, floats.1.at(i)) {
                 self.hi[i] -= 1;

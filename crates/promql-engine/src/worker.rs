@@ -195,7 +195,7 @@ impl LeafWorker {
             range: plan.planned.leaves[leaf].range,
             windows: plan.planned.leaves[leaf].samples.windows(),
             stats: any(|pipeline| pipeline.stats_only),
-            edges: WindowEdges::of(&plan, leaf),
+            edges: WindowEdges::for_leaf(&plan, leaf),
             sums: if any(|pipeline| needs_sums(&pipeline.source)) {
                 OmittedSums::Decoded
             } else {
@@ -559,7 +559,7 @@ fn run_steps(
             return Ok(false);
         }
         if load::filters(&step.op) || had_hists {
-            count = Count::of(work.view(), samples_seen.out.window);
+            count = Count::from_column(work.view(), samples_seen.out.window);
         }
         state.step_counts[at].add(count);
         if let Err(error) = check_unique(step.unique, work, &mut state.step_seen[at], env.delayed, budget) {

@@ -102,7 +102,7 @@ impl CachedResult {
     /// Whether the entry's infos also hold for a query within its steps. They may come from steps that the query lacks.
     fn has_infos_of(&self, params: &QueryParams) -> bool {
         let entry_steps = (self.end - self.start).0 / params.step.0 + 1;
-        self.infos.of(Severity::Info).is_empty() || step_count(params) == entry_steps
+        self.infos.with_severity(Severity::Info).is_empty() || step_count(params) == entry_steps
     }
 
     /// Whether `later` has the warnings and infos of a query that also has steps of this entry. Nothing says which
@@ -112,7 +112,7 @@ impl CachedResult {
     }
 
     pub(crate) fn memory_bytes(&self) -> u64 {
-        let infos: usize = self.infos.of(Severity::Info).iter().map(|info| 2 * info.text.len() + 128).sum();
+        let infos: usize = self.infos.with_severity(Severity::Info).iter().map(|info| 2 * info.text.len() + 128).sum();
         (ENTRY_BYTES + infos + self.revision.parts.capacity() * size_of::<RevisionPart>()) as u64
             + series_bytes(&self.series)
     }
@@ -121,7 +121,7 @@ impl CachedResult {
 /// Whether the engine's annotations hold for any query with these steps. Warnings and counts depend on all steps.
 pub(crate) fn is_storable(evaluated: &QueryOutcome) -> bool {
     let annotations = &evaluated.result.annotations;
-    annotations.of(Severity::Warning).is_empty() && !annotations.has_summary()
+    annotations.with_severity(Severity::Warning).is_empty() && !annotations.has_summary()
 }
 
 pub(crate) fn series_bytes(series: &[RangeSeries]) -> u64 {

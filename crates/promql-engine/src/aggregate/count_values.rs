@@ -123,7 +123,7 @@ impl CountValues {
         for (labels, mut counts) in self.counts {
             ticker.tick(self.n)?;
             counts.iter_mut().for_each(|n| *n = if *n == 0.0 { ABSENT } else { *n });
-            rows.push(Row::of_floats(Key::new(labels), counts));
+            rows.push(Row::from_floats(Key::new(labels), counts));
         }
         Ok(rows)
     }

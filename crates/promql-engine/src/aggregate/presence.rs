@@ -62,7 +62,7 @@ impl Absence {
             return Vec::new();
         }
         let values = self.seen.iter().map(|s| if *s { ABSENT } else { 1.0 }).collect();
-        vec![Row::of_floats(key, values)]
+        vec![Row::from_floats(key, values)]
     }
 }
 
@@ -128,6 +128,6 @@ impl Single {
     pub(crate) fn finish(mut self) -> Vec<Row> {
         self.values.resize(self.n, (NORMAL_NAN, 0));
         let values = self.values.iter().map(|(v, count)| if *count == 1 { *v } else { NORMAL_NAN }).collect();
-        vec![Row::of_floats(Key::new(model::Labels::empty()), values)]
+        vec![Row::from_floats(Key::new(model::Labels::empty()), values)]
     }
 }

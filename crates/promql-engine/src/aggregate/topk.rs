@@ -144,7 +144,7 @@ impl TopK {
             self.heaps.push(Vec::new());
             self.tops.push(Vec::new());
             if self.selects_always && column.hists.is_empty() {
-                self.lone.push(Some(Row::of_floats(key, column.values.into())));
+                self.lone.push(Some(Row::from_floats(key, column.values.into())));
                 return tally.hold(count_present(column.values));
             }
             self.lone.push(None);

@@ -28,7 +28,7 @@ pub(super) struct Fills {
 }
 
 impl Fills {
-    pub(super) fn of(sides: &Sides, node: &BinaryNode, ticker: &mut Ticker) -> Result<Fills, QueryError> {
+    pub(super) fn new(sides: &Sides, node: &BinaryNode, ticker: &mut Ticker) -> Result<Fills, QueryError> {
         let mut ones = Vec::new();
         if let Some(fill) = node.matching.fill_right {
             let matched = presence(&sides.one, &sides.one_groups, node.grid.count, ticker)?;
@@ -89,5 +89,5 @@ fn filled(
     let is_missing = |i: usize| !matched.is_some_and(|steps| steps[i]);
     let at = |i: usize| if row.view().has(i) && is_missing(i) { fill } else { ABSENT };
     let values: Box<[f64]> = (0..row.values.len()).map(at).collect();
-    Ok(any_present(&values).then(|| Row::of_floats(Key::new(match_labels(&row.key.labels, matching)), values)))
+    Ok(any_present(&values).then(|| Row::from_floats(Key::new(match_labels(&row.key.labels, matching)), values)))
 }

@@ -48,7 +48,7 @@ impl Evaluator<'_> {
         for group in kept {
             rows.extend(heap_order(group, self.ticker)?);
         }
-        self.load = load.step(&MapOp::LimitRatio(ratio), Count::of_rows(&rows, self.ticker)?, 1);
+        self.load = load.step(&MapOp::LimitRatio(ratio), Count::from_rows(&rows, self.ticker)?, 1);
         Ok(rows)
     }
 }

@@ -12,7 +12,7 @@ impl Evaluator<'_> {
         match warning {
             Warning::Sort(pos) => self.diagnostics.annotations.sort_in_range_query(*pos),
             Warning::Quantile(q, parameter) => {
-                let limits = Extremes::of(&self.resolve(q)?);
+                let limits = Extremes::from_scalar(&self.resolve(q)?);
                 if limits.any_nan {
                     self.diagnostics.annotations.invalid_quantile(*parameter, f64::NAN);
                 }
@@ -24,7 +24,7 @@ impl Evaluator<'_> {
                 }
             }
             Warning::Ratio(ratio, parameter) => {
-                let limits = Extremes::of(&self.resolve(ratio)?);
+                let limits = Extremes::from_scalar(&self.resolve(ratio)?);
                 if limits.max == 0.0 && limits.min == 0.0 {
                     return Ok(());
                 }
@@ -42,7 +42,7 @@ impl Evaluator<'_> {
                 // As Prometheus: the bounds between which it converts a float to an int64.
                 const LEAST: f64 = -9_223_372_036_854_775_808.0;
                 const LARGEST: f64 = 9_223_372_036_854_774_784.0;
-                let limits = Extremes::of(&self.resolve(k)?);
+                let limits = Extremes::from_scalar(&self.resolve(k)?);
                 if limits.max < 1.0 {
                     return Ok(());
                 }
@@ -69,7 +69,7 @@ struct Extremes {
 }
 
 impl Extremes {
-    fn of(scalar: &Scalar) -> Extremes {
+    fn from_scalar(scalar: &Scalar) -> Extremes {
         match scalar.numbers() {
             Number::Const(v) => Extremes { min: v, max: v, any_nan: v.is_nan() },
             Number::Column(column) => Extremes {

@@ -20,7 +20,7 @@ pub(crate) enum HistogramStat {
 }
 
 impl HistogramStat {
-    pub(crate) fn of_name(name: &str) -> Option<HistogramStat> {
+    pub(crate) fn from_name(name: &str) -> Option<HistogramStat> {
         Some(match name {
             "histogram_avg" => HistogramStat::Avg,
             "histogram_count" => HistogramStat::Count,
@@ -36,7 +36,7 @@ impl HistogramStat {
         matches!(self, HistogramStat::Avg | HistogramStat::Count | HistogramStat::Sum)
     }
 
-    pub(crate) fn of(self, h: &FloatHistogram) -> f64 {
+    pub(crate) fn compute(self, h: &FloatHistogram) -> f64 {
         match self {
             HistogramStat::Avg => h.sum / h.count,
             HistogramStat::Count => h.count,

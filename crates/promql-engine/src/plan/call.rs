@@ -51,17 +51,17 @@ impl Planner<'_> {
         grid: Grid,
         scope: Scope,
     ) -> Result<PlannedVector, QueryError> {
-        if let Some(function) = WindowFn::of_name(call.function) {
+        if let Some(function) = WindowFn::from_name(call.function) {
             return self.window(expr, call, function, grid, scope);
         }
-        if let Some(function) = MathFn::of_name(call.function) {
+        if let Some(function) = MathFn::from_name(call.function) {
             return self.map_first(call, MapOp::Math(function), grid, scope);
         }
-        if let Some(stat) = HistogramStat::of_name(call.function) {
+        if let Some(stat) = HistogramStat::from_name(call.function) {
             let scope = Scope { within_stats: scope.within_stats || stat.needs_no_buckets(), ..scope };
             return self.map_first(call, MapOp::HistogramStat(stat), grid, scope);
         }
-        if let Some(function) = TimeFn::of_name(call.function) {
+        if let Some(function) = TimeFn::from_name(call.function) {
             if !call.args.is_empty() {
                 return self.map_first(call, MapOp::Time(function), grid, scope);
             }

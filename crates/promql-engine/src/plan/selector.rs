@@ -37,7 +37,7 @@ impl Planner<'_> {
             let ahead = if selector.edges == Edges::Smoothed { self.params.lookback.0 } else { 0 };
             let last = at.saturating_sub(offset / NS_PER_MS).saturating_add(ahead);
             let unmoved = self.ending(selector.at, offset, grid, 0);
-            let moved_by = ending.end.of(grid.start).saturating_sub(unmoved.end.of(grid.start));
+            let moved_by = ending.end.for_step(grid.start).saturating_sub(unmoved.end.for_step(grid.start));
             self.storage_range = StorageRange { until: self.within_param.then_some(last), moved_by };
         }
         Ok((ending, selector.matchers.clone()))
@@ -66,7 +66,7 @@ impl Planner<'_> {
     /// the first step, while the window moves on. Returns the end of these samples.
     pub(super) fn samples_until(&self, at: Option<AtModifier>, spec: WindowSpec, grid: Grid) -> Option<i64> {
         let is_pinned = self.within_param && matches!(at, Some(AtModifier::Timestamp(_)));
-        is_pinned.then(|| spec.end.of(grid.start))
+        is_pinned.then(|| spec.end.for_step(grid.start))
     }
 
     /// The position of an expression, for annotations.
@@ -219,12 +219,12 @@ impl Planner<'_> {
         let step = subquery.step.as_ref().map_or(Ok(0), |step| self.times.positive(step))?;
         let step = if step > 0 { step } else { self.params.subquery_step.0.max(1) };
         let end = self.ending(subquery.at, offset, outer, self.moved_ns).end;
-        let before = end.of(outer.start).saturating_sub(range);
+        let before = end.for_step(outer.start).saturating_sub(range);
         let mut start = step * (before / step);
         if start <= before {
             start = start.saturating_add(step);
         }
-        let last = end.of(outer.last());
+        let last = end.for_step(outer.last());
         let inner = if outer.count == 0 {
             Grid { start, step, count: 0, is_instant: false }
         } else {
@@ -263,7 +263,7 @@ pub(super) fn samples_of(grid: Grid, spec: WindowSpec, extension: Option<Extensi
 
 /// The time range of all samples in windows of `width` milliseconds.
 pub(super) fn window_range(grid: Grid, end: WindowEnd, width: i64) -> TimeRange {
-    let first = end.of(grid.start).saturating_sub(width).saturating_add(1);
-    let last = end.of(grid.last()).saturating_add(1);
+    let first = end.for_step(grid.start).saturating_sub(width).saturating_add(1);
+    let last = end.for_step(grid.last()).saturating_add(1);
     TimeRange::new(TimestampMs(first), TimestampMs(last))
 }

@@ -186,7 +186,7 @@ fn check_annotations(eval: &Eval, annotations: &Annotations) -> Checked {
     for (severity, expected, none) in
         [(Severity::Warning, &expect.warn, expect.no_warn), (Severity::Info, &expect.info, expect.no_info)]
     {
-        let found: Vec<&str> = annotations.of(severity).iter().map(|a| a.text.as_str()).collect();
+        let found: Vec<&str> = annotations.with_severity(severity).iter().map(|a| a.text.as_str()).collect();
         if none && !found.is_empty() {
             return Err(format!("unexpected annotations {found:?}"));
         }

@@ -61,6 +61,6 @@ impl QueryResult {
     /// Whether the result of a slice agrees with what the whole query would return. The texts of warnings, and of infos
     /// that count occurrences, can depend on all steps.
     pub fn can_be_joined(&self) -> bool {
-        !self.annotations.has_summary() && self.annotations.of(Severity::Warning).is_empty()
+        !self.annotations.has_summary() && self.annotations.with_severity(Severity::Warning).is_empty()
     }
 }

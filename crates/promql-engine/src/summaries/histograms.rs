@@ -22,7 +22,7 @@ pub(super) struct HistogramSummary {
 
 impl HistogramSummary {
     /// Keeps all histograms before `reduced`. Within it, keeps the first, the last two, and both around each break.
-    pub(super) fn of(samples: HistSamples<'_>, reduced: TimeRange) -> HistogramSummary {
+    pub(super) fn from_samples(samples: HistSamples<'_>, reduced: TimeRange) -> HistogramSummary {
         let HistSamples { ts, hists, .. } = samples;
         let from = ts.partition_point(|t| *t < reduced.mint.0);
         let to = ts.partition_point(|t| *t < reduced.maxt.0);

@@ -26,7 +26,7 @@ pub(super) struct Summary {
 
 impl Summary {
     /// Keeps all samples from `mint` until `reduced`, and a few of those within it. `None` if a skeleton does not fit.
-    pub(super) fn of(
+    pub(super) fn from_series(
         series: &Series,
         decoded: &DecodedSeries,
         mint: TimestampMs,
@@ -69,7 +69,7 @@ impl Summary {
         kept_values.shrink_to_fit();
         let count = u32::try_from(count).ok()?;
         let omitted = (count > 0).then(|| Omitted { after: ts[from], count, sum });
-        let histograms = HistogramSummary::of(decoded.hists(false), reduced);
+        let histograms = HistogramSummary::from_samples(decoded.hists(false), reduced);
         let histograms = (!histograms.ts.is_empty()).then(|| Box::new(histograms));
         Some(Summary {
             id: series.id,

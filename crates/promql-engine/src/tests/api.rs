@@ -44,7 +44,7 @@ fn load(folder: &std::path::Path) -> FakeStorage {
         }
     }
     let series = samples.into_iter().map(|(labels, samples)| (labels, samples.into_iter().collect()));
-    let mut storage = FakeStorage::of(series);
+    let mut storage = FakeStorage::from_series(series);
     histograms.into_iter().for_each(|(labels, all)| storage.add_histograms(labels, &all));
     storage
 }

@@ -15,7 +15,7 @@ fn labels(text: &str) -> Labels {
 
 /// Ten series `x_total{n="0", parity="even"}` … of 480 samples each, a sample every 15 s.
 fn counters() -> FakeStorage {
-    FakeStorage::of((0..10u32).map(|n| {
+    FakeStorage::from_series((0..10u32).map(|n| {
         let parity = if n % 2 == 0 { "even" } else { "odd" };
         let samples = (0..480u32).map(|i| (i64::from(i) * 15_000, f64::from(i * n))).collect();
         (labels(&format!("x_total{{n=\"{n}\", parity=\"{parity}\"}}")), samples)
@@ -120,7 +120,7 @@ fn four_steps_without_a_value_count_as_one_sample() {
         let labels = Labels::from_pairs([("__name__", "x"), ("pod", &*n.to_string())]).unwrap();
         (labels, vec![(n * 150_000 + 1, 1.0)])
     };
-    let storage = FakeStorage::of((0..100).map(one));
+    let storage = FakeStorage::from_series((0..100).map(one));
     let check = |text: &str, held: u64| {
         let mut params = QueryParams::range(TimestampMs(0), TimestampMs(999 * 15_000), DurationMs(15_000));
         for (samples_max, fits) in [(held - 1, false), (held + 2_000, true)] {
@@ -147,7 +147,7 @@ fn subquery_windows_cover_all_series_with_the_same_labels() {
     };
     let all =
         [one(&[("__name__", "x"), ("l", "y")], 0), one(&[("__name__", "x")], 500), one(&[("__name__", "z")], 1000)];
-    let storage = FakeStorage::of(all);
+    let storage = FakeStorage::from_series(all);
     let count = |text: &str| {
         let params = QueryParams::range(TimestampMs(1_400_000), TimestampMs(1_400_000), DurationMs(1_000));
         match evaluate(&parse(text), params, &storage).unwrap_or_else(|e| panic!("{text}: {e}")).value {
@@ -268,7 +268,7 @@ fn the_earlier_of_two_matching_errors_is_returned() {
         (labels(series), (minute..60).map(|minute| (minute * 60_000, 1.0)).collect::<Vec<_>>())
     };
     let all = [from(r#"m{n="1",c="a"}"#, 0), from(r#"m{n="1",c="b"}"#, 0), from(r#"o{n="1",c="x"}"#, 0)];
-    let storage = FakeStorage::of(all.into_iter().chain([from(r#"o{n="1",c="y"}"#, 10)]));
+    let storage = FakeStorage::from_series(all.into_iter().chain([from(r#"o{n="1",c="y"}"#, 10)]));
     let error_text = |from_minute: i64, text: &str| {
         let [start, end] = [from_minute, 30].map(|minute| TimestampMs(minute * 60_000));
         let params = QueryParams::range(start, end, DurationMs::mins(1));
@@ -329,7 +329,7 @@ fn overlapping_chunks_are_one_series() {
     let new = part(5..15, 2.0);
     let mut ended = part(14..16, 0.0);
     ended.iter_mut().for_each(|(_, v)| *v = stale_nan());
-    let mut storage = FakeStorage::of([(labels("x"), old)]);
+    let mut storage = FakeStorage::from_series([(labels("x"), old)]);
     storage.series[0].chunks.extend([chunk(&new), chunk(&ended)]);
     assert_eq!(vector("count_over_time(x[1m])", 14_000, &storage).unwrap(), [("{}".to_owned(), 15.0)]);
     // The larger of two values is used, and a value is preferred to a staleness marker.
@@ -342,7 +342,7 @@ fn overlapping_chunks_are_one_series() {
 /// Includes the bits that mark absence in a column, and the neighbours of the staleness marker.
 #[test]
 fn every_nan_but_the_marker_is_a_value() {
-    let nan = |bits| FakeStorage::of([(labels("x"), vec![(0, f64::from_bits(bits)), (1000, 1.0)])]);
+    let nan = |bits| FakeStorage::from_series([(labels("x"), vec![(0, f64::from_bits(bits)), (1000, 1.0)])]);
     for bits in [
         0x7ffd_6e61_7274_6878,
         0x7ff8_0000_0000_0000,
@@ -382,7 +382,7 @@ fn timestamp_with_at_uses_the_requested_samples() {
 
 #[test]
 fn names_are_removed_at_once_by_default() {
-    let storage = FakeStorage::of([
+    let storage = FakeStorage::from_series([
         (labels("a{l=\"1\"}"), vec![(0, 1.0), (60_000, 2.0)]),
         (labels("b{l=\"1\"}"), vec![(60_000, 5.0), (120_000, 4.0)]),
     ]);
@@ -414,7 +414,7 @@ fn names_are_removed_at_once_by_default() {
 
 #[test]
 fn errors_show_the_invalid_regular_expression() {
-    let storage = FakeStorage::of([(labels("x{l=\"1\"}"), vec![(0, 1.0)])]);
+    let storage = FakeStorage::from_series([(labels("x{l=\"1\"}"), vec![(0, 1.0)])]);
     for (pattern, shown) in [("(", "("), ("a**", "a**"), ("\\xff", "\u{fffd}"), ("(\\xe4)", "(\u{fffd})")] {
         let text = format!("label_replace(x, \"d\", \"\", \"l\", (\"{pattern}\"))");
         let expected = Err(format!("invalid regular expression in label_replace(): {shown}"));
@@ -424,7 +424,7 @@ fn errors_show_the_invalid_regular_expression() {
 
 #[test]
 fn consecutive_series_merge_when_names_are_removed() {
-    let storage = FakeStorage::of([
+    let storage = FakeStorage::from_series([
         (labels("a{l=\"1\"}"), vec![(0, 1.0), (60_000, stale_nan())]),
         (labels("b{l=\"1\"}"), vec![(60_000, 5.0), (120_000, 4.0)]),
     ]);
@@ -441,7 +441,7 @@ fn consecutive_series_merge_when_names_are_removed() {
 #[test]
 fn range_queries_with_one_step_are_no_instant_queries() {
     let buckets = ["a", "b"].map(|job| ["1", "+Inf"].map(|le| format!("x_bucket{{job=\"{job}\",le=\"{le}\"}}")));
-    let storage = FakeStorage::of(buckets.iter().flatten().map(|text| (labels(text), vec![(0, 1.0)])));
+    let storage = FakeStorage::from_series(buckets.iter().flatten().map(|text| (labels(text), vec![(0, 1.0)])));
     // Both jobs become "0.5". An instant query checks for duplicates at the end only, when no rows are left.
     let expr = parse("histogram_count(histogram_quantiles(x_bucket, \"job\", 0.5))");
     let result_until = |end: i64| {
@@ -518,7 +518,7 @@ fn extreme_timestamps_do_not_overflow() {
 
 #[test]
 fn anchored_and_smoothed_ranges_of_histograms_fail() {
-    let mut storage = FakeStorage::of([]);
+    let mut storage = FakeStorage::from_series([]);
     storage.add_histograms(labels("h"), &[(0, FloatHistogram::default()), (60_000, FloatHistogram::default())]);
     for modifier in ["anchored", "smoothed"] {
         let instant = |at: i64| QueryParams::instant(TimestampMs(at));
@@ -532,7 +532,7 @@ fn anchored_and_smoothed_ranges_of_histograms_fail() {
 #[test]
 fn sums_over_series_are_compensated() {
     let series = [1.0, 1e100, 1.0, -1e100].into_iter().enumerate();
-    let storage = FakeStorage::of(series.map(|(n, v)| (labels(&format!("x{{n=\"{n}\"}}")), vec![(0, v)])));
+    let storage = FakeStorage::from_series(series.map(|(n, v)| (labels(&format!("x{{n=\"{n}\"}}")), vec![(0, v)])));
     for (text, expected) in [("sum(x)", 2.0), ("avg(x)", 0.5), ("sum(sum by (n) (x))", 2.0)] {
         assert_eq!(vector(text, 0, &storage).unwrap(), [("{}".to_owned(), expected)], "{text}");
     }
@@ -544,7 +544,7 @@ fn with_types(text: &str, storage: &FakeStorage) -> Result<(Vec<String>, Vec<Str
     let params = QueryParams { options, ..QueryParams::instant(TimestampMs(60_000)) };
     let result = evaluate(&parse(text), params, storage).map_err(|e| e.to_string())?;
     let Value::Vector { samples, .. } = result.value else { panic!("{:?}", result.value) };
-    let infos = result.annotations.of(Severity::Info).iter().map(|a| a.text.clone()).collect();
+    let infos = result.annotations.with_severity(Severity::Info).iter().map(|a| a.text.clone()).collect();
     Ok((samples.into_iter().map(|s| s.labels.to_string()).collect(), infos))
 }
 
@@ -553,7 +553,7 @@ fn type_and_unit_are_dropped_with_the_name() {
     let samples = vec![(0, 1.0), (60_000, 2.0)];
     let names =
         ["x_total{__type__=\"gauge\"}", "x_total{__type__=\"counter\"}", "y{__type__=\"counter\", __unit__=\"s\"}"];
-    let mut storage = FakeStorage::of(names.map(|name| (labels(name), samples.clone())));
+    let mut storage = FakeStorage::from_series(names.map(|name| (labels(name), samples.clone())));
     storage.add_histograms(labels("h{__type__=\"histogram\"}"), &[(60_000, FloatHistogram::default())]);
     let found = |series: &[&str], infos: &[&str]| {
         let owned = |texts: &[&str]| texts.iter().map(|text| (*text).to_owned()).collect::<Vec<_>>();
@@ -581,7 +581,7 @@ fn type_and_unit_are_dropped_with_the_name() {
 fn type_and_unit_are_dropped_without_the_option() {
     let samples = vec![(0, 1.0), (60_000, 2.0)];
     let names = ["x{__type__=\"gauge\"}", "x{__type__=\"counter\"}", "y{__unit__=\"s\"}", "z"];
-    let storage = FakeStorage::of(names.map(|name| (labels(name), samples.clone())));
+    let storage = FakeStorage::from_series(names.map(|name| (labels(name), samples.clone())));
     let duplicate = || Err("vector cannot contain metrics with the same labelset".to_owned());
     let one = |v| Ok(vec![("{}".to_owned(), v)]);
     for (text, expected) in [
@@ -604,7 +604,7 @@ fn type_and_unit_are_dropped_without_the_option() {
 #[test]
 fn matching_errors_are_those_of_the_first_step() {
     let all = vec![(0, 1.0), (60_000, 2.0)];
-    let storage = FakeStorage::of([
+    let storage = FakeStorage::from_series([
         (labels("a{job=\"x\", i=\"1\"}"), all.clone()),
         (labels("b{job=\"x\", i=\"1\"}"), all.clone()),
         (labels("a{job=\"x\", i=\"2\"}"), all[1..].to_vec()),
@@ -625,7 +625,7 @@ fn matching_errors_are_those_of_the_first_step() {
 
 #[test]
 fn quantiles_are_labels_as_openmetrics_writes_them() {
-    let mut storage = FakeStorage::of([]);
+    let mut storage = FakeStorage::from_series([]);
     storage.add_histograms(labels("h"), &[(0, FloatHistogram::default())]);
     for (arguments, expected) in [
         ("'q', 0.5", "{q=\"0.5\"}"),
@@ -641,7 +641,7 @@ fn quantiles_are_labels_as_openmetrics_writes_them() {
 
 #[test]
 fn invariant_expressions_have_one_sample_per_series() {
-    let mut storage = FakeStorage::of([(labels("x{a=\"1\"}"), vec![(0, 1.0)])]);
+    let mut storage = FakeStorage::from_series([(labels("x{a=\"1\"}"), vec![(0, 1.0)])]);
     storage.add_histograms(labels("x{a=\"2\"}"), &[(0, FloatHistogram::default())]);
     let found = |text: &str, params: QueryParams| {
         let params = QueryParams { keeps_relabelled: true, ..params };

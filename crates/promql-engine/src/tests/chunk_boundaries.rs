@@ -31,7 +31,7 @@ fn at(i: usize) -> i64 {
 fn counter_resets_count_once_wherever_chunks_end() {
     let labels = promql::parse_metric("x_total").unwrap().labels().unwrap();
     let samples: Vec<(i64, f64)> = COUNTER.iter().enumerate().map(|(i, v)| (at(i), f64::from(*v))).collect();
-    let whole = FakeStorage::of([(labels.clone(), samples.clone())]);
+    let whole = FakeStorage::from_series([(labels.clone(), samples.clone())]);
     assert_eq!(results("resets(x_total[1h])", &whole).0, RESETS);
     for text in ["resets(x_total[1h])", "increase(x_total[1h])", "rate(x_total[1m])", "irate(x_total[1m])"] {
         let expected = results(text, &whole);
@@ -51,7 +51,7 @@ fn histogram_resets_count_once_wherever_chunks_end() {
     };
     let samples: Vec<(i64, FloatHistogram)> = COUNTER.iter().enumerate().map(|(i, v)| (at(i), histogram(*v))).collect();
     let whole = |series: &[(i64, FloatHistogram)]| {
-        let mut storage = FakeStorage::of([]);
+        let mut storage = FakeStorage::from_series([]);
         storage.add_histograms(labels.clone(), series);
         storage
     };

@@ -15,7 +15,7 @@ fn storage() -> FakeStorage {
         (labels, samples(|i, n| (i * 7919 % 101 * (n + 1)) as f64, n))
     });
     let half = (Labels::from_pairs([("__name__", "half")]).unwrap(), samples(|_, _| 0.5, 0));
-    FakeStorage::of(x.chain([half]))
+    FakeStorage::from_series(x.chain([half]))
 }
 
 fn evaluated(text: &str, samples_max: u64) -> Result<QueryResult, QueryError> {

@@ -67,7 +67,7 @@ fn cancellation_is_checked_in_trees_over_many_steps() {
             .map(move |n| series(&[("__name__", metric), ("group", &(n % 7).to_string()), ("n", &n.to_string())], n))
     };
     let all = buckets("p").chain(buckets("q")).chain(plain("a")).chain(plain("b"));
-    let storage = FakeStorage::of(all);
+    let storage = FakeStorage::from_series(all);
     let params = || {
         let end = TimestampMs(STEPS as i64 * STEP_MS);
         QueryParams::range(TimestampMs(STEP_MS), end, DurationMs(STEP_MS))
@@ -119,7 +119,7 @@ fn cancellation_is_checked_in_trees_over_many_series() {
         let labels = [("__name__", "x"), ("group", &*(n % 7).to_string()), ("n", &*n.to_string())];
         (Labels::from_pairs(labels).unwrap(), vec![(0, (n * 7919 % 10_007) as f64)])
     };
-    let storage = FakeStorage::of((0..SERIES).map(one));
+    let storage = FakeStorage::from_series((0..SERIES).map(one));
     for (text, passes) in [
         ("x[1m]", 2),
         ("sort(label_join(x or x, 'm', '-', 'n', 'group'))", 24),

@@ -136,7 +136,7 @@ fn random_chunks(random: &mut Random) -> Vec<Chunk> {
 }
 
 fn storage_of(chunks: Vec<Chunk>) -> FakeStorage {
-    let mut storage = FakeStorage::of([(Labels::from_pairs([("__name__", "h")]).unwrap(), Vec::new())]);
+    let mut storage = FakeStorage::from_series([(Labels::from_pairs([("__name__", "h")]).unwrap(), Vec::new())]);
     storage.series[0].chunks = chunks;
     storage
 }
@@ -283,7 +283,7 @@ fn only_the_histograms_at_edges_are_held() {
             windows: None,
             stats: false,
             sums: chunkenc::OmittedSums::Skipped,
-            edges: decode::WindowEdges::of(&planned.state, 0),
+            edges: decode::WindowEdges::for_leaf(&planned.state, 0),
         };
         let mut decoded = decode::DecodedSeries::default();
         let mut ticker = crate::limits::Ticker::new(&Interrupt::default());

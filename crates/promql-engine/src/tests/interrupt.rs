@@ -15,7 +15,7 @@ const DECODES: &str = "last_over_time(x_total[20d])";
 fn long_series() -> FakeStorage {
     let labels = promql::parse_metric("x_total").unwrap().labels().unwrap();
     let samples = (0..SAMPLES).map(|i| (i * 1000, f64::from(u16::try_from(i * 7919 % 10_007).unwrap()))).collect();
-    FakeStorage::of([(labels, samples)])
+    FakeStorage::from_series([(labels, samples)])
 }
 
 /// Evaluates a query and returns the number of checks for cancellation.

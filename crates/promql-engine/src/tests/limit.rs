@@ -22,7 +22,7 @@ fn series() -> FakeStorage {
         };
         (labels, samples)
     };
-    FakeStorage::of(["a", "b"].into_iter().flat_map(|group| (0..4).map(move |n| (group, n))).map(one))
+    FakeStorage::from_series(["a", "b"].into_iter().flat_map(|group| (0..4).map(move |n| (group, n))).map(one))
 }
 
 /// The selected series, such as `a0`, for a range with the minutes at which they exist, such as `a0@01234`; or the
@@ -75,7 +75,7 @@ fn limitk_selects_the_first_series_of_each_group_at_each_step() {
 
 #[test]
 fn limitk_selects_all_histograms_of_one_quantile_before_the_next() {
-    let mut series = FakeStorage::of([]);
+    let mut series = FakeStorage::from_series([]);
     for group in ["a", "b", "c"] {
         let labels = Labels::from_pairs([("__name__", "h"), ("g", group)]).unwrap();
         series.add_histograms(labels, &[(0, FloatHistogram::default())]);

@@ -8,7 +8,7 @@ fn queries_take_linear_time_in_their_matchers_and_labels() {
         let text = text.replace("NAMES", &list(|i| format!("'a{i}'")));
         let expr = promql::parse_expr(&text, &promql::ParseOptions::ALL).unwrap();
         let params = QueryParams { narrows_joins: true, ..QueryParams::instant(TimestampMs(0)) };
-        evaluate(&expr, params, &FakeStorage::of([])).unwrap();
+        evaluate(&expr, params, &FakeStorage::from_series([])).unwrap();
     };
     let shapes = [
         "absent(m{MATCHERS})",

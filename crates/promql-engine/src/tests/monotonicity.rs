@@ -15,7 +15,7 @@ fn histograms() -> FakeStorage {
             (labels, (from..30).map(|minute| (minute * MINUTE, value)).collect())
         })
     };
-    FakeStorage::of([of("a", 0), of("b", 4)].concat())
+    FakeStorage::from_series([of("a", 0), of("b", 4)].concat())
 }
 
 /// The number in "over … samples" for a query from minute 0 on with a step of a minute; 0 if there is no annotation.

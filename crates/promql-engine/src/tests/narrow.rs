@@ -96,13 +96,13 @@ const JOIN: &str = "a{l='x'} * on (l) group_left () max by (l) (b)";
 #[test]
 fn series_without_a_match_are_not_decoded() {
     let others = (0..100).map(|n| floats("b", &n.to_string(), "1"));
-    let storage = FakeStorage::of([floats("a", "x", "1"), floats("b", "x", "1")].into_iter().chain(others));
+    let storage = FakeStorage::from_series([floats("a", "x", "1"), floats("b", "x", "1")].into_iter().chain(others));
     assert_eq!(run(JOIN, &storage).unwrap().stats.samples_decoded, 2);
 }
 
 #[test]
 fn a_histogram_outside_of_the_narrowed_part_is_reported() {
-    let mut storage = FakeStorage::of([floats("a", "x", "1"), floats("b", "x", "1")]);
+    let mut storage = FakeStorage::from_series([floats("a", "x", "1"), floats("b", "x", "1")]);
     add_histogram(&mut storage, labels("b", "y", "1"));
     let infos = run(JOIN, &storage).unwrap().annotations.render(Severity::Info, JOIN, 10);
     assert!(matches!(&infos[..], [info] if info.contains("ignored histogram in max")), "{infos:?}");
@@ -114,7 +114,7 @@ fn series_that_differ_only_in_their_type_are_duplicates_outside_of_the_narrowed_
         let labels = Labels::from_pairs([("__name__", "b"), ("__type__", kind), ("l", "y")]).unwrap();
         (labels, vec![(AT.0, 1.0)])
     };
-    let storage = FakeStorage::of([floats("a", "x", "1"), typed("gauge"), typed("counter")]);
+    let storage = FakeStorage::from_series([floats("a", "x", "1"), typed("gauge"), typed("counter")]);
     assert!(matches!(run("a{l='x'} and abs(b)", &storage), Err(QueryError::DuplicateLabelset)));
 }
 
@@ -123,7 +123,7 @@ fn a_store_may_remove_the_label_of_a_matcher() {
     let expr = parse_expr("a{replica='1'} and b", &ParseOptions::ALL).unwrap();
     let planned = plan(&expr, narrowing(QueryParams::instant(AT))).unwrap();
     let workers = [(0, "a"), (1, "b")].map(|(leaf, name)| {
-        let mut series = FakeStorage::of([floats(name, "x", "1")]).series;
+        let mut series = FakeStorage::from_series([floats(name, "x", "1")]).series;
         let mut worker = planned.worker(leaf);
         worker.narrow(&mut series).unwrap();
         worker.push(series).unwrap();
@@ -196,7 +196,7 @@ fn random_joins_have_the_values_errors_and_annotations_of_whole_ones() {
                 }
             }
         }
-        let mut storage = FakeStorage::of(series.clone());
+        let mut storage = FakeStorage::from_series(series.clone());
         let has_histogram = random.one_in(4);
         if has_histogram {
             add_histogram(&mut storage, labels(random.pick(&["a", "b", "c_total"]), random.pick(&["x", "z"]), "3"));

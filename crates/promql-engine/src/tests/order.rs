@@ -12,7 +12,7 @@ fn series() -> FakeStorage {
         let labels = Labels::from_pairs([("__name__", "x"), ("g", &group), ("n", &n.to_string())]).unwrap();
         (labels, vec![(0, if n % 600 < 10 { 0.1 + n as f64 } else { 0.0 })])
     };
-    FakeStorage::of((0..6_000).map(one))
+    FakeStorage::from_series((0..6_000).map(one))
 }
 
 /// The values of `label` in the result, in its order.

@@ -21,7 +21,7 @@ fn storage() -> FakeStorage {
         })
     };
     let buckets = ["1", "2", "+Inf"].into_iter().flat_map(|le| series("x_bucket", Some(le)));
-    FakeStorage::of(series("a", None).chain(series("b", None)).chain(buckets))
+    FakeStorage::from_series(series("a", None).chain(series("b", None)).chain(buckets))
 }
 
 fn planned(text: &str, partition_series: Option<usize>) -> Plan {

@@ -110,7 +110,7 @@ fn work(storage: &FakeStorage, steps: i64) -> u64 {
 /// Counters that rise by `slope` of their number.
 fn counters(series: usize, samples: i64, slope: impl Fn(usize) -> f64) -> FakeStorage {
     let samples = |n: usize| (0..samples).map(|i| (i * INTERVAL_MS, i as f64 * slope(n))).collect();
-    FakeStorage::of((0..series).map(|n| (labels("x_bucket", n, 0), samples(n))))
+    FakeStorage::from_series((0..series).map(|n| (labels("x_bucket", n, 0), samples(n))))
 }
 
 #[test]

@@ -59,8 +59,8 @@ fn spliced_parts_of_random_queries_equal_the_whole() {
         let known = series.iter().map(|(labels, samples)| {
             (labels.clone(), samples.iter().copied().filter(|(t, _)| *t <= start + 5 * step + ahead.0).collect())
         });
-        let known = FakeStorage::of(known);
-        let all = FakeStorage::of(series.clone());
+        let known = FakeStorage::from_series(known);
+        let all = FakeStorage::from_series(series.clone());
         let matrix = |params, storage| match evaluate(&expr, params, storage).map(|result| result.value) {
             Ok(Value::Matrix(series)) => Some(series),
             _ => None,

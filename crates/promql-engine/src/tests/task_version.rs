@@ -19,7 +19,7 @@ fn storage() -> FakeStorage {
     };
     // Counters with a reset, at irregular times.
     let floats = |pod| (0..200).map(|i| (i * 15_000 + i * pod % 7, (i % 130 * (pod + 3)) as f64 / 10.0)).collect();
-    let mut storage = FakeStorage::of((0..5).map(|pod| (labels("x", pod), floats(pod))));
+    let mut storage = FakeStorage::from_series((0..5).map(|pod| (labels("x", pod), floats(pod))));
     let histogram = |n: f64| FloatHistogram {
         count: 3.0 * n,
         sum: 4.1 * n,

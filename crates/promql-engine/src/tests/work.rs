@@ -34,7 +34,7 @@ fn work_per_step_does_not_grow_with_the_window() {
     let samples = |value: &dyn Fn(i64) -> f64| (0..SAMPLES).map(|i| (i * INTERVAL_MS, value(i))).collect::<Vec<_>>();
     // As Prometheus: slopes near zero are computed window by window.
     let growing = |i: i64| value(i) + i as f64;
-    let storage = FakeStorage::of([
+    let storage = FakeStorage::from_series([
         (labels("x_total", 0), samples(&value)),
         (labels("idle_total", 0), samples(&with_nan)),
         (labels("growing_total", 0), samples(&growing)),
@@ -78,7 +78,7 @@ fn work_per_step_does_not_grow_with_the_window() {
 fn groups_and_matches_are_computed_once_per_series() {
     let samples: Vec<(i64, f64)> = (0..500).map(|i| (i * 15_000, 1.0)).collect();
     let series = |metric: &'static str| (0..50).map(move |n| labels(metric, n));
-    let storage = FakeStorage::of(series("a").chain(series("b")).map(|labels| (labels, samples.clone())));
+    let storage = FakeStorage::from_series(series("a").chain(series("b")).map(|labels| (labels, samples.clone())));
     for (text, expected) in [
         ("sum by (group) (a)", Work { group_keys: 50, pairs: 0 }),
         ("a * on (n) b", Work { group_keys: 100, pairs: 50 }),

@@ -31,7 +31,7 @@ pub(crate) enum WindowFn {
 }
 
 impl WindowFn {
-    pub(crate) fn of_name(name: &str) -> Option<WindowFn> {
+    pub(crate) fn from_name(name: &str) -> Option<WindowFn> {
         Some(match name {
             "rate" => WindowFn::Rate,
             "increase" => WindowFn::Increase,

@@ -121,7 +121,7 @@ fn check(ts: &[i64], values: &[f64], grid: Grid, spec: WindowSpec) {
         let mut out = vec![ABSENT; grid.count];
         run(function, &call, &mut out, &mut scratch, &mut ticker).unwrap();
         for (i, v) in out.iter().enumerate() {
-            let end = spec.end.of(grid.at(i));
+            let end = spec.end.for_step(grid.at(i));
             let lo = ts.partition_point(|t| *t <= end - spec.range);
             let hi = ts.partition_point(|t| *t <= end);
             let expected = naive(function, &ts[lo..hi], &values[lo..hi], end, spec.range);

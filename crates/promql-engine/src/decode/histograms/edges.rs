@@ -30,7 +30,7 @@ pub(crate) struct WindowEdges {
 
 impl WindowEdges {
     /// `None` if a pipeline of the leaf reads other histograms.
-    pub(crate) fn of(plan: &PlanState, leaf: usize) -> Option<WindowEdges> {
+    pub(crate) fn for_leaf(plan: &PlanState, leaf: usize) -> Option<WindowEdges> {
         if plan.params.shortcuts == Shortcuts::None {
             return None;
         }

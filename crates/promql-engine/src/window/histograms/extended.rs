@@ -150,7 +150,7 @@ impl Histograms<'_> {
         notes: &mut Notes<'_>,
     ) -> WindowResult<Outcome> {
         let spec = self.floats.spec;
-        let end = spec.end.of(self.floats.grid.at(window.step));
+        let end = spec.end.for_step(self.floats.grid.at(window.step));
         let start = end.saturating_sub(spec.reach);
         if matches!(function, WindowFn::Changes | WindowFn::Resets) {
             let test = if function == WindowFn::Changes { differ } else { is_reset };
@@ -204,7 +204,7 @@ pub(crate) fn smooth(
 ) -> Result<(), QueryError> {
     let n = column.len();
     for (i, out) in column.iter_mut().enumerate() {
-        let t = end.of(grid.at(i));
+        let t = end.for_step(grid.at(i));
         let near = |ts: &[i64]| {
             let from = ts.partition_point(|at| *at <= t.saturating_sub(lookback));
             let to = ts.partition_point(|at| *at <= t.saturating_add(lookback));

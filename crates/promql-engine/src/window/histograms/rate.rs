@@ -36,7 +36,7 @@ impl Histograms<'_> {
         let HistSamples { ts, hists, starts, .. } = window.hists;
         let gaps = ts.len().checked_sub(1).ok_or(NoResult::Empty)?;
         let spec = self.floats.spec;
-        let end = spec.end.of(self.floats.grid.at(window.step));
+        let end = spec.end.for_step(self.floats.grid.at(window.step));
         let window_start = end.wrapping_sub(spec.reach);
         let empty_at = stamp(starts, ts, 0).zero_after(window_start).filter(|_| is_counter);
         let mut change = match gaps {
