@@ -204,7 +204,7 @@ enum Change {
 }
 
 impl DiskBatch {
-    pub(crate) fn of(fill: impl FnOnce(&mut DiskBatch)) -> DiskBatch {
+    pub(crate) fn build(fill: impl FnOnce(&mut DiskBatch)) -> DiskBatch {
         let mut batch = DiskBatch::default();
         fill(&mut batch);
         batch

@@ -107,7 +107,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> io::Result<()> {
-        self.flusher.write(DiskBatch::of(|batch| batch.put(KEY_VOTE, &codec::encode_vote(vote)))).await?;
+        self.flusher.write(DiskBatch::build(|batch| batch.put(KEY_VOTE, &codec::encode_vote(vote)))).await?;
         self.flusher.flush().await
     }
 
@@ -115,7 +115,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     /// and catches up when the group commits again. After a kill it starts with the same state.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.flusher
-            .write(DiskBatch::of(|batch| batch.put(KEY_COMMITTED, &codec::encode_log_id(committed.as_ref()))))
+            .write(DiskBatch::build(|batch| batch.put(KEY_COMMITTED, &codec::encode_log_id(committed.as_ref()))))
             .await
     }
 
@@ -128,7 +128,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         I: IntoIterator<Item = Entry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let batch = DiskBatch::of(|batch| {
+        let batch = DiskBatch::build(|batch| {
             for entry in entries {
                 batch.put_entry(entry.log_id.index, &codec::encode_entry(&entry));
             }
@@ -141,12 +141,12 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
     /// this voter.
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> io::Result<()> {
         let first = last_log_id.map_or(0, |last| last.index + 1);
-        self.flusher.write(DiskBatch::of(|batch| batch.remove_entries_from(first))).await
+        self.flusher.write(DiskBatch::build(|batch| batch.remove_entries_from(first))).await
     }
 
     /// Does not wait until the write is durable. A durable snapshot contains what is purged.
     async fn purge(&mut self, log_id: LogId) -> io::Result<()> {
-        let batch = DiskBatch::of(|batch| {
+        let batch = DiskBatch::build(|batch| {
             batch.put(KEY_PURGED, &codec::encode_log_id(Some(&log_id)));
             batch.remove_entries_up_to(log_id.index);
         });

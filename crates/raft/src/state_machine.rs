@@ -189,7 +189,7 @@ impl Snapshots {
         let stored = stored.map(|bytes| codec::decode_snapshot_meta(&bytes).map_err(invalid)).transpose()?;
         if stored.is_none_or(|stored| stored.last_log_id <= meta.last_log_id) {
             self.flusher
-                .write(DiskBatch::of(|batch| batch.put(KEY_SNAPSHOT, &codec::encode_snapshot(meta, data))))
+                .write(DiskBatch::build(|batch| batch.put(KEY_SNAPSHOT, &codec::encode_snapshot(meta, data))))
                 .await?;
         }
         self.flusher.flush().await

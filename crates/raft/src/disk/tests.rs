@@ -10,7 +10,7 @@ const CORRUPT: &str = "raft directory DIR/raft is damaged (in a cluster, replace
 
 impl Db {
     pub(crate) fn write(&self, fill: impl FnOnce(&mut DiskBatch)) -> io::Result<()> {
-        self.apply(&DiskBatch::of(fill))
+        self.apply(&DiskBatch::build(fill))
     }
 }
 
