@@ -73,7 +73,7 @@ pub(crate) enum Use {
 impl CompiledPattern {
     pub(crate) fn matcher(pattern: &str, purpose: Use) -> Result<CompiledPattern, Error> {
         if let Some(list) = List::parse(pattern) {
-            return Ok(CompiledPattern::of_list(pattern, list));
+            return Ok(CompiledPattern::from_list(pattern, list));
         }
         let parsed = syntax::parse(pattern.as_bytes(), DOT_ALL, ClassNames::Exact)?;
         if parsed.too_deep_to_enclose {
@@ -102,7 +102,7 @@ impl CompiledPattern {
     pub(crate) fn wrapped(pattern: &str) -> Result<CompiledPattern, Error> {
         // Only an automaton finds a group that is a part of the text.
         if let Some(list) = List::parse(pattern).filter(List::groups_are_whole) {
-            return Ok(CompiledPattern::of_list(pattern, list));
+            return Ok(CompiledPattern::from_list(pattern, list));
         }
         let whole = format!("^(?s:{pattern})$");
         let parsed = syntax::parse(whole.as_bytes(), PLAIN, ClassNames::Loose)?;
@@ -122,7 +122,7 @@ impl CompiledPattern {
         CompiledPattern::floating(pattern.to_owned(), pattern.as_bytes(), parsed.hir, parsed.names)
     }
 
-    fn of_list(pattern: &str, list: List) -> CompiledPattern {
+    fn from_list(pattern: &str, list: List) -> CompiledPattern {
         CompiledPattern {
             pattern: pattern.to_owned(),
             prefix: list.prefix(),

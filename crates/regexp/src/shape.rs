@@ -49,7 +49,7 @@ fn trim(hir: Hir, at_start: bool, at_end: bool) -> Hir {
 
 /// Returns all matching texts, sorted. `None` if there are too many or if they depend on assertions.
 pub(crate) fn texts(hir: &Hir) -> Option<Vec<String>> {
-    let texts = Texts::of(hir)?.list.into_iter();
+    let texts = Texts::from_hir(hir)?.list.into_iter();
     let sorted: BTreeSet<String> =
         texts.map(|t| String::from_utf8(t).expect("expressions are of whole characters")).collect();
     Some(sorted.into_iter().collect())
@@ -71,17 +71,17 @@ impl Texts {
         Texts { list: vec![text.to_vec()], bytes: text.len() }
     }
 
-    fn of(hir: &Hir) -> Option<Texts> {
+    fn from_hir(hir: &Hir) -> Option<Texts> {
         match hir.kind() {
             HirKind::Empty => Some(Texts::one(b"")),
             HirKind::Literal(literal) => Some(Texts::one(&literal.0)),
-            HirKind::Class(class) => Texts::of_class(class),
+            HirKind::Class(class) => Texts::from_class(class),
             HirKind::Look(_) => None,
-            HirKind::Capture(capture) => Texts::of(&capture.sub),
-            HirKind::Concat(parts) => parts.iter().try_fold(Texts::one(b""), |t, part| t.then(&Texts::of(part)?)),
-            HirKind::Alternation(branches) => branches.iter().try_fold(Texts::none(), |t, b| t.or(Texts::of(b)?)),
+            HirKind::Capture(capture) => Texts::from_hir(&capture.sub),
+            HirKind::Concat(parts) => parts.iter().try_fold(Texts::one(b""), |t, part| t.then(&Texts::from_hir(part)?)),
+            HirKind::Alternation(branches) => branches.iter().try_fold(Texts::none(), |t, b| t.or(Texts::from_hir(b)?)),
             HirKind::Repetition(Repetition { min, max: Some(max), sub, .. }) => {
-                let once = Texts::of(sub)?;
+                let once = Texts::from_hir(sub)?;
                 let mut power = Texts::one(b"");
                 let mut texts = if *min == 0 { power.clone() } else { Texts::none() };
                 for n in 1..=*max {
@@ -96,7 +96,7 @@ impl Texts {
         }
     }
 
-    fn of_class(class: &Class) -> Option<Texts> {
+    fn from_class(class: &Class) -> Option<Texts> {
         let Class::Unicode(class) = class else {
             return class.is_empty().then(Texts::none);
         };
@@ -213,7 +213,7 @@ enum Edge {
 }
 
 impl Edge {
-    fn of<T>(self, parts: &[T]) -> Option<&T> {
+    fn pick<T>(self, parts: &[T]) -> Option<&T> {
         match self {
             Edge::Start => parts.first(),
             Edge::End => parts.last(),
@@ -226,7 +226,7 @@ fn any_at_edge(hir: &Hir, edge: Edge) -> bool {
     match hir.kind() {
         HirKind::Repetition(_) => gap(hir) == Some(0),
         HirKind::Capture(capture) => any_at_edge(&capture.sub, edge),
-        HirKind::Concat(parts) => edge.of(parts).is_some_and(|part| any_at_edge(part, edge)),
+        HirKind::Concat(parts) => edge.pick(parts).is_some_and(|part| any_at_edge(part, edge)),
         HirKind::Alternation(branches) => branches.iter().all(|b| any_at_edge(b, edge)),
         HirKind::Empty | HirKind::Literal(_) | HirKind::Class(_) | HirKind::Look(_) => false,
     }
