@@ -40,7 +40,7 @@ impl<'a> WriteRequest<'a> {
 
     /// Estimates the memory that decoding and writing the request takes, beside its own bytes.
     pub fn memory_bytes(&self) -> usize {
-        crate::size::of_v1(self.bytes)
+        crate::size::estimate_v1(self.bytes)
     }
 
     /// The time of the first sample. Decodes nothing after it.

@@ -18,7 +18,7 @@ const BUCKET_BYTES: usize = 8;
 
 /// Estimates the memory of a remote write 1.0 request. A malformed request counts up to its error, where decoding ends
 /// too.
-pub(crate) fn of_v1(request: &[u8]) -> usize {
+pub(crate) fn estimate_v1(request: &[u8]) -> usize {
     let mut bytes = 0;
     each_field(request, |number, content| match (number, content) {
         (1, Content::Bytes(series)) => {
@@ -38,7 +38,7 @@ pub(crate) fn of_v1(request: &[u8]) -> usize {
 }
 
 /// Estimates the memory of a remote write 2.0 request. With `unit_is_label`, each series has a copy of its unit.
-pub(crate) fn of_v2(request: &[u8], symbols: &Symbols<'_>, unit_is_label: bool) -> usize {
+pub(crate) fn estimate_v2(request: &[u8], symbols: &Symbols<'_>, unit_is_label: bool) -> usize {
     let text = |reference: u64| symbols.get(reference & u64::from(u32::MAX)).map_or(&[][..], |symbol| symbol.bytes());
     let referenced = |reference: u64| ITEM_BYTES + TEXT_COPIES * text(reference).len();
     let mut bytes = symbols.len() * ITEM_BYTES;

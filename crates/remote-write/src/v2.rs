@@ -87,7 +87,7 @@ impl<'a> Request<'a> {
 
     /// Estimates the memory that decoding and writing the request takes, beside its own bytes.
     pub fn memory_bytes(&self) -> usize {
-        crate::size::of_v2(self.bytes, &self.symbols, self.type_and_unit_labels)
+        crate::size::estimate_v2(self.bytes, &self.symbols, self.type_and_unit_labels)
     }
 
     /// The time of the first sample. Decodes nothing after it.
