@@ -19,7 +19,7 @@ impl ItemCounts {
     pub const HISTOGRAM: ItemCounts = ItemCounts { samples: 0, histograms: 1, exemplars: 0 };
     pub const EXEMPLAR: ItemCounts = ItemCounts { samples: 0, histograms: 0, exemplars: 1 };
 
-    pub(crate) fn of(item: &SentItem) -> ItemCounts {
+    pub(crate) fn from_item(item: &SentItem) -> ItemCounts {
         match &item.value {
             SentValue::Sample(SampleValue::Float(_)) => ItemCounts::SAMPLE,
             SentValue::Sample(_) => ItemCounts::HISTOGRAM,
@@ -27,9 +27,9 @@ impl ItemCounts {
         }
     }
 
-    pub(crate) fn of_all(items: &[SentItem]) -> ItemCounts {
+    pub(crate) fn from_items(items: &[SentItem]) -> ItemCounts {
         let mut counts = ItemCounts::default();
-        items.iter().for_each(|item| counts += ItemCounts::of(item));
+        items.iter().for_each(|item| counts += ItemCounts::from_item(item));
         counts
     }
 

@@ -172,7 +172,7 @@ impl Queue {
         *self.unfinished.entry(position).or_default() += items.len();
         self.load.read(items.len());
         for queued in items {
-            self.pending += ItemCounts::of(&queued.item);
+            self.pending += ItemCounts::from_item(&queued.item);
             self.sorter.push(now.elapsed, position, queued);
         }
         self.release(now.elapsed);
@@ -265,7 +265,7 @@ impl Queue {
         }
         self.load.sent(closed.items.len(), took);
         self.report.newest_sent = self.report.newest_sent.max(closed.items.iter().map(|item| item.timestamp).max());
-        self.finish(ItemCounts::of_all(&closed.items), &closed.tags);
+        self.finish(ItemCounts::from_items(&closed.items), &closed.tags);
         let Some(rejection) = rejection else { return DeliveryVerdict::Delivered };
         if rejection.is_unconfirmed {
             self.report.unconfirmed += rejection.counts;
@@ -324,7 +324,7 @@ impl Queue {
             open.send_at.take_if(|at| *at <= now.elapsed)?;
             let limit = self.config.sample_age_limit;
             let too_old = if limit == DurationMs::ZERO { Vec::new() } else { open.remove_before((now.wall - limit).0) };
-            let counts = ItemCounts::of_all(&open.items);
+            let counts = ItemCounts::from_items(&open.items);
             self.report.sent += counts;
             if open.is_retry() {
                 self.report.retried += counts;
@@ -332,8 +332,8 @@ impl Queue {
             let items = Arc::clone(&open.items);
             let request = ShardRequest { shard: n, items, attempt: open.attempt, message: open.message() };
             for QueueEntry { tag, item } in too_old {
-                self.report.too_old += ItemCounts::of(&item);
-                self.finish(ItemCounts::of(&item), &[tag]);
+                self.report.too_old += ItemCounts::from_item(&item);
+                self.finish(ItemCounts::from_item(&item), &[tag]);
             }
             if !request.items.is_empty() {
                 return Some(request);

@@ -172,7 +172,7 @@ impl OpenRequest {
             || self.tags.iter().any(|tag| tag.position <= inherited_until)
             || self.tags.iter().all(|tag| tag.is_duplicate);
         DeliveryRejection {
-            counts: named.unwrap_or_else(|| ItemCounts::of_all(&self.items)),
+            counts: named.unwrap_or_else(|| ItemCounts::from_items(&self.items)),
             // Thanos rejects repeats with 409.
             is_unconfirmed: may_be_repeat && matches!(response.status, 400 | 409),
             lacks_version_2: false,
@@ -182,6 +182,6 @@ impl OpenRequest {
     }
 
     fn unwritten(&self, response: &DestinationResponse) -> Option<ItemCounts> {
-        response.written().map(|written| ItemCounts::of_all(&self.items) - written)
+        response.written().map(|written| ItemCounts::from_items(&self.items) - written)
     }
 }
