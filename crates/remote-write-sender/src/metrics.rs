@@ -105,7 +105,7 @@ macro_rules! entry_metrics {
 
         impl SenderMetrics {
             /// The metrics of an entry. Labels must be unique.
-            pub(crate) fn of(&self, remote_name: &str, url: &str) -> EntryMetrics {
+            pub(crate) fn for_destination(&self, remote_name: &str, url: &str) -> EntryMetrics {
                 let labels = EntryLabels { remote_name: remote_name.to_owned(), url: url.to_owned() };
                 EntryMetrics {
                     $($counter: self.entries.$counter.get_or_create(&labels).clone(),)*

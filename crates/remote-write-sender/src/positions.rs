@@ -25,7 +25,7 @@ pub(crate) struct EntryId {
 }
 
 impl EntryId {
-    pub(crate) fn of(entry: &SentProgress) -> EntryId {
+    pub(crate) fn from_progress(entry: &SentProgress) -> EntryId {
         EntryId { name: entry.name.clone(), url: entry.url.clone(), index: entry.index }
     }
 }

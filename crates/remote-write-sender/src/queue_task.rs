@@ -248,7 +248,7 @@ impl SendState {
     fn new(shared: &SenderShared, settings: &EntrySettings, remembered: SavedPosition, has_peers: bool) -> SendState {
         let EntrySettings { remote_name, config, .. } = settings;
         let url = config.url.to_string();
-        let metrics = shared.metrics.of(remote_name, &url);
+        let metrics = shared.metrics.for_destination(remote_name, &url);
         let number = |n: usize| i64::try_from(n).unwrap_or(i64::MAX);
         metrics.shards_max.set(number(config.queue.shards_max));
         metrics.shards_min.set(number(config.queue.shards_min));

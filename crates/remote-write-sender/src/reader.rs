@@ -47,7 +47,7 @@ impl EntryReader {
         };
         let mut batches = Vec::with_capacity(read.batches.len());
         for (position, batch) in read.batches {
-            let name = BatchName::of(&batch);
+            let name = BatchName::from_batch(&batch);
             let is_sent = |from: PeerPosition| self.sent.get(&from.peer).is_some_and(|sent| *sent >= from.position);
             if !self.wal.pulled_from(name).is_some_and(is_sent) {
                 batches.push((position, self.selector.select(&batch, |ids| self.wal.definitions(ids))));

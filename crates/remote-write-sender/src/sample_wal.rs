@@ -18,7 +18,7 @@ pub struct BatchName {
 }
 
 impl BatchName {
-    pub fn of(batch: &Batch) -> BatchName {
+    pub fn from_batch(batch: &Batch) -> BatchName {
         let header = batch.header();
         BatchName { writer: header.writer, seq: header.seq }
     }

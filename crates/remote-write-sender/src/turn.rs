@@ -140,7 +140,7 @@ pub(crate) fn awaited_store(
 }
 
 fn ids(status: &SendingStatus) -> Vec<EntryId> {
-    status.entries.iter().map(EntryId::of).collect()
+    status.entries.iter().map(EntryId::from_progress).collect()
 }
 
 /// Up to its position `end`, a WAL held the WALs of other members up to `covers`.

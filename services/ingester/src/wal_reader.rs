@@ -83,7 +83,9 @@ impl Ingester {
         origins.until = *self.shared.readable.borrow() + batches.len() as u64;
         let capacity = ORIGINS_MAX.saturating_sub(origins.batches.len());
         for (batch, position) in batches.iter().zip(positions).take(capacity) {
-            origins.batches.insert(BatchName::of(batch), PeerPosition { peer: peer.clone(), position: *position });
+            origins
+                .batches
+                .insert(BatchName::from_batch(batch), PeerPosition { peer: peer.clone(), position: *position });
         }
     }
 

@@ -102,7 +102,7 @@ impl FakeWal {
         let at = |position| PeerPosition { peer: peer.clone(), position };
         for (batch, position) in batches.iter().zip(1..).filter(|(_, position)| *position > after) {
             if self.copy(batch, labels) {
-                self.content.lock().unwrap().origins.insert(BatchName::of(batch), at(position));
+                self.content.lock().unwrap().origins.insert(BatchName::from_batch(batch), at(position));
             }
         }
         let end = *self.end.borrow();

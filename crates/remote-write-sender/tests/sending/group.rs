@@ -126,10 +126,10 @@ struct Cluster {
 impl Cluster {
     /// Member 0 starts first, so it sends.
     async fn new() -> Cluster {
-        Cluster::of(3).await
+        Cluster::with_size(3).await
     }
 
-    async fn of(size: usize) -> Cluster {
+    async fn with_size(size: usize) -> Cluster {
         Cluster::start_all(size, Store::new(Vec::new()), "max_samples_per_send: 50").await
     }
 
@@ -413,7 +413,7 @@ async fn no_fault_of_the_sender_loses_samples_or_its_backlog() {
 #[tokio::test(start_paused = true)]
 async fn drains_of_all_members_neither_lose_the_backlog_nor_send_the_history_again() {
     for (size, is_store_open) in [(3, true), (3, false), (2, false), (1, true), (1, false)] {
-        let mut cluster = Cluster::of(size).await;
+        let mut cluster = Cluster::with_size(size).await;
         let case = format!("{size} members, store open: {is_store_open}");
         cluster.run(120).await;
         cluster.open_store(is_store_open);
