@@ -421,7 +421,7 @@ impl<P: Payload> Replica<P> {
 
     /// Adds a record with samples to the index, and the name of its batch to the remembered ones.
     fn remember(&mut self, position: Position, record: &Record<P>) {
-        let Some(listed) = PositionContent::of(record) else { return };
+        let Some(listed) = PositionContent::from_record(record) else { return };
         if matches!(listed, PositionContent::Merged { .. }) && !self.rules.enforces(ProtocolRule::MergesAreLogged) {
             return;
         }

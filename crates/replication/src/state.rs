@@ -247,7 +247,7 @@ pub enum PositionContent {
 
 impl PositionContent {
     /// The item for a record. `None` if the record holds no samples.
-    pub(crate) fn of<P: Payload>(record: &Record<P>) -> Option<PositionContent> {
+    pub(crate) fn from_record<P: Payload>(record: &Record<P>) -> Option<PositionContent> {
         match record {
             Record::Batch(batch) => Some(PositionContent::Batch { key: batch.key(), bounds: batch.bounds() }),
             Record::Merged(merged) => {
