@@ -14,7 +14,7 @@ use crate::service::AdmittedCall;
 const HEADER: &str = "narthex-map";
 
 pub(crate) fn write(map: &ClusterMap, call: &mut AdmittedCall) {
-    let MapSummary { version, groups, homes_widened } = MapSummary::of(map);
+    let MapSummary { version, groups, homes_widened } = MapSummary::from_map(map);
     if call.request_fields.is_some() {
         let groups = groups.iter().map(|group| group.0).collect();
         call.reply_fields.get_or_insert_default().map =

@@ -255,7 +255,7 @@ pub struct MapSummary {
 
 impl MapSummary {
     /// The summary of this map.
-    pub fn of(map: &ClusterMap) -> MapSummary {
+    pub fn from_map(map: &ClusterMap) -> MapSummary {
         let groups = groups_to_read(map).map(Group::id).collect();
         MapSummary { version: map.version(), groups, homes_widened: map.homes().widened() }
     }

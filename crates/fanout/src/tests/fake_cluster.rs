@@ -651,7 +651,7 @@ impl Members for Fake {
     }
 
     fn newest_map(&self) -> Option<Arc<MapSummary>> {
-        Some(Arc::new(MapSummary::of(self.fake_cluster.lock().control.map())))
+        Some(Arc::new(MapSummary::from_map(self.fake_cluster.lock().control.map())))
     }
 }
 

@@ -66,7 +66,7 @@ async fn a_reader_learns_the_map_of_the_members_that_answer() {
     let (found, _say) = connections(group_of_a(&node.address).0, Limits::default());
     assert_eq!(found.newest_map(), None);
     found.member(&replica("a", 1)).unwrap().select_alone(entry, select_request()).await.unwrap();
-    assert_eq!(found.newest_map().as_deref(), Some(&MapSummary::of(&theirs)));
+    assert_eq!(found.newest_map().as_deref(), Some(&MapSummary::from_map(&theirs)));
 }
 
 #[tokio::test]
