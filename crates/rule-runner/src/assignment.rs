@@ -318,7 +318,7 @@ impl ClusterGroups {
             let states = states_of(&group.alerts);
             let mut deletions = states.deletions(definition);
             deletions.retain(|change| change.rule != GRID_KEY);
-            let grid = EvaluationGrid::of(group);
+            let grid = EvaluationGrid::from_committed(group);
             // No majority has evaluated the group, and all-in-one nodes store no scrapes without one.
             let due = TimeNs(evaluated_at) + definition.interval + runner.shared.evaluation_lag(definition);
             let was_unscraped = is_equal_node && connected_at.is_past(due, FAILOVER_MAX);

@@ -29,7 +29,7 @@ pub(crate) struct EvaluationGrid {
 
 impl EvaluationGrid {
     /// The grid that the previous owner has committed.
-    pub(crate) fn of(group: &RuleGroupRecord) -> EvaluationGrid {
+    pub(crate) fn from_committed(group: &RuleGroupRecord) -> EvaluationGrid {
         let read = || {
             let (key, _) = EvaluationGrid::default().to_change().to_entry();
             let alert = AlertChange::from_entry(&key, group.alerts.get(&key)?).ok()?.alert?;

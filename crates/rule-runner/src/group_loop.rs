@@ -197,7 +197,7 @@ impl GroupLoop {
             tenant: definition.tenant.clone(),
             storage,
             input,
-            metrics: shared.metrics.of(&definition),
+            metrics: shared.metrics.for_group(&definition),
             empty_selectors: shared.metrics.empty_selectors(&definition),
             diagnoses: Arc::new(GroupDiagnoses::new(Arc::clone(&definition))),
             pace: shared.late.group(Arc::clone(&definition)),

@@ -164,7 +164,7 @@ impl AlerterMetrics {
     }
 
     /// The metrics of a new group.
-    pub(crate) fn of(&self, group: &GroupDefinition) -> GroupMetrics {
+    pub(crate) fn for_group(&self, group: &GroupDefinition) -> GroupMetrics {
         let label = label(group);
         self.interval.get_or_create(&label).set(group.interval.as_secs_f64());
         self.rules.get_or_create(&label).set(i64::try_from(group.rules.len()).unwrap_or(i64::MAX));

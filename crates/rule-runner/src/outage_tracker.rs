@@ -166,7 +166,7 @@ impl OutageTracker {
 
     /// The outages of the recording rules that `rule` reads, directly or through others, and the storage outages of the
     /// owner and of all tenants that these rules read. They are in the query time of `rule`.
-    pub(crate) fn of_input(
+    pub(crate) fn input_outages(
         &self,
         group: &GroupDefinition,
         rule: &RuleDefinition,
@@ -184,7 +184,7 @@ impl OutageTracker {
             outages.extend(logs.into_iter().flatten().flat_map(OutageLog::iter).map(|outage| offsets.shift(outage)));
         }
         // A failed evaluation of a recording rule holds alerts at once.
-        let of_recorders = read.into_iter().filter_map(|recorder| self.of_recorder(recorder));
+        let of_recorders = read.into_iter().filter_map(|recorder| self.recorder_outage(recorder));
         outages.extend(of_recorders.map(|gap| gap.in_query_time(DurationMs::ZERO, offsets.own)));
         outages
     }
@@ -247,7 +247,7 @@ impl OutageTracker {
         Some(all)
     }
 
-    fn of_recorder(&self, Recorder { group, key, .. }: &Recorder) -> Option<Outage> {
+    fn recorder_outage(&self, Recorder { group, key, .. }: &Recorder) -> Option<Outage> {
         let local = self.state.lock().groups.get(group).map(|(_, outages)| outages.get(key).copied());
         local.unwrap_or_else(|| {
             let key = Outage::entry_key(*key);
@@ -415,7 +415,7 @@ mod tests {
         outages.add_tenant_outage(&a, Outage::closed(TimeNs(2), TimeNs(3)));
         let of_b = GroupDefinition { tenant: b, ..group.clone() };
         assert_eq!(
-            [&group, &of_b].map(|group| outages.of_input(group, &group.rules[1], DurationMs::ZERO).len()),
+            [&group, &of_b].map(|group| outages.input_outages(group, &group.rules[1], DurationMs::ZERO).len()),
             [2, 0]
         );
     }
@@ -466,7 +466,7 @@ mod tests {
         of_a.set(groups[0].rule_key(0), Some(Outage::open(TimeNs(1))));
         outages.add_tenant_outage(&id("c"), Outage::closed(TimeNs(2), TimeNs(3)));
         for (group, (count, senders)) in groups.iter().zip([(1, "c"), (2, "a b"), (0, "b"), (2, "a b p"), (0, "p")]) {
-            assert_eq!(outages.of_input(group, &group.rules[0], DurationMs::ZERO).len(), count, "{senders}");
+            assert_eq!(outages.input_outages(group, &group.rules[0], DurationMs::ZERO).len(), count, "{senders}");
             assert_eq!(outages.sender_tenants(group, &group.rules[0]), BTreeSet::from_iter(senders.split(' ').map(id)));
         }
     }

@@ -140,7 +140,7 @@ impl RunnerShared {
         firing: Vec<&Alert>,
         times: SenderHolds,
     ) -> SenderHolds {
-        let backlog = self.senders.backlogs.lock().of(tenant);
+        let backlog = self.senders.backlogs.lock().for_tenant(tenant);
         let site_labels = sites.labels(tenant);
         let has_site_label = |alert: &Alert| site_labels.iter().any(|name| alert.labels.get(name).is_some());
         let is_waiting = |alert: &Alert| alert.keep_firing_since.is_some() && alert.held_because.is_some();

@@ -40,7 +40,7 @@ impl StorageError {
         !matches!(self, StorageError::Failed(_))
     }
 
-    fn of(class: ErrorClass, text: String) -> StorageError {
+    fn from_class(class: ErrorClass, text: String) -> StorageError {
         match class {
             ErrorClass::Unavailable | ErrorClass::Overload => StorageError::Unavailable(text),
             ErrorClass::Corrupt => StorageError::Aborted(text),
@@ -52,7 +52,7 @@ impl StorageError {
 impl From<EvaluateError> for StorageError {
     fn from(error: EvaluateError) -> StorageError {
         match &error {
-            EvaluateError::Select(select) => StorageError::of(select.class(), error.to_string()),
+            EvaluateError::Select(select) => StorageError::from_class(select.class(), error.to_string()),
             EvaluateError::Query(query) if !matches!(query, QueryError::TimedOut | QueryError::Canceled) => {
                 StorageError::Failed(error.to_string())
             }
@@ -63,7 +63,7 @@ impl From<EvaluateError> for StorageError {
 
 impl From<AppendError> for StorageError {
     fn from(error: AppendError) -> StorageError {
-        StorageError::of(error.class(), error.to_string())
+        StorageError::from_class(error.class(), error.to_string())
     }
 }
 

@@ -55,7 +55,8 @@ impl GroupLoop {
             return;
         }
         let definition = self.group.definition();
-        let of_input = self.shared.outages.of_input(definition, &definition.rules[rule], self.shared.query_offset());
+        let of_input =
+            self.shared.outages.input_outages(definition, &definition.rules[rule], self.shared.query_offset());
         let of_hosts = self.host_outages(rule, at).await;
         for outage in of_input.into_iter().chain(of_hosts).chain(self.overcome_outage(at)) {
             if !outage.is_settled(at) {

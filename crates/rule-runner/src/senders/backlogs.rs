@@ -67,7 +67,7 @@ struct Lags {
 }
 
 impl Backlogs {
-    pub(crate) fn of(&self, tenant: &TenantId) -> Option<SenderBacklog> {
+    pub(crate) fn for_tenant(&self, tenant: &TenantId) -> Option<SenderBacklog> {
         self.outages.get(tenant).map(|outage| outage.backlog)
     }
 
@@ -139,7 +139,7 @@ impl Backlogs {
     }
 
     fn begin(&mut self, tenant: &TenantId, now: TimeNs) -> &mut SenderOutage {
-        let is_known = self.receivers.contains_key(tenant) || self.of(tenant) == Some(SenderBacklog::Expected);
+        let is_known = self.receivers.contains_key(tenant) || self.for_tenant(tenant) == Some(SenderBacklog::Expected);
         let backlog = if is_known { SenderBacklog::Expected } else { SenderBacklog::Possible };
         // The loss of another receiver does not renew the first minute.
         let new = || SenderOutage { first_minute_from: now, ..SenderOutage::default() };
@@ -227,7 +227,7 @@ mod tests {
     /// The first second without an outage, if two nodes give these responses from second 1 on. Before, the first got
     /// writes.
     fn end(cause: impl Fn(&mut Backlogs), responses: impl Fn(i64) -> [ReportResult; 2]) -> i64 {
-        first_second(cause, responses, |backlogs, _| backlogs.of(&TenantId::anonymous()).is_none())
+        first_second(cause, responses, |backlogs, _| backlogs.for_tenant(&TenantId::anonymous()).is_none())
     }
 
     fn first_second(
@@ -243,7 +243,7 @@ mod tests {
         cause(&mut backlogs);
         let has_ended = |second: &i64| {
             backlogs.observe(&named(responses(*second)), TimeNs(0) + DurationMs::secs(*second));
-            assert_eq!(backlogs.of(&TenantId::new("other").unwrap()), None);
+            assert_eq!(backlogs.for_tenant(&TenantId::new("other").unwrap()), None);
             is_reached(&backlogs, TimeNs(0) + DurationMs::secs(*second))
         };
         (1..4000).find(has_ended).unwrap()
@@ -282,7 +282,7 @@ mod tests {
             let mut backlogs = Backlogs::default();
             backlogs.observe(&[(node("a"), writing(0, 1)), (node("b"), other.clone())], TimeNs(0));
             backlogs.observe(&[(node("b"), other)], TimeNs(0) + DurationMs::secs(2));
-            assert_eq!(backlogs.of(&TenantId::anonymous()), expected);
+            assert_eq!(backlogs.for_tenant(&TenantId::anonymous()), expected);
         }
     }
 

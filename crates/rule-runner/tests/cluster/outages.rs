@@ -52,7 +52,7 @@ impl Scenario {
     }
 
     /// Alerts with a window that is shorter than the gap that a failure of so many seconds leaves in the samples.
-    async fn of_short_windows(interval: &str, failure: u64) -> Scenario {
+    async fn with_short_windows(interval: &str, failure: u64) -> Scenario {
         Scenario::start("count_over_time(m[20s])", interval, failure + NEXT_SCRAPE).await
     }
 
@@ -97,7 +97,7 @@ const AS_USUAL: std::ops::Range<u64> = ENDS_AT + 15..ENDS_AT + 21;
 #[tokio::test(start_paused = true)]
 async fn a_failure_that_retries_overcome_ends_no_alert() {
     for (time, has_leader) in [(9, true), (22, true), (22, false), (55, true)] {
-        let scenario = Scenario::of_short_windows("5s", time).await;
+        let scenario = Scenario::with_short_windows("5s", time).await;
         *scenario.simulated.has_leader.lock().unwrap() = has_leader;
         scenario.reject(time).await;
         *scenario.simulated.has_leader.lock().unwrap() = true;
@@ -108,7 +108,7 @@ async fn a_failure_that_retries_overcome_ends_no_alert() {
 #[tokio::test(start_paused = true)]
 async fn a_hang_ends_no_alert_even_between_two_evaluations() {
     for (time, interval, ends) in [(25, "5s", AS_USUAL), (50, "5s", AS_USUAL), (25, "1m", ENDS_AT..ENDS_AT + 80)] {
-        let scenario = Scenario::of_short_windows(interval, time).await;
+        let scenario = Scenario::with_short_windows(interval, time).await;
         scenario.hang(time).await;
         scenario.check(&format!("{time} s, every {interval}"), ends).await;
     }
@@ -116,7 +116,7 @@ async fn a_hang_ends_no_alert_even_between_two_evaluations() {
 
 #[tokio::test(start_paused = true)]
 async fn the_loss_of_one_scraper_ends_no_alert() {
-    let scenario = Scenario::of_short_windows("5s", 10).await;
+    let scenario = Scenario::with_short_windows("5s", 10).await;
     silence(&scenario.simulated, "scraper1", Duration::from_secs(11)).await;
     scenario.check("a scraper", AS_USUAL).await;
 }
@@ -208,7 +208,7 @@ async fn after_a_write_outage_rules_wait_while_scrape_buffers_shrink() {
 
 #[tokio::test(start_paused = true)]
 async fn a_scraper_that_is_up_but_cut_off_from_the_ingesters_ends_no_alert() {
-    let scenario = Scenario::of_short_windows("5s", 90).await;
+    let scenario = Scenario::with_short_windows("5s", 90).await;
     seconds(14).await;
     scenario.simulated.standby.lock().unwrap().loses_scrapes = true;
     seconds(76).await;
@@ -218,7 +218,7 @@ async fn a_scraper_that_is_up_but_cut_off_from_the_ingesters_ends_no_alert() {
 
 #[tokio::test(start_paused = true)]
 async fn a_restart_of_all_scrapers_ends_no_alert() {
-    let scenario = Scenario::of_short_windows("5s", 30).await;
+    let scenario = Scenario::with_short_windows("5s", 30).await;
     let scrapers = ["scraper1", "scraper2"];
     scrapers.iter().for_each(|name| scenario.simulated.set_state(name, NodeState::Left));
     seconds(30).await;
@@ -228,7 +228,7 @@ async fn a_restart_of_all_scrapers_ends_no_alert() {
 
 #[tokio::test(start_paused = true)]
 async fn a_power_failure_that_no_ruler_has_seen_ends_no_alert() {
-    let mut scenario = Scenario::of_short_windows("5s", 22).await;
+    let mut scenario = Scenario::with_short_windows("5s", 22).await;
     scenario.rulers.clear();
     seconds(22).await;
     scenario.restart_rulers();
@@ -259,7 +259,7 @@ async fn equal_nodes_make_up_no_alerts_for_a_time_in_which_all_were_down() {
 #[tokio::test(start_paused = true)]
 async fn other_ruler_processes_keep_the_alerts_after_an_outage() {
     for time in [22, 55] {
-        let mut scenario = Scenario::of_short_windows("5s", time).await;
+        let mut scenario = Scenario::with_short_windows("5s", time).await;
         scenario.reject(time).await;
         seconds(2).await;
         scenario.restart_rulers();
