@@ -221,7 +221,7 @@ impl Storage for EvaluatorStorage {
     fn end<'a>(&'a self, series: &'a [Labels], at: TimestampMs) -> BoxFuture<'a, Result<(), StorageError>> {
         async move {
             let ended = self.without_newer(series, at).await?;
-            self.write_all(&[RuleWrite::of_ended(ended, at)]).await.map(drop)
+            self.write_all(&[RuleWrite::from_ended(ended, at)]).await.map(drop)
         }
         .boxed()
     }

@@ -116,7 +116,7 @@ pub struct RejectedSample {
 
 impl RuleWrite {
     /// Creates a write with staleness markers only.
-    pub fn of_ended(ended: Vec<Labels>, at: TimestampMs) -> RuleWrite {
+    pub fn from_ended(ended: Vec<Labels>, at: TimestampMs) -> RuleWrite {
         RuleWrite { at, ended, ..RuleWrite::default() }
     }
 

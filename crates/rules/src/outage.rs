@@ -113,7 +113,7 @@ impl Outage {
             resolved_at: outage.until,
             ..Alert::new(Labels::empty(), BTreeMap::new(), outage.extra_length.0 as f64, outage.since)
         };
-        AlertChange { rule: rule.of_gap(), labels: Labels::empty(), alert: outage.map(as_alert) }
+        AlertChange { rule: rule.outage_key(), labels: Labels::empty(), alert: outage.map(as_alert) }
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "the value is a duration in whole milliseconds")]
@@ -124,7 +124,7 @@ impl Outage {
 
 impl RuleKey {
     /// The key under which the outage of this rule is stored.
-    pub(crate) fn of_gap(self) -> RuleKey {
+    pub(crate) fn outage_key(self) -> RuleKey {
         RuleKey(!self.0)
     }
 }
@@ -148,7 +148,7 @@ impl RuleGroupState {
     /// Restores the stored outages of the rules.
     pub fn with_outages(mut self, states: &AlertStates) -> RuleGroupState {
         for rule in 0..self.rules.len() {
-            let alerts = states.of_rule(self.definition().rule_key(rule).of_gap());
+            let alerts = states.for_rule(self.definition().rule_key(rule).outage_key());
             let stored = alerts.and_then(|alerts| alerts.values().next()).map(Outage::from_alert);
             self.rules[rule].outage = OutageState { current: stored, stored, open_at: None };
         }

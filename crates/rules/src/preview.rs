@@ -161,7 +161,7 @@ impl AlertPreview {
     pub fn evaluate(&mut self, query: &QueryParams, result: &[RangeSeries]) -> Result<(), PreviewError> {
         self.templates.reserve(result.len() * ITEM_BYTES)?;
         self.outcome.was_active |= !result.is_empty();
-        let mut cursors: Vec<Cursor<'_>> = result.iter().flat_map(Cursor::of).collect();
+        let mut cursors: Vec<Cursor<'_>> = result.iter().flat_map(Cursor::for_series).collect();
         let step_of = |at: TimestampMs| usize::try_from((at - query.start).0 / query.step.0).expect("in the range");
         // For each step, the cursors whose next point is there.
         let mut due = vec![Vec::new(); step_of(query.end) + 1];
@@ -348,7 +348,7 @@ impl RuleDefinition {
 }
 
 impl<'a> Cursor<'a> {
-    fn of(RangeSeries { labels, points }: &'a RangeSeries) -> [Cursor<'a>; 2] {
+    fn for_series(RangeSeries { labels, points }: &'a RangeSeries) -> [Cursor<'a>; 2] {
         let floats: Box<dyn Iterator<Item = Point<'a>>> = Box::new(points.iter().map(|(at, value)| (at, value, None)));
         let histograms = Box::new(points.histograms().map(|(at, histogram)| (at, 0.0, Some(histogram))));
         [floats, histograms].map(|points| Cursor { labels, points: points.peekable(), slot: None })

@@ -49,7 +49,7 @@ impl RuleGroupState {
     ) -> RuleGroupState {
         let mut group = RuleGroupState::new(Arc::clone(&definition));
         for (index, rule) in definition.rules.iter().enumerate() {
-            let (Some(alerting), Some(alerts)) = (rule.alerting(), states.of_rule(definition.rule_key(index))) else {
+            let (Some(alerting), Some(alerts)) = (rule.alerting(), states.for_rule(definition.rule_key(index))) else {
                 continue;
             };
             let state = &mut group.rules[index];

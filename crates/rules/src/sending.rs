@@ -37,7 +37,7 @@ impl SendSettings<'_> {
     pub fn stored(&self, group: &GroupDefinition, states: &AlertStates, now: TimeNs) -> Vec<Notification> {
         let alerting = group.rules.iter().enumerate().filter(|(_, rule)| rule.alerting().is_some());
         let of_rules = alerting.flat_map(|(index, rule)| {
-            let alerts = states.of_rule(group.rule_key(index)).into_iter().flat_map(|alerts| alerts.values());
+            let alerts = states.for_rule(group.rule_key(index)).into_iter().flat_map(|alerts| alerts.values());
             self.notifications(
                 alerts.filter(|alert| alert.state != AlertState::Pending),
                 &rule.query,

@@ -67,7 +67,7 @@ impl GroupDefinition {
 
     /// The keys under which the alerts and outages of the rules are stored.
     pub fn stored_keys(&self) -> impl Iterator<Item = RuleKey> + '_ {
-        (0..self.rules.len()).map(|rule| self.rule_key(rule)).flat_map(|key| [key, key.of_gap()])
+        (0..self.rules.len()).map(|rule| self.rule_key(rule)).flat_map(|key| [key, key.outage_key()])
     }
 }
 
@@ -230,7 +230,7 @@ impl AlertStates {
         })
     }
 
-    pub(crate) fn of_rule(&self, rule: RuleKey) -> Option<&Alerts> {
+    pub(crate) fn for_rule(&self, rule: RuleKey) -> Option<&Alerts> {
         self.rules.get(&rule)
     }
 }
