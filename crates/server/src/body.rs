@@ -34,7 +34,7 @@ impl ReadTimeout {
         ReadTimeout(if timeout.is_zero() { NO_TIMEOUT } else { timeout })
     }
 
-    pub(crate) fn of_stall(self) -> Duration {
+    pub(crate) fn stall_timeout(self) -> Duration {
         self.0.min(STALL_TIMEOUT)
     }
 }
@@ -143,7 +143,7 @@ impl BodyReader {
     pub fn new(extensions: &Extensions, body: Body, bytes_max: usize) -> BodyReader {
         let timeout = extensions.get().copied().unwrap_or(READ_TIMEOUT);
         let deadline = Instant::now() + timeout.0;
-        BodyReader { body, bytes_left: bytes_max, deadline, stall_timeout: timeout.of_stall() }
+        BodyReader { body, bytes_left: bytes_max, deadline, stall_timeout: timeout.stall_timeout() }
     }
 
     /// `None` at the end of the body.

@@ -23,7 +23,7 @@ pub struct RequestClient {
 pub struct TokenName(pub String);
 
 impl RequestClient {
-    pub fn of(headers: &HeaderMap, extensions: &Extensions) -> RequestClient {
+    pub fn from_request(headers: &HeaderMap, extensions: &Extensions) -> RequestClient {
         RequestClient {
             address: extensions.get::<ConnectInfo<SocketAddr>>().map(|ConnectInfo(peer)| peer.ip()),
             user_agent: truncated_header(headers, header::USER_AGENT.as_str()),

@@ -237,7 +237,7 @@ impl Server {
                     // A socket for both families shows IPv4 addresses in the form of IPv6.
                     peer: SocketAddr::new(peer.ip().to_canonical(), peer.port()),
                     router: router.clone(),
-                    stall: Stall::new(ReadTimeout(settings.limits.read_timeout).of_stall()),
+                    stall: Stall::new(ReadTimeout(settings.limits.read_timeout).stall_timeout()),
                     settings: settings.clone(),
                     slot,
                     expires_at: settings.connection_age_max.map(|age| Instant::now() + with_jitter(age)),
@@ -430,7 +430,7 @@ impl Connection {
                     && !is_first
                     && rejected_passwords.admit(Instant::now())
                 {
-                    let client = RequestClient::of(request.headers(), request.extensions()).to_string();
+                    let client = RequestClient::from_request(request.headers(), request.extensions()).to_string();
                     warn!(reason = "the password is wrong or missing", client, "request denied");
                 }
                 return Ok(*rejection);

@@ -76,7 +76,7 @@ struct Current {
 struct Stamp(Vec<(PathBuf, Option<(SystemTime, u64, u64)>)>);
 
 impl Stamp {
-    fn of(files: impl Iterator<Item = PathBuf>) -> Stamp {
+    fn from_files(files: impl Iterator<Item = PathBuf>) -> Stamp {
         use std::os::unix::fs::MetadataExt;
         let of = |file: &PathBuf| fs::metadata(file).ok().and_then(|m| Some((m.modified().ok()?, m.len(), m.ino())));
         Stamp(
@@ -90,7 +90,7 @@ impl Stamp {
     }
 
     fn refreshed(&self) -> Stamp {
-        Stamp::of(self.0.iter().map(|(file, _)| file.clone()))
+        Stamp::from_files(self.0.iter().map(|(file, _)| file.clone()))
     }
 }
 
@@ -184,7 +184,7 @@ fn error_response(status: StatusCode, more: HeaderMap) -> Response {
 impl Current {
     fn read(file: &Path) -> Result<Current, WebError> {
         // Take the stamp first, so that a change during the read is noticed the next time.
-        let own = Stamp::of([file.to_owned()].into_iter());
+        let own = Stamp::from_files([file.to_owned()].into_iter());
         let text = read(file)?;
         let folder = file.parent().unwrap_or(Path::new("")).to_string_lossy().into_owned();
         let parsed =
@@ -193,7 +193,7 @@ impl Current {
             return Err(WebError::Unsupported { path: file.to_owned(), what: "rate_limit".to_owned() });
         }
         let named = parsed.tls.as_ref().map(named_files).unwrap_or_default();
-        let stamp = Stamp([own.0, Stamp::of(named.into_iter()).0].concat());
+        let stamp = Stamp([own.0, Stamp::from_files(named.into_iter()).0].concat());
         let acceptor = match &parsed.tls {
             Some(tls) => Some(TlsAcceptor::from(Arc::new(tls::server_config(file, tls, parsed.http2)?))),
             None => None,

@@ -63,7 +63,7 @@ impl AuditRecord {
         let record = AuditRecord {
             request: format!("{} {}", request.method(), config::without_secrets(&request.uri().to_string(), "xxxxx")),
             body: Arc::default(),
-            client: RequestClient::of(headers, request.extensions()),
+            client: RequestClient::from_request(headers, request.extensions()),
             caller: user(headers).filter(|_| login == LoginStatus::User).or(token).or(operator),
             forwarded_user: truncated_header(headers, "x-forwarded-email")
                 .or_else(|| truncated_header(headers, "x-forwarded-user")),

@@ -21,7 +21,7 @@ pub(crate) struct DenialLog {
 impl Access {
     pub(crate) fn record_denial(&self, denied: &Denial, request: &Request) {
         self.0.metrics.count(denied);
-        let mut client = RequestClient::of(request.headers(), request.extensions());
+        let mut client = RequestClient::from_request(request.headers(), request.extensions());
         let route = routes::route(request.method(), request.uri().path());
         let is_write = route == Some(Route::Needs(Need::Permission(Permission::Write)));
         let log = &self.0.denial_log;

@@ -81,7 +81,7 @@ async fn receive(
     let parameters = Parameters::of(request.uri()).map_err(AppendError::Malformed)?;
     let announced = BodyCompression::of(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
     let content_type = truncated_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
-    let client = RequestClient::of(headers, request.extensions());
+    let client = RequestClient::from_request(headers, request.extensions());
     let mut share = distributor.budget.reservation(&tenant.id);
     let body = distributor.upload(request, &mut share).await?;
     distributor.states.check_rate(&tenant)?;

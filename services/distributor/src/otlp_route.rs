@@ -119,7 +119,7 @@ impl OtlpReceiver {
                 return *response;
             }
         };
-        let client = RequestClient::of(request.headers(), request.extensions());
+        let client = RequestClient::from_request(request.headers(), request.extensions());
         let received = self.clone().receive(distributor.clone(), tenant.clone(), request).await;
         let (outcome, report) = match received {
             Ok(written) => written,

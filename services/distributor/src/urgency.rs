@@ -28,7 +28,7 @@ pub(crate) struct WriteSender {
 impl WriteSender {
     pub(crate) fn of(request: &Request) -> WriteSender {
         let pause = request.extensions().get().copied().unwrap_or(IdleTime::SameConnection(Duration::ZERO));
-        WriteSender { client: RequestClient::of(request.headers(), request.extensions()), pause }
+        WriteSender { client: RequestClient::from_request(request.headers(), request.extensions()), pause }
     }
 
     /// `lag` is the age of the request's first sample.

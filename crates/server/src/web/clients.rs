@@ -116,7 +116,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let Some(client) = of_version_1(cert) else {
+        let Some(client) = parse_version_1(cert) else {
             return verify_tls12_signature(message, cert, dss, &self.algorithms);
         };
         let of_scheme = self.algorithms.mapping.iter().filter(|(scheme, _)| *scheme == dss.scheme);
@@ -134,7 +134,7 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         dss: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        match of_version_1(cert) {
+        match parse_version_1(cert) {
             Some(client) => {
                 verify_tls13_signature_with_raw_key(message, &client.encoded_key.into(), dss, &self.algorithms)
             }
@@ -147,7 +147,7 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-fn of_version_1(der: &[u8]) -> Option<Certificate<'_>> {
+fn parse_version_1(der: &[u8]) -> Option<Certificate<'_>> {
     Certificate::parse(der).filter(|certificate| certificate.is_version_1)
 }
 

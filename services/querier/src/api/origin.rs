@@ -20,7 +20,7 @@ impl QueryOrigin {
     pub(crate) fn of(request: &Parts) -> QueryOrigin {
         let headers = &request.headers;
         QueryOrigin {
-            client: RequestClient::of(headers, &request.extensions),
+            client: RequestClient::from_request(headers, &request.extensions),
             dashboard: truncated_header(headers, "x-dashboard-uid"),
             panel: truncated_header(headers, "x-panel-id"),
             is_background: headers.contains_key("x-narthex-background"),
