@@ -103,7 +103,7 @@ mod tests {
         let mut outlines = Outlines::new();
         for (day, group, hour) in (0..30).flat_map(|day| (0..8).map(move |n| (day, n / 2, n % 2 * 22))) {
             let mint = TimestampMs(DurationMs::hours(i64::from(day * 24 + hour)).0);
-            let partitions = PartitionSet::of(64, [PartitionId(group)]);
+            let partitions = PartitionSet::new(64, [PartitionId(group)]);
             let range = TimeRange::new(mint, mint + DurationMs::hours(2));
             outlines.insert(name(day, group, hour), Arc::new(BlockOutline { partitions, range, samples: 1 }));
         }

@@ -108,7 +108,7 @@ pub(crate) struct SeriesMessages {
 
 impl SeriesMessages {
     pub(crate) fn new(batch: SeriesBatch, before: usize, wanted: Arc<WantedLabels>) -> SeriesMessages {
-        if wanted.of(before).is_none() {
+        if wanted.for_series(before).is_none() {
             storage::fetch(&batch);
         }
         SeriesMessages { batch, next: (0, 0), before, wanted, labels: Vec::new() }
@@ -143,7 +143,7 @@ impl Iterator for SeriesMessages {
         let mut continues = false;
         while let Some(series) = self.batch.get(self.next.0).filter(|_| !continues && out.byte_len() < FRAGMENT_BYTES) {
             let chunks = &series.chunks[self.next.1..];
-            let labels = match self.wanted.of(self.before + self.next.0) {
+            let labels = match self.wanted.for_series(self.before + self.next.0) {
                 None => series.labels.as_packed(),
                 Some(names) => {
                     self.labels.clear();

@@ -174,7 +174,7 @@ impl Head {
             let enough = if index.scope.is_shared() { usize::MAX } else { 1 };
             held.extend(within.take(enough).map(|(id, _)| index.scope.partition_of(*id)));
         }
-        storage::PartitionSet::of(self.limits.partition_count, held)
+        storage::PartitionSet::new(self.limits.partition_count, held)
     }
 
     fn resolve(
@@ -521,7 +521,7 @@ impl Selection {
                 let partition = tenant.lock(p);
                 let run = self.series.range(at..n).take_while(|s| s.0 == p).map(|(_, selected)| selected);
                 partition.fetch(run.clone(), matches!(self.samples, WantedSamples::All | WantedSamples::Windows(_)));
-                if self.labels.of(self.returned).is_none() {
+                if self.labels.for_series(self.returned).is_none() {
                     partition.fetch_labels(run);
                 }
                 let postings = partition.postings();
@@ -531,7 +531,7 @@ impl Selection {
                     if let Some(r) = partition.position(&selected)
                         && self.gather(&partition, r, selected.visible, &mut gathered)
                     {
-                        let labels = match self.labels.of(self.returned) {
+                        let labels = match self.labels.for_series(self.returned) {
                             None => postings.pack(r, &mut packed),
                             Some(names) => {
                                 let names = name_symbols.get_or_insert_with(|| postings.find_names(names));

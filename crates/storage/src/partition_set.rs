@@ -27,7 +27,7 @@ impl PartitionSet {
     }
 
     /// The set of these partitions out of `count`, which is a power of two.
-    pub fn of(count: u32, partitions: impl IntoIterator<Item = PartitionId>) -> PartitionSet {
+    pub fn new(count: u32, partitions: impl IntoIterator<Item = PartitionId>) -> PartitionSet {
         let mut set = PartitionSet::default();
         let finest = |partition: u64| partition * u64::from(FINEST) / u64::from(count);
         for PartitionId(partition) in partitions.into_iter().filter(|partition| partition.0 < count) {
@@ -76,7 +76,7 @@ mod tests {
 
     #[test]
     fn sets_of_different_partition_counts_are_compared_by_their_ids() {
-        let set = |count, partition| PartitionSet::of(count, [PartitionId(partition)]);
+        let set = |count, partition| PartitionSet::new(count, [PartitionId(partition)]);
         let id = SeriesId(0xabcd << 112);
         for (count, partition) in [(1, 0), (16, 0xa), (256, 0xab), (4096, 0xabc), (65_536, 0xabcd)] {
             assert!(set(count, partition).contains(id) && set(count, partition).intersects(&set(16, 0xa)), "{count}");

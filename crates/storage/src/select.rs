@@ -246,7 +246,7 @@ pub enum WantedLabels {
 
 impl WantedLabels {
     /// The requested names for series number `at` of a response; `None` for all.
-    pub fn of(&self, at: usize) -> Option<&[String]> {
+    pub fn for_series(&self, at: usize) -> Option<&[String]> {
         match self {
             WantedLabels::Named { names, whole } if at >= *whole => Some(names),
             WantedLabels::Named { .. } | WantedLabels::All => None,
@@ -476,7 +476,7 @@ impl Selection {
     }
 
     /// Creates a response from several others, with all their missing data.
-    pub(crate) fn of_parts(
+    pub(crate) fn from_parts(
         series: BoxStream<'static, Result<SeriesBatch, SelectError>>,
         missing: Vec<Missing>,
     ) -> Selection {

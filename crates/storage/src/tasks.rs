@@ -148,7 +148,7 @@ pub fn divide_beside(
             Some(first) => futures::stream::iter([first]).chain(rest).boxed(),
             None => futures::stream::empty().boxed(),
         };
-        DividedSelection::Whole { series: Selection::merged([series, Selection::of_parts(foreign, missing)]), reason }
+        DividedSelection::Whole { series: Selection::merged([series, Selection::from_parts(foreign, missing)]), reason }
     }
     .boxed()
 }

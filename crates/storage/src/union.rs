@@ -58,7 +58,7 @@ impl Selection {
                 Err(SourceError { error, .. }) => Some((Err(error), None)),
             }
         });
-        Selection::of_parts(series.boxed(), missing)
+        Selection::from_parts(series.boxed(), missing)
     }
 }
 

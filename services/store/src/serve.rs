@@ -279,7 +279,7 @@ impl Store for BlockStore {
         let outline = |name: BlockName| {
             let meta = self.0.catalog.served_for(Ulid(name))?;
             let listed =
-                bucket::partitions(&meta).map(|list| PartitionSet::of(list.count(), list.ids().iter().copied()));
+                bucket::partitions(&meta).map(|list| PartitionSet::new(list.count(), list.ids().iter().copied()));
             let partitions = listed.unwrap_or_else(PartitionSet::all);
             Some((name, BlockOutline { partitions, range: meta.range(), samples: meta.stats.num_samples }))
         };

@@ -108,7 +108,7 @@ fn task() -> TaskRequest {
     TaskRequest {
         tenant: tenant(),
         query: Bytes::from_static(b"query"),
-        partitions: PartitionSet::of(64, [PartitionId(1)]),
+        partitions: PartitionSet::new(64, [PartitionId(1)]),
         input: TaskInput::Blocks { blocks: vec![(7, replica("s", 1).node)], groups: vec![GroupId(2)] },
         deleted: vec![(vec![Matcher::equal("job", "a")], range())],
         series_max: 1000,

@@ -84,7 +84,7 @@ fn a_small_tenant_stores_each_label_once_and_is_selected_by_shards() {
     ids.sort();
     let shards = (0..4).flat_map(|index| drain(select(&head, &a, Shard { index, count: 4 }, 400)));
     assert_eq!(shards.map(|(id, _)| id).collect::<Vec<_>>(), ids);
-    let of_b = storage::PartitionSet::of(16, (0..3).map(|n| id_of(&named("b"), n).partition(16)));
+    let of_b = storage::PartitionSet::new(16, (0..3).map(|n| id_of(&named("b"), n).partition(16)));
     assert_eq!(head.partitions(&named("b"), ALL_TIME), of_b);
     let key = UsageKey::for_metric(&labels("up", 0));
     assert_eq!([&a, &named("b")].map(|tenant| head.size_of(tenant, key).series), [1000, 3]);

@@ -91,7 +91,7 @@ fn stores() -> [NodeId; 2] {
 
 fn partitions_of(held: &Held, range: TimeRange) -> PartitionSet {
     let within = held.iter().filter(|(_, samples)| samples.range(range.mint.0..range.maxt.0).next().is_some());
-    PartitionSet::of(PARTITIONS, within.map(|(id, _)| id.partition(PARTITIONS)))
+    PartitionSet::new(PARTITIONS, within.map(|(id, _)| id.partition(PARTITIONS)))
 }
 
 impl World {
