@@ -55,7 +55,7 @@ impl TargetFilter {
     }
 
     /// Creates a selection from the parameter `state`, with Prometheus' meaning.
-    pub fn of(scrape_pool: String, state: &str) -> TargetFilter {
+    pub fn new(scrape_pool: String, state: &str) -> TargetFilter {
         let state = state.to_lowercase();
         let shows = |what: &str| state.is_empty() || state == "any" || state == what;
         TargetFilter { scrape_pool, active: shows("active"), dropped: shows("dropped") }
@@ -125,7 +125,7 @@ impl ScraperRequest {
         }
         let get = |name: &str| pairs.iter().find(|(n, _)| n == name).map_or(String::new(), |(_, v)| v.clone());
         Ok(match path {
-            "targets" => ScraperRequest::Targets(TargetFilter::of(get("scrapePool"), &get("state"))),
+            "targets" => ScraperRequest::Targets(TargetFilter::new(get("scrapePool"), &get("state"))),
             "scrape_pools" => ScraperRequest::ScrapePools,
             "targets/metadata" => ScraperRequest::Metadata(Some(get("metric")).filter(|family| !family.is_empty())),
             "next_scrape" => ScraperRequest::NextScrape(

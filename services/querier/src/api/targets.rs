@@ -55,7 +55,7 @@ pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
 /// `details=true`, `health` and the parameters of [`DroppedPage`] are additions as well.
 pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
     let page = DroppedPage::of(form)?;
-    let wanted = TargetFilter::of(text(form.url_get("scrapePool")), &text(form.url_get("state")));
+    let wanted = TargetFilter::new(text(form.url_get("scrapePool")), &text(form.url_get("state")));
     let WithWarnings { value: mut snapshot, warnings } =
         source(api)?.targets(form.caller.tenants(), wanted.clone()).await;
     snapshot.active.retain(|t| wanted.active && wanted.takes_pool(&t.scrape_pool));
