@@ -22,13 +22,13 @@ pub struct Limits {
 
 impl Limits {
     /// Half of the cores stay free for writes. Each running task takes the locks of the head, so there are few.
-    pub fn of_ingester(cores: usize) -> Limits {
+    pub fn for_ingester(cores: usize) -> Limits {
         let threads = (cores / 2).max(1);
         Limits { threads, running_max: threads + 1, waiting_max: 64 }
     }
 
     /// Tasks of a store also wait for the bucket, so more of them run than there are cores.
-    pub fn of_store(cores: usize) -> Limits {
+    pub fn for_store(cores: usize) -> Limits {
         Limits { threads: cores, running_max: 2 * cores + 2, waiting_max: 128 }
     }
 }

@@ -268,7 +268,7 @@ impl Fake {
         let start = |source| {
             Runner::start(
                 source,
-                Limits::of_ingester(1),
+                Limits::for_ingester(1),
                 limits::Budget::default(),
                 tenants::Tenants::default(),
                 Metrics::default(),

@@ -75,7 +75,7 @@ pub(super) async fn add(node: &mut RunningNode, flags: &IngesterFlags) -> anyhow
     let service = IngesterService::server(member.own.clone(), ingester.member(), Some(node.map.clone()), rejected);
     node.parts.services.add_service(service);
     let source = task_runner::TaskSource::Head { replica: member.own.replica.clone(), member: ingester.member() };
-    node.run_tasks(source, task_runner::Limits::of_ingester)?;
+    node.run_tasks(source, task_runner::Limits::for_ingester)?;
     let [for_reasons, for_notes, for_status, for_leaving] = [(); 4].map(|()| ingester.clone());
     if node.has_all_roles() {
         // An all-in-one node is ready while it accepts writes, which the other members store.

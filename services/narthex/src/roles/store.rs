@@ -65,7 +65,7 @@ pub(super) fn add(node: &mut RunningNode, flags: &StoreFlags) -> anyhow::Result<
         .add_source(move || listing_problem(listed.pending_for(), ReadTimeouts::default().index_age_max));
     node.parts.services.add_service(StoreService::server(member.own.clone(), Arc::new(store.clone())));
     member.connections.set_own(&member.own.replica, |own| own.store = Some(Arc::new(store.clone())));
-    node.run_tasks(task_source(node, &store), task_runner::Limits::of_store)?;
+    node.run_tasks(task_source(node, &store), task_runner::Limits::for_store)?;
     // A node with all roles accepts writes without its bucket.
     if !node.has_all_roles() {
         let reasons = move || Vec::from_iter(not_ready_reason(store.age(), ReadTimeouts::default().index_age_max));
