@@ -123,7 +123,7 @@ fn with_checks<T>(options: &LoadOptions, reserve: Reserve<'_>, parse: impl FnOnc
         expression: &|expr| {
             parse_expr_within(expr.as_bytes(), &options.promql, reserve).map(drop).map_err(|e| e.to_string())
         },
-        template: &|alert, text| Template::of_alert(alert, text).map(drop).map_err(|e| e.to_string()),
+        template: &|alert, text| Template::for_alert(alert, text).map(drop).map_err(|e| e.to_string()),
     })
 }
 
@@ -178,6 +178,6 @@ fn kind_of(
 fn templates(alert: &str, texts: &BTreeMap<String, String>) -> Arc<[NamedTemplate]> {
     texts
         .iter()
-        .map(|(name, text)| NamedTemplate { name: name.clone(), template: Template::of_alert(alert, text) })
+        .map(|(name, text)| NamedTemplate { name: name.clone(), template: Template::for_alert(alert, text) })
         .collect()
 }

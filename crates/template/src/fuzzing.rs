@@ -7,7 +7,7 @@ use crate::{AlertData, Environment, ExternalUrl, Sample, Template};
 /// Parses the input as the template of an alert and expands it twice. The results must be equal.
 pub fn fuzz_template(bytes: &[u8]) {
     let text = String::from_utf8_lossy(bytes);
-    let Ok(template) = Template::of_alert("Fuzz", &text) else { return };
+    let Ok(template) = Template::for_alert("Fuzz", &text) else { return };
     let labels = |pairs: &[(&str, &str)]| Labels::from_pairs(pairs.iter().copied()).expect("unique names");
     let sample =
         |instance: &str, value| Sample { labels: labels(&[("instance", instance)]), value: SampleValue::Float(value) };

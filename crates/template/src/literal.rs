@@ -42,10 +42,10 @@ impl Number {
             |at: &usize| matches!(bytes[*at], b'+' | b'-') && !matches!(bytes[at - 1], b'e' | b'E' | b'p' | b'P');
         let middle = (1..bytes.len()).rev().find(is_middle).ok_or_else(syntax)?;
         let float = |text: &str| parse_float(text).map_err(|e| e.to_string());
-        Ok(Number::of_complex(text, float(&parts[..middle])?, float(&parts[middle..])?))
+        Ok(Number::from_complex(text, float(&parts[..middle])?, float(&parts[middle..])?))
     }
 
-    fn of_complex(text: &str, re: f64, im: f64) -> Number {
+    fn from_complex(text: &str, re: f64, im: f64) -> Number {
         let float = (im == 0.0).then_some(re);
         Number {
             int: float.and_then(whole),
@@ -59,7 +59,7 @@ impl Number {
     /// Parses any other number.
     pub(crate) fn plain(text: &str) -> Result<Number, String> {
         if let Some(im) = text.strip_suffix('i').and_then(|im| parse_float(im).ok()) {
-            return Ok(Number::of_complex(text, 0.0, im));
+            return Ok(Number::from_complex(text, 0.0, im));
         }
         let uint = parse_unsigned(text);
         let int = match text.strip_prefix('-') {

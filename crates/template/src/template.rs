@@ -73,7 +73,7 @@ impl Template {
     /// Parses the template of a label or annotation of the alerting rule `alert`. It has the variables `$labels`,
     /// `$externalLabels`, `$externalURL` and `$value`. As in Prometheus, errors contain the name `__alert_` with the
     /// name of the rule.
-    pub fn of_alert(alert: &str, text: &str) -> Result<Template, ParseError> {
+    pub fn for_alert(alert: &str, text: &str) -> Result<Template, ParseError> {
         let name = format!("__alert_{alert}");
         if text.contains("{{") {
             Template::parse(&name, &format!("{ALERT_VARIABLES}{text}"))
@@ -112,7 +112,7 @@ impl Template {
             labels: data.labels.clone(),
             external_labels: data.external_labels.clone(),
             external_url: environment.external_url.as_str().as_bytes().into(),
-            value: Value::of_sample(&data.value),
+            value: Value::from_sample(&data.value),
         };
         self.execute(Value::Alert(Rc::new(alert)), environment, steps)
     }

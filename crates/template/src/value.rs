@@ -279,7 +279,7 @@ impl Value {
     }
 
     /// A float, or a pointer to a histogram.
-    pub(crate) fn of_sample(value: &SampleValue) -> Value {
+    pub(crate) fn from_sample(value: &SampleValue) -> Value {
         let histogram = match value {
             SampleValue::Float(v) => return Value::Float(*v),
             SampleValue::Histogram(h) => h.to_float(),
@@ -372,7 +372,7 @@ impl Value {
             ],
             Value::Sample(sample) => vec![
                 ("Labels", Value::Labels(sample.labels.clone().into())),
-                ("Value", Value::any(Value::of_sample(&sample.value))),
+                ("Value", Value::any(Value::from_sample(&sample.value))),
             ],
             Value::Histogram(h) => histogram_fields(h),
             Value::Span(span) => vec![

@@ -53,7 +53,7 @@ pub(super) fn label(context: &mut Context<'_>, args: &[Value]) -> CallResult {
 }
 
 pub(super) fn value(_: &mut Context<'_>, args: &[Value]) -> CallResult {
-    Ok(Value::any(Value::of_sample(&sample(args, 0)?.value)))
+    Ok(Value::any(Value::from_sample(&sample(args, 0)?.value)))
 }
 
 pub(super) fn strvalue(context: &mut Context<'_>, args: &[Value]) -> CallResult {

@@ -69,7 +69,7 @@ fn value(json: &Json) -> Value {
         "uint64" => Value::Uint(Type::Uint64, text.parse().unwrap()),
         "duration" => Value::duration(text.parse().unwrap()),
         "string" => Value::text(text),
-        "float" | "histogram" => Value::of_sample(&sample_value(json)),
+        "float" | "histogram" => Value::from_sample(&sample_value(json)),
         "string map" => Value::Labels(label_map(&json["labels"]).into()),
         "map" => {
             let entries = json["entries"].as_object().into_iter().flatten();
@@ -82,7 +82,7 @@ fn value(json: &Json) -> Value {
             labels: LabelMap::from(label_map(&json["labels"])),
             external_labels: LabelMap::from(label_map(&json["external_labels"])),
             external_url: string(json, "external_url").into_bytes().into(),
-            value: Value::of_sample(&sample_value(&json["sample_value"])),
+            value: Value::from_sample(&sample_value(&json["sample_value"])),
         })),
         other => panic!("{other}"),
     }

@@ -13,7 +13,7 @@ fn up(instance: &str, value: f64) -> Sample {
 }
 
 fn expand(alert: &str, text: &str) -> String {
-    let template = match Template::of_alert(alert, text) {
+    let template = match Template::for_alert(alert, text) {
         Ok(template) => template,
         Err(e) => return e.to_string(),
     };
@@ -96,7 +96,7 @@ fn times_have_their_methods() {
 
 #[test]
 fn histograms_have_their_fields() {
-    let template = Template::of_alert("A", "{{ $value.Count }} {{ $value.Schema }} {{ $value }}").unwrap();
+    let template = Template::for_alert("A", "{{ $value.Count }} {{ $value.Schema }} {{ $value }}").unwrap();
     let histogram = model::FloatHistogram { count: 3.0, sum: 1.5, ..Default::default() };
     let data = AlertData {
         labels: Labels::empty().into(),

@@ -5,7 +5,7 @@ use model::{Labels, SampleValue, TimestampMs};
 use crate::{AlertData, Environment, ExternalUrl, Template};
 
 fn expand(text: &str) -> Result<String, String> {
-    let template = Template::of_alert("A", text).map_err(|e| e.to_string())?;
+    let template = Template::for_alert("A", text).map_err(|e| e.to_string())?;
     let external_url = ExternalUrl::default();
     let query = |_: &str| Ok(Vec::new());
     let environment = Environment { now: TimestampMs(0), external_url: &external_url, query: &query };
