@@ -84,7 +84,7 @@ pub(crate) enum TenancyMode {
 }
 
 impl TenancyMode {
-    fn of(file: &TenantsFile, map: Option<&ClusterMap>, may_switch_off: impl Fn() -> bool) -> TenancyMode {
+    fn resolve(file: &TenantsFile, map: Option<&ClusterMap>, may_switch_off: impl Fn() -> bool) -> TenancyMode {
         match (file.enabled, map.is_some_and(|map| map.features().contains(Feature::Tenants))) {
             (true, true) => TenancyMode::On,
             (true, false) => TenancyMode::Paused(TenancyPause::Waiting),
@@ -121,7 +121,7 @@ impl Access {
     /// Like [`Access::identify`], for a listener with users, who may name any tenant.
     pub fn identify_after(&self, login: LoginStatus, headers: &HeaderMap, need: Need) -> Result<Caller, Denial> {
         let in_force = self.in_force();
-        let caller = RequestIdentity::of(&in_force, headers, login).and_then(|identity| identity.admit(need));
+        let caller = RequestIdentity::from_request(&in_force, headers, login).and_then(|identity| identity.admit(need));
         caller.map_err(|denied| self.unless_files_differ(denied)).inspect_err(|denied| self.0.metrics.count(denied))
     }
 
@@ -200,7 +200,7 @@ impl Access {
 
     fn mode_of(&self, file: &TenantsFile) -> TenancyMode {
         let map = self.0.map.get().map(watch::Receiver::borrow);
-        TenancyMode::of(file, map.as_deref().map(|map| &**map), || self.may_switch_off())
+        TenancyMode::resolve(file, map.as_deref().map(|map| &**map), || self.may_switch_off())
     }
 
     fn has_federated_rules(&self) -> bool {

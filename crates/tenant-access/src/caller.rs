@@ -23,7 +23,7 @@ pub struct Caller {
 
 impl Caller {
     /// The caller that the guard has added to a request. A router without the guard has no tenants.
-    pub fn of(extensions: &Extensions) -> Caller {
+    pub fn from_extensions(extensions: &Extensions) -> Caller {
         extensions.get().cloned().unwrap_or_else(|| Caller::new(Vec::new(), true))
     }
 
@@ -95,6 +95,6 @@ impl<S: Sync> FromRequestParts<S> for Caller {
     type Rejection = Infallible;
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Caller, Infallible> {
-        Ok(Caller::of(&parts.extensions))
+        Ok(Caller::from_extensions(&parts.extensions))
     }
 }

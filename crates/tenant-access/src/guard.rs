@@ -216,7 +216,7 @@ fn list_tenants(in_force: &InForce, headers: &HeaderMap, login: LoginStatus) -> 
         return Err(Denial::FileMissing);
     }
     let enabled = in_force.mode == TenancyMode::On;
-    let identity = match RequestIdentity::of(in_force, headers, login) {
+    let identity = match RequestIdentity::from_request(in_force, headers, login) {
         Err(Denial::NoCredentials) => {
             return Ok(json!({ "enabled": enabled, "operator": false, "default": TenantId::ANONYMOUS, "tenants": [] }));
         }

@@ -68,7 +68,7 @@ pub(crate) struct RequestIdentity<'a> {
 }
 
 impl<'a> RequestIdentity<'a> {
-    pub(crate) fn of(
+    pub(crate) fn from_request(
         in_force: &'a InForce,
         headers: &HeaderMap,
         login: LoginStatus,

@@ -21,7 +21,7 @@ pub(crate) fn mark_rejected(mut response: Response, reason: &'static str, messag
 }
 
 pub(crate) async fn record_rejections(State(writes): State<WriteTable>, request: Request, next: Next) -> Response {
-    let caller = Caller::of(request.extensions());
+    let caller = Caller::from_extensions(request.extensions());
     let client = RequestClient::from_request(request.headers(), request.extensions());
     let mut pending = PendingRequest { writes, caller, client, outcome: Outcome::Cancelled };
     let response = next.run(request).await;

@@ -251,7 +251,7 @@ impl Distributor {
 
     /// The tenant of a request, or the response that rejects it.
     pub(crate) fn tenant_of(&self, request: &Request) -> Result<Arc<TenantState>, Box<Response>> {
-        match Caller::of(request.extensions()).tenant() {
+        match Caller::from_extensions(request.extensions()).tenant() {
             Ok(tenant) => Ok(self.states.get(tenant)),
             Err(denied) => Err(Box::new(text(denied.status(), &denied.to_string()))),
         }

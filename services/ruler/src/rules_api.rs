@@ -34,7 +34,7 @@ impl<S: Sync> FromRequestParts<S> for OwnerTenant {
         if let Some(passed_on) = parts.extensions.remove::<OwnerTenant>() {
             return Ok(passed_on);
         }
-        let tenant = Caller::of(&parts.extensions).tenant().cloned();
+        let tenant = Caller::from_extensions(&parts.extensions).tenant().cloned();
         tenant.map(OwnerTenant).map_err(|denied| text(denied.status(), &denied.to_string()))
     }
 }

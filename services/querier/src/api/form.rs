@@ -55,7 +55,7 @@ impl Api {
 
     /// An unfinished form counts as a request of its tenant.
     async fn read_form_body(&self, request: &Parts, body: Body) -> Result<Bytes, ApiError> {
-        let caller = Caller::of(&request.extensions);
+        let caller = Caller::from_extensions(&request.extensions);
         let _admitted = self.admission.admit(&caller)?;
         let budget = self.bodies(&caller);
         let body = server::read_body(&request.extensions, body, self.options.body_bytes_max, &budget);
@@ -111,7 +111,7 @@ impl Form {
         let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), body);
         Form {
             no_store: super::cached::has_no_store(&request.headers),
-            caller: Caller::of(&request.extensions),
+            caller: Caller::from_extensions(&request.extensions),
             origin: QueryOrigin::of(request),
             ..form
         }
@@ -120,7 +120,7 @@ impl Form {
     /// Parses the query string and the body of a form. `path` is the raw path. Handlers use [`Api::read_form`].
     pub(crate) fn parse(path: &str, query: &str, body: Option<&[u8]>) -> Form {
         let path = path.to_owned();
-        let caller = Caller::of(&Extensions::new());
+        let caller = Caller::from_extensions(&Extensions::new());
         let origin = QueryOrigin::default();
         let mut form = Form {
             pairs: Vec::new(),

@@ -68,7 +68,7 @@ pub(crate) fn routes(api: &Arc<Api>) -> Router {
 
 async fn respond(api: &Api, request: Request) -> Response {
     let failed = |error: ApiError| response::error_text(error.status(), format!("{error}\n"));
-    let caller = &Caller::of(request.extensions());
+    let caller = &Caller::from_extensions(request.extensions());
     let _admitted = match api.admission.admit(caller) {
         Ok(admitted) => admitted,
         Err(error) => return failed(error),
