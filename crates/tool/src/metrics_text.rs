@@ -30,7 +30,7 @@ impl Type {
         }
     }
 
-    fn of(text: &str) -> Option<Type> {
+    fn parse(text: &str) -> Option<Type> {
         let types = [Type::Counter, Type::Gauge, Type::Summary, Type::Untyped, Type::Histogram, Type::GaugeHistogram];
         let text = text.to_lowercase();
         let text = if text == "gaugehistogram" { "gauge_histogram" } else { &text };
@@ -218,7 +218,7 @@ impl Parser<'_> {
     }
 
     fn help(&mut self, name: &str) -> Read<()> {
-        if std::mem::replace(&mut self.of(name).has_help, true) {
+        if std::mem::replace(&mut self.family_mut(name).has_help, true) {
             return error(format!("second HELP line for metric name {}", quoted(name.as_bytes())));
         }
         while self.peek()? != b'\n' {
@@ -234,20 +234,20 @@ impl Parser<'_> {
 
     fn kind(&mut self, name: &str) -> Read<()> {
         let quoted_name = quoted(name.as_bytes());
-        if self.of(name).kind.is_some() {
+        if self.family_mut(name).kind.is_some() {
             return error(format!("second TYPE line for metric name {quoted_name}, or TYPE reported after samples"));
         }
         let start = self.at;
         self.end_of_line()?;
         let word = String::from_utf8_lossy(&self.text[start..self.at - 1]).into_owned();
-        match Type::of(&word) {
-            Some(kind) => self.of(name).kind = Some(kind),
+        match Type::parse(&word) {
+            Some(kind) => self.family_mut(name).kind = Some(kind),
             None => return error(format!("unknown metric type {}", quoted(word.as_bytes()))),
         }
         Ok(())
     }
 
-    fn of(&mut self, name: &str) -> &mut Family {
+    fn family_mut(&mut self, name: &str) -> &mut Family {
         self.families.entry(name.to_owned()).or_default()
     }
 
@@ -413,7 +413,7 @@ impl Parser<'_> {
         let word = self.word()?.to_vec();
         let value = std::str::from_utf8(&word).ok().and_then(|word| parse_float(word).ok());
         let Some(value) = value else { return error(format!("expected float as value, got {}", quoted(&word))) };
-        let family = self.of(name);
+        let family = self.family_mut(name);
         let kind = *family.kind.get_or_insert(Type::Untyped);
         if kind.is_histogram() && value < 0.0 && (part == Part::Count || has_part_label) {
             let what = if part == Part::Count { "count" } else { "bucket population" };

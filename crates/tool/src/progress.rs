@@ -26,7 +26,7 @@ impl ProgressLine {
 
     /// Progress for a command whose results go to standard output. If that is a terminal, the results show the
     /// progress, and no line is written.
-    pub(crate) fn of_output(what: &'static str, total: u64) -> ProgressLine {
+    pub(crate) fn for_stdout(what: &'static str, total: u64) -> ProgressLine {
         let progress = ProgressLine::new(what, total);
         if stdout().is_terminal() { ProgressLine { written: None, ..progress } } else { progress }
     }

@@ -93,7 +93,7 @@ fn native_usage(series: &Series) -> Option<Usage> {
     let samples = || series.histograms.iter().map(|At(_, histogram)| histogram.buckets.as_deref().unwrap_or_default());
     let bounds = |Bucket(edges, lower, upper, ..): &Bucket| (*edges, lower.0.to_bits(), upper.0.to_bits());
     let total = count(BTreeSet::from_iter(samples().flatten().map(bounds)).len());
-    Some(Usage { populated: Spread::of(samples().map(|buckets| count(buckets.len())))?, total })
+    Some(Usage { populated: Spread::from_numbers(samples().map(|buckets| count(buckets.len())))?, total })
 }
 
 /// The series of buckets with their upper bounds, by the name of their histogram.
@@ -119,13 +119,14 @@ fn classic_usage(mut buckets: Vec<(f64, &Series)>) -> Option<Usage> {
         *populated += u32::from(value.0 > *below);
         *below = value.0;
     }
-    let populated = Spread::of(by_time.values().map(|(_, populated)| *populated)).filter(|_| by_time.len() >= 2)?;
+    let populated =
+        Spread::from_numbers(by_time.values().map(|(_, populated)| *populated)).filter(|_| by_time.len() >= 2)?;
     Some(Usage { populated, total: count(buckets.len()) })
 }
 
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "as promtool: means are rounded down")]
 fn summarise(kind: &str, all: &[Usage], console: &mut Console<'_>) -> io::Result<()> {
-    let spread = |of: fn(&Usage) -> u32| Spread::of(all.iter().map(of));
+    let spread = |of: fn(&Usage) -> u32| Spread::from_numbers(all.iter().map(of));
     let spreads = [spread(|u| u.populated.min), spread(|u| u.populated.mean as u32), spread(|u| u.populated.max)];
     let [Some(min), Some(mean), Some(max)] = spreads else { return Ok(()) };
     writeln!(console.out, "\n{kind} histogram series ({} in total):", all.len())?;
@@ -141,7 +142,7 @@ fn count(len: usize) -> u32 {
 }
 
 impl Spread {
-    fn of(numbers: impl Iterator<Item = u32>) -> Option<Spread> {
+    fn from_numbers(numbers: impl Iterator<Item = u32>) -> Option<Spread> {
         let numbers: Vec<u32> = numbers.collect();
         let mean = numbers.iter().copied().map(f64::from).sum::<f64>() / f64::from(count(numbers.len()));
         Some(Spread { min: *numbers.iter().min()?, mean, max: *numbers.iter().max()? })

@@ -13,7 +13,7 @@ enum Json<'a> {
 }
 
 impl<'a> Json<'a> {
-    fn of(alert: &'a Fired) -> Json<'a> {
+    fn from_alert(alert: &'a Fired) -> Json<'a> {
         let texts = |map: &'a std::collections::BTreeMap<String, String>| {
             Json::Object(map.iter().map(|(name, value)| (name.as_str(), Json::Text(value))).collect())
         };
@@ -58,7 +58,7 @@ pub(super) fn alerts(expected: &[Fired], fired: &[Fired]) -> String {
     let expected = or_nothing(expected);
     let fired = or_nothing(fired);
     let pairs = (0..expected.len().max(fired.len())).map(|at| (None, expected.get(at), fired.get(at)));
-    let pairs = pairs.map(|(key, a, b)| (key, a.map(Json::of), b.map(Json::of))).collect();
+    let pairs = pairs.map(|(key, a, b)| (key, a.map(Json::from_alert), b.map(Json::from_alert))).collect();
     let mut writer = Writer { out: String::new(), level: 0, mark: Mark::None };
     writer.collection(["[", "]"], pairs);
     writer.out

@@ -88,7 +88,7 @@ impl OfflineBackfill {
                 continue;
             }
             let name = name();
-            let mut progress = ProgressLine::of_output("writing a block", series.len() as u64);
+            let mut progress = ProgressLine::for_stdout("writing a block", series.len() as u64);
             write(&folder, name, series, &mut progress)?;
             if !self.quiet {
                 let folder = folder.join(name.to_string());

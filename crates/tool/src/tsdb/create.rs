@@ -57,7 +57,7 @@ fn create(creation: &Creation, name: &mut dyn FnMut() -> Ulid, console: &mut Con
     let folder = folder_of(&creation.output);
     let mut with_header = true;
     let mut progress =
-        ProgressLine::of_output("writing blocks", blocks.values().map(|series| series.len() as u64).sum());
+        ProgressLine::for_stdout("writing blocks", blocks.values().map(|series| series.len() as u64).sum());
     for series in blocks.into_values() {
         let name = name();
         write(&folder, name, series, &mut progress)?;

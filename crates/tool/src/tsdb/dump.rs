@@ -91,7 +91,7 @@ fn print(dump: &Dump, console: &mut Console<'_>) -> Result<(), Stop> {
         }
     }
     let series_count: usize = sources.iter().map(|source| source.series.len()).sum();
-    let mut progress = ProgressLine::of_output("printing series", series_count as u64);
+    let mut progress = ProgressLine::for_stdout("printing series", series_count as u64);
     while let Some(labels) =
         sources.iter().filter_map(|source| source.next.as_ref()).map(|(labels, _)| labels).min().cloned()
     {
