@@ -237,7 +237,7 @@ impl<'a> Reader<'a> {
             return false;
         }
         let Part { selector, ref matchers, done } = self.parts[part];
-        let Some(halves) = halves::of(self.connection, matchers, rest) else { return false };
+        let Some(halves) = halves::split_selector(self.connection, matchers, rest) else { return false };
         self.parts.splice(part..=part, halves.map(|matchers| Part { selector, matchers, done }));
         self.slices = ReadSlices::by_time();
         true

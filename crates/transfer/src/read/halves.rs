@@ -12,7 +12,11 @@ const MATCHERS_MAX: usize = 64;
 const LABELS_MAX: usize = 200;
 
 /// Two selectors that add a pattern and its negation. So each series matches one, whatever the server has listed.
-pub(super) fn of(connection: &Connection, matchers: &[Matcher], range: TimeRange) -> Option<[Vec<Matcher>; 2]> {
+pub(super) fn split_selector(
+    connection: &Connection,
+    matchers: &[Matcher],
+    range: TimeRange,
+) -> Option<[Vec<Matcher>; 2]> {
     if matchers.len() >= MATCHERS_MAX {
         return None;
     }
