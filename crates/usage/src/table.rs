@@ -215,7 +215,7 @@ impl UsageEntries {
     pub(crate) fn merge(&mut self, tenant: &TenantId, key: SelectorUse, entry: UsageEntry) {
         self.version += 1;
         let version = self.version;
-        let Some(of_tenant) = self.of_tenant(tenant, entry.last) else { return };
+        let Some(of_tenant) = self.tenant_mut(tenant, entry.last) else { return };
         match of_tenant.entries.get_mut(&key) {
             Some(known) if known.covers(&entry) => {}
             Some(known) => {
@@ -230,13 +230,13 @@ impl UsageEntries {
     }
 
     pub(crate) fn merge_dropped(&mut self, tenant: &TenantId, until: i64) {
-        if let Some(of_tenant) = self.of_tenant(tenant, until) {
+        if let Some(of_tenant) = self.tenant_mut(tenant, until) {
             of_tenant.dropped_until = of_tenant.dropped_until.max(until);
         }
     }
 
     /// Returns the tenant's entries. If there is no memory for a new tenant, notes that a use at `at` is lost.
-    fn of_tenant(&mut self, tenant: &TenantId, at: i64) -> Option<&mut TenantUses> {
+    fn tenant_mut(&mut self, tenant: &TenantId, at: i64) -> Option<&mut TenantUses> {
         if !self.tenants.contains_key(tenant) {
             let mut memory = self.budget.for_tenant(tenant).reservation();
             if memory.resize_urgently(OVERHEAD_BYTES).is_err() {
