@@ -209,7 +209,7 @@ impl Outgoing {
         }
         drop(inner);
         let before = self.routing().ok();
-        let routing = Routing::of(map, before.as_deref(), self.limits.known_series_max).map(Arc::new);
+        let routing = Routing::from_map(map, before.as_deref(), self.limits.known_series_max).map(Arc::new);
         if before.as_ref().is_some_and(|before| routing.as_ref().is_ok_and(|routing| routing.has_owners_of(before))) {
             return;
         }
@@ -351,7 +351,7 @@ impl Outgoing {
     /// Handles the result of a call.
     pub(crate) fn on_result(self: &Arc<Outgoing>, result: PushCallResult) {
         let PushCallResult { key, from, number, reply } = result;
-        if let Some(rejection) = PushRejection::of(&reply) {
+        if let Some(rejection) = PushRejection::from_reply(&reply) {
             self.rejections.count(rejection);
         }
         if let (Ok(PushReply::Need(ids)), Ok(routing)) = (&reply, self.routing()) {

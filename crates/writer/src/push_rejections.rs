@@ -68,7 +68,7 @@ impl PushRejection {
     }
 
     /// `None` if the batch was accepted.
-    pub(crate) fn of(reply: &Result<PushReply, RpcError>) -> Option<PushRejection> {
+    pub(crate) fn from_reply(reply: &Result<PushReply, RpcError>) -> Option<PushRejection> {
         match reply {
             Err(_) => Some(PushRejection::NoResponse),
             Ok(PushReply::Ok(_)) => None,

@@ -44,7 +44,7 @@ pub(crate) enum NoRouting {
 
 impl Routing {
     /// Computes the routing of a cluster map. Known series are taken over from `before`, the previous routing.
-    pub(crate) fn of(map: &ClusterMap, before: Option<&Routing>, known_max: usize) -> Result<Routing, NoRouting> {
+    pub(crate) fn from_map(map: &ClusterMap, before: Option<&Routing>, known_max: usize) -> Result<Routing, NoRouting> {
         let partition_count = map.partition_count();
         if partition_count == 0 {
             return Err(NoRouting::Empty);
@@ -52,18 +52,18 @@ impl Routing {
         let same = before.filter(|before| before.partition_count == partition_count);
         let known = same.map(|before| before.known.clone());
         let known = known.unwrap_or_else(|| Arc::new(KnownSeries::new(partition_count, known_max)));
-        let mut routing = Routing::of_home(map, None, known)?;
+        let mut routing = Routing::for_home(map, None, known)?;
         let mut distinct = HashMap::new();
         for (tenant, home) in map.homes().iter() {
             let of_home = distinct
                 .entry((&home.groups, home.next.as_ref().zip(home.since)))
-                .or_insert_with(|| Routing::of_home(map, Some(home), routing.known.clone()).map(Arc::new));
+                .or_insert_with(|| Routing::for_home(map, Some(home), routing.known.clone()).map(Arc::new));
             routing.homes.insert(tenant.clone(), of_home.clone()?);
         }
         Ok(routing)
     }
 
-    fn of_home(map: &ClusterMap, home: Option<&Home>, known: Arc<KnownSeries>) -> Result<Routing, NoRouting> {
+    fn for_home(map: &ClusterMap, home: Option<&Home>, known: Arc<KnownSeries>) -> Result<Routing, NoRouting> {
         let partition_count = map.partition_count();
         let mut groups = Vec::new();
         let mut slot = |group: GroupId| {

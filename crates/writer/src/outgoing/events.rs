@@ -62,7 +62,7 @@ impl EventQueue {
                 *unavailable = Some(format!("{from} has no memory for more series of the group that has failed over"));
             }
             Ok(PushReply::NotNow(_)) => {
-                let reason = PushRejection::of(reply).map_or("", PushRejection::as_str);
+                let reason = PushRejection::from_reply(reply).map_or("", PushRejection::as_str);
                 *unavailable = Some(format!("{from} accepts no samples now: {reason}"));
             }
             Ok(PushReply::Full { limit_bytes: limit }) => *limit_bytes = Some(*limit),
