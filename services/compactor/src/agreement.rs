@@ -326,7 +326,7 @@ mod tests {
     async fn a_node_without_a_record_suspends_the_retention_and_leaves_the_recorded_one() {
         let agreement = Fixture::new(ClusterId::new_all_in_one(7)).started("a", 30).await;
         let of_flags =
-            CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
+            CompactorPolicy::for_cluster(DurationMs::ZERO, ByteSize(0), DurationMs::ZERO, ByteSize(0)).unwrap();
         let policy = agreement.apply_to(of_flags);
         assert_eq!((policy.retention, policy.recorded_retention), (None, Some(DurationMs::hours(24 * 30))));
     }

@@ -94,7 +94,7 @@ impl CompactorPolicy {
     }
 
     /// The policy for a compactor of a cluster. A `time` or `size` of zero means no limit.
-    pub fn of_cluster(
+    pub fn for_cluster(
         time: DurationMs,
         size: ByteSize,
         delete_delay: DurationMs,
@@ -124,7 +124,7 @@ impl CompactorPolicy {
     }
 
     /// The policy for a single process with the data directory `storage`. It reads the sizes of that directory.
-    pub fn of_single_process(config: &StorageConfig, location: BlockLocation, storage: &Path) -> CompactorPolicy {
+    pub fn for_single_process(config: &StorageConfig, location: BlockLocation, storage: &Path) -> CompactorPolicy {
         let is_shared = location != BlockLocation::Disk;
         let retention_bytes = config.retention_bytes(if is_shared { None } else { disk_bytes(storage) });
         // An object store is another disk.
@@ -178,7 +178,7 @@ mod tests {
     fn a_log_without_space_counts_only_on_the_file_system_of_the_bucket() {
         let storage = tempfile::tempdir().unwrap();
         std::fs::create_dir(storage.path().join("log")).unwrap();
-        let policy = CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DELETE_DELAY, ByteSize(0)).unwrap();
+        let policy = CompactorPolicy::for_cluster(DurationMs::ZERO, ByteSize(0), DELETE_DELAY, ByteSize(0)).unwrap();
         let counts = |bucket| policy.with_wal_out_of_space(storage.path(), bucket).is_wal_out_of_space;
         assert_eq!([Some(storage.path()), Some(Path::new("/dev")), None].map(counts), [true, false, false]);
     }

@@ -55,7 +55,7 @@ enum Condition {
 }
 
 impl Permit {
-    pub(super) fn of_expiry(removal: &BlockRemoval) -> Permit {
+    pub(super) fn for_expiry(removal: &BlockRemoval) -> Permit {
         let reason = if removal.reason == RemovalReason::Size { TOO_LARGE } else { TOO_OLD };
         Permit { block: removal.meta.ulid, reason: reason.to_owned() }
     }
@@ -209,7 +209,7 @@ impl Compactor {
         self.share_expired(&metas, ages).await;
         let mut removed = BTreeSet::new();
         for removal in &expired {
-            let permit = Permit::of_expiry(removal);
+            let permit = Permit::for_expiry(removal);
             // If the mark fails, the disk may be full. Deleting frees space.
             if self.mark(&permit, view.now).await
                 || view.policy.expired_delay == DurationMs::ZERO && self.delete(&permit).await

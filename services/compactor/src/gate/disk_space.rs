@@ -46,7 +46,7 @@ impl Compactor {
                 continue;
             }
             warn!(block_ulid = %block, free_bytes, "block is removed before the end of its delay: the disk is nearly full");
-            let permit = Permit::of_expiry(&removal);
+            let permit = Permit::for_expiry(&removal);
             self.share_expired(&[&removal.meta], ages).await;
             // Without a mark, the remains of an interrupted deletion would stay.
             self.mark(&permit, view.now).await;

@@ -51,8 +51,8 @@ impl Server {
             max_exemplars: None,
         };
         let policy = match shape {
-            Shape::OneProcess => CompactorPolicy::of_single_process(&config, BlockLocation::Disk, place.folder.path()),
-            Shape::Cluster => CompactorPolicy::of_cluster(DurationMs::ZERO, ByteSize(0), DELAY, ByteSize(0)).unwrap(),
+            Shape::OneProcess => CompactorPolicy::for_single_process(&config, BlockLocation::Disk, place.folder.path()),
+            Shape::Cluster => CompactorPolicy::for_cluster(DurationMs::ZERO, ByteSize(0), DELAY, ByteSize(0)).unwrap(),
         };
         let policy = CompactorPolicy { retention: None, ..policy };
         let compactor = place.compactor(place.bucket(), "a", policy).0;

@@ -78,7 +78,7 @@ fn kept_for_ever(flag: Arg) -> Arg {
 
 impl CompactorFlags {
     fn cluster_policy(&self, time: DurationMs) -> anyhow::Result<CompactorPolicy> {
-        Ok(CompactorPolicy::of_cluster(time, self.retention.size, self.merges.delete_delay, self.merges.small_window)?)
+        Ok(CompactorPolicy::for_cluster(time, self.retention.size, self.merges.delete_delay, self.merges.small_window)?)
     }
 
     fn apply_to(&self, policy: CompactorPolicy) -> CompactorPolicy {
@@ -232,7 +232,7 @@ fn local_inputs(node: &RunningNode, local: Arc<LocalStorage>) -> Inputs {
     Inputs {
         blocks: local.blocks.clone(),
         policy: Arc::new(move || {
-            let policy = CompactorPolicy::of_single_process(&config.config().storage, location, &folder);
+            let policy = CompactorPolicy::for_single_process(&config.config().storage, location, &folder);
             if ingester.upgrade().is_some_and(|ingester| ingester.is_wal_out_of_space()) {
                 // A network share is another file system, and may hang.
                 let bucket = blocks.bucket();
