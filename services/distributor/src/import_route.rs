@@ -78,8 +78,9 @@ async fn receive(
     request: Request,
 ) -> Result<(AppendOutcome, Vec<String>), WriteRejection> {
     let headers = request.headers();
-    let parameters = Parameters::of(request.uri()).map_err(AppendError::Malformed)?;
-    let announced = BodyCompression::of(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
+    let parameters = Parameters::from_uri(request.uri()).map_err(AppendError::Malformed)?;
+    let announced =
+        BodyCompression::from_headers(headers, header::CONTENT_ENCODING.as_str()).map_err(AppendError::Malformed)?;
     let content_type = truncated_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
     let client = RequestClient::from_request(headers, request.extensions());
     let mut share = distributor.budget.reservation(&tenant.id);
@@ -115,7 +116,7 @@ async fn receive(
 }
 
 impl Parameters {
-    fn of(uri: &Uri) -> Result<Parameters, String> {
+    fn from_uri(uri: &Uri) -> Result<Parameters, String> {
         let mut parameters = Parameters::default();
         if let Some((_, path)) = uri.path().split_once("/prometheus/metrics/") {
             parameters.add_path(path)?;

@@ -189,9 +189,9 @@ impl OtlpReceiver {
         tenant: Arc<TenantState>,
         request: Request,
     ) -> Result<(AppendOutcome, TranslationReport), WriteRejection> {
-        let sender = WriteSender::of(&request);
+        let sender = WriteSender::from_request(&request);
         let connection = request.extensions().get::<ConnectionPin>().cloned().unwrap_or_default();
-        let encoding = OtlpEncoding::of(&request).map_err(AppendError::Malformed)?;
+        let encoding = OtlpEncoding::from_request(&request).map_err(AppendError::Malformed)?;
         let mut share = distributor.budget.reservation(&tenant.id);
         let mut body = distributor.upload(request, &mut share).await?;
         distributor.states.check_rate(&tenant)?;

@@ -26,7 +26,7 @@ pub(crate) struct WriteSender {
 }
 
 impl WriteSender {
-    pub(crate) fn of(request: &Request) -> WriteSender {
+    pub(crate) fn from_request(request: &Request) -> WriteSender {
         let pause = request.extensions().get().copied().unwrap_or(IdleTime::SameConnection(Duration::ZERO));
         WriteSender { client: RequestClient::from_request(request.headers(), request.extensions()), pause }
     }
@@ -70,7 +70,7 @@ mod tests {
         ] {
             let mut request = Request::default();
             request.extensions_mut().insert(pause);
-            assert_eq!(WriteSender::of(&request).urgency(Some(DurationMs::secs(lag_s))), expected);
+            assert_eq!(WriteSender::from_request(&request).urgency(Some(DurationMs::secs(lag_s))), expected);
         }
     }
 }

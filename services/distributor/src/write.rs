@@ -264,7 +264,7 @@ impl Distributor {
         request: Request,
     ) -> Result<ReceiveOutcome, WriteRejection> {
         let mut share = self.budget.reservation(&tenant.id);
-        let sender = WriteSender::of(&request);
+        let sender = WriteSender::from_request(&request);
         let body = self.upload(request, &mut share).await?;
         self.states.check_rate(&tenant)?;
         let len = remote_write::decompressed_len(&body).map_err(|e| AppendError::Malformed(e.to_string()))?;

@@ -51,17 +51,17 @@ pub(crate) enum BodyCompression {
 }
 
 impl OtlpEncoding {
-    pub(super) fn of(request: &Request) -> Result<OtlpEncoding, String> {
+    pub(super) fn from_request(request: &Request) -> Result<OtlpEncoding, String> {
         if let Some(of_call) = request.extensions().get() {
             return Ok(*of_call);
         }
-        let format = OtlpFormat::of(request.headers())?;
-        let compression = BodyCompression::of(request.headers(), header::CONTENT_ENCODING.as_str())?;
+        let format = OtlpFormat::from_headers(request.headers())?;
+        let compression = BodyCompression::from_headers(request.headers(), header::CONTENT_ENCODING.as_str())?;
         Ok(OtlpEncoding { format, compression, is_grpc: false })
     }
 
-    pub(super) fn of_call(headers: &HeaderMap) -> Result<OtlpEncoding, String> {
-        let compression = BodyCompression::of(headers, "grpc-encoding")?;
+    pub(super) fn from_call(headers: &HeaderMap) -> Result<OtlpEncoding, String> {
+        let compression = BodyCompression::from_headers(headers, "grpc-encoding")?;
         Ok(OtlpEncoding { format: OtlpFormat::Protobuf, compression, is_grpc: true })
     }
 
@@ -83,7 +83,7 @@ impl OtlpEncoding {
 
 impl OtlpFormat {
     /// Parameters such as `charset` are ignored: JSON is always UTF-8.
-    pub(super) fn of(headers: &HeaderMap) -> Result<OtlpFormat, String> {
+    pub(super) fn from_headers(headers: &HeaderMap) -> Result<OtlpFormat, String> {
         let content_type = truncated_header(headers, header::CONTENT_TYPE.as_str()).unwrap_or_default();
         match content_type.split(';').next().unwrap_or("").trim().to_ascii_lowercase().as_str() {
             JSON => Ok(OtlpFormat::Json),
@@ -94,7 +94,7 @@ impl OtlpFormat {
 }
 
 impl BodyCompression {
-    pub(crate) fn of(headers: &HeaderMap, header: &str) -> Result<BodyCompression, String> {
+    pub(crate) fn from_headers(headers: &HeaderMap, header: &str) -> Result<BodyCompression, String> {
         let name = truncated_header(headers, header).unwrap_or_default();
         match name.to_ascii_lowercase().as_str() {
             "" | "identity" => Ok(BodyCompression::Identity),

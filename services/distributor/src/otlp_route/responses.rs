@@ -41,9 +41,11 @@ pub fn otlp_over_grpc(router: Router) -> Router {
 
 async fn respond_to_request(request: Request, next: Next) -> Response {
     let is_otlp = !request.method().is_safe() && SIGNALS.iter().any(|end| request.uri().path().ends_with(end));
-    let Some(Ok(format)) = is_otlp.then(|| OtlpFormat::of(request.headers())) else { return next.run(request).await };
+    let Some(Ok(format)) = is_otlp.then(|| OtlpFormat::from_headers(request.headers())) else {
+        return next.run(request).await;
+    };
     let (mut parts, body) = next.run(request).await.into_parts();
-    let message = match Status::of(&parts, body).await {
+    let message = match Status::from_response(&parts, body).await {
         // A success without a partial success has no fields.
         None => match format {
             OtlpFormat::Json => b"{}".to_vec(),
@@ -73,13 +75,13 @@ async fn respond_to_call(mut request: Request, next: Next) -> Response {
     if request.uri().path() != EXPORT {
         return unimplemented("Narthex stores only metrics. Send traces and logs to another endpoint".to_owned());
     }
-    match OtlpEncoding::of_call(request.headers()) {
+    match OtlpEncoding::from_call(request.headers()) {
         Ok(encoding) => request.extensions_mut().insert(encoding),
         Err(why) => return unimplemented(why),
     };
     *request.uri_mut() = Uri::from_static(ROUTE);
     let (parts, body) = next.run(request).await.into_parts();
-    if let Some(status) = Status::of(&parts, body).await {
+    if let Some(status) = Status::from_response(&parts, body).await {
         return status.into_grpc();
     }
     let mut frame = Vec::new();
@@ -99,7 +101,7 @@ struct Status {
 
 impl Status {
     /// `None` for a success. Senders retry after `Unavailable` as they do after a 503, and after no other of these codes.
-    async fn of(parts: &Parts, body: Body) -> Option<Status> {
+    async fn from_response(parts: &Parts, body: Body) -> Option<Status> {
         let code = match parts.status {
             StatusCode::OK => return None,
             StatusCode::BAD_REQUEST => GrpcCode::InvalidArgument,
