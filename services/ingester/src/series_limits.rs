@@ -145,7 +145,7 @@ struct SeriesCounts {
 
 impl Budget {
     /// A budget that rejects nothing below `max`.
-    fn of_series(limit: RejectingLimit, max: u64, used: u64, used_by_tenant: Option<u64>) -> Budget {
+    fn for_series(limit: RejectingLimit, max: u64, used: u64, used_by_tenant: Option<u64>) -> Budget {
         let max = max.saturating_add(max.div_ceil(METRIC_FACTOR as u64));
         Budget { limit, max, used, used_by_tenant, unit: |size| size.series }
     }
@@ -256,13 +256,13 @@ impl Ingester {
         let own_size = shares.usage_of(head, tenant).size + own_pending;
         let mut budgets = Vec::new();
         if let Some(max) = shares.tenants.limits(tenant).max_series {
-            let share = shares.of_tenant(head, tenant, max, own_pending.series)?;
-            budgets.push(Budget::of_series(RejectingLimit::TenantSeries(max), share.max, share.used, None));
+            let share = shares.tenant_share(head, tenant, max, own_pending.series)?;
+            budgets.push(Budget::for_series(RejectingLimit::TenantSeries(max), share.max, share.used, None));
         }
         if let Some(max) = self.admission.cluster_series_max {
-            let share = shares.of_cluster(head, tenant, max, &pending.by_tenant)?;
+            let share = shares.cluster_share(head, tenant, max, &pending.by_tenant)?;
             let used_by_tenant = is_shared.then_some(share.used_by_tenant);
-            budgets.push(Budget::of_series(RejectingLimit::Series(max), share.max, share.used, used_by_tenant));
+            budgets.push(Budget::for_series(RejectingLimit::Series(max), share.max, share.used, used_by_tenant));
         }
         let measured_max = self.admission.measured_bytes_max.load(Ordering::Relaxed);
         let of_bytes = self.admission.bytes_max().map(|bytes_max| Budget {

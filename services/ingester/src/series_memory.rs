@@ -13,7 +13,7 @@ impl Ingester {
         let series_bytes = self.mean_series_bytes();
         let mut bytes = Vec::from_iter(partitions.map(|partition| self.head().series_in(&[partition]) * series_bytes));
         let mut homes = Vec::new();
-        for (tenant, owned) in self.admission.shares.owned().of_homes() {
+        for (tenant, owned) in self.admission.shares.owned().by_tenant_home() {
             let mut of_home = 0;
             for partition in owned {
                 let Some(left) = bytes.get_mut(partition.0 as usize) else { continue };

@@ -22,7 +22,7 @@ impl Ingester {
         let now = self.now();
         let rejected = self.admission.culprits.lock().most_rejected_for_capacity(self.head(), now);
         let rejected: Vec<_> = rejected.iter().filter(|metric| now - metric.last_rejected < REJECTION_TTL).collect();
-        let mut problems = Vec::from_iter(of_refused(&rejected));
+        let mut problems = Vec::from_iter(rejection_problem(&rejected));
         if self.is_full_substitute() {
             problems.push(Problem::critical(
                 ProblemName::SeriesRefused,
@@ -90,7 +90,7 @@ impl Ingester {
         let file = self.admission.shares.tenants.current();
         let problem = |tenant| {
             let max = file.limits(tenant).max_series?;
-            let share = shares.of_tenant(self.head(), tenant, max, 0)?;
+            let share = shares.tenant_share(self.head(), tenant, max, 0)?;
             let percent =
                 (share.used * 100).checked_div(share.max).filter(|percent| *percent >= TENANT_NEAR_PERCENT)?;
             let name = file.name(tenant);
@@ -116,7 +116,7 @@ impl Ingester {
 }
 
 /// One problem for all metrics, so that small ones that are rejected beside the largest do not displace its alert.
-fn of_refused(rejected: &[&RejectedMetric]) -> Option<Problem> {
+fn rejection_problem(rejected: &[&RejectedMetric]) -> Option<Problem> {
     let RejectedMetric { job, metric, label, series, .. } = rejected.iter().max_by_key(|metric| metric.series)?;
     let others = if rejected.len() > 1 { ", and of smaller metrics," } else { "" };
     let description = format!(

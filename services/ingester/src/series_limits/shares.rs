@@ -34,13 +34,13 @@ impl OwnedPartitions {
     }
 
     /// The tenants with a home of which the group may have samples.
-    pub(crate) fn of_homes(&self) -> impl Iterator<Item = (&TenantId, &[PartitionId])> {
+    pub(crate) fn by_tenant_home(&self) -> impl Iterator<Item = (&TenantId, &[PartitionId])> {
         self.by_home.iter().filter_map(|(tenant, owned)| Some((tenant, owned.as_deref()?)))
     }
 
     /// The series of all tenants that have not moved away.
     pub(crate) fn series(&self, head: &Head) -> u64 {
-        self.of_homes().fold(head.series_in(&self.usual), |all, (tenant, owned)| {
+        self.by_tenant_home().fold(head.series_in(&self.usual), |all, (tenant, owned)| {
             let series_in = |partitions: &[PartitionId]| head.usage_of(tenant, partitions).series_in_partitions;
             (all + series_in(owned)).saturating_sub(series_in(&self.usual))
         })
@@ -51,14 +51,14 @@ impl OwnedPartitions {
     fn series_per(&self, width: usize, head: &Head) -> f64 {
         let mut usual = head.series_in(&self.usual);
         let mut of_homes = 0.0;
-        for (tenant, owned) in self.of_homes() {
+        for (tenant, owned) in self.by_tenant_home() {
             usual = usual.saturating_sub(head.usage_of(tenant, &self.usual).series_in_partitions);
             of_homes += scaled(head.usage_of(tenant, owned).series_in_partitions, owned, width);
         }
         of_homes + scaled(usual, &self.usual, width)
     }
 
-    fn of(&self, tenant: &TenantId) -> &[PartitionId] {
+    fn for_tenant(&self, tenant: &TenantId) -> &[PartitionId] {
         self.by_home.get(tenant).map_or(&self.usual[..], |owned| owned.as_deref().unwrap_or_default())
     }
 }
@@ -123,9 +123,9 @@ impl SeriesShares {
         let before = self.placement();
         let mut leftovers = BTreeMap::new();
         for tenant in head.tenants() {
-            let partitions = writable.of(&tenant);
+            let partitions = writable.for_tenant(&tenant);
             let usage = head.usage_of(&tenant, partitions);
-            let metadata_families = if partitions == before.writable.of(&tenant) {
+            let metadata_families = if partitions == before.writable.for_tenant(&tenant) {
                 before.leftovers.get(&tenant).map_or(0, |left| left.metadata_families)
             } else {
                 self.families_outside(head, &tenant, partitions)
@@ -161,26 +161,27 @@ impl SeriesShares {
     }
 
     /// The share of a tenant's `max_series`. `None` if the group accepts no samples of the tenant.
-    pub(crate) fn of_tenant(&self, head: &Head, tenant: &TenantId, max: u64, pending: u64) -> Option<SeriesShare> {
+    pub(crate) fn tenant_share(&self, head: &Head, tenant: &TenantId, max: u64, pending: u64) -> Option<SeriesShare> {
         let placement = self.placement();
-        let partitions = placement.writable.of(tenant);
+        let partitions = placement.writable.for_tenant(tenant);
         let used = head.usage_of(tenant, partitions).series_in_partitions + pending;
         (!partitions.is_empty()).then(|| SeriesShare { max: self.share(max, partitions), used, used_by_tenant: used })
     }
 
     /// The share of `--storage.max-series`, like [`Shares::of_tenant`]. The series of other tenants are scaled to this
     /// tenant's partitions.
-    pub(crate) fn of_cluster(
+    pub(crate) fn cluster_share(
         &self,
         head: &Head,
         tenant: &TenantId,
         max: u64,
         pending: &HashMap<TenantId, Size>,
     ) -> Option<SeriesShare> {
-        let own = self.of_tenant(head, tenant, max, pending.get(tenant).map_or(0, |size| size.series))?;
+        let own = self.tenant_share(head, tenant, max, pending.get(tenant).map_or(0, |size| size.series))?;
         let writable = &self.placement().writable;
-        let width = writable.of(tenant).len();
-        let pending: f64 = pending.iter().map(|(tenant, size)| scaled(size.series, writable.of(tenant), width)).sum();
+        let width = writable.for_tenant(tenant).len();
+        let pending: f64 =
+            pending.iter().map(|(tenant, size)| scaled(size.series, writable.for_tenant(tenant), width)).sum();
         Some(SeriesShare { used: (writable.series_per(width, head) + pending) as u64, ..own })
     }
 
@@ -188,7 +189,7 @@ impl SeriesShares {
     pub(crate) fn shown_of_cluster(&self, head: &Head, max: u64) -> u64 {
         let owned = self.owned();
         let estimate = owned.series_per(self.partition_count as usize, head);
-        if estimate < 1.0 || owned.of_homes().next().is_none() {
+        if estimate < 1.0 || owned.by_tenant_home().next().is_none() {
             return self.share(max, &owned.usual);
         }
         (max as f64 * owned.series(head) as f64 / estimate).round() as u64
@@ -196,7 +197,7 @@ impl SeriesShares {
 
     /// For the status: the share of a tenant's limit that the owned partitions have.
     pub(crate) fn shown_of_tenant(&self, tenant: &TenantId, max: u64) -> u64 {
-        self.share(max, self.owned().of(tenant))
+        self.share(max, self.owned().for_tenant(tenant))
     }
 
     /// False if multi-tenancy is on, and the current tenants file lacks this tenant.
@@ -206,7 +207,7 @@ impl SeriesShares {
     }
 
     pub(crate) fn usage_of(&self, head: &Head, tenant: &TenantId) -> TenantUsage {
-        head.usage_of(tenant, self.owned().of(tenant))
+        head.usage_of(tenant, self.owned().for_tenant(tenant))
     }
 
     /// Makes the head follow the tenants' limits for exemplars and metadata.
@@ -214,7 +215,7 @@ impl SeriesShares {
         let this = self.clone();
         head.limit_tenants(move |tenant| {
             let placement = this.placement();
-            let partitions = placement.writable.of(tenant);
+            let partitions = placement.writable.for_tenant(tenant);
             let left = placement.leftovers.get(tenant).copied().unwrap_or_default();
             // A former group still applies what its peers have accepted.
             let share = |max: u64| if partitions.is_empty() { max } else { this.share(max, partitions) };

@@ -188,10 +188,10 @@ struct Closers {
 
 impl Closers {
     async fn new() -> Closers {
-        Closers::of_group(TestGroup::new()).await
+        Closers::from_group(TestGroup::new()).await
     }
 
-    async fn of_group(mut group: TestGroup) -> Closers {
+    async fn from_group(mut group: TestGroup) -> Closers {
         (0..3).for_each(|n| group.pull(n));
         // With a memory limit, a member admits new series only then.
         until("all have pulled", || (0..3).all(|n| group.node(n).peers().values().any(|peer| peer.pulled.is_some())))

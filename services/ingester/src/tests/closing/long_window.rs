@@ -24,7 +24,7 @@ fn start_of(number: i64) -> TimestampMs {
 }
 
 async fn with_backlog(ranges: std::ops::Range<i64>) -> Closers {
-    let mut closers = Closers::of_group(TestGroup::configured(week)).await;
+    let mut closers = Closers::from_group(TestGroup::configured(week)).await;
     closers.written.clear();
     // A current sample seals the last chunk of each series.
     let times = (4 * ranges.start..4 * ranges.end).map(|n| start_of(0).0 + n * RANGE.0 / 4).chain([NOW]);
