@@ -64,7 +64,7 @@ pub(crate) struct ConfigSetup {
 
 impl Setup {
     /// A node with one role, and without a configuration.
-    pub(crate) fn of(role: Role, flags: &NodeFlags, values: FlagValues, memory: Memory) -> Setup {
+    pub(crate) fn for_role(role: Role, flags: &NodeFlags, values: FlagValues, memory: Memory) -> Setup {
         Setup { roles: Roles::one(role), flags: flags.clone(), values, memory, config: None, voter: None }
     }
 

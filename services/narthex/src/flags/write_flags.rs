@@ -54,7 +54,7 @@ impl ReceiverFlags {
     }
 
     /// Like `options`, for a node of a cluster.
-    pub(crate) fn of_node(&self, features: &[String], lookback: DurationMs) -> anyhow::Result<Options> {
+    pub(crate) fn node_options(&self, features: &[String], lookback: DurationMs) -> anyhow::Result<Options> {
         let options = self.options(features, lookback)?;
         if options.otlp.is_some_and(|otlp| otlp.deltas == Deltas::Summed) {
             tracing::warn!(

@@ -136,7 +136,7 @@ impl RunningNode {
                     cluster.prefer_zone_of(member.own.replica.node.clone());
                 }
                 expect_scraper(self.map.clone(), &self.process, &config);
-                (RecentSamples::Cluster(cluster.clone()), OwnStorage::of_cluster(cluster, self.map.clone()))
+                (RecentSamples::Cluster(cluster.clone()), OwnStorage::from_cluster(cluster, self.map.clone()))
             }
         };
         let inputs = ReadInputs {

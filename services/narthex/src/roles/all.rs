@@ -45,20 +45,20 @@ fn setup(flags: &AllFlags, cluster: ClusterFlags, storage: StorageFlags, values:
 /// first scrape are sent.
 async fn add_roles(node: &mut RunningNode, flags: &AllFlags) -> anyhow::Result<()> {
     super::compactor::add(node, &compactor_flags(flags)?)?;
-    super::ruler::add(node, &of_role(flags)?).await?;
-    super::scraper::add(node, &of_role(flags)?).await?;
-    super::querier::add(node, &of_role(flags)?).await
+    super::ruler::add(node, &role_flags(flags)?).await?;
+    super::scraper::add(node, &role_flags(flags)?).await?;
+    super::querier::add(node, &role_flags(flags)?).await
 }
 
 /// Turns on `--compactor.keep-deletions` if queries read endpoints or foreign buckets.
 pub(super) fn compactor_flags(flags: &AllFlags) -> Result<CompactorFlags, clap::Error> {
-    let mut compactor: CompactorFlags = of_role(flags)?;
+    let mut compactor: CompactorFlags = role_flags(flags)?;
     compactor.merges.keep_deletions |= flags.query.endpoints.name_endpoints() || flags.foreign.is_given();
     Ok(compactor)
 }
 
 /// `all` has every flag of every role.
-fn of_role<F: FromArgMatches>(flags: &AllFlags) -> Result<F, clap::Error> {
+fn role_flags<F: FromArgMatches>(flags: &AllFlags) -> Result<F, clap::Error> {
     F::from_arg_matches(&flags.matches)
 }
 

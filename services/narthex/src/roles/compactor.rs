@@ -110,7 +110,7 @@ struct Inputs {
 }
 
 pub(crate) fn run(flags: &CompactorFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Compactor, &flags.node, values, flags.memory.open(limits::MemoryRole::Compactor));
+    let setup = Setup::for_role(Role::Compactor, &flags.node, values, flags.memory.open(limits::MemoryRole::Compactor));
     node::run(setup, async |node| add(node, flags))
 }
 

@@ -35,7 +35,8 @@ pub(crate) struct DistributorFlags {
 }
 
 pub(crate) fn run(flags: &DistributorFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Distributor, &flags.node, values, flags.memory.open(limits::MemoryRole::Distributor));
+    let setup =
+        Setup::for_role(Role::Distributor, &flags.node, values, flags.memory.open(limits::MemoryRole::Distributor));
     let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
     let lookback = querier::ApiOptions::default().lookback;
     node::run(setup, async |node| {
@@ -58,7 +59,7 @@ pub(super) async fn add(
     };
     let (options, tenancy) = match &node.mode {
         NodeMode::Single(_) => (flags.options(features, lookback)?, alone),
-        NodeMode::Cluster(_) => (flags.of_node(features, lookback)?, share_rates(node, alone)),
+        NodeMode::Cluster(_) => (flags.node_options(features, lookback)?, share_rates(node, alone)),
     };
     let cores = node.mode.member().map(|_| limits::usable_cores as fn() -> f64);
     let limits = distributor::Limits { cores, ..distributor::Limits::within(node.process.memory.plan()) };

@@ -58,7 +58,7 @@ pub(crate) struct MemberFlags {
 }
 
 pub(crate) fn run(flags: &IngesterFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Ingester, &flags.node, values, flags.memory.open(limits::MemoryRole::Ingester));
+    let setup = Setup::for_role(Role::Ingester, &flags.node, values, flags.memory.open(limits::MemoryRole::Ingester));
     let setup = setup.with_config(&flags.config, flags.config.source(), SupportedParts::default());
     node::run(setup, async |node| add(node, flags).await)
 }

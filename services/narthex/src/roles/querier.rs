@@ -58,7 +58,7 @@ pub(crate) struct QuerierFlags {
 }
 
 pub(crate) fn run(flags: &QuerierFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(
+    let setup = Setup::for_role(
         Role::Querier,
         &flags.node,
         values,

@@ -32,7 +32,7 @@ pub(crate) struct OwnStorage {
 }
 
 impl OwnStorage {
-    pub(crate) fn of_cluster(cluster: Cluster, map: watch::Receiver<Arc<ClusterMap>>) -> OwnStorage {
+    pub(crate) fn from_cluster(cluster: Cluster, map: watch::Receiver<Arc<ClusterMap>>) -> OwnStorage {
         let store = Arc::new(cluster.clone());
         let oldest_block = global_view::follow_oldest_block(move || {
             let cluster = cluster.clone();

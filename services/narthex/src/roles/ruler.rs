@@ -36,7 +36,7 @@ pub(crate) struct RulerFlags {
 }
 
 pub(crate) fn run(flags: &RulerFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Ruler, &flags.node, values, flags.query.memory.open(limits::MemoryRole::Ruler));
+    let setup = Setup::for_role(Role::Ruler, &flags.node, values, flags.query.memory.open(limits::MemoryRole::Ruler));
     let mut setup = Setup { voter: Some(flags.voter.clone()), ..setup };
     if flags.config.config_file.is_some() {
         let supported = SupportedParts { rules: true, ..SupportedParts::default() };

@@ -43,7 +43,7 @@ pub(crate) struct ScraperFlags {
 }
 
 pub(crate) fn run(flags: &ScraperFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Scraper, &flags.node, values, flags.memory.open(limits::MemoryRole::Scraper));
+    let setup = Setup::for_role(Role::Scraper, &flags.node, values, flags.memory.open(limits::MemoryRole::Scraper));
     let source =
         ConfigSource { scrape_features: scrape_features(&flags.features.enable_feature), ..flags.config.source() };
     node::run(setup.with_config(&flags.config, source, SupportedParts::default()), async |node| add(node, flags).await)

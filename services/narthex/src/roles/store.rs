@@ -27,7 +27,7 @@ pub(crate) struct StoreFlags {
 }
 
 pub(crate) fn run(flags: &StoreFlags, values: FlagValues) -> anyhow::Result<()> {
-    let setup = Setup::of(Role::Store, &flags.node, values, flags.memory.open(limits::MemoryRole::Store));
+    let setup = Setup::for_role(Role::Store, &flags.node, values, flags.memory.open(limits::MemoryRole::Store));
     node::run(setup, async |node| add(node, flags))
 }
 

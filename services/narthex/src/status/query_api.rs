@@ -95,7 +95,7 @@ impl ProcessSource for QueryApiStatus {
 
     fn flags(&self) -> BTreeMap<String, String> {
         let mut flags = self.process.flags();
-        if let Some(retention) = ClusterRetention::of(&self.compactors) {
+        if let Some(retention) = ClusterRetention::from_reports(&self.compactors) {
             flags.extend(retention.flags());
         }
         flags
@@ -105,7 +105,7 @@ impl ProcessSource for QueryApiStatus {
         let recovery = self.ingester().map(|ingester| ingester.recovery().clone()).unwrap_or_default();
         let corruption_count = recovery.lost.len() as u64 + u64::from(recovery.torn_bytes > 0);
         let mut info = RuntimeInfo { corruption_count, ..self.process.runtime_info() };
-        if let Some(retention) = ClusterRetention::of(&self.compactors) {
+        if let Some(retention) = ClusterRetention::from_reports(&self.compactors) {
             info.storage_retention = retention.text();
         }
         info
@@ -135,7 +135,7 @@ impl StatusSource for QueryApiStatus {
             scrape_interval: config.global.scrape_interval,
             scrape_timeout: config.global.scrape_timeout,
             evaluation_interval: config.global.evaluation_interval,
-            retention: ClusterRetention::of(&self.compactors)
+            retention: ClusterRetention::from_reports(&self.compactors)
                 .map_or(config.storage.retention(), |cluster| cluster.time),
         }
     }

@@ -18,7 +18,7 @@ pub(super) struct ClusterRetention {
 
 impl ClusterRetention {
     /// The lowest limits, because any compactor may become the one that removes blocks. `None` if none has reported.
-    pub(super) fn of(reports: &CompactorReports) -> Option<ClusterRetention> {
+    pub(super) fn from_reports(reports: &CompactorReports) -> Option<ClusterRetention> {
         let reports = reports.get()?.borrow();
         let all = Vec::from_iter(reports.iter().filter_map(|report| report.status.as_ref()?.retention));
         let time = all.iter().filter_map(|one| one.time_ms).min().map(DurationMs);

@@ -136,7 +136,7 @@ const DISTRIBUTOR: Role = Role::Distributor;
 const INGESTER: Role = Role::Ingester;
 
 fn setup(role: Role, flags: &NodeFlags) -> Setup {
-    Setup::of(role, flags, FlagValues::new(), Memory::default())
+    Setup::for_role(role, flags, FlagValues::new(), Memory::default())
 }
 
 /// Runs a node with an idle role until `stop` arrives.

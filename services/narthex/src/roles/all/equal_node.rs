@@ -4,7 +4,7 @@ use anyhow::ensure;
 use data_dir::{DataDir, NODE_FOLDER};
 use takeover::Takeover;
 
-use super::{AllFlags, of_role, taking_over};
+use super::{AllFlags, role_flags, taking_over};
 use crate::flags::{FlagValues, StorageFlags};
 use crate::node::{self, RunningNode};
 use crate::roles::{ingester, store};
@@ -43,7 +43,7 @@ async fn add_roles(node: &mut RunningNode, flags: &AllFlags) -> anyhow::Result<(
         // The store alone would leave the cache off if its bucket is a folder.
         node.page_cache(&flags.page_cache, true);
     }
-    ingester::add(node, &of_role(flags)?).await?;
-    store::add(node, &of_role(flags)?)?;
+    ingester::add(node, &role_flags(flags)?).await?;
+    store::add(node, &role_flags(flags)?)?;
     super::add_roles(node, flags).await
 }
