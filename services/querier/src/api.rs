@@ -427,7 +427,8 @@ impl Api {
         }
         let (parts, body) = request.into_parts();
         let compressed = middleware == Middleware::All;
-        let encoding = if compressed { ContentEncoding::of_request(&parts.headers) } else { ContentEncoding::Identity };
+        let encoding =
+            if compressed { ContentEncoding::from_headers(&parts.headers) } else { ContentEncoding::Identity };
         let result = match self.read_form(&parts, body).await {
             Ok(form) => {
                 let reply = role_api::ReadScope::run(role_api::ReadScopeKind::OfRequest, endpoint(self, &form)).await;

@@ -13,7 +13,7 @@ type Values<'a> = BTreeMap<&'a str, u64>;
 impl TsdbStatus {
     /// Merges the cardinality of groups, which have no series in common. Rankings have at most `limit` entries. Takes a
     /// while, so it must run on a compute thread.
-    pub fn of(groups: &[HeadCardinality], limit: usize) -> TsdbStatus {
+    pub fn from_groups(groups: &[HeadCardinality], limit: usize) -> TsdbStatus {
         let mut labels: BTreeMap<&str, Values<'_>> = BTreeMap::new();
         for (name, values) in groups.iter().flat_map(|group| &group.labels) {
             let known = labels.entry(name).or_default();
@@ -84,14 +84,14 @@ mod tests {
             group(2, Some((1, 7)), "__name__=cpu:2 job=node:2 cpu=0:1 cpu=2:1"),
             group(0, None, ""),
         ];
-        let status = TsdbStatus::of(&groups, 3);
+        let status = TsdbStatus::from_groups(&groups, 3);
         assert_eq!((status.series_count, status.chunk_count, status.label_pair_count), (5, 30, 6));
         assert_eq!((status.mint, status.maxt), (Some(TimestampMs(1)), Some(TimestampMs(9))));
         assert_eq!(shown(&status.series_by_metric), "cpu:4 up:1");
         assert_eq!(shown(&status.values_by_label), "cpu:3 __name__:2 job:1");
         assert_eq!(shown(&status.bytes_by_label), "__name__:64 job:45 cpu:25");
         assert_eq!(shown(&status.series_by_pair), "job=node:5 __name__=cpu:4 cpu=0:2");
-        assert_eq!(shown(&TsdbStatus::of(&groups, 1).series_by_pair), "job=node:5");
-        assert_eq!(TsdbStatus::of(&[], 9).mint, None);
+        assert_eq!(shown(&TsdbStatus::from_groups(&groups, 1).series_by_pair), "job=node:5");
+        assert_eq!(TsdbStatus::from_groups(&[], 9).mint, None);
     }
 }

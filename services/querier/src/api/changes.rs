@@ -38,7 +38,7 @@ pub(crate) async fn changes(api: &Api, form: &Form) -> ApiResult {
     // Check before parsing the matchers, so that the regular expressions are not held twice.
     blocked::check_selector(api, form, text).await?;
     let matchers = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?.remove(0);
-    let view = RequestView::of(api, form)?;
+    let view = RequestView::from_form(api, form)?;
     let progress = QueryProgress::default();
     let evaluator = view.evaluator(&query::evaluator(api, form)?).counting(progress.clone());
     let inquiry = reasons::inquiry(api, form, &view, &evaluator, deadline)?;

@@ -7,13 +7,13 @@ use super::rules::put_member;
 /// The JSON without its texts.
 const MEMBER_BYTES: usize = 64;
 
-fn of(alert: &Alert) -> Option<Delivery> {
+fn firing_delivery(alert: &Alert) -> Option<Delivery> {
     // A longer `for` can make a firing alert pending again.
     alert.delivery.get().filter(|_| alert.state == AlertState::Firing)
 }
 
 pub(super) fn bytes(alert: &Alert) -> usize {
-    match of(alert) {
+    match firing_delivery(alert) {
         None => 0,
         Some(Delivery::Taken { alertmanager }) => MEMBER_BYTES + alertmanager.len(),
         Some(Delivery::Failed { alertmanager, error }) => MEMBER_BYTES + alertmanager.len() + error.len(),
@@ -22,7 +22,7 @@ pub(super) fn bytes(alert: &Alert) -> usize {
 }
 
 pub(super) fn put(out: &mut Vec<u8>, alert: &Alert) {
-    let Some(delivery) = of(alert) else { return };
+    let Some(delivery) = firing_delivery(alert) else { return };
     out.extend_from_slice(b",\"delivery\":{\"state\":");
     match delivery {
         Delivery::Taken { alertmanager } => {

@@ -76,8 +76,8 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
     let name = String::from_utf8_lossy(form.get("name"));
     let wanted = [(METRIC_NAME, "ALERTS"), (STATE, "firing"), ("alertname", &*name)];
     let matchers = wanted.into_iter().filter(|(_, value)| !value.is_empty());
-    let (rule, mut warnings) = RuleFilter::of(api, form, &name).await?;
-    let view = RequestView::of(api, form)?;
+    let (rule, mut warnings) = RuleFilter::from_form(api, form, &name).await?;
+    let view = RequestView::from_form(api, form)?;
     let mut batches = view.store().select(SelectRequest {
         tenant: view.tenant().clone(),
         range: finder.range,
@@ -121,7 +121,7 @@ pub(crate) async fn episodes(api: &Api, form: &Form) -> ApiResult {
 
 impl RuleFilter {
     /// Also returns the warnings of the list of rules.
-    async fn of(api: &Api, form: &Form, name: &str) -> Result<(RuleFilter, Vec<String>), ApiError> {
+    async fn from_form(api: &Api, form: &Form, name: &str) -> Result<(RuleFilter, Vec<String>), ApiError> {
         let text = form.get("labels");
         if text.is_empty() {
             return Ok(Default::default());

@@ -52,7 +52,7 @@ pub(crate) async fn explain(api: &Api, form: &Form) -> ApiResult {
     let mut explained = Vec::with_capacity(parts.len());
     let mut warnings = Vec::new();
     for part in parts {
-        let view = RequestView::of(api, form)?;
+        let view = RequestView::from_form(api, form)?;
         let sources = SelectionSources::new();
         let store = Arc::new(CountingStore { store: view.store().clone(), sources: sources.clone() });
         let params = query::query_params(api, form, QueryParams::instant(at))?;
@@ -80,7 +80,7 @@ async fn why_empty(
     at: TimestampMs,
     deadline: Instant,
 ) -> Result<serde_json::Value, ApiError> {
-    let view = RequestView::of(api, form)?;
+    let view = RequestView::from_form(api, form)?;
     let inquiry = reasons::inquiry(api, form, &view, &view.evaluator(&query::evaluator(api, form)?), deadline)?;
     let text = String::from_utf8_lossy(form.get("query"));
     let names = if text.contains("alertname") { alert_names(api, form, deadline).await } else { None };

@@ -98,7 +98,7 @@ async fn federate(api: &Api, request: &Parts) -> Response {
         Err(error) => return error_response(error.status(), &error.text),
     };
     let accept = request.headers.get(header::ACCEPT).and_then(|v| v.to_str().ok()).unwrap_or("");
-    let encoding = ContentEncoding::of_request(&request.headers);
+    let encoding = ContentEncoding::from_headers(&request.headers);
     let response = async {
         let response = respond(api, &form, selectors(api, &form).await?, accept, encoding);
         let late = |_| ApiError::new(ErrorType::Timeout, "federation timed out");

@@ -31,16 +31,23 @@ impl Api {
     /// Reads the parameters of a request, and reserves their memory.
     pub(super) async fn read_form(&self, request: &Parts, body: Body) -> Result<Form, ApiError> {
         let has_body = matches!(request.method, Method::POST | Method::PUT) && !body.is_end_stream();
-        let form = match request.headers.get(header::CONTENT_TYPE).filter(|_| has_body).and_then(FormEncoding::of) {
-            None => Form::of_request(request, None),
-            Some(FormEncoding::Url) => Form::of_request(request, Some(&self.read_form_body(request, body).await?[..])),
+        let form = match request
+            .headers
+            .get(header::CONTENT_TYPE)
+            .filter(|_| has_body)
+            .and_then(FormEncoding::from_content_type)
+        {
+            None => Form::from_request(request, None),
+            Some(FormEncoding::Url) => {
+                Form::from_request(request, Some(&self.read_form_body(request, body).await?[..]))
+            }
             // Prometheus ignores it there, so prom-label-proxy does not add its matcher to the parts.
             Some(FormEncoding::Multipart { .. }) if request.uri.path() == "/api/v1/series" => {
-                Form::of_request(request, None)
+                Form::from_request(request, None)
             }
             Some(FormEncoding::Multipart { boundary }) => {
                 let body = self.read_form_body(request, body).await?;
-                let mut form = Form::of_request(request, None);
+                let mut form = Form::from_request(request, None);
                 form.add_parts(body, boundary).await;
                 form
             }
@@ -79,7 +86,7 @@ pub(crate) enum FormEncoding {
 
 impl FormEncoding {
     /// The encoding for a `Content-Type`; `None` if it is not that of a form.
-    pub(crate) fn of(content_type: &HeaderValue) -> Option<FormEncoding> {
+    pub(crate) fn from_content_type(content_type: &HeaderValue) -> Option<FormEncoding> {
         let content_type = content_type.to_str().ok()?;
         let media_type = content_type.split(';').next()?.trim();
         if media_type.eq_ignore_ascii_case("application/x-www-form-urlencoded") {
@@ -107,12 +114,12 @@ pub(crate) struct Form {
 
 impl Form {
     /// The parameters and the caller of a request. `body` is encoded like a query string.
-    pub(crate) fn of_request(request: &Parts, body: Option<&[u8]>) -> Form {
+    pub(crate) fn from_request(request: &Parts, body: Option<&[u8]>) -> Form {
         let form = Form::parse(request.uri.path(), request.uri.query().unwrap_or(""), body);
         Form {
             no_store: super::cached::has_no_store(&request.headers),
             caller: Caller::from_extensions(&request.extensions),
-            origin: QueryOrigin::of(request),
+            origin: QueryOrigin::from_request(request),
             ..form
         }
     }
@@ -249,7 +256,9 @@ mod tests {
     #[tokio::test]
     async fn multipart_parameters_come_last_without_files() {
         let content_type = HeaderValue::from_static("multipart/form-data; boundary=XX");
-        let Some(FormEncoding::Multipart { boundary }) = FormEncoding::of(&content_type) else { panic!("parts") };
+        let Some(FormEncoding::Multipart { boundary }) = FormEncoding::from_content_type(&content_type) else {
+            panic!("parts")
+        };
         let part =
             |about: &str, value: &str| format!("--XX\r\nContent-Disposition: form-data; {about}\r\n\r\n{value}\r\n");
         let body =

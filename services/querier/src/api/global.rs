@@ -24,7 +24,7 @@ pub(crate) struct RequestView {
 }
 
 impl RequestView {
-    pub(crate) fn of(api: &Api, form: &Form) -> Result<RequestView, ApiError> {
+    pub(crate) fn from_form(api: &Api, form: &Form) -> Result<RequestView, ApiError> {
         RequestView::in_scope(api, form, scope(form)?)
     }
 

@@ -17,7 +17,7 @@ pub(crate) struct QueryOrigin {
 }
 
 impl QueryOrigin {
-    pub(crate) fn of(request: &Parts) -> QueryOrigin {
+    pub(crate) fn from_request(request: &Parts) -> QueryOrigin {
         let headers = &request.headers;
         QueryOrigin {
             client: RequestClient::from_request(headers, &request.extensions),

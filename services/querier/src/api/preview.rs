@@ -63,7 +63,7 @@ pub(crate) async fn preview(api: &Api, form: &Form) -> ApiResult {
     let deadline = Instant::now() + params::timeout(form, api.options.query_timeout)?;
     let group = Arc::new(load(api, form).await?);
     let (first, last) = evaluation_times(form, group.interval)?;
-    let mut view = RequestView::of(api, form)?;
+    let mut view = RequestView::from_form(api, form)?;
     if group.is_federated() {
         view = view.federated(sources(api, form, &group)?);
     }

@@ -344,7 +344,7 @@ mod tests {
             let peer = axum::extract::ConnectInfo(std::net::SocketAddr::from(([10, 0, 0, 7], 1)));
             let request = axum::http::Request::get("/").extension(peer);
             let request = headers.iter().fold(request, |request, (name, value)| request.header(*name, *value));
-            let origin = QueryOrigin::of(&request.body(()).unwrap().into_parts().0);
+            let origin = QueryOrigin::from_request(&request.body(()).unwrap().into_parts().0);
             let execution = Execution { range: DurationMs::mins(60), step: DurationMs::secs(15), origin };
             let evaluation = tokio::time::sleep(Duration::from_secs(seconds));
             queries.run(caller, text, execution, QueryProgress::default(), evaluation).await;

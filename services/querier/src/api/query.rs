@@ -136,7 +136,7 @@ async fn evaluate(api: &Api, form: &Form, query: QueryParams, limit: Option<usiz
     let tenant = form.caller.account();
     let text = params.text.clone();
     let progress = evaluator::QueryProgress::default();
-    let view = RequestView::of(api, form)?;
+    let view = RequestView::from_form(api, form)?;
     let evaluator = view.evaluator(&evaluator(api, form)?).counting(progress.clone());
     let execution = Execution { range: params.end - params.start, step: params.step, origin: form.origin.clone() };
     let evaluation = async {

@@ -74,7 +74,7 @@ async fn respond(api: &Api, request: Request) -> Response {
         Err(error) => return failed(error),
     };
     let (parts, body) = request.into_parts();
-    let form = Form::of_request(&parts, None);
+    let form = Form::from_request(&parts, None);
     let view = match view(&form) {
         Ok(view) => view,
         Err(error) => return failed(error),

@@ -83,7 +83,7 @@ pub(crate) enum ContentEncoding {
 
 impl ContentEncoding {
     /// The first of the two encodings in `Accept-Encoding`. As in Prometheus, an encoding with a weight is ignored.
-    pub(crate) fn of_request(headers: &HeaderMap) -> ContentEncoding {
+    pub(crate) fn from_headers(headers: &HeaderMap) -> ContentEncoding {
         let accepted = headers.get(header::ACCEPT_ENCODING).and_then(|v| v.to_str().ok()).unwrap_or("");
         let known = accepted.split(',').find_map(|word| match word.trim() {
             "gzip" => Some(ContentEncoding::Gzip),

@@ -57,7 +57,7 @@ struct Filter {
 }
 
 impl Filter {
-    async fn of(api: &Api, form: &Form) -> Result<Filter, ApiError> {
+    async fn from_form(api: &Api, form: &Form) -> Result<Filter, ApiError> {
         let all = |name: &str| form.all(name).map(|value| String::from_utf8_lossy(value).into_owned()).collect();
         let url = |name: &str| String::from_utf8_lossy(form.url_get(name)).into_owned();
         let matchers = params::matcher_sets(api, form, ApiError::bad_data).await?;
@@ -145,7 +145,7 @@ fn token_of((tenant, group): &TenantGroup) -> String {
 }
 
 pub(crate) async fn rules(api: &Api, form: &Form) -> ApiResult {
-    let filter = Filter::of(api, form).await?;
+    let filter = Filter::from_form(api, form).await?;
     let WithWarnings { value: groups, warnings } = groups(api, form).await?;
     let first = match filter.token.as_str() {
         "" => 0,

@@ -30,7 +30,7 @@ pub(crate) async fn series(api: &Api, form: &Form) -> ApiResult {
     let (start, end) = params::start_and_end(form)?;
     let sets = params::matcher_sets(api, form, |problem| ApiError::parameter("match[]", problem)).await?;
     let mut found = SelectedSeries { series: Vec::new(), bytes: 0, memory: api.reservation(&form.caller) };
-    let view = RequestView::of(api, form)?;
+    let view = RequestView::from_form(api, form)?;
     let missing = Missing::new();
     let range = params::range(start, end);
     super::usage::record_lookup(api, form, &sets, range);
@@ -139,7 +139,7 @@ async fn select(
 pub(crate) async fn names(api: &Api, form: &Form) -> ApiResult {
     let limit = params::limit(form)?;
     let query = label_query(api, form, limit).await?;
-    let view = RequestView::of(api, form)?;
+    let view = RequestView::from_form(api, form)?;
     let found = view.store().label_names(query).await?;
     view.check(&found.warnings)?;
     texts(api, form, found.values, found.warnings, limit).await
@@ -158,7 +158,7 @@ pub(crate) async fn values(api: &Api, form: &Form) -> ApiResult {
     }
     let limit = params::limit(form)?;
     let query = label_query(api, form, limit).await?;
-    let view = RequestView::of(api, form)?;
+    let view = RequestView::from_form(api, form)?;
     let found = view.store().label_values(&name, query).await?;
     view.check(&found.warnings)?;
     texts(api, form, found.values, found.warnings, limit).await

@@ -166,7 +166,7 @@ pub(crate) async fn tsdb(api: &Api, form: &Form) -> ApiResult {
     let counted = task::spawn_short(async move { (counting.await, permit) }).await.map_err(ApiError::internal)?;
     let (WithWarnings { value: groups, warnings }, permit) = counted;
     // Counting iterates over all label values, so it runs on the pool.
-    let (status, _permit) = api.compute(move || (TsdbStatus::of(&groups, limit), permit)).await?;
+    let (status, _permit) = api.compute(move || (TsdbStatus::from_groups(&groups, limit), permit)).await?;
     // Without samples, Prometheus returns a maximum that is below the minimum.
     let head = [
         ("numSeries", Member::Uint(status.series_count)),

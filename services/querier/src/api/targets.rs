@@ -54,7 +54,7 @@ pub(crate) async fn scrape_pools(api: &Api, form: &Form) -> ApiResult {
 /// discovered labels, which are most of the response. The counts of dropped targets are then always included.
 /// `details=true`, `health` and the parameters of [`DroppedPage`] are additions as well.
 pub(crate) async fn targets(api: &Api, form: &Form) -> ApiResult {
-    let page = DroppedPage::of(form)?;
+    let page = DroppedPage::from_form(form)?;
     let wanted = TargetFilter::new(text(form.url_get("scrapePool")), &text(form.url_get("state")));
     let WithWarnings { value: mut snapshot, warnings } =
         source(api)?.targets(form.caller.tenants(), wanted.clone()).await;
@@ -136,7 +136,7 @@ struct DroppedPage {
 
 impl DroppedPage {
     /// `None` if the request is for all of them.
-    fn of(form: &Form) -> Result<Option<DroppedPage>, ApiError> {
+    fn from_form(form: &Form) -> Result<Option<DroppedPage>, ApiError> {
         let count = |name: &str| {
             let rejected = format!("{name} must be a number that is not negative");
             let number = params::number(form, name, &rejected)?;

@@ -47,7 +47,7 @@ struct Stores {
 }
 
 impl Stores {
-    fn of(tenants: &[(&str, &[&str])]) -> Stores {
+    fn from_tenants(tenants: &[(&str, &[&str])]) -> Stores {
         Stores {
             by_tenant: tenants.iter().map(|(name, series)| (id(name), store(series))).collect(),
             ..Stores::default()
@@ -200,7 +200,7 @@ fn shown(labels: &Value) -> String {
 }
 
 fn three() -> Stores {
-    Stores::of(&[
+    Stores::from_tenants(&[
         ("anonymous", &[r#"x{n="1"} 1"#]),
         ("a", &[r#"x{n="1"} 10"#, r#"x{n="2"} 20"#]),
         ("b", &[r#"x{n="1"} 100"#, r#"y{__tenant_id__="a"} 5"#, r#"y{original___tenant_id__="a"} 6"#]),
@@ -378,7 +378,7 @@ async fn many_tenants_are_read_in_rounds_with_sorted_ids_and_one_limit_for_serie
 
 #[tokio::test]
 async fn the_strictest_limit_for_samples_applies_and_the_query_log_names_the_tenants() {
-    let stores = Arc::new(Stores::of(&[("a", &["x 1+1x30"]), ("small", &["y 1+1x30"])]));
+    let stores = Arc::new(Stores::from_tenants(&[("a", &["x 1+1x30"]), ("small", &["y 1+1x30"])]));
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("log");
     let logged = folder.path().join("log");
@@ -457,7 +457,7 @@ async fn a_lookup_that_waits_for_its_store_holds_no_permit() {
 
 #[tokio::test]
 async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
-    let far = Arc::new(Stores::of(&[("anonymous", &["x 7"])]));
+    let far = Arc::new(Stores::from_tenants(&[("anonymous", &["x 7"])]));
     let far =
         serve(api(&far, evaluator(&far, 4), ApiOptions::default()).store_api(labels("site=far"), Access::default()))
             .await;
@@ -483,7 +483,7 @@ async fn endpoints_belong_to_the_default_tenant_also_for_rules() {
 
 #[tokio::test]
 async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_responses_are_chosen() {
-    let stores = Arc::new(Stores::of(&[("a", &[r#"ALERTS{alertstate="firing"} 1"#])]));
+    let stores = Arc::new(Stores::from_tenants(&[("a", &[r#"ALERTS{alertstate="firing"} 1"#])]));
     for (default, parameter, tenants, expected) in [
         (None, "", "down", 503),
         (None, "", "lossy", 200),
@@ -515,7 +515,7 @@ async fn a_query_that_reads_no_series_in_an_outage_fails_unless_partial_response
 #[tokio::test]
 async fn a_preview_divides_a_range_with_too_many_series_and_names_missing_data() {
     let pods = [r#"m{q="a"} 1 1"#, r#"m{q="b"} _x100 1 1"#, r#"m{q="c"} _x200 1 1"#];
-    let stores = Arc::new(Stores::of(&[("lossy", &pods)]));
+    let stores = Arc::new(Stores::from_tenants(&[("lossy", &pods)]));
     let limits = Limits { series_max: 1, ..Limits::default() };
     let evaluator = Evaluator::new(stores.clone(), ComputePool::start(1, 64).unwrap(), limits);
     let router = api(&stores, evaluator.with_tenants(tenants()), ApiOptions::default()).router();

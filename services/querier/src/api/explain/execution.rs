@@ -24,7 +24,7 @@ pub(super) async fn execution(
     let params = query::query_params(api, form, times)?;
     let trace = Trace::default();
     let steps = params.end.0.saturating_sub(params.start.0).checked_div(params.step.0).unwrap_or(0) + 1;
-    let view = RequestView::of(api, form)?;
+    let view = RequestView::from_form(api, form)?;
     let evaluator = view.evaluator(&query::evaluator(api, form)?).tracing(trace.clone());
     let timeout = deadline.saturating_duration_since(Instant::now());
     let query = evaluator::result_cache::CacheQuery { tenant: view.tenant(), expr, params, timeout };
