@@ -89,7 +89,7 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
         ..NextScrape::default()
     };
     let Some(format) = scrape.format else { return response };
-    let fates = Fates::of(finished);
+    let fates = Fates::from_scrape(finished);
     let body = scrape.body.as_slice();
     let mut parser = Parser::new(format, body);
     let mut exposed = LabelsScratch::new();
@@ -120,7 +120,7 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
             continue;
         }
         let labels = relabel(scrape, &series, &mut exposed);
-        let fate = fates.of_line(sample_line, &labels);
+        let fate = fates.for_line(sample_line, &labels);
         if !count(&mut response.counts, fate) {
             continue;
         }
@@ -144,7 +144,7 @@ struct Fates {
 }
 
 impl Fates {
-    fn of(FinishedScrape { scrape, error, written, .. }: &FinishedScrape) -> Fates {
+    fn from_scrape(FinishedScrape { scrape, error, written, .. }: &FinishedScrape) -> Fates {
         let mut samples = Vec::from_iter(scrape.rows.all());
         samples.sort_unstable_by_key(|row| (row.id, row.at));
         let same = samples.chunk_by(|a, b| (a.id, a.at) == (b.id, b.at)).filter(|rows| rows.len() > 1);
@@ -158,7 +158,7 @@ impl Fates {
         }
     }
 
-    fn of_line(&self, line: u32, labels: &Result<Option<Labels>, BodyReadError>) -> SampleFate {
+    fn for_line(&self, line: u32, labels: &Result<Option<Labels>, BodyReadError>) -> SampleFate {
         match labels {
             Err(_) => SampleFate::Invalid,
             Ok(None) => SampleFate::Dropped,

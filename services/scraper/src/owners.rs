@@ -46,7 +46,7 @@ impl JobOwners {
     }
 
     /// The tenant of a job. `None` if the job must not run, because its samples might go to the wrong tenant.
-    pub(crate) fn of(&self, job: &str) -> Option<TenantId> {
+    pub(crate) fn tenant_for(&self, job: &str) -> Option<TenantId> {
         let has_tenants = self.map.as_ref().is_some_and(|map| map.borrow().features().contains(Feature::Tenants));
         let file = self.tenants.current();
         if file.is_behind(has_tenants) && file.pause != Some(TenancyPause::Waiting) {

@@ -206,7 +206,7 @@ impl ScrapePool {
 
     /// Starts other loops if the job now belongs to another tenant.
     pub(crate) fn update_tenant(&mut self) {
-        if self.shared.owners.of(&self.settings.config.job_name) != self.tenant {
+        if self.shared.owners.tenant_for(&self.settings.config.job_name) != self.tenant {
             self.update_loops(ExistingLoops::Keep);
         }
     }
@@ -216,7 +216,7 @@ impl ScrapePool {
     }
 
     fn update_loops(&mut self, existing: ExistingLoops) {
-        let tenant = self.shared.owners.of(&self.settings.config.job_name);
+        let tenant = self.shared.owners.tenant_for(&self.settings.config.job_name);
         if tenant != self.tenant {
             // Nothing is continued: the ids of series, the written metadata and the last error are the old tenant's.
             self.end_loops();

@@ -147,14 +147,14 @@ impl Scraper {
     /// Creates a scraper without jobs, which scrapes the targets that the cluster map assigns to it. Must be called
     /// within a runtime. The node should join the cluster as a scraper after its first configuration was applied and
     /// [`Scraper::discovered`] has resolved, because it is assigned targets as soon as it has joined.
-    pub fn of_cluster(
+    pub fn in_cluster(
         writer: Arc<Writer>,
         process_settings: ProcessSettings,
         limits: Limits,
         process: &Process,
         mut sharing: ShareInputs,
     ) -> std::io::Result<Scraper> {
-        let first = TargetShare::of(&sharing.me, &sharing.map.borrow_and_update());
+        let first = TargetShare::from_map(&sharing.me, &sharing.map.borrow_and_update());
         let scraper = Scraper::build(writer, process_settings, limits, process, first, Some(&sharing))?;
         let shared = scraper.shared.clone();
         let jobs = scraper.jobs.clone();

@@ -74,7 +74,7 @@ pub(crate) struct ScraperLayout {
 }
 
 impl ScraperLayout {
-    fn of(map: &ClusterMap) -> ScraperLayout {
+    fn from_map(map: &ClusterMap) -> ScraperLayout {
         // All-in-one nodes that have just founded a cluster are about to enable the feature, before any other.
         let is_new = |cluster: &ClusterId| cluster.is_all_in_one() && map.features().is_empty();
         let is_stable = |cluster: &ClusterId| map.features().contains(Feature::StableTargets) || is_new(cluster);
@@ -112,7 +112,7 @@ pub(crate) fn offset_seed(cluster: ClusterId) -> u64 {
 
 impl TargetShare {
     /// The share of `me` according to `map`. Nothing if no scraper is live.
-    pub(crate) fn of(me: &NodeId, map: &ClusterMap) -> TargetShare {
+    pub(crate) fn from_map(me: &NodeId, map: &ClusterMap) -> TargetShare {
         TargetShare::Nothing.updated(me, map).unwrap_or(TargetShare::Nothing)
     }
 
@@ -120,7 +120,7 @@ impl TargetShare {
     /// other scraper could take over, and a restarted control plane has received no heartbeats yet.
     pub(crate) fn updated(&self, me: &NodeId, map: &ClusterMap) -> Option<TargetShare> {
         live_scrapers(map).next()?;
-        let new = ScraperLayout::of(map);
+        let new = ScraperLayout::from_map(map);
         let is_same = match self {
             TargetShare::Everything { .. } | TargetShare::Nothing => false,
             TargetShare::Arcs { ring, layout, .. } => ring.owners().iter().eq(live_scrapers(map)) && **layout == new,

@@ -71,7 +71,7 @@ pub(super) async fn add(node: &mut RunningNode, flags: &ScraperFlags) -> anyhow:
             task::spawn_on(&member.membership, "covering", covering.clone().run());
             node.parts.services.add_service(CoveringService::server(&member.own.cluster, &me, covering.clone()));
             let sharing = ShareInputs { me, map: node.map.clone(), covering };
-            Scraper::of_cluster(writer, settings, limits, &process, sharing)
+            Scraper::in_cluster(writer, settings, limits, &process, sharing)
         }
     };
     let scraper = Arc::new(scraper.context("start the scraper")?);

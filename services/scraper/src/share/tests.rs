@@ -13,7 +13,7 @@ fn hashes(count: u64) -> impl Iterator<Item = u64> {
 /// The owner of each hash. Each hash must have exactly one.
 fn owners<'a>(names: &[&'a str], map: &ClusterMap) -> Vec<&'a str> {
     let shares: Vec<(&str, TargetShare)> =
-        names.iter().map(|name| (*name, TargetShare::of(&node(name), map))).collect();
+        names.iter().map(|name| (*name, TargetShare::from_map(&node(name), map))).collect();
     hashes(3000)
         .map(|hash| {
             let of: Vec<&str> = shares.iter().filter(|(_, share)| share.is_mine(hash)).map(|(name, _)| *name).collect();
@@ -29,7 +29,7 @@ fn adding_or_removing_a_scraper_only_moves_its_share() {
     for count in 2..names.len() {
         let names = &names[..count];
         let (last, others) = names.split_last().unwrap();
-        let mut control_plane = TestControlPlane::of(others);
+        let mut control_plane = TestControlPlane::with_scrapers(others);
         let before = owners(others, control_plane.map());
         control_plane.join(last);
         let after = owners(names, control_plane.map());
@@ -48,8 +48,8 @@ fn adding_or_removing_a_scraper_only_moves_its_share() {
 #[test]
 fn a_share_only_changes_with_the_live_scrapers() {
     let me = node("s0");
-    let mut control_plane = TestControlPlane::of(&[]);
-    let nothing = TargetShare::of(&me, control_plane.map());
+    let mut control_plane = TestControlPlane::with_scrapers(&[]);
+    let nothing = TargetShare::from_map(&me, control_plane.map());
     assert!(!nothing.is_mine(7) && nothing.updated(&me, &ClusterMap::default()).is_none());
     control_plane.join("s1");
     let of_another = nothing.updated(&me, control_plane.map()).unwrap();
@@ -112,7 +112,7 @@ fn the_overlap_is_limited() {
 
 /// All-in-one nodes `a`, `b` and `c`, whose addresses have this host, or else their names.
 fn equal_nodes(host: Option<&str>) -> TestControlPlane {
-    let mut control_plane = TestControlPlane::of(&[]);
+    let mut control_plane = TestControlPlane::with_scrapers(&[]);
     for name in ["a", "b", "c"] {
         control_plane.join_as(name, Roles::ALL, &format!("{}:9095", host.unwrap_or(name)));
     }
@@ -124,7 +124,7 @@ fn equal_nodes(host: Option<&str>) -> TestControlPlane {
 fn duties(map: &ClusterMap, found: &Target) -> Vec<String> {
     let mut duties = Vec::new();
     for (id, _) in map.nodes() {
-        let share = TargetShare::of(id, map);
+        let share = TargetShare::from_map(id, map);
         for target in share.expand(vec![found.clone()]) {
             let instance = target.labels.get("instance").unwrap();
             match share.duty(&target) {
@@ -147,7 +147,7 @@ fn a_target_keeps_its_scraper_when_its_settings_change_once_all_nodes_can_do_tha
             duties(map, &target(&address, &[], "")) != duties(map, &changed)
         })
     };
-    let mut control_plane = TestControlPlane::of(&["s0", "s1", "s2"]);
+    let mut control_plane = TestControlPlane::with_scrapers(&["s0", "s1", "s2"]);
     assert!(moves(control_plane.map()), "older scrapers share by all labels");
     control_plane.enable_stable_targets();
     assert!(!moves(control_plane.map()));
@@ -167,7 +167,7 @@ fn each_equal_node_scrapes_its_own_localhost_and_another_reports_one_that_is_dow
     // A node that stops keeps its localhost.
     control_plane.join_as("c", Roles::one(Role::Ingester).with(Role::Ruler), "c:9095");
     assert_eq!(duties(control_plane.map(), &local), ["a a:9100", "b b:9100", "c c:9100"]);
-    let share = TargetShare::of(&node("a"), control_plane.map());
+    let share = TargetShare::from_map(&node("a"), control_plane.map());
     let copies = share.expand(vec![local.clone()]);
     assert_eq!(Vec::from_iter(copies.iter().map(|copy| share.is_unreported(copy))), [false, false, true]);
     control_plane.set("c", NodeState::Down);
@@ -188,7 +188,7 @@ fn localhost_stays_one_target_with_its_own_instance_and_on_one_machine() {
 
 #[test]
 fn localhost_doubles_no_target_that_the_job_has_already() {
-    let share = TargetShare::of(&node("a"), equal_nodes(None).map());
+    let share = TargetShare::from_map(&node("a"), equal_nodes(None).map());
     let mut targets = Vec::from(["localhost:9100", "127.0.0.1:9100", "a:9100"].map(|address| target(address, &[], "")));
     let urls = |targets| Vec::from_iter(share.expand(targets).into_iter().map(|target| target.url));
     let local = "http://localhost:9100/metrics";
@@ -199,8 +199,9 @@ fn localhost_doubles_no_target_that_the_job_has_already() {
 
 #[test]
 fn only_separate_scrapers_on_several_hosts_mix_machines() {
-    let mixes = |control_plane: &TestControlPlane| TargetShare::of(&node("s0"), control_plane.map()).mixes_hosts();
-    let mut control_plane = TestControlPlane::of(&["s0", "s1"]);
+    let mixes =
+        |control_plane: &TestControlPlane| TargetShare::from_map(&node("s0"), control_plane.map()).mixes_hosts();
+    let mut control_plane = TestControlPlane::with_scrapers(&["s0", "s1"]);
     assert!(!mixes(&control_plane) && !mixes(&equal_nodes(None)));
     control_plane.join_as("s2", Roles::one(Role::Scraper), "other:1");
     assert!(mixes(&control_plane));

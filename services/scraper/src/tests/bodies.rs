@@ -276,7 +276,7 @@ async fn openmetrics_bodies_have_exemplars_and_metadata() {
         assert_eq!(request.headers["accept-encoding"], "gzip");
         assert_eq!(request.headers["user-agent"], "Narthex/test");
         assert_eq!(request.headers["x-prometheus-scrape-timeout-seconds"], "0.1");
-        Reply::of("application/openmetrics-text; version=1.0.0; charset=utf-8", text.clone())
+        Reply::with_body("application/openmetrics-text; version=1.0.0; charset=utf-8", text.clone())
     })
     .await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
@@ -294,7 +294,7 @@ async fn openmetrics_bodies_have_exemplars_and_metadata() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_body_without_a_content_type_needs_a_fallback() {
-    let server = TestServer::start(|_| Reply::of("text/html", "a 1\n")).await;
+    let server = TestServer::start(|_| Reply::with_body("text/html", "a 1\n")).await;
     let fixture = ScraperFixture::start(&job("", &[&server.address])).await;
     assert!(fixture.failure().await.contains("text/html"), "{}", fixture.failure().await);
     fixture.apply(&job("    fallback_scrape_protocol: PrometheusText0.0.4\n", &[&server.address])).await;

@@ -13,7 +13,7 @@ pub(crate) fn node(name: &str) -> NodeId {
 pub(crate) struct TestControlPlane(ReplicatedState);
 
 impl TestControlPlane {
-    pub(crate) fn of(scrapers: &[&str]) -> TestControlPlane {
+    pub(crate) fn with_scrapers(scrapers: &[&str]) -> TestControlPlane {
         TestControlPlane::with_id(ClusterId(333 << 64), scrapers)
     }
 

@@ -34,14 +34,14 @@ struct Pair {
 
 impl Pair {
     async fn start(memory_in_use: fn() -> usize) -> Pair {
-        let control_plane = TestControlPlane::of(&["me", "peer"]);
+        let control_plane = TestControlPlane::with_scrapers(&["me", "peer"]);
         let map = watch::Sender::new(Arc::new(control_plane.map().clone()));
         let covering = Network::default().add(&node("me"), 1, map.subscribe(), Arc::new(clock::now));
         let sharing = ShareInputs { me: node("me"), map: map.subscribe(), covering: covering.clone() };
         let fixture = ScraperFixture::with(|writer, settings, process| {
             let memory = Memory::measured_by(MemoryPlan::new(Some(100 << 20), limits::MemoryRole::All), memory_in_use);
             let process = Process { memory, ..process.clone() };
-            Scraper::of_cluster(writer, settings, Limits::default(), &process, sharing).unwrap()
+            Scraper::in_cluster(writer, settings, Limits::default(), &process, sharing).unwrap()
         });
         let server = TestServer::start(|_| Reply::text("a 1\n")).await;
         let target = |n| format!("{{targets: ['{}'], labels: {{instance: t{n}}}}}, ", server.address);
@@ -87,7 +87,7 @@ async fn the_ticks_since_the_last_confirmation_are_scraped_at_once() {
     assert_eq!(pair.covered_targets().len(), TARGETS - own_count);
     assert_eq!(pair.fixture.metric("narthex_scraper_covered_targets"), TARGETS - own_count);
 
-    let share = crate::share::TargetShare::of(&node("me"), pair.control_plane.map());
+    let share = crate::share::TargetShare::from_map(&node("me"), pair.control_plane.map());
     let loops = pair
         .fixture
         .scraper
@@ -168,7 +168,7 @@ async fn a_request_that_times_out_in_a_pause_is_not_written_if_a_peer_has_covere
             let map = watch::Sender::new(Arc::new(control_plane.map().clone())).subscribe();
             (network.add(&node(name), 1, map.clone(), Arc::new(clock::now)), map)
         };
-        let control_plane = TestControlPlane::of(&["me", "peer"]);
+        let control_plane = TestControlPlane::with_scrapers(&["me", "peer"]);
         let (peer, _) = add("peer", &control_plane);
         tokio::spawn(peer.clone().run());
         let confirmation = peer.confirmations().next().await.unwrap();
@@ -180,7 +180,7 @@ async fn a_request_that_times_out_in_a_pause_is_not_written_if_a_peer_has_covere
         let (covering, map) = add("me", &control_plane);
         let sharing = ShareInputs { me: node("me"), map, covering };
         let fixture = ScraperFixture::with(|writer, settings, process| {
-            Scraper::of_cluster(writer, settings, Limits::default(), process, sharing).unwrap()
+            Scraper::in_cluster(writer, settings, Limits::default(), process, sharing).unwrap()
         });
         let server = TestServer::start(|_| Reply::hang()).await;
         let target = |n| format!("{{targets: ['{}'], labels: {{instance: t{n}}}}}, ", server.address);

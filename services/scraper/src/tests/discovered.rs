@@ -97,7 +97,7 @@ async fn http_discovery_keeps_the_last_good_list() {
         if bad.load(Ordering::SeqCst) {
             return Reply::status("500 Internal Server Error");
         }
-        Reply::of(
+        Reply::with_body(
             "application/json; charset=utf-8",
             format!("[{{\"targets\": [\"{address}\"], \"labels\": {{\"__meta_x\": \"y\"}}}}]"),
         )

@@ -51,9 +51,9 @@ async fn an_error_has_a_kind_and_quotes_the_response() {
             None,
         ),
         ("", Reply::text("\n<html>Sign in"), ScrapeErrorKind::WebPage, None, Some("<html>Sign in")),
-        ("", Reply::of("text/html", "<html>"), ScrapeErrorKind::WebPage, None, Some("<html>")),
-        ("", Reply::of("application/json", "{}"), ScrapeErrorKind::ContentType, None, Some("{}")),
-        ("", Reply::of("application/openmetrics-text", "a 1\n"), ScrapeErrorKind::InvalidBody, None, None),
+        ("", Reply::with_body("text/html", "<html>"), ScrapeErrorKind::WebPage, None, Some("<html>")),
+        ("", Reply::with_body("application/json", "{}"), ScrapeErrorKind::ContentType, None, Some("{}")),
+        ("", Reply::with_body("application/openmetrics-text", "a 1\n"), ScrapeErrorKind::InvalidBody, None, None),
         ("", Reply::text("a{b=\"1\",b=\"2\"} 1\n"), ScrapeErrorKind::InvalidSeries, None, None),
         (
             "",

@@ -115,7 +115,7 @@ async fn targets_stay_until_a_new_discovery_mechanism_has_a_result() {
     let address = target.address.clone();
     let list = TestServer::start(move |request| match request.target.as_str() {
         "/hang" => Reply::hang(),
-        _ => Reply::of("application/json", format!("[{{\"targets\": [\"{address}\"]}}]")),
+        _ => Reply::with_body("application/json", format!("[{{\"targets\": [\"{address}\"]}}]")),
     })
     .await;
     let yaml = |path: &str| {

@@ -126,8 +126,13 @@ impl Cluster {
             Reply::text(body(*counted.lock().entry(request.target.clone()).and_modify(|n| *n += 1).or_insert(1)))
         })
         .await;
-        let mut cluster =
-            Cluster { control_plane: TestControlPlane::of(names), server, scrapes, features, nodes: Vec::new() };
+        let mut cluster = Cluster {
+            control_plane: TestControlPlane::with_scrapers(names),
+            server,
+            scrapes,
+            features,
+            nodes: Vec::new(),
+        };
         for name in names {
             cluster.add(name).await;
         }
@@ -155,7 +160,7 @@ impl Cluster {
         let covering = Network::default().add(&node(name), 1, map.subscribe(), Arc::new(process::clock::now));
         let sharing = ShareInputs { me: node(name), map: map.subscribe(), covering };
         let fixture = ScraperFixture::with(|writer, process_settings, metrics| {
-            Scraper::of_cluster(writer, process_settings, limits, metrics, sharing).unwrap()
+            Scraper::in_cluster(writer, process_settings, limits, metrics, sharing).unwrap()
         });
         fixture.scraper.apply_config(&parse_with(&self.yaml(TARGETS), self.features)).await.unwrap();
         fixture.scraper.discovered().await;

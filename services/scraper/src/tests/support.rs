@@ -50,10 +50,10 @@ pub(super) struct Reply {
 
 impl Reply {
     pub(super) fn text(body: impl Into<String>) -> Reply {
-        Reply::of("text/plain; version=0.0.4", body)
+        Reply::with_body("text/plain; version=0.0.4", body)
     }
 
-    pub(super) fn of(content_type: &str, body: impl Into<String>) -> Reply {
+    pub(super) fn with_body(content_type: &str, body: impl Into<String>) -> Reply {
         Reply::bytes(content_type, body.into().into_bytes())
     }
 
