@@ -11,14 +11,14 @@ fn tenant(name: &str) -> TenantId {
     TenantId::new(name).unwrap()
 }
 
-fn of(tenant: &'static str) -> Cut {
+fn tenant_cut(tenant: &'static str) -> Cut {
     Cut { labels: vec![("tenant_id", tenant)], ..own(0) }
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_tenants_the_index_names_no_block_of_another() {
     let place = TestBucket::new();
-    let [of_a, unknown] = [place.cut(3, of("a")).await, place.cut(3, of("a")).await];
+    let [of_a, unknown] = [place.cut(3, tenant_cut("a")).await, place.cut(3, tenant_cut("a")).await];
     std::fs::write(place.path(unknown, "meta.json"), "damaged").unwrap();
     for (tenancy, expected) in
         [(BucketTenancy::Off, (unknown.0, vec![of_a.0])), (BucketTenancy::On, (IndexEntry::UNNAMED, vec![]))]
