@@ -72,7 +72,7 @@ fn kill_each(site: &mut Site, dashboard: &Dashboard, servers: &[&str]) -> Result
 #[test]
 fn at_each_step_of_the_guide_answers_are_true_or_warn_and_no_alert_resolves() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let Some((mut site, dashboard)) = Site::of_thanos(folder.path())? else { return Ok(()) };
+    let Some((mut site, dashboard)) = Site::with_thanos(folder.path())? else { return Ok(()) };
     let site = &mut site;
     let dashboard = &dashboard;
 

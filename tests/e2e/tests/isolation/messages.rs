@@ -102,7 +102,7 @@ pub(super) fn series(tenant: &Tenant, prefix: &str, times_ms: &[i64]) -> Body {
 }
 
 /// A sample of one replica of an HA pair.
-pub(super) fn of_pair(tenant: &Tenant) -> Body {
+pub(super) fn ha_pair_sample(tenant: &Tenant) -> Body {
     let cluster = tenant.fill("pair-WORD");
     let series = Series::new("paired", &[("cluster", &cluster), ("__replica__", "a")]);
     compressed(PROTOBUF, &write::encode(&[Series { samples: vec![(now_ms(), f64::from(tenant.value))], ..series }]))

@@ -33,7 +33,7 @@ pub(super) struct Site {
 
 impl Site {
     /// Starts all but Narthex. `None` if a binary is missing.
-    pub(super) fn of_thanos(folder: &Path) -> Result<Option<(Site, Dashboard)>> {
+    pub(super) fn with_thanos(folder: &Path) -> Result<Option<(Site, Dashboard)>> {
         let Some(thanos) = harness::peer::named("NARTHEX_THANOS").map(PathBuf::from) else {
             harness::skip("Thanos (NARTHEX_THANOS)");
             return Ok(None);

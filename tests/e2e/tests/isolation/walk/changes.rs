@@ -21,7 +21,7 @@ impl Walk {
         // Two ranges, too far apart to be merged.
         let old_ms = [self.old_ms - 60 * HOUR_MS, self.old_ms];
         let recent = messages::series(tenant, "", &[self.now_ms]);
-        for body in [recent, messages::series(tenant, "old_", &old_ms), messages::of_pair(tenant)] {
+        for body in [recent, messages::series(tenant, "old_", &old_ms), messages::ha_pair_sample(tenant)] {
             self.until_shown(self.querier(), tenant, &Request::post("/api/v1/write", body), &[])?;
         }
         let namespace = tenant.fill("/config/v1/rules/space-WORD");
