@@ -76,7 +76,7 @@ fn the_last_node_answers_queries_through_the_load_balancer() -> Result<()> {
         return Ok(());
     }
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.start_all()?;
     let nodes = ["all-1", "all-2", "all-3"];
     let balancer = Balancer::start(folder.path(), &nodes.map(|name| cluster.http(name)))?;

@@ -17,7 +17,7 @@ const SERIES: usize = 200;
 #[test]
 fn queries_avoid_a_slow_replica_and_tasks_run_between_distant_zones() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     let mut links = Vec::new();
     for name in ["ingester-1", "ingester-2", "ingester-3"] {
         let link = TcpProxy::start(cluster.grpc(name), Arc::default())?;

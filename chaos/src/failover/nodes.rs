@@ -26,7 +26,7 @@ impl Nodes {
     /// Returns when the cluster is repaired.
     pub(super) fn start(layout: Layout, binary: &Path, folder: &Path, config: String) -> Result<Nodes> {
         let rulers = if layout == Layout::Roles { ZONES } else { 0 };
-        let mut cluster = Cluster::of_program(binary, folder, rulers)?;
+        let mut cluster = Cluster::with_binary(binary, folder, rulers)?;
         cluster.config = config;
         match layout {
             Layout::AllInOne => cluster.add_equal_voters(ZONES)?,

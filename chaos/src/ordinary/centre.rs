@@ -112,7 +112,7 @@ struct Run {
 impl Run {
     fn start(binary: &Path, folder: &Path) -> Result<Run> {
         let recorder = Recorder::default();
-        let mut cluster = Cluster::of_program(binary, &folder.join("centre"), 1)?;
+        let mut cluster = Cluster::with_binary(binary, &folder.join("centre"), 1)?;
         for zone in ["z1", "z2", "z3"] {
             cluster.add("ingester", zone)?;
         }

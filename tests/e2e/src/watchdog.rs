@@ -47,7 +47,7 @@ impl Watchdog {
         let id = process.id();
         let peak_bytes = self.peak_bytes.clone();
         std::thread::spawn(move || {
-            while let Ok(memory) = Memory::of(id) {
+            while let Ok(memory) = Memory::for_process(id) {
                 peak_bytes.fetch_max(memory.rss_anon, Ordering::Relaxed);
                 std::thread::sleep(INTERVAL);
             }
@@ -55,7 +55,7 @@ impl Watchdog {
         let mut client = Client::new(address, PROBE_TIMEOUT);
         let slowest_ms = self.slowest_probe_ms.clone();
         std::thread::spawn(move || {
-            while Memory::of(id).is_ok() {
+            while Memory::for_process(id).is_ok() {
                 let requested = Instant::now();
                 // A process that starts or is killed refuses the connection. Only the wait counts.
                 client.get("/-/healthy").ok();

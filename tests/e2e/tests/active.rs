@@ -60,7 +60,7 @@ fn after_a_crash_the_log_names_queries_that_did_not_finish() -> Result<()> {
 #[test]
 fn queriers_of_a_cluster_log_them_too() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.start_all()?;
     let client = Client::new(cluster.http("querier-1"), SOON);
     let running = start_slow_query(client, &cluster.data("querier-1"))?;

@@ -47,7 +47,7 @@ fn wipe(cluster: &mut Cluster, nodes: &[&str]) -> Result<()> {
 #[test]
 fn recover_group_works_in_the_second_group() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.flags.push("--cluster.bootstrap-ingesters=6".to_owned());
     for _ in 0..3 {
         cluster.add_equal_node()?;
@@ -61,7 +61,7 @@ fn recover_group_works_in_the_second_group() -> Result<()> {
 #[test]
 fn without_a_leader_dead_nodes_are_unknown_and_recover_works() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.start_all()?;
     let lost = ["all-1", "all-2"];
     lost.iter().try_for_each(|node| cluster.kill(node))?;
@@ -84,7 +84,7 @@ fn without_a_leader_dead_nodes_are_unknown_and_recover_works() -> Result<()> {
 #[test]
 fn status_shows_the_summary_while_the_first_rulers_hang() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.start_all()?;
     ["all-1", "all-2"].iter().try_for_each(|node| cluster.process(node)?.signal(Signal::Stop))?;
     recommended(&cluster, "all-3", "recover NODE")?;
@@ -96,7 +96,7 @@ fn status_shows_the_summary_while_the_first_rulers_hang() -> Result<()> {
 #[test]
 fn replace_works_for_a_dead_node() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.start_all()?;
     cluster.kill("all-1")?;
     let command = recommended(&cluster, "all-2", "replace all-1 NEW")?;
@@ -111,7 +111,7 @@ fn replace_works_for_a_dead_node() -> Result<()> {
 #[test]
 fn recover_group_works_with_and_without_a_survivor_and_the_canary_reports_the_loss() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.start_all()?;
     wipe(&mut cluster, &["ingester-1", "ingester-2"])?;
     run(&cluster, &recommended(&cluster, "querier-1", "recover-group ingester-3")?)?;
@@ -163,7 +163,7 @@ fn add_voter_works_for_a_ruler_whose_old_disk_returns() -> Result<()> {
 #[test]
 fn restore_map_works_while_an_ingester_is_missing() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;
     cluster.start_all()?;
     cluster.kill("ingester-1")?;
@@ -175,7 +175,7 @@ fn restore_map_works_while_an_ingester_is_missing() -> Result<()> {
 #[test]
 fn cancelling_the_drain_admits_an_idle_ingester_again() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.start_all()?;
     let spare = cluster.add("ingester", "z1")?;
     cluster.start(&spare)?;

@@ -13,7 +13,7 @@ fn the_backlog_of_an_outage_of_five_hours_is_stored() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let Some(library) = peer::find("LIBFAKETIME")? else { return Ok(()) };
     let Some(setup) = Setup::prometheus(&folder.path().join("prometheus"))? else { return Ok(()) };
-    let mut cluster = Cluster::of_factor(&folder.path().join("cluster"), 1)?;
+    let mut cluster = Cluster::with_replication_factor(&folder.path().join("cluster"), 1)?;
     let address = cluster.http("querier-1");
     let queue = "{batch_send_deadline: 100ms, max_backoff: 200ms}";
     let config = format!("remote_write: [{{url: 'http://{address}/api/v1/write', queue_config: {queue}}}]\n");
@@ -71,7 +71,7 @@ fn the_recipe_for_a_day_offline_keeps_its_window_with_its_memory() -> Result<()>
 fn a_new_group_gets_partitions_when_the_destination_has_the_backlog() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let Some(destination) = Setup::prometheus(&folder.path().join("prometheus"))? else { return Ok(()) };
-    let mut cluster = Cluster::of_factor(&folder.path().join("cluster"), 1)?;
+    let mut cluster = Cluster::with_replication_factor(&folder.path().join("cluster"), 1)?;
     let url = format!("http://{}/api/v1/write", destination.address());
     let queue = "{batch_send_deadline: 100ms, max_backoff: 200ms}";
     cluster.config = format!("remote_write: [{{url: '{url}', queue_config: {queue}}}]\n");

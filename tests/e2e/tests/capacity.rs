@@ -35,7 +35,7 @@ fn fill(cluster: &Cluster, share: f64) -> Result<()> {
 
 /// One group of one ingester runs. `ingester-2` is not started yet.
 fn before_growth(folder: &Path, partitions: u32) -> Result<Cluster> {
-    let mut cluster = Cluster::of_factor(folder, 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder, 1)?;
     cluster.flag("ruler-1", "--cluster.move-after=5s".to_owned());
     cluster.flag("ruler-1", format!("--cluster.partitions={partitions}"));
     cluster.flag("ingester-1", "--memory.limit=160MiB".to_owned());
@@ -96,7 +96,7 @@ fn a_drained_group_stays_idle_until_it_is_admitted_again() -> Result<()> {
 #[test]
 fn of_two_processes_with_one_name_and_address_the_older_waits_for_the_end_of_the_newer() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.start_all()?;
     let newer = cluster.add("querier", "z1")?;
     let address = cluster.grpc("querier-1").to_owned();

@@ -82,7 +82,7 @@ fn until_compact(cluster: &Cluster, name: &str) -> Result<()> {
 #[test]
 fn a_sample_takes_few_bytes_on_the_wire_and_in_the_log_also_after_restarts() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.start_all()?;
     INGESTERS.iter().chain([&WRITER]).try_for_each(|name| until_compact(&cluster, name))?;
     let mut scrapes = Scrapes { from_ms: now_ms() - 60_000, count: 0 };

@@ -36,7 +36,7 @@ fn series_of_blocks(bucket: &Path) -> Result<Vec<u64>> {
 #[test]
 fn deleted_samples_are_gone_from_every_querier_at_once_and_from_the_bucket_after_a_merge() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.config = LONG_WINDOW.to_owned();
     cluster.flag("ingester-1", "--web.enable-lifecycle".to_owned());
     cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
@@ -86,7 +86,7 @@ fn deleted_samples_are_gone_from_every_querier_at_once_and_from_the_bucket_after
 #[test]
 fn a_recent_backfill_is_read_although_its_series_was_deleted_before() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
     let times = [now_ms() - HOUR_MS];
     let sum = "sum(sum_over_time(sales[2h])) or vector(0)";

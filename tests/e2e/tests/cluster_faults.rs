@@ -34,7 +34,7 @@ fn incarnation(cluster: &Cluster, node: &str) -> Result<serde_json::Value> {
 #[test]
 fn a_corrupt_ingester_comes_back_as_another_and_copies_the_samples_of_its_group() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.start_all()?;
     cluster.write("querier-1", &series("before"))?;
     // The third ingester gets each write from the writer, or pulls it.
@@ -70,7 +70,7 @@ fn a_corrupt_ingester_comes_back_as_another_and_copies_the_samples_of_its_group(
 #[test]
 fn a_group_that_lost_two_disks_takes_no_writes_and_its_answers_say_what_may_be_missing() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.start_all()?;
     cluster.write("querier-1", &series("before"))?;
     // The other two may have acknowledged alone, and `repaired` leaves out the last seconds.
@@ -100,7 +100,7 @@ fn a_group_that_lost_two_disks_takes_no_writes_and_its_answers_say_what_may_be_m
 fn a_machine_that_went_down_before_the_log_was_synced_costs_the_directory_and_a_killed_process_does_not() -> Result<()>
 {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 2)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 2)?;
     cluster.flag("ingester-2", "--wal.sync=interval".to_owned());
     cluster.start_all()?;
     cluster.write("querier-1", &series("before"))?;
@@ -138,7 +138,7 @@ fn check_rejected(cluster: &mut Cluster, name: &str, on_record: &str, reason: &s
 #[test]
 fn a_wrong_cluster_name_and_a_wrong_zone_are_rejected_with_the_reason_on_both_sides() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.start_all()?;
     let other = cluster.add("distributor", "z1")?;
     // Replaces the name of the cluster.
@@ -165,7 +165,7 @@ fn a_wrong_cluster_name_and_a_wrong_zone_are_rejected_with_the_reason_on_both_si
 #[test]
 fn of_two_nodes_of_one_name_one_is_rejected_with_the_reason_on_both_sides() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.start_all()?;
     let second = cluster.add("querier", "z1")?;
     cluster.rename(&second, "querier-1");
@@ -193,7 +193,7 @@ fn factors_one_and_two_say_what_they_promise_on_the_page_in_metrics_and_in_the_l
         ),
     ] {
         let folder = tempfile::tempdir()?;
-        let mut cluster = Cluster::of_factor(folder.path(), factor)?;
+        let mut cluster = Cluster::with_replication_factor(folder.path(), factor)?;
         cluster.start_all()?;
         for name in ["ruler-1", "ingester-1", "querier-1"] {
             cluster.until_says(name, promise)?;
@@ -220,7 +220,7 @@ fn factors_one_and_two_say_what_they_promise_on_the_page_in_metrics_and_in_the_l
 #[test]
 fn with_fewer_zones_than_replicas_a_cluster_starts_says_so_and_takes_nothing_until_there_are_enough() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     let third = "ingester-3";
     cluster.move_to(third, "z2");
     let distributor = cluster.add("distributor", "z1")?;

@@ -40,7 +40,7 @@ fn until_scraped_since(cluster: &Cluster, since_ms: i64) -> Result<()> {
 #[test]
 fn without_rulers_and_bucket_scraping_goes_on_and_an_ingester_restarts_from_the_map_on_its_disk() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let scraper = cluster.add("scraper", "z1")?;
     cluster.config = format!(
         "global: {{scrape_interval: 1s, scrape_timeout: 1s}}\nscrape_configs:\n- job_name: t\n  static_configs:\n  - \
@@ -74,7 +74,7 @@ fn without_rulers_and_bucket_scraping_goes_on_and_an_ingester_restarts_from_the_
 #[test]
 fn a_group_cuts_its_logs_for_a_member_that_stays_away_and_the_member_copies_what_it_missed() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     for n in 1..=3 {
         cluster.flag(&format!("ingester-{n}"), format!("--wal.retention-bytes={}", 8 << 20));
     }
@@ -117,7 +117,7 @@ fn a_group_cuts_its_logs_for_a_member_that_stays_away_and_the_member_copies_what
 #[test]
 fn losses_of_a_single_replica_are_named_at_once_and_always() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.start_all()?;
     for _ in 0..10 {
         cluster.write("querier-1", &series("m", 50, 10))?;
@@ -151,7 +151,7 @@ fn losses_of_a_single_replica_are_named_at_once_and_always() -> Result<()> {
 #[test]
 fn a_flag_decides_whether_a_querier_and_a_single_process_answer_without_their_data() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let lenient = cluster.add("querier", "z1")?;
     cluster.flag(&lenient, "--query.partial-response".to_owned());
     cluster.start_all()?;
@@ -219,7 +219,7 @@ impl PartialRequest {
 #[test]
 fn nodes_finish_open_requests_before_they_stop_and_all_logs_have_the_request_id() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let distributor = cluster.add("distributor", "z1")?;
     cluster.flags.push("--log.level=debug".to_owned());
     cluster.start_all()?;

@@ -332,7 +332,7 @@ fn a_scraper_that_was_paused_beyond_its_lease_stores_no_scrape_twice() -> Result
 #[test]
 fn a_querier_shows_the_next_scrape_of_any_scraper_and_the_delivery_of_alerts() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     for zone in ["z1", "z2"] {
         cluster.add("scraper", zone)?;
     }

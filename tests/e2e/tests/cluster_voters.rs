@@ -129,7 +129,7 @@ fn admin_at_a_wrong_port_names_each_address_and_its_cause_before_the_timeout() -
 #[test]
 fn a_store_with_the_map_of_a_lost_cluster_makes_new_rulers_wait_and_joins_no_other_cluster() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let store = cluster.add("store", "z1")?;
     cluster.start_all()?;
     let status = |cluster: &Cluster, node: &str| cluster.data_of(node, "/api/v1/status/cluster");

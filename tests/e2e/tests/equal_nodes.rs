@@ -48,7 +48,7 @@ pub(crate) fn monitoring(folder: &Path) -> Result<(Cluster, Alertmanager)> {
     let (alertmanager, address) = Alertmanager::start()?;
     let rules = folder.join("rules.yml");
     std::fs::write(&rules, "groups: [{name: g, rules: [{alert: Always, expr: vector(1)}]}]")?;
-    let mut cluster = Cluster::of_equal_nodes(folder, 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder, 3)?;
     cluster.config = format!(
         "global: {{scrape_interval: 2s, evaluation_interval: 2s}}\nrule_files: [{rules:?}]\n\
          alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}\n\
@@ -134,7 +134,7 @@ fn queries_on_all_nodes_starve_neither_raft_nor_heartbeats() -> Result<()> {
     const CLIENTS: usize = 150;
     const HEAVY: &str = "sum(max_over_time(vector(time())[30d:1s]))";
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.flags.push(format!("--query.max-concurrency={CLIENTS}"));
     cluster.start_all()?;
     cluster.write("all-1", &Vec::from_iter((0..200).flat_map(sample)))?;
@@ -228,7 +228,7 @@ fn a_further_node_works_at_once_and_replaces_a_lost_machine_and_a_single_role_jo
 #[test]
 fn a_node_that_runs_on_without_its_vote_is_repaired_and_lists_no_old_rules() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.flags.push("--web.enable-rules-api".to_owned());
     cluster.start_all()?;
     // Queriers query the first ruler by name.
@@ -249,7 +249,7 @@ fn a_node_that_runs_on_without_its_vote_is_repaired_and_lists_no_old_rules() -> 
 fn the_roles_of_an_idle_node_share_one_probe_of_the_bucket() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let s3 = s3mock::MockS3::start()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.bucket_config = s3.config("");
     cluster.start_all()?;
     s3.take_requests();
@@ -263,7 +263,7 @@ fn the_roles_of_an_idle_node_share_one_probe_of_the_bucket() -> Result<()> {
 #[test]
 fn nodes_stay_ready_and_take_writes_without_the_bucket_and_without_a_majority_of_voters() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     let keys = "access_key: a, secret_key: b, insecure: true, region: r";
     cluster.bucket_config = format!("type: S3\nconfig: {{bucket: b, endpoint: '{}', {keys}}}", free_address()?);
     cluster.start_all()?;
@@ -282,7 +282,7 @@ fn nodes_stay_ready_and_take_writes_without_the_bucket_and_without_a_majority_of
 #[test]
 fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_the_right_one() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.flags.push("--web.enable-lifecycle".to_owned());
     cluster.flag("all-1", "--storage.tsdb.retention.time=3d".to_owned());
     cluster.start_all()?;
@@ -320,7 +320,7 @@ fn the_longest_retention_holds_and_another_bucket_is_named_with_a_node_that_has_
 #[test]
 fn nodes_that_differ_name_both_sides_and_found_the_cluster_only_when_they_agree() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     let mut tls = Vec::new();
     for name in ["right", "wrong"] {
         std::fs::create_dir(folder.path().join(name))?;
@@ -372,7 +372,7 @@ fn nodes_that_differ_name_both_sides_and_found_the_cluster_only_when_they_agree(
 #[test]
 fn name_and_zone_are_those_of_the_host_and_stay_with_the_directory_and_a_bucket_is_needed() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 1)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 1)?;
     cluster.flags.extend(["--cluster.replication-factor=1", "--cluster.bootstrap-ingesters=1"].map(str::to_owned));
     cluster.launch_changed("all-1", |arguments| set_flag(arguments, "--objstore.config-file", None))?;
     ensure!(cluster.until_ended("all-1")? == Some(1), "it runs without a bucket");
@@ -405,7 +405,7 @@ fn name_and_zone_are_those_of_the_host_and_stay_with_the_directory_and_a_bucket_
 #[test]
 fn nodes_in_one_zone_form_a_group_when_two_of_them_restart_in_other_zones() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     NODES.iter().for_each(|name| cluster.move_to(name, "host.a"));
     cluster.launch_all()?;
     cluster.until_says(NODES[2], "ingesters are up in 1 zones")?;
@@ -449,7 +449,7 @@ fn a_node_whose_clock_jumps_ahead_scrapes_by_the_time_of_the_others() -> Result<
 #[test]
 fn the_cluster_continues_from_the_one_machine_that_has_kept_its_disk() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.start_all()?;
     let [survivor, lost @ ..] = NODES;
     // So the survivor is one of the two that acknowledge.

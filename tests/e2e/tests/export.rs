@@ -138,7 +138,7 @@ fn bad_input_ends_an_export_with_the_cause_and_leaves_no_part_of_a_day() -> Resu
 #[test]
 fn a_cluster_gives_each_sample_once_and_obeys_deletions() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
     cluster.add("store", "z1")?;
     cluster.start_all()?;

@@ -181,7 +181,7 @@ fn federated_groups_of_one_process_read_exactly_their_granted_sources() -> Resul
 fn federated_groups_of_a_cluster_read_exactly_their_granted_sources() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let surroundings = Surroundings::new(folder.path())?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("distributor", "z1")?;
     cluster.config.clone_from(&surroundings.config);
     cluster.flags.push(surroundings.flag());

@@ -100,7 +100,7 @@ fn one_process_and_a_cluster_read_buckets_of_thanos_and_mimir_beside_their_own_s
          - {name: m, objstore_config_file: mimir.yml, layout: mimir, tenants: [{source: team, labels: {site: us}}]}\n",
     )?;
     let mut server = Setup::narthex(&folder.join("all"))?.with_flag(&flag).start()?;
-    let mut cluster = Cluster::of_factor(&folder.join("cluster"), 1)?;
+    let mut cluster = Cluster::with_replication_factor(&folder.join("cluster"), 1)?;
     cluster.add("store", "z1")?;
     let config = folder.join("ruler.yml");
     let rules = folder.join("rules.yml");

@@ -52,7 +52,7 @@ fn three_machines_with_garage_close_and_read_ranges_after_the_loss_of_one_and_re
     run_on_a(&binary, folder.path(), "this joins them")?;
 
     let bucket = fs::read_to_string(folder.path().join("a/bucket.yml"))?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.config = LONG_WINDOW.to_owned();
     cluster.flags.push("--web.enable-lifecycle".to_owned());
     for (name, (_, s3)) in NODES.iter().zip(&garages) {

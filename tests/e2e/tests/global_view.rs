@@ -162,7 +162,7 @@ fn a_cluster_and_a_single_process_read_each_other_and_rules_read_endpoints() -> 
         &rules,
         "groups: [{name: g, interval: 1s, rules: [{record: sites, expr: 'count(last_over_time(requests_total[1h]))'}]}]",
     )?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.config = format!("rule_files: ['{}']\n", rules.display());
     cluster.flag("querier-1", format!("--thanos.listen-address={of_cluster}"));
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));

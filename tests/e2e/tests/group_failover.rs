@@ -158,7 +158,7 @@ fn writes_and_alerts_continue_without_a_group_and_each_sample_counts_once() -> R
 #[test]
 fn a_restart_of_all_ingesters_loses_no_scrape() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     let (_, alertmanager) = monitor(&mut cluster, folder.path())?;
     cluster.start_all()?;
     until_firing(&alertmanager, "Old")?;
@@ -176,7 +176,7 @@ fn a_restart_of_all_ingesters_loses_no_scrape() -> Result<()> {
 #[test]
 fn a_disk_that_returns_after_a_recovery_with_one_spare_brings_its_samples() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.flag("ruler-1", "--cluster.replace-after=20s".to_owned());
     cluster.start_all()?;
     let range = Range { start_ms: now_ms() - 30 * STEP_MS, end_ms: now_ms(), step_ms: STEP_MS };

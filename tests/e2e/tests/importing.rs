@@ -456,7 +456,7 @@ fn two_years() -> impl Iterator<Item = i64> {
 }
 
 fn move_into_cluster(tool: &Tool, source: &str) -> Result<()> {
-    let mut cluster = Cluster::of_factor(&tool.path("cluster"), 1)?;
+    let mut cluster = Cluster::with_replication_factor(&tool.path("cluster"), 1)?;
     let store = cluster.add("store", "z1")?;
     let compactor = cluster.add("compactor", "z1")?;
     cluster.flag(&compactor, "--web.enable-block-upload".to_owned());

@@ -74,7 +74,7 @@ fn a_cluster_keeps_tenants_apart_on_every_route_of_every_role() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let tenants = Tenant::three("anonymous", [Login::BearerAndHeader, Login::Header, Login::Password]);
     let surroundings = Surroundings::start(folder.path(), &tenants, "trust_header: true\n")?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let store_api = free_address()?;
     for role in ["distributor", "scraper", "store", "compactor"] {
         cluster.add(role, "z1")?;

@@ -72,7 +72,7 @@ fn ensure_healthy(cluster: &Cluster) -> Result<()> {
 #[test]
 fn every_expression_of_alerts_and_dashboards_finds_its_series() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 2)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 2)?;
     for role in ["compactor", "distributor", "scraper", "store"] {
         cluster.add(role, "z1")?;
     }

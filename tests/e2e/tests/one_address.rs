@@ -40,7 +40,7 @@ fn check_routes(tool: &Tool, cluster: &Cluster, name: &str) -> Result<()> {
 #[test]
 fn a_querier_stands_for_the_compactor_and_only_flags_that_no_node_uses_are_named() -> Result<()> {
     let tool = Tool::new()?;
-    let mut cluster = Cluster::of_factor(&tool.path("cluster"), 1)?;
+    let mut cluster = Cluster::with_replication_factor(&tool.path("cluster"), 1)?;
     cluster.add("store", "z1")?;
     cluster.add("compactor", "z1")?;
     cluster.flags.extend(SHARED_FLAGS.map(str::to_owned));
@@ -63,7 +63,7 @@ fn a_querier_stands_for_the_compactor_and_only_flags_that_no_node_uses_are_named
 #[test]
 fn each_of_three_equal_nodes_serves_uploads_backups_and_removals() -> Result<()> {
     let tool = Tool::new()?;
-    let mut cluster = Cluster::of_equal_nodes(&tool.path("cluster"), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(&tool.path("cluster"), 3)?;
     cluster.flags.extend(SHARED_FLAGS.map(str::to_owned));
     cluster.start_all()?;
     let names = cluster.names();

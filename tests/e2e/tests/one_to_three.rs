@@ -37,7 +37,7 @@ struct Site {
 
 impl Site {
     fn new(folder: &Path, more_flags: &[String]) -> Result<Site> {
-        let mut cluster = Cluster::of_equal_nodes(folder, 3)?;
+        let mut cluster = Cluster::with_all_in_one_nodes(folder, 3)?;
         let rules = folder.join("rules.yml");
         std::fs::write(&rules, format!("groups: [{RULE}]\n"))?;
         cluster.config = format!("rule_files: [{rules:?}]\n");

@@ -71,7 +71,7 @@ fn alerting(folder: &std::path::Path, rule: &str, alertmanager: &str) -> Result<
     let groups = Vec::from_iter((0..GROUPS).map(|n| format!("{{name: g{n}, rules: [{{alert: A{n}, {rule}}}]}}")));
     let rules = folder.join("rules.yml");
     std::fs::write(&rules, format!("groups: [{}]", groups.join(", ")))?;
-    let mut cluster = Cluster::of_equal_nodes(folder, 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder, 3)?;
     cluster.config = format!(
         "global: {{scrape_interval: 2s, evaluation_interval: 2s}}\nrule_files: [{rules:?}]\n\
          alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{alertmanager}']}}]}}]}}\n\
@@ -214,7 +214,7 @@ fn the_last_machine_renews_the_alerts_that_are_still_active_and_no_others() -> R
 #[test]
 fn replace_gives_the_named_machine_the_samples_and_the_vote_of_one_that_runs() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.start_all()?;
     cluster.write("all-1", &sample(0))?;
     let spares = [cluster.add_equal_node()?, cluster.add_equal_node()?];
@@ -248,7 +248,7 @@ fn replace_gives_the_named_machine_the_samples_and_the_vote_of_one_that_runs() -
 #[test]
 fn a_backup_leads_back_to_one_process() -> Result<()> {
     let tool = Tool::new()?;
-    let mut cluster = Cluster::of_equal_nodes(&tool.path("cluster"), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(&tool.path("cluster"), 3)?;
     cluster.flags.push("--web.enable-backup-api".to_owned());
     cluster.start_all()?;
     cluster.write("all-1", &sample(0))?;

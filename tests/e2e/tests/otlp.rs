@@ -84,7 +84,7 @@ fn the_sdk_writes_to_one_process_whose_translation_is_reloaded_and_histograms_ar
 fn distributors_and_queriers_take_otlp_and_without_the_flag_the_sdk_names_it() -> Result<()> {
     let Some(python) = peer::find("OPENTELEMETRY_PYTHON")? else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let distributor = cluster.add("distributor", "z1")?;
     let without = cluster.add("distributor", "z1")?;
     cluster.config = "otlp: {translation_strategy: NoTranslation}\n".to_owned();

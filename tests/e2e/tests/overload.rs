@@ -122,7 +122,7 @@ fn an_exploding_metric_costs_a_cluster_no_node_and_no_sample_of_old_series() -> 
     const INGESTERS: [&str; 3] = ["ingester-1", "ingester-2", "ingester-3"];
     let folder = tempfile::tempdir()?;
     let explosion = Explosion::new();
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     let distributor = cluster.add("distributor", "z1")?;
     cluster.flags.push(explosion.watchdog.flag());
     cluster.start_all()?;

@@ -20,7 +20,7 @@ fn cluster_pages(address: &str) -> Result<(String, Value)> {
 #[test]
 fn nodes_of_every_role_serve_the_page_and_their_status() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     for role in ["distributor", "scraper", "store"] {
         cluster.add(role, "z1")?;
     }

@@ -32,7 +32,7 @@ fn two_prometheus_servers_are_stored_once_and_without_a_gap_or_a_resolved_alert_
         let body = format!("events_total {}\n", started.elapsed().as_secs_f64() * 10.0).into_bytes();
         Page { status: "200 OK", content_type: "text/plain; version=0.0.4", body }
     })?;
-    let mut cluster = Cluster::of_factor(&folder.path().join("cluster"), 1)?;
+    let mut cluster = Cluster::with_replication_factor(&folder.path().join("cluster"), 1)?;
     cluster.add("distributor", "z1")?;
     cluster.flags.push(tenants_flag(folder.path(), "defaults: {ha_pairs: {enabled: true, failover_timeout: 5s}}")?);
     // The range of the rule is empty for some seconds of the failover.

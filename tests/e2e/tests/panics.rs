@@ -189,7 +189,7 @@ fn a_node_of_a_cluster_ends_with_the_name_of_a_task_that_panics() -> Result<()> 
     let folder = tempfile::tempdir()?;
     let tls = folder.path().join("tls");
     ensure!(process::command(&binary()?).args(["tool", "certificate"]).arg(&tls).output()?.status.success());
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     cluster.flags.push(format!("--grpc.config.file={}", tls.join("grpc.yml").display()));
     cluster.start_all()?;
     cluster.kill("all-3")?;
@@ -204,7 +204,7 @@ fn a_node_of_a_cluster_ends_with_the_name_of_a_task_that_panics() -> Result<()> 
 #[test]
 fn a_node_ends_if_its_takeover_panics() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_equal_nodes(folder.path(), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(folder.path(), 3)?;
     let single = Setup::narthex(&folder.path().join("all-1"))?;
     ensure!(single.data() == cluster.data("all-1"));
     single.start()?.stop()?;

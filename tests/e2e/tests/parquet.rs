@@ -251,7 +251,7 @@ for file in sorted(glob.glob("chunks/*.parquet")):
 fn a_cluster_enables_the_feature_for_the_flag_and_answers_the_same_from_parquet_blocks() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let window = window();
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.config = LONG_WINDOW.to_owned();
     cluster.flag("ingester-1", "--web.enable-lifecycle".to_owned());
     cluster.flag("querier-1", "--query.cache-min-samples=0".to_owned());

@@ -47,7 +47,7 @@ fn until_diagnosed(cluster: &Cluster, kind: &str) -> Result<()> {
 #[test]
 fn a_rule_names_its_empty_selector_until_series_come_and_is_compared_with_a_changed_one() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     start(&mut cluster, folder.path())?;
     let rule = until_empty(&cluster, "querier-1", Some("queue{a=\"b\"}"))?;
     ensure!(rule["emptySelectors"][0]["hasMatched"] == false, "{rule}");
@@ -104,7 +104,7 @@ fn the_status_of_rules_travels_to_and_from_a_version_without_empty_selectors() -
     let folder = tempfile::tempdir()?;
     let old = released.binary()?;
     let new = Cluster::new(folder.path(), 0)?.binary().to_owned();
-    let mut cluster = Cluster::of_program(&old, folder.path(), 1)?;
+    let mut cluster = Cluster::with_binary(&old, folder.path(), 1)?;
     cluster.flag("ruler-1", "--cluster.replication-factor=1".to_owned());
     cluster.flag("ruler-1", "--cluster.bootstrap-ingesters=1".to_owned());
     cluster.add("ingester", "z1")?;

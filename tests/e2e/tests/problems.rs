@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 fn the_problems_of_a_cluster_are_shown_everywhere_and_sent_without_samples() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (alertmanager, bodies) = fake_server::start_receiver()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.config = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{alertmanager}']}}]}}]}}\n");
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
     cluster.flag("querier-1", "--web.enable-lifecycle".to_owned());

@@ -266,7 +266,7 @@ fn the_recipes_work_in_one_process() -> Result<()> {
 #[test]
 fn the_recipes_work_for_a_tenant_of_a_cluster() -> Result<()> {
     let mut site = Site::new(Some("shop"))?;
-    let mut cluster = Cluster::of_equal_nodes(&site.tool.path("cluster"), 3)?;
+    let mut cluster = Cluster::with_all_in_one_nodes(&site.tool.path("cluster"), 3)?;
     cluster.config = site.config();
     cluster.flags.extend(site.flags());
     cluster.environment.extend(site.environment());

@@ -70,7 +70,7 @@ fn a_cluster_sends_all_samples_also_when_the_ingester_that_sends_is_lost() -> Re
     let folder = tempfile::tempdir()?;
     let receiving = Setup::narthex(&folder.path().join("receiver"))?;
     let mut receiver = receiving.start()?;
-    let mut cluster = Cluster::of_factor(&folder.path().join("cluster"), 3)?;
+    let mut cluster = Cluster::with_replication_factor(&folder.path().join("cluster"), 3)?;
     let address = receiving.address();
     let queue = "{batch_send_deadline: 100ms, max_backoff: 200ms}";
     cluster.config = format!("remote_write: [{{url: 'http://{address}/api/v1/write', queue_config: {queue}}}]\n");

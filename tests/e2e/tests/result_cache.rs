@@ -143,7 +143,7 @@ fn one_process_is_never_stale_through_late_samples_deletions_closing_and_retenti
 #[test]
 fn a_querier_is_never_stale_through_late_samples_deletions_imports_and_restarts() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 3)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 3)?;
     cluster.config = NO_WINDOW.to_owned();
     FLAGS.iter().for_each(|flag| cluster.flag("querier-1", (*flag).to_owned()));
     let store = cluster.add("store", "z1")?;

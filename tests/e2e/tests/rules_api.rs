@@ -154,7 +154,7 @@ fn invalid_groups_and_web_pages_are_rejected() -> Result<()> {
 fn a_querier_is_the_one_address_for_editing_rules_and_for_the_links_of_alerts() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let (alertmanager, address) = Alertmanager::start()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let config = folder.path().join("rulers.yml");
     std::fs::write(
         &config,

@@ -12,7 +12,7 @@ fn a_silent_site_is_named_and_its_alert_ends_only_on_its_word() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let rules = folder.path().join("rules.yml");
     std::fs::write(&rules, "groups: [{name: g, interval: 500ms, rules: [{alert: A, expr: m == 1}]}]")?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.config = format!("rule_files: [{rules:?}]");
     cluster.flag("ruler-1", format!("--config.file={}", cluster.config_file("ruler-1").display()));
     cluster.start_all()?;

@@ -142,7 +142,7 @@ fn one_process_and_a_cluster_read_skeletons_and_others_read_their_block() -> Res
 
 fn in_a_cluster(folder: &Path, block: &Path, history: &History, responses: &[Value]) -> Result<()> {
     std::fs::create_dir(folder)?;
-    let mut cluster = Cluster::of_factor(folder, 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder, 1)?;
     copy(block, &cluster.bucket())?;
     let store = cluster.add("store", "z1")?;
     cluster.start_all()?;

@@ -11,7 +11,7 @@ const LISTS: &str = "/api/v1/status/queries";
 #[test]
 fn a_query_that_hangs_is_listed_and_cancelled_at_another_querier_and_logged_once() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("querier", "z1")?;
     cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
     cluster.flag("querier-1", "--query.log-slower-than=1h".to_owned());

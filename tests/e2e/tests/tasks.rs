@@ -17,7 +17,7 @@ const SERIES: usize = 200;
 #[test]
 fn ingesters_and_stores_run_tasks_and_give_the_answer_of_the_plain_path() -> Result<()> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     let end_ms = now_ms() / 1000 * 1000;
     backfill(&cluster.bucket(), &[end_ms - 40 * HOUR_MS - 1000], 100)?;
     cluster.add("store", "z1")?;

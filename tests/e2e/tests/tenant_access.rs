@@ -104,7 +104,7 @@ fn a_cluster_switches_tenants_on_when_a_file_asks_and_names_nodes_with_another_f
     let enabled = "enabled: true\ntrust_header: true\ntenants: {team: }\n";
     std::fs::write(&common, enabled)?;
     std::fs::write(&own, format!("{enabled}require_tenant: true\n"))?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     for (name, file) in [("ruler-1", &common), ("ingester-1", &common), ("querier-1", &own)] {
         cluster.flag(name, format!("--tenants.file={}", text(file)));
     }

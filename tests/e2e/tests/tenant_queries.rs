@@ -37,7 +37,7 @@ fn tenants_read_their_own_series_in_a_cluster_and_several_together() -> Result<(
     let listed: String = teams.iter().map(|team| format!("  {team}: {{}}\n")).collect();
     let tenants = "  a: {}\n  b: {}\n  small: {max_samples_per_query: 50}\n";
     std::fs::write(&file, format!("enabled: true\ntrust_header: true\ntenants:\n{tenants}{listed}"))?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;
     cluster.names().iter().for_each(|node| cluster.flag(node, format!("--tenants.file={}", file.display())));
     cluster.flag("querier-1", "--web.enable-admin-api".to_owned());
@@ -108,7 +108,7 @@ fn a_gateways_operator_reads_all_tenants_of_a_cluster_and_deletes_the_rules_of_a
     };
     // The harness reads the status without a header while it starts the cluster.
     replace_file("tenants: {a: {}, b: {}}")?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;
     cluster.names().iter().for_each(|node| cluster.flag(node, format!("--tenants.file={}", file.display())));
     cluster.flag("ruler-1", "--web.enable-rules-api".to_owned());

@@ -190,7 +190,7 @@ fn one_process_keeps_jobs_rules_and_alerts_of_tenants_apart() -> Result<()> {
 fn a_cluster_keeps_jobs_rules_and_alerts_of_tenants_apart() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let surroundings = Surroundings::new(folder.path())?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("scraper", "z1")?;
     cluster.config.clone_from(&surroundings.config);
     cluster.flags.push(surroundings.flag());

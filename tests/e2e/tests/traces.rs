@@ -29,7 +29,7 @@ fn a_write_and_a_query_continue_their_traces_across_nodes_without_secrets() -> R
     command.args(["-c", include_str!("traces/collector.py"), &address]);
     let mut collector = Process::start(command, &folder.path().join("spans"))?;
     collector.until_ready(&address, "/", PATIENCE)?;
-    let mut cluster = Cluster::of_factor(folder.path(), 2)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 2)?;
     cluster.config = format!(
         "tracing: {{endpoint: '{address}', client_type: http, insecure: true, sampling_fraction: 1, compression: gzip, \
          timeout: 1h, headers: {{key: secret}}}}"

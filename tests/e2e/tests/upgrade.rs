@@ -213,7 +213,7 @@ fn series_that_a_released_version_deleted_stay_deleted() -> Result<()> {
 /// The features that a binary knows, as a cluster of that binary lists them.
 fn features_of(binary: &Path) -> Result<BTreeSet<String>> {
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     for name in cluster.names() {
         cluster.run_by(&name, binary.to_path_buf());
     }
@@ -321,7 +321,7 @@ fn a_released_node_joins_only_if_it_can_read_messages_of_the_others() -> Result<
         let folder = tempfile::tempdir()?;
         let binary = released.binary()?;
         let known = features_of(&binary)?;
-        let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+        let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
         cluster.start_all_unsettled()?;
         let enabled = wait::until_ok("a new cluster uses its features", PATIENCE, || {
             let map = cluster.data_of("querier-1", "/api/v1/status/cluster")?;

@@ -128,7 +128,7 @@ fn while_tenants_are_off_the_header_is_ignored_and_a_released_version_takes_the_
 fn a_cluster_enables_tenants_when_its_last_released_node_is_upgraded() -> Result<()> {
     let Some(released) = released::version("0.2") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("store", "z1")?;
     let flag = tenants_flag(folder.path(), false)?;
     for name in ["ingester-1", "querier-1", "store-1"] {

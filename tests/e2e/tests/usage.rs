@@ -260,7 +260,7 @@ fn the_last_use_outlives_a_restart_of_every_node_and_stays_with_its_tenant() -> 
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("tenants.yml");
     std::fs::write(&file, "enabled: true\ntrust_header: true\ntenants:\n  a: {}\n  b: {}\n")?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     cluster.add("querier", "z1")?;
     cluster.flags.push(format!("--tenants.file={}", file.display()));
     cluster.start_all()?;
@@ -314,7 +314,7 @@ fn nothing_is_unused_while_a_node_of_an_earlier_version_runs() -> Result<()> {
     let Some(released) = released::version("0.3") else { return Ok(()) };
     let folder = tempfile::tempdir()?;
     let binary = released.binary()?;
-    let mut cluster = Cluster::of_factor(folder.path(), 1)?;
+    let mut cluster = Cluster::with_replication_factor(folder.path(), 1)?;
     for node in ["ruler-1", "ingester-1"] {
         cluster.run_by(node, binary.clone());
     }

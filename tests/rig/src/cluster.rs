@@ -49,13 +49,13 @@ pub struct Cluster {
 impl Cluster {
     /// A cluster with rulers in the zones `z1`, `z2`, …. It starts no process.
     pub fn new(folder: &Path, rulers: usize) -> Result<Cluster> {
-        let mut cluster = Cluster::of_program(&process::binary()?, folder, rulers)?;
+        let mut cluster = Cluster::with_binary(&process::binary()?, folder, rulers)?;
         cluster.has_short_timers = true;
         Ok(cluster)
     }
 
     /// As [`Cluster::new`], with another binary than the one under test, and real timers.
-    pub fn of_program(binary: &Path, folder: &Path, rulers: usize) -> Result<Cluster> {
+    pub fn with_binary(binary: &Path, folder: &Path, rulers: usize) -> Result<Cluster> {
         let mut cluster = Cluster {
             folder: folder.to_owned(),
             binary: binary.to_owned(),
@@ -75,7 +75,7 @@ impl Cluster {
     }
 
     /// A cluster with this replication factor: one ruler, one querier, and an ingester in each of `factor` zones.
-    pub fn of_factor(folder: &Path, factor: usize) -> Result<Cluster> {
+    pub fn with_replication_factor(folder: &Path, factor: usize) -> Result<Cluster> {
         let mut cluster = Cluster::new(folder, 1)?;
         cluster.flag("ruler-1", format!("--cluster.replication-factor={factor}"));
         cluster.flag("ruler-1", format!("--cluster.bootstrap-ingesters={factor}"));
@@ -87,7 +87,7 @@ impl Cluster {
     }
 
     /// A cluster of nodes with all roles, `all-1`, `all-2`, …, which are its control plane. It starts no process.
-    pub fn of_equal_nodes(folder: &Path, count: usize) -> Result<Cluster> {
+    pub fn with_all_in_one_nodes(folder: &Path, count: usize) -> Result<Cluster> {
         let mut cluster = Cluster::new(folder, 0)?;
         cluster.add_equal_voters(count)?;
         Ok(cluster)

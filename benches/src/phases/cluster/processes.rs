@@ -39,7 +39,7 @@ impl Processes {
         if folder.exists() {
             std::fs::remove_dir_all(&folder).with_context(|| format!("empty {}", folder.display()))?;
         }
-        let cluster = Cluster::of_program(&system.binary, &folder, rulers)?;
+        let cluster = Cluster::with_binary(&system.binary, &folder, rulers)?;
         Ok(Processes { cluster, folder, ingester_flags: Vec::new() })
     }
 

@@ -45,7 +45,7 @@ impl Site {
     pub(super) fn new(shape: Shape, folder: &Path, faketime: &Path) -> Result<Site> {
         let (mut nodes, roles) = match shape {
             Shape::OneProcess => (Cluster::new(folder, 0)?, &["all"][..]),
-            Shape::Cluster => (Cluster::of_factor(folder, 1)?, &["store", "compactor"][..]),
+            Shape::Cluster => (Cluster::with_replication_factor(folder, 1)?, &["store", "compactor"][..]),
         };
         for role in roles {
             nodes.add(role, "z1")?;

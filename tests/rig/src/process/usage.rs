@@ -23,7 +23,7 @@ pub struct Memory {
 }
 
 impl Memory {
-    pub fn of(id: u32) -> Result<Memory> {
+    pub fn for_process(id: u32) -> Result<Memory> {
         let status = read(id, "status")?;
         let bytes = |name: &str| field(&status, name).map(|kb| kb << 10).with_context(|| format!("{name} in status"));
         Ok(Memory { rss: bytes("VmRSS")?, rss_peak: bytes("VmHWM")?, rss_anon: bytes("RssAnon")? })
@@ -55,7 +55,7 @@ impl Process {
     }
 
     pub fn memory(&self) -> Result<Memory> {
-        Memory::of(self.id())
+        Memory::for_process(self.id())
     }
 
     pub fn rss(&self) -> Result<u64> {

@@ -53,13 +53,13 @@ impl Cost {
 impl Nodes {
     /// For the processes of another system.
     pub(super) fn new(binary: &Path, folder: &Path) -> Result<Nodes> {
-        Ok(Nodes { folder: folder.to_owned(), cluster: Cluster::of_program(binary, folder, 0)? })
+        Ok(Nodes { folder: folder.to_owned(), cluster: Cluster::with_binary(binary, folder, 0)? })
     }
 
     /// Starts a cluster with an ingester and a store for each group, which accepts samples of any age.
     pub(super) fn start_cluster(system: &System, folder: &Path, bucket: &Path, groups: usize) -> Result<Nodes> {
         ensure!(groups > 0, "a cluster has at least one group");
-        let mut cluster = Cluster::of_program(&system.binary, folder, 1)?;
+        let mut cluster = Cluster::with_binary(&system.binary, folder, 1)?;
         cluster.flags.clear();
         cluster.config = config("30d");
         cluster.bucket_config = std::fs::read_to_string(bucket).context("read the file of the bucket")?;
