@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
+use backup_export::backup::{Backup, BackupReport, BackupServer, ExistingGroups, RestoreOptions, Vanished};
 use clap::Args;
-use history::backup::{Backup, BackupReport, BackupServer, ExistingGroups, RestoreOptions, Vanished};
 use model::{TenantId, TimestampMs};
 use transfer::AcceptedLoss;
 
@@ -81,7 +81,7 @@ impl BackupFlags {
                 with_reports(
                     "the backup is not complete; once the cause is gone, the same command continues it",
                     |print| {
-                        history::backup::save(&mut server, &backup, vanished, print);
+                        backup_export::backup::save(&mut server, &backup, vanished, print);
                         Ok(())
                     },
                 )?;
@@ -92,7 +92,7 @@ impl BackupFlags {
             return Ok(());
         }
         with_reports("the backup has not passed the check", |print| {
-            Ok(history::backup::verify(&backup, tenants.as_deref(), print)?)
+            Ok(backup_export::backup::verify(&backup, tenants.as_deref(), print)?)
         })
     }
 }
@@ -111,7 +111,7 @@ impl RestoreFlags {
             intake: self.intake.options(),
         };
         with_reports("the restore is not complete; once the cause is gone, the same command continues it", |print| {
-            Ok(history::backup::restore(&mut server, &backup, &options, print)?)
+            Ok(backup_export::backup::restore(&mut server, &backup, &options, print)?)
         })
     }
 }

@@ -4,8 +4,8 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 use anyhow::Context;
+use backup_export::export::{Export, ExportFormat};
 use clap::{ArgGroup, Args, ValueEnum};
-use history::export::{Export, ExportFormat};
 use model::TimeRange;
 use process::clock;
 

@@ -5,9 +5,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
+use backup_export::import::{HistoryImport, ImportSource, ImportTotals, LabelFlag, ServerSource};
 use clap::Args;
 use cluster::ClusterId;
-use history::import::{HistoryImport, ImportSource, ImportTotals, LabelFlag, ServerSource};
 use model::{DurationMs, TenantId, TimestampMs, date};
 use prometheus_import::{BucketTarget, HeldBlocks, ImportProgress};
 
@@ -113,8 +113,8 @@ pub(super) fn cluster_id(text: &str) -> anyhow::Result<ClusterId> {
 }
 
 impl IntakeFlags {
-    pub(super) fn options(&self) -> history::intake::Options {
-        history::intake::Options {
+    pub(super) fn options(&self) -> backup_export::intake::Options {
+        backup_export::intake::Options {
             compare_timeout: self.compare_timeout.to_std(),
             accepts_retention: self.accept_retention,
             is_dry_run: self.dry_run,
