@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use cluster::NodeId;
+use cluster_health::{Observation, restart_obstacles};
 use membership::probe_nodes;
-use overview::{Observation, restart_obstacles};
 use proto::v1::Voter;
 
 use crate::drain::missing_copies;

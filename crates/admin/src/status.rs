@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster::NodeId;
+use cluster_health::{AdminFlags, Observation, Overview};
 use futures::future::join_all;
 use health::ListedProblem;
 use membership::{decode_problems, probe_nodes};
-use overview::{AdminFlags, Observation, Overview};
 use process::clock;
 use proto::v1::Replication;
 

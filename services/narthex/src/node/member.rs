@@ -253,14 +253,14 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     Ok((node, Host { running, grpc, follower, identity, caller, noticed }))
 }
 
-fn admin_flags(setup: &Setup, identity: &NodeIdentity) -> overview::AdminFlags {
+fn admin_flags(setup: &Setup, identity: &NodeIdentity) -> cluster_health::AdminFlags {
     let flags = &setup.flags.cluster;
     let mut control_plane = flags.control_plane.clone();
     // A single ruler needs no list.
     if control_plane.is_empty() {
         control_plane.push(identity.joining.address.to_string());
     }
-    overview::AdminFlags {
+    cluster_health::AdminFlags {
         control_plane,
         cluster_name: flags.cluster_name.clone(),
         grpc_config_file: flags.grpc_config_file.clone(),

@@ -8,12 +8,12 @@ use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use cluster::{ClusterMap, Replica, Role, Roles};
+use cluster_health::{AdminFlags, Observation, Overview};
 use control_plane::VoterStatus;
 use membership::{
     JoinState, LocalNode, MapSource, NodeReachability, ShortcomingTimes, add_all_in_one_nodes, add_compactors,
     add_replication, add_status, map_as_json, promise_in_force,
 };
-use overview::{AdminFlags, Observation, Overview};
 use process::{Process, clock};
 use proto::v1::{CompactorReport, NodeSummary, RaftMembers, Replication, Upgrade};
 use serde_json::json;
