@@ -18,8 +18,8 @@ use futures::stream::FuturesOrdered;
 use health::{Problem, ProblemRegistry};
 use model::{DurationMs, TenantId};
 use parking_lot::Mutex;
-use receivers::Receivers;
 use rules::{Alert, GroupDefinition, RuleGroupState, TimeNs};
+use sender_stats::Receivers;
 use sites::{Freshness, Sites};
 
 use crate::runner::RunnerShared;

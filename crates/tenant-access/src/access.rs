@@ -7,7 +7,7 @@ use std::time::Instant;
 use axum::http::HeaderMap;
 use cluster::{ClusterMap, Feature, Features, TenantsNews, TenantsReport, TenantsReporter};
 use parking_lot::{Mutex, RwLock};
-use receivers::WriteTable;
+use sender_stats::WriteTable;
 use server::LoginStatus;
 use tenants::{Permission, TenancyPause, Tenants, TenantsFile};
 use tokio::sync::watch;

@@ -3,7 +3,7 @@
 use axum::extract::{Request, State};
 use axum::middleware::Next;
 use axum::response::Response;
-use receivers::{TIMED_OUT, WriteTable};
+use sender_stats::{TIMED_OUT, WriteTable};
 use server::RequestClient;
 use tenant_access::Caller;
 

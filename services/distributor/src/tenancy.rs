@@ -10,8 +10,8 @@ use process::Process;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
-use receivers::WriteTable;
 use remote_write::v2::KnownFamilies;
+use sender_stats::WriteTable;
 use storage::AppendOutcome;
 use tenants::{BacklogPermit, Tenants};
 

@@ -149,7 +149,7 @@ impl WriteRejection {
             WriteRejection::Late | WriteRejection::CutOff => "incomplete",
             WriteRejection::Memory | WriteRejection::Slow => "memory",
             WriteRejection::Busy => "requests",
-            WriteRejection::Rate { .. } => receivers::THROTTLED,
+            WriteRejection::Rate { .. } => sender_stats::THROTTLED,
             WriteRejection::Pair(_) => "ha_pair_waiting",
             WriteRejection::Append(AppendError::Malformed(_)) => "malformed",
             WriteRejection::Append(_) | WriteRejection::Panicked => "unavailable",

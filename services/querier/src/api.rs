@@ -124,7 +124,7 @@ pub struct ApiOptions {
     /// Records what requests read.
     pub usage: Arc<UsageKeeper>,
     /// The nodes that know the connections of senders.
-    pub receivers: receivers::Receivers,
+    pub receivers: sender_stats::Receivers,
     /// Maximum size of a form in a request body, in bytes. Prometheus allows 10 MiB.
     pub body_bytes_max: usize,
     /// Maximum number of connections (`--web.max-connections`). Each waiting query holds one.
@@ -154,7 +154,7 @@ impl Default for ApiOptions {
             external: Arc::default(),
             remote_read: RemoteReadLimits::default(),
             usage: Arc::default(),
-            receivers: receivers::Receivers::default(),
+            receivers: sender_stats::Receivers::default(),
             body_bytes_max: 10 << 20,
             connections_max: server::Limits::default().connections_max,
             cores: None,

@@ -4,8 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use cluster::NodeId;
 use model::{DurationMs, TenantId};
-use receivers::{ReceiverFetchError, TenantWrites, WriteReport};
 use rules::TimeNs;
+use sender_stats::{ReceiverFetchError, TenantWrites, WriteReport};
 
 use super::announcement::ANNOUNCE_AFTER;
 

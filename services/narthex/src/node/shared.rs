@@ -12,9 +12,9 @@ use limits::MemoryPurpose;
 use process::clock::SettledClock;
 use process::task;
 use querier::UsageKeeper;
-use receivers::{ReceiverPeers, Receivers};
 use role_api::TaskNode;
 use scraper::ProcessSettings;
+use sender_stats::{ReceiverPeers, Receivers};
 use task_runner::{Runner, Runners, TaskSource};
 use writer::Writer;
 

@@ -10,7 +10,7 @@ use distributor::{Distributor, DistributorTenancy, PairsLeader};
 use futures::FutureExt;
 use model::DurationMs;
 use process::task;
-use receivers::ReceiverService;
+use sender_stats::ReceiverService;
 
 use crate::flags::{ConfigFlags, FeatureFlags, FlagValues, MemoryFlags, NodeFlags, ReceiverFlags};
 use crate::node::{self, NodeMode, RunningNode, Setup};

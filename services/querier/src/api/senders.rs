@@ -2,7 +2,7 @@
 
 use json::{put_list, put_texts, put_tree};
 use model::DurationMs;
-use receivers::WriteConnection;
+use sender_stats::WriteConnection;
 use serde_json::{Value, json};
 
 use super::Api;

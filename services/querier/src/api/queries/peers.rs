@@ -7,7 +7,7 @@ use model::TenantId;
 use proto::v1::query_lists_client::QueryListsClient;
 use proto::v1::query_lists_server::{QueryLists, QueryListsServer};
 use proto::v1::{CancelQueryReply, QueryListsReply, QueryListsRequest};
-use receivers::{ReceiverFetchError, ReceiverPeers};
+use sender_stats::{ReceiverFetchError, ReceiverPeers};
 use tenant_access::Caller;
 use tonic::{Request, Response, Status};
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proto::{CallTimes, NodeTime};
-use receivers::ReceiverPeers;
+use sender_stats::ReceiverPeers;
 use tenants::Tenants;
 
 use super::RunningQuery;
