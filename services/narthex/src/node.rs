@@ -166,7 +166,7 @@ pub(crate) struct RoleParts {
     /// gRPC services, besides those for the cluster map, the voter and tasks.
     pub(crate) services: RoutesBuilder,
     /// The routes of this node's compactor, for its querier.
-    pub(crate) compactor_routes: Option<relay::Receiver>,
+    pub(crate) compactor_routes: Option<compactor_proxy::Receiver>,
     pub(crate) rules: Option<Arc<Manager>>,
     pub(crate) scraper: Option<Arc<Scraper>>,
     /// The listener of OTLP over gRPC, with its router.

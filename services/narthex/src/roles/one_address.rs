@@ -2,7 +2,7 @@
 
 use axum::Router;
 use cluster::{Replica, Role};
-use relay::{EnabledApis, Receiver, Relay, RelayDestination};
+use compactor_proxy::{EnabledApis, Receiver, Relay, RelayDestination};
 
 use crate::node::RunningNode;
 

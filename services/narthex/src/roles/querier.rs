@@ -10,10 +10,10 @@ use std::time::Duration;
 use active_config::SupportedParts;
 use clap::Args;
 use cluster::Role;
+use compactor_proxy::EnabledApis;
 use fanout::Cluster;
 use process::task;
 use querier::{Administration, Api, ApiOptions, ApiSources, ClusterRules, ClusterRulesApi, ClusterScrapers};
-use relay::EnabledApis;
 
 use super::read_path::ReadPath;
 use crate::flags::{
