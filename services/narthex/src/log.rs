@@ -83,9 +83,9 @@ const OWN_CRATES: &[&str] = &[
     "ruler",
     "scraper",
     "server",
+    "single_to_cluster",
     "sites",
     "store",
-    "takeover",
     "tenant_access",
     "writer",
 ];

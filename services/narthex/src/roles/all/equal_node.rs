@@ -2,7 +2,7 @@
 
 use anyhow::ensure;
 use data_dir::{DataDir, NODE_FOLDER};
-use takeover::Takeover;
+use single_to_cluster::Takeover;
 
 use super::{AllFlags, role_flags, taking_over};
 use crate::flags::{FlagValues, StorageFlags};

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use anyhow::Context;
 use cluster::{Features, Incarnation};
 use ingester::{EndedWal, LastBlocks, ReplayProgress};
-use takeover::{CopiedWal, Takeover, WalSummary};
+use single_to_cluster::{CopiedWal, Takeover, WalSummary};
 use tenant_access::Access;
 use tracing::warn;
 
@@ -56,7 +56,7 @@ pub(super) async fn prepare(flags: &AllFlags, setup: &Setup, incarnation: Incarn
 /// Adds the takeover to the node. Call it after the roles are added.
 pub(super) fn add(node: &mut RunningNode, takeover: Takeover) {
     let takeover = Arc::new(takeover);
-    let parts = takeover::TakeoverNode {
+    let parts = single_to_cluster::TakeoverNode {
         map: node.map.clone(),
         reporter: node.member().reporter.clone(),
         rules: node.parts.rules.clone().expect("a node with all roles evaluates rules"),
