@@ -15,7 +15,7 @@ pub use run::{Export, ExportCounts, ExportFailure, ExportFormat, ExportSummary};
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Transfer(#[from] transfer::Error),
+    Transfer(#[from] sample_transfer::Error),
     #[error("--match")]
     Selector(#[from] promql::ParseErrors),
     #[error("--start is not before --end")]

@@ -44,7 +44,7 @@ pub struct Options {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Transfer(#[from] transfer::Error),
+    Transfer(#[from] sample_transfer::Error),
     #[error("read a block")]
     Block(#[from] block::ReadError),
     #[error("decode a chunk")]

@@ -16,8 +16,8 @@ use parquet::file::reader::SerializedFileReader;
 use parquet::record::RowAccessor;
 use read_protocol::RawSeries;
 use read_protocol::remote_read::{self, CHUNKS_TYPE, RemoteReadRequest, STORED_HEADER, WARNING_HEADER};
+use sample_transfer::{Connection, DAY};
 use storage::chunks::Sample;
-use transfer::{Connection, DAY};
 use ulid::Ulid;
 
 #[derive(Default)]

@@ -11,11 +11,11 @@ use bucket::{Blocks, Bucket, BucketTenancy, ImportOwner};
 use httpclient::{Client, HeaderMap, HeaderName, HeaderValue, Method};
 use model::{DurationMs, Labels, SampleValue, TimestampMs};
 use prometheus_import::CompactorRetention;
+use sample_transfer::{AcceptedLoss, BlockBuilder, Connection, RawSeries, TransferProgress, Uploaded};
 use tenant_access::Caller;
 use tenants::Tenants;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
-use transfer::{AcceptedLoss, BlockBuilder, Connection, RawSeries, TransferProgress, Uploaded};
 use ulid::Ulid;
 
 use crate::{Options, Uploads};
@@ -101,8 +101,8 @@ impl Harness {
         self.folder.path().join(meta.ulid.to_string())
     }
 
-    fn upload(&self, tenant: &'static str, meta: &BlockMeta) -> Result<Uploaded, transfer::Error> {
-        transfer::upload(&self.connect(tenant), &self.path(meta), meta, None, &TransferProgress::hidden())
+    fn upload(&self, tenant: &'static str, meta: &BlockMeta) -> Result<Uploaded, sample_transfer::Error> {
+        sample_transfer::upload(&self.connect(tenant), &self.path(meta), meta, None, &TransferProgress::hidden())
     }
 
     /// One step of an upload. Returns the status.
@@ -110,7 +110,7 @@ impl Harness {
         let path = format!("/api/v1/upload/block/{}/{step}", meta.ulid);
         match self.connect(tenant).send(Method::POST, &path, HeaderMap::new(), body.into()) {
             Ok(_) => 200,
-            Err(transfer::Error::Rejected { status, .. }) => status,
+            Err(sample_transfer::Error::Rejected { status, .. }) => status,
             Err(other) => panic!("{other}"),
         }
     }
@@ -134,7 +134,10 @@ impl Harness {
     fn check_rejected(&self, tenant: &'static str, meta: &BlockMeta, reason: &str) {
         let before = self.entries("bucket");
         let error = self.upload(tenant, meta).unwrap_err();
-        assert!(matches!(&error, transfer::Error::BlockRejected { text, .. } if text.contains(reason)), "{error}");
+        assert!(
+            matches!(&error, sample_transfer::Error::BlockRejected { text, .. } if text.contains(reason)),
+            "{error}"
+        );
         assert_eq!((self.entries("bucket"), self.entries("uploads")), (before, 0), "{reason}");
     }
 }
@@ -148,11 +151,11 @@ fn with_thanos(meta: &BlockMeta, change: impl FnOnce(&mut ThanosMeta)) -> BlockM
 #[test]
 fn a_block_is_stored_once_for_each_tenant_and_belongs_to_the_cluster() {
     let rig = Harness::new();
-    let limits = transfer::upload_limits(&rig.connect("a")).unwrap();
+    let limits = sample_transfer::upload_limits(&rig.connect("a")).unwrap();
     assert_eq!((limits.retention, limits.retention_min), (Some(DurationMs(100 * HOUR)), Some(DurationMs(1))));
     let meta = rig.block(1, 3, NOW - HOUR);
     let is_uploaded =
-        |tenant| transfer::is_uploaded(&rig.connect(tenant), meta.ulid, &TransferProgress::hidden()).unwrap();
+        |tenant| sample_transfer::is_uploaded(&rig.connect(tenant), meta.ulid, &TransferProgress::hidden()).unwrap();
     assert_eq!(rig.upload("a", &meta).unwrap(), Uploaded::Stored);
     assert_eq!((is_uploaded("a"), is_uploaded("b")), (true, false));
     assert_eq!(rig.upload("a", &meta).unwrap(), Uploaded::Held);
@@ -171,7 +174,7 @@ fn a_block_that_would_expire_or_push_out_others_is_rejected_unless_the_loss_is_a
     let accepting = |loss, meta: &BlockMeta| {
         let mut connection = rig.connect("b");
         connection.accept_loss(loss);
-        transfer::upload(&connection, &rig.path(meta), meta, None, &TransferProgress::hidden()).ok()
+        sample_transfer::upload(&connection, &rig.path(meta), meta, None, &TransferProgress::hidden()).ok()
     };
     let old = rig.block(1, 1, NOW - 101 * HOUR);
     rig.check_rejected("b", &old, "the retention of 4d4h would remove it");

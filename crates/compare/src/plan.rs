@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use model::{DurationMs, TimestampMs};
 use promql::ast::{AggregateOp, Expr, ExprKind, ValueType};
 use promql::{ParseOptions, parse_expr};
-use transfer::Connection;
+use sample_transfer::Connection;
 
 use crate::input::{DEFAULT_RANGE, InputQuery, QueryGroup};
 use crate::interpolate::{VariableSelection, interpolate};

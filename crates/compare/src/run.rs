@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::sync_channel;
 
 use model::{DurationMs, TimestampMs, date};
-use transfer::TransferProgress;
+use sample_transfer::TransferProgress;
 
 use crate::check::Checker;
 use crate::input;

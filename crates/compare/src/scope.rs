@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{DurationMs, METRIC_NAME, MatchOp, Matcher, TimestampMs};
 use promql::ast::Expr;
 use promql::{ParseOptions, parse_expr, quoted};
+use sample_transfer::Connection;
 use serde_json::Value;
-use transfer::Connection;
 
 use crate::interpolate::escape_pattern;
 use crate::result::LabelSet;
@@ -123,12 +123,14 @@ impl ComparisonScope {
 
 /// The section `global`. Null if the server does not show its configuration, as Mimir and Thanos do not.
 fn read_global_config(server: &Connection) -> Result<Value, Error> {
-    match transfer::api_data(server, "/api/v1/status/config") {
+    match sample_transfer::api_data(server, "/api/v1/status/config") {
         Ok(status) => {
             let config = serde_saphyr::from_str::<Value>(status["yaml"].as_str().unwrap_or_default());
             Ok(config.unwrap_or_default().get("global").cloned().unwrap_or_default())
         }
-        Err(transfer::Error::Rejected { .. } | transfer::Error::InvalidResponse { .. }) => Ok(Value::Null),
+        Err(sample_transfer::Error::Rejected { .. } | sample_transfer::Error::InvalidResponse { .. }) => {
+            Ok(Value::Null)
+        }
         Err(error) => Err(unusable(server)(error.into())),
     }
 }

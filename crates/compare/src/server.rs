@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use model::percent::escape_query;
 use model::{DurationMs, TimestampMs};
 use promql::numbers::json_timestamp;
-use transfer::Connection;
+use sample_transfer::Connection;
 
 use crate::result::{self, QueryResult};
 
@@ -34,10 +34,10 @@ pub(crate) enum QueryError {
     Other(String),
 }
 
-impl From<transfer::Error> for QueryError {
-    fn from(error: transfer::Error) -> QueryError {
+impl From<sample_transfer::Error> for QueryError {
+    fn from(error: sample_transfer::Error) -> QueryError {
         match &error {
-            transfer::Error::Rejected { status: status @ (400 | 422), text, .. } => {
+            sample_transfer::Error::Rejected { status: status @ (400 | 422), text, .. } => {
                 let body = serde_json::from_str::<serde_json::Value>(text).unwrap_or_default();
                 QueryError::Rejected { status: *status, reason: body["error"].as_str().unwrap_or(text).to_owned() }
             }
@@ -80,7 +80,8 @@ pub(crate) fn label_values(
 ) -> Result<Vec<String>, QueryError> {
     let path = label.map_or("labels".to_owned(), |label| format!("label/{}/values", model::percent::escape(label)));
     let selector = selector.map(|selector| format!("&match%5B%5D={}", escape_query(selector))).unwrap_or_default();
-    let list = transfer::api_data(server, &format!("/api/v1/{path}?{}{selector}", range_parameters(start, end)))?;
+    let list =
+        sample_transfer::api_data(server, &format!("/api/v1/{path}?{}{selector}", range_parameters(start, end)))?;
     let values = serde_json::from_value::<Option<Vec<String>>>(list);
     let mut values = values.map_err(|e| QueryError::Other(format!("unexpected response: {e}")))?.unwrap_or_default();
     values.sort_unstable();

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 
 use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs, date};
 use rules::{GroupDefinition, LoadOptions, RuleDefinition};
+use sample_transfer::{BlockBuilder, Connection, ScratchFolder, TransferProgress};
 use serde_json::Value;
-use transfer::{BlockBuilder, Connection, ScratchFolder, TransferProgress};
 use ulid::Ulid;
 
 use crate::console::{CommandOutcome, Console};
@@ -42,7 +42,7 @@ enum Error {
     #[error("{0}")]
     Input(String),
     #[error(transparent)]
-    Transfer(#[from] transfer::Error),
+    Transfer(#[from] sample_transfer::Error),
     #[error("read the answer of the server")]
     Response(#[source] Box<dyn std::error::Error + Send + Sync>),
     #[error("the server does not return native histograms exactly: upgrade it")]
@@ -77,7 +77,7 @@ impl OnlineBackfill {
         let groups = self.groups()?;
         let levels = order::levels(&groups).map_err(Error::Input)?;
         let range = self.range(server, console)?;
-        let loaded = transfer::api_data(server, "/api/v1/rules?type=record")?;
+        let loaded = sample_transfer::api_data(server, "/api/v1/rules?type=record")?;
         let scratch = ScratchFolder::new(&std::env::temp_dir())?;
         for level in levels {
             let mut evaluations = Vec::new();
@@ -112,10 +112,12 @@ impl OnlineBackfill {
     fn range(&self, server: &Connection, console: &mut Console<'_>) -> Result<TimeRange, Error> {
         let mut start = self.start.max(TimestampMs(0));
         let end = self.end.min(self.now);
-        let limits = match transfer::upload_limits(server) {
+        let limits = match sample_transfer::upload_limits(server) {
             // Other errors of the first request mean a wrong URL, token or flag, so they end the command at once.
-            Err(transfer::Error::Rejected { status: 503, .. }) => {
-                transfer::with_retries(&TransferProgress::new("backfill", 0, ""), || transfer::upload_limits(server))?
+            Err(sample_transfer::Error::Rejected { status: 503, .. }) => {
+                sample_transfer::with_retries(&TransferProgress::new("backfill", 0, ""), || {
+                    sample_transfer::upload_limits(server)
+                })?
             }
             limits => limits?,
         };
@@ -193,10 +195,10 @@ fn store(
     range: TimeRange,
     scratch: &Path,
 ) -> Result<Vec<Probe>, Error> {
-    let steps = transfer::days(range).count() * evaluations.len();
+    let steps = sample_transfer::days(range).count() * evaluations.len();
     let mut progress = TransferProgress::new("backfill", steps as u64, "samples");
     let mut probes = Vec::new();
-    for day in transfer::days(range) {
+    for day in sample_transfer::days(range) {
         // Each block gets a new name, so that results which were deleted can be computed again.
         let name = Ulid::generate();
         let mut block = BlockBuilder::new(scratch, name)?;
@@ -208,7 +210,7 @@ fn store(
         }
         if let Some(meta) = block.finish()? {
             let folder = scratch.join(name.to_string());
-            transfer::upload(server, &folder, &meta, None, &progress)?;
+            sample_transfer::upload(server, &folder, &meta, None, &progress)?;
             std::fs::remove_dir_all(folder)?;
             probes.extend(probe);
         }

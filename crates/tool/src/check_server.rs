@@ -2,7 +2,7 @@
 
 use std::io;
 
-use transfer::Endpoint;
+use sample_transfer::Endpoint;
 
 use crate::console::{CommandOutcome, Console};
 use crate::query::{HttpCall, HttpSender};

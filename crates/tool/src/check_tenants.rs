@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use config::rule_files::{RuleChecks, parse_rules};
 use config::tenants::TenantsFile;
-use transfer::Connection;
+use sample_transfer::Connection;
 
 use crate::console::{CommandOutcome, Console};
 use crate::files;

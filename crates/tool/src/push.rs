@@ -7,7 +7,7 @@ use std::io::{self, Read};
 use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use model::{Labels, LabelsBuilder, Metadata, SampleValue, TimestampMs};
 use remote_write::{SentItem, SentValue, compress, encode_metadata, encode_v1, encode_v2};
-use transfer::Endpoint;
+use sample_transfer::Endpoint;
 
 use crate::console::{CommandOutcome, Console};
 use crate::files;

@@ -10,8 +10,8 @@ use model::TimestampMs;
 use model::percent::{escape, escape_query};
 use promql::numbers::{ApiTime, format_f, parse_time};
 use promql::quoted;
+use sample_transfer::Endpoint;
 use serde_json::Value;
-use transfer::Endpoint;
 
 use crate::console::{CommandOutcome, Console};
 use crate::reasons;
@@ -227,7 +227,9 @@ pub(crate) fn time_or(text: &str, default: ApiTime, now: TimestampMs, what: &str
     }
     let rejected =
         || format!("error parsing {what} time: cannot parse {} to a valid timestamp", quoted(text.as_bytes()));
-    parse_time(text).or_else(|| transfer::parse_time(text, now).ok().map(|time| seconds(time.0))).ok_or_else(rejected)
+    parse_time(text)
+        .or_else(|| sample_transfer::parse_time(text, now).ok().map(|time| seconds(time.0)))
+        .ok_or_else(rejected)
 }
 
 /// Formats a time as seconds since the Unix epoch.

@@ -1,8 +1,8 @@
 //! `narthex tool removals`: prints the response of `/api/v1/status/removals`.
 
 use model::{TimestampMs, date};
+use sample_transfer::{Connection, Response};
 use serde::Deserialize;
-use transfer::{Connection, Response};
 
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
@@ -11,7 +11,7 @@ pub enum RemovalsError {
     #[error("{0} announces no removals; it must be one process, a querier or a compactor, as new as this program")]
     NotServed(String),
     #[error(transparent)]
-    Request(#[from] transfer::Error),
+    Request(#[from] sample_transfer::Error),
     #[error("read the answer of the server")]
     Response(#[from] serde_json::Error),
 }
@@ -75,9 +75,9 @@ pub fn end_wait(server: &Connection) -> Result<String, RemovalsError> {
     Ok(format!("The wait of {count} removals ends. Those that are due happen in the compactor's next round.\n"))
 }
 
-fn read(server: &Connection, response: Result<Response<'_>, transfer::Error>) -> Result<List, RemovalsError> {
+fn read(server: &Connection, response: Result<Response<'_>, sample_transfer::Error>) -> Result<List, RemovalsError> {
     match response {
-        Err(transfer::Error::Rejected { status: 404, .. }) => Err(RemovalsError::NotServed(server.name())),
+        Err(sample_transfer::Error::Rejected { status: 404, .. }) => Err(RemovalsError::NotServed(server.name())),
         response => Ok(serde_json::from_slice::<Envelope>(&response?.read(RESPONSE_BYTES_MAX)?)?.data),
     }
 }

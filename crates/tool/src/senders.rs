@@ -14,7 +14,7 @@ pub enum SendersError {
     #[error("{0} lists no senders; it must be one process or a querier, as new as this program")]
     NotServed(String),
     #[error(transparent)]
-    Request(#[from] transfer::Error),
+    Request(#[from] sample_transfer::Error),
     #[error("read the answer of the server")]
     Response(#[from] serde_json::Error),
 }
@@ -64,9 +64,11 @@ struct LastRejection {
 }
 
 /// Returns the text, and the server's warnings.
-pub fn run(server: &transfer::Connection) -> Result<(String, Vec<String>), SendersError> {
+pub fn run(server: &sample_transfer::Connection) -> Result<(String, Vec<String>), SendersError> {
     let response = match server.get("/api/v1/status/senders") {
-        Err(transfer::Error::Rejected { status: 404, .. }) => return Err(SendersError::NotServed(server.name())),
+        Err(sample_transfer::Error::Rejected { status: 404, .. }) => {
+            return Err(SendersError::NotServed(server.name()));
+        }
         response => response?,
     };
     let Envelope { data: senders, warnings } = serde_json::from_slice(&response.read(RESPONSE_BYTES_MAX)?)?;

@@ -3,8 +3,8 @@
 use std::fmt::{self, Write};
 
 use model::TimestampMs;
+use sample_transfer::Connection;
 use serde::Deserialize;
-use transfer::Connection;
 use usage::{MetricReport, SelectorReport, UsageReport, UsageState};
 
 const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -21,7 +21,7 @@ pub enum UsageError {
     #[error("{0} records no usage; it must be one process or a querier, as new as this program")]
     NotServed(String),
     #[error(transparent)]
-    Request(#[from] transfer::Error),
+    Request(#[from] sample_transfer::Error),
     #[error("read the answer of the server")]
     Response(#[from] serde_json::Error),
     #[error("the metric {0:?} has no recent series")]
@@ -39,7 +39,9 @@ impl UsageRequest<'_> {
     /// Returns the text, and the server's warnings.
     pub fn run(&self, connection: &Connection) -> Result<(String, Vec<String>), UsageError> {
         let response = match connection.get(&self.path()) {
-            Err(transfer::Error::Rejected { status: 404, .. }) => return Err(UsageError::NotServed(connection.name())),
+            Err(sample_transfer::Error::Rejected { status: 404, .. }) => {
+                return Err(UsageError::NotServed(connection.name()));
+            }
             response => response?,
         };
         let Envelope { data: report, warnings } = serde_json::from_slice(&response.read(RESPONSE_BYTES_MAX)?)?;

@@ -8,7 +8,7 @@ use ulid::Ulid;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Transfer(#[from] transfer::Error),
+    Transfer(#[from] sample_transfer::Error),
     #[error("{url} does not answer as a Narthex does; check the URL")]
     InvalidResponse {
         url: String,
@@ -18,7 +18,7 @@ pub enum Error {
     #[error("--url and --compactor-url lead to different clusters")]
     TwoClusters,
     #[error("{0} (a querier of version 0.4 needs --compactor-url)")]
-    NoRoute(transfer::Error),
+    NoRoute(sample_transfer::Error),
     #[error("the server lists no tenant; check the token of --token-file, or the user of --http.config.file")]
     NoTenants,
     #[error("the server has no tenant {0} for these credentials")]
@@ -91,7 +91,7 @@ pub enum Error {
         namespace: String,
         name: String,
         #[source]
-        source: Box<transfer::Error>,
+        source: Box<sample_transfer::Error>,
     },
 }
 

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use block::{Block, BlockMeta, Directory, LocalDirectory, ThanosFile, ThanosMeta, UnmappedBlock};
-use transfer::ScratchFolder;
+use sample_transfer::ScratchFolder;
 
 use crate::backup::Error;
 use crate::backup::error::BackupCorruption;
@@ -28,24 +28,24 @@ impl BackupFileWriter {
         assert!(bucket::is_block_file(name), "{name} is no file of a block");
         let path = block.join(name);
         let created = fs::create_dir_all(block.join("chunks")).and_then(|()| File::create(&path));
-        Ok(BackupFileWriter { file: created.map_err(transfer::Error::file("create", &path))?, path })
+        Ok(BackupFileWriter { file: created.map_err(sample_transfer::Error::file("create", &path))?, path })
     }
 
     pub(crate) fn write(&mut self, piece: &[u8]) -> Result<(), Error> {
-        Ok(self.file.write_all(piece).map_err(transfer::Error::file("write", &self.path))?)
+        Ok(self.file.write_all(piece).map_err(sample_transfer::Error::file("write", &self.path))?)
     }
 
     /// Makes the file and its name durable.
     pub(crate) fn finish(self) -> Result<(), Error> {
         let folder = self.path.parent().expect("it lies in a block");
         let synced = self.file.sync_all().and_then(|()| LocalDirectory.sync_dir(folder));
-        Ok(synced.map_err(transfer::Error::file("write", &self.path))?)
+        Ok(synced.map_err(sample_transfer::Error::file("write", &self.path))?)
     }
 }
 
 pub(crate) fn scratch_in(parent: &Path) -> Result<ScratchFolder, Error> {
     let created = fs::create_dir_all(parent).and_then(|()| ScratchFolder::new(parent));
-    Ok(created.map_err(transfer::Error::file("create a folder in", parent))?)
+    Ok(created.map_err(sample_transfer::Error::file("create a folder in", parent))?)
 }
 
 /// The name of a file that is missing from `listed`, or has another size.

@@ -12,7 +12,7 @@ use bucket::{StoredDeletion, StoredRuleGroup, TenantContents};
 use compaction::{BlockMerge, MergeError};
 use deletions::{DeletedRange, DeletedSeries};
 use model::{DurationMs, Labels, TenantId, TimeRange, TimestampMs};
-use transfer::{TransferProgress, UploadLimits};
+use sample_transfer::{TransferProgress, UploadLimits};
 
 use crate::backup::manifest::{BackupManifest, Restorable, overlaps};
 use crate::backup::store::TenantBackup;
@@ -96,7 +96,7 @@ impl<'a> Run<'a> {
     /// not stop the rest of the restore.
     fn run(&mut self, backup: &Backup) -> Result<(), Error> {
         let (store, manifest) = backup.complete(&self.report.tenant)?;
-        let limits = transfer::upload_limits(&self.server.blocks)?;
+        let limits = sample_transfer::upload_limits(&self.server.blocks)?;
         let contents = self.server.contents()?;
         if !self.options.intake.is_dry_run {
             let failed = self.restore_groups(&manifest, &contents).err();
@@ -148,7 +148,7 @@ impl<'a> Run<'a> {
         for block in blocks.iter_mut().filter(|_| !unsaved.is_empty()) {
             let mut was_there = false;
             for name in bucket::sources(block.meta).iter().take(1).chain([&block.name]) {
-                was_there |= transfer::is_uploaded(&self.server.blocks, *name, &TransferProgress::hidden())?;
+                was_there |= sample_transfer::is_uploaded(&self.server.blocks, *name, &TransferProgress::hidden())?;
             }
             if was_there {
                 block.applied.extend(&unsaved);
@@ -184,7 +184,7 @@ impl<'a> Run<'a> {
         let options = options.intake;
         // The server applies the deletions that come after its listing.
         let upload = |folder: &Path, meta: &BlockMeta, progress: &TransferProgress| {
-            transfer::upload(&server.blocks, folder, meta, Some(retention.now), progress)
+            sample_transfer::upload(&server.blocks, folder, meta, Some(retention.now), progress)
         };
         let mut destination = IntakeDestination::new(
             stored,
@@ -237,7 +237,7 @@ impl<'a> Run<'a> {
     {
         match intake::probe(&self.server.queries, now) {
             Ok(()) => Ok(Box::new(RemoteSampleReader::new(&self.server.queries))),
-            Err(transfer::Error::Rejected { status: 403, .. }) => {
+            Err(sample_transfer::Error::Rejected { status: 403, .. }) => {
                 let warning =
                     "without the right `read`, the server's samples that are in no block yet are not compared";
                 self.report.warnings.push(warning.to_owned());
@@ -369,7 +369,7 @@ fn find_group<'a>(contents: &'a TenantContents, group: &StoredRuleGroup) -> Opti
 }
 
 fn is_rejected_group(error: &Error) -> bool {
-    matches!(error, Error::RuleGroup { source, .. } if matches!(**source, transfer::Error::Rejected { status: 400, .. }))
+    matches!(error, Error::RuleGroup { source, .. } if matches!(**source, sample_transfer::Error::Rejected { status: 400, .. }))
 }
 
 /// Which samples of a block are restored.

@@ -6,7 +6,7 @@ use std::fmt;
 use block::BlockMeta;
 use bucket::TenantContents;
 use model::{DurationMs, TenantId, TimeRange, TimestampMs, date};
-use transfer::{BlockBuilder, Reader, SeriesView, TransferProgress};
+use sample_transfer::{BlockBuilder, Reader, SeriesView, TransferProgress};
 use ulid::Ulid;
 
 use crate::backup::error::BackupCorruption;
@@ -242,7 +242,7 @@ impl Run<'_> {
     fn copy_blocks(&mut self, mut contents: TenantContents, last: &BackupManifest) -> Result<TenantContents, Error> {
         for _ in 0..LISTINGS_MAX {
             match self.copy_missing(&mut contents, last) {
-                Err(Error::Transfer(transfer::Error::Rejected { status: 404, .. })) => {}
+                Err(Error::Transfer(sample_transfer::Error::Rejected { status: 404, .. })) => {}
                 copied => return copied.map(|()| contents),
             }
             self.report.errors.clear();
@@ -334,7 +334,7 @@ impl Run<'_> {
         let mut reader = Reader::new(&self.server.queries, SeriesView::Stored, Vec::new());
         let scratch = self.store.scratch()?;
         let mut metas = Vec::new();
-        for day in transfer::days(range) {
+        for day in sample_transfer::days(range) {
             let mut builder = BlockBuilder::new(scratch.path(), Ulid::generate())?;
             reader.read(day, &mut progress, |series| builder.add(series))?;
             let Some(meta) = builder.finish()? else { continue };

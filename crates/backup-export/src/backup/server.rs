@@ -6,9 +6,9 @@ use bucket::{StoredRuleGroup, TenantContents};
 use httpclient::header::CONTENT_TYPE;
 use httpclient::{HeaderMap, HeaderName, HeaderValue, Method};
 use model::TenantId;
+use sample_transfer::{Connection, Response, TransferProgress};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use transfer::{Connection, Response, TransferProgress};
 use ulid::Ulid;
 
 use crate::backup::Error;
@@ -90,7 +90,7 @@ impl BackupServer {
 
     pub(crate) fn contents(&self) -> Result<TenantContents, Error> {
         match self.get("/api/v1/backup") {
-            Err(error @ transfer::Error::Rejected { status: 404, .. }) => Err(Error::NoRoute(error)),
+            Err(error @ sample_transfer::Error::Rejected { status: 404, .. }) => Err(Error::NoRoute(error)),
             responded => parse(responded?),
         }
     }
@@ -106,7 +106,7 @@ impl BackupServer {
     pub(crate) fn unlisted_tenants(&self) -> Result<Vec<String>, Error> {
         match self.is_whole.then(|| self.blocks.get("/api/v1/status/tenants/unlisted")) {
             // An earlier version has no such route.
-            None | Some(Err(transfer::Error::Rejected { status: 404, .. })) => Ok(Vec::new()),
+            None | Some(Err(sample_transfer::Error::Rejected { status: 404, .. })) => Ok(Vec::new()),
             Some(responded) => parse(responded?),
         }
     }
@@ -115,7 +115,7 @@ impl BackupServer {
     pub(crate) fn is_emptied(&self, block: Ulid) -> Result<bool, Error> {
         match self.get(&format!("/api/v1/backup/emptied/{block}")) {
             // An earlier version has no such route.
-            Err(transfer::Error::Rejected { status: 404, .. }) => Ok(false),
+            Err(sample_transfer::Error::Rejected { status: 404, .. }) => Ok(false),
             responded => parse(responded?),
         }
     }
@@ -124,7 +124,7 @@ impl BackupServer {
     pub(crate) fn report_complete(&self) -> Result<(), Error> {
         match self.blocks.send(Method::POST, "/api/v1/backup/complete", HeaderMap::new(), bytes::Bytes::new()) {
             // An earlier version has no such route.
-            Ok(_) | Err(transfer::Error::Rejected { status: 404 | 405, .. }) => Ok(()),
+            Ok(_) | Err(sample_transfer::Error::Rejected { status: 404 | 405, .. }) => Ok(()),
             Err(error) => Err(error.into()),
         }
     }
@@ -154,10 +154,10 @@ impl BackupServer {
         sent.map(drop).map_err(|source| Error::RuleGroup { namespace, name, source: Box::new(source) })
     }
 
-    fn get(&self, path: &str) -> Result<Response<'_>, transfer::Error> {
-        transfer::with_retries(&TransferProgress::new("", 0, ""), || match self.blocks.get(path) {
+    fn get(&self, path: &str) -> Result<Response<'_>, sample_transfer::Error> {
+        sample_transfer::with_retries(&TransferProgress::new("", 0, ""), || match self.blocks.get(path) {
             // Unlike in an upload, a 404 is not transient here.
-            Err(error @ transfer::Error::Rejected { status: 404, .. }) => Ok(Err(error)),
+            Err(error @ sample_transfer::Error::Rejected { status: 404, .. }) => Ok(Err(error)),
             responded => responded.map(Ok),
         })?
     }

@@ -7,9 +7,9 @@ use block::BlockMeta;
 use bucket::{BackupFile, Bucket};
 use futures::TryStreamExt;
 use model::TenantId;
+use sample_transfer::ScratchFolder;
 use serde::Deserialize;
 use tokio::runtime::Runtime;
-use transfer::ScratchFolder;
 use ulid::Ulid;
 
 use crate::backup::Error;

@@ -7,7 +7,7 @@ use block::Block;
 use bucket::{TenantBlock, TenantContents};
 use deletions::DeletedRange;
 use model::TimeRange;
-use transfer::RawSeries;
+use sample_transfer::RawSeries;
 
 use crate::backup::{BackupServer, Error, files};
 use crate::intake::{self, EachSeries, StoredSampleReader};

@@ -11,8 +11,8 @@ use block::BlockMeta;
 use bucket::{TenantBlock, TenantContents};
 use model::{Labels, SampleValue};
 use read_protocol::remote_read::{CHUNKS_TYPE, STORED_HEADER};
+use sample_transfer::{BlockBuilder, Connection, RawSeries};
 use serde_json::json;
-use transfer::{BlockBuilder, Connection, RawSeries};
 use ulid::Ulid;
 
 use super::*;

@@ -131,5 +131,5 @@ fn read_record(path: &Path) -> io::Result<Record> {
 }
 
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Error {
-    move |source| transfer::Error::file(action, path)(source).into()
+    move |source| sample_transfer::Error::file(action, path)(source).into()
 }

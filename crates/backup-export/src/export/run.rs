@@ -4,8 +4,8 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use model::{DurationMs, TimeRange, TimestampMs, date};
+use sample_transfer::{BlockBuilder, Connection, Reader, SeriesView, TransferProgress};
 use serde::{Deserialize, Serialize};
-use transfer::{BlockBuilder, Connection, Reader, SeriesView, TransferProgress};
 use ulid::Ulid;
 
 use crate::export::Error;
@@ -106,7 +106,7 @@ impl Export {
         let mut reader = Reader::new(connection, SeriesView::Stored, promql::parse_selectors(&self.matches)?);
         let mut folder = ExportFolder::open(&self.folder, self.request(connection), self.format.extension())?;
         let mut progress = TransferProgress::new("export", length(self.range), "samples");
-        for wanted in transfer::days(self.range) {
+        for wanted in sample_transfer::days(self.range) {
             let date = date::format(wanted.mint)[.."2026-01-31".len()].to_owned();
             let before = folder.day(&date).cloned();
             // A file never loses a part of its day because a relative time has moved.
@@ -168,7 +168,7 @@ impl Export {
         range: TimeRange,
         progress: &mut TransferProgress,
     ) -> Result<ExportCounts, Error> {
-        let failed = |e| Error::from(transfer::Error::file("write", path)(e));
+        let failed = |e| Error::from(sample_transfer::Error::file("write", path)(e));
         let mut file: Box<dyn FloatFile> = match self.format {
             ExportFormat::Parquet => Box::new(ParquetFile::create(path).map_err(failed)?),
             ExportFormat::Csv => Box::new(TextFile::csv(path, &self.labels).map_err(failed)?),

@@ -9,17 +9,17 @@ use crate::import::naming::label_flags;
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     #[error(transparent)]
-    Transfer(#[from] transfer::Error),
+    Transfer(#[from] sample_transfer::Error),
     #[error(transparent)]
     Folder(#[from] prometheus_import::ImportError),
     #[error("read a block")]
     Block(#[from] block::ReadError),
     #[error("{0} (a querier of version 0.4 needs --compactor-url)")]
-    NoUploads(transfer::Error),
+    NoUploads(sample_transfer::Error),
     #[error("parse --match")]
     Selector(#[from] promql::ParseErrors),
     #[error("the import compares by remote read, which needs the right `read`, and a querier as --url")]
-    NoComparison(#[source] transfer::Error),
+    NoComparison(#[source] sample_transfer::Error),
     #[error("the source does not say when its samples begin; give --start")]
     NoStart(#[source] Box<Error>),
     #[error("the source does not say which external labels it adds; --keep-external-labels imports them")]

@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use config::RelabelAction;
 use model::{Labels, TimestampMs, is_legacy_label_name};
 use relabel::Rule;
+use sample_transfer::{Connection, RawSeries, api_data};
 use serde_json::Value;
-use transfer::{Connection, RawSeries, api_data};
 
 use crate::import::Error;
 use crate::import::run::print_line;
@@ -17,7 +17,7 @@ const RULE_LISTS_MAX: usize = 8;
 /// Reads the server's external labels from its configuration. A server without this API, such as Mimir, has none.
 pub(crate) fn fetch(connection: &Connection) -> Result<Labels, Error> {
     match api_data(connection, "/api/v1/status/config") {
-        Err(transfer::Error::Rejected { status: 404, .. }) => Ok(Labels::empty()),
+        Err(sample_transfer::Error::Rejected { status: 404, .. }) => Ok(Labels::empty()),
         status => in_configuration(status?["yaml"].as_str().unwrap_or_default()),
     }
 }

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use block::Block;
 use model::{DurationMs, Labels, TimeRange, TimestampMs};
+use sample_transfer::{DAY, RawSeries, TransferProgress};
 use storage::chunks::{Sample, encode};
-use transfer::{DAY, RawSeries, TransferProgress};
 
 use crate::import::naming::Unmatched;
 use crate::import::run::{ImportOrigin, Loaded, OriginSamples, length};

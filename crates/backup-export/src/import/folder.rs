@@ -7,8 +7,8 @@ use std::rc::Rc;
 use block::{Block, LocalBlock};
 use model::{Labels, LabelsBuilder, TimeRange};
 use prometheus_import::BlocksForUpload;
+use sample_transfer::TransferProgress;
 use storage::chain;
-use transfer::TransferProgress;
 
 use crate::import::Error;
 use crate::import::naming::Unmatched;

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, Matcher, TimeRange};
 use relabel::Rule;
-use transfer::RawSeries;
+use sample_transfer::RawSeries;
 
 use crate::import::Error;
 use crate::import::run::ImportOrigin;

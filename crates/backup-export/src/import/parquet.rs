@@ -9,7 +9,7 @@ use parquet::column::reader::{ColumnReaderImpl, get_typed_column_reader};
 use parquet::data_type::{ByteArray, ByteArrayType, DataType, DoubleType, Int64Type};
 use parquet::errors::ParquetError;
 use parquet::file::reader::{FileReader, RowGroupReader, SerializedFileReader};
-use transfer::TransferProgress;
+use sample_transfer::TransferProgress;
 
 use crate::import::Error;
 use crate::import::files::BlockSorter;
@@ -36,7 +36,7 @@ struct Column<T: DataType> {
 pub(crate) fn read(path: &Path, into: &mut BlockSorter, progress: &mut TransferProgress) -> Result<(), Error> {
     let unreadable = |source| Error::Parquet { path: path.to_owned(), source };
     let no_export = || Error::NoExport(path.to_owned());
-    let file = File::open(path).map_err(transfer::Error::file("read", path))?;
+    let file = File::open(path).map_err(sample_transfer::Error::file("read", path))?;
     let file = SerializedFileReader::new(file).map_err(unreadable)?;
     if !is_export(&file) {
         return Err(no_export());

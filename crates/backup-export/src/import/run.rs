@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use block::BlockMeta;
 use model::{DurationMs, Labels, TimeRange, TimestampMs, date};
-use transfer::{Connection, DAY, Reader, ScratchFolder, SeriesView, TransferProgress};
+use sample_transfer::{Connection, DAY, Reader, ScratchFolder, SeriesView, TransferProgress};
 
 use crate::import::naming::{Naming, Unmatched, Votes};
 use crate::import::server::SourceServer;
@@ -92,13 +92,14 @@ impl HistoryImport<'_> {
     /// Succeeds only if the server returns every sample that was not left out on purpose. `summary` is also valid after an
     /// error. Reports to standard error.
     pub fn run(&self, source: &ImportSource, summary: &mut ImportTotals) -> Result<(), Error> {
-        let limits = transfer::upload_limits(self.uploads).map_err(|error| match error {
-            transfer::Error::Rejected { status: 404, .. } => Error::NoUploads(error),
+        let limits = sample_transfer::upload_limits(self.uploads).map_err(|error| match error {
+            sample_transfer::Error::Rejected { status: 404, .. } => Error::NoUploads(error),
             error => error.into(),
         })?;
         let retention = DestinationRetention { limits, now: self.now };
         probe(self.queries, self.now).map_err(Error::NoComparison)?;
-        let scratch = ScratchFolder::new(self.temporary).map_err(transfer::Error::file("write to", self.temporary))?;
+        let scratch =
+            ScratchFolder::new(self.temporary).map_err(sample_transfer::Error::file("write to", self.temporary))?;
         let scratch = scratch.path();
         let origins = match source {
             ImportSource::Server(source) => vec![SourceServer::open(source, scratch)?],
@@ -108,7 +109,7 @@ impl HistoryImport<'_> {
             },
         };
         let upload = |folder: &Path, meta: &BlockMeta, progress: &TransferProgress| {
-            transfer::upload(self.uploads, folder, meta, None, progress)
+            sample_transfer::upload(self.uploads, folder, meta, None, progress)
         };
         let known_name = if self.again { KnownName::Lost } else { KnownName::Deleted };
         let stored = Box::new(RemoteSampleReader::new(self.queries));

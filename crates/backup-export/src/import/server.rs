@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use model::{Labels, TimeRange, TimestampMs};
-use transfer::{Connection, RawSeries, Reader, SeriesView, TransferProgress};
+use sample_transfer::{Connection, RawSeries, Reader, SeriesView, TransferProgress};
 
 use crate::import::naming::Unmatched;
 use crate::import::run::{ImportOrigin, Loaded, OriginSamples, print_line};
@@ -57,7 +57,7 @@ impl<'a> SourceServer<'a> {
             Some(start) => start.max(TimestampMs(0)),
             None => reader.first_day(end).map_err(|e| Error::NoStart(Box::new(e.into())))?.unwrap_or(end),
         };
-        let ranges = transfer::days(TimeRange::new(start.min(end), end)).collect();
+        let ranges = sample_transfer::days(TimeRange::new(start.min(end), end)).collect();
         let samples = Box::new(SourceServer { reader, removed, may_collide, scratch });
         let write_rules =
             if source.keeps_external_labels { Vec::new() } else { external_labels::write_rules(connection) };
@@ -98,17 +98,15 @@ impl OriginSamples for SourceServer<'_> {
 fn view_of(source: &ServerSource) -> Result<SeriesView, Error> {
     let connection = &source.connection;
     let (selector, range) = nothing(source.end);
-    if transfer::is_victoria(connection, &selector, range)? {
+    if sample_transfer::is_victoria(connection, &selector, range)? {
         return Ok(SeriesView::Victoria);
     }
     match probe(connection, source.end) {
         Ok(()) if !source.keeps_external_labels => Ok(SeriesView::Stored),
-        Ok(()) | Err(transfer::Error::NotStored { .. }) => Ok(SeriesView::Served),
-        Err(transfer::Error::Rejected { status: 404 | 405, .. } | transfer::Error::NotRemoteRead { .. })
-            if transfer::api_data(connection, "/api/v1/stores").is_ok() =>
-        {
-            Err(Error::Thanos)
-        }
+        Ok(()) | Err(sample_transfer::Error::NotStored { .. }) => Ok(SeriesView::Served),
+        Err(
+            sample_transfer::Error::Rejected { status: 404 | 405, .. } | sample_transfer::Error::NotRemoteRead { .. },
+        ) if sample_transfer::api_data(connection, "/api/v1/stores").is_ok() => Err(Error::Thanos),
         Err(error) => Err(error.into()),
     }
 }

@@ -8,8 +8,8 @@ use std::path::Path;
 use exposition::{Entry, ExpositionFormat, LabelsScratch, Parser};
 use flate2::bufread::MultiGzDecoder;
 use model::{Labels, SampleValue};
+use sample_transfer::TransferProgress;
 use storage::chunks::Sample;
-use transfer::TransferProgress;
 
 use crate::import::files::BlockSorter;
 use crate::import::{Error, TextDefect};
@@ -38,7 +38,7 @@ fn read_in_pieces(
     into: &mut BlockSorter,
     progress: &mut TransferProgress,
 ) -> Result<(), Error> {
-    let mut file = open(path).map_err(transfer::Error::file("read", path))?;
+    let mut file = open(path).map_err(sample_transfer::Error::file("read", path))?;
     let at_line = |line, defect| Error::Text { path: path.to_owned(), line, defect };
     let mut piece = Piece::default();
     let mut buffer = Vec::new();
@@ -47,7 +47,7 @@ fn read_in_pieces(
     for number in 1.. {
         buffer.clear();
         let read = (&mut file).take(PIECE_BYTES as u64).read_until(b'\n', &mut buffer);
-        let bytes = read.map_err(transfer::Error::file("read", path))?;
+        let bytes = read.map_err(sample_transfer::Error::file("read", path))?;
         progress.advance(bytes as u64, 1);
         if bytes == PIECE_BYTES {
             return Err(at_line(number, TextDefect::TooLong));

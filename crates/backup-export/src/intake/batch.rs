@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use block::{Block, BlockMeta, LocalBlock, ReadError, SeriesRef};
 use model::{Labels, TimeRange};
+use sample_transfer::{BlockBuilder, RawSeries, sample_count};
 use storage::Chunk;
 use tempfile::TempDir;
-use transfer::{BlockBuilder, RawSeries, sample_count};
 use ulid::Ulid;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
@@ -54,18 +54,18 @@ pub(crate) struct IntakeBatch {
 }
 
 impl IntakeBlockBuilder {
-    pub(crate) fn new(scratch: &Path) -> Result<IntakeBlockBuilder, transfer::Error> {
-        let folder = tempfile::tempdir_in(scratch).map_err(transfer::Error::file("write to", scratch))?;
+    pub(crate) fn new(scratch: &Path) -> Result<IntakeBlockBuilder, sample_transfer::Error> {
+        let folder = tempfile::tempdir_in(scratch).map_err(sample_transfer::Error::file("write to", scratch))?;
         Ok(IntakeBlockBuilder { builder: BlockBuilder::new(folder.path(), Ulid::nil())?, folder, added: 0 })
     }
 
-    pub(crate) fn add(&mut self, series: RawSeries) -> Result<(), transfer::Error> {
+    pub(crate) fn add(&mut self, series: RawSeries) -> Result<(), sample_transfer::Error> {
         self.added += sample_count(&series.chunks);
         self.builder.add(series)
     }
 
     /// `None` without samples.
-    pub(crate) fn finish(self) -> Result<Option<IntakeBlock>, transfer::Error> {
+    pub(crate) fn finish(self) -> Result<Option<IntakeBlock>, sample_transfer::Error> {
         let folder = self.folder.path().join(Ulid::nil().to_string());
         Ok(self.builder.finish()?.map(|meta| IntakeBlock { folder, meta, _guard: Rc::new(self.folder) }))
     }

@@ -2,9 +2,9 @@
 
 use chunkenc::DecodeError;
 use model::{DurationMs, SampleValue, TimeRange, TimestampMs};
+use sample_transfer::sample_count;
 use storage::Chunk;
 use storage::chunks::{Sample, decode, encode};
-use transfer::sample_count;
 
 /// Where too few samples show the interval of a series, a gap is longer than PromQL's lookback.
 const LOOKBACK: DurationMs = DurationMs::mins(5);

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use block::BlockMeta;
 use model::{DurationMs, Labels, TimeRange, TimestampMs};
-use transfer::{TransferProgress, Uploaded};
+use sample_transfer::{TransferProgress, Uploaded};
 use ulid::Ulid;
 use xxhash_rust::xxh3::xxh3_128;
 
@@ -24,7 +24,8 @@ const MARGIN: DurationMs = DurationMs::mins(30);
 const UNCONFIRMED_MAX: usize = 800;
 
 /// Sends the files of a folder as a block.
-pub(crate) type UploadFn<'a> = dyn Fn(&Path, &BlockMeta, &TransferProgress) -> Result<Uploaded, transfer::Error> + 'a;
+pub(crate) type UploadFn<'a> =
+    dyn Fn(&Path, &BlockMeta, &TransferProgress) -> Result<Uploaded, sample_transfer::Error> + 'a;
 
 /// What to assume if the server lacks samples of a block, but rejects its name as already known.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -133,7 +134,9 @@ impl<'a> IntakeDestination<'a> {
             let uploaded = self.upload(&part, progress);
             self.count(block, counts, uploaded.as_ref().ok().copied());
             match uploaded {
-                Err(Error::Transfer(e @ transfer::Error::BlockRejected { .. })) => self.fail(&e.to_string(), progress),
+                Err(Error::Transfer(e @ sample_transfer::Error::BlockRejected { .. })) => {
+                    self.fail(&e.to_string(), progress)
+                }
                 uploaded => parts.push((part, uploaded?)),
             }
         }

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use model::{Labels, date};
-use transfer::RawSeries;
+use sample_transfer::RawSeries;
 
 use super::compare::{ComparisonCounts, compare};
 use super::twins::{self, Twin};

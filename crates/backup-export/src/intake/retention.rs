@@ -2,7 +2,7 @@
 
 use config::ByteSize;
 use model::{DurationMs, Labels, Matcher, TimeRange, TimestampMs};
-use transfer::{Connection, UploadLimits};
+use sample_transfer::{Connection, UploadLimits};
 
 use super::Error;
 
@@ -27,7 +27,7 @@ pub(crate) struct RetentionPreview {
 impl DestinationSeriesRetentions {
     pub(crate) fn fetch(uploads: &Connection) -> Result<DestinationSeriesRetentions, Error> {
         let mut entries = Vec::new();
-        for (selector, retention) in transfer::series_retentions(uploads)? {
+        for (selector, retention) in sample_transfer::series_retentions(uploads)? {
             let parsed = promql::parse_selectors(Some(selector).filter(|text| !text.is_empty()));
             entries.push((parsed.map_err(Error::Selector)?.concat(), retention));
         }
@@ -87,7 +87,7 @@ pub(crate) fn span(ranges: impl Iterator<Item = TimeRange>) -> Option<TimeRange>
 
 #[cfg(test)]
 mod tests {
-    use transfer::DAY;
+    use sample_transfer::DAY;
 
     use super::*;
 
@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn whole_blocks_expire_and_the_size_counts_too() {
         let now = TimestampMs(3 * DAY.0 + 1);
-        let days: Vec<_> = transfer::days(TimeRange::new(TimestampMs(0), now)).collect();
+        let days: Vec<_> = sample_transfer::days(TimeRange::new(TimestampMs(0), now)).collect();
         let preview = |days_max: Option<i64>, retention_bytes, bytes| {
             let retention = days_max.map(|days| DurationMs(days * DAY.0));
             DestinationRetention {

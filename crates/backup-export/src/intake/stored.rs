@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use model::{DurationMs, METRIC_NAME, MatchOp, Matcher, TimeRange, TimestampMs, is_legacy_metric_name};
-use transfer::{Connection, RawSeries, Reader, SeriesView, TransferProgress};
+use sample_transfer::{Connection, RawSeries, Reader, SeriesView, TransferProgress};
 
 use super::Error;
 
 /// With more metric names than this, all series are requested from the server.
 const NAMES_MAX: usize = 1000;
 
-pub(crate) type EachSeries<'a> = dyn FnMut(RawSeries) -> Result<(), transfer::Error> + 'a;
+pub(crate) type EachSeries<'a> = dyn FnMut(RawSeries) -> Result<(), sample_transfer::Error> + 'a;
 
 pub(crate) trait StoredSampleReader {
     /// Whether the server may have samples in `range`. Only `false` is certain.
@@ -64,7 +64,7 @@ pub(crate) fn nothing(now: TimestampMs) -> (Vec<Matcher>, TimeRange) {
 }
 
 /// Tests whether a server returns its stored series by remote read.
-pub(crate) fn probe(connection: &Connection, now: TimestampMs) -> Result<(), transfer::Error> {
+pub(crate) fn probe(connection: &Connection, now: TimestampMs) -> Result<(), sample_transfer::Error> {
     let (selector, range) = nothing(now);
     Reader::new(connection, SeriesView::Stored, vec![selector])
         .read(range, &mut TransferProgress::hidden(), |_| Ok(()))

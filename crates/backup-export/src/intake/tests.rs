@@ -8,8 +8,8 @@ use std::rc::Rc;
 use block::BlockMeta;
 use harness::Random;
 use model::{DurationMs, Labels, Matcher, SampleValue, TimeRange, TimestampMs};
+use sample_transfer::{RawSeries, TransferProgress, UploadLimits, Uploaded};
 use storage::chunks::{decode, encode};
-use transfer::{RawSeries, TransferProgress, UploadLimits, Uploaded};
 use ulid::Ulid;
 
 use super::*;

@@ -6,7 +6,7 @@ use std::io;
 
 use model::{Labels, SampleValue, TimeRange, TimestampMs, date};
 use rules::RuleDefinition;
-use transfer::{Connection, Endpoint};
+use sample_transfer::{Connection, Endpoint};
 
 use super::evaluation::{Samples, selector};
 use crate::console::Console;
@@ -49,7 +49,7 @@ impl Differences {
         let Some((first, last)) = self.span_ms else { return Ok(()) };
         let [from, to] = [first, last].map(|at| date::format(TimestampMs(at)));
         let [start, end] = [first, last].map(|at| shown(seconds(at)));
-        let query = format!("{}&start={start}&end={end}", transfer::match_query(&selector(rule)));
+        let query = format!("{}&start={start}&end={end}", sample_transfer::match_query(&selector(rule)));
         let url = Endpoint::new(&server.name(), "/api/v1/admin/tsdb/delete_series").with_query(&query);
         writeln!(
             console.out,

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use base64::prelude::{BASE64_STANDARD, Engine};
 use model::{DurationMs, Labels, LabelsBuilder, METRIC_NAME, Matcher, SampleValue, TimeRange, TimestampMs, stale_nan};
 use rules::RuleDefinition;
+use sample_transfer::{BlockBuilder, Connection, RawSeries, Reader, SeriesView, TransferProgress};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use storage::ChunkEncoding;
-use transfer::{BlockBuilder, Connection, RawSeries, Reader, SeriesView, TransferProgress};
 
 use super::differences::{Differences, common_offsets};
 use super::{Error, Probe};
@@ -185,7 +185,7 @@ impl<'a> RuleEvaluation<'a> {
             ("partial_response", "false".to_owned()),
         ];
         let request = || self.server.post_form("/api/v1/query_range", form(&fields))?.read(RESPONSE_BYTES_MAX);
-        let response = transfer::with_retries(progress, || match request() {
+        let response = sample_transfer::with_retries(progress, || match request() {
             Err(error) if first < last && is_too_large(&error) => Ok(None),
             response => response.map(Some),
         });
@@ -283,10 +283,10 @@ fn follows_other_writer(stored: &[i64], at: i64, interval_ms: i64) -> bool {
 }
 
 /// Whether fewer steps may help: after a limit of the server, its timeout, or a response that is too long.
-fn is_too_large(error: &transfer::Error) -> bool {
+fn is_too_large(error: &sample_transfer::Error) -> bool {
     match error {
-        transfer::Error::Rejected { status: 422, .. } | transfer::Error::Body { .. } => true,
-        transfer::Error::Rejected { status: 400 | 503, text, .. } => {
+        sample_transfer::Error::Rejected { status: 422, .. } | sample_transfer::Error::Body { .. } => true,
+        sample_transfer::Error::Rejected { status: 400 | 503, text, .. } => {
             text.contains("\"timeout\"") || text.contains("exceeded maximum resolution")
         }
         _ => false,

@@ -5,9 +5,9 @@ use std::io;
 
 use config::tenants::{SeriesRetention, TenantsFile};
 use model::TenantId;
+use sample_transfer::Connection;
 use serde::Deserialize;
 use serde_json::json;
-use transfer::Connection;
 
 use crate::console::{CommandOutcome, Console};
 
@@ -32,7 +32,7 @@ struct Preview {
 #[derive(Debug, thiserror::Error)]
 enum PreviewError {
     #[error(transparent)]
-    Request(#[from] transfer::Error),
+    Request(#[from] sample_transfer::Error),
     #[error("the answer is no preview: check the URL")]
     Response(#[from] serde_json::Error),
 }

@@ -7,7 +7,7 @@ use anyhow::{Context, ensure};
 use backup_export::backup::{Backup, BackupReport, BackupServer, ExistingGroups, RestoreOptions, Vanished};
 use clap::Args;
 use model::{TenantId, TimestampMs};
-use transfer::AcceptedLoss;
+use sample_transfer::AcceptedLoss;
 
 use super::connection::ConnectionFlags;
 use super::import::IntakeFlags;
@@ -64,8 +64,8 @@ pub(super) fn tenant(name: &str) -> anyhow::Result<TenantId> {
     TenantId::new(name).with_context(|| format!("{name:?} cannot name a tenant"))
 }
 
-fn time(text: &str) -> Result<TimestampMs, transfer::TimeError> {
-    transfer::parse_time(text, process::clock::now())
+fn time(text: &str) -> Result<TimestampMs, sample_transfer::TimeError> {
+    sample_transfer::parse_time(text, process::clock::now())
 }
 
 impl BackupFlags {

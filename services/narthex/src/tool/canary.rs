@@ -12,7 +12,7 @@ use canary::{Canary, CanaryVerdict, Options};
 use clap::Args;
 use httpclient::HeaderMap;
 use model::DurationMs;
-use transfer::Endpoint;
+use sample_transfer::Endpoint;
 
 use super::connection::ConnectionFlags;
 use crate::flags::{duration, model_duration};

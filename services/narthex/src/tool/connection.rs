@@ -51,7 +51,7 @@ pub(super) struct SourceConnectionFlags {
 }
 
 impl SourceConnectionFlags {
-    pub(super) fn connect(&self, url: &str) -> anyhow::Result<transfer::Connection> {
+    pub(super) fn connect(&self, url: &str) -> anyhow::Result<sample_transfer::Connection> {
         let Self { from_http_config_file: http_config_file, from_tenant: tenant, from_token_file: token_file } =
             self.clone();
         ConnectionFlags { http_config_file, tenant, token_file }.connect(url)
@@ -94,9 +94,9 @@ impl ConnectionFlags {
     }
 
     /// A connection for the commands that move samples.
-    pub(super) fn connect(&self, url: &str) -> anyhow::Result<transfer::Connection> {
+    pub(super) fn connect(&self, url: &str) -> anyhow::Result<sample_transfer::Connection> {
         let client = self.client().context("load the HTTP configuration")?;
-        Ok(transfer::Connection::new(url, client, HeaderMap::from_iter(self.tenant_headers()?))?)
+        Ok(sample_transfer::Connection::new(url, client, HeaderMap::from_iter(self.tenant_headers()?))?)
     }
 
     /// The flag that selects the tenant, if any.

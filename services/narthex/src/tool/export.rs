@@ -54,8 +54,8 @@ enum FormatFlag {
 impl ExportFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
         let now = clock::now();
-        let start = transfer::parse_time(self.start.as_deref().unwrap_or_default(), now).context("--start")?;
-        let end = transfer::parse_time(&self.end, now).context("--end")?;
+        let start = sample_transfer::parse_time(self.start.as_deref().unwrap_or_default(), now).context("--start")?;
+        let end = sample_transfer::parse_time(&self.end, now).context("--end")?;
         let export = Export {
             matches: self.matches.clone(),
             range: TimeRange { mint: start, maxt: end },

@@ -178,7 +178,7 @@ impl ImportFlags {
         let source = self.source(now)?;
         let mut uploads = self.connection.connect(flags.compactor_url.as_deref().unwrap_or(url))?;
         if self.intake.options().accepts_retention {
-            uploads.accept_loss(transfer::AcceptedLoss::Any);
+            uploads.accept_loss(sample_transfer::AcceptedLoss::Any);
         }
         let import = HistoryImport {
             uploads: &uploads,
@@ -204,7 +204,7 @@ impl ImportFlags {
             ensure!(!selects, "--match, --start, --end and --keep-external-labels need a URL in --from");
             return Ok(ImportSource::Path(self.from.clone()));
         };
-        let time = |text: &Option<String>| text.as_ref().map(|text| transfer::parse_time(text, now)).transpose();
+        let time = |text: &Option<String>| text.as_ref().map(|text| sample_transfer::parse_time(text, now)).transpose();
         Ok(ImportSource::Server(Box::new(ServerSource {
             connection: self.source.connect(url)?,
             selectors: selectors.clone(),

@@ -66,6 +66,6 @@ impl Preview {
     }
 }
 
-pub(super) fn time(text: &str) -> Result<TimestampMs, transfer::TimeError> {
-    transfer::parse_time(text, clock::now())
+pub(super) fn time(text: &str) -> Result<TimestampMs, sample_transfer::TimeError> {
+    sample_transfer::parse_time(text, clock::now())
 }

@@ -180,7 +180,7 @@ struct Openmetrics {
 /// A plain number is milliseconds, as in promtool.
 fn time_ms(text: &str) -> Result<i64, String> {
     let is_number = text.parse::<f64>().is_ok();
-    let other = || transfer::parse_time(text, clock::now()).ok().filter(|_| !is_number).map(|time| time.0);
+    let other = || sample_transfer::parse_time(text, clock::now()).ok().filter(|_| !is_number).map(|time| time.0);
     text.parse()
         .ok()
         .or_else(other)

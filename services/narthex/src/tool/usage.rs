@@ -32,7 +32,7 @@ pub(super) struct UsageFlags {
 
 impl UsageFlags {
     pub(super) fn run(&self) -> anyhow::Result<()> {
-        let since = self.since.as_ref().map(|text| transfer::parse_time(text, clock::now())).transpose();
+        let since = self.since.as_ref().map(|text| sample_transfer::parse_time(text, clock::now())).transpose();
         let since = since.context("--since")?;
         let request = UsageRequest { metric: self.metric.as_deref(), labels: &self.labels, limit: self.limit, since };
         let (text, warnings) = request.run(&self.connection.connect(&self.url)?)?;
