@@ -75,7 +75,7 @@ pub fn run_query(client: &mut Client, query: &str, start_ms: i64, end_ms: i64, s
     run_query_with_prefix(client, "", query, start_ms, end_ms, step_ms)
 }
 
-/// As [`ask`], for a system whose API is below the path `prefix`.
+/// As [`run_query`], for a system whose API is below the path `prefix`.
 pub fn run_query_with_prefix(
     client: &mut Client,
     prefix: &str,

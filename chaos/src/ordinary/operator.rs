@@ -40,7 +40,7 @@ pub(super) struct Operator<'a> {
 }
 
 impl<'a> Operator<'a> {
-    /// Starts both sites, the subject with `first_program`, and waits until they monitor.
+    /// Starts both sites, the subject with `first_binary`, and waits until they monitor.
     pub(super) fn start(run: &'a Run, first_binary: &Path, recorder: &Arc<Recorder>) -> Result<Operator<'a>> {
         let mut operator = Operator {
             run,

@@ -351,7 +351,7 @@ pub struct End {
 #[serde(default)]
 pub struct History {
     pub began_ms: i64,
-    /// See [`super::Programs::is_recent`].
+    /// See [`super::Binaries::is_recent`].
     pub is_recent: bool,
     pub faults: Vec<Fault>,
     pub writes: Vec<Write>,

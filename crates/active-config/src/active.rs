@@ -202,7 +202,7 @@ impl ActiveConfig {
     }
 
     /// Makes each reload load the tenants file first, and fail if that fails. Otherwise a new job could start before
-    /// its tenant exists. Such a failed reload is retried when `is_refused` becomes false.
+    /// its tenant exists. Such a failed reload is retried when `is_rejected` becomes false.
     pub fn reload_tenants_first(
         &self,
         reload: impl Fn() -> BoxFuture<'static, Result<(), ReloadCause>> + Send + Sync + 'static,

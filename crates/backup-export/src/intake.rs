@@ -1,9 +1,9 @@
 //! The common upload path into a server, for imports and restores.
 //!
-//! A command offers its samples as [`Batch`]es of local blocks, in two passes. The first pass compares them with the
-//! server and fills a [`Plan`], which may stop the command. The second compares again, uploads the times that the
-//! server lacks, and checks that the server returns them. No state outlasts a run: the next one finds what is done by
-//! comparing.
+//! A command offers its samples as [`IntakeBatch`]es of local blocks, in two passes. The first pass compares them with
+//! the server and fills a [`IntakePlan`], which may stop the command. The second compares again, uploads the times that
+//! the server lacks, and checks that the server returns them. No state outlasts a run: the next one finds what is done
+//! by comparing.
 
 mod account;
 mod batch;

@@ -94,7 +94,7 @@ pub struct Definition<'a> {
     pub labels: PackedLabels<'a>,
 }
 
-/// Iterates over [`Column::Definitions`].
+/// Iterates over [`SectionColumn::Definitions`].
 #[derive(Clone, Debug)]
 pub struct DefinitionIter<'a>(&'a [u8]);
 
@@ -120,7 +120,7 @@ pub struct ExemplarEntry<'a> {
     pub labels: PackedLabels<'a>,
 }
 
-/// Iterates over [`Column::Exemplars`].
+/// Iterates over [`SectionColumn::Exemplars`].
 #[derive(Clone, Debug)]
 pub struct ExemplarIter<'a>(&'a [u8]);
 
@@ -144,7 +144,7 @@ pub struct MetadataEntry {
     pub metadata: Metadata,
 }
 
-/// Iterates over [`Column::Metadata`].
+/// Iterates over [`SectionColumn::Metadata`].
 #[derive(Clone, Debug)]
 pub struct MetadataIter<'a>(&'a [u8]);
 

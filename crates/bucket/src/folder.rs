@@ -134,7 +134,7 @@ pub(crate) fn is_network(_folder: &Path) -> bool {
     false
 }
 
-/// The files of a folder, behind [`Calls`].
+/// The files of a folder, behind [`FolderCalls`].
 #[derive(Clone, Debug)]
 pub(crate) struct BoundedFolder {
     pub(crate) files: Arc<LocalFileSystem>,
@@ -236,7 +236,7 @@ impl ObjectStore for BoundedFolder {
     }
 }
 
-/// A multipart upload behind [`Calls`]. Its parts must be awaited one after the other.
+/// A multipart upload behind [`FolderCalls`]. Its parts must be awaited one after the other.
 #[derive(Debug)]
 struct BoundedUpload {
     upload: Arc<Mutex<Box<dyn MultipartUpload>>>,

@@ -9,7 +9,7 @@ pub struct DeletionPermit {
     pub reason: DeletionReason,
 }
 
-/// Only [`Reason::Gate`] removes samples from the results of queries.
+/// Only [`DeletionReason::Gate`] removes samples from the results of queries.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeletionReason {
     /// The compactor's gate has approved the removal. The string is the text of the deletion mark.

@@ -129,7 +129,7 @@ impl RemoteFile {
     }
 }
 
-/// Only a certain "not found" gets that error kind. Other errors may be temporary, see [`may_pass`].
+/// Only a certain "not found" gets that error kind. Other errors may be temporary, see [`is_transient`].
 fn io_error(e: object_store::Error) -> io::Error {
     match e {
         object_store::Error::NotFound { .. } => io::Error::new(io::ErrorKind::NotFound, e),

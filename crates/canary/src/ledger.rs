@@ -129,7 +129,7 @@ impl SampleLedger {
         Some(window.clone())
     }
 
-    /// Records the responses to [`Window::queries`].
+    /// Records the responses to [`LedgerWindow::queries`].
     pub(crate) fn record_read(&mut self, read: &LedgerWindow, mut raw: InstantResponse, sum: &InstantResponse) {
         let plan = &read.plan;
         let Some(LedgerWindow { counts, .. }) = self.windows.get_mut(&plan.base_ms) else { return };
@@ -180,7 +180,7 @@ impl LedgerWindow {
         (self.plan.base_ms / WINDOW_MS) as usize + self.reads
     }
 
-    /// The queries for the raw samples and for their sum. Both are evaluated at [`Window::end_ms`].
+    /// The queries for the raw samples and for their sum. Both are evaluated at [`LedgerWindow::end_ms`].
     pub(crate) fn queries(&self) -> [String; 2] {
         let raw = self.plan.selector(0, self.end_ms() - self.plan.base_ms);
         let sum = format!("sum(sum_over_time({raw}))");

@@ -1,8 +1,8 @@
 //! Writes known samples by remote write, reads them back by the query API, and counts those that are lost or wrong.
 //!
-//! A [`Plan`] defines the samples, an [`Account`] records which were acknowledged, and a [`Classifier`] compares both with
-//! the [`Answer`]s of a server. [`Canary`] does that once a second in bounded memory. The chaos tests use the same parts
-//! under load, with accounts on disk.
+//! A [`WritePlan`] defines the samples, an [`WriteAccount`] records which were acknowledged, and a [`Classifier`]
+//! compares both with the [`InstantResponse`]s of a server. [`Canary`] does that once a second in bounded memory. The
+//! chaos tests use the same parts under load, with accounts on disk.
 
 mod account;
 mod classes;

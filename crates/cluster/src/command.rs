@@ -173,8 +173,8 @@ pub enum ClusterCommand {
 
 /// Upper limit of an encoded command. Names, lists and addresses are limited.
 pub const COMMAND_BYTES_MAX: usize = 64 << 10;
-/// Upper limit of an encoded [`Command::RestoreMap`]. A map of 1024 nodes and 256 groups has less than 1 MiB, and its
-/// HA pairs less than 1.5 MiB.
+/// Upper limit of an encoded [`ClusterCommand::RestoreMap`]. A map of 1024 nodes and 256 groups has less than 1 MiB,
+/// and its HA pairs less than 1.5 MiB.
 const MAP_COMMAND_BYTES_MAX: usize = (5 << 19) + crate::Homes::BYTES_MAX;
 
 /// The largest commands give an owner to all partitions, with 8 bytes each.
@@ -404,8 +404,8 @@ impl ClusterCommand {
         e.finish()
     }
 
-    /// Decodes what [`Command::encode`] wrote. Invalid names and lists over their limit are rejected here. Whether the
-    /// command is legal is decided when it is applied.
+    /// Decodes what [`ClusterCommand::encode`] wrote. Invalid names and lists over their limit are rejected here.
+    /// Whether the command is legal is decided when it is applied.
     pub fn decode(bytes: &[u8]) -> Result<ClusterCommand, DecodeError> {
         let mut d = Decoder::new(bytes, "command", VERSION)?;
         let command = match d.u8()? {

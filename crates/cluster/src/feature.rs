@@ -2,8 +2,8 @@
 //!
 //! A voter that finds an unknown command accepts no more entries. A node that finds an unknown part of the map keeps
 //! the map that it has. So everything new belongs to a [`Feature`]. Each node reports with its heartbeats which
-//! features it can read. When all nodes can read one, the leader enables it ([`crate::Command::EnableFeature`]). From
-//! that command on, the Raft log and the map may contain parts of the feature. A map without features has the same
+//! features it can read. When all nodes can read one, the leader enables it ([`crate::ClusterCommand::EnableFeature`]).
+//! From that command on, the Raft log and the map may contain parts of the feature. A map without features has the same
 //! bytes as in the oldest binary. Some features also wait until a node requests them ([`Features::ON_DEMAND`]).
 
 use std::fmt;

@@ -7,7 +7,7 @@
 //! Heartbeats are not commands. The leader counts them ([`Leases`]) and proposes the changes of state that follow. In
 //! the same way it derives from the map which group to create next ([`next_growth`]), which partitions to move
 //! ([`next_move`]) and which member to replace ([`next_replacement`]). Commands and formats that older binaries cannot
-//! read belong to a [`Feature`], which is enabled when all nodes can read it ([`Programs`]). Consistent hashing
+//! read belong to a [`Feature`], which is enabled when all nodes can read it ([`BinaryTracker`]). Consistent hashing
 //! ([`Ring`]) is here too.
 
 mod binaries;

@@ -42,7 +42,7 @@ pub enum ReplacementObstacle {
         /// The member to replace.
         leaving: Replica,
     },
-    /// As [`Obstacle::NoSpare`], for a missing member of a group that may have lost samples.
+    /// As [`ReplacementObstacle::NoSpare`], for a missing member of a group that may have lost samples.
     #[error(
         "group {group} may lack samples that {leaving} has: start it with its disk. Only if that disk is lost, replace it with \
          a spare"

@@ -62,7 +62,7 @@ pub struct RuleGroupRecord {
     pub term: u64,
     /// The sequence number of the last commit in this term.
     sequence: u64,
-    /// Time of the last evaluation, in nanoseconds since the Unix epoch. [`RuleGroup::NEVER`] before the first.
+    /// Time of the last evaluation, in nanoseconds since the Unix epoch. [`RuleGroupRecord::NEVER`] before the first.
     pub evaluated_at: i64,
     /// Alerts by key, in an encoding of the rulers.
     pub alerts: BTreeMap<Vec<u8>, Vec<u8>>,

@@ -20,10 +20,11 @@ use crate::{
 
 /// The state that Raft replicates: the cluster map, stored rules and rule groups.
 ///
-/// Each voter starts from the empty default state, or from a Raft snapshot with [`State::decode`], and passes every
-/// committed command to [`State::apply`] in order. All commands are rejected until [`Command::CreateCluster`] has been
-/// applied. From then on a command changes the map, changes the rules, has no effect, or is rejected. The state does no
-/// I/O. It survives a restart as a snapshot from [`State::encode`] plus the later entries of the Raft log.
+/// Each voter starts from the empty default state, or from a Raft snapshot with [`ReplicatedState::decode`], and passes
+/// every committed command to [`ReplicatedState::apply`] in order. All commands are rejected until
+/// [`ClusterCommand::CreateCluster`] has been applied. From then on a command changes the map, changes the rules, has
+/// no effect, or is rejected. The state does no I/O. It survives a restart as a snapshot from
+/// [`ReplicatedState::encode`] plus the later entries of the Raft log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicatedState {
     /// Raft log index of the last applied command.
@@ -264,7 +265,7 @@ impl ReplicatedState {
         e.finish()
     }
 
-    /// Decodes what [`State::encode`] wrote, and checks all invariants of the state.
+    /// Decodes what [`ReplicatedState::encode`] wrote, and checks all invariants of the state.
     pub fn decode(bytes: &[u8]) -> Result<ReplicatedState, DecodeError> {
         let (layout, mut d) = Decoder::with_versions(bytes, "snapshot", SNAPSHOT_VERSION_RESTORED)?;
         let applied = d.u64()?;

@@ -1,4 +1,4 @@
-//! Compaction: which blocks to merge next ([`plan`]), and merging them ([`Merge`]).
+//! Compaction: which blocks to merge next ([`plan`]), and merging them ([`BlockMerge`]).
 //!
 //! Synchronous: no clock, no network, no threads. It reads blocks that are open and writes one into a local folder. Which blocks
 //! exist, and what happens to them afterwards, is decided by the service `compactor`.

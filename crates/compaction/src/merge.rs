@@ -130,7 +130,7 @@ impl BlockMerge<'_> {
         self.run_with(&|count, read| (0..count).for_each(read))
     }
 
-    /// Like [`Merge::run`]. `side_by_side` runs the reads of different blocks.
+    /// Like [`BlockMerge::run`]. `side_by_side` runs the reads of different blocks.
     pub fn run_with(&self, side_by_side: SideBySide<'_>) -> Result<Option<BlockMeta>, MergeError> {
         let texts = MergedTexts::new(self.blocks.iter().map(|block| block.symbols()));
         let mut output = self.output(Symbols::from_sorted(texts)?)?;
@@ -355,7 +355,7 @@ pub(crate) struct MergeReader<'a> {
     /// Batches that were read ahead: at most two, and none is empty.
     read: VecDeque<OrderedBatch>,
     last: Option<Labels>,
-    /// The chunks of the series that [`Reader::next`] returned last.
+    /// The chunks of the series that [`MergeReader::next`] returned last.
     pub(crate) chunks: Vec<Chunk>,
 }
 

@@ -12,7 +12,7 @@ const STALLED_AFTER: Duration = Duration::from_secs(60);
 pub(crate) struct StalledVoters(BTreeMap<VoterId, (Option<u64>, Instant)>);
 
 impl StalledVoters {
-    /// Records the result of [`raft::Node::lagging_voters`], and returns the stalled voters.
+    /// Records the result of [`raft::RaftNode::lagging_voters`], and returns the stalled voters.
     pub(crate) fn update(&mut self, lagging: BTreeMap<VoterId, Option<u64>>, now: Instant) -> Vec<VoterId> {
         self.0.retain(|voter, (index, _)| lagging.get(voter) == Some(index));
         for (voter, index) in lagging {

@@ -1,9 +1,9 @@
 //! Lets scrapers notice a failed peer within two seconds, so that they *cover* its targets and no scrape is lost.
 //!
 //! Two scrapers write the same timestamps for a target, so covering needs no lease and no Raft leader. Each scraper
-//! streams a [`Confirmation`] to its two `watchers`. A watcher reports a silent peer to all scrapers (`peers`). Each of
-//! them then skips that peer on the hash ring ([`Cover`]), until the peer confirms again or the cluster map drops it.
-//! Rulers hold no alerts for a failure that was covered completely ([`covered_since`]).
+//! streams a [`ScraperConfirmation`] to its two `watchers`. A watcher reports a silent peer to all scrapers (`peers`).
+//! Each of them then skips that peer on the hash ring ([`Cover`]), until the peer confirms again or the cluster map
+//! drops it. Rulers hold no alerts for a failure that was covered completely ([`covered_since`]).
 //!
 //! [`Covering`] runs this for one scraper. The scraper itself starts the scrape loops.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]

@@ -135,7 +135,7 @@ impl Covering {
         self.own_covered_since().await.filter(|since| *since < until).map(|since| TimeRange::new(since, until))
     }
 
-    /// Serves [`Transport::count_unwritten`].
+    /// Serves [`CoveringTransport::count_unwritten`].
     pub fn unwritten(&self) -> &UnwrittenScrapes {
         &self.0.unwritten
     }
@@ -152,7 +152,7 @@ impl Covering {
         verdict.and_then(|(_, since)| since)
     }
 
-    /// Serves [`Transport::watch`].
+    /// Serves [`CoveringTransport::watch`].
     pub fn confirmations(&self) -> BoxStream<'static, ScraperConfirmation> {
         let mut confirmations = self.0.confirmation.subscribe();
         confirmations.mark_changed();
@@ -164,13 +164,13 @@ impl Covering {
         all.filter_map(future::ready).take_until(self.stopped()).boxed()
     }
 
-    /// Serves [`Transport::report_silence`].
+    /// Serves [`CoveringTransport::report_silence`].
     pub fn on_report(&self, silent: &NodeId, last: ScraperConfirmation) {
         self.0.peers.lock().on_report(silent, last, Instant::now());
         self.0.reported.notify_one();
     }
 
-    /// Serves [`Transport::list_covered`].
+    /// Serves [`CoveringTransport::list_covered`].
     pub fn covered_peers(&self) -> CoveredPeers {
         self.0.peers.lock().covered()
     }

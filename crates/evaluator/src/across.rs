@@ -98,8 +98,8 @@ impl AcrossTenants {
         AcrossTenants { store, tenants: tenants.into() }
     }
 
-    /// Returns the union of the label names or values that `ask` returns for each selected tenant, after `shown` has
-    /// mapped them.
+    /// Returns the union of the label names or values that `request` returns for each selected tenant, after `shown`
+    /// has mapped them.
     fn texts(
         &self,
         query: LabelQuery,

@@ -36,7 +36,7 @@ impl StepTimer {
         state.span = request_id::trace::step(NAMES[step as usize]);
     }
 
-    /// Ends the current step. Returns the time of each step, in the order of [`Step`].
+    /// Ends the current step. Returns the time of each step, in the order of [`QueryStep`].
     pub fn end(&self) -> [Duration; NAMES.len()] {
         let mut state = self.0.lock();
         drop(state.span.take());

@@ -60,8 +60,8 @@ impl Default for ReadTimeouts {
 /// How long a replica that did not respond is queried last.
 const UNRESPONSIVE_TIME: Duration = Duration::from_secs(10);
 
-/// From this degree of [`Latencies::slow`] on, a node is avoided even if that costs a cache: it takes over eight times as
-/// long as the quickest.
+/// From this degree of [`PeerLatencies::slow`] on, a node is avoided even if that costs a cache: it takes over eight
+/// times as long as the quickest.
 const VERY_SLOW: u32 = 3;
 
 /// How many unresponsive replicas are remembered.
@@ -285,7 +285,7 @@ impl FanoutState {
         self.preferring(group, avoid, |_| false)
     }
 
-    /// Like [`Shared::preferred`], with the members that are `wanted` first, unless they are very slow.
+    /// Like [`FanoutState::preferred`], with the members that are `wanted` first, unless they are very slow.
     pub(crate) fn preferring(
         &self,
         group: &Group,

@@ -33,8 +33,8 @@ impl FanoutState {
         })
     }
 
-    /// Ranks the candidates by [`Latencies::slow`]; a node that is not listed comes first. Calls to this node need no
-    /// network. So if it is a candidate, it may take twice as long and still come first: the others are then listed
+    /// Ranks the candidates by [`PeerLatencies::slow`]; a node that is not listed comes first. Calls to this node need
+    /// no network. So if it is a candidate, it may take twice as long and still come first: the others are then listed
     /// with at least 0.
     pub(crate) fn slow<'a>(&self, candidates: impl Iterator<Item = &'a NodeId> + Clone) -> BTreeMap<NodeId, u32> {
         let mut slow = self.latencies.lock().slow(candidates.clone(), Instant::now().into_std());

@@ -23,7 +23,7 @@ pub(crate) trait ExternalSource: Send + Sync {
     /// Whether the source could have series of a selector, or would have a warning about them.
     fn matches(&self, range: TimeRange, matchers: &[Matcher], context: &ViewContext) -> bool;
 
-    /// Gives the series of [`Collector::request`] to the collector, in any order and in any number of parts.
+    /// Gives the series of [`SeriesCollector::request`] to the collector, in any order and in any number of parts.
     fn collect<'a>(&'a self, collector: &'a Arc<SeriesCollector>) -> BoxFuture<'a, Result<(), SelectError>>;
 
     /// The values of the label `name`, or the names of all labels, in any order.

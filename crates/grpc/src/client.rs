@@ -164,7 +164,7 @@ impl NodeLink {
         read.await.map_err(|error| self.rpc_error(&error))
     }
 
-    /// Like [`Link::unary`], for a method that earlier versions lack. Returns `None` for these.
+    /// Like [`NodeLink::unary`], for a method that earlier versions lack. Returns `None` for these.
     async fn unary_if_known<R: WireRecord>(
         &self,
         timeout: Duration,
@@ -201,7 +201,7 @@ impl NodeLink {
         left.map_or(self.limits.stream_timeout, |left| left.min(self.limits.stream_timeout))
     }
 
-    /// Like [`Link::stream`], for a method that earlier versions lack. Returns `None` for these.
+    /// Like [`NodeLink::stream`], for a method that earlier versions lack. Returns `None` for these.
     async fn stream_if_known<H: WireRecord>(
         self: Arc<NodeLink>,
         timeout: Duration,

@@ -58,7 +58,7 @@ pub(crate) fn unwrap(pieces: &[Bytes]) -> Result<(Deliveries, Bytes), DecodeErro
     if reply.first() == Some(&MARK) { decode(&reply.slice(1..)) } else { Ok((Vec::new(), reply)) }
 }
 
-/// The inverse of [`of`].
+/// The inverse of [`collect`].
 pub(crate) fn set(status: &[RulerStatus], deliveries: Deliveries) {
     let now = Instant::now();
     for (alert, (kind, alertmanager, error)) in alerts(status).zip(deliveries) {

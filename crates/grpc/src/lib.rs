@@ -4,7 +4,7 @@
 //!
 //! A call contains the name of the cluster, the node and incarnation that it is for, and its content in a frame of
 //! `proto` with a little-endian layout of its own (`record.rs` and its submodules). If a call fails on the way, it
-//! ends with a status, which the caller gets as `role_api::Unanswered`. Responses of any length are streams of fragments
+//! ends with a status, which the caller gets as `role_api::RpcError`. Responses of any length are streams of fragments
 //! (`message_stream.rs`), sent as fast as they are read. Dropping a stream cancels the work on the other side. `replication`
 //! decides what calls mean.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]

@@ -170,7 +170,7 @@ impl Iterator for SeriesMessages {
     }
 }
 
-/// Number of chunks that fit into `room` bytes.
+/// Number of chunks that fit into `capacity` bytes.
 fn fitting(chunks: &[Chunk], capacity: usize) -> usize {
     let mut bytes = 0usize;
     let fits = |chunk: &&Chunk| {

@@ -92,8 +92,8 @@ impl CallGate {
         Ok((call, decode(&payload).map_err(unreadable)?))
     }
 
-    /// Like [`Gate::admit`], for a request with matchers. Decoding compiles their regular expressions, which can take
-    /// seconds, so all but simple requests are decoded on a thread that may block.
+    /// Like [`CallGate::admit`], for a request with matchers. Decoding compiles their regular expressions, which can
+    /// take seconds, so all but simple requests are decoded on a thread that may block.
     pub(crate) async fn admit_matchers<R: WireRecord + Send + 'static>(
         &self,
         request: Request<PeerRequest>,

@@ -1,10 +1,10 @@
 //! HA deduplication: stores one copy of the samples that the replicas of an HA pair send. The cluster map says which
 //! replica owns which timestamps.
 //!
-//! A distributor makes a [`Survey`] of each request. Its [`Tracker`] returns a [`Plan`], which filters the request, or
-//! makes the sender [`Wait`]. The tracker holds the samples of the standby that the owner has not passed yet, and makes
-//! the standby wait once it is a timeout ahead. So the standby's samples from the owner's last one on are always in a
-//! tracker or still at the sender.
+//! A distributor makes a [`RequestSurvey`] of each request. Its [`Tracker`] returns a [`DedupPlan`], which filters the
+//! request, or makes the sender [`Wait`]. The tracker holds the samples of the standby that the owner has not passed
+//! yet, and makes the standby wait once it is a timeout ahead. So the standby's samples from the owner's last one on
+//! are always in a tracker or still at the sender.
 //!
 //! Trackers send a [`PairReport`] to the leader's [`Election`], and learn the owner's progress. A failover has two
 //! steps. The leader pauses the pair, so that no distributor accepts more samples of the owner. When all of them have

@@ -221,7 +221,7 @@ fn pair_limit_message(found: &PairLabelMatch<'_>) -> String {
     )
 }
 
-/// Explains why [`Survey`] has created no sender for these labels.
+/// Explains why [`RequestSurvey`] has created no sender for these labels.
 fn unusable(SenderIndex { cluster_labels, replica_label, .. }: &SenderIndex, found: &PairLabelMatch<'_>) -> String {
     let has_value = found.cluster_values().any(|(_, value)| !value.is_empty());
     let present = found.cluster_values().filter(|(_, value)| !has_value || !value.is_empty());

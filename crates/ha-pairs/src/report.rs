@@ -13,7 +13,7 @@ pub const REPLICAS_MAX: usize = 8;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PairReport {
     pub key: PairKey,
-    /// As in [`crate::Settings`]. Zero in a report without replicas, which does not keep the pair from being idle.
+    /// As in [`crate::PairSettings`]. Zero in a report without replicas, which does not keep the pair from being idle.
     pub timeout: DurationMs,
     /// The pause that the distributor observes. If set, `replicas` cover all samples that it has accepted.
     pub paused: Option<MapVersion>,

@@ -122,8 +122,9 @@ impl Head {
         range.filter(|range| self.overlaps(*range))
     }
 
-    /// Lets `has_room` reject long lists of labels, and large selections for queries: each holds a list of its series
-    /// until it is read. `has_room` is called for one selection at a time. Only the first call has an effect.
+    /// Lets `has_capacity` reject long lists of labels, and large selections for queries: each holds a list of its
+    /// series until it is read. `has_capacity` is called for one selection at a time. Only the first call has an
+    /// effect.
     pub fn limit_selections(&self, has_capacity: impl Fn(usize) -> bool + Send + Sync + 'static) {
         self.has_capacity.get_or_init(|| Box::new(has_capacity));
     }
@@ -227,7 +228,7 @@ impl Head {
         let Some(matches) = self.find_matches(tenant, partitions, &bounds, request)? else { return Ok(None) };
         let count = matches.series_count();
         let mut found = Vec::with_capacity(count);
-        // Large selections run one at a time, because `has_room` sees the memory of a list only once it is filled.
+        // Large selections run one at a time, because `has_capacity` sees the memory of a list only once it is filled.
         let reader = (count > LOCKED_SERIES_MAX).then(|| self.isolation.reader());
         let bytes = count * size_of::<(u32, SelectedSeries)>();
         if order == Order::Id && bytes > LIST_BYTES_FREE && self.has_capacity.get().is_some_and(|has| !has(bytes)) {

@@ -2,7 +2,7 @@
 //! UI, `narthex admin status`, the metric `narthex_problems` and the alerts named `Narthex…` all show this list, and
 //! run no checks themselves.
 //!
-//! Each process has one [`Registry`], in `process::Process`. A component reports in one of two ways:
+//! Each process has one [`ProblemRegistry`], in `process::Process`. A component reports in one of two ways:
 //!
 //! ```
 //! # use std::sync::Arc;

@@ -74,7 +74,7 @@ impl ProblemRegistry {
         }
     }
 
-    /// Ends a problem of [`Registry::report`] early.
+    /// Ends a problem of [`ProblemRegistry::report`] early.
     pub fn resolve(&self, name: ProblemName, subject: &str) {
         if let Some(of_name) = self.0.events.lock().get_mut(&name) {
             of_name.remove(subject);

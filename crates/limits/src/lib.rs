@@ -1,7 +1,7 @@
 //! The one owner of a process' memory, and of the shares that tenants get of anything.
 //!
-//! A [`MemoryPlan`] divides `--memory.limit` by [`Purpose`]. [`Memory`] counts what is reserved, in nested budgets:
-//! process, purpose, tenant, request. Whatever grows with a user's input holds a [`Reservation`] first.
+//! A [`MemoryPlan`] divides `--memory.limit` by [`MemoryPurpose`]. [`Memory`] counts what is reserved, in nested
+//! budgets: process, purpose, tenant, request. Whatever grows with a user's input holds a [`Reservation`] first.
 //!
 //! It allocates nothing for others: all sizes are its callers' estimates. Only the [`Mark`]s look at
 //! what the kernel counts.

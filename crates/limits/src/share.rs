@@ -6,10 +6,10 @@ use std::sync::Arc;
 /// The usual factor of [`share`]: three quarters.
 pub const SHARE_FACTOR: usize = 3;
 
-/// The most that one tenant may hold of `room`: `factor` times what then stays free.
+/// The most that one tenant may hold of `capacity`: `factor` times what then stays free.
 ///
-/// If requests do not queue, `room` is the capacity that other tenants leave. So the largest tenant is rejected first,
-/// and a new one finds free capacity. Raft applies this function, so its results must never change.
+/// If requests do not queue, `capacity` is the capacity that other tenants leave. So the largest tenant is rejected
+/// first, and a new one finds free capacity. Raft applies this function, so its results must never change.
 pub fn share(capacity: usize, factor: usize) -> usize {
     capacity - capacity.div_ceil(factor + 1)
 }
@@ -32,7 +32,7 @@ impl Sharing {
         (self.0)()
     }
 
-    /// The usual [`share`] of `room`, or all of it while multi-tenancy is off.
+    /// The usual [`share`] of `capacity`, or all of it while multi-tenancy is off.
     pub fn share_of(&self, capacity: usize) -> usize {
         if self.is_on() { share(capacity, SHARE_FACTOR) } else { capacity }
     }

@@ -90,7 +90,7 @@ impl LeaderCaller {
         self.call_within(CALL_TIMEOUT, SlowLeader::Skip, call).await
     }
 
-    /// Like [`Caller::call`], with this timeout for each ruler.
+    /// Like [`LeaderCaller::call`], with this timeout for each ruler.
     pub(crate) async fn call_within<T, F>(
         &self,
         timeout: Duration,

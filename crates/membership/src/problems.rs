@@ -1,6 +1,6 @@
-//! The problems of a cluster. Each node derives problems from the cluster map itself (`judge.rs`), so that it needs no
-//! leader for that. It sends its own problems with each heartbeat, and the leader (`reports.rs`) replies with those of
-//! all nodes.
+//! The problems of a cluster. Each node derives problems from the cluster map itself (`map_checks.rs`), so that it
+//! needs no leader for that. It sends its own problems with each heartbeat, and the leader (`reports.rs`) replies with
+//! those of all nodes.
 
 mod flags;
 mod legacy;

@@ -180,7 +180,8 @@ impl NodeReachability {
         self.0.job.needs().iter().any(|role| node.roles.contains(*role) && !is_spare(*role))
     }
 
-    /// The nodes to probe: those that this one needs, and for [`Reach::is_isolated`] those that users can turn to.
+    /// The nodes to probe: those that this one needs, and for [`NodeReachability::is_isolated`] those that users can
+    /// turn to.
     fn probed<'a>(&'a self, map: &'a ClusterMap) -> impl Iterator<Item = (&'a NodeId, &'a Node)> {
         let others = map.nodes().filter(|(id, node)| **id != self.0.own && node.state != NodeState::Left);
         others.filter(move |(id, node)| self.needs(map, id, node) || self.is_alternative(node))

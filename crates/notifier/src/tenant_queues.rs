@@ -16,7 +16,7 @@ pub(crate) type SendingTenant = Option<TenantId>;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct BurstBudget(Arc<AtomicUsize>);
 
-/// Together, the queues hold as much as a single [`Queue`] would. Beyond that, the longest drops its oldest items.
+/// Together, the queues hold as much as a single [`AlertQueue`] would. Beyond that, the longest drops its oldest items.
 pub(crate) struct TenantQueues<T> {
     /// None of the queues is empty.
     queues: HashMap<SendingTenant, AlertQueue<T>>,

@@ -95,7 +95,7 @@ impl AlertmanagerClient for HttpPost {
     }
 }
 
-/// An error of [`Post::post`] without the response that it quotes, which only operators may see.
+/// An error of [`AlertmanagerClient::post`] without the response that it quotes, which only operators may see.
 pub(crate) fn without_response(error: &str) -> &str {
     error.split_once(": ").filter(|_| error.starts_with(BAD_STATUS)).map_or(error, |(status, _)| status)
 }

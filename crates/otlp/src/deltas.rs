@@ -44,7 +44,7 @@ struct Total {
 }
 
 impl OtlpSamples<'_> {
-    /// Whether there are deltas that [`Totals::add`] has yet to replace.
+    /// Whether there are deltas that [`DeltaTotals::add`] has yet to replace.
     pub fn needs_totals(&self) -> bool {
         !self.deltas.is_empty()
     }
@@ -56,7 +56,7 @@ impl DeltaTotals {
     }
 
     /// Replaces each delta by its total. Repeating a request does not change the totals, and gives its newest samples
-    /// again. A total can be much larger than its delta, which counts in `room`.
+    /// again. A total can be much larger than its delta, which counts in `capacity`.
     pub fn add(
         &self,
         samples: &mut OtlpSamples<'_>,
@@ -73,7 +73,8 @@ impl DeltaTotals {
         Ok(())
     }
 
-    /// Takes deltas from the end of their list, until a total exceeds `room_bytes`. Returns how much the rows have grown.
+    /// Takes deltas from the end of their list, until a total exceeds `capacity_bytes`. Returns how much the rows have
+    /// grown.
     fn add_within(
         &self,
         samples: &mut OtlpSamples<'_>,

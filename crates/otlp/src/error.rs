@@ -16,7 +16,7 @@ pub enum RequestError {
     Protobuf(#[from] Malformed),
     #[error("invalid JSON: {0}")]
     Json(#[from] serde_json::Error),
-    /// The request's [`Room`](crate::Room) was not granted more memory.
+    /// The request's [`TranslationMemory`](crate::TranslationMemory) was not granted more memory.
     #[error("the request needs too much memory")]
     MemoryLimit,
 }

@@ -253,7 +253,7 @@ impl Packer<'_> {
     fn finish(self) -> PointLabels {
         let end = self.out.len();
         let (before_bound, after_bound) = self.around_bound.unwrap_or((end, end));
-        // `Room` keeps the text below 4 GiB.
+        // `TranslationMemory` keeps the text below 4 GiB.
         let [start, name_at, before_bound, after_bound, end] =
             [self.start, self.name_at.unwrap_or(end), before_bound, after_bound, end].map(|at| at as u32);
         PointLabels { start, name_at, before_bound, after_bound, end }

@@ -65,7 +65,7 @@ pub(crate) struct FamilyParts<'a> {
     pub(crate) unit: TextSpan,
 }
 
-/// A part of [`Samples::text`].
+/// A part of [`OtlpSamples::text`].
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TextSpan {
     start: u32,
@@ -73,7 +73,7 @@ pub(crate) struct TextSpan {
 }
 
 impl TextSpan {
-    /// The part that `put` appends. `Room` keeps the text below 4 GiB.
+    /// The part that `put` appends. `TranslationMemory` keeps the text below 4 GiB.
     pub(crate) fn appended(text: &mut Vec<u8>, put: impl FnOnce(&mut Vec<u8>)) -> TextSpan {
         let start = text.len() as u32;
         put(text);
@@ -90,7 +90,7 @@ impl TextSpan {
     }
 }
 
-/// The labels of a point, as ascending offsets in [`Samples::text`].
+/// The labels of a point, as ascending offsets in [`OtlpSamples::text`].
 #[derive(Clone, Copy)]
 pub(crate) struct PointLabels {
     pub(crate) start: u32,

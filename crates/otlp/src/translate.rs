@@ -31,7 +31,7 @@ pub enum Deltas {
     Rejected,
     /// They are stored as they are (`otlp-native-delta-ingestion`).
     Stored,
-    /// [`Totals`](crate::Totals) adds them up (`otlp-deltatocumulative`).
+    /// [`DeltaTotals`](crate::DeltaTotals) adds them up (`otlp-deltatocumulative`).
     Summed,
 }
 

@@ -136,8 +136,8 @@ pub struct ImportSummary {
     pub exemplars: VecDeque<(Labels, Exemplar)>,
     /// The metric metadata in the WALs, by metric name. Blocks cannot store it either.
     pub metadata: BTreeMap<String, Metadata>,
-    /// The names that are finished; see [`Contents::names`]. Blocks that could not be read are omitted, so that they
-    /// are retried.
+    /// The names that are finished; see [`DirectoryContents::names`]. Blocks that could not be read are omitted, so
+    /// that they are retried.
     pub names: BTreeSet<String>,
     /// Number of blocks that were left out, because the store has their sources.
     pub held: usize,

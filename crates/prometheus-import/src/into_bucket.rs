@@ -62,7 +62,7 @@ pub enum ImportError {
 struct OtherTenant(String);
 
 /// Imports what was not imported before. If blocks have to be uploaded to an object store, returns them: until
-/// [`upload`] has moved them, queries must read them as well. `on_log_read` gets the bytes of the
+/// [`upload`] has moved them, queries must read them as well. `on_wal_read` gets the bytes of the
 /// write-ahead log that are read, and their total.
 pub async fn at_start(
     storage: &Path,

@@ -1,8 +1,8 @@
 //! Turns the data directory of a Prometheus 2 or 3 into blocks that Narthex can serve: the blocks there are linked, and
 //! samples that only the write-ahead log has are written into new ones.
 //!
-//! Nothing in the directory is changed. [`Import`] knows neither a clock nor a network; the functions around it put its
-//! blocks into a bucket.
+//! Nothing in the directory is changed. [`PrometheusImport`] knows neither a clock nor a network; the functions around
+//! it put its blocks into a bucket.
 
 mod adopt;
 mod below;

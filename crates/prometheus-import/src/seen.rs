@@ -1,6 +1,7 @@
 //! The file `imported` in a data directory: what is imported, and what it looked like.
 //!
-//! A line with one word names a finished import, see [`crate::Contents::names`]. Earlier versions pass over the others.
+//! A line with one word names a finished import, see [`crate::DirectoryContents::names`]. Earlier versions pass over
+//! the others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -23,7 +24,7 @@ pub(crate) struct ImportRecord {
     pub(crate) blocks: BTreeMap<Ulid, SeenBlock>,
     /// The name of the imported WALs, and the blocks that have their samples.
     pub(crate) wal: Option<(String, BTreeSet<Ulid>)>,
-    /// See [`crate::log::last_segment`].
+    /// See [`crate::wal::last_segment`].
     pub(crate) last_segment: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! The [`Transport`] over gRPC. It has three connections to each peer, each with a limit of concurrent calls.
+//! The [`RaftTransport`] over gRPC. It has three connections to each peer, each with a limit of concurrent calls.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! The Raft node that replicates the control plane's state machine (`cluster::State`). It keeps the Raft log, the vote
-//! and snapshots on disk, takes part in elections, and replicates through a [`Transport`].
+//! The Raft node that replicates the control plane's state machine (`cluster::ReplicatedState`). It keeps the Raft log,
+//! the vote and snapshots on disk, takes part in elections, and replicates through a [`RaftTransport`].
 //!
 //! No other crate uses openraft or RocksDB, and neither appears in this crate's interface. Bytes on disk and in
 //! messages have a layout of our own (`codec`), so a new version of openraft needs no migration of data. The crate does
 //! not know what commands mean. It contains the gRPC service ([`RaftService`]), but the role has the listener.
 //!
-//! A node has its own threads ([`Node`] owns a runtime), because a heavy query in the same process must not delay
+//! A node has its own threads ([`RaftNode`] owns a runtime), because a heavy query in the same process must not delay
 //! heartbeats. One more thread makes writes durable, many with one fsync.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]
 

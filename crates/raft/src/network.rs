@@ -1,4 +1,5 @@
-//! Connects openraft's network interface to a [`Transport`]: encodes requests to peers, and handles requests from them.
+//! Connects openraft's network interface to a [`RaftTransport`]: encodes requests to peers, and handles requests from
+//! them.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -188,7 +189,7 @@ pub(crate) struct RaftPeerReply {
     pub(crate) from_leader: bool,
 }
 
-/// Handles a request from the [`Link`] of a peer.
+/// Handles a request from the [`PeerLink`] of a peer.
 pub(crate) async fn handle_request(
     raft: &Raft,
     own: VoterId,

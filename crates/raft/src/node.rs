@@ -56,7 +56,7 @@ const SNAPSHOT_EVERY: u64 = 2000;
 /// Entries that are kept although the newest snapshot covers them, for followers that lag a little.
 const KEPT_BEHIND_SNAPSHOT: u64 = 500;
 
-/// How long [`Node::shutdown`] waits for the node's threads.
+/// How long [`RaftNode::shutdown`] waits for the node's threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Identity and directory of a node.
@@ -71,11 +71,12 @@ pub struct Options {
 
 /// A running voter.
 ///
-/// [`Node::open`] locks the directory, and restores the state from the newest snapshot and the committed part of the
-/// Raft log. A node with a new directory belongs to no group until [`Node::initialize`] forms one, or a leader adds it
-/// with [`Node::admit_voter`], first as a learner. Elections then make it a follower or the leader. If its disk fails,
-/// the node pauses until it can write again. Dropping it stops it in the background, and [`Node::shutdown`] waits until
-/// it has stopped. Its id, vote, Raft log and snapshot survive a restart. With a wiped directory it is another voter.
+/// [`RaftNode::open`] locks the directory, and restores the state from the newest snapshot and the committed part of
+/// the Raft log. A node with a new directory belongs to no group until [`RaftNode::initialize`] forms one, or a leader
+/// adds it with [`RaftNode::admit_voter`], first as a learner. Elections then make it a follower or the leader. If its
+/// disk fails, the node pauses until it can write again. Dropping it stops it in the background, and
+/// [`RaftNode::shutdown`] waits until it has stopped. Its id, vote, Raft log and snapshot survive a restart. With a
+/// wiped directory it is another voter.
 pub struct RaftNode {
     pub(crate) raft: Raft,
     pub(crate) id: VoterId,
@@ -182,7 +183,7 @@ pub enum ProposeError {
 }
 
 impl ProposeError {
-    /// Converts an error of [`Node::on_own_threads`].
+    /// Converts an error of [`RaftNode::on_own_threads`].
     pub(crate) fn interrupted(error: Box<dyn std::error::Error + Send + Sync>) -> ProposeError {
         error.downcast().map_or_else(ProposeError::Stopped, |error| ProposeError::Disk(*error))
     }

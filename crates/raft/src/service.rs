@@ -16,8 +16,8 @@ use crate::transport::{RaftCallKind, RaftPeer, VoterId};
 /// Maximum number of concurrent requests. Further ones are rejected, and their senders retry.
 const REQUESTS_MAX: usize = 256;
 
-/// The service to which [`crate::GrpcTransport`] sends requests. It should run on the node's own threads
-/// ([`Node::threads`]).
+/// The service to which [`crate::GrpcRaftTransport`] sends requests. It should run on the node's own threads
+/// ([`RaftNode::threads`]).
 pub struct RaftService {
     cluster: String,
     node: Arc<RaftNode>,

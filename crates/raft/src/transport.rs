@@ -86,8 +86,8 @@ pub enum TransportError {
 
 /// Carries requests to peers.
 pub trait RaftTransport: Send + Sync + 'static {
-    /// Passes `request` to [`crate::Node::handle`] of `peer`, and returns its reply within `timeout`. The future runs
-    /// on the Raft node's own threads. If it is dropped, the request may or may not have arrived.
+    /// Passes `request` to [`crate::RaftNode::handle`] of `peer`, and returns its reply within `timeout`. The future
+    /// runs on the Raft node's own threads. If it is dropped, the request may or may not have arrived.
     fn send(
         &self,
         peer: &RaftPeer,

@@ -182,7 +182,7 @@ impl RaftNode {
         })
     }
 
-    /// Like [`Node::transfer_leadership`], to one of the followers that `is_eligible` accepts.
+    /// Like [`RaftNode::transfer_leadership`], to one of the followers that `is_eligible` accepts.
     pub async fn transfer_leadership_among(&self, is_eligible: impl Fn(&RaftPeer) -> bool) {
         let metrics = self.raft.metrics().borrow_watched().clone();
         if !metrics.state.is_leader() {

@@ -109,7 +109,7 @@ impl RemoteReadRequest {
         RemoteReadRequest::decode_within(body, &|_| true)
     }
 
-    /// Like [`Request::decode`], within the memory that `reserve` grants.
+    /// Like [`RemoteReadRequest::decode`], within the memory that `reserve` grants.
     pub fn decode_within(body: &[u8], reserve: Reserve<'_>) -> Result<RemoteReadRequest, DecodeError> {
         let message_bytes = decompressed_len(body)?;
         at_most(message_bytes, REQUEST_BYTES_MAX, "bytes in a request")?;

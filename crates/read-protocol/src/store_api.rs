@@ -76,7 +76,7 @@ impl StoreApiMethod {
     }
 }
 
-/// The request of any [`Method`].
+/// The request of any [`StoreApiMethod`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoreApiRequest {
     pub method: StoreApiMethod,
@@ -164,7 +164,7 @@ impl StoreApiRequest {
         StoreApiRequest::decode_within(method, message, &|_| true)
     }
 
-    /// Like [`Request::decode`], within the memory that `reserve` grants.
+    /// Like [`StoreApiRequest::decode`], within the memory that `reserve` grants.
     pub fn decode_within(
         method: StoreApiMethod,
         message: &[u8],

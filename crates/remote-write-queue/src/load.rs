@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// How often [`Load::tick`] is called.
+/// How often [`QueueThroughput::tick`] is called.
 pub(crate) const TICK: Duration = Duration::from_secs(10);
 /// The weight of the newest interval in the averages.
 const WEIGHT: f64 = 0.2;

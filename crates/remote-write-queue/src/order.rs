@@ -63,7 +63,7 @@ impl SampleSorter {
         self.held.len()
     }
 
-    /// The number of samples that [`Sorter::pop`] may keep.
+    /// The number of samples that [`SampleSorter::pop`] may keep.
     pub(crate) fn capacity(&self) -> usize {
         if self.delay.is_zero() { 0 } else { HELD_MAX }
     }

@@ -28,7 +28,7 @@ pub struct Now {
     pub wall: TimestampMs,
 }
 
-/// A request to send. [`Queue::answered`] takes the response.
+/// A request to send. [`Queue::on_response`] takes the response.
 #[derive(Clone, Debug)]
 pub struct ShardRequest {
     pub shard: usize,
@@ -70,11 +70,11 @@ pub struct QueueReport {
 /// Batches, shards and retries the samples of one `remote_write` entry, without I/O.
 ///
 /// The sender creates a queue at a WAL position whenever it starts to send. It calls [`Queue::push`] with WAL batches
-/// while [`Queue::has_room`], sends each [`Queue::next_request`], and passes the response to [`Queue::answered`]. A
-/// sample moves from the sorter to its shard and into a request, and is finished when it is delivered, rejected
-/// permanently, or too old. [`Queue::adapt`] picks the number of shards, which changes once all shards have drained.
-/// [`Queue::flush`] makes the remaining samples due. The queue itself is not persisted: the sender saves
-/// [`Queue::needed_from`] and the number of shards, and the next queue resumes with them.
+/// while [`Queue::has_capacity`], sends each [`Queue::next_request`], and passes the response to
+/// [`Queue::on_response`]. A sample moves from the sorter to its shard and into a request, and is finished when it is
+/// delivered, rejected permanently, or too old. [`Queue::adapt`] picks the number of shards, which changes once all
+/// shards have drained. [`Queue::flush`] makes the remaining samples due. The queue itself is not persisted: the sender
+/// saves [`Queue::needed_from`] and the number of shards, and the next queue resumes with them.
 pub struct Queue {
     config: QueueConfig,
     message: RemoteWriteMessage,

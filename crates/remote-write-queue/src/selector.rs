@@ -16,7 +16,7 @@ use crate::{ItemCounts, QueuedItem};
 /// again when they return. The head forgets series after a longer time.
 const FORGET_AFTER_MS: i64 = 2 * 3_600_000;
 
-/// Settings of a [`Selector`].
+/// Settings of a [`SampleSelector`].
 #[derive(Clone, Debug)]
 pub struct SelectorSettings {
     external_labels: Labels,

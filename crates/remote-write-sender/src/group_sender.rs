@@ -170,9 +170,9 @@ struct State {
     sender: Arc<RemoteWriteSender>,
     member: GroupMember,
     marks: Marks,
-    /// See [`Membership::pulled`].
+    /// See [`SenderMembership::pulled`].
     pulled: Marks,
-    /// See [`Turn::copy_end`]. It follows the end of the WAL until the first tick after the copy.
+    /// See [`SendingTurn::copy_end`]. It follows the end of the WAL until the first tick after the copy.
     copy_end: Position,
     was_copying: bool,
     /// Since when some peer is silent or abstains.

@@ -1,6 +1,6 @@
 //! Sends stored samples to the destinations of `remote_write`.
 //!
-//! Each entry has a task ([`queue_task`]) that reads the ingester's WAL ([`SampleLog`]) from a saved position on. The
+//! Each entry has a task ([`queue_task`]) that reads the ingester's WAL ([`SampleWal`]) from a saved position on. The
 //! WAL is the queue on disk: a sample that was not delivered stays there, through reloads and restarts, until the
 //! entry's backlog exceeds its limit. `remote-write-queue` decides what is sent, when, and how often; this crate does
 //! I/O. In a cluster, [`group_sender`] lets one member of each group send.

@@ -75,11 +75,12 @@ pub(crate) enum SampleOrigin {
 
 /// Sends stored samples to the destinations of `remote_write`.
 ///
-/// [`Sender::open`] loads the saved positions and holds the WAL from there. Each [`Sender::apply`] starts, changes or
-/// removes one task per entry; a changed or removed entry first flushes its queue. In a cluster,
-/// [`crate::send_for_group`] applies the configuration and assigns turns: a task stands by and follows the progress of
-/// its peers until it is this member's turn to send. [`Sender::stop`] flushes the queues and saves the positions. They
-/// are also saved every [`Options::save_interval`], so after a crash each entry resends from its last saved position.
+/// [`RemoteWriteSender::open`] loads the saved positions and holds the WAL from there. Each
+/// [`RemoteWriteSender::apply`] starts, changes or removes one task per entry; a changed or removed entry first flushes
+/// its queue. In a cluster, [`crate::send_for_group`] applies the configuration and assigns turns: a task stands by and
+/// follows the progress of its peers until it is this member's turn to send. [`RemoteWriteSender::stop`] flushes the
+/// queues and saves the positions. They are also saved every [`Options::save_interval`], so after a crash each entry
+/// resends from its last saved position.
 pub struct RemoteWriteSender {
     shared: SenderShared,
     transport: Arc<dyn DestinationTransport>,
@@ -106,7 +107,8 @@ struct Task {
 }
 
 impl RemoteWriteSender {
-    /// Reads the saved positions, and holds the WAL from there on. [`Sender::apply`] starts sending. Blocks the thread.
+    /// Reads the saved positions, and holds the WAL from there on. [`RemoteWriteSender::apply`] starts sending. Blocks
+    /// the thread.
     pub fn open(options: Options, parts: Dependencies) -> RemoteWriteSender {
         let Dependencies { wal, transport, clock, disk, folder, metrics } = parts;
         let opened = Positions::open(disk.clone(), &folder);
@@ -134,7 +136,7 @@ impl RemoteWriteSender {
         self.apply_with(config, &SendingTurn::alone(), SampleOrigin::Written)
     }
 
-    /// Like [`Sender::apply`], but an entry that is added waits for [`Sender::set_turn`].
+    /// Like [`RemoteWriteSender::apply`], but an entry that is added waits for [`RemoteWriteSender::set_turn`].
     pub(crate) fn apply_in_group(&self, config: &Config, origin: SampleOrigin) -> Vec<EntryRejection> {
         self.apply_with(config, &SendingTurn::default(), origin)
     }
@@ -311,7 +313,7 @@ impl RemoteWriteSender {
 }
 
 impl Drop for RemoteWriteSender {
-    /// Ends the tasks without flushing their queues. After [`Sender::stop`] there are none.
+    /// Ends the tasks without flushing their queues. After [`RemoteWriteSender::stop`] there are none.
     fn drop(&mut self) {
         let State { tasks, saving } = std::mem::take(self.state.get_mut());
         tasks.into_iter().map(|task| task.done).chain(saving).for_each(|task| task.abort());

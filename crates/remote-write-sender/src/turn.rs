@@ -27,7 +27,7 @@ pub(crate) struct SendingTurn {
     pub(crate) sends: bool,
     /// Whether the WAL also gets batches from other members, out of order.
     pub(crate) has_peers: bool,
-    /// See [`crate::Membership::gained_at`].
+    /// See [`crate::SenderMembership::gained_at`].
     pub(crate) gained_at: Option<TimestampMs>,
     /// How far this member's WAL is done, as other members report it.
     pub(crate) reports: Vec<SendingProgress>,

@@ -35,7 +35,7 @@ use crate::{GroupEntry, Payload, Position, ProtocolRule, ProtocolRules, live_mem
 /// Timeout of each phase, after which closing the range starts again. `Creating` never times out.
 pub const STEP_TIMEOUT: DurationMs = DurationMs::mins(5);
 
-/// A request that the caller has to carry out. The outcome is returned with the number `attempt` of the [`Step`].
+/// A request that the caller has to carry out. The outcome is returned with the number `attempt` of the [`CloserStep`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CloserRequest {
     ReadManifest {
@@ -59,7 +59,7 @@ pub enum CloserRequest {
     Create(Manifest),
     /// Check whether each `meta.json` exists.
     FindMetas(Vec<BlockName>),
-    /// Delete these blocks. Only without [`Rule::LeftOversKept`].
+    /// Delete these blocks. Only without [`ProtocolRule::LeftOversKept`].
     Delete(Vec<BlockName>),
 }
 
@@ -91,10 +91,10 @@ enum Phase {
 /// Closes the ranges of one replica.
 ///
 /// The replica's owner creates an idle closer and calls [`Closer::tick`] periodically. When the oldest open range is
-/// due, the closer passes through the phases in the module documentation. Each call returns requests in a [`Step`], and
-/// the outcomes that the caller reports advance the phase. A failure or [`STEP_TIMEOUT`] makes the closer idle again,
-/// except in `Creating`. A [`Foreign`] manifest stops it permanently. The closer keeps nothing durable: after a restart
-/// it begins by reading the manifest of the oldest open range.
+/// due, the closer passes through the phases in the module documentation. Each call returns requests in a
+/// [`CloserStep`], and the outcomes that the caller reports advance the phase. A failure or [`STEP_TIMEOUT`] makes the
+/// closer idle again, except in `Creating`. A [`ForeignManifest`] manifest stops it permanently. The closer keeps
+/// nothing durable: after a restart it begins by reading the manifest of the oldest open range.
 #[derive(Debug)]
 pub struct Closer {
     rules: ProtocolRules,

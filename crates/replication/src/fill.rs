@@ -47,7 +47,7 @@ impl Filler {
         replica.durable().covers.contains_key(peer)
     }
 
-    /// [`Rule::CopiedUnlessCovered`]: whether the replica has the samples of this snapshot already.
+    /// [`ProtocolRule::CopiedUnlessCovered`]: whether the replica has the samples of this snapshot already.
     pub fn has_samples<P: Payload>(&self, replica: &Replica<P>, head: &SnapshotHead) -> bool {
         let is_covered = replica.cover_of(&head.of) >= head.position;
         Filler::follows(replica, &head.of) && self.rules.allows(ProtocolRule::CopiedUnlessCovered, is_covered)

@@ -2,7 +2,7 @@
 //! and reader.
 //!
 //! `docs/internals/replication.md` describes the protocol. Comments cite its sections in italics (*Write*, step 2) and
-//! its rules by [`Rule`].
+//! its rules by [`ProtocolRule`].
 //!
 //! Nothing here does I/O, reads a clock or starts a task. Times, random ids and results of I/O are arguments. Each
 //! function returns what its caller has to send, append to the write-ahead log (WAL), sync or upload. The crate

@@ -79,11 +79,12 @@ pub struct GroupBlockIndex {
 
 /// Tracks one query to one group.
 ///
-/// The caller creates a reader for each query and sends the requests from [`Reader::begin`] or [`Reader::begin_alone`].
-/// The reader first collects replies until they form a quorum. In this phase [`Reader::tick`] hedges to the remaining
-/// replicas, and a newer generation restarts the query. Then [`Reader::blocks_wanted`] returns the manifests and blocks
-/// to read for dropped ranges. The query ends when [`Reader::is_done`] is true or `give_up_after` has passed;
-/// [`Reader::missing`] then lists what the result may lack.
+/// The caller creates a reader for each query and sends the requests from [`GroupReader::begin`] or
+/// [`GroupReader::begin_alone`]. The reader first collects replies until they form a quorum. In this phase
+/// [`GroupReader::tick`] hedges to the remaining replicas, and a newer generation restarts the query. Then
+/// [`GroupReader::blocks_wanted`] returns the manifests and blocks to read for dropped ranges. The query ends when
+/// [`GroupReader::is_done`] is true or `give_up_after` has passed; [`GroupReader::missing`] then lists what the result
+/// may lack.
 #[derive(Debug)]
 pub struct GroupReader {
     rules: ProtocolRules,
@@ -108,7 +109,7 @@ pub struct GroupReader {
 }
 
 impl GroupReader {
-    /// A query that starts at `now`. [`Reader::begin`] returns the first requests.
+    /// A query that starts at `now`. [`GroupReader::begin`] returns the first requests.
     pub fn new(
         entry: GroupEntry,
         range: TimeRange,
@@ -245,7 +246,7 @@ impl GroupReader {
     }
 
     /// Whether a quorum of replicas has replied. Next come the ranges that they have dropped
-    /// ([`Reader::blocks_wanted`]).
+    /// ([`GroupReader::blocks_wanted`]).
     pub fn replicas_done(&self) -> bool {
         self.replicas_done
     }
@@ -279,7 +280,7 @@ impl GroupReader {
         self.on_manifest(manifest.start, &manifest.blocks, !manifest.holes.is_empty());
     }
 
-    /// Like [`Reader::manifest_read`], without the manifest itself. `blocks` are the blocks that this query needs.
+    /// Like [`GroupReader::manifest_read`], without the manifest itself. `blocks` are the blocks that this query needs.
     /// `is_hole` is whether some data that the query selects could not be written.
     pub fn on_manifest(&mut self, start: TimestampMs, blocks: &[BlockName], is_hole: bool) {
         if !self.named.contains_key(&start) {

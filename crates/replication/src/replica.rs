@@ -5,7 +5,8 @@
 //! cannot make it forget what it has replied. Samples are applied after the sync too, in WAL order.
 //!
 //! The caller handles samples, series definitions and bytes. It reports which definitions are missing, writes the
-//! records returned in `append`, and applies those returned in `applied`, without the samples that [`State::discards`].
+//! records returned in `append`, and applies those returned in `applied`, without the samples that
+//! [`ReplicaWalState::discards`].
 
 mod peers;
 mod recover;
@@ -82,7 +83,7 @@ struct PendingReply {
     request: Request,
 }
 
-/// What a reply has to know about its request. `Push` is an accepted batch, `RefusedPush` one that was not accepted.
+/// What a reply has to know about its request. `Push` is an accepted batch, `RejectedPush` one that was not accepted.
 #[derive(Debug)]
 enum Request {
     Push { generation: GenerationNumber },
@@ -97,8 +98,8 @@ enum Request {
 /// The protocol state of one replica of a group. It rejects batches for another group, and does not reply to other
 /// requests for another group.
 ///
-/// [`Replica::new`] creates the replica of a new data directory. After a restart, [`Recovery`] rebuilds it from a
-/// snapshot and the WAL. Each change is a record that is first *appended* and, when the caller calls
+/// [`Replica::new`] creates the replica of a new data directory. After a restart, [`ReplicaRecovery`] rebuilds it from
+/// a snapshot and the WAL. Each change is a record that is first *appended* and, when the caller calls
 /// [`Replica::synced`], becomes durable, is applied and releases the replies that wait for it. A member that joins an
 /// existing group acknowledges no writes until [`Replica::fill`]. Each range is sealed, dropped and freed in turn,
 /// driven by the closer. Pending replies and the covers that peers have reported do not survive a restart.
@@ -262,14 +263,15 @@ impl<P: Payload> Replica<P> {
         full.then_some(PushReply::Full { limit_bytes: self.limits.pending_bytes_max })
     }
 
-    /// [`Rule::SealBeforeRepeat`]: whether the batch touches sealed time. Repeated batches are checked too: a batch
-    /// that was pulled after the seal lies behind the position that the seal named, so the closer would miss it.
+    /// [`ProtocolRule::SealBeforeRepeat`]: whether the batch touches sealed time. Repeated batches are checked too: a
+    /// batch that was pulled after the seal lies behind the position that the seal named, so the closer would miss it.
     fn is_sealed(&self, batch: &P, is_repeated: bool) -> bool {
         let is_checked = !is_repeated || self.rules.enforces(ProtocolRule::SealBeforeRepeat);
         is_checked && batch.bounds().is_some_and(|(mint, _)| mint < self.state.sealed_before)
     }
 
-    /// [`Rule::AckedAfterSync`]: the position that must be synced before the batch at `position` is acknowledged.
+    /// [`ProtocolRule::AckedAfterSync`]: the position that must be synced before the batch at `position` is
+    /// acknowledged.
     fn synced_before_ack(&self, position: Position) -> Position {
         if self.rules.enforces(ProtocolRule::AckedAfterSync) { position.max(self.last_control) } else { 0 }
     }
@@ -382,7 +384,7 @@ impl<P: Payload> Replica<P> {
         effects
     }
 
-    /// [`Rule::OlderGenerationsRefused`]: whether this replica serves requests of this generation.
+    /// [`ProtocolRule::OlderGenerationsRefused`]: whether this replica serves requests of this generation.
     fn serves(&self, generation: GenerationNumber) -> bool {
         self.rules.allows(ProtocolRule::OlderGenerationsRefused, self.state.entry.newest().number <= generation)
     }
@@ -436,7 +438,7 @@ impl<P: Payload> Replica<P> {
         self.reply_after(self.synced_before_reply(), token, request, effects);
     }
 
-    /// [`Rule::AdoptedBeforeSpoken`]: the position that must be synced before this replica replies to anything.
+    /// [`ProtocolRule::AdoptedBeforeSpoken`]: the position that must be synced before this replica replies to anything.
     fn synced_before_reply(&self) -> Position {
         if self.rules.enforces(ProtocolRule::AdoptedBeforeSpoken) { self.last_control } else { 0 }
     }

@@ -1,6 +1,6 @@
 //! The rules of the protocol by name. The simulation leaves out one rule at a time, to show that it then finds a loss.
 //!
-//! The binary only uses [`Rules::ALL`]. Leaving out a rule is a shortcut that looks safe and is not.
+//! The binary only uses [`ProtocolRules::ALL`]. Leaving out a rule is a shortcut that looks safe and is not.
 
 /// A rule that the simulation can leave out. `docs/internals/replication.md` lists the rules with their sections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

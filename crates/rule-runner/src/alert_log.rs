@@ -1,6 +1,6 @@
 //! Stores the state of alerts in a WAL of their own, so that `for` continues after a restart.
 //!
-//! The payloads of the records in the `wal::Log` start with one of the types below. From time to time, the complete
+//! The payloads of the records in the `wal::Writer` start with one of the types below. From time to time, the complete
 //! state is written and earlier records are deleted. A thread owns the alert WAL. Changes that arrive during a sync are
 //! written together with the next one.
 

@@ -238,7 +238,8 @@ impl ClusterGroups {
     }
 
     /// Commits the alerts of a single process to their groups, whichever ruler owns them. Returns false if that has to be
-    /// repeated. The owners' own commits have no effect afterwards, until [`Command::RecordTakeover`] starts new terms.
+    /// repeated. The owners' own commits have no effect afterwards, until [`ClusterCommand::RecordTakeover`] starts new
+    /// terms.
     pub(crate) async fn inherit(&self, states: &AlertStates, alive_at: TimeNs, now: TimeNs) -> bool {
         let defined = self.definitions.borrow().clone();
         let Some(defined) = defined.filter(|defined| defined.tenants.pause.is_none() && !self.lacks_tenants(defined))
@@ -338,7 +339,7 @@ impl ClusterGroups {
     }
 }
 
-/// Decodes entries of [`RuleGroup::alerts`].
+/// Decodes entries of [`RuleGroupRecord::alerts`].
 pub(crate) fn states_of<'a>(entries: impl IntoIterator<Item = (&'a Vec<u8>, &'a Vec<u8>)>) -> AlertStates {
     let mut states = AlertStates::default();
     for (key, state) in entries {

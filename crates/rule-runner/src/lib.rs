@@ -5,8 +5,8 @@
 //! (`alert_log.rs`), so that they continue after a restart. In a cluster, the control plane decides which ruler
 //! evaluates a group (`assignment.rs`), and has the state (`commits.rs`), so that another ruler can continue.
 //!
-//! No failure of the storage resolves an alert (`gaps.rs`, `outages.rs`, `keep_firing.rs`), nor does a failure of other
-//! rulers (`stand_in.rs`). Nor do samples that their senders have not delivered yet (`senders.rs`).
+//! No failure of the storage resolves an alert (`outage_tracker.rs`, `outage_detector.rs`, `keep_firing.rs`), nor does
+//! a failure of other rulers (`stand_in.rs`). Nor do samples that their senders have not delivered yet (`senders.rs`).
 //!
 //! Each group belongs to a tenant, whose series it reads and writes (`rule_files.rs` decides which tenant owns a file).
 //! A federated group reads its source tenants instead, if the tenants file grants them (`sources.rs`). [`Manager`]

@@ -30,7 +30,8 @@ pub(crate) struct OutageDetector {
 }
 
 impl OutageDetector {
-    /// Records an outage if scrapers have failed since the last [`Outages::observe`], unless the others have covered them.
+    /// Records an outage if scrapers have failed since the last [`OutageDetector::observe`], unless the others have
+    /// covered them.
     pub(crate) async fn observe_failures(
         &self,
         map: &ClusterMap,

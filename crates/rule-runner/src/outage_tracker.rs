@@ -42,7 +42,7 @@ struct State {
     /// The last covered failure of each host with an all-in-one node. No other node reaches its `localhost` targets.
     host_outages: HashMap<String, Outage>,
     recorders: Arc<Recorders>,
-    /// The groups that this process evaluates, each with the number of its [`GroupGaps`].
+    /// The groups that this process evaluates, each with the number of its [`GroupOutages`].
     groups: HashMap<RuleGroupId, (u64, HashMap<RuleKey, Outage>)>,
 }
 
@@ -98,7 +98,7 @@ impl OutageTracker {
         self.control_plane.get_or_init(|| control_plane);
     }
 
-    /// See [`ControlPlane::hears_leader`].
+    /// See [`ControlPlaneView::has_leader_contact`].
     pub(crate) fn has_leader_contact(&self) -> bool {
         self.control_plane.get().is_some_and(|control_plane| control_plane.has_leader_contact())
     }

@@ -84,8 +84,8 @@ impl EvaluationRetries {
         *self.overcome.lock()
     }
 
-    /// Like [`Retries::run`], for a query of `tenants`. If their scrapes were buffered when it ran, it waits for these, calls
-    /// `forget_reads`, and runs again.
+    /// Like [`EvaluationRetries::run`], for a query of `tenants`. If their scrapes were buffered when it ran, it waits
+    /// for these, calls `forget_reads`, and runs again.
     pub(crate) async fn run_query<T, F>(
         &self,
         buffers: &ScrapeBuffers,

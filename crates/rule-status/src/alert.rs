@@ -71,7 +71,7 @@ pub struct Notification {
     pub delivery: DeliverySlot,
 }
 
-/// `for` (`hold`) and `keep_firing_for` of the rule.
+/// `for` (`for_duration`) and `keep_firing_for` of the rule.
 #[derive(Clone, Copy, Debug)]
 pub struct AlertDelays {
     pub for_duration: DurationMs,

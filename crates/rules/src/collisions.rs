@@ -38,7 +38,7 @@ impl SampleCollisions {
         error
     }
 
-    /// Removes series from `ended` that have a value for `at`. Call it after [`Collisions::refuse`].
+    /// Removes series from `ended` that have a value for `at`. Call it after [`SampleCollisions::reject`].
     pub(crate) fn retain_ended(&mut self, ended: &mut Vec<Labels>) {
         ended.retain(|labels| match self.written.get(labels) {
             None => {

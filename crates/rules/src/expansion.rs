@@ -85,7 +85,7 @@ impl RuleResult {
         }
     }
 
-    /// Whether the result is ready for [`Group::decide`](crate::Group::decide).
+    /// Whether the result is ready for [`RuleGroupState::decide`](crate::RuleGroupState::decide).
     pub fn is_expanded(&self) -> bool {
         let alerting = self.group.rules[self.rule].alerting();
         let of_element = alerting.map_or(0, |rule| rule.label_templates.len() + rule.annotation_templates.len());

@@ -28,11 +28,12 @@ use crate::state::AlertChange;
 
 /// A group of rules with its state.
 ///
-/// The caller creates a group with [`Group::new`] when a reload adds it, with [`Group::resumed`] if its alerts were
-/// stored, or with [`Group::started`] if they must be restored from `ALERTS_FOR_STATE`. Each evaluation takes every
-/// rule through [`Group::decide`], [`Group::apply`], [`Group::written`] and [`Group::notify`]. [`Group::reloaded`]
-/// carries the state over to a changed definition, and [`Group::into_series`] returns the series to end when the group
-/// is removed. Only alerts and outages survive a restart, through the changes that the caller stores.
+/// The caller creates a group with [`RuleGroupState::new`] when a reload adds it, with [`RuleGroupState::resumed`] if
+/// its alerts were stored, or with [`RuleGroupState::started`] if they must be restored from `ALERTS_FOR_STATE`. Each
+/// evaluation takes every rule through [`RuleGroupState::decide`], [`RuleGroupState::apply`],
+/// [`RuleGroupState::written`] and [`RuleGroupState::notify`]. [`RuleGroupState::reloaded`] carries the state over to a
+/// changed definition, and [`RuleGroupState::into_series`] returns the series to end when the group is removed. Only
+/// alerts and outages survive a restart, through the changes that the caller stores.
 #[derive(Debug)]
 pub struct RuleGroupState {
     definition: Arc<GroupDefinition>,
@@ -73,7 +74,7 @@ pub struct RuleSample {
     pub value: SampleValue,
 }
 
-/// The consequences of a rule's query result. They take effect with [`Group::apply`].
+/// The consequences of a rule's query result. They take effect with [`RuleGroupState::apply`].
 #[derive(Debug)]
 pub struct RuleDecision {
     rule: usize,
@@ -109,7 +110,7 @@ pub struct RuleWrite {
 /// Data that the storage rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedSample {
-    /// Index in [`Write::samples`], if known.
+    /// Index in [`RuleWrite::samples`], if known.
     pub sample: Option<usize>,
     pub error: String,
 }
@@ -265,8 +266,8 @@ impl RuleGroupState {
         decision.alerts = Some(next);
     }
 
-    /// Applies a decision. Returns what to write to the storage; pass it to [`Group::written`] or
-    /// [`Group::write_failed`] afterwards. Returns `None` if the evaluation failed.
+    /// Applies a decision. Returns what to write to the storage; pass it to [`RuleGroupState::written`] or
+    /// [`RuleGroupState::write_failed`] afterwards. Returns `None` if the evaluation failed.
     pub fn apply(&mut self, decision: RuleDecision, default_offset: DurationMs) -> Option<RuleWrite> {
         let at = self.query_time(decision.at, default_offset);
         let state = &mut self.rules[decision.rule];
@@ -334,7 +335,8 @@ impl RuleGroupState {
         sending.notifications(due, &definition.query, at, self.definition.interval)
     }
 
-    /// Series of removed rules. Write staleness markers for them after the evaluation, and then call [`Group::ended`].
+    /// Series of removed rules. Write staleness markers for them after the evaluation, and then call
+    /// [`RuleGroupState::ended`].
     pub fn removed_series(&self) -> &[Labels] {
         &self.removed_series
     }

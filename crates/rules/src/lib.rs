@@ -3,17 +3,18 @@
 //!
 //! An evaluation of a group at the time `at` has these steps for each rule:
 //!
-//! 1. The caller evaluates the query of the rule at [`Group::query_time`].
-//! 2. [`RuleResult`] expands the templates. [`Group::decide`] determines the consequences, without applying them.
-//! 3. The caller stores [`Decision::changes`], so that alerts survive a restart.
-//! 4. [`Group::apply`] applies the decision and returns the samples to write. [`Group::written`] records what the
-//!    storage rejected.
-//! 5. [`Group::notify`] returns the alerts to send.
+//! 1. The caller evaluates the query of the rule at [`RuleGroupState::query_time`].
+//! 2. [`RuleResult`] expands the templates. [`RuleGroupState::decide`] determines the consequences, without applying
+//!    them.
+//! 3. The caller stores [`RuleDecision::changes`], so that alerts survive a restart.
+//! 4. [`RuleGroupState::apply`] applies the decision and returns the samples to write. [`RuleGroupState::written`]
+//!    records what the storage rejected.
+//! 5. [`RuleGroupState::notify`] returns the alerts to send.
 //!
-//! After the last rule, the caller ends [`Group::removed_series`], the series of rules that a reload removed.
+//! After the last rule, the caller ends [`RuleGroupState::removed_series`], the series of rules that a reload removed.
 //!
 //! [`simulation`] runs these steps with series in memory, for `narthex tool test rules` and for tests.
-//! [`Preview`] finds the episodes of a rule in the past.
+//! [`AlertPreview`] finds the episodes of a rule in the past.
 
 mod alerting;
 mod annotations;

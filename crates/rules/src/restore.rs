@@ -1,8 +1,8 @@
 //! Restores alerts after a restart.
 //!
-//! If their state was stored, they continue with it ([`Group::resumed`]). Otherwise, as in Prometheus, the series
-//! `ALERTS_FOR_STATE` contain when alerts became active ([`Group::started`], [`Group::restore`]). Source:
-//! `Group.RestoreForState` of `rules/group.go`.
+//! If their state was stored, they continue with it ([`RuleGroupState::resumed`]). Otherwise, as in Prometheus, the
+//! series `ALERTS_FOR_STATE` contain when alerts became active ([`RuleGroupState::started`],
+//! [`RuleGroupState::restore`]). Source: `Group.RestoreForState` of `rules/group.go`.
 
 use std::sync::Arc;
 
@@ -38,9 +38,9 @@ impl RuleGroupState {
         group
     }
 
-    /// Creates a group at the start of the process with stored alerts. `gap` is the downtime since their last
-    /// evaluation. Up to `gap_max`, this time counts for `for`. If it is longer, pending alerts must wait longer by the
-    /// whole downtime.
+    /// Creates a group at the start of the process with stored alerts. `downtime` is the downtime since their last
+    /// evaluation. Up to `downtime_max`, this time counts for `for`. If it is longer, pending alerts must wait longer
+    /// by the whole downtime.
     pub fn resumed(
         definition: Arc<GroupDefinition>,
         states: &AlertStates,
@@ -131,7 +131,7 @@ impl RuleGroupState {
         self.rules.iter_mut().for_each(|rule| rule.is_restoring = false);
     }
 
-    /// Whether [`Group::end_restoring`] was not called yet.
+    /// Whether [`RuleGroupState::end_restoring`] was not called yet.
     pub fn is_restoring(&self) -> bool {
         self.rules.iter().any(|rule| rule.is_restoring)
     }

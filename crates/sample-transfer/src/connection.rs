@@ -79,7 +79,7 @@ impl Connection {
         self.runtime.block_on(work)
     }
 
-    /// `path` can have a query. A status other than 2xx is [`Error::Refused`].
+    /// `path` can have a query. A status other than 2xx is [`Error::Rejected`].
     pub fn get(&self, path: &str) -> Result<Response<'_>, Error> {
         self.send(Method::GET, path, HeaderMap::new(), Bytes::new())
     }

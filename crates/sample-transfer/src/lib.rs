@@ -1,5 +1,5 @@
 //! What the commands that move samples share: a [`Connection`] to a server, a [`Reader`] of remote read, a
-//! [`BlockBuilder`], [`Progress`], and times.
+//! [`BlockBuilder`], [`TransferProgress`], and times.
 //!
 //! All functions block, and must not be called inside an async runtime. Their memory does not depend on the time range.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests start their own tasks"))]

@@ -18,7 +18,7 @@ pub struct RequestClient {
     pub token: Option<String>,
 }
 
-/// An extension of a request, for [`Client::token`].
+/// An extension of a request, for [`RequestClient::token`].
 #[derive(Clone)]
 pub struct TokenName(pub String);
 

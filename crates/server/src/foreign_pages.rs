@@ -22,7 +22,7 @@ pub fn reject_foreign_pages(router: Router, is_trusted: impl Fn(&str) -> bool + 
     reject(router, is_guarded, is_trusted)
 }
 
-/// Like [`refuse_foreign_pages`], for the routes that write samples.
+/// Like [`reject_foreign_pages`], for the routes that write samples.
 pub fn reject_foreign_writes(router: Router, is_trusted: impl Fn(&str) -> bool + Send + Sync + 'static) -> Router {
     let is_write = |path: &str| {
         path == "/api/v1/write" || path.ends_with("/otlp/v1/metrics") || path.starts_with("/api/v1/import/")

@@ -9,13 +9,14 @@ pub enum LoginStatus {
     NotNeeded,
     /// The request has the password of a user.
     User,
-    /// The listener has users, and the request has the password of none. Only with [`Tokens`] does it reach the router.
+    /// The listener has users, and the request has the password of none. Only with [`TokenChecker`] does it reach the
+    /// router.
     Missing,
 }
 
 /// Credentials that the router checks, beside the passwords of the listener.
 pub trait TokenChecker: Send + Sync {
-    /// Whether the router decides about requests with [`Login::Missing`] now.
+    /// Whether the router decides about requests with [`LoginStatus::Missing`] now.
     fn are_checked(&self) -> bool;
 
     /// Whether the request has a known token. Then the slow check of passwords is skipped.

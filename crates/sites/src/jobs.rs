@@ -54,7 +54,7 @@ impl SiteJobs {
         SiteJobs { by_key: HashMap::new(), site_labels, replica_labels, replicas: HashMap::new(), hasher, bytes: 0 }
     }
 
-    /// The labels that [`Jobs::add`] reads, sorted.
+    /// The labels that [`SiteJobs::add`] reads, sorted.
     pub(crate) fn wanted_labels(&self) -> Vec<String> {
         let mut names = self.site_labels.clone();
         names.extend([JOB, INSTANCE].iter().chain(&self.replica_labels).map(|name| (*name).to_owned()));

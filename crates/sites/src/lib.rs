@@ -3,7 +3,7 @@
 //!
 //! Sites are read from stored data, so they survive restarts and need nothing in Raft. [`Sites`] reads them when that
 //! is due. `jobs.rs` condenses the series, `own_targets.rs` identifies those of Narthex' own targets, and the result is
-//! a [`Survey`].
+//! a [`SiteSurvey`].
 
 mod delays;
 mod jobs;

@@ -68,7 +68,7 @@ pub enum Freshness {
 /// The sites of all tenants.
 ///
 /// The process creates one instance, connects it with [`Sites::set_scrapers`], and spawns [`Sites::run`]. That loop
-/// learns which tenants have pushed, and replaces the [`Survey`] of each such tenant from its `up` series every 15
+/// learns which tenants have pushed, and replaces the [`SiteSurvey`] of each such tenant from its `up` series every 15
 /// seconds, or less often if it is large. [`Sites::survey`] also reads when a reading is due, but returns the previous
 /// survey if the storage fails or is slow. A tenant that exceeds a limit gets an empty survey. Only the list of tenants
 /// that have pushed is kept on disk; after a restart, surveys are rebuilt from stored samples.

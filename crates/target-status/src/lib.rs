@@ -1,6 +1,6 @@
 //! The state of targets, and its format between a scraper and a querier.
 //!
-//! A querier sends a [`Question`], and the scraper responds with the JSON of Prometheus' HTTP API ([`answer`],
+//! A querier sends a [`ScraperRequest`], and the scraper responds with the JSON of Prometheus' HTTP API ([`response`],
 //! [`read`]). Within a process, the state is a [`TargetsSnapshot`] or [`TargetMetadata`].
 //!
 //! This crate does not write responses to users. The querier does, with Prometheus' order of members and escapes.

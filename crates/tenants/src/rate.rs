@@ -78,7 +78,7 @@ struct TokenBucket {
     refilled: Option<Instant>,
     /// See [`Rates::set_available`].
     available: f64,
-    /// The total samples of all pending [`Backlog`] requests.
+    /// The total samples of all pending [`BacklogPermit`] requests.
     backlog_pending: u64,
     /// Samples that backlogs have got below half a bucket, and not yet paid for by waiting.
     backlog_debt: f64,

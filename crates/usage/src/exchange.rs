@@ -49,7 +49,7 @@ pub struct PeerCursor {
 }
 
 impl PeerCursor {
-    /// The next request, for [`Table::answer`] of the other node.
+    /// The next request, for [`UsageTable::respond`] of the other node.
     pub fn request(&mut self, table: &UsageTable) -> Vec<u8> {
         let page = table.0.lock().page(self.sent, PAGE_BYTES);
         self.sending = (page.end.version, page.is_last);
@@ -71,7 +71,7 @@ impl PeerCursor {
 }
 
 impl UsageTable {
-    /// Merges a request of [`Peer::request`], and returns the response.
+    /// Merges a request of [`PeerCursor::request`], and returns the response.
     pub fn respond(&self, request: &[u8]) -> Result<Vec<u8>, UnreadableExchange> {
         let Request { mut page, received } = serde_json::from_slice(request)?;
         let mut entries = self.0.lock();

@@ -1,8 +1,8 @@
 //! Which selectors and labels queries and rules have used, and what could be saved.
 //!
-//! Each node that evaluates queries records their selectors in a [`Table`]. Nodes merge their tables by the latest time
-//! ([`Peer`]), which needs no order. [`Uses`] resolves the selectors of a tenant against the names of its metrics, and
-//! makes the [`Report`]. This crate reads no clock and calls no node.
+//! Each node that evaluates queries records their selectors in a [`UsageTable`]. Nodes merge their tables by the latest
+//! time ([`PeerCursor`]), which needs no order. [`Uses`] resolves the selectors of a tenant against the names of its
+//! metrics, and makes the [`UsageReport`]. This crate reads no clock and calls no node.
 
 mod exchange;
 mod file;

@@ -51,8 +51,8 @@ pub enum UsageState {
 pub struct MetricReport {
     pub name: String,
     pub state: UsageState,
-    /// The metric is [`State::Used`] only by selectors without a name, lookups or templates. This is not a separate
-    /// state, because released clients reject a state that they do not know.
+    /// The metric is [`UsageState::Used`] only by selectors without a name, lookups or templates. This is not a
+    /// separate state, because released clients reject a state that they do not know.
     #[serde(default)]
     pub is_perhaps_used: bool,
     pub is_sent_on: bool,

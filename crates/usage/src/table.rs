@@ -15,7 +15,7 @@ use serde::{Deserialize, Serialize};
 use crate::ReadTimes;
 use crate::selector::{self, MetricNames, SelectorContext, SelectorUse, UsageSource};
 
-/// After a longer time without [`Table::tick`], recording begins anew: an earlier version may have run meanwhile.
+/// After a longer time without [`UsageTable::tick`], recording begins anew: an earlier version may have run meanwhile.
 pub(crate) const GAP_MAX: DurationMs = DurationMs::mins(15);
 /// The size of an entry, and of a tenant, without their texts.
 const OVERHEAD_BYTES: usize = 320;

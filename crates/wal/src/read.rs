@@ -44,7 +44,7 @@ pub struct Reader {
     at: usize,
     /// The next position to return.
     next: Position,
-    /// Invalid bytes at the ends of older segments that no [`Event::Damage`] has reported yet.
+    /// Invalid bytes at the ends of older segments that no [`Event::Corruption`] has reported yet.
     unclaimed: u64,
     pending: Option<Event>,
     /// The end of the valid bytes in the last segment.

@@ -13,11 +13,11 @@ use crate::{
 
 /// Appends records to the write-ahead log (WAL). A WAL can have only one writer.
 ///
-/// [`Log::open`] replays the existing records and removes a torn tail. A new record is first buffered by
-/// [`Log::append`], then written to the open segment by [`Log::write`], and survives a power loss after [`Log::sync`].
-/// A full segment is synced and closed at the next write, and stays until [`Log::truncate_before`] deletes it. A failed
-/// write discards only the buffered records. A failed sync poisons the writer, which then accepts nothing until the WAL
-/// is opened again.
+/// [`Writer::open`] replays the existing records and removes a torn tail. A new record is first buffered by
+/// [`Writer::append`], then written to the open segment by [`Writer::write`], and survives a power loss after
+/// [`Writer::sync`]. A full segment is synced and closed at the next write, and stays until [`Writer::truncate_before`]
+/// deletes it. A failed write discards only the buffered records. A failed sync poisons the writer, which then accepts
+/// nothing until the WAL is opened again.
 pub struct Writer {
     disk: Arc<dyn Disk>,
     folder: PathBuf,
@@ -217,7 +217,7 @@ impl Writer {
         self.segments.last().copied().unwrap_or(1)
     }
 
-    /// The oldest readable position after [`Log::truncate_before`] with this `position`.
+    /// The oldest readable position after [`Writer::truncate_before`] with this `position`.
     pub fn first_after_truncation(&self, position: Position) -> Position {
         let at = self.segments.partition_point(|first| *first <= position).saturating_sub(1);
         self.segments.get(at).copied().unwrap_or(1)

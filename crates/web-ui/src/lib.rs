@@ -37,7 +37,7 @@ const ADDRESSES: [&str; 16] = [
 ];
 
 /// The web UI loads nothing from other servers and has no inline scripts. Its editor and its charts set inline styles.
-/// [`Page::frame_ancestors`] are appended.
+/// [`PageSettings::frame_ancestors`] are appended.
 const CONTENT_SECURITY_POLICY: &str =
     "default-src 'self'; img-src 'self' data:; style-src 'self' 'unsafe-inline'; frame-ancestors 'self'";
 

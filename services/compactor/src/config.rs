@@ -38,11 +38,12 @@ pub struct CompactorPolicy {
     pub small_window_bytes: u64,
     /// How long blocks are kept, unless their tenant has a retention of its own; `None`: for ever.
     pub retention: Option<DurationMs>,
-    /// The longest retention of the nodes that have recorded one. Until all have, [`Policy::retention`] is `None`.
+    /// The longest retention of the nodes that have recorded one. Until all have, [`CompactorPolicy::retention`] is
+    /// `None`.
     pub recorded_retention: Option<DurationMs>,
     /// Whether the cluster has the feature `retention-by-series`.
     pub expires_series: bool,
-    /// Size limit for the blocks plus [`Policy::other_bytes`]; `None`: no limit.
+    /// Size limit for the blocks plus [`CompactorPolicy::other_bytes`]; `None`: no limit.
     pub retention_bytes: Option<u64>,
     /// Bytes that count for the limit beside blocks.
     pub other_bytes: u64,

@@ -57,7 +57,7 @@ pub(crate) struct ExpiredSeries {
     change: Arc<RetentionChange>,
     /// The longest retention whose series may be removed from all of the blocks.
     age: DurationMs,
-    /// See [`crate::schedule::Schedule::expired_id`].
+    /// See [`crate::schedule::RetentionSchedule::expired_id`].
     pub(crate) id: u64,
 }
 

@@ -71,7 +71,7 @@ impl CompactorPolicy {
         CompactorPolicy { is_wal_out_of_space: devices.is_some_and(|(log, bucket)| log == bucket), ..self }
     }
 
-    /// [`Policy::format`], unless it waits for its feature.
+    /// [`CompactorPolicy::format`], unless it waits for its feature.
     pub(crate) fn usable_format(&self) -> Option<Format> {
         self.format.filter(|format| *format <= self.format_max)
     }

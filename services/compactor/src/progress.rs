@@ -45,7 +45,7 @@ pub struct FormatReport {
     pub saved_bytes: u64,
 }
 
-/// A state of [`Progress`].
+/// A state of [`CompactorProgress`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ProgressReport {
     pub merge: Option<CurrentMerge>,

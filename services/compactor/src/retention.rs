@@ -33,7 +33,7 @@ pub(crate) struct RetentionTimes {
     /// The grace period of a shorter retention starts by this clock. After a long downtime, the settled clock is behind
     /// for a while and then jumps.
     pub(crate) latest: TimestampMs,
-    /// See [`Policy::grace`].
+    /// See [`CompactorPolicy::grace`].
     pub(crate) grace: DurationMs,
 }
 

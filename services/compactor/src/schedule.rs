@@ -76,7 +76,7 @@ impl RetentionSchedule {
         self.lists.iter().map(of_list).max().unwrap_or(FOR_EVER)
     }
 
-    /// Like [`Schedule::retention`], for each of `series`, which are sorted. It reads only postings.
+    /// Like [`RetentionSchedule::retention`], for each of `series`, which are sorted. It reads only postings.
     pub(crate) fn decisions(&self, block: &Block, series: &[SeriesRef]) -> Result<Vec<RetentionDecision>, ReadError> {
         let mut decisions = vec![RetentionDecision { retention: DurationMs::ZERO, entry: 0 }; series.len()];
         for (number, list) in self.lists.iter().enumerate() {

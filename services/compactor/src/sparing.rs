@@ -63,7 +63,7 @@ impl AppliedDeletions {
         AppliedDeletions { expired, ..self }
     }
 
-    /// See [`compaction::Merge::deleted`].
+    /// See [`compaction::BlockMerge::deleted`].
     pub(crate) fn ranges(&self, block: usize, labels: &Labels) -> Vec<TimeRange> {
         if self.expired.as_ref().is_some_and(|expired| expired.contains(labels)) {
             return vec![TimeRange::new(TimestampMs::MIN, TimestampMs::MAX)];

@@ -14,7 +14,7 @@ struct RejectionMark {
     message: String,
 }
 
-/// Marks a response for [`record_refusals`].
+/// Marks a response for [`record_rejections`].
 pub(crate) fn mark_rejected(mut response: Response, reason: &'static str, message: String) -> Response {
     response.extensions_mut().insert(RejectionMark { reason, message });
     response

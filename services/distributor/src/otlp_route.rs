@@ -1,7 +1,7 @@
 //! `POST /api/v1/otlp/v1/metrics`, and Mimir's `/otlp/v1/metrics`. Statuses and texts are Prometheus'.
 //!
-//! The route responds in text, as do the guard and the listener in front of it. `answers` turns all of these responses
-//! into OTLP's messages, and passes gRPC calls to the same route.
+//! The route responds in text, as do the guard and the listener in front of it. `responses` turns all of these
+//! responses into OTLP's messages, and passes gRPC calls to the same route.
 
 pub(crate) mod encoding;
 mod responses;

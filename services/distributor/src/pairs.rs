@@ -61,7 +61,7 @@ pub(crate) struct ReceiveOutcome {
     accepted: Option<SurveyCounts>,
     /// Whether items were dropped or held because their sender does not own its pair.
     pub(crate) is_standby: bool,
-    /// See [`Stored::dropped_samples`].
+    /// See [`StoreOutcome::dropped_samples`].
     pub(crate) dropped_samples: Option<u64>,
 }
 

@@ -41,7 +41,7 @@ pub struct Config {
     /// The node, and the incarnation of its data directory.
     pub replica: ReplicaId,
     /// The newest known entry of its group. If the group has several members, a corrupt data directory is an error
-    /// ([`crate::OpenError::Damaged`]). A group of one has no other copy and continues with the readable part.
+    /// ([`crate::OpenError::Corrupt`]). A group of one has no other copy and continues with the readable part.
     pub entry: GroupEntry,
     /// The clock by which this replica decides whether a range may be sealed.
     pub clock: Clock,

@@ -91,7 +91,7 @@ impl BlockCut<'_> {
         self.write_without(&DeletedSeries::default(), folder, ulid)
     }
 
-    /// Like [`Cut::write`], but leaves out deleted samples.
+    /// Like [`BlockCut::write`], but leaves out deleted samples.
     pub(crate) fn write_without(
         &self,
         deleted: &DeletedSeries,

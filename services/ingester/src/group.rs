@@ -91,7 +91,7 @@ impl ReplyWaiter {
 #[derive(Default)]
 pub(crate) struct Completions {
     pub(crate) replies: Vec<(ReplyWaiter, ReplicaReply)>,
-    /// Callers of [`Group::settled`].
+    /// Callers of [`ReplicaCore::settled`].
     pub(crate) settled: Vec<oneshot::Sender<Position>>,
     pub(crate) synced: Position,
 }
@@ -122,12 +122,12 @@ pub(crate) struct ReplicaCore {
     /// The filler shares the lock, because its decisions depend on the core's state too.
     pub(crate) filler: Filler,
     waiters: HashMap<RequestToken, ReplyWaiter>,
-    /// Callers of [`Group::settled`], with the position that each waits for.
+    /// Callers of [`ReplicaCore::settled`], with the position that each waits for.
     settle_waiters: VecDeque<(Position, oneshot::Sender<Position>)>,
     next_token: u64,
     waiting_max: usize,
     pub(crate) stopping: bool,
-    /// The WAL thread has work other than `to_log`: a retry, or a truncation.
+    /// The WAL thread has work other than `to_wal`: a retry, or a truncation.
     pub(crate) wake_requested: bool,
     /// The last write to the WAL failed. The next request makes the WAL thread retry at once.
     pub(crate) is_failing: bool,
@@ -229,8 +229,8 @@ impl ReplicaCore {
         completions
     }
 
-    /// Fails the callers of [`Group::settled`], and returns all other waiters, which the caller must fail. Appended
-    /// records stay queued, so a request that is sent again finds its batch.
+    /// Fails the callers of [`ReplicaCore::settled`], and returns all other waiters, which the caller must fail.
+    /// Appended records stay queued, so a request that is sent again finds its batch.
     pub(crate) fn take_waiters(&mut self) -> Vec<ReplyWaiter> {
         self.settle_waiters.clear();
         std::mem::take(&mut self.waiters).into_values().collect()

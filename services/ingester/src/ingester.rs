@@ -354,7 +354,7 @@ impl Ingester {
     }
 
     /// Returns a channel that reports the corruption as soon as a peer shows that the WAL has lost its end. The caller
-    /// must then give up the data directory, as after [`OpenError::Damaged`]. Until it does, the ingester rejects all
+    /// must then give up the data directory, as after [`OpenError::Corrupt`]. Until it does, the ingester rejects all
     /// batches and serves no reads.
     pub fn lost_end(&self) -> watch::Receiver<Option<DirectoryCorruption>> {
         self.shared.lost_end.subscribe()
@@ -520,7 +520,7 @@ impl Ingester {
         settled.await.map_err(|_| wal_failed(&self.shared))
     }
 
-    /// See [`Shared::submit`].
+    /// See [`PipelineShared::submit`].
     pub(crate) fn submit<T>(
         &self,
         waiter: impl FnOnce(oneshot::Sender<T>) -> ReplyWaiter,

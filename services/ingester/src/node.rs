@@ -52,7 +52,7 @@ pub struct NodeConfig {
     /// Sends a command to the control plane.
     pub report: Arc<dyn Fn(ClusterCommand) -> RpcFuture<()> + Send + Sync>,
     pub members: Arc<dyn Members>,
-    /// Called with [`Node::member`] before the node makes its first call.
+    /// Called with [`IngesterNode::member`] before the node makes its first call.
     pub on_start: Box<dyn Fn(Arc<dyn Member>) + Send + Sync>,
     /// The transport for `remote_write`.
     pub transport: Arc<dyn DestinationTransport>,
@@ -84,14 +84,14 @@ pub enum NodeError {
 
 /// A running ingester of a cluster.
 ///
-/// After [`Node::start`] the node is a *spare* until the cluster map names it as a member or learner of a group. It
-/// then opens its [`crate::Ingester`] and runs the background tasks of a member; a restarted member does so at once.
-/// The node stops its process when its group no longer needs it, or when a peer shows that its WAL has lost its end. In
-/// both cases [`Node::stop`] moves the files away, so that the next start is a new incarnation. After any other stop,
-/// the node returns as the same member.
+/// After [`IngesterNode::start`] the node is a *spare* until the cluster map names it as a member or learner of a
+/// group. It then opens its [`crate::Ingester`] and runs the background tasks of a member; a restarted member does so
+/// at once. The node stops its process when its group no longer needs it, or when a peer shows that its WAL has lost
+/// its end. In both cases [`IngesterNode::stop`] moves the files away, so that the next start is a new incarnation.
+/// After any other stop, the node returns as the same member.
 pub struct IngesterNode {
     context: Arc<Context>,
-    /// Taken by [`Node::stop`].
+    /// Taken by [`IngesterNode::stop`].
     task: parking_lot::Mutex<Option<JoinHandle<()>>>,
 }
 

@@ -36,7 +36,7 @@ struct WriteOutage {
 }
 
 impl WriteOutages {
-    /// The outages of a process that has last run at `stopped_at`. `saved` is from [`Outages::to_text`].
+    /// The outages of a process that has last run at `stopped_at`. `saved` is from [`WriteOutages::to_text`].
     pub(crate) fn at_start(saved: &str, stopped_at: TimestampMs, now: TimestampMs) -> WriteOutages {
         let parse = |line: &str| {
             let (start, left) = line.split_once(' ')?;
@@ -109,7 +109,7 @@ impl WriteOutages {
         self.all.first().map(|outage| outage.start.max(now - OUTAGE_MAX))
     }
 
-    /// How long writes may work until [`Outages::start`] moves on.
+    /// How long writes may work until [`WriteOutages::start`] moves on.
     pub(crate) fn time_left(&self) -> Option<DurationMs> {
         self.all.first().map(|outage| outage.left)
     }

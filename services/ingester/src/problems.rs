@@ -12,7 +12,7 @@ use crate::{BucketStatus, Ingester};
 const UPLOAD_WAIT_MAX: Duration = Duration::from_secs(10 * 60);
 
 impl Ingester {
-    /// Reports problems for a WAL that accepts no samples, corrupt chunks and slow uploads. `log_bytes_max` is the
+    /// Reports problems for a WAL that accepts no samples, corrupt chunks and slow uploads. `wal_bytes_max` is the
     /// limit of the WAL, if it has one.
     pub(crate) fn report_to(self: &Arc<Ingester>, health: &ProblemRegistry, wal_bytes_max: Option<u64>) {
         self.health.get_or_init(|| health.clone());

@@ -22,7 +22,7 @@ use crate::Ingester;
 pub(crate) type ClosedBlocks = HashMap<String, Option<Vec<Ulid>>>;
 
 /// The closed ranges that are still in the head, by start, with their blocks. `None` if these are unknown.
-/// [`crate::Closer`] updates this.
+/// [`crate::RangeCloser`] updates this.
 #[derive(Default)]
 pub struct ClosedInHead(Mutex<BTreeMap<TimestampMs, Option<Arc<ClosedBlocks>>>>);
 
@@ -51,7 +51,7 @@ impl ClosedInHead {
 pub struct RecentQueryable {
     pub ingester: Arc<Ingester>,
     pub blocks: Arc<Blocks>,
-    /// From [`crate::Closer::closed`] of the ingester's closer.
+    /// From [`crate::RangeCloser::closed`] of the ingester's closer.
     pub closed: Arc<ClosedInHead>,
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct Origins {
     until: Position,
 }
 
-/// Batches from [`Ingester::read_log`], in the order of the WAL.
+/// Batches from [`Ingester::read_wal`], in the order of the WAL.
 #[derive(Debug, Default)]
 pub struct LoggedBatches {
     pub batches: Vec<(Position, Arc<Batch>)>,

@@ -1,7 +1,7 @@
-//! A node: a process to which roles add their [`Parts`].
+//! A node: a process to which roles add their [`RoleParts`].
 //!
 //! It is a [`member`] of a cluster, or a single process with a [`LocalStorage`]. Both get their roles from the same
-//! functions `add`, which check [`Mode`] where the two differ.
+//! functions `add`, which check [`NodeMode`] where the two differ.
 
 mod disk_space;
 mod local_storage;

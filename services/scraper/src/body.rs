@@ -26,7 +26,7 @@ use crate::sample_rules::{SampleRules, SeriesError};
 /// What is remembered of a line.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum KnownLine {
-    /// `good_before` is [`Memory::good_bodies`] at the time when the line was new.
+    /// `good_before` is [`TargetBodyState::good_bodies`] at the time when the line was new.
     Series {
         id: SeriesId,
         line_type: LineType,
@@ -72,7 +72,7 @@ const EXEMPLAR_CHARS_MAX: usize = 128;
 /// The oldest accepted time advances while a scrape is written. A zero must not be the reason for a rejection.
 pub(crate) const START_MARGIN: DurationMs = DurationMs::mins(1);
 
-/// Value of `Row::fresh` for a series that is known already.
+/// Value of `ScrapedRow::fresh` for a series that is known already.
 pub(crate) const REMEMBERED: u32 = u32::MAX;
 
 /// A sample to write.
@@ -93,7 +93,7 @@ pub(crate) struct ScrapedRow {
 /// A sample of a good body that is not stored.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SampleRejection {
-    /// As in [`Row`].
+    /// As in [`ScrapedRow`].
     pub(crate) line: u32,
     pub(crate) reason: SampleRejectionReason,
 }
@@ -173,7 +173,7 @@ pub(crate) struct TargetBodyState {
     pub(crate) mixed: MixedSeries,
     pub(crate) newest: NewestSamples,
     pub(crate) new_counters: NewCounters,
-    /// The body size that [`crate::room::Room`] last admitted.
+    /// The body size that [`crate::body_memory::BodyMemoryLimiter`] last admitted.
     pub(crate) admitted_bytes: usize,
     /// Exemplars without a timestamp on the last body. Targets repeat an exemplar until there is a new one.
     undated: HashMap<SeriesId, Exemplar>,
@@ -375,7 +375,7 @@ struct Reader<'a> {
     rows: Rows,
     counts: &'a mut ScrapeCounts,
     extras: LineExtras,
-    /// The new value of [`Memory::undated`].
+    /// The new value of [`TargetBodyState::undated`].
     undated: HashMap<SeriesId, Exemplar>,
     /// Number of samples, for `sample_limit`.
     limited: u64,
@@ -427,7 +427,7 @@ impl Reader<'_> {
         }
     }
 
-    /// The value of [`Row::line`] for the line that was just read. A body has fewer than 2^32 bytes.
+    /// The value of [`ScrapedRow::line`] for the line that was just read. A body has fewer than 2^32 bytes.
     #[inline]
     fn line(&self) -> u32 {
         self.counts.scraped as u32

@@ -52,7 +52,8 @@ impl BodyMemoryLimiter {
         if fits { Ok(()) } else { Err(BodyMemoryError::Memory { body_bytes }) }
     }
 
-    /// Like [`Room::admit`], for a covered target. Even a small body must leave the remaining memory to own targets.
+    /// Like [`BodyMemoryLimiter::admit`], for a covered target. Even a small body must leave the remaining memory to
+    /// own targets.
     pub(crate) async fn admit_covered(
         &self,
         body_bytes: usize,

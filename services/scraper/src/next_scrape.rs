@@ -135,7 +135,7 @@ fn explain(finished: &FinishedScrape, search: &str, quote: Quote<'_>) -> NextScr
     }
 }
 
-/// What has become of the sample lines of a body, by [`crate::body::Row::line`].
+/// What has become of the sample lines of a body, by [`crate::body::ScrapedRow::line`].
 struct Fates {
     is_stored: bool,
     rejected: HashMap<u32, SampleRejectionReason>,

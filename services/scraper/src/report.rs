@@ -15,7 +15,7 @@ const NAMES: [&str; 5] = [
 /// Added with `extra_scrape_metrics`.
 const EXTRA_NAMES: [&str; 3] = ["scrape_timeout_seconds", "scrape_sample_limit", "scrape_body_size_bytes"];
 
-/// The report series of one target, in the order of [`Report::values`].
+/// The report series of one target, in the order of [`ScrapeReport::values`].
 pub(crate) struct ReportSeries(Vec<(SeriesId, Labels)>);
 
 impl ReportSeries {

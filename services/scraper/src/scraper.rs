@@ -85,7 +85,7 @@ pub struct ProcessSettings {
 
 /// Discovers and scrapes targets, and writes their samples.
 ///
-/// [`Scraper::new`] or [`Scraper::of_cluster`] creates a scraper without jobs. Each configuration is checked first and
+/// [`Scraper::new`] or [`Scraper::in_cluster`] creates a scraper without jobs. Each configuration is checked first and
 /// then committed: a new job gets a discovery and a pool, a changed job reloads its pool, and a removed job ends its
 /// series. A pool starts and ends one loop per target as discovery results, the cluster map and the tenants file
 /// change. [`Scraper::leave`] keeps scraping until the other scrapers must have taken over, and then stops.

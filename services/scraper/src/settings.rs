@@ -47,7 +47,8 @@ pub(crate) struct JobSettings {
     /// Headers of each request, except for the timeout.
     pub(crate) headers: HeaderMap,
     pub(crate) fallback: Option<ScrapeProtocol>,
-    /// Maximum size of a body. A smaller one is still rejected if [`crate::room::Room`] has no memory for it.
+    /// Maximum size of a body. A smaller one is still rejected if [`crate::body_memory::BodyMemoryLimiter`] has no
+    /// memory for it.
     pub(crate) body_bytes_limit: usize,
     config_digest: u64,
 }

@@ -15,7 +15,7 @@ pub(crate) struct StoreListing {
     /// Blocks that are not marked for deletion.
     listed: BTreeMap<Ulid, Arc<BlockMeta>>,
     unreadable: BTreeMap<Ulid, UnreadableStoreBlock>,
-    /// An index of `listed` and `unreadable`. [`Listing::index`] must be called after each change of these.
+    /// An index of `listed` and `unreadable`. [`StoreListing::index`] must be called after each change of these.
     by_tenant: BlocksByTenant,
     /// For each block that was merged, also if it is deleted: a block that contains it.
     substitutes: HashMap<Ulid, Ulid>,

@@ -1,4 +1,5 @@
-//! `narthex tool backup` and `restore` with one process. `drills.rs` has a cluster, and `crates/history` the faults.
+//! `narthex tool backup` and `restore` with one process. `drills.rs` has a cluster, and `crates/backup-export` the
+//! faults.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! `narthex tool export` from one process and from a cluster. `crates/history` tests the formats and the continuation.
+//! `narthex tool export` from one process and from a cluster. `crates/backup-export` tests the formats and the
+//! continuation.
 
 use std::fs;
 use std::path::{Path, PathBuf};

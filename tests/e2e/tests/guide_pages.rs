@@ -61,7 +61,7 @@ impl Examples {
         ADDRESSES.iter().fold(text.to_owned(), |text, address| text.replace(address, &self.setup.address()))
     }
 
-    /// Starts a shell command with the folder of `program` in its path.
+    /// Starts a shell command with the folder of `binary` in its path.
     fn launch(&self, binary: &Path, line: &str, log: &str) -> Result<Process> {
         let binaries = binary.parent().context("the program is in a folder")?.display();
         let mut command = process::command(Path::new("sh"));

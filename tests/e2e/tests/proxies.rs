@@ -21,7 +21,7 @@ use crate::documents::code_after;
 const PAGE: &str = include_str!("../../../docs/operate/security.md");
 const UPSTREAM: &str = "127.0.0.1:9090";
 
-/// Runs a command of the page with `program` in the place of its first word.
+/// Runs a command of the page with `binary` in the place of its first word.
 fn start_proxy(binary: &str, line: &str, folder: &Path, address: &str) -> Result<Process> {
     let (_, flags) = line.split_once(' ').context("the command has flags")?;
     let mut command = process::command(Path::new("sh"));

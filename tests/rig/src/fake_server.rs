@@ -19,7 +19,8 @@ pub struct Page {
     pub body: Vec<u8>,
 }
 
-/// Starts a server that runs until the test process ends, and returns its address. `answer` gets the head of a request in lower case.
+/// Starts a server that runs until the test process ends, and returns its address. `response` gets the head of a
+/// request in lower case.
 pub fn start(response: impl Fn(&str) -> Page + Send + Sync + 'static) -> Result<String> {
     listen(move |head, _| response(head))
 }
@@ -38,7 +39,7 @@ pub fn start_receiver() -> Result<(String, Bodies)> {
     Ok((address, bodies))
 }
 
-/// As [`start`], and `answer` also gets the body.
+/// As [`start`], and `response` also gets the body.
 pub fn listen(response: impl Fn(&str, &[u8]) -> Page + Send + Sync + 'static) -> Result<String> {
     let listener = TcpListener::bind("127.0.0.1:0").context("listen")?;
     let address = listener.local_addr()?.to_string();

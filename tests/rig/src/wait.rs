@@ -6,7 +6,7 @@ use anyhow::{Result, bail};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Calls `ask` until it returns a value. An error ends the wait at once.
+/// Calls `request` until it returns a value. An error ends the wait at once.
 pub fn until<T>(what: &str, most: Duration, mut request: impl FnMut() -> Result<Option<T>>) -> Result<T> {
     let began = Instant::now();
     loop {
@@ -20,7 +20,7 @@ pub fn until<T>(what: &str, most: Duration, mut request: impl FnMut() -> Result<
     }
 }
 
-/// Calls `ask` until it succeeds. After the time limit it returns the last error.
+/// Calls `request` until it succeeds. After the time limit it returns the last error.
 pub fn until_ok<T>(what: &str, most: Duration, mut request: impl FnMut() -> Result<T>) -> Result<T> {
     let began = Instant::now();
     loop {

@@ -77,7 +77,7 @@ impl BackupServer {
         &self.tenants
     }
 
-    /// Sends all later requests as `tenant`, which is one of [`Server::tenants`].
+    /// Sends all later requests as `tenant`, which is one of [`BackupServer::tenants`].
     pub(crate) fn select(&mut self, tenant: &TenantId) {
         assert!(self.tenants.contains(tenant), "a server without tenants would ignore the name {tenant}");
         let name = if tenant.is_anonymous() { self.default.as_str() } else { tenant.as_str() };
@@ -101,8 +101,8 @@ impl BackupServer {
         Ok(files)
     }
 
-    /// The tenants with blocks that a backup of the whole server lacks. Call it only before [`Server::select`], because
-    /// a request that names a tenant is not an operator's request.
+    /// The tenants with blocks that a backup of the whole server lacks. Call it only before [`BackupServer::select`],
+    /// because a request that names a tenant is not an operator's request.
     pub(crate) fn unlisted_tenants(&self) -> Result<Vec<String>, Error> {
         match self.is_whole.then(|| self.blocks.get("/api/v1/status/tenants/unlisted")) {
             // An earlier version has no such route.
@@ -129,7 +129,7 @@ impl BackupServer {
         }
     }
 
-    /// Copies one of [`Server::files`] into `folder`. `on_piece` gets the bytes of each piece.
+    /// Copies one of [`BackupServer::files`] into `folder`. `on_piece` gets the bytes of each piece.
     pub(crate) fn download(
         &self,
         block: Ulid,

@@ -64,7 +64,7 @@ pub(crate) struct ImportOrigin<'a> {
 }
 
 pub(crate) trait OriginSamples {
-    /// Reads one of [`Origin::ranges`], perhaps not for the first time. `progress` advances by its milliseconds.
+    /// Reads one of [`ImportOrigin::ranges`], perhaps not for the first time. `progress` advances by its milliseconds.
     fn load(&mut self, range: TimeRange, progress: &mut TransferProgress) -> Result<Loaded, Error>;
 
     /// The number of samples in a range that is not loaded, if the source is on the disk.

@@ -26,7 +26,7 @@ pub(crate) struct IntakeBlock {
     pub(crate) _guard: Rc<dyn Any>,
 }
 
-/// Writes a temporary [`Part`].
+/// Writes a temporary [`IntakeBlock`].
 pub(crate) struct IntakeBlockBuilder {
     builder: BlockBuilder,
     folder: TempDir,

@@ -114,7 +114,7 @@ impl<'a> IntakeDestination<'a> {
         self.add_beside(batch, stored, progress)
     }
 
-    /// Like [`Destination::add`], for a caller that knows what the server has.
+    /// Like [`IntakeDestination::add`], for a caller that knows what the server has.
     pub(crate) fn add_beside(
         &mut self,
         batch: IntakeBatch,

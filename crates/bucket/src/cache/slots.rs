@@ -40,7 +40,7 @@ impl CacheSlots {
         Some((slot, *checksums))
     }
 
-    /// A slot into which the page is written before [`Slots::finish`]. `None` if all are being written.
+    /// A slot into which the page is written before [`CacheSlots::finish`]. `None` if all are being written.
     pub(super) fn reserve(&mut self, key: PageKey, may_grow: bool) -> Option<usize> {
         if may_grow && self.slots.len() < self.slots_max {
             self.slots.push(Slot::Writing(key));

@@ -27,7 +27,7 @@ pub(super) struct QueryRun<'a> {
     pub(super) tenant: &'a TenantId,
     pub(super) expr: &'a Expr,
     pub(super) deadline: Instant,
-    /// Whether a leaf may end the run with [`Stop::Cut`].
+    /// Whether a leaf may end the run with [`RunStop::Cut`].
     pub(super) may_cut: bool,
     /// A selector that is known to have many series.
     pub(super) large: Option<&'a [Matcher]>,

@@ -435,7 +435,7 @@ fn streamed(batches: Vec<SeriesBatch>, fault: Fault, corrupt: bool, live: Live) 
     given.map(move |item| (item, &live).0).boxed()
 }
 
-/// Returns `answer`, delayed or failed according to the fault.
+/// Returns `response`, delayed or failed according to the fault.
 fn respond<T: Send + 'static>(fault: Fault, live: Live, response: impl FnOnce() -> T + Send + 'static) -> RpcFuture<T> {
     async move {
         let _live = live;

@@ -59,7 +59,7 @@ impl BucketSource {
         [("bucket", self.name.clone())]
     }
 
-    /// Lists the folder regularly, after a first [`Source::refresh`].
+    /// Lists the folder regularly, after a first [`BucketSource::refresh`].
     pub(crate) async fn follow(&self) {
         loop {
             // This is also the minimum time between listings that queries trigger.

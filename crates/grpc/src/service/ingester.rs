@@ -66,7 +66,7 @@ impl RejectedBatches {
 
 impl IngesterService {
     /// Creates the service of this node. With `map`, writers need not send generation entries that the node knows
-    /// already, and readers notice if their map is outdated. Invalid batches are counted in `refused`.
+    /// already, and readers notice if their map is outdated. Invalid batches are counted in `rejected`.
     pub fn server(
         own: ServingNode,
         member: Arc<dyn Member>,

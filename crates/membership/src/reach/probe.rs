@@ -41,7 +41,7 @@ pub async fn probe_nodes(map: &ClusterMap, cluster: &str, dialer: &Dialer) -> BT
     futures::stream::iter(probes).buffer_unordered(ClusterMap::NODES_MAX).collect().await
 }
 
-/// Probes until the last [`Reach`] is dropped.
+/// Probes until the last [`NodeReachability`] is dropped.
 pub(super) async fn run(shared: Weak<Shared>, cluster: String, dialer: Dialer) {
     // Keeps only connections whose last probe succeeded. Others may hang for longer than the network outage lasts.
     let mut channels: BTreeMap<Address, Channel> = BTreeMap::new();

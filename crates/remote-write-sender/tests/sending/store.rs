@@ -39,7 +39,7 @@ pub(crate) struct Store {
     /// The last response is repeated for all further requests.
     responses: Vec<MockResponse>,
     pub(crate) is_open: AtomicBool,
-    /// How long it takes to respond, if there are no `answers`. It stores the samples first.
+    /// How long it takes to respond, if there are no `responses`. It stores the samples first.
     pub(crate) delay: Duration,
     pub(crate) seen: Mutex<Vec<Seen>>,
     /// If set, the timestamps of each series. The destination then rejects older ones, like Prometheus.

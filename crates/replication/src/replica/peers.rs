@@ -78,8 +78,8 @@ impl<P: Payload> Replica<P> {
         ListReply::Listed { to: to.max(from), items }
     }
 
-    /// [`Rule::TruncatedIsTold`]: whether a puller at `from` needs a snapshot. Only data positions matter: a peer that
-    /// has the last truncated one lacks nothing.
+    /// [`ProtocolRule::TruncatedIsTold`]: whether a puller at `from` needs a snapshot. Only data positions matter: a
+    /// peer that has the last truncated one lacks nothing.
     fn is_truncated_after(&self, from: Position) -> bool {
         from < self.floor_data && self.rules.enforces(ProtocolRule::TruncatedIsTold)
     }

@@ -131,7 +131,7 @@ impl<P: Payload> Replica<P> {
     }
 
     /// The flags for a reply at this generation. `Err` with the newer entry if this replica has adopted a newer
-    /// generation. Replies rely on durable state only ([`Rule::AdoptedBeforeSpoken`]).
+    /// generation. Replies rely on durable state only ([`ProtocolRule::AdoptedBeforeSpoken`]).
     fn flags_at(&self, generation: GenerationNumber) -> Result<ReplicaFlags, GroupEntry> {
         let state = if self.rules.enforces(ProtocolRule::AdoptedBeforeSpoken) { &self.durable } else { &self.state };
         let own = state.entry.newest().number;

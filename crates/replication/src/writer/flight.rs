@@ -73,7 +73,8 @@ impl<P> Flight<P> {
         self.responses.get(to) == Some(&ReplicaResponse::Outstanding)
     }
 
-    /// [`Rule::AcksOfOneGeneration`]: only members of this generation count, and only what they acknowledged at it.
+    /// [`ProtocolRule::AcksOfOneGeneration`]: only members of this generation count, and only what they acknowledged at
+    /// it.
     pub(super) fn on_ack(&mut self, from: &ReplicaId, generation: GenerationNumber, rules: ProtocolRules) {
         let counts = generation == self.generation && self.responses.contains_key(from);
         if rules.allows(ProtocolRule::AcksOfOneGeneration, counts) {

@@ -67,7 +67,7 @@ impl SenderHolds {
         SenderHolds { allowed_lag: DurationMs::secs(window.0 / 2000).min(ALLOWED_LAG_MAX), ..self }
     }
 
-    /// Describes a held alert. `None` if it does not wait for senders, but only for a [`Gap`].
+    /// Describes a held alert. `None` if it does not wait for senders, but only for a [`Outage`].
     pub(crate) fn held_alert(&self, tenant: &TenantId, rule: &RuleDefinition, alert: &Alert) -> Option<HeldAlert> {
         let alerting = rule.alerting()?;
         let (since, cause) = if alert.state == AlertState::Pending {

@@ -12,7 +12,7 @@ const HOUR_MS: i64 = 3_600_000;
 /// The status, the content type and the body.
 type MockResponse = (u16, &'static str, Vec<u8>);
 
-/// Reads a day from a server that responds to each range with `answer`. Returns the times of the samples.
+/// Reads a day from a server that responds to each range with `response`. Returns the times of the samples.
 fn read(response: impl Fn(TimeRange) -> MockResponse + Send + Sync + 'static) -> Result<Vec<i64>, Error> {
     let response = std::sync::Arc::new(response);
     let router = axum::Router::new().route(

@@ -75,7 +75,7 @@ struct EarlierValue {
 #[derive(Clone, Copy)]
 pub(super) struct GateStep {
     pub(super) now: TimestampMs,
-    /// See [`Stops::follow`].
+    /// See [`Downtimes::record_round`].
     pub(super) slept: Option<DurationMs>,
     pub(super) elapsed_ms: i64,
     pub(super) delay_ms: i64,

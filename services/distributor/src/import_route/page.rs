@@ -32,7 +32,7 @@ pub(super) struct ImportedPage {
 }
 
 pub(super) struct Checked {
-    /// The memory that a write takes beside [`Page::parsing_bytes`].
+    /// The memory that a write takes beside [`ImportedPage::parsing_bytes`].
     pub(super) write_bytes: usize,
     /// A warning about a body without samples, or about the first line that repeats a series and time.
     pub(super) warning: Option<String>,
@@ -102,7 +102,7 @@ impl ImportedPage {
         })
     }
 
-    /// The memory that [`Page::new`] takes beside copies of the body.
+    /// The memory that [`ImportedPage::new`] takes beside copies of the body.
     pub(super) fn decoding_bytes(body: &[u8], announced: Option<ExpositionFormat>) -> usize {
         if announced == Some(ExpositionFormat::Protobuf) {
             PROTOBUF_EXPANSION * body.len() + 2 * lines_bytes_max(body)

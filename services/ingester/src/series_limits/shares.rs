@@ -168,8 +168,8 @@ impl SeriesShares {
         (!partitions.is_empty()).then(|| SeriesShare { max: self.share(max, partitions), used, used_by_tenant: used })
     }
 
-    /// The share of `--storage.max-series`, like [`Shares::of_tenant`]. The series of other tenants are scaled to this
-    /// tenant's partitions.
+    /// The share of `--storage.max-series`, like [`SeriesShares::tenant_share`]. The series of other tenants are scaled
+    /// to this tenant's partitions.
     pub(crate) fn cluster_share(
         &self,
         head: &Head,

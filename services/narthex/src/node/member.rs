@@ -389,7 +389,7 @@ fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
     presence
 }
 
-/// Resolves with the latest reason when the cluster has kept rejecting the node for [`REFUSAL_TIMEOUT`]. After an
+/// Resolves with the latest reason when the cluster has kept rejecting the node for [`REJECTION_TIMEOUT`]. After an
 /// outage of the rulers, that time starts again.
 async fn permanent_rejection(mut join_state: watch::Receiver<JoinState>) -> String {
     let mut since = None;

@@ -48,7 +48,7 @@ impl RequestView {
         &self.store
     }
 
-    /// The tenant for requests to [`View::store`].
+    /// The tenant for requests to [`RequestView::store`].
     pub(crate) fn tenant(&self) -> &TenantId {
         self.caller.account()
     }

@@ -113,7 +113,7 @@ pub(crate) fn limit(form: &Form) -> Result<Option<usize>, ApiError> {
     Ok((limit > 0).then_some(limit))
 }
 
-/// An integer in the syntax of Go's `Atoi`; `None` if the parameter is absent. `refused` is the text of the error.
+/// An integer in the syntax of Go's `Atoi`; `None` if the parameter is absent. `rejected` is the text of the error.
 pub(crate) fn number(form: &Form, name: &str, rejected: &str) -> Result<Option<i64>, ApiError> {
     let value = form.get(name);
     if value.is_empty() {
@@ -123,7 +123,7 @@ pub(crate) fn number(form: &Form, name: &str, rejected: &str) -> Result<Option<i
     number.map(Some).ok_or_else(|| ApiError::bad_data(rejected))
 }
 
-/// All `match[]` selectors. `refused` makes the error of an invalid one.
+/// All `match[]` selectors. `rejected` makes the error of an invalid one.
 pub(crate) async fn selectors(
     api: &Api,
     form: &Form,

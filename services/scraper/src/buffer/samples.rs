@@ -136,7 +136,7 @@ impl SeriesTable {
     }
 }
 
-/// Converts a scrape to [`Samples`].
+/// Converts a scrape to [`BufferedSamples`].
 struct Recorder<'a> {
     table: &'a mut SeriesTable,
     samples: BufferedSamples,

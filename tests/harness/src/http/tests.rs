@@ -5,7 +5,7 @@ use std::thread;
 
 use super::*;
 
-/// Sends `requests` requests to a server that accepts one connection per entry of `answers` and then closes it. `|`
+/// Sends `requests` requests to a server that accepts one connection per entry of `responses` and then closes it. `|`
 /// separates the responses of a connection.
 fn check(responses: &'static [&'static str], requests: usize) -> Vec<Result<(u16, String)>> {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

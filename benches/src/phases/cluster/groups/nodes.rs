@@ -155,7 +155,7 @@ impl Nodes {
         Ok(())
     }
 
-    /// The mean cost of `ask`, which gets the number of its turn.
+    /// The mean cost of `request`, which gets the number of its turn.
     pub(super) fn cost(&self, turns: usize, request: impl FnMut(usize) -> Result<()>) -> Result<Cost> {
         let read_traffic = || Traffic::to(self.with_role("ingester").chain(self.with_role("store")));
         let traffic = read_traffic()?;

@@ -35,7 +35,7 @@ pub(crate) struct GateLimits {
 
 pub(crate) struct QueryGate {
     limits: Arc<GateLimits>,
-    /// Taken after the lock of `Admission`.
+    /// Taken after the lock of `QueryAdmission`.
     state: Mutex<State>,
     metrics: GateMetrics,
     health: health::ProblemRegistry,
