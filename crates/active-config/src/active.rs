@@ -68,10 +68,10 @@ pub(crate) struct ActiveTenantsFile {
 ///
 /// The process creates it at startup with [`ActiveConfig::load`], which applies nothing yet. [`ActiveConfig::start`]
 /// applies the configuration to the role's reloaders, and spawns the task that reloads on SIGHUP and on changed files.
-/// `/-/reload` and peers also trigger reloads, which run one at a time. A reload loads the tenants file and the
-/// configuration, lets every reloader validate it, and only then applies it. If a step fails, the previous
-/// configuration stays active and [`ActiveConfig::last_reload`] has the error. At shutdown, the task ends after the
-/// current reload. Nothing is persisted: a restart reads the files again.
+/// `/-/reload` and peers also trigger reloads, which run one at a time. A reload first applies the tenants file, which
+/// stays in force even if a later step fails. It then loads the configuration, and applies it only after every reloader
+/// has validated it. If a step fails, the previous configuration stays active and [`ActiveConfig::last_reload`] has the
+/// error. At shutdown, the task ends after the current reload. Nothing is persisted: a restart reads the files again.
 pub struct ActiveConfig {
     pub(crate) source: ConfigSource,
     supported: SupportedParts,

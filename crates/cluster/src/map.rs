@@ -97,8 +97,8 @@ pub(crate) struct FixedSettings {
 ///
 /// The map is empty until [`crate::ClusterCommand::CreateCluster`] sets its id and fixed settings. Nodes then join, the
 /// leader forms groups from them, and partitions get owners. Only [`crate::ReplicatedState::apply`] changes the map,
-/// and each change raises its version. Every other node follows a copy, and accepts only newer versions. The rulers
-/// keep the map across restarts in their Raft log and snapshots. If all of those are lost,
+/// and each change raises its version. A node that is not a Raft voter follows a copy, and accepts only newer versions.
+/// The rulers keep the map across restarts in their Raft log and snapshots. If all of those are lost,
 /// [`crate::ClusterCommand::RestoreMap`] continues from a node's copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ClusterMap {

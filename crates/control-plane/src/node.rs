@@ -65,10 +65,11 @@ pub struct StartError(#[from] OpenError);
 /// A ruler's part of the control plane: its Raft node, its gRPC services and its leader task.
 ///
 /// [`ControlPlaneNode::start`] opens the Raft log and spawns two tasks. The admission task founds the Raft group with
-/// the listed rulers, or requests a vote from an existing leader. An all-in-one node that is not listed runs without a
-/// vote. The leader task makes decisions only while this ruler leads. [`ControlPlaneNode::hand_over`] transfers
-/// leadership before a shutdown, and [`ControlPlaneNode::stop`] ends both tasks. The Raft log and the vote survive a
-/// restart, unless `narthex admin recover` has requested a reset.
+/// the listed rulers, or requests admission as a voter from an existing leader. An all-in-one node that is not listed
+/// does not become a voter. The leader task makes decisions only while this ruler leads.
+/// [`ControlPlaneNode::hand_over`] transfers leadership before a shutdown, and [`ControlPlaneNode::stop`] ends both
+/// tasks. The node keeps its Raft log and stays a voter across a restart, unless `narthex admin recover` has requested
+/// a reset.
 pub struct ControlPlaneNode {
     status: VoterStatus,
     stop: watch::Sender<bool>,

@@ -43,10 +43,11 @@ pub struct CoveringInputs {
 /// Covering for one scraper. Clones share it.
 ///
 /// A scraper creates one with [`Covering::new`]. [`Covering::run`] then tracks each watched peer as unknown, confirming
-/// or silent. A peer turns silent after two seconds without a confirmation, after a restart, or on another watcher's
-/// report. Its targets are covered until it confirms again or the cluster map reassigns them. Covering stops early if
-/// only the link to the peer is broken, or if more than half of all scrapers are silent. [`Covering::stop`] ends the
-/// task and its streams. Nothing survives a restart.
+/// or silent. A confirming peer turns silent after two seconds without a confirmation, or when it has restarted. An
+/// unknown or unwatched peer turns silent only on another watcher's report. A silent peer's targets are covered until
+/// it confirms again or the cluster map reassigns them. Covering stops early if only the link to the peer is broken, or
+/// if more than half of all scrapers are silent. [`Covering::stop`] ends the task and its streams. Nothing survives a
+/// restart.
 ///
 /// [`Covering::run`] needs a thread without heavy work. It confirms while the map shows the scraper as up, so the node
 /// must serve [`Covering::confirmations`] only once its loops run. The scraper starts loops for each new

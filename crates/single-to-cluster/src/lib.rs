@@ -75,7 +75,8 @@ pub struct TakeoverNode {
 ///
 /// An all-in-one node creates one at startup if [`Takeover::concerns`] its directory. [`Takeover::prepare`] marks the
 /// directory and puts all samples into the bucket. The takeover is then unfinished, and the node helps to form no
-/// group. [`Takeover::run`] retries until the control plane has the deletions, rule groups and alerts, records the
+/// group. [`Takeover::run`] retries until the control plane has the deletions, rule groups and alerts; it gives up the
+/// alerts after `ALERT_ATTEMPTS_MAX` attempts, and leaves rejected rule groups to the compactor. It then records the
 /// adoption in the bucket, and writes `takeover.json`. A restart before that repeats all steps. After it,
 /// [`Takeover::ended`] loads the record, and `run` only lists the old folders as a problem while they exist.
 pub struct Takeover {

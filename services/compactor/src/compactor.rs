@@ -63,11 +63,11 @@ pub enum Error {
 ///
 /// The compactor role creates it once the cluster ID is known, and [`Compactor::run`] then runs rounds until the
 /// process stops. Each round lists the bucket. The compactor that owns the chores then updates the retention, announces
-/// removals, and marks and deletes blocks. Next, each compactor does its share of merges, rewrites and skeletons. A
-/// round that wrote a block, or has more skeletons to add, is followed by the next at once. Otherwise the compactor
-/// waits for the interval, a wake-up or a change of the tenants file. Shutdown cancels the round at any step, like a
-/// crash. Marks, announced removals and expiry times are in the bucket and survive a restart; skipped blocks and retry
-/// times do not.
+/// removals, and marks and deletes blocks. Next, each compactor does its share of merges and skeletons. Only the owner
+/// of the chores rewrites blocks, to remove deleted or expired series or to convert their format. A round that wrote a
+/// block, or has more skeletons to add, is followed by the next at once. Otherwise the compactor waits for the
+/// interval, a wake-up or a change of the tenants file. Shutdown cancels the round at any step, like a crash. Marks,
+/// announced removals and expiry times are in the bucket and survive a restart; skipped blocks and retry times do not.
 pub struct Compactor {
     pub(crate) config: Config,
     /// Marks in the bucket that were read or written.

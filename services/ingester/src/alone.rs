@@ -60,7 +60,8 @@ async fn collect_vouchers(
         let group = shared.lock();
         QuorumRead::new(&group.core, &entry, pulls.peers_to_vouch(&group.core), ProtocolRules::ALL)
     };
-    // Batches up to a cover are in the WAL, but may not be applied yet. No voucher lists them.
+    // A peer's voucher omits the batches that this replica has already pulled from that peer. They are in this
+    // replica's WAL, but may not be applied yet.
     let mut covered = 0;
     while let Some(peer) = alone.next_peer() {
         let wait = patience(pulls.latencies.lock().estimate(&peer.node), VOUCH_TIMEOUT_MIN);

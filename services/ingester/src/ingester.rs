@@ -118,10 +118,11 @@ pub struct LocalIngesterStatus {
 /// A replica of a group, with its write-ahead log (WAL) and its head.
 ///
 /// [`Ingester::open`] loads the newest snapshot, replays the WAL and starts the WAL thread and the apply thread. Each
-/// accepted batch is then written, synced, applied and acknowledged, in this order. The owner runs the loops that write
-/// snapshots, pull from peers, fill a new member and close ranges. While the WAL or the head fails, nothing is
-/// acknowledged. [`Ingester::stop`] syncs and applies the accepted batches and ends the threads. The samples and the
-/// replica's state survive a restart in the snapshots, chunk files and WAL.
+/// accepted batch is then written, synced, applied and acknowledged, in this order. With `--wal.sync=interval`, a batch
+/// does not wait for the sync. The owner runs the loops that write snapshots, pull from peers, fill a new member and
+/// close ranges. While the WAL or the head fails, nothing is acknowledged. [`Ingester::stop`] syncs and applies the
+/// accepted batches and ends the threads. The samples and the replica's state survive a restart in the snapshots, chunk
+/// files and WAL.
 pub struct Ingester {
     pub(crate) shared: Arc<PipelineShared>,
     /// Locked for writing only to stop the threads.

@@ -88,7 +88,8 @@ pub enum NodeError {
 /// group. It then opens its [`crate::Ingester`] and runs the background tasks of a member; a restarted member does so
 /// at once. The node stops its process when its group no longer needs it, or when a peer shows that its WAL has lost
 /// its end. In both cases [`IngesterNode::stop`] moves the files away, so that the next start is a new incarnation.
-/// After any other stop, the node returns as the same member.
+/// After any other stop, the node returns as the same member. The exception is a member with peers whose directory is
+/// corrupt, or may have lost unsynced records in a power loss: its start moves the files away and fails.
 pub struct IngesterNode {
     context: Arc<Context>,
     /// Taken by [`IngesterNode::stop`].

@@ -1,4 +1,4 @@
-//! Converts a body to the samples of one scrape, with a cache of the earlier bodies. Source:
+//! Converts a body to the samples of one scrape, with a cache of the series of earlier bodies. Source:
 //! `scrapeLoopAppender.append` of Prometheus `scrape/scrape.go`.
 
 use std::collections::HashMap;
