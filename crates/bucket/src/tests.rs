@@ -385,15 +385,15 @@ async fn a_corrupt_block_stays_unreadable_while_others_answer() {
     let blocks = Blocks::new(bucket.clone());
     let [early, late, good] = [put(&bucket, 0, "a").await, put(&bucket, 0, "b").await, put(&bucket, 0, "c").await];
     // One block cannot be opened. The other has a corrupt chunk, which only shows when it is read.
-    let corruption = |ulid: Ulid, file: &str| {
+    let corrupt_file = |ulid: Ulid, file: &str| {
         let file = folder.path().join(ulid.to_string()).join(file);
         let mut bytes = std::fs::read(&file).unwrap();
         let at = bytes.len() - 2;
         bytes[at] ^= 1;
         std::fs::write(&file, bytes).unwrap();
     };
-    corruption(early, "index");
-    corruption(late, "chunks/000001");
+    corrupt_file(early, "index");
+    corrupt_file(late, "chunks/000001");
     blocks.refresh().await.unwrap();
     assert_eq!(blocks.unreadable(), [], "nothing was read yet");
     assert!(matches!(read(&blocks).await, Err(SelectError::Unreadable { .. })), "a query is begun again without it");

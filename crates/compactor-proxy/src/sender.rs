@@ -63,33 +63,33 @@ pub struct Relay {
 
 /// Which compactor can serve a route.
 #[derive(Clone, Copy)]
-enum Answerer {
+enum Responder {
     Any,
     Destination,
 }
 
 impl Relay {
     pub fn router(self, apis: EnabledApis, tenants: Tenants) -> Router {
-        let mut routes = Vec::from(STATUS_ROUTES.map(|path| (path, Answerer::Destination)));
+        let mut routes = Vec::from(STATUS_ROUTES.map(|path| (path, Responder::Destination)));
         let mut router = Router::new();
         if apis.uploads {
-            routes.extend(UPLOAD_ROUTES.map(|path| (path, Answerer::Destination)));
+            routes.extend(UPLOAD_ROUTES.map(|path| (path, Responder::Destination)));
         }
         if apis.backups {
-            routes.extend(BACKUP_ROUTES.map(|path| (path, Answerer::Any)));
+            routes.extend(BACKUP_ROUTES.map(|path| (path, Responder::Any)));
         }
         if apis.admin {
-            routes.push((END_WAIT_ROUTE, Answerer::Destination));
+            routes.push((END_WAIT_ROUTE, Responder::Destination));
         } else {
             router = router.route(END_WAIT_ROUTE, post(|| async { Error::AdminApiOff }));
         }
         let relay = Arc::new(self);
         let permits = FairSemaphore::new(REQUESTS_MAX, tenants);
-        for (path, answerer) in routes {
+        for (path, responder) in routes {
             let relay = relay.clone();
             let permits = permits.clone();
             let pass_on = move |caller: Caller, request: Request| async move {
-                relay.pass_on(answerer, &permits, caller.tenant()?, request).await
+                relay.pass_on(responder, &permits, caller.tenant()?, request).await
             };
             router = router.route(path, any(pass_on));
         }
@@ -98,17 +98,17 @@ impl Relay {
 
     async fn pass_on(
         &self,
-        answerer: Answerer,
+        responder: Responder,
         permits: &FairSemaphore,
         tenant: &TenantId,
         request: Request,
     ) -> Result<Response, Error> {
         let destination = (self.destination)();
-        let can_response = |local: &Receiver| match answerer {
-            Answerer::Any => true,
-            Answerer::Destination => destination.as_ref().is_some_and(|to| to.replica == local.own),
+        let can_respond = |local: &Receiver| match responder {
+            Responder::Any => true,
+            Responder::Destination => destination.as_ref().is_some_and(|to| to.replica == local.own),
         };
-        if let Some(local) = self.local.clone().filter(can_response) {
+        if let Some(local) = self.local.clone().filter(can_respond) {
             let relayed = wrap(request, &local.own, tenant)?;
             return Ok(local.respond(relayed).await);
         }

@@ -683,12 +683,12 @@ impl Leader {
     /// Like [`Leader::confirm`] without an RPC, if this term was confirmed before and a majority has just acknowledged
     /// Raft's heartbeats. Returns whether the leadership is confirmed.
     fn confirm_by_heartbeats(&self, term: u64) -> bool {
-        let is_responded = self.node.map_age().is_some_and(|age| age < QUORUM_ACK_AGE_MAX);
+        let has_quorum_ack = self.node.map_age().is_some_and(|age| age < QUORUM_ACK_AGE_MAX);
         let now = self.now();
         let mut state = self.state.lock();
         let is_current =
             |state: &&mut LeaderState| state.term == term && now.saturating_sub(state.confirmed) < QUORUM_ACK_AGE_MAX;
-        let Some(state) = state.as_mut().filter(is_current).filter(|_| is_responded) else { return false };
+        let Some(state) = state.as_mut().filter(is_current).filter(|_| has_quorum_ack) else { return false };
         state.confirmed = now;
         true
     }

@@ -78,10 +78,10 @@ pub(crate) fn send_behind<Q: FanoutRequest>(
 
 fn request_barrier(replica: &ReplicaId, member: Arc<dyn Member>, entry: GroupEntry) -> Barrier {
     let range = TimeRange::new(TimestampMs::MIN, TimestampMs::MAX);
-    let requested_at = entry.clone();
+    let barrier_entry = entry.clone();
     let vouched = async move {
         let request = ChangesRequest { tenant: TenantId::anonymous(), range, since: Vec::new() };
-        let changes = member.changes(requested_at, request).await.ok()??;
+        let changes = member.changes(barrier_entry, request).await.ok()??;
         matches!(changes.reply, ReadReply::Held { .. }).then_some(changes.vouched)
     };
     Barrier { replica: replica.clone(), entry, range, requested_at: Instant::now(), vouched: vouched.boxed().shared() }

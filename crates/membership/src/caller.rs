@@ -299,7 +299,7 @@ mod tests {
     async fn the_late_answer_of_the_leader_counts() {
         let (_, map) = watch::channel(Arc::default());
         let caller = LeaderCaller::new(Dialer::default(), &["a:1", "b:1", "c:1"].map(str::to_owned), map);
-        for (seconds, is_responded) in [(1, true), (3, true), (3, true), (5, false), (3, true)] {
+        for (seconds, succeeds) in [(1, true), (3, true), (3, true), (5, false), (3, true)] {
             let mut calls = 0;
             let response = caller.call_within(Duration::from_secs(2), SlowLeader::KeepOpen, |_| {
                 calls += 1;
@@ -312,7 +312,7 @@ mod tests {
                     Ok(tonic::Response::new(()))
                 }
             });
-            assert_eq!(response.await.is_ok(), is_responded, "{seconds} s");
+            assert_eq!(response.await.is_ok(), succeeds, "{seconds} s");
         }
     }
 

@@ -214,13 +214,13 @@ impl NodeReachability {
 
     /// What this node lacks if it reaches these nodes.
     fn lacking(&self, map: &ClusterMap, reaches: impl Fn(&NodeId) -> bool) -> v1::Reach {
-        let responses = |member: &&Member| {
+        let is_reachable = |member: &&Member| {
             let node = map.node(&member.replica.node).filter(|node| node.state != NodeState::Left);
             node.is_some_and(|node| node.incarnation == member.replica.incarnation) && reaches(&member.replica.node)
         };
         let lacks_quorum = |group: &&Group| {
             let members = &group.newest().members;
-            members.iter().filter(responses).count() <= members.len() / 2
+            members.iter().filter(is_reachable).count() <= members.len() / 2
         };
         let groups = map.groups_in_use().filter(|group| !map.has_failed_over(group.id())).filter(lacks_quorum).count();
         let mut stores = self.probed(map).filter(|(_, node)| node.roles.contains(Role::Store)).peekable();

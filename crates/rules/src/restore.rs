@@ -73,7 +73,7 @@ impl RuleGroupState {
     pub fn set_back(&mut self, now: TimeNs, query_offset: DurationMs) {
         let definition = Arc::clone(self.definition());
         for (rule, state) in definition.rules.iter().zip(&mut self.rules) {
-            state.outage.current = state.outage.current.map(|downtime| downtime.not_after(now + query_offset));
+            state.outage.current = state.outage.current.map(|outage| outage.not_after(now + query_offset));
             let Some(alerting) = rule.alerting() else { continue };
             for alert in state.alerts.values_mut() {
                 if alert.state == AlertState::Firing && alert.fired_at > Some(now) {

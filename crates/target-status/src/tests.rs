@@ -209,11 +209,11 @@ fn mutated_answers_and_questions_do_no_harm() {
 
 #[test]
 fn a_scraper_without_tenants_answers_only_for_the_default_tenant() {
-    for (names, is_responded) in [("anonymous", true), ("a", false), ("a|anonymous", false)] {
+    for (names, succeeds) in [("anonymous", true), ("a", false), ("a|anonymous", false)] {
         let tenants = Vec::from_iter(names.split('|').filter_map(model::TenantId::new));
         let query = crate::with_tenants("state=any", &tenants);
         assert_eq!(crate::split_tenants(&query), Ok((tenants, "state=any")));
-        assert_eq!(ScraperRequest::parse("targets", &query).is_ok(), is_responded, "{query}");
+        assert_eq!(ScraperRequest::parse("targets", &query).is_ok(), succeeds, "{query}");
     }
     assert!(crate::split_tenants("tenants=a||b&").is_err());
 }

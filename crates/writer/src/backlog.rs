@@ -119,10 +119,10 @@ impl WriterBacklog {
         let start = responses.iter().filter_map(|(_, start)| *start.as_ref().ok()?).min();
         // The backlog of a tenant with a home must not wait for the other groups.
         if responses.iter().all(|(_, start)| start.is_ok()) || start.is_some() && map.homes().iter().len() > 0 {
-            let responded = now + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap_or(0) + 1);
+            let responded_at = now + DurationMs(i64::try_from(began.elapsed().as_millis()).unwrap_or(0) + 1);
             let mut known = self.known.lock();
-            let counts_from = known.map_or(responded, |known| known.counts_from.min(responded));
-            *known = start.map(|start| KnownOutage { start, counts_from, confirm_at: responded + CONFIRM_INTERVAL });
+            let counts_from = known.map_or(responded_at, |known| known.counts_from.min(responded_at));
+            *known = start.map(|start| KnownOutage { start, counts_from, confirm_at: responded_at + CONFIRM_INTERVAL });
         }
         *response = Some((Instant::now(), responses.clone()));
         responses

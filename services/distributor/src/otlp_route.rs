@@ -234,19 +234,21 @@ impl OtlpReceiver {
             rejection = if bytes > bytes_max { Some(too_large) } else { reserve(body.len() + granted).err() };
             rejection.is_none().then_some(granted)
         };
-        let mut capacity = TranslationMemory::new(&mut grow);
+        let mut translation_memory = TranslationMemory::new(&mut grow);
         let mut converted = None;
         let message = match format {
-            OtlpFormat::Json => otlp::from_json(body, &mut capacity).map(|bytes| converted.insert(bytes).as_slice()),
+            OtlpFormat::Json => {
+                otlp::from_json(body, &mut translation_memory).map(|bytes| converted.insert(bytes).as_slice())
+            }
             OtlpFormat::Protobuf => Ok(body),
         };
         let translated = message.and_then(|message| {
-            let mut samples = otlp::translate(message, settings, &mut capacity)?;
+            let mut samples = otlp::translate(message, settings, &mut translation_memory)?;
             if samples.needs_totals() {
                 // A new connection may reach another node, whose totals would look like counter resets.
                 connection.pin();
             }
-            self.totals.add(&mut samples, &tenant.id, accepted, now, &mut capacity)?;
+            self.totals.add(&mut samples, &tenant.id, accepted, now, &mut translation_memory)?;
             Ok(samples)
         });
         let malformed = |error: RequestError| AppendError::Malformed(error.to_string()).into();

@@ -393,7 +393,7 @@ fn panels_of_dashboards_have_a_description_and_a_unit() {
 fn the_page_of_the_protocol_lists_the_rules_that_can_be_left_out() {
     let code = page("crates/replication/src/rule.rs");
     let page = page("docs/internals/replication.md");
-    let (_, variants) = code.split_once("pub enum Rule {").unwrap();
+    let (_, variants) = code.split_once("pub enum ProtocolRule {").unwrap();
     let (variants, _) = variants.split_once('}').unwrap();
     let rules: BTreeSet<&str> = variants.lines().filter_map(|line| line.trim().strip_suffix(',')).collect();
     let (_, section) = page.split_once("## Rules").unwrap();

@@ -122,8 +122,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_write_gives_its_turn_up_when_its_group_fails() {
-        let capacity = limiter(|| 0);
-        let admit = async |wait: Duration| capacity.admit(2 * MIB, &mut { 2 * MIB }, Instant::now() + wait).await;
+        let body_memory = limiter(|| 0);
+        let admit = async |wait: Duration| body_memory.admit(2 * MIB, &mut { 2 * MIB }, Instant::now() + wait).await;
         let turn = admit(Duration::ZERO).await.unwrap();
         assert!(hold_turn(turn, admit(Duration::from_millis(10)), std::future::pending()).await.is_err());
         let turn = admit(Duration::ZERO).await.unwrap();
@@ -132,13 +132,13 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn an_own_body_waits_behind_one_covered_body_at_most() {
-        let capacity = limiter(|| 0);
+        let body_memory = limiter(|| 0);
         let deadline = Instant::now() + Duration::from_secs(60);
         let order = parking_lot::Mutex::new(String::new());
         let read = async |name: char| {
             let _turn = match name {
-                'c' => capacity.admit_covered(2 * MIB, &mut 0, deadline).await.unwrap(),
-                _ => capacity.admit(2 * MIB, &mut 0, deadline).await.unwrap(),
+                'c' => body_memory.admit_covered(2 * MIB, &mut 0, deadline).await.unwrap(),
+                _ => body_memory.admit(2 * MIB, &mut 0, deadline).await.unwrap(),
             };
             order.lock().push(name);
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -158,14 +158,14 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn large_bodies_take_turns_and_slow_growth_adds_up() {
-        let capacity = limiter(|| 85 << 20);
+        let body_memory = limiter(|| 85 << 20);
         let soon = || Instant::now() + Duration::from_secs(1);
         let mut admitted_bytes = 2 * MIB;
-        let turn = capacity.admit(2 * MIB + SMALL_BYTES_MAX, &mut admitted_bytes, soon()).await.unwrap();
-        assert_eq!(capacity.admit(2 * MIB, &mut { 2 * MIB }, soon()).await.err(), Some(BodyMemoryError::Busy));
-        assert!(capacity.admit(SMALL_BYTES_MAX, &mut 0, soon()).await.is_ok());
+        let turn = body_memory.admit(2 * MIB + SMALL_BYTES_MAX, &mut admitted_bytes, soon()).await.unwrap();
+        assert_eq!(body_memory.admit(2 * MIB, &mut { 2 * MIB }, soon()).await.err(), Some(BodyMemoryError::Busy));
+        assert!(body_memory.admit(SMALL_BYTES_MAX, &mut 0, soon()).await.is_ok());
         drop(turn);
-        let grown = capacity.admit(2 * MIB + SMALL_BYTES_MAX + 1, &mut admitted_bytes, soon()).await;
+        let grown = body_memory.admit(2 * MIB + SMALL_BYTES_MAX + 1, &mut admitted_bytes, soon()).await;
         assert!(matches!(grown, Err(BodyMemoryError::Memory { .. })));
     }
 }

@@ -429,10 +429,10 @@ impl ScrapeLoop {
         let response = fetched?;
         let deadline = started + self.schedule.interval().to_std();
         let mut admitted_bytes = self.memory.lock().admitted_bytes;
-        let capacity = &self.shared.body_memory;
+        let body_memory = &self.shared.body_memory;
         let turn = match priority {
-            Priority::Own => capacity.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?,
-            Priority::Covered => capacity.admit_covered(response.bytes.len(), &mut admitted_bytes, deadline).await?,
+            Priority::Own => body_memory.admit(response.bytes.len(), &mut admitted_bytes, deadline).await?,
+            Priority::Covered => body_memory.admit_covered(response.bytes.len(), &mut admitted_bytes, deadline).await?,
         };
         self.memory.lock().admitted_bytes = admitted_bytes;
         Ok((response, turn))

@@ -199,7 +199,7 @@ async fn answers_equal_those_of_the_blocks() {
     }
     let (store, _) = place.store(Limits::default());
     let narrow = TimeRange::new(TimestampMs(HOURS_2 - 1000), TimestampMs(HOURS_2 + 1000));
-    for send in [
+    for select in [
         all(),
         request(vec![Matcher::equal("n", "00007")]),
         request(vec![Matcher::equal("parity", "even")]),
@@ -208,10 +208,10 @@ async fn answers_equal_those_of_the_blocks() {
         SelectRequest { samples: WantedSamples::None, ..all() },
         SelectRequest { shard: Shard { index: 1, count: 4 }, ..all() },
     ] {
-        let expected = directly(&place, &blocks, &send).await;
-        let (served, found) = query(&store, &blocks, send.clone()).await;
+        let expected = directly(&place, &blocks, &select).await;
+        let (served, found) = query(&store, &blocks, select.clone()).await;
         assert_eq!(served, sorted(blocks.clone()));
-        assert!(found.unwrap() == expected, "{send:?}");
+        assert!(found.unwrap() == expected, "{select:?}");
     }
     let tenant = TenantId::anonymous();
     let matcher_sets = vec![vec![Matcher::equal("parity", "odd")]];
@@ -231,7 +231,7 @@ async fn a_query_takes_few_range_requests() {
     // The header is made, and the chunk file's own head read.
     query(&store, &[ulid], request(vec![Matcher::equal("n", "00001")])).await.1.unwrap();
     assert_eq!(metrics.headers.get(), 1);
-    for (send, series, reads) in [
+    for (select, series, reads) in [
         // Entries of series, then chunks.
         (request(vec![Matcher::equal("n", "01234")]), 1, 2),
         (request(vec![Matcher::equal("n", "none")]), 0, 0),
@@ -240,8 +240,8 @@ async fn a_query_takes_few_range_requests() {
         (request(vec![Matcher::equal("parity", "odd")]), 1000, 2),
     ] {
         let before = metrics.reads.get();
-        let found = query(&store, &[ulid], send.clone()).await.1.unwrap();
-        assert_eq!((found.len(), metrics.reads.get() - before), (series, reads), "{send:?}");
+        let found = query(&store, &[ulid], select.clone()).await.1.unwrap();
+        assert_eq!((found.len(), metrics.reads.get() - before), (series, reads), "{select:?}");
     }
     // Another process uses the stored header; a corrupt one is created again.
     let (store, metrics) = place.store(Limits::default());

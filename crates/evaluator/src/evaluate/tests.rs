@@ -243,14 +243,14 @@ async fn a_usual_panel_needs_no_thread_of_the_pool() {
     let (release, released) = tokio::sync::oneshot::channel::<()>();
     let mut busy = Box::pin(pool.run(move || released.blocking_recv()));
     assert!(futures::FutureExt::now_or_never(&mut busy).is_none());
-    for (text, timeout, is_responded) in
+    for (text, timeout, succeeds) in
         [("sum(rate(x[1m]))", TIMEOUT, true), ("sum(mad_over_time(x[1m]))", Duration::from_millis(100), false)]
     {
         let expr = parse_expr(text, &ParseOptions::ALL).unwrap();
         let params = QueryParams::range(TimestampMs(0), TimestampMs(240_000), DurationMs::secs(1));
         assert_eq!(
             evaluator.evaluate(&TenantId::anonymous(), &expr, params, timeout).await.is_ok(),
-            is_responded,
+            succeeds,
             "{text}"
         );
     }

@@ -238,9 +238,9 @@ impl Inquiry {
 
     /// Scores a metric, and again as a native histogram if it is one. Only the samples show that.
     async fn assess_metric(&self, curves: Curves) -> Result<MetricAssessment, EvaluateError> {
-        let checked = self.assess_curves(curves.clone()).await?;
-        if !checked.has_histograms {
-            return Ok(checked);
+        let assessed = self.assess_curves(curves.clone()).await?;
+        if !assessed.has_histograms {
+            return Ok(assessed);
         }
         let mut of_rate = self.assess_curves(Curves { measure: Measure::NativeRate, ..curves.clone() }).await?;
         let of_mean = self.assess_curves(Curves { measure: Measure::NativeMean, ..curves }).await?;

@@ -186,18 +186,18 @@ fn indexes_that_contradict_themselves_are_rejected() {
     head.replayed(7);
     snapshot(&head, &disk, Compact);
     let valid = decompressed_snapshot(&*disk.open(Path::new(PATH)).unwrap());
-    let corruption = |from: &[u8], to: &[u8]| {
+    let corrupt_with = |from: &[u8], to: &[u8]| {
         let at = valid.windows(from.len()).position(|bytes| bytes == from).unwrap();
         open_bytes(&with_valid_checksums([&valid[..at], to, &valid[at + from.len()..]].concat())).1
     };
     let check = |what: &str, from: &[u8], to: &[u8]| {
-        let corrupt = corruption(from, to);
+        let corrupt = corrupt_with(from, to);
         assert!(corrupt.len() == 1 && corrupt[0].ends_with("a frame is malformed"), "{what}: {corrupt:?}");
     };
     // The numbers of labels of both series, and their symbols.
     let symbols = |numbers: [u32; 6]| numbers.map(u32::to_le_bytes).concat();
     let written = symbols([2, 2, 0, 1, 0, 2]);
-    assert_eq!(corruption(&written, &symbols([2, 2, 0, 2, 0, 1])), [] as [String; 0]);
+    assert_eq!(corrupt_with(&written, &symbols([2, 2, 0, 2, 0, 1])), [] as [String; 0]);
     check("an unknown symbol", &written, &symbols([2, 2, 0, 1, 3, 2]));
     check("an unused symbol", &written, &symbols([2, 2, 0, 1, 0, 1]));
     check("names out of order", &written, &symbols([2, 2, 1, 0, 0, 2]));

@@ -107,12 +107,12 @@ fn the_sealed_part_is_rejected_and_the_rest_is_sent() {
     assert_eq!(sent, ["2 to n1 at 1", "2 to n2 at 1", "2 to n3 at 1"]);
     assert_eq!(reply(&mut writer, 1, 1, ok(1)), NOTHING, "the first batch was split");
     reply(&mut writer, 2, 1, ok(1));
-    assert_eq!(reply(&mut writer, 2, 2, ok(1)), ["1 Refused { sealed_before: TimestampMs(7200000) }"]);
+    assert_eq!(reply(&mut writer, 2, 2, ok(1)), ["1 Rejected { sealed_before: TimestampMs(7200000) }"]);
     // Nothing is left of the batch.
     submit(&mut writer, 2, &[5]);
     reply(&mut writer, 3, 1, PushReply::Sealed(at(120)));
     let done = text(writer.on_split(WriteRequestId(2), GROUP, None, at(120), at(0)));
-    assert_eq!(done, ["2 Refused { sealed_before: TimestampMs(7200000) }"]);
+    assert_eq!(done, ["2 Rejected { sealed_before: TimestampMs(7200000) }"]);
     // Two members have acknowledged. That the third has sealed the range does not matter.
     submit(&mut writer, 3, &[5]);
     reply(&mut writer, 4, 1, ok(1));

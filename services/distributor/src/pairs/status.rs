@@ -13,7 +13,7 @@ use tenants::Tenants;
 use tokio::sync::watch;
 
 pub(super) fn router(map: watch::Receiver<Arc<ClusterMap>>, tenants: Tenants) -> Router {
-    let response = move |caller: Caller| async move {
+    let respond = move |caller: Caller| async move {
         let pairs = map.borrow().pairs().clone();
         let file = tenants.current();
         let shown = pairs.iter().filter(|(key, _)| {
@@ -34,5 +34,5 @@ pub(super) fn router(map: watch::Receiver<Arc<ClusterMap>>, tenants: Tenants) ->
         let body = json!({"status": "success", "data": {"pairs": rows.collect::<Vec<_>>()}});
         ([(header::CONTENT_TYPE, "application/json")], body.to_string())
     };
-    Router::new().route("/api/v1/status/pairs", get(response))
+    Router::new().route("/api/v1/status/pairs", get(respond))
 }

@@ -63,9 +63,9 @@ fn counters(random: &mut Random, all: &mut Generated) {
 
 fn gauges(random: &mut Random, all: &mut Generated) {
     for floor in ["0", "1"] {
-        for capacity in ["bath", "hall", "kitchen", "study"] {
+        for room in ["bath", "hall", "kitchen", "study"] {
             let mean = if floor == "0" { -4.0 } else { 21.0 };
-            let series = Series::new("temperature_celsius", &[("floor", floor), ("room", capacity)]);
+            let series = Series::new("temperature_celsius", &[("floor", floor), ("room", room)]);
             fill(all, series, |index| Some(mean + 9.0 * (index as f64 / 70.0).sin() + random.unit()));
         }
     }

@@ -225,8 +225,8 @@ impl Walk {
     }
 
     fn querier(&self) -> &Node {
-        let responses_queries = |node: &&Node| node.routes.iter().any(|(route, _)| route == "/api/v1/query");
-        self.nodes.iter().find(responses_queries).expect("a node answers queries")
+        let serves_queries = |node: &&Node| node.routes.iter().any(|(route, _)| route == "/api/v1/query");
+        self.nodes.iter().find(serves_queries).expect("a node answers queries")
     }
 
     /// Reports all routes that fail.
