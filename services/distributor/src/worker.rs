@@ -18,7 +18,8 @@ use crate::Limits;
 
 /// Decompressed bytes that may be in progress for each core.
 const BYTES_PER_CORE: f64 = 12e6;
-const CPU_PERMITS: usize = 64;
+/// A request rounds its share of the permits up, so there are far more permits than requests.
+const CPU_PERMITS: usize = 1 << 16;
 
 pub(crate) struct Workers {
     writer: Arc<Writer>,
@@ -111,6 +112,11 @@ mod tests {
         assert_eq!(counts(None), [64, 64, 64]);
         assert_eq!(counts(Some(|| 0.5)), [64, 8, 1]);
         assert_eq!(counts(Some(|| 8.0)), [64, 64, 2]);
+    }
+
+    #[tokio::test]
+    async fn rounding_leaves_no_bytes_of_the_limit_unused() {
+        assert_eq!(admit_all(&workers(Some(|| 2.0)), 390_000).len(), 61);
     }
 
     #[tokio::test]
