@@ -259,13 +259,13 @@ impl Evaluator {
     }
 
     /// Registers the metrics of queries. To be called once. `concurrency_max` returns how many queries the caller starts at
-    /// once. A small node starts too few to fill all slots.
+    /// once. A small node starts too few to fill all slots, and a large one starts more than there are slots.
     pub fn register(&self, process: &Process, concurrency_max: Arc<dyn Fn() -> usize + Send + Sync>) {
         self.metrics.register(&process.metrics, crate::metrics::ConcurrencyMax(concurrency_max.clone()));
         let running = self.running.clone();
-        process
-            .load
-            .add(process::LimitedResource::Queries, move || Some(running.held() as f64 / concurrency_max() as f64));
+        let slots = self.limits.concurrency_max;
+        let utilisation = move || Some(running.held() as f64 / concurrency_max().min(slots) as f64);
+        process.load.add(process::LimitedResource::Queries, utilisation);
         if let Some(log) = &self.log {
             log.report_to(process);
         }

@@ -129,7 +129,7 @@ pub struct ApiOptions {
     pub body_bytes_max: usize,
     /// Maximum number of connections (`--web.max-connections`). Each waiting query holds one.
     pub connections_max: usize,
-    /// Reads the cores of the process. Below one core, fewer queries start at once. `None` keeps the configured number.
+    /// Reads the cores of the process. The number of queries that start at once follows them. `None` keeps the configured number.
     pub cores: Option<fn() -> f64>,
 }
 

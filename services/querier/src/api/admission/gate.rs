@@ -3,7 +3,7 @@
 //! The evaluator's slots cannot do that: a query gives its slot up while it waits, also for busy ingesters. Here a
 //! query counts while it is [`limits::Busy`]. A started query is never paused, so the count can exceed the limit.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
@@ -25,11 +25,16 @@ const NEWEST_FIRST_AFTER: Duration = Duration::from_secs(5);
 const REPORT_AFTER: Duration = Duration::from_secs(30);
 /// The limit on the smallest nodes. Fewer queries would leave the node idle during round trips.
 const SCALED_CONCURRENCY_MIN: usize = 4;
+/// Two cores need three times the limit of one to stay busy over a link of 50 ms. Further cores do not raise the limit,
+/// because it also protects the ingesters, which may be smaller.
+const FACTOR_FROM_TWO_CORES: f64 = 3.0;
+/// Round trips take less. A query that runs this long waits for CPUs, so starting more would only delay all of them.
+const SLOW_AFTER: Duration = Duration::from_secs(1);
 
 pub(crate) struct GateLimits {
     /// Maximum number of busy queries of one tenant.
     pub(crate) concurrency_max: usize,
-    /// If set, `concurrency_max` is scaled down below one core.
+    /// If set, `concurrency_max` is the limit with one core, and is scaled for others. Slow queries get no more.
     pub(crate) cores: Option<Cores>,
 }
 
@@ -61,7 +66,10 @@ struct State {
 
 #[derive(Default)]
 struct Queue {
-    busy: BTreeSet<u64>,
+    /// When each busy query started, keyed by its number.
+    busy: BTreeMap<u64, Instant>,
+    /// Whether a busy query has run for [`SLOW_AFTER`] since the queue was last empty.
+    has_slow_queries: bool,
     /// Keyed by the query's number, so the oldest comes first.
     waiting: BTreeMap<u64, Waiter>,
     /// When the first query was shed, overtaken or given up since the queue was last empty.
@@ -76,9 +84,10 @@ struct Waiter {
 
 impl GateLimits {
     fn busy_max(&self) -> usize {
-        let share = self.cores.as_ref().map_or(1.0, Cores::get);
-        let scaled = (self.concurrency_max as f64 * share).round() as usize;
-        scaled.max(SCALED_CONCURRENCY_MIN).min(self.concurrency_max).max(1)
+        let cores = self.cores.as_ref().map_or(1.0, Cores::get);
+        let factor = cores.min(1.0) + (cores - 1.0).clamp(0.0, 1.0) * (FACTOR_FROM_TWO_CORES - 1.0);
+        let scaled = (self.concurrency_max as f64 * factor).round() as usize;
+        scaled.max(SCALED_CONCURRENCY_MIN.min(self.concurrency_max)).max(1)
     }
 }
 
@@ -88,7 +97,7 @@ impl QueryGate {
         QueryGate { limits: Arc::new(limits), state: Mutex::default(), metrics, health: process.health.clone() }
     }
 
-    /// Returns a function for the limit in effect.
+    /// Returns a function for the limit on this node's cores.
     pub(crate) fn limit(&self) -> Arc<dyn Fn() -> usize + Send + Sync> {
         let limits = Arc::clone(&self.limits);
         Arc::new(move || limits.busy_max())
@@ -132,18 +141,24 @@ impl QueryGate {
     /// Applies `change` to the tenant's queue, and starts the queries that then fit.
     fn update(&self, state: &mut State, tenant: &TenantId, change: impl FnOnce(&mut Queue)) {
         let queue = state.queues.entry(tenant.clone()).or_default();
+        let now = Instant::now();
+        queue.has_slow_queries |= queue.busy.values().any(|started| now - *started >= SLOW_AFTER);
         change(queue);
-        let busy_max = self.limits.busy_max();
+        let mut busy_max = self.limits.busy_max();
+        if queue.has_slow_queries {
+            busy_max = busy_max.min(self.limits.concurrency_max.max(1));
+        }
         while queue.busy.len() < busy_max
             && let Some((number, waiter)) = self.pop_next(queue)
         {
             self.record_delay(&waiter);
-            queue.busy.insert(number);
+            queue.busy.insert(number, now);
             // If the query was cancelled, its ticket removes it.
             waiter.start.send(()).unwrap_or_default();
         }
         if queue.waiting.is_empty() {
             queue.overloaded_since = None;
+            queue.has_slow_queries = false;
             if queue.busy.is_empty() {
                 state.queues.remove(tenant);
             }
@@ -176,6 +191,7 @@ impl QueryGate {
 impl Ticket<'_> {
     /// Runs the query. Others may start while it waits without being busy.
     pub(crate) async fn run<T>(self, query: impl Future<Output = T>) -> T {
+        let started = Instant::now();
         let activity = Activity::default();
         let mut query = pin!(activity.track(query));
         let mut is_counted = true;
@@ -185,7 +201,7 @@ impl Ticket<'_> {
                 is_counted = !is_counted;
                 self.update(|queue| {
                     if is_counted {
-                        queue.busy.insert(self.number);
+                        queue.busy.insert(self.number, started);
                     } else {
                         queue.busy.remove(&self.number);
                     }

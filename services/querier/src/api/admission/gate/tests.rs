@@ -111,10 +111,35 @@ async fn a_client_that_leaves_as_its_query_starts_frees_its_place() {
 }
 
 #[test]
-fn the_limit_is_scaled_below_one_core() {
-    let cores: [fn() -> f64; 4] = [|| 0.05, || 0.5, || 1.0, || 16.0];
+fn the_limit_follows_the_cores_from_4_to_60() {
+    let cores: [fn() -> f64; 6] = [|| 0.05, || 0.5, || 1.0, || 1.5, || 2.0, || 16.0];
     let limits = cores.map(|read| GateLimits { concurrency_max: 20, cores: Some(Cores::new(read)) }.busy_max());
-    assert_eq!(limits, [4, 10, 20, 20]);
+    assert_eq!(limits, [4, 10, 20, 40, 60, 60]);
+}
+
+/// Sends 300 queries at once, and returns how many seconds they take in all.
+async fn load_dashboard(gate: &QueryGate, duration: impl Fn(usize) -> Duration) -> f64 {
+    let began = Instant::now();
+    let tenant = tenant("a");
+    let panel = async |number| {
+        let query = async {
+            let _busy = Busy::begin();
+            sleep(duration(number)).await;
+        };
+        gate.enter(&tenant, 1000).await.unwrap().run(query).await;
+    };
+    join_all((0..300).map(panel)).await;
+    began.elapsed().as_secs_f64()
+}
+
+#[tokio::test(start_paused = true)]
+async fn further_cores_start_more_queries_until_one_is_slow_and_again_once_the_queue_is_empty() {
+    let gate = QueryGate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 2.0)) }, &Process::default());
+    let quick = SECOND / 8;
+    assert_eq!(load_dashboard(&gate, |_| quick).await, 0.625, "five waves of 60");
+    let slow_first = |number| if number < 60 { SECOND } else { quick };
+    assert_eq!(load_dashboard(&gate, slow_first).await, 2.5, "one wave of 60, and twelve of 20");
+    assert_eq!(load_dashboard(&gate, |_| quick).await, 0.625);
 }
 
 #[tokio::test(start_paused = true)]
