@@ -28,20 +28,22 @@ const SCALED_CONCURRENCY_MIN: usize = 4;
 /// Two cores need three times the limit of one to stay busy over a link of 50 ms. Further cores do not raise the limit,
 /// because it also protects the ingesters, which may be smaller.
 const FACTOR_FROM_TWO_CORES: f64 = 3.0;
-/// Round trips take less. A query that runs this long waits for CPUs, so starting more would only delay all of them.
+/// A query that is busy this long is slow. It probably waits for CPUs, so starting more would delay all queries.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
+/// For this time after a slow query, further cores do not raise the limit of its tenant.
+const SLOW_LASTS: Duration = Duration::from_secs(5);
 
 pub(crate) struct GateLimits {
     /// Maximum number of busy queries of one tenant.
     pub(crate) concurrency_max: usize,
-    /// If set, `concurrency_max` is the limit with one core, and is scaled for others. Slow queries get no more.
+    /// If set, `concurrency_max` is the limit with one core, and is scaled for other numbers of cores.
     pub(crate) cores: Option<Cores>,
 }
 
 pub(crate) struct QueryGate {
     limits: Arc<GateLimits>,
     /// Taken after the lock of `QueryAdmission`.
-    state: Mutex<State>,
+    state: Arc<Mutex<State>>,
     metrics: GateMetrics,
     health: health::ProblemRegistry,
 }
@@ -66,10 +68,10 @@ struct State {
 
 #[derive(Default)]
 struct Queue {
-    /// When each busy query started, keyed by its number.
+    /// Since when each query has been busy, keyed by its number.
     busy: BTreeMap<u64, Instant>,
-    /// Whether a busy query has run for [`SLOW_AFTER`] since the queue was last empty.
-    has_slow_queries: bool,
+    /// When a slow query was last seen among `busy`.
+    slow_seen_at: Option<Instant>,
     /// Keyed by the query's number, so the oldest comes first.
     waiting: BTreeMap<u64, Waiter>,
     /// When the first query was shed, overtaken or given up since the queue was last empty.
@@ -89,18 +91,26 @@ impl GateLimits {
         let scaled = (self.concurrency_max as f64 * factor).round() as usize;
         scaled.max(SCALED_CONCURRENCY_MIN.min(self.concurrency_max)).max(1)
     }
+
+    fn busy_max_for(&self, queue: &Queue) -> usize {
+        let has_slow_queries = queue.slow_seen_at.is_some_and(|at| at.elapsed() < SLOW_LASTS);
+        if has_slow_queries { self.busy_max().min(self.concurrency_max.max(1)) } else { self.busy_max() }
+    }
 }
 
 impl QueryGate {
     pub(crate) fn new(limits: GateLimits, process: &Process) -> QueryGate {
         let metrics = GateMetrics::register(&process.metrics);
-        QueryGate { limits: Arc::new(limits), state: Mutex::default(), metrics, health: process.health.clone() }
+        QueryGate { limits: Arc::new(limits), state: Arc::default(), metrics, health: process.health.clone() }
     }
 
-    /// Returns a function for the limit on this node's cores.
+    /// Returns a function for the limit in effect: the lowest of any tenant.
     pub(crate) fn limit(&self) -> Arc<dyn Fn() -> usize + Send + Sync> {
         let limits = Arc::clone(&self.limits);
-        Arc::new(move || limits.busy_max())
+        let state = Arc::clone(&self.state);
+        Arc::new(move || {
+            state.lock().queues.values().map(|queue| limits.busy_max_for(queue)).fold(limits.busy_max(), usize::min)
+        })
     }
 
     /// Waits until the query may start. If over `waiting_max` queries of all tenants wait, the longest queue loses its
@@ -142,12 +152,11 @@ impl QueryGate {
     fn update(&self, state: &mut State, tenant: &TenantId, change: impl FnOnce(&mut Queue)) {
         let queue = state.queues.entry(tenant.clone()).or_default();
         let now = Instant::now();
-        queue.has_slow_queries |= queue.busy.values().any(|started| now - *started >= SLOW_AFTER);
-        change(queue);
-        let mut busy_max = self.limits.busy_max();
-        if queue.has_slow_queries {
-            busy_max = busy_max.min(self.limits.concurrency_max.max(1));
+        if queue.busy.values().any(|since| now - *since >= SLOW_AFTER) {
+            queue.slow_seen_at = Some(now);
         }
+        change(queue);
+        let busy_max = self.limits.busy_max_for(queue);
         while queue.busy.len() < busy_max
             && let Some((number, waiter)) = self.pop_next(queue)
         {
@@ -158,7 +167,6 @@ impl QueryGate {
         }
         if queue.waiting.is_empty() {
             queue.overloaded_since = None;
-            queue.has_slow_queries = false;
             if queue.busy.is_empty() {
                 state.queues.remove(tenant);
             }
@@ -191,7 +199,6 @@ impl QueryGate {
 impl Ticket<'_> {
     /// Runs the query. Others may start while it waits without being busy.
     pub(crate) async fn run<T>(self, query: impl Future<Output = T>) -> T {
-        let started = Instant::now();
         let activity = Activity::default();
         let mut query = pin!(activity.track(query));
         let mut is_counted = true;
@@ -201,7 +208,7 @@ impl Ticket<'_> {
                 is_counted = !is_counted;
                 self.update(|queue| {
                     if is_counted {
-                        queue.busy.insert(self.number, started);
+                        queue.busy.insert(self.number, Instant::now());
                     } else {
                         queue.busy.remove(&self.number);
                     }

@@ -133,13 +133,16 @@ async fn load_dashboard(gate: &QueryGate, duration: impl Fn(usize) -> Duration) 
 }
 
 #[tokio::test(start_paused = true)]
-async fn further_cores_start_more_queries_until_one_is_slow_and_again_once_the_queue_is_empty() {
+async fn two_cores_start_60_queries_but_only_20_for_five_seconds_after_a_slow_one() {
     let gate = QueryGate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 2.0)) }, &Process::default());
-    let quick = SECOND / 8;
-    assert_eq!(load_dashboard(&gate, |_| quick).await, 0.625, "five waves of 60");
-    let slow_first = |number| if number < 60 { SECOND } else { quick };
-    assert_eq!(load_dashboard(&gate, slow_first).await, 2.5, "one wave of 60, and twelve of 20");
-    assert_eq!(load_dashboard(&gate, |_| quick).await, 0.625);
+    let quick = SECOND * 7 / 8;
+    assert_eq!(load_dashboard(&gate, |_| quick).await, 4.375, "five waves of 60");
+    assert_eq!(load_dashboard(&gate, |_| SECOND).await, 13.0, "one wave of 60, and twelve of 20");
+
+    let slow_first = load_dashboard(&gate, |number| if number < 60 { SECOND } else { quick });
+    let limit_meanwhile = sleep(2 * SECOND).map(|()| gate.limit()());
+    assert_eq!(tokio::join!(slow_first, limit_meanwhile), (8.0, 20), "one wave of 60, six of 20, and two of 60");
+    assert_eq!(gate.limit()(), 60);
 }
 
 #[tokio::test(start_paused = true)]
