@@ -47,10 +47,7 @@ pub enum KubernetesAccess {
     /// Uses the settings in this kubeconfig file.
     Kubeconfig(String),
     /// Connects to a URL, with the client's own settings.
-    Server {
-        url: String,
-        http_client: Box<HttpClientConfig>,
-    },
+    Server { url: String, http_client: Box<HttpClientConfig> },
 }
 
 /// Selectors in the syntax of Kubernetes. An empty one selects everything.
