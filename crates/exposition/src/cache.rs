@@ -104,12 +104,12 @@ struct CachedLine<T> {
 /// The lines of a target's last scrape.
 ///
 /// ```
-/// use exposition::{Format, Line, Outcome, Parser, ScrapeCache, Staleness};
+/// use exposition::{ExpositionFormat, Line, Outcome, Parser, ScrapeCache, Staleness};
 ///
 /// let mut cache = ScrapeCache::new(Staleness::WithoutTimestamp);
 /// let mut sum = 0.0;
 /// for body in ["a 1\nb 2\n", "a 3\nc 4\n"] {
-///     let mut parser = Parser::new(Format::Text, body.as_bytes());
+///     let mut parser = Parser::new(ExpositionFormat::Text, body.as_bytes());
 ///     loop {
 ///         match cache.next(&mut parser).expect("the body is good") {
 ///             Some(Line::Known { sample, .. }) => sum += sample.value,

@@ -7,9 +7,9 @@
 //! ```
 //! # use std::sync::Arc;
 //! # use std::sync::atomic::{AtomicBool, Ordering};
-//! # use health::{Problem, ProblemName, Registry};
+//! # use health::{Problem, ProblemName, ProblemRegistry};
 //! # use model::{DurationMs, TimestampMs};
-//! # let (health, now, failed) = (Registry::default(), TimestampMs(0), Arc::new(AtomicBool::new(true)));
+//! # let (health, now, failed) = (ProblemRegistry::default(), TimestampMs(0), Arc::new(AtomicBool::new(true)));
 //! // A state: the registry polls the source every few seconds, and for each request.
 //! health.add_source(move || {
 //!     let problem = || Problem::critical(ProblemName::LogFailing, "", "The WAL accepts no samples.", "Free space.");

@@ -6,7 +6,7 @@
 //! use template::{AlertData, ExternalUrl, Environment, Template};
 //!
 //! let text = "{{ $labels.instance }} is at {{ $value | humanizePercentage }}";
-//! let template = Template::of_alert("HighLoad", text).unwrap();
+//! let template = Template::for_alert("HighLoad", text).unwrap();
 //!
 //! let external_url = ExternalUrl::new("http://prom.example/prometheus");
 //! let no_queries = |_: &str| Err("no queries here".to_owned());
@@ -18,7 +18,7 @@
 //! };
 //! assert_eq!(template.expand(&data, &environment).unwrap(), "web-1 is at 97%");
 //!
-//! let error = Template::of_alert("HighLoad", "{{ $lables.instance }}").unwrap_err();
+//! let error = Template::for_alert("HighLoad", "{{ $lables.instance }}").unwrap_err();
 //! assert_eq!(error.to_string(), "template: __alert_HighLoad:1: undefined variable \"$lables\"");
 //! ```
 //!
