@@ -1,6 +1,7 @@
 //! A node of a cluster. It listens for HTTP and gRPC, follows the cluster map and passes it on, joins the cluster, sends
 //! heartbeats, and stops in order.
 
+mod grpc_port;
 mod stopping;
 #[cfg(test)]
 mod tests;
@@ -11,8 +12,6 @@ use std::time::Duration;
 use active_config::ConfigPeers;
 use anyhow::anyhow;
 use axum::Router;
-use axum::extract::Request;
-use axum::response::IntoResponse;
 use cluster::{JoiningNode, Replica, Roles};
 use grpc::{Connections, ServingNode, TasksService};
 use membership::{
@@ -23,12 +22,9 @@ use model::DurationMs;
 use process::{clock, task};
 use proto::Dialer;
 use ruler::Ruler;
-use server::Server;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tonic::service::{Routes, RoutesBuilder};
-use tower::ServiceExt;
-use tracing::info;
+use tonic::service::Routes;
 
 use super::disk_space::DiskSpace;
 use super::status_routes::StatusRoutes;
@@ -214,11 +210,11 @@ async fn open(setup: &Setup) -> anyhow::Result<(RunningNode, Host)> {
     let mut running = RunningProcess::new(data, CloseListeners::AfterWindDown);
     services.add_service(MapService::server(&own.cluster, held.clone(), running.listeners_closed.clone()));
     let grpc = Arc::default();
-    let threads = grpc_threads(*roles, ruler.as_ref())?;
-    let listener = task::spawn_short_on(&threads, listen_grpc(grpc_listen, server_tls)).await??;
+    let threads = grpc_port::threads(*roles, ruler.as_ref())?;
+    let listener = task::spawn_short_on(&threads, grpc_port::listen(grpc_listen, server_tls)).await??;
     {
         let _threads = threads.enter();
-        running.serve(listener, before_roles(services, Arc::clone(&grpc)));
+        running.serve(listener, grpc_port::router(services, Arc::clone(&grpc)));
     }
     let reach = {
         let _membership = membership.enter();
@@ -293,32 +289,6 @@ fn voter_config(
     }
 }
 
-/// The threads that serve the gRPC port. Raft's messages arrive there, so a voter evaluates no queries on them.
-fn grpc_threads(roles: Roles, ruler: Option<&Ruler>) -> anyhow::Result<Handle> {
-    match ruler {
-        None => Ok(Handle::current()),
-        Some(ruler) if roles == RULER => Ok(ruler.control_plane.node().threads()),
-        Some(_) => own_threads("grpc", std::thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))),
-    }
-}
-
-async fn listen_grpc(address: String, tls: Option<Arc<rustls::ServerConfig>>) -> anyhow::Result<Server> {
-    let listener = Server::bind(&address, tls, server::Limits::between_nodes()).await?.corked();
-    info!(address = %listener.address()?, "listening for gRPC");
-    Ok(listener)
-}
-
-/// Serves `services` at once, because a voter is needed while an ingester replays its WAL. Other calls go to
-/// `of_roles`.
-fn before_roles(services: RoutesBuilder, of_roles: Arc<OnceLock<Router>>) -> Router {
-    services.routes().into_axum_router().fallback(move |request: Request| async move {
-        match of_roles.get() {
-            Some(router) => router.clone().oneshot(request).await.into_response(),
-            None => tonic::Status::unavailable("this node is starting").into_http(),
-        }
-    })
-}
-
 /// Serves what the roles have added, and begins to join the cluster.
 fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
     let member = node.member();
@@ -337,7 +307,8 @@ fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
         let disk = DiskSpace::new(node.flags.storage.path.clone());
         node.parts.status.push(Box::new(move |status| disk.report(status.work.summary.get_or_insert_default())));
     }
-    host.grpc.get_or_init(|| services.routes().into_axum_router());
+    let of_roles = services.routes().into_axum_router();
+    host.grpc.get_or_init(|| if node.has_all_roles() { grpc_port::paced(of_roles) } else { of_roles });
     if let Some((listener, router)) = node.parts.otlp.take() {
         host.running.serve(listener, router);
     }

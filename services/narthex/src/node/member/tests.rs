@@ -55,7 +55,7 @@ impl Cluster {
         let voter = control_plane::ControlPlaneNode::start(config, &mut services, &Process::default()).await.unwrap();
         let (stop, stopped) = watch::channel(false);
         services.add_service(MapService::server("c", voter.map_source(), stopped.clone()));
-        let listener = listen_grpc(address.clone(), None).await.unwrap();
+        let listener = grpc_port::listen(address.clone(), None).await.unwrap();
         drop(tokio::spawn(listener.serve(services.routes().into_axum_router(), stopped)));
         Cluster { voter, address, stop, dirs }
     }
