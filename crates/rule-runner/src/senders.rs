@@ -21,6 +21,7 @@ use parking_lot::Mutex;
 use rules::{Alert, GroupDefinition, RuleGroupState, TimeNs};
 use sender_stats::Receivers;
 use sites::{Freshness, Sites};
+use tokio::time::Instant;
 
 use crate::runner::RunnerShared;
 pub(crate) use announcement::{HeldAlert, HoldAnnouncement};
@@ -30,6 +31,8 @@ pub(crate) use inputs::InputHolds;
 use inputs::TenantInput;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Twice the timeout of a call to a receiver. A poll that takes this long shows that the process was suspended.
+const SUSPENDED_POLL_MIN: Duration = Duration::from_secs(4);
 /// Maximum number of tenants whose sites a group reads at the same time.
 const CONCURRENT_SURVEYS_MAX: usize = 16;
 
@@ -66,8 +69,8 @@ impl RunnerShared {
     /// Follows the nodes that receive writes. It never ends.
     pub(crate) async fn watch_receivers(&self, receivers: &Receivers) {
         loop {
-            let requested_at = self.now();
-            let reports = receivers.reports().await;
+            let (requested_at, reports) =
+                repeat_if_suspended(|| async { (self.now(), receivers.reports().await) }).await;
             self.senders.backlogs.lock().observe(&reports, requested_at);
             tokio::time::sleep(POLL_INTERVAL).await;
         }
@@ -174,6 +177,14 @@ impl RunnerShared {
             ..times
         }
     }
+}
+
+/// Polls a second time if the process was suspended during the first. Its calls then time out although the receivers
+/// have responded, which would hold alerts as if the receivers were lost.
+async fn repeat_if_suspended<F: Future>(poll: impl Fn() -> F) -> F::Output {
+    let began = Instant::now();
+    let first = poll().await;
+    if began.elapsed() < SUSPENDED_POLL_MIN { first } else { poll().await }
 }
 
 #[cfg(test)]
