@@ -13,7 +13,7 @@ use e2e::alertmanager::Alertmanager;
 use e2e::narthex::Setup;
 use harness::{Client, now_ms};
 use rig::api::{self, Labels};
-use rig::cluster::{Cluster, PATIENCE};
+use rig::cluster::{Cluster, PATIENCE, metric_values};
 use rig::process::Signal;
 use rig::wait;
 use rig::write::{self, Series};
@@ -25,6 +25,9 @@ const FAILOVER_MAX: Duration = Duration::from_secs(25);
 /// another ruler continues is only sent as resolved.
 const FIRING: [(i64, i64); 3] = [(2, 24), (12, 38), (26, 46)];
 const SAMPLES_S: i64 = 50;
+/// The samples are written this long before their first timestamp. An evaluation does not wait for a slow write, and is
+/// not repeated after it.
+const WRITE_AHEAD_MS: i64 = 5000;
 
 fn rules() -> String {
     let group = |n: usize| {
@@ -177,6 +180,19 @@ impl Rulers {
 
 #[test]
 fn rules_go_on_while_rulers_are_killed_stand_still_and_are_cut_off() -> Result<()> {
+    let mut has_stalled = false;
+    match perform(&mut has_stalled) {
+        Err(error) if has_stalled && harness::variable("NARTHEX_REPEAT_WITHOUT_VERDICT").is_some() => {
+            eprintln!("{error:#}");
+            perform(&mut has_stalled)
+        }
+        result => result,
+    }
+}
+
+/// Sets `has_stalled` if the single process has skipped evaluations, as it does when the machine stalls. It is no
+/// reference then, because rulers make such evaluations up.
+fn perform(has_stalled: &mut bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("rules.yml");
     std::fs::write(&file, rules())?;
@@ -193,9 +209,11 @@ fn rules_go_on_while_rulers_are_killed_stand_still_and_are_cut_off() -> Result<(
         Ok(())
     })?;
 
-    let start_ms = now_ms();
+    let start_ms = now_ms() + WRITE_AHEAD_MS;
     write::push(&mut single.client, &series(start_ms))?;
     rulers.cluster.write("querier-1", &series(start_ms))?;
+    ensure!(now_ms() < start_ms, "writing the samples took over {WRITE_AHEAD_MS} ms");
+    wait::until("the samples begin", PATIENCE, || Ok((now_ms() >= start_ms).then_some(())))?;
     let first = rulers.leader()?;
     let rest: Vec<String> = (1..=3).map(|n| format!("ruler-{n}")).filter(|name| *name != first).collect();
     let [second, third] = &rest[..] else { anyhow::bail!("{rest:?}") };
@@ -216,6 +234,9 @@ fn rules_go_on_while_rulers_are_killed_stand_still_and_are_cut_off() -> Result<(
 
     let mut querier = Client::new(rulers.cluster.http("querier-1"), PATIENCE);
     wait::until("the samples end", PATIENCE, || Ok((now_ms() > start_ms + SAMPLES_S * 1000).then_some(())))?;
+    let metrics = String::from_utf8(single.client.get("/metrics")?.success("metrics")?.body)?;
+    let skipped: f64 = metric_values(&metrics, "prometheus_rule_group_iterations_missed_total")?.iter().sum();
+    *has_stalled = skipped > 0.0;
     wait::until_ok("the cluster has written and sent the same", Duration::from_secs(20), || {
         let one = written(&mut single.client, start_ms)?;
         let other = written(&mut querier, start_ms)?;
@@ -231,7 +252,7 @@ fn rules_go_on_while_rulers_are_killed_stand_still_and_are_cut_off() -> Result<(
         ensure!(one == other, "{one:#?}\n{other:#?}");
         Ok(())
     })
-    .with_context(|| rulers.warnings())?;
+    .with_context(|| format!("the single process has skipped {skipped} evaluations\n{}", rulers.warnings()))?;
     let rules = rulers.cluster.data_of("querier-1", "/api/v1/rules")?;
     ensure!(rules["groups"].as_array().map(Vec::len) == Some(GROUPS), "{rules}");
     let alertmanagers = rulers.cluster.data_of("querier-1", "/api/v1/alertmanagers")?;
