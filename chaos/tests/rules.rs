@@ -190,8 +190,13 @@ fn rules_go_on_while_rulers_are_killed_stand_still_and_are_cut_off() -> Result<(
     }
 }
 
-/// Sets `has_stalled` if the single process has skipped evaluations, as it does when the machine stalls. It is no
-/// reference then, because rulers make such evaluations up.
+/// A single process skips evaluations when the machine stalls. Its results then differ, because rulers catch up on them.
+fn skipped_evaluations(single: &mut Client) -> Result<f64> {
+    let metrics = String::from_utf8(single.get("/metrics")?.success("metrics")?.body)?;
+    Ok(metric_values(&metrics, "prometheus_rule_group_iterations_missed_total")?.iter().sum())
+}
+
+/// Sets `has_stalled` if a stall of the machine has spoilt the comparison.
 fn perform(has_stalled: &mut bool) -> Result<()> {
     let folder = tempfile::tempdir()?;
     let file = folder.path().join("rules.yml");
@@ -212,7 +217,9 @@ fn perform(has_stalled: &mut bool) -> Result<()> {
     let start_ms = now_ms() + WRITE_AHEAD_MS;
     write::push(&mut single.client, &series(start_ms))?;
     rulers.cluster.write("querier-1", &series(start_ms))?;
-    ensure!(now_ms() < start_ms, "writing the samples took over {WRITE_AHEAD_MS} ms");
+    let skipped_before = skipped_evaluations(&mut single.client)?;
+    *has_stalled = now_ms() >= start_ms;
+    ensure!(!*has_stalled, "writing the samples took over {WRITE_AHEAD_MS} ms");
     wait::until("the samples begin", PATIENCE, || Ok((now_ms() >= start_ms).then_some(())))?;
     let first = rulers.leader()?;
     let rest: Vec<String> = (1..=3).map(|n| format!("ruler-{n}")).filter(|name| *name != first).collect();
@@ -234,8 +241,7 @@ fn perform(has_stalled: &mut bool) -> Result<()> {
 
     let mut querier = Client::new(rulers.cluster.http("querier-1"), PATIENCE);
     wait::until("the samples end", PATIENCE, || Ok((now_ms() > start_ms + SAMPLES_S * 1000).then_some(())))?;
-    let metrics = String::from_utf8(single.client.get("/metrics")?.success("metrics")?.body)?;
-    let skipped: f64 = metric_values(&metrics, "prometheus_rule_group_iterations_missed_total")?.iter().sum();
+    let skipped = skipped_evaluations(&mut single.client)? - skipped_before;
     *has_stalled = skipped > 0.0;
     wait::until_ok("the cluster has written and sent the same", Duration::from_secs(20), || {
         let one = written(&mut single.client, start_ms)?;

@@ -31,8 +31,8 @@ pub(crate) use inputs::InputHolds;
 use inputs::TenantInput;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Twice the timeout of a call to a receiver. A poll that takes this long shows that the process was suspended.
-const SUSPENDED_POLL_MIN: Duration = Duration::from_secs(4);
+/// A call to a receiver times out after two seconds, so a poll that takes this long shows that the process was suspended.
+const SUSPENDED_POLL_MIN: Duration = Duration::from_millis(2500);
 /// Maximum number of tenants whose sites a group reads at the same time.
 const CONCURRENT_SURVEYS_MAX: usize = 16;
 

@@ -231,7 +231,7 @@ async fn a_federated_alert_waits_for_the_backlog_of_its_source_after_failed_writ
 #[tokio::test(start_paused = true)]
 async fn a_poll_during_which_the_process_was_suspended_is_repeated_once() {
     // A poll that only times out counts, because its receiver may be lost.
-    for (seconds, expected) in [(0, 1), (2, 1), (10, 2)] {
+    for (seconds, expected) in [(0, 1), (2, 1), (3, 2), (10, 2)] {
         let polls = std::cell::Cell::new(0);
         let poll = || async {
             polls.set(polls.get() + 1);

@@ -308,7 +308,7 @@ fn join(node: &mut RunningNode, host: &mut Host, setup: &Setup) -> Presence {
         node.parts.status.push(Box::new(move |status| disk.report(status.work.summary.get_or_insert_default())));
     }
     let of_roles = services.routes().into_axum_router();
-    host.grpc.get_or_init(|| if node.has_all_roles() { grpc_port::paced(of_roles) } else { of_roles });
+    host.grpc.get_or_init(|| if node.has_all_roles() { grpc_port::with_paced_reads(of_roles) } else { of_roles });
     if let Some((listener, router)) = node.parts.otlp.take() {
         host.running.serve(listener, router);
     }

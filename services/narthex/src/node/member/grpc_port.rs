@@ -18,10 +18,16 @@ use tracing::info;
 use crate::node::RULER;
 use crate::startup::own_threads;
 
-/// Maximum number of paced calls that are ready to start. Other calls wait for at most these.
-const READY_CALLS_MAX: usize = 16;
-/// Prefixes of the calls of roles that are not paced: writes, and the signs of life between scrapers.
-const URGENT_PATHS: [&str; 2] = ["/narthex.v1.Ingester/Push", "/narthex.v1.Covering/"];
+/// Maximum number of reads that are ready to start. Other calls wait for at most these.
+const READY_READS_MAX: usize = 16;
+/// Prefixes of the calls that every query can make, and that therefore pile up under overload.
+const READ_PATHS: [&str; 5] = [
+    "/narthex.v1.Ingester/Changes",
+    "/narthex.v1.Ingester/Labels",
+    "/narthex.v1.Ingester/Select",
+    "/narthex.v1.Store/",
+    "/narthex.v1.Tasks/",
+];
 
 /// The threads that serve the port. Raft's messages arrive there, so a voter evaluates no queries on them.
 pub(super) fn threads(roles: Roles, ruler: Option<&Ruler>) -> anyhow::Result<Handle> {
@@ -49,17 +55,19 @@ pub(super) fn router(services: RoutesBuilder, of_roles: Arc<OnceLock<Router>>) -
     })
 }
 
-/// Starts the calls of `of_roles` a few at a time, in the order of their arrival. A running call is not limited.
+/// Lets other calls overtake the reads of queries. Reads start in the order of their arrival, and running ones are not limited.
 ///
 /// A runtime has one queue for all tasks. Under overload, the reads of other nodes would fill it for seconds, and Raft,
-/// heartbeats and writes would wait behind them. Paced calls wait outside that queue.
-pub(super) fn paced(of_roles: Router) -> Router {
-    of_roles.layer(from_fn_with_state(Arc::new(Semaphore::new(READY_CALLS_MAX)), pace))
+/// heartbeats and writes would wait behind them. Here, reads wait outside that queue. The streams of their connection
+/// bound their number.
+pub(super) fn with_paced_reads(of_roles: Router) -> Router {
+    of_roles.layer(from_fn_with_state(Arc::new(Semaphore::new(READY_READS_MAX)), pace_reads))
 }
 
-async fn pace(State(ready_calls): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
-    if !URGENT_PATHS.iter().any(|prefix| request.uri().path().starts_with(prefix)) {
-        let _permit = ready_calls.acquire().await;
+async fn pace_reads(State(ready_reads): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
+    if READ_PATHS.iter().any(|prefix| request.uri().path().starts_with(prefix)) {
+        // The permit is held while the other tasks of the queue run, so further reads wait for the semaphore.
+        let _permit = ready_reads.acquire().await;
         tokio::task::yield_now().await;
     }
     next.run(request).await
@@ -70,29 +78,31 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     use axum::body::Body;
-    use proto::v1::{covering_server, ingester_server};
+    use proto::v1::{covering_server, ingester_server, store_server, tasks_server};
     use tokio::task::JoinSet;
 
     use super::*;
 
     #[tokio::test]
-    async fn writes_and_covering_pass_a_thousand_waiting_reads() {
+    async fn other_calls_overtake_a_thousand_waiting_reads() {
         let select = format!("/{}/Select", ingester_server::SERVICE_NAME);
-        for (path, passes) in [
+        for (path, overtakes) in [
             (format!("/{}/Push", ingester_server::SERVICE_NAME), true),
-            (format!("/{}/PushMany", ingester_server::SERVICE_NAME), true),
+            (format!("/{}/Sending", ingester_server::SERVICE_NAME), true),
             (format!("/{}/Watch", covering_server::SERVICE_NAME), true),
+            (format!("/{}/Select", store_server::SERVICE_NAME), false),
+            (format!("/{}/Run", tasks_server::SERVICE_NAME), false),
             (select.clone(), false),
         ] {
             let started = Arc::new(AtomicUsize::new(0));
             let count = move || std::future::ready(started.fetch_add(1, Ordering::Relaxed).to_string());
-            let router = paced(Router::new().fallback(count));
+            let router = with_paced_reads(Router::new().fallback(count));
             let call = |path: &str| router.clone().oneshot(Request::post(path).body(Body::empty()).unwrap());
             let reads = JoinSet::from_iter((0..1000).map(|_| call(&select)));
             let last = JoinSet::from_iter([call(&path)]).join_all().await.remove(0).unwrap();
             let body = axum::body::to_bytes(last.into_body(), 10).await.unwrap();
             let started_before: usize = str::from_utf8(&body).unwrap().parse().unwrap();
-            assert_eq!(started_before < 500, passes, "{path} started after {started_before} reads");
+            assert_eq!(started_before < 500, overtakes, "{path} started after {started_before} reads");
             assert_eq!(reads.join_all().await.len(), 1000);
         }
     }
