@@ -30,8 +30,6 @@ const SCALED_CONCURRENCY_MIN: usize = 4;
 const FACTOR_FROM_TWO_CORES: f64 = 3.0;
 /// A query that is busy this long is slow. It probably waits for CPUs, so starting more would delay all queries.
 const SLOW_AFTER: Duration = Duration::from_secs(1);
-/// For this time after a slow query, further cores do not raise the limit of its tenant.
-const SLOW_LASTS: Duration = Duration::from_secs(5);
 
 pub(crate) struct GateLimits {
     /// Maximum number of busy queries of one tenant.
@@ -57,6 +55,8 @@ pub(crate) struct Ticket<'a> {
     gate: &'a QueryGate,
     tenant: &'a TenantId,
     number: u64,
+    /// False if the query was cancelled.
+    has_finished: bool,
 }
 
 #[derive(Default)]
@@ -70,8 +70,8 @@ struct State {
 struct Queue {
     /// Since when each query has been busy, keyed by its number.
     busy: BTreeMap<u64, Instant>,
-    /// When a slow query was last seen among `busy`.
-    slow_seen_at: Option<Instant>,
+    /// Queries that have finished while others waited, since one was last slow. Each raises the limit by one.
+    quick_count: usize,
     /// Keyed by the query's number, so the oldest comes first.
     waiting: BTreeMap<u64, Waiter>,
     /// When the first query was shed, overtaken or given up since the queue was last empty.
@@ -92,9 +92,9 @@ impl GateLimits {
         scaled.max(SCALED_CONCURRENCY_MIN.min(self.concurrency_max)).max(1)
     }
 
-    fn busy_max_for(&self, queue: &Queue) -> usize {
-        let has_slow_queries = queue.slow_seen_at.is_some_and(|at| at.elapsed() < SLOW_LASTS);
-        if has_slow_queries { self.busy_max().min(self.concurrency_max.max(1)) } else { self.busy_max() }
+    /// A tenant begins with the limit of one core, because the cost of a burst is unknown until some of its queries end.
+    fn busy_max_after(&self, quick_count: usize) -> usize {
+        self.busy_max().min(self.concurrency_max.max(1).saturating_add(quick_count))
     }
 }
 
@@ -104,12 +104,12 @@ impl QueryGate {
         QueryGate { limits: Arc::new(limits), state: Arc::default(), metrics, health: process.health.clone() }
     }
 
-    /// Returns a function for the limit in effect: the lowest of any tenant.
+    /// Returns a function for the limit in effect: the highest of any tenant.
     pub(crate) fn limit(&self) -> Arc<dyn Fn() -> usize + Send + Sync> {
         let limits = Arc::clone(&self.limits);
         let state = Arc::clone(&self.state);
         Arc::new(move || {
-            state.lock().queues.values().map(|queue| limits.busy_max_for(queue)).fold(limits.busy_max(), usize::min)
+            limits.busy_max_after(state.lock().queues.values().map(|queue| queue.quick_count).max().unwrap_or(0))
         })
     }
 
@@ -129,7 +129,7 @@ impl QueryGate {
             {
                 self.shed(longest);
             }
-            Ticket { gate: self, tenant, number }
+            Ticket { gate: self, tenant, number, has_finished: false }
         };
         started.await.map_err(|_| Shed)?;
         Ok(ticket)
@@ -152,11 +152,12 @@ impl QueryGate {
     fn update(&self, state: &mut State, tenant: &TenantId, change: impl FnOnce(&mut Queue)) {
         let queue = state.queues.entry(tenant.clone()).or_default();
         let now = Instant::now();
-        if queue.busy.values().any(|since| now - *since >= SLOW_AFTER) {
-            queue.slow_seen_at = Some(now);
-        }
+        let has_slow_query = queue.busy.values().any(|since| now - *since >= SLOW_AFTER);
         change(queue);
-        let busy_max = self.limits.busy_max_for(queue);
+        if has_slow_query {
+            queue.quick_count = 0;
+        }
+        let busy_max = self.limits.busy_max_after(queue.quick_count);
         while queue.busy.len() < busy_max
             && let Some((number, waiter)) = self.pop_next(queue)
         {
@@ -167,6 +168,8 @@ impl QueryGate {
         }
         if queue.waiting.is_empty() {
             queue.overloaded_since = None;
+            // Under a steady load, the next burst must not find a limit that an earlier one has raised.
+            queue.quick_count = queue.quick_count.min(queue.busy.len().saturating_sub(self.limits.concurrency_max));
             if queue.busy.is_empty() {
                 state.queues.remove(tenant);
             }
@@ -198,7 +201,7 @@ impl QueryGate {
 
 impl Ticket<'_> {
     /// Runs the query. Others may start while it waits without being busy.
-    pub(crate) async fn run<T>(self, query: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T>(mut self, query: impl Future<Output = T>) -> T {
         let activity = Activity::default();
         let mut query = pin!(activity.track(query));
         let mut is_counted = true;
@@ -214,6 +217,7 @@ impl Ticket<'_> {
                     }
                 });
             }
+            self.has_finished = polled.is_ready();
             polled
         })
         .await
@@ -227,7 +231,9 @@ impl Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         self.update(|queue| {
-            queue.busy.remove(&self.number);
+            if queue.busy.remove(&self.number).is_some() && self.has_finished && !queue.waiting.is_empty() {
+                queue.quick_count += 1;
+            }
             if let Some(waiter) = queue.waiting.remove(&self.number) {
                 self.gate.record_delay(&waiter);
                 if waiter.since.elapsed() >= NEWEST_FIRST_AFTER {

@@ -132,17 +132,39 @@ async fn load_dashboard(gate: &QueryGate, duration: impl Fn(usize) -> Duration) 
     began.elapsed().as_secs_f64()
 }
 
-#[tokio::test(start_paused = true)]
-async fn two_cores_start_60_queries_but_only_20_for_five_seconds_after_a_slow_one() {
-    let gate = QueryGate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 2.0)) }, &Process::default());
-    let quick = SECOND * 7 / 8;
-    assert_eq!(load_dashboard(&gate, |_| quick).await, 4.375, "five waves of 60");
-    assert_eq!(load_dashboard(&gate, |_| SECOND).await, 13.0, "one wave of 60, and twelve of 20");
+fn gate_with_two_cores() -> QueryGate {
+    QueryGate::new(GateLimits { concurrency_max: 20, cores: Some(Cores::new(|| 2.0)) }, &Process::default())
+}
 
-    let slow_first = load_dashboard(&gate, |number| if number < 60 { SECOND } else { quick });
+#[tokio::test(start_paused = true)]
+async fn quick_queries_raise_the_limit_from_20_to_60_and_a_slow_one_resets_it() {
+    let gate = gate_with_two_cores();
+    let quick = SECOND * 7 / 8;
     let limit_meanwhile = sleep(2 * SECOND).map(|()| gate.limit()());
-    assert_eq!(tokio::join!(slow_first, limit_meanwhile), (8.0, 20), "one wave of 60, six of 20, and two of 60");
-    assert_eq!(gate.limit()(), 60);
+    let loaded = tokio::join!(load_dashboard(&gate, |_| quick), limit_meanwhile);
+    assert_eq!(loaded, (5.25, 60), "waves of 20 and 40, and four of 60");
+    assert_eq!(gate.limit()(), 20);
+    assert_eq!(load_dashboard(&gate, |_| SECOND).await, 15.0, "fifteen waves of 20");
+    let slow_later = load_dashboard(&gate, |number| if number < 60 { quick } else { SECOND }).await;
+    assert_eq!(slow_later, 11.75, "waves of 20, 40 and 60, and nine of 20");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_burst_begins_with_20_queries_after_earlier_bursts_and_cancelled_queries() {
+    let gate = gate_with_two_cores();
+    let tenant = tenant("a");
+    let running = gate.enter(&tenant, 1000).await.unwrap();
+    load_dashboard(&gate, |_| SECOND / 100).await;
+    let mut started = Vec::from_iter(std::iter::from_fn(|| gate.enter(&tenant, 1000).now_or_never()));
+    drop(running);
+    started.extend(gate.enter(&tenant, 1000).now_or_never());
+    assert_eq!(started.len(), 20);
+
+    let mut waiting = Vec::from_iter((0..60).map(|_| Box::pin(gate.enter(&tenant, 1000))));
+    assert!(waiting.iter_mut().all(|query| query.now_or_never().is_none()));
+    drop(started);
+    let started = Vec::from_iter(waiting.iter_mut().filter_map(FutureExt::now_or_never));
+    assert_eq!(started.len(), 20);
 }
 
 #[tokio::test(start_paused = true)]
