@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::future::poll_fn;
 use std::pin::pin;
 use std::sync::Arc;
+use std::task::Poll;
 use std::time::Duration;
 
 use health::{Problem, ProblemName};
@@ -55,8 +56,8 @@ pub(crate) struct Ticket<'a> {
     gate: &'a QueryGate,
     tenant: &'a TenantId,
     number: u64,
-    /// False if the query was cancelled.
-    has_finished: bool,
+    /// A query that fails or is cancelled may be heavy, however soon it ends.
+    has_succeeded: bool,
 }
 
 #[derive(Default)]
@@ -70,7 +71,8 @@ struct State {
 struct Queue {
     /// Since when each query has been busy, keyed by its number.
     busy: BTreeMap<u64, Instant>,
-    /// Queries that have finished while others waited, since one was last slow. Each raises the limit by one.
+    /// Queries that have succeeded while others waited, since one was last slow. Each raises the limit by one. While no
+    /// query waits, it falls with the number of busy ones.
     quick_count: usize,
     /// Keyed by the query's number, so the oldest comes first.
     waiting: BTreeMap<u64, Waiter>,
@@ -129,7 +131,7 @@ impl QueryGate {
             {
                 self.shed(longest);
             }
-            Ticket { gate: self, tenant, number, has_finished: false }
+            Ticket { gate: self, tenant, number, has_succeeded: false }
         };
         started.await.map_err(|_| Shed)?;
         Ok(ticket)
@@ -201,7 +203,7 @@ impl QueryGate {
 
 impl Ticket<'_> {
     /// Runs the query. Others may start while it waits without being busy.
-    pub(crate) async fn run<T>(mut self, query: impl Future<Output = T>) -> T {
+    pub(crate) async fn run<T, E>(mut self, query: impl Future<Output = Result<T, E>>) -> Result<T, E> {
         let activity = Activity::default();
         let mut query = pin!(activity.track(query));
         let mut is_counted = true;
@@ -217,7 +219,7 @@ impl Ticket<'_> {
                     }
                 });
             }
-            self.has_finished = polled.is_ready();
+            self.has_succeeded = matches!(polled, Poll::Ready(Ok(_)));
             polled
         })
         .await
@@ -231,7 +233,7 @@ impl Ticket<'_> {
 impl Drop for Ticket<'_> {
     fn drop(&mut self) {
         self.update(|queue| {
-            if queue.busy.remove(&self.number).is_some() && self.has_finished && !queue.waiting.is_empty() {
+            if queue.busy.remove(&self.number).is_some() && self.has_succeeded && !queue.waiting.is_empty() {
                 queue.quick_count += 1;
             }
             if let Some(waiter) = queue.waiting.remove(&self.number) {

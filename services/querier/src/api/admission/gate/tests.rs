@@ -39,9 +39,9 @@ async fn offer(gate: &Arc<QueryGate>, count: u32, interval: Duration) -> Vec<Dur
                 let _cpu = ingesters.acquire().await.unwrap();
                 sleep(Duration::from_millis(10)).await;
             }
-            began.elapsed()
+            Ok::<_, ()>(began.elapsed())
         };
-        let request = async move { Some(gate.enter(&tenant("a"), 1000).await.ok()?.run(query).await) };
+        let request = async move { gate.enter(&tenant("a"), 1000).await.ok()?.run(query).await.ok() };
         clients.push(tokio::spawn(timeout(30 * SECOND, request)));
         sleep(interval).await;
     }
@@ -80,9 +80,10 @@ async fn a_query_that_waits_for_a_hung_store_does_not_count_until_it_continues()
         sleep(30 * SECOND).await;
         let _busy = Busy::begin();
         sleep(30 * SECOND).await;
+        Ok::<_, ()>(())
     }));
     for is_open in [true, false, true] {
-        timeout(25 * SECOND, &mut query).await.unwrap_or_default();
+        timeout(25 * SECOND, &mut query).await.ok();
         assert_eq!(gate.enter(&a, 10).now_or_never().is_some(), is_open);
     }
 }
@@ -125,8 +126,9 @@ async fn load_dashboard(gate: &QueryGate, duration: impl Fn(usize) -> Duration) 
         let query = async {
             let _busy = Busy::begin();
             sleep(duration(number)).await;
+            Ok::<_, ()>(())
         };
-        gate.enter(&tenant, 1000).await.unwrap().run(query).await;
+        gate.enter(&tenant, 1000).await.unwrap().run(query).await.unwrap();
     };
     join_all((0..300).map(panel)).await;
     began.elapsed().as_secs_f64()
@@ -150,7 +152,7 @@ async fn quick_queries_raise_the_limit_from_20_to_60_and_a_slow_one_resets_it() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_burst_begins_with_20_queries_after_earlier_bursts_and_cancelled_queries() {
+async fn a_burst_begins_with_20_queries_after_earlier_bursts_and_cancelled_or_failed_queries() {
     let gate = gate_with_two_cores();
     let tenant = tenant("a");
     let running = gate.enter(&tenant, 1000).await.unwrap();
@@ -162,6 +164,9 @@ async fn a_burst_begins_with_20_queries_after_earlier_bursts_and_cancelled_queri
 
     let mut waiting = Vec::from_iter((0..60).map(|_| Box::pin(gate.enter(&tenant, 1000))));
     assert!(waiting.iter_mut().all(|query| query.now_or_never().is_none()));
+    for ticket in started.drain(..10) {
+        ticket.unwrap().run(async { Err::<(), _>("timeout") }).await.unwrap_err();
+    }
     drop(started);
     let started = Vec::from_iter(waiting.iter_mut().filter_map(FutureExt::now_or_never));
     assert_eq!(started.len(), 20);
