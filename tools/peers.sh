@@ -14,7 +14,7 @@ set -u -o pipefail
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/narthex-peers
 # Part of every stamp: raise it when what a peer's folder holds changes, and each is fetched anew.
-recipe=1
+recipe=2
 all="prometheus alertmanager node-exporter pushgateway blackbox-exporter victoria-metrics fastapi opentelemetry moto libfaketime haproxy parquet-readers helm garage"
 
 # What a peer is: "deb PACKAGE", "pip REQUIREMENT…" or "conda PACKAGE…". Versions are fixed so that a run next year compares the same.
@@ -112,7 +112,7 @@ absent_libraries() {
 supply_libraries() {
   local root=$1 pair binary path missing=no
   for pair in $(variables_of "$peer"); do
-    ldd "$root/${pair#*=}" 2>/dev/null | grep -q 'not found' && missing=yes
+    [[ $(ldd "$root/${pair#*=}" 2>/dev/null) != *'not found'* ]] || missing=yes
   done
   [ "$missing" = yes ] || return 0
   while mapfile -t libraries < <(absent_libraries) && [ "${#libraries[@]}" -gt 0 ]; do

@@ -214,3 +214,21 @@ fn without_a_new_enough_rust_the_setup_says_which_is_needed() -> Result<()> {
     }
     Ok(())
 }
+
+#[test]
+fn a_peer_gets_its_libraries_although_ldd_lists_more_after_the_missing_one() -> Result<()> {
+    let folder = tempfile::tempdir()?;
+    script(&folder.path().join("apt-get"), "touch haproxy_1.deb")?;
+    script(&folder.path().join("dpkg-deb"), "true")?;
+    script(&folder.path().join("dpkg"), "mkdir -p $3/usr/sbin; touch $3/usr/sbin/haproxy")?;
+    // The output exceeds a pipe's buffer, so ldd fails if its reader stops at the first line.
+    script(&folder.path().join("ldd"), "echo 'liblua.so => not found'; seq 100000")?;
+    let mut peers = Command::new(checkout().join("tools/peers.sh"));
+    run(peers
+        .args(["--require", "haproxy"])
+        .env("PATH", path_with(folder.path()))
+        .env("XDG_CACHE_HOME", folder.path()))?;
+    let wrapped = folder.path().join("narthex-peers/haproxy/usr/sbin/haproxy.unwrapped");
+    ensure!(wrapped.exists(), "HAProxy has no wrapper that finds its libraries");
+    Ok(())
+}
