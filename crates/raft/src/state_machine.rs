@@ -71,6 +71,7 @@ impl ClusterStateMachine {
             }
             has_changed
         });
+        // The map comes last: a ruler that has seen it relies on rule groups that are at least as new.
         self.published.map.send_if_modified(|published| {
             let newer = published.version() != map.version();
             if newer {

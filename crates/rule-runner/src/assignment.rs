@@ -7,7 +7,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster::{
-    ClusterCommand, ClusterMap, Feature, NodeId, Replica, RuleGroupId, RuleGroupRecord, RuleGroups, RulerReport,
+    ClusterCommand, ClusterMap, Feature, MapVersion, NodeId, Replica, RuleGroupId, RuleGroupRecord, RuleGroups,
+    RulerReport,
 };
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
@@ -40,6 +41,10 @@ pub trait ControlPlaneView: Send + Sync {
 
     /// Whether the ruler had contact with the leader within less than two seconds, so that it is not cut off.
     fn has_leader_contact(&self) -> bool;
+
+    /// The version of the map in the ruler's own Raft log. [`ClusterRuler::rule_groups`] is at least as new, but
+    /// [`ClusterRuler::map`] can be newer, because it also comes from other nodes.
+    fn applied_map_version(&self) -> MapVersion;
 
     /// What the owner of a group has last committed under `key`.
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>>;
@@ -130,9 +135,13 @@ impl ClusterGroups {
         let mut assigned: Option<(Arc<GroupDefinitions>, (u64, bool))> = None;
         let mut connected_at = runner.now();
         let mut was_losing_scrapes = false;
+        // The version of the last map in which this ruler was not up.
+        let mut last_down_version = MapVersion::default();
         runner.outages().connect(Arc::clone(&self.ruler.control_plane));
         while !*stopped.borrow() {
             let defined = definitions.borrow_and_update().clone();
+            // Read before `groups`, so that those are at least as new.
+            let applied_map_version = self.ruler.control_plane.applied_map_version();
             let groups = rule_groups.borrow_and_update().clone();
             let observed = map.borrow_and_update().clone();
             let is_enabled = observed.features().contains(Feature::Rules);
@@ -166,10 +175,16 @@ impl ClusterGroups {
                 assigned = None;
                 self.give_up_groups(runner, &groups).await;
             }
+            let newest = self.ruler.map.borrow().clone();
+            let is_listed_up = newest.is_node_up(&self.ruler.replica.node);
+            if !is_listed_up {
+                last_down_version = newest.version();
+            }
+            // Until the Raft log has this ruler's failure, `groups` shows the terms that the failure has ended.
+            let is_up = is_listed_up && applied_map_version >= last_down_version;
             // A ruler takes no group before it knows whether its clock is right.
             let is_ready = is_enabled && !is_paused && self.ruler.clock.is_compared();
             if let Some(defined) = defined.filter(|defined| is_ready && !self.lacks_tenants(defined)) {
-                let is_up = self.ruler.map.borrow().is_node_up(&self.ruler.replica.node);
                 let state = (groups.version(), is_up);
                 let is_same = |(old, old_state): &(_, (u64, bool))| Arc::ptr_eq(old, &defined) && *old_state == state;
                 if !assigned.as_ref().is_some_and(is_same) {

@@ -16,8 +16,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use cluster::{
-    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, Incarnation, NodeId, NodeState,
-    Replica, ReplicatedState, Role, Roles, RuleGroupId, RuleGroups, Zone,
+    Address, ClusterCommand, ClusterCommandOutcome, ClusterId, ClusterMap, Feature, Incarnation, MapVersion, NodeId,
+    NodeState, Replica, ReplicatedState, Role, Roles, RuleGroupId, RuleGroups, Zone,
 };
 use futures::FutureExt;
 use futures::future::BoxFuture;
@@ -197,6 +197,7 @@ struct Connection {
     simulated: Arc<SimulatedCluster>,
     name: String,
     is_cut: watch::Receiver<bool>,
+    applied_map: Arc<Mutex<MapVersion>>,
 }
 
 impl Connection {
@@ -253,6 +254,10 @@ impl ControlPlaneView for Connection {
 
     fn has_leader_contact(&self) -> bool {
         !*self.is_cut.borrow() && self.has_leader()
+    }
+
+    fn applied_map_version(&self) -> MapVersion {
+        *self.applied_map.lock().unwrap()
     }
 
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {
@@ -376,24 +381,27 @@ impl Connection {
         })
     }
 
-    /// A copy that is not updated while the connections are cut.
-    fn follow<T: Clone + Send + Sync + 'static>(
-        &self,
-        mut source: watch::Receiver<T>,
-        arrives: fn(&Connection) -> bool,
-    ) -> watch::Receiver<T> {
-        let (sender, receiver) = watch::channel(source.borrow_and_update().clone());
+    /// Copies of the map and the rule groups, which are not updated while the connections are cut. The groups come
+    /// only from the leader.
+    fn follow(&self) -> (watch::Receiver<Arc<ClusterMap>>, watch::Receiver<Arc<RuleGroups>>) {
+        let mut source = self.simulated.map.subscribe();
+        let map = watch::Sender::new(source.borrow_and_update().clone());
+        let groups = watch::Sender::new(self.simulated.rule_groups.borrow().clone());
+        let copies = (map.subscribe(), groups.subscribe());
+        *self.applied_map.lock().unwrap() = map.borrow().version();
         let connection = self.clone();
         drop(tokio::spawn(async move {
+            // Each command marks the map as changed.
             while source.changed().await.is_ok() {
                 connection.pass().await;
-                let value = source.borrow_and_update().clone();
-                if arrives(&connection) {
-                    sender.send_replace(value);
+                map.send_replace(source.borrow_and_update().clone());
+                if !connection.is_without_leader() {
+                    groups.send_replace(connection.simulated.rule_groups.borrow().clone());
+                    *connection.applied_map.lock().unwrap() = map.borrow().version();
                 }
             }
         }));
-        receiver
+        copies
     }
 }
 
@@ -421,13 +429,15 @@ fn start_with_clock(simulated: &Arc<SimulatedCluster>, name: &str, offset: Durat
     clock
         .on_reply(Some(Clocks { is_pending: false, time_ms: simulated.now().to_ms().0, wrong_rulers }), Instant::now());
     let (cut, is_cut) = watch::channel(false);
-    let connection = Connection { simulated: simulated.clone(), name: name.to_owned(), is_cut };
+    let connection =
+        Connection { simulated: simulated.clone(), name: name.to_owned(), is_cut, applied_map: Arc::default() };
     simulated.join(name, Role::Ruler);
+    let (map, rule_groups) = connection.follow();
     let ruler = ClusterRuler {
         replica: replica(name),
         process: simulated.random(0, i64::MAX).unsigned_abs(),
-        map: connection.follow(simulated.map.subscribe(), |_| true),
-        rule_groups: connection.follow(simulated.rule_groups.subscribe(), |connection| !connection.is_without_leader()),
+        map,
+        rule_groups,
         control_plane: Arc::new(connection.clone()),
         scrapers: simulated.scrapers.transport_for(&replica(name).node),
         propose: connection.propose(),

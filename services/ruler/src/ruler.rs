@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use active_config::ActiveConfig;
 use axum::Router;
-use cluster::{ClusterMap, NodeId, RuleGroupId, RuleGroupRecord, StoredRules};
+use cluster::{ClusterMap, MapVersion, NodeId, RuleGroupId, RuleGroupRecord, StoredRules};
 use control_plane::{Config, ControlPlaneNode, StartError, VoterStatus};
 use futures::FutureExt;
 use grpc::{RulesService, ServingNode};
@@ -118,6 +118,10 @@ impl ControlPlaneView for Voter {
 
     fn has_leader_contact(&self) -> bool {
         self.node.map_age().is_some_and(|age| age < SILENCE_MAX)
+    }
+
+    fn applied_map_version(&self) -> MapVersion {
+        self.node.map().borrow().version()
     }
 
     fn committed(&self, group: RuleGroupId, key: &[u8]) -> Option<Vec<u8>> {

@@ -135,8 +135,12 @@ impl Nodes {
         }
         let is_frozen = watch::Sender::new(false);
         let is_cut = watch::Sender::new(false);
-        let connection =
-            Connection { simulated: self.simulated.clone(), name: name.into(), is_cut: is_cut.subscribe() };
+        let connection = Connection {
+            simulated: self.simulated.clone(),
+            name: name.into(),
+            is_cut: is_cut.subscribe(),
+            applied_map: Arc::default(),
+        };
         let scraper = (self.scenario.has_equal_nodes || ruler.is_none())
             .then(|| tokio::spawn(unless_frozen(is_frozen.subscribe(), self.scraper(connection))));
         self.running.insert(name.to_owned(), Node { ruler, scraper, is_frozen, is_cut });
@@ -145,7 +149,7 @@ impl Nodes {
     fn scraper(&self, connection: Connection) -> impl Future<Output = ()> + use<> {
         let simulated = self.simulated.clone();
         let process = simulated.now().0.unsigned_abs();
-        let map = connection.follow(simulated.map.subscribe(), |_| true);
+        let (map, _) = connection.follow();
         let me = replica(&connection.name).node;
         let covering =
             self.simulated.scrapers.add(&me, process, map.clone(), Arc::new(move || simulated.now().to_ms()));

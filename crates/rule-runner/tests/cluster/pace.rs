@@ -103,6 +103,30 @@ async fn an_owner_that_counts_as_down_goes_on_if_no_other_ruler_has_its_group() 
     assert!(sent.last().unwrap().0 > 100, "{sent:#?}");
 }
 
+/// The ended term has an old time of evaluation. An all-in-one node would take that for an outage, and hold all alerts.
+#[tokio::test(start_paused = true)]
+async fn an_owner_that_is_up_again_before_its_raft_log_shows_its_failure_resumes_no_ended_term() {
+    let text = "groups: [{name: g, interval: 2s, rules: [{record: r, expr: 'vector(1)'}]}]";
+    let simulated = SimulatedCluster::with(1, SERIES, load("r.yml", text, &LoadOptions::default()).unwrap().groups);
+    let _rulers = RULERS.map(|name| start(&simulated, name));
+    sleep(Duration::from_secs(25)).await;
+    let owner = simulated.rule_groups.borrow().groups().next().unwrap().1.owner.to_string();
+    let has_evaluated = || simulated.calls.lock().unwrap().iter().any(|(_, by)| *by == owner);
+    *simulated.without_leader.lock().unwrap() = Some(owner.clone());
+    silence(&simulated, &owner, Duration::from_secs(40)).await;
+    simulated.calls.lock().unwrap().clear();
+
+    simulated.set_state(&owner, NodeState::Up);
+    sleep(Duration::from_secs(8)).await;
+    assert!(!has_evaluated());
+
+    *simulated.without_leader.lock().unwrap() = None;
+    // Any command brings the log up to date.
+    simulated.set_state(&owner, NodeState::Up);
+    sleep(Duration::from_secs(2)).await;
+    assert!(has_evaluated());
+}
+
 #[tokio::test(start_paused = true)]
 async fn waiting_in_vain_for_a_leader_makes_no_group_skip() {
     let alert = r#"{alert: A, expr: 'count_values("at", vector(time()))'}"#;
