@@ -8,6 +8,9 @@ use model::{DurationMs, TimestampMs};
 /// If a scrape starts within this distance of its tick, its samples have the time of the tick. Source:
 /// `ScrapeTimestampTolerance`.
 const TOLERANCE_MS_MAX: i64 = 2;
+/// If the clock is set back by up to this time, scrapes pause until it has caught up. A tick that was scraped again would
+/// get larger counter values than later ticks have, which looks like a counter reset.
+const CLOCK_STEP_MAX: DurationMs = DurationMs::mins(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ScrapeSchedule {
@@ -66,9 +69,9 @@ impl ScrapeSchedule {
         let passed = self.at_or_before(now);
         match last {
             Some(last) if passed > last => passed,
-            // A scrape may start shortly before its tick.
-            Some(last) if last - now < self.interval() => last + self.interval(),
-            // The clock was set back.
+            // A scrape may start shortly before its tick, too.
+            Some(last) if last - now < self.interval().max(CLOCK_STEP_MAX) => last + self.interval(),
+            // The clock was set back far.
             Some(_) => passed + self.interval(),
             None if passed == now => passed,
             None => passed + self.interval(),
@@ -102,8 +105,9 @@ mod tests {
             (Some(3250), 4000, 4250),
             // The scrape started shortly before its tick.
             (Some(1250), 1249, 2250),
-            // The clock was set back.
-            (Some(9250), 4000, 4250),
+            // The clock was set back a little, and far.
+            (Some(9250), 4000, 10_250),
+            (Some(64_250), 4000, 4250),
         ] {
             let next = s.next(last.map(TimestampMs), TimestampMs(now));
             assert_eq!(next.0, expected, "{last:?} {now}");
